@@ -280,7 +280,7 @@ func (g *Group) pollLocked(w *watcher) (WatchBatch, bool, error) {
 		have.epoch.pins.Add(1)
 		defer have.epoch.pins.Add(-1)
 	}
-	if have.gone(w.next) {
+	if w.next < have.compact && w.next <= have.base {
 		w.becomeLocked(watcherEnded)
 		return WatchBatch{ID: w.id, CompactRev: st.compact}, true, nil
 	}

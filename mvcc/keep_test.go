@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -157,6 +158,34 @@ func TestCompactionsBehindHolds(t *testing.T) {
 	compact(last)
 	if !e.s.SweepDone(last) {
 		t.Error("history is kept for a watcher that has read it")
+	}
+}
+
+// While a watcher reads history, without the hub's mutex, the transaction that it waits for is settled and history compacted at
+// that very revision. The event is still there then, but what it replaced only in the history that was kept.
+func TestCompactionAtTheNextEventOfAWatcher(t *testing.T) {
+	e := memEnv(t)
+	rev := e.put("b", "1") + 1
+	g := e.s.NewGroup()
+	defer g.Close()
+	g.Add(1, WatchOptions{Key: []byte("b"), PrevKV: true})
+	e.apply(func(w *Writer) {
+		if err := w.Hold("t", 0, nil, keys.NewSet(keys.Point([]byte("b")))); err != nil {
+			t.Fatal(err)
+		}
+	})
+	e.apply(func(w *Writer) {
+		if err := errors.Join(w.Insert("t", rev, []Placed{{Op: opPut("b", "2")}}), w.Compact(rev)); err != nil {
+			t.Fatal(err)
+		}
+	})
+	// What Poll does when it has read up to the hold.
+	e.s.hub.mu.Lock()
+	g.watchers[1].keepLocked(e.s.state.Load())
+	e.s.hub.mu.Unlock()
+	b, ok, err := g.Poll()
+	if err != nil || !ok || len(b.Events) != 1 || described(b.Events[0]) != "b 2 1" {
+		t.Errorf("%v, %v, %v; want the put with the value before", b, ok, err)
 	}
 }
 

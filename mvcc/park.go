@@ -33,20 +33,16 @@ type keptHistory struct {
 	compacted bool
 }
 
-// gone reports whether history from revision next on may be gone.
-func (k *keptHistory) gone(next int64) bool { return next < k.compact && next <= k.base }
-
 // keepLocked keeps history for the watcher, which has had all that could be read in st, the newest state, or in one
-// before: from st on, if it needs nothing from before. hub.mu must be held.
+// before: what has been kept, if it has still to read what may be compacted in st, else from st on. hub.mu must be held.
 func (w *watcher) keepLocked(st *state) {
-	kept := &keptHistory{epoch: st.epoch, compact: st.compact, base: st.base}
-	if w.kept != nil && kept.gone(w.next) {
+	if w.kept != nil && w.next <= st.base {
 		w.kept.compacted = false
 		return
 	}
 	st.epoch.pins.Add(1)
 	w.releaseLocked()
-	w.kept = kept
+	w.kept = &keptHistory{epoch: st.epoch, compact: st.compact, base: st.base}
 }
 
 // releaseLocked ends what keepLocked began. hub.mu must be held.
