@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
@@ -166,35 +165,6 @@ type coordinated struct {
 	// first is the participant that is prepared before the others, nil if none is: an older
 	// transaction held keys of it, or it had no leader.
 	first *shard.Data
-}
-
-// maxLeaderless is for how long a participant may have no leader while others hold keys. Then these
-// are given back, and the next attempt waits there before it holds any.
-const maxLeaderless = 500 * time.Millisecond
-
-// whileLed returns a context that ends, with raft.ErrTimeout for its cause, when this node has known no
-// leader of d for maxLeaderless. It is not looked at before that time has passed.
-func whileLed(ctx context.Context, d *shard.Data) (led context.Context, cancel context.CancelFunc) {
-	led, end := context.WithCancelCause(ctx)
-	watch := time.AfterFunc(maxLeaderless, func() {
-		for led.Err() == nil {
-			leader, over := d.Replica().LeaderUntil()
-			var tooLong <-chan time.Time
-			if leader.ReplicaID == 0 {
-				tooLong = time.After(maxLeaderless)
-			}
-			select {
-			case <-over.Done():
-			case <-tooLong:
-				end(raft.ErrTimeout)
-			case <-led.Done():
-			}
-		}
-	})
-	return led, func() {
-		watch.Stop()
-		end(nil)
-	}
 }
 
 // wide is a client's transaction over several shards.
@@ -409,8 +379,7 @@ func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (m
 		}
 		return nil
 	}
-	first := t.first
-	t.first = nil
+	first := t.takeFirst()
 	if first != nil {
 		if err := prepare(ctx, t.participant(first), true); err != nil {
 			return nil, err
@@ -472,6 +441,11 @@ func (t *coordinated) open() *view {
 // an unknown outcome the transaction certainly does not take place. After an error the keys are given
 // back, where it does not.
 func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64, err error) {
+	if !t.homeIsLed(ctx) {
+		t.giveUp(d.ID, false)
+		t.first = t.home
+		return 0, errAgain
+	}
 	defer func() {
 		if err != nil {
 			t.giveUp(d.ID, true)
@@ -480,7 +454,7 @@ func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64
 	result, err := t.take(ctx, t.home, &shard.Step{Decision: d}, t.guard())
 	switch {
 	case errors.Is(err, shard.ErrYounger):
-		t.unprepared, t.first = false, t.home
+		t.first = t.home
 		return 0, errAgain
 	case errors.Is(err, shard.ErrAborted):
 		return 0, errAgain
