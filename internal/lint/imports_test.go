@@ -82,7 +82,7 @@ var allowed = map[string][]string{
 	"internal/members":      {"placement", "system", "internal/raft"},
 	"internal/leadership":   {"placement", "internal/invariant", "internal/raft"},
 	"internal/lint":         {},
-	"internal/peer":         {"internal/invariant", "internal/keys"},
+	"internal/peer":         {"internal/invariant", "internal/keys", "internal/workers"},
 	"internal/raft":         {"internal/invariant", "internal/keys", "internal/raftlog", "internal/share"},
 	"internal/raftlog":      {"internal/invariant"},
 	"internal/remote":       {"auth", "internal/commit", "internal/invariant", "internal/keys", "internal/peer", "internal/raft", "lease", "lock/deadlock", "mvcc", "placement", "router", "shard", "system"},
@@ -90,6 +90,7 @@ var allowed = map[string][]string{
 	"internal/restore":      {"auth", "internal/backup", "internal/keys", "internal/raft", "lease", "mvcc", "placement", "system"},
 	"internal/share":        {},
 	"internal/sim":          {},
+	"internal/workers":      {},
 }
 
 // confined says which packages alone may import a foreign one, by the prefix of

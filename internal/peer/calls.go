@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/workers"
 )
 
 // callServer serves the calls of one node.
@@ -15,8 +17,9 @@ type callServer struct {
 	ctx  context.Context //nolint:containedctx // lives as long as the stream
 	// cancel ends the stream.
 	cancel context.CancelFunc
-	// wg counts the goroutines of calls.
-	wg sync.WaitGroup
+	// workers carry calls out, and wg counts these.
+	workers workers.Pool
+	wg      sync.WaitGroup
 
 	mu sync.Mutex
 	// The fields below are protected by mu.
@@ -24,8 +27,6 @@ type callServer struct {
 	// running are the calls without an answer, and held the bytes of their requests.
 	running map[uint64]context.CancelFunc
 	held    int
-	// idle are the workers that wait for a call, the last that came to wait last.
-	idle []chan *task
 	// answers are those that wait to be sent, and sending says that somebody sends them. later sends them at the
 	// latest where none is in a hurry.
 	answers []answer
@@ -48,6 +49,7 @@ func (m *Mesh) serveCalls(ctx context.Context, g *greeting, s *inbound) error {
 	ctx, cancel := context.WithCancel(ctx)
 	c := &callServer{m: m, from: g.Node, s: s, ctx: ctx, cancel: cancel, running: make(map[uint64]context.CancelFunc)}
 	defer c.wg.Wait()
+	defer c.workers.Close()
 	defer func() { _ = s.conn.Close() }() // ends what waits to be sent
 	defer c.end()
 	defer cancel()
@@ -106,58 +108,22 @@ func (c *callServer) call(number uint64, body []byte) error {
 	ctx, cancel := context.WithCancel(c.ctx)
 	c.running[number] = cancel
 	c.held += len(body)
-	t := &task{number: number, run: func() []byte {
-		defer cancel()
-		return handler(ctx, c.from, body)
-	}, request: body}
-	if last := len(c.idle) - 1; last >= 0 {
-		c.idle[last] <- t
-		c.idle = c.idle[:last]
-	} else {
-		c.wg.Go(func() { c.work(t) })
-	}
+	c.workers.Go(&c.wg, func() {
+		result := handler(ctx, c.from, body)
+		cancel()
+		c.carriedOut(number, body, result)
+	})
 	return nil
 }
 
-// task is a call to carry out.
-type task struct {
-	number  uint64
-	request []byte
-	run     func() (answer []byte)
-}
-
-// maxIdle bounds the workers that wait for a call.
-const maxIdle = 16
-
-// work carries out a call, and then others that come. The stack of a new goroutine has to grow for most calls, which
-// takes longer than the call.
-func (c *callServer) work(t *task) {
-	next := make(chan *task, 1)
-	for {
-		c.carryOut(t)
-		c.mu.Lock()
-		if len(c.idle) == maxIdle {
-			c.mu.Unlock()
-			return
-		}
-		c.idle = append(c.idle, next)
-		c.mu.Unlock()
-		select {
-		case t = <-next:
-		case <-c.ctx.Done():
-			return
-		}
-	}
-}
-
-// carryOut carries out a call and answers it.
-func (c *callServer) carryOut(t *task) {
-	a := answer{number: t.number, op: opAnswer, body: t.run()}
+// carriedOut answers a call with what its handler has returned.
+func (c *callServer) carriedOut(number uint64, request, result []byte) {
+	a := answer{number: number, op: opAnswer, body: result}
 	if len(a.body)+recordBytes > c.m.cfg.MaxFrame {
 		a.op, a.body = opFail, nil
 	}
-	a.unhurried = a.op == opAnswer && c.m.cfg.Unhurried != nil && c.m.cfg.Unhurried(t.request, a.body)
-	c.answer(a, len(t.request))
+	a.unhurried = a.op == opAnswer && c.m.cfg.Unhurried != nil && c.m.cfg.Unhurried(request, a.body)
+	c.answer(a, len(request))
 }
 
 // answer sends an answer to a call whose request had held bytes, or leaves that to who is
