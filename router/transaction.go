@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
@@ -397,13 +396,32 @@ func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (m
 		t.first = p.d
 		return errAgain
 	}
-	g, ctx := errgroup.WithContext(ctx)
+	return missing, t.prepareRest(ctx, first, holding)
+}
+
+// prepareRest calls prepare, side by side, for the participants but first that are to be prepared, and waits for
+// all calls. It returns the first error, which ends the context of the others.
+func (t *coordinated) prepareRest(
+	ctx context.Context, first *shard.Data, prepare func(context.Context, *participant) error,
+) (failed error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var wg sync.WaitGroup
+	var once sync.Once
 	for i := range t.participants {
-		if p := &t.participants[i]; p.d != first && (p.d != t.home || !t.unprepared) {
-			g.Go(func() error { return holding(ctx, p) })
+		p := &t.participants[i]
+		if p.d == first || p.d == t.home && t.unprepared {
+			continue
 		}
+		t.r.workers.Go(&wg, func() {
+			if err := prepare(ctx, p); err != nil {
+				once.Do(func() { failed = err })
+				cancel(failed)
+			}
+		})
 	}
-	return missing, g.Wait()
+	wg.Wait()
+	return failed
 }
 
 // guard returns what goes with a step that uses leases, nil where nobody's rights matter.

@@ -129,7 +129,6 @@ func (r *Replica) asksLocked() bool {
 
 // awaitTurn waits for a turn, and uses it if that is still wanted then.
 func (r *Replica) awaitTurn() {
-	defer r.wg.Done()
 	turn := r.host.turns.take(r.ctx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -174,12 +173,11 @@ func (r *Replica) askLocked(turn turn) {
 // held, and the replica must serve, which the numbers are for.
 func (r *Replica) attemptLocked(a *ask, pause time.Duration) {
 	a.answered = make(chan struct{})
-	r.wg.Add(1)
-	go r.attempt(a, Leading{r.shardID, r.serving}, pause)
+	by := Leading{r.shardID, r.serving}
+	r.host.workers.Go(&r.wg, func() { r.attempt(a, by, pause) })
 }
 
 func (r *Replica) attempt(a *ask, by Leading, pause time.Duration) {
-	defer r.wg.Done()
 	if pause > 0 {
 		r.mu.Lock()
 		changed := r.changed

@@ -26,20 +26,19 @@ import (
 func (r *Replica) Forward(ctx context.Context, send func(context.Context, CommandID, uint64) error) (any, error) {
 	id := r.host.nextID()
 	done := make(chan Outcome, 1)
-	term, err := r.expect(id, func(o Outcome) { done <- o })
-	if err != nil {
-		return nil, err
-	}
-	defer r.forget(id)
 	// The leader's answer may come after the result, and is then not waited for.
 	sending, cancel := context.WithCancel(r.ctx)
 	sent := make(chan error, 1)
-	go func() {
-		defer r.wg.Done()
+	err := r.expect(id, func(o Outcome) { done <- o }, func(term uint64) {
 		defer cancel()
 		r.Stall("aimed")
 		sent <- send(sending, id, term)
-	}()
+	})
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	defer r.forget(id)
 	for {
 		select {
 		case o := <-done:
@@ -48,7 +47,6 @@ func (r *Replica) Forward(ctx context.Context, send func(context.Context, Comman
 			if err != nil && !unknown(err) {
 				return nil, err
 			}
-			sent = nil
 		case <-ctx.Done():
 			cancel()
 			r.observer.ProposalFailed()
@@ -64,23 +62,23 @@ func unknown(err error) bool {
 }
 
 // expect has settled hear what becomes of a command that this node hands to the
-// leader on another, and returns the term at which to aim it. The goroutine that hands
-// it over counts as the replica's.
-func (r *Replica) expect(id CommandID, settled func(Outcome)) (term uint64, err error) {
+// leader on another, and starts send, as a goroutine of the replica, with the term at which to aim it.
+func (r *Replica) expect(id CommandID, settled func(Outcome), send func(term uint64)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.closed:
-		return 0, ErrStopped
+		return ErrStopped
 	case r.known.ReplicaID == 0, r.known.ReplicaID == r.replicaID, r.known.Term < r.begun:
-		return 0, ErrNotLeader
+		return ErrNotLeader
 	}
 	if r.expected == nil {
 		r.expected = make(map[uint64]*call)
 	}
-	r.wg.Add(1)
-	r.expected[id.Sequence] = &call{Proposal: Proposal{Term: r.known.Term}, settled: settled}
-	return r.known.Term, nil
+	term := r.known.Term
+	r.expected[id.Sequence] = &call{Proposal: Proposal{Term: term}, settled: settled}
+	r.host.workers.Go(&r.wg, func() { send(term) })
+	return nil
 }
 
 // forget ends an expectation.

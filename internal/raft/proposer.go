@@ -156,14 +156,12 @@ func (r *Replica) proposeLocked() {
 	}
 	if !r.closed {
 		r.proposing = true
-		r.wg.Add(1)
-		go r.proposer()
+		r.host.workers.Go(&r.wg, r.proposer)
 	}
 }
 
 // proposer runs until nothing waits and nothing is under way.
 func (r *Replica) proposer() {
-	defer r.wg.Done()
 	var succeeded *flight // the last batch in doubt that was given a successor
 	for {
 		r.mu.Lock()
@@ -174,8 +172,7 @@ func (r *Replica) proposer() {
 				r.useTurnLocked(turn)
 			} else {
 				r.awaitingTurn = true
-				r.wg.Add(1)
-				go r.awaitTurn()
+				r.host.workers.Go(&r.wg, r.awaitTurn)
 			}
 			r.mu.Unlock()
 		case term != 0 && !r.held && r.roomLocked() && (len(r.ready) > 0 || r.announced != nil || dueIn(r.queue) == 0):

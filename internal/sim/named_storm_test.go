@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"runtime/pprof"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -32,7 +34,7 @@ func TestStormOverTheSameKeys(t *testing.T) {
 		})
 		names := []string{"a/x", "b/x", "c/x", "d/x"}
 		synctest.Wait()
-		before := runtime.NumGoroutine()
+		before := busyGoroutines()
 		var mu sync.Mutex
 		var worst time.Duration
 		began := time.Now()
@@ -62,7 +64,7 @@ func TestStormOverTheSameKeys(t *testing.T) {
 		}
 		c.unheld(t)
 		synctest.Wait()
-		if after := runtime.NumGoroutine(); after > before+clients/2 {
+		if after := busyGoroutines(); after > before+clients/2 {
 			t.Errorf("%d goroutines, %d before", after, before)
 		}
 		found, _ := c.node(1).read(t, "a/", "e")
@@ -107,4 +109,11 @@ func TestLineOfWaitersIsBounded(t *testing.T) {
 			t.Errorf("%d of %d puts were turned away, and b/x has version %d", many, len(puts), found["b/x"].Version)
 		}
 	})
+}
+
+// busyGoroutines counts the goroutines but those that a pool keeps for the next function, which it bounds itself.
+func busyGoroutines() int {
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a builder takes everything
+	return runtime.NumGoroutine() - strings.Count(stacks.String(), "]:\ngithub.com/latchkey-db/latchkey/internal/workers.(*Pool).work(")
 }
