@@ -235,17 +235,6 @@ func (r *Router) newWide(req *pb.TxnRequest) (*wide, error) {
 	return t, nil
 }
 
-// chooseHome makes the first participant the home that may be written, or that need not be prepared if there
-// is one.
-func (t *wide) chooseHome() {
-	for _, p := range t.participants {
-		puts := t.r.PreparesLess() && len(p.reads) == 0 && p.puts == len(p.writes)
-		if len(p.writes) > 0 && (t.home == nil || puts && !t.unprepared) {
-			t.home, t.unprepared = p.d, puts
-		}
-	}
-}
-
 // participant returns that of a shard, a new one if there is none.
 func (t *coordinated) participant(d *shard.Data) *participant {
 	at := slices.IndexFunc(t.participants, func(p participant) bool { return p.d == d })

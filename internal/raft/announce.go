@@ -12,7 +12,8 @@ import "slices"
 //     a leader of before might still, by the oracle's word (together.go), promise the number
 //     that is announced, which another shard asks for. So what comes before the oracle has answered in the
 //     term asks for a number to carry.
-//   - Such commands take turns as those with numbers do (turns.go), or go with a batch that goes anyhow.
+//   - Such commands take turns as those with numbers do (turns.go), or go with a batch that goes anyhow: of
+//     their shard, or of another in the same step (gather.go).
 
 // count returns how many numbers of a request a call takes, if it comes to that.
 func (c *call) count() int {

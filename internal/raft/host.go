@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -95,6 +96,8 @@ type Host struct {
 
 	// turns are those of the batches with numbers.
 	turns turns
+	// gatherer proposes the batches that announce numbers.
+	gatherer gatherer
 	// workers run what replicas start for each command or batch.
 	workers workers.Pool
 
@@ -129,6 +132,7 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 		events:   newEventQueue(),
 		origin:   binary.BigEndian.Uint64(seed[:]),
 		turns:    newTurns(),
+		gatherer: gatherer{yield: runtime.Gosched},
 		stop:     make(chan struct{}),
 		replicas: make(map[uint64]*Replica),
 		early:    make(map[uint64]Leader),

@@ -167,6 +167,9 @@ func (r *Replica) proposer() {
 		r.mu.Lock()
 		term := r.serving
 		switch {
+		case r.announcesLocked() && r.host.gatherer.gathering():
+			r.useTurnLocked(turn{})
+			r.mu.Unlock()
 		case r.wantsTurnLocked() && !r.awaitingTurn:
 			if turn, ok := r.host.turns.try(); ok {
 				r.useTurnLocked(turn)
@@ -313,7 +316,7 @@ func (r *Replica) send(f *flight, wanted bool) {
 	}
 	r.Stall("propose")
 	entry := appendBatchHeader(make([]byte, 0, len(body)+32), header)
-	rs, err := r.nh.Propose(r.session, append(entry, body...), r.host.attempt())
+	rs, err := r.proposeEntry(append(entry, body...), calls)
 	r.mu.Lock()
 	if err == nil {
 		f.state, f.applied = rs, rs.AppliedC()
@@ -326,6 +329,17 @@ func (r *Replica) send(f *flight, wanted bool) {
 		settleAll(f.calls, ErrNotApplied)
 	}
 	r.log.Debug("batch refused", slog.Uint64("shard", r.shardID), slog.Any("error", err))
+}
+
+// proposeEntry hands the entry of calls to dragonboat; with those of other shards, if they announce numbers (gather.go).
+func (r *Replica) proposeEntry(entry []byte, calls []*call) (rs *dragonboat.RequestState, err error) {
+	propose := func() { rs, err = r.nh.Propose(r.session, entry, r.host.attempt()) }
+	if len(calls) > 0 && calls[0].Announces {
+		r.host.gatherer.run(propose)
+	} else {
+		propose()
+	}
+	return rs, err
 }
 
 // encode returns the calls that are still wanted and their commands, with numbers if some call has one.

@@ -26,7 +26,7 @@ type turns chan struct{}
 
 func newTurns() turns { return make(turns, max(minTurns, runtime.GOMAXPROCS(0))) }
 
-// turn is a batch's; the zero value is that of one which has waited for long enough.
+// turn is a batch's; the zero value is that of one which has waited for long enough, or goes with another's.
 type turn struct{ of turns }
 
 // try takes a turn if there is one.

@@ -46,3 +46,23 @@ func TestPutsBehindAPrepare(t *testing.T) {
 		}
 	})
 }
+
+// Of three shards that are only put to, two have their leaders on one node. These are prepared, in one step
+// there, and the third is the home.
+func TestHomeIsTheShardThatIsLedAlone(t *testing.T) {
+	coordinated(t, func(c *cluster) {
+		t := c.tb
+		c.place(shardC, c.nodes[1])
+		c.delayStep(shardB, 1, 200*time.Millisecond)
+		txn := c.node(1).txn(t.Context(), puts("a/x", "b/x", "c/x"))
+		time.Sleep(100 * time.Millisecond)
+		if a, other := c.held("a/x"), c.held("c/x"); !a || !other {
+			t.Errorf("a/x is held: %v, c/x: %v; want both", a, other)
+		}
+		resp, err := txn.wait()
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.wholly(t, resp.Header.Revision)
+	})
+}

@@ -1,0 +1,34 @@
+package router
+
+// chooseHome chooses the home among the participants that may be written: the first, unless some need not be
+// prepared. Of these it is the first whose leader's node leads the fewest participants: the Prepares of shards
+// that one node leads share fsyncs and messages, so that leaving one out saves most where it would be alone.
+func (t *wide) chooseHome() {
+	leads := make(map[uint64]int)
+	for _, p := range t.participants {
+		leads[t.leaderNode(&p)]++
+	}
+	fewest := 0
+	for _, p := range t.participants {
+		if len(p.writes) == 0 {
+			continue
+		}
+		if t.home == nil {
+			t.home = p.d
+		}
+		if !t.r.PreparesLess() || len(p.reads) > 0 || p.puts != len(p.writes) {
+			continue
+		}
+		if n := leads[t.leaderNode(&p)]; !t.unprepared || n < fewest {
+			t.home, t.unprepared, fewest = p.d, true, n
+		}
+	}
+}
+
+// leaderNode returns the node that leads a participant, 0 if that is this one or is not known.
+func (t *wide) leaderNode(p *participant) uint64 {
+	if t.r.leaders == nil {
+		return 0
+	}
+	return t.r.leaders.At(p.d.Replica().ShardID())
+}
