@@ -54,7 +54,9 @@ func (l layout) holdBounds() *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: l.start(spaceHolds), UpperBound: l.start(spaceHolds + 1)}
 }
 
-func (l layout) hold(id string) []byte { return append(l.start(spaceHolds), id...) }
+func (l layout) hold(id string) []byte {
+	return slices.Concat(l.prefix, []byte{spaceHolds}, []byte(id))
+}
 
 func (l layout) meta(name string) []byte { return append(l.start(spaceMeta), name...) }
 

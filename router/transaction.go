@@ -435,7 +435,7 @@ func (t *coordinated) take(ctx context.Context, d *shard.Data, s *shard.Step, g 
 
 // open returns a view of the state that is held.
 func (t *coordinated) open() *view {
-	l := &view{r: t.r, compacted: t.r.system.State().Order.Compacted}
+	l := &view{r: t.r, compacted: t.r.system.State().Order.Compacted, views: make([]opened, 0, len(t.participants))}
 	for _, p := range t.participants {
 		v := p.d.Store().View()
 		v.Forget(l.compacted)

@@ -57,6 +57,9 @@ func comparesIn(d *shard.Data) func(context.Context, *pb.TxnRequest) (succeeds, 
 // compares evaluates what the transaction compares on what this node has of its shards, each as
 // it is.
 func (t *wide) compares(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
+	if len(req.Compare) == 0 {
+		return true, true
+	}
 	l := t.open()
 	defer l.close()
 	p, err := l.startLook(ctx, unknownRev).plan(&pb.TxnRequest{Compare: req.Compare})

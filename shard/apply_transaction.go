@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
-	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -94,9 +93,8 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 	if err := r.prepareEnd(&p); err != nil {
 		return nil, err
 	}
-	named := append(append([]keys.Span(nil), p.Reads...), p.Writes...)
 	switch {
-	case !r.owns(named):
+	case !r.owns(p.Reads), !r.owns(p.Writes):
 		return nil, errNotOwned
 	case r.w.Meets(p.Reads, p.Writes):
 		return nil, errHeld
@@ -142,7 +140,7 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 		return nil, err
 	}
 	var mine []mvcc.Placed
-	var others []commit.Share
+	others := d.Shares[:0]
 	for _, s := range d.Shares {
 		if s.ShardID != r.d.replica.ShardID() {
 			others = append(others, s)

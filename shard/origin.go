@@ -141,7 +141,7 @@ func appendStep(dst []byte, s *Step) []byte {
 	if s.Patient {
 		patient = 1
 	}
-	return append(append(dst, patient), s.payload()...)
+	return s.append(append(dst, patient))
 }
 
 // cutStep reads what appendStep wrote.

@@ -30,7 +30,7 @@ type Step struct {
 	Patient bool
 }
 
-// kind and payload are the command's, without what goes before.
+// kind is that of the step's command.
 func (s *Step) kind() Kind {
 	if s.Prepare != nil {
 		return kindPrepare
@@ -38,11 +38,12 @@ func (s *Step) kind() Kind {
 	return kindDecide
 }
 
-func (s *Step) payload() []byte {
+// append writes the step's message behind dst.
+func (s *Step) append(dst []byte) []byte {
 	if s.Prepare != nil {
-		return s.Prepare.Append(nil)
+		return s.Prepare.Append(dst)
 	}
-	return s.Decision.Append(nil)
+	return s.Decision.Append(dst)
 }
 
 // Take has the shard take a step of a transaction. It returns a commit.Prepared or a
@@ -80,7 +81,7 @@ func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o 
 		if h, ok := d.transactions.Held(s.Decision.ID); ok && !h.End.IsZero() {
 			p.Writes.Unknown = true
 		}
-		p.Payload = append(appendChecks(nil, g, nil), s.payload()...)
+		p.Payload = s.append(appendChecks(nil, g, nil))
 		return d.replica.Decide(ctx, p)
 	}
 	prepare := kindPrepare
@@ -101,7 +102,7 @@ func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o 
 		return d.Shape().Owned.Covers(keys.LeasePositions(id)) || d.leases.Holds(id)
 	})
 	return d.attachOnce(ctx, p, foreign, func(v []verdict) (Kind, []byte) {
-		return prepare, append(appendChecks(nil, g, v), s.payload()...)
+		return prepare, s.append(appendChecks(nil, g, v))
 	})
 }
 

@@ -20,7 +20,7 @@ type ID struct {
 const idLen = 24
 
 // Key returns the id as bytes that sort by node, then as the node drew them.
-func (id ID) Key() string { return string(id.append(nil)) }
+func (id ID) Key() string { return string(id.append(make([]byte, 0, idLen))) }
 
 func (id ID) append(dst []byte) []byte {
 	for _, v := range []uint64{id.Node, id.Boot, id.Counter} {

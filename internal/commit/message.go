@@ -22,6 +22,9 @@ const (
 	unpreparedForm byte = 3
 )
 
+// usualLen is room for a message or record with a key or two, operations apart. Longer ones grow.
+const usualLen = 192
+
 // Prepare has a participant hold keys for a transaction.
 type Prepare struct {
 	ID  ID
@@ -71,7 +74,7 @@ type Prepared struct {
 
 // Append writes the message behind dst.
 func (p *Prepare) Append(dst []byte) []byte {
-	dst = p.ID.append(append(dst, p.End.form()))
+	dst = p.ID.append(append(slices.Grow(dst, usualLen), p.End.form()))
 	dst = p.Age.First.append(binary.AppendVarint(dst, p.Age.Rev))
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, p.Open), p.Home)
 	dst = keys.AppendSet(keys.AppendSet(dst, p.Reads), p.Writes)
@@ -108,7 +111,7 @@ func EncodeOps(list []mvcc.Placed) Ops {
 	if len(list) == 0 {
 		return nil
 	}
-	b := binary.AppendUvarint(nil, uint64(len(list)))
+	b := binary.AppendUvarint(make([]byte, 0, usualLen), uint64(len(list)))
 	for _, o := range list {
 		b = binary.AppendUvarint(b, uint64(o.Place))
 		b = binary.AppendUvarint(b, uint64(proto.Size(o.Op)))
@@ -158,6 +161,7 @@ type Decision struct {
 
 // Append writes the message behind dst.
 func (d *Decision) Append(dst []byte) []byte {
+	dst = slices.Grow(dst, usualLen+sharesLen(d.Shares))
 	if d.Open == 0 {
 		dst = d.ID.append(append(dst, messageForm))
 	} else {
@@ -192,7 +196,11 @@ type Finish struct {
 
 // AppendFinishes writes messages behind dst.
 func AppendFinishes(dst []byte, list []Finish) []byte {
-	dst = binary.AppendUvarint(append(dst, messageForm), uint64(len(list)))
+	n := 1 + binary.MaxVarintLen64
+	for i := range list {
+		n += idLen + binary.MaxVarintLen64 + max(len(list[i].Ops), 1)
+	}
+	dst = binary.AppendUvarint(append(slices.Grow(dst, n), messageForm), uint64(len(list)))
 	for i := range list {
 		dst = binary.AppendVarint(list[i].ID.append(dst), list[i].Rev)
 		dst = appendOps(dst, list[i].Ops)
@@ -235,8 +243,17 @@ type Outcome struct {
 	Rev int64
 }
 
+// sharesLen bounds what appendShares writes.
+func sharesLen(shares []Share) int {
+	n := binary.MaxVarintLen64
+	for _, s := range shares {
+		n += binary.MaxVarintLen64 + max(len(s.Ops), 1)
+	}
+	return n
+}
+
 func appendShares(dst []byte, shares []Share) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(shares)))
+	dst = binary.AppendUvarint(slices.Grow(dst, sharesLen(shares)), uint64(len(shares)))
 	for _, s := range shares {
 		dst = appendOps(binary.AppendUvarint(dst, s.ShardID), s.Ops)
 	}

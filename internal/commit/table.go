@@ -278,7 +278,7 @@ func (t *Table) AllCommitted() map[ID]Committed {
 // the open one.
 func (t *Table) Hold(b *pebble.Batch, p *Prepare) error {
 	h := Held{Age: p.Age, Home: p.Home, Leases: p.Leases, End: p.End}
-	v := h.Age.First.append(binary.AppendVarint([]byte{h.End.form()}, h.Age.Rev))
+	v := h.Age.First.append(binary.AppendVarint(append(make([]byte, 0, usualLen), h.End.form()), h.Age.Rev))
 	v = appendEnd(appendLeases(binary.AppendUvarint(v, h.Home), h.Leases), h.End)
 	if err := b.Set(t.key(kindHeld, p.ID), v, nil); err != nil {
 		return err
@@ -386,5 +386,5 @@ func (t *Table) Forget(b *pebble.Batch, id ID) error {
 }
 
 func (t *Table) key(kind byte, id ID) []byte {
-	return id.append(append(slices.Clone(t.prefix), kind))
+	return id.append(append(append(make([]byte, 0, len(t.prefix)+1+idLen), t.prefix...), kind))
 }

@@ -14,7 +14,7 @@ const (
 
 // Position returns the position of a user's key. Order is kept.
 func Position(key []byte) []byte {
-	return append([]byte{keySection}, key...)
+	return append(append(make([]byte, 0, 1+len(key)), keySection), key...)
 }
 
 // EndPosition returns the position behind the users' keys below end; an empty

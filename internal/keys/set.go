@@ -18,7 +18,10 @@ type Set []Span
 func NewSet(spans ...Span) Set {
 	sorted := slices.DeleteFunc(slices.Clone(spans), Span.Empty)
 	slices.SortFunc(sorted, func(a, b Span) int { return bytes.Compare(a.Start, b.Start) })
-	var s Set
+	if len(sorted) == 0 {
+		return nil
+	}
+	s := Set(sorted[:0])
 	for _, next := range sorted {
 		if n := len(s); n > 0 && (s[n-1].Unbounded() || bytes.Compare(next.Start, s[n-1].End) <= 0) {
 			if compareEnds(next.End, s[n-1].End) > 0 {
@@ -61,7 +64,11 @@ func (s Set) Overlaps(span Span) bool {
 
 // AppendSet appends the encoding of s to dst and returns the result.
 func AppendSet(dst []byte, s Set) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(s)))
+	n := 1
+	for _, span := range s {
+		n += EscapedLen(span.Start) + EscapedLen(span.End)
+	}
+	dst = binary.AppendUvarint(slices.Grow(dst, n), uint64(len(s)))
 	for _, span := range s {
 		dst = AppendEscaped(dst, span.Start)
 		dst = AppendEscaped(dst, span.End)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"sync"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -253,5 +254,5 @@ func (g *registry) Resolve(shardID, replicaID uint64) (string, string, error) {
 	if !ok {
 		return "", "", fmt.Errorf("no address of host %s", target)
 	}
-	return addr, fmt.Sprintf("%s-%d", addr, shardID%max(g.streams, 1)), nil
+	return addr, addr + "-" + strconv.FormatUint(shardID%max(g.streams, 1), 10), nil
 }
