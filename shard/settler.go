@@ -51,9 +51,10 @@ type settling struct {
 	// left counts the lanes that a transaction is in.
 	left map[commit.ID]int
 	// gone are the transactions that all have finished; forgetting says that some are being
-	// forgotten.
+	// forgotten. awaited counts them from the first up to the last that is the end of a lease.
 	gone       []commit.ID
 	forgetting bool
+	awaited    int
 	// doubts count the ticks for which transactions have held keys; asking are those that
 	// are being asked about.
 	doubts map[commit.ID]int
@@ -228,27 +229,29 @@ func (s *settler) finished(t *settling, l *finishes, n int) {
 	if s.term != t {
 		return
 	}
-	awaited := false
 	for _, f := range l.list[:n] {
 		if t.left[f.ID]--; t.left[f.ID] == 0 {
 			delete(t.left, f.ID)
 			t.gone = append(t.gone, f.ID)
-			c, _ := s.d.transactions.Committed(f.ID)
-			awaited = awaited || c.Ended != lease.Ref{}
+			if c, _ := s.d.transactions.Committed(f.ID); c.Ended != (lease.Ref{}) {
+				t.awaited = len(t.gone)
+			}
 		}
 	}
 	if l.list = l.list[n:]; len(l.list) == 0 {
 		l.list = nil
 	}
-	if awaited || len(t.gone) >= maxFinishes {
+	if t.forgetsNow() {
 		s.forgetLocked()
 	}
 }
 
-// forgetLocked removes the records of transactions that all have finished. Nobody waits for that but
-// who grants or renews a lease that has ended, and
-// a command for each would cost as much as what it is for: ticks call it, and finished when there
-// are many, or an end of a lease. s.mu must be held.
+// forgetsNow reports whether what all have finished can't wait for the next tick: it is much, or has the end of
+// a lease, for which grants and renewals wait.
+func (t *settling) forgetsNow() bool { return t.awaited > 0 || len(t.gone) >= maxFinishes }
+
+// forgetLocked removes the records of transactions that all have finished. A command for each would cost as much as
+// what it is for: so ticks call it, and others only if forgetsNow. s.mu must be held.
 func (s *settler) forgetLocked() {
 	t := s.term
 	if t.forgetting || len(t.gone) == 0 {
@@ -265,9 +268,15 @@ func (s *settler) forgetLocked() {
 		if t.gone = t.gone[len(ids):]; len(t.gone) == 0 {
 			t.gone = nil
 		}
-		s.forgetLocked()
+		t.awaited = max(0, t.awaited-len(ids))
+		if t.forgetsNow() {
+			s.forgetLocked()
+		}
 	}
 	p := raft.Proposal{Kind: raft.Kind(kindForgetCommitted), Payload: commit.AppendIDs(nil, ids...)}
+	if !t.forgetsNow() {
+		p.Patience = raft.Unawaited
+	}
 	t.forgetting = s.d.replica.SubmitLater(p, nil, settled) == nil
 }
 
