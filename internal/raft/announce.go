@@ -23,9 +23,11 @@ func (c *call) count() int {
 	return c.Numbers
 }
 
-// announcesLocked reports whether commands that announce numbers wait for a turn. r.mu must be held.
+// announcesLocked reports whether commands that announce numbers wait for a turn. They need none where a batch with numbers
+// is about to go, and lose nothing by it if the oracle is out of reach: their senders need it next. r.mu must be held.
 func (r *Replica) announcesLocked() bool {
-	return r.serving != 0 && !r.held && len(r.announcing) > 0 && r.announced == nil
+	return r.serving != 0 && !r.held && len(r.announcing) > 0 && r.announced == nil &&
+		len(r.asks)+len(r.ready) == 0 && !r.asksLocked()
 }
 
 // takeAnnouncingLocked takes the commands that announce numbers, as far as there is room. r.mu must be held.

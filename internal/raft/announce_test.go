@@ -58,3 +58,47 @@ func TestAnnouncedNumbersAreNotAskedFor(t *testing.T) {
 		}
 	})
 }
+
+// A command that announces a number and comes while another waits for its own goes in one entry with that. If that is
+// given up, it goes alone.
+func TestAnnouncingGoesWithNumbers(t *testing.T) {
+	for name, answers := range map[string]bool{"the oracle answers": true, "the other is given up": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				oracle := &stuck{counter: counter{last: 1}}
+				c := makeCluster(t, 3, cluster{oracle: oracle})
+				defer c.close()
+				a, _ := c.leader(0)
+				if err := a.announceOnce("x"); err != nil {
+					t.Fatal(err)
+				}
+				before := a.r.Applied()
+				oracle.stands.Store(true)
+				ctx, giveUp := context.WithCancel(t.Context())
+				defer giveUp()
+				var wg sync.WaitGroup
+				wg.Go(func() {
+					if _, err := a.r.Submit(ctx, Proposal{Kind: kindAdd, Payload: []byte("y"), Numbers: 1}); (err == nil) != answers {
+						t.Errorf("the command with a number: %v", err)
+					}
+				})
+				synctest.Wait()
+				wg.Go(func() {
+					if err := a.announceOnce("x"); err != nil {
+						t.Error(err)
+					}
+				})
+				synctest.Wait()
+				if answers {
+					oracle.stands.Store(false)
+				} else {
+					giveUp()
+				}
+				wg.Wait()
+				if n := a.r.Applied() - before; n != 1 {
+					t.Errorf("%d entries, want one", n)
+				}
+			})
+		})
+	}
+}

@@ -140,7 +140,7 @@ func (r *Replica) awaitTurn() {
 // wantsTurnLocked reports whether there is something to do that takes a turn. r.mu must be held.
 func (r *Replica) wantsTurnLocked() bool { return r.asksLocked() || r.announcesLocked() }
 
-// useTurnLocked gives a turn to what goes without a request first, or has numbers be asked for. r.mu
+// useTurnLocked gives a turn to what announces numbers, or has numbers be asked for. r.mu
 // must be held.
 func (r *Replica) useTurnLocked(turn turn) {
 	switch {
