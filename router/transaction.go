@@ -162,8 +162,9 @@ type coordinated struct {
 	end commit.End
 	age commit.Age
 	// first is the participant that is prepared before the others, nil if none is: an older
-	// transaction held keys of it, or it had no leader.
-	first *shard.Data
+	// transaction held keys of it, or a step was overdue there. overdue counts the attempts that ended so.
+	first   *shard.Data
+	overdue int
 }
 
 // wide is a client's transaction over several shards.
@@ -327,92 +328,6 @@ func (t *wide) missesMore(missing map[int64]bool) (more bool) {
 	return more
 }
 
-// prepare has all participants hold the transaction's keys, and returns the leases that don't
-// exist. After an error the keys are given back.
-func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (missing map[int64]bool, err error) {
-	defer func() {
-		if err != nil {
-			t.giveUp(id, false)
-		}
-	}()
-	missing = make(map[int64]bool)
-	var mu sync.Mutex
-	prepare := func(ctx context.Context, p *participant, patient bool) error {
-		step := &shard.Step{Patient: patient, Prepare: &commit.Prepare{
-			ID: id, Age: t.age, Open: open, Home: t.home.Replica().ShardID(),
-			Reads: keys.NewSet(p.reads...), Writes: keys.NewSet(p.writes...), Leases: p.leases, End: t.end,
-		}}
-		result, err := t.take(ctx, p.d, step, t.guard(p.leases...))
-		switch {
-		case err == nil:
-		case errors.Is(err, shard.ErrYounger):
-			mu.Lock()
-			defer mu.Unlock()
-			t.first = p.d
-			return errAgain
-		case errors.Is(err, shard.ErrAborted), errors.Is(err, raft.ErrTimeout) && ctx.Err() == nil && !patient:
-			// Whatever became of it, the transaction can't be committed any more.
-			return errAgain
-		default:
-			return err
-		}
-		prepared, ok := result.(commit.Prepared)
-		if !ok {
-			return fmt.Errorf("prepare: the command answered %T", result)
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		for _, id := range prepared.Missing {
-			missing[id] = true
-		}
-		return nil
-	}
-	first := t.takeFirst()
-	if first != nil {
-		if err := prepare(ctx, t.participant(first), true); err != nil {
-			return nil, err
-		}
-	}
-	holding := func(ctx context.Context, p *participant) error {
-		led, cancel := whileLed(ctx, p.d)
-		defer cancel()
-		err := prepare(led, p, false)
-		if err == nil || led.Err() == nil || ctx.Err() != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		t.first = p.d
-		return errAgain
-	}
-	return missing, t.prepareRest(ctx, first, holding)
-}
-
-// prepareRest calls prepare, side by side, for the participants but first that are to be prepared, and waits for
-// all calls. It returns the first error, which ends the context of the others.
-func (t *coordinated) prepareRest(
-	ctx context.Context, first *shard.Data, prepare func(context.Context, *participant) error,
-) (failed error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var wg sync.WaitGroup
-	var once sync.Once
-	for i := range t.participants {
-		p := &t.participants[i]
-		if p.d == first || p.d == t.home && t.unprepared {
-			continue
-		}
-		t.r.workers.Go(&wg, func() {
-			if err := prepare(ctx, p); err != nil {
-				once.Do(func() { failed = err })
-				cancel(failed)
-			}
-		})
-	}
-	wg.Wait()
-	return failed
-}
-
 // guard returns what goes with a step that uses leases, nil where nobody's rights matter.
 func (t *coordinated) guard(leases ...int64) *shard.Guard {
 	if t.end.Decided {
@@ -458,8 +373,19 @@ func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64
 			t.giveUp(d.ID, true)
 		}
 	}()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer t.whenOverdue(ctx, t.home, func() {
+		// The home keeps the outcome while the attempt is open, and only so long does the answer count here.
+		if out, err := t.r.abort(ctx, t.home, d.ID); err == nil && out.Rev == 0 {
+			cancel(errOverdue)
+		}
+	})()
 	result, err := t.take(ctx, t.home, &shard.Step{Decision: d}, t.guard())
 	switch {
+	case errors.Is(err, errOverdue):
+		t.overdue++
+		fallthrough
 	case errors.Is(err, shard.ErrYounger):
 		t.first = t.home
 		return 0, errAgain
@@ -483,15 +409,8 @@ func (t *coordinated) giveUp(id commit.ID, perhapsDecided bool) {
 	_ = t.r.running.run(func(ctx context.Context) {
 		ctx, cancel := t.r.bounded(ctx)
 		defer cancel()
-		abort := func(d *shard.Data) (out commit.Outcome, err error) {
-			err = t.r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
-				out, err = l.Abort(ctx, id)
-				return err
-			})
-			return out, err
-		}
 		if perhapsDecided {
-			if out, err := abort(home); err != nil || out.Rev != 0 {
+			if out, err := t.r.abort(ctx, home, id); err != nil || out.Rev != 0 {
 				return
 			}
 		}
@@ -499,10 +418,19 @@ func (t *coordinated) giveUp(id commit.ID, perhapsDecided bool) {
 		defer wg.Wait()
 		for _, p := range participants {
 			if p.d != home || !perhapsDecided {
-				wg.Go(func() { _, _ = abort(p.d) })
+				wg.Go(func() { _, _ = t.r.abort(ctx, p.d, id) })
 			}
 		}
 	})
+}
+
+// abort has a participant abort an attempt, and returns what became of it there.
+func (r *Router) abort(ctx context.Context, d *shard.Data, id commit.ID) (out commit.Outcome, err error) {
+	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
+		out, err = l.Abort(ctx, id)
+		return err
+	})
+	return out, err
 }
 
 // Finish has a shard make the changes of transactions that are committed.

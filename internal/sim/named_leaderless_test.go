@@ -57,7 +57,7 @@ func TestHomeLosesItsLeaderBeforeTheDecision(t *testing.T) {
 	for name, req := range map[string]*pb.TxnRequest{"prepared": putBoth("1"), "unprepared": puts("a/x", "b/x")} {
 		t.Run(name, func(t *testing.T) {
 			coordinated(t, func(c *cluster) {
-				const late, letGo = time.Second, 1200 * time.Millisecond
+				const late, letGo = 800 * time.Millisecond, 1200 * time.Millisecond
 				t := c.tb
 				c.delayStep(shardB, 1, late)
 				began := time.Now()

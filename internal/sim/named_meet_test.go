@@ -83,7 +83,12 @@ func TestLeaseThatCouldNotEndIsRenewed(t *testing.T) {
 		if err := p.attach(t, "a/x", id); err != nil {
 			t.Fatal(err)
 		}
-		c.delayStep(shardA, 2, 2300*time.Millisecond)
+		c.script(func(k call, n int) interference {
+			if k.step(shardA) && n == 2 || k.name == "Abort" {
+				return interference{before: 2300 * time.Millisecond}
+			}
+			return interference{}
+		})
 		req := putBoth("1")
 		req.Success[0].GetRequestPut().IgnoreLease = true
 		txn := c.node(1).txn(t.Context(), req)

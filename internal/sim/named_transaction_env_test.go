@@ -173,14 +173,17 @@ func (c *cluster) delayStep(shard uint64, n int, by time.Duration) {
 	})
 }
 
-// delayStepOfUnreachable is delayStep of a coordinator that nobody can ask.
-func (c *cluster) delayStepOfUnreachable(shard uint64, n int, by time.Duration) {
+// lateStep is longer than a home takes to abort, and shorter than a coordinator waits: a step that it gives up never arrives here.
+const lateStep = 900 * time.Millisecond
+
+// delayStepOfUnreachable is delayStep, by lateStep, of a coordinator that nobody can ask.
+func (c *cluster) delayStepOfUnreachable(shard uint64, n int) {
 	c.script(func(k call, made int) interference {
 		switch {
 		case k.name == "Open":
 			return interference{refuse: true}
 		case k.step(shard) && made == n:
-			return interference{before: by}
+			return interference{before: lateStep}
 		}
 		return interference{}
 	})

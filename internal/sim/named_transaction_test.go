@@ -75,13 +75,13 @@ func TestNumberIsAskedForBehindEveryPrepare(t *testing.T) {
 func TestDecisionAfterTheAbort(t *testing.T) {
 	coordinated(t, func(c *cluster) {
 		t := c.tb
-		c.delayStepOfUnreachable(shardA, 2, 1500*time.Millisecond)
+		c.delayStepOfUnreachable(shardA, 2)
 		txn := c.node(1).txn(t.Context(), putBoth("1"))
 		time.Sleep(50 * time.Millisecond)
 		if !c.held("a/x") || !c.held("b/x") {
 			c.unshown("it is not prepared")
 		}
-		time.Sleep(1200 * time.Millisecond)
+		time.Sleep(lateStep - 100*time.Millisecond)
 		if c.held("a/x") || c.held("b/x") {
 			c.unshown("it is still held")
 		}
@@ -120,13 +120,13 @@ func TestPrepareAfterTheAbort(t *testing.T) {
 // aborted.
 func (c *cluster) abortedBeforeItsHome(req *pb.TxnRequest) {
 	t := c.tb
-	c.delayStepOfUnreachable(shardA, 1, 1500*time.Millisecond)
+	c.delayStepOfUnreachable(shardA, 1)
 	txn := c.node(1).txn(t.Context(), req)
 	time.Sleep(50 * time.Millisecond)
 	if c.held("a/x") || !c.held("b/x") {
 		c.unshown("it is not prepared at the participant alone")
 	}
-	time.Sleep(1200 * time.Millisecond)
+	time.Sleep(lateStep - 100*time.Millisecond)
 	if c.held("b/x") {
 		c.unshown("it is still held")
 	}

@@ -1,0 +1,86 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// A transaction does not wait for long with keys in hand, whatever it waits for: a leader, a message that was lost, another
+// transaction, a lease, this node's own replica. When a step is overdue it gives the keys back, and its next attempt
+// waits at that shard before it holds any. Behind a decision that was sent that takes the home, which alone knows the outcome.
+
+const (
+	// firstPatience is how long a step may take at a shard that answers at once. It doubles each time that a step of
+	// the transaction is overdue, so that one whose steps are slow ends, too.
+	firstPatience = time.Second
+	maxDoublings  = 5
+	// maxLeaderless is for how long a decision waits for the home to have a leader.
+	maxLeaderless = 500 * time.Millisecond
+)
+
+// errOverdue ends the context of a step that is given up.
+var errOverdue = errors.New("the step of the transaction is overdue")
+
+// whenOverdue calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
+// ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.
+func (t *coordinated) whenOverdue(ctx context.Context, d *shard.Data, fn func()) (stop func() bool) {
+	return time.AfterFunc(firstPatience<<min(t.overdue, maxDoublings), func() {
+		select {
+		case <-time.After(2 * t.r.answerTime(ctx, d)):
+			if ctx.Err() == nil {
+				fn()
+			}
+		case <-ctx.Done():
+		}
+	}).Stop
+}
+
+// answerTime has the leader of d prove that it leads, and returns how long that took: a way there and back, and
+// one to its followers. It returns 0 if there is no leader, or none that does so in the time that two answers may take.
+func (r *Router) answerTime(ctx context.Context, d *shard.Data) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, 2*d.Replica().AnswerTimeout())
+	defer cancel()
+	known, over := d.Replica().LeaderUntil()
+	defer context.AfterFunc(over, cancel)()
+	l, ok := r.caller(d).Leader()
+	if !ok || known.ReplicaID == 0 {
+		return 0
+	}
+	began := time.Now()
+	if _, err := l.Confirm(ctx); err != nil {
+		return 0
+	}
+	return time.Since(began)
+}
+
+// leaderless reports whether this node knows no leader of d.
+func leaderless(d *shard.Data) bool { return d.Replica().Leader().ReplicaID == 0 }
+
+// takeFirst returns the participant that this attempt prepares before the others, nil if all go side by
+// side: one without a leader, or else the one at which the attempt before gave up. That one is prepared
+// also if it is the home.
+func (t *coordinated) takeFirst() (first *shard.Data) {
+	first, t.first = t.first, nil
+	for _, p := range t.participants {
+		if leaderless(p.d) {
+			first = p.d
+			break
+		}
+	}
+	t.unprepared = t.unprepared && first != t.home
+	return first
+}
+
+// homeIsLed waits until this node knows a leader of the home, to send the decision to. It returns false
+// where that takes too long for the keys that are held, or ctx ends.
+func (t *coordinated) homeIsLed(ctx context.Context) bool {
+	if !leaderless(t.home) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxLeaderless)
+	defer cancel()
+	return t.home.Replica().AwaitLeader(ctx) == nil
+}
