@@ -13,10 +13,8 @@ import (
 // waits at that shard before it holds any. Behind a decision that was sent that takes the home, which alone knows the outcome.
 
 const (
-	// firstPatience is how long a step may take at a shard that answers at once. It doubles each time that a step of
-	// the transaction is overdue, so that one whose steps are slow ends, too.
+	// firstPatience is how long a step may take at a shard that answers at once.
 	firstPatience = time.Second
-	maxDoublings  = 5
 	// maxLeaderless is for how long a decision waits for the home to have a leader.
 	maxLeaderless = 500 * time.Millisecond
 )
@@ -27,7 +25,7 @@ var errOverdue = errors.New("the step of the transaction is overdue")
 // whenOverdue calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
 // ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.
 func (t *coordinated) whenOverdue(ctx context.Context, d *shard.Data, fn func()) (stop func() bool) {
-	return time.AfterFunc(firstPatience<<min(t.overdue, maxDoublings), func() {
+	return time.AfterFunc(t.patience, func() {
 		select {
 		case <-time.After(2 * t.r.answerTime(ctx, d)):
 			if ctx.Err() == nil {
@@ -36,6 +34,12 @@ func (t *coordinated) whenOverdue(ctx context.Context, d *shard.Data, fn func())
 		case <-ctx.Done():
 		}
 	}).Stop
+}
+
+// allowFor gives the steps to come twice the time that one has taken, up to that of a call, so that a transaction whose
+// steps are slow ends, too.
+func (t *coordinated) allowFor(took time.Duration) {
+	t.patience = max(t.patience, min(2*took, t.r.timeout))
 }
 
 // answerTime has the leader of d prove that it leads, and returns how long that took: a way there and back, and

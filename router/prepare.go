@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
@@ -42,15 +43,23 @@ func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (m
 	return p.missing, err
 }
 
-// prepareFirst prepares a participant while nothing is held, however long that takes.
+// prepareFirst prepares a participant while nothing is held: that step is never overdue.
 func (p *preparation) prepareFirst(ctx context.Context, d *shard.Data) error {
-	if p.overdue > 0 {
-		// If it is this node's replica that lags, the keys are not to be held while it catches up.
-		if err := p.r.confirm(ctx, d); err != nil {
-			return err
-		}
+	if p.patience == firstPatience {
+		return p.prepareOne(ctx, p.participant(d), true)
 	}
-	return p.prepareOne(ctx, p.participant(d), true)
+	// A step was overdue. If it is this node's replica that lags, no keys are to be held while it catches up.
+	err := p.r.confirm(ctx, d)
+	began := time.Now()
+	if err == nil {
+		err = p.prepareOne(ctx, p.participant(d), true)
+	}
+	if errors.Is(err, raft.ErrTimeout) {
+		p.first = d
+		return errAgain
+	}
+	p.allowFor(time.Since(began))
+	return err
 }
 
 // prepareRest prepares the participants but first that need it, side by side. The first that fails ends the calls of the others.
@@ -80,7 +89,7 @@ func (p *preparation) prepareRest(ctx context.Context, first *shard.Data) error 
 	}
 	switch {
 	case errors.Is(failed.err, errOverdue), errors.Is(failed.err, raft.ErrTimeout):
-		p.overdue++
+		p.allowFor(p.patience)
 	case !errors.Is(failed.err, shard.ErrYounger):
 		return failed.err
 	}

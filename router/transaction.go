@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -162,9 +163,10 @@ type coordinated struct {
 	end commit.End
 	age commit.Age
 	// first is the participant that is prepared before the others, nil if none is: an older
-	// transaction held keys of it, or a step was overdue there. overdue counts the attempts that ended so.
-	first   *shard.Data
-	overdue int
+	// transaction held keys of it, or a step was overdue there.
+	first *shard.Data
+	// patience is how long a step may take while keys are held: firstPatience until one was overdue.
+	patience time.Duration
 }
 
 // wide is a client's transaction over several shards.
@@ -259,7 +261,7 @@ func carryOut[T any](ctx context.Context, t *coordinated, try attempt[T]) (done 
 	if err != nil {
 		return done, err
 	}
-	t.age.Rev = t.r.shown.Load()
+	t.age.Rev, t.patience = t.r.shown.Load(), firstPatience
 	once := func() (T, error) {
 		id, open := t.r.attempts.begin(t.r.self, boot)
 		defer t.r.attempts.end(id)
@@ -384,7 +386,7 @@ func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64
 	result, err := t.take(ctx, t.home, &shard.Step{Decision: d}, t.guard())
 	switch {
 	case errors.Is(err, errOverdue):
-		t.overdue++
+		t.allowFor(t.patience)
 		fallthrough
 	case errors.Is(err, shard.ErrYounger):
 		t.first = t.home

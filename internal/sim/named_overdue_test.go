@@ -98,21 +98,35 @@ func TestOverdueDecisionThatHasCommitted(t *testing.T) {
 	})
 }
 
-// Each decision takes longer than the first may. The transaction takes place all the same.
+// Steps take longer than the first may, at shards that prove at once who leads. The transaction takes place all the same.
 func TestSlowStepsGetMoreTime(t *testing.T) {
-	coordinated(t, func(c *cluster) {
-		c.script(func(k call, n int) interference {
-			if k.step(shardA) && n%2 == 0 {
-				return interference{before: 1500 * time.Millisecond}
-			}
-			return interference{}
+	for name, slow := range map[string]struct {
+		which func(k call, n int) bool
+		by    time.Duration
+	}{
+		"decisions":     {func(k call, n int) bool { return k.step(shardA) && n%2 == 0 }, 1500 * time.Millisecond},
+		"all steps":     {func(k call, _ int) bool { return k.step(shardA) || k.step(shardB) }, 3 * time.Second},
+		"a call's time": {func(k call, n int) bool { return k.step(shardB) && n <= 2 }, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const tick = 100 * time.Millisecond // as a node's by default, and so is the time of a call
+			bubbleOf(t, options{seed: seed(t), splits: fourShards, snapshotEntries: 60, tick: tick}, func(c *cluster) {
+				c.place(shardA, c.nodes[1])
+				c.place(shardB, c.nodes[2])
+				c.script(func(k call, n int) interference {
+					if slow.which(k, n) {
+						return interference{before: slow.by}
+					}
+					return interference{}
+				})
+				resp, err := c.node(1).txn(c.tb.Context(), putBoth("1")).wait()
+				if err != nil {
+					c.tb.Fatal(err)
+				}
+				c.wholly(c.tb, resp.Header.Revision)
+			})
 		})
-		resp, err := c.node(1).txn(c.tb.Context(), putBoth("1")).wait()
-		if err != nil {
-			c.tb.Fatal(err)
-		}
-		c.wholly(c.tb, resp.Header.Revision)
-	})
+	}
 }
 
 // A Prepare waits at a shard that has a leader, for what does not come. What the transaction holds is let go.
