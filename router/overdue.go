@@ -10,11 +10,11 @@ import (
 
 // A transaction does not wait for long with keys in hand, whatever it waits for: a leader, a message that was lost, another
 // transaction, a lease, this node's own replica. When a step is overdue it gives the keys back, and its next attempt
-// waits at that shard before it holds any. Behind a decision that was sent that takes the home, which alone knows the outcome.
+// waits at that shard before it holds any. Once a decision was sent the home has to abort first: it alone knows the outcome.
 
 const (
-	// firstPatience is how long a step may take at a shard that answers at once.
-	firstPatience = time.Second
+	// firstStepTimeout is how long a step may take at a shard that answers at once.
+	firstStepTimeout = time.Second
 	// maxLeaderless is for how long a decision waits for the home to have a leader.
 	maxLeaderless = 500 * time.Millisecond
 )
@@ -25,7 +25,7 @@ var errOverdue = errors.New("the step of the transaction is overdue")
 // whenOverdue calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
 // ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.
 func (t *coordinated) whenOverdue(ctx context.Context, d *shard.Data, fn func()) (stop func() bool) {
-	return time.AfterFunc(t.patience, func() {
+	return time.AfterFunc(t.stepTimeout, func() {
 		select {
 		case <-time.After(2 * t.r.answerTime(ctx, d)):
 			if ctx.Err() == nil {
@@ -39,7 +39,7 @@ func (t *coordinated) whenOverdue(ctx context.Context, d *shard.Data, fn func())
 // allowFor gives the steps to come twice the time that one has taken, up to that of a call, so that a transaction whose
 // steps are slow ends, too.
 func (t *coordinated) allowFor(took time.Duration) {
-	t.patience = max(t.patience, min(2*took, t.r.timeout))
+	t.stepTimeout = max(t.stepTimeout, min(2*took, t.r.timeout))
 }
 
 // answerTime has the leader of d prove that it leads, and returns how long that took: a way there and back, and
@@ -48,7 +48,8 @@ func (r *Router) answerTime(ctx context.Context, d *shard.Data) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, 2*d.Replica().AnswerTimeout())
 	defer cancel()
 	known, over := d.Replica().LeaderUntil()
-	defer context.AfterFunc(over, cancel)()
+	stop := context.AfterFunc(over, cancel)
+	defer stop()
 	l, ok := r.caller(d).Leader()
 	if !ok || known.ReplicaID == 0 {
 		return 0

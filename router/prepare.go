@@ -45,7 +45,7 @@ func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (m
 
 // prepareFirst prepares a participant while nothing is held: that step is never overdue.
 func (p *preparation) prepareFirst(ctx context.Context, d *shard.Data) error {
-	if p.patience == firstPatience {
+	if p.stepTimeout == firstStepTimeout {
 		return p.prepareOne(ctx, p.participant(d), true)
 	}
 	// A step was overdue. If it is this node's replica that lags, no keys are to be held while it catches up.
@@ -76,7 +76,8 @@ func (p *preparation) prepareRest(ctx context.Context, first *shard.Data) error 
 			step, done := context.WithCancel(steps)
 			defer done()
 			d := at.d
-			defer p.whenOverdue(step, d, func() { cancel(prepareError{d, errOverdue}) })()
+			stop := p.whenOverdue(step, d, func() { cancel(prepareError{d, errOverdue}) })
+			defer stop()
 			if err := p.prepareOne(step, at, false); err != nil {
 				cancel(prepareError{d, err})
 			}
@@ -89,7 +90,7 @@ func (p *preparation) prepareRest(ctx context.Context, first *shard.Data) error 
 	}
 	switch {
 	case errors.Is(failed.err, errOverdue), errors.Is(failed.err, raft.ErrTimeout):
-		p.allowFor(p.patience)
+		p.allowFor(p.stepTimeout)
 	case !errors.Is(failed.err, shard.ErrYounger):
 		return failed.err
 	}

@@ -165,8 +165,8 @@ type coordinated struct {
 	// first is the participant that is prepared before the others, nil if none is: an older
 	// transaction held keys of it, or a step was overdue there.
 	first *shard.Data
-	// patience is how long a step may take while keys are held: firstPatience until one was overdue.
-	patience time.Duration
+	// stepTimeout is how long a step may take while keys are held: firstStepTimeout until one was overdue.
+	stepTimeout time.Duration
 }
 
 // wide is a client's transaction over several shards.
@@ -261,7 +261,7 @@ func carryOut[T any](ctx context.Context, t *coordinated, try attempt[T]) (done 
 	if err != nil {
 		return done, err
 	}
-	t.age.Rev, t.patience = t.r.shown.Load(), firstPatience
+	t.age.Rev, t.stepTimeout = t.r.shown.Load(), firstStepTimeout
 	once := func() (T, error) {
 		id, open := t.r.attempts.begin(t.r.self, boot)
 		defer t.r.attempts.end(id)
@@ -377,16 +377,17 @@ func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64
 	}()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer t.whenOverdue(ctx, t.home, func() {
+	stop := t.whenOverdue(ctx, t.home, func() {
 		// The home keeps the outcome while the attempt is open, and only so long does the answer count here.
 		if out, err := t.r.abort(ctx, t.home, d.ID); err == nil && out.Rev == 0 {
 			cancel(errOverdue)
 		}
-	})()
+	})
+	defer stop()
 	result, err := t.take(ctx, t.home, &shard.Step{Decision: d}, t.guard())
 	switch {
 	case errors.Is(err, errOverdue):
-		t.allowFor(t.patience)
+		t.allowFor(t.stepTimeout)
 		fallthrough
 	case errors.Is(err, shard.ErrYounger):
 		t.first = t.home
