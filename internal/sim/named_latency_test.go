@@ -21,6 +21,9 @@ func TestLatencyOfAnElectionTimeout(t *testing.T) {
 		c.place(shardB, c.nodes[1])
 		c.place(shardC, c.nodes[2])
 		c.place(placement.SystemShard, c.nodes[1])
+		// In one step leaders would hear nothing for an election timeout, and might step down.
+		c.net.setFar(electionTicks * tick / 4)
+		time.Sleep(time.Second)
 		c.net.setFar(electionTicks * tick / 2)
 		time.Sleep(time.Second)
 		w := c.watchAll(c.node(3))
