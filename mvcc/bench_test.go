@@ -284,9 +284,7 @@ func BenchmarkHolds(b *testing.B) {
 			key := func(kind string) keys.Set {
 				return keys.NewSet(keys.Point(fmt.Appendf(nil, "bench/%06x/%s", i*7919, kind)))
 			}
-			if err := w.Hold(fmt.Sprintf("%024d", i), 0, key("read"), key("written")); err != nil {
-				b.Fatal(err)
-			}
+			w.Hold(fmt.Sprintf("%024d", i), 0, key("read"), key("written"))
 		}
 		e.apply(func(w *Writer) {
 			for i := range n {
@@ -305,9 +303,7 @@ func BenchmarkHolds(b *testing.B) {
 			for b.Loop() {
 				e.apply(func(w *Writer) { hold(w, n) })
 				e.apply(func(w *Writer) {
-					if err := w.Release(fmt.Sprintf("%024d", n)); err != nil {
-						b.Fatal(err)
-					}
+					w.Release(fmt.Sprintf("%024d", n))
 				})
 			}
 		})

@@ -108,6 +108,9 @@ func (e *env) apply(fn func(w *Writer)) {
 
 func (e *env) commit(w *Writer) {
 	e.t.Helper()
+	if w.Rev()%4 != 0 {
+		w.AllowDeltas()
+	}
 	if err := w.Finish(); err != nil {
 		e.t.Fatalf("finish: %v", err)
 	}

@@ -1,11 +1,13 @@
 package mvcc
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
+	"maps"
+	"slices"
 
+	"github.com/latchkey-db/latchkey/internal/delta"
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
@@ -100,36 +102,36 @@ func (s *Store) AskAgain() {
 // Hold lets a transaction hold keys, until Insert or Release. The caller has found that they
 // meet no other hold, and never uses the id again. The hold's bound is above, or the store's revision
 // if that is higher: whatever is inserted must have a higher one.
-func (w *Writer) Hold(id string, above int64, shared, exclusive keys.Set) error {
+func (w *Writer) Hold(id string, above int64, shared, exclusive keys.Set) {
 	h := &hold{id: id, bound: max(above, w.rev), shared: shared, exclusive: exclusive}
-	if err := w.batch.Set(w.layout.hold(id), h.encode(), nil); err != nil {
-		return fmt.Errorf("write hold: %w", err)
-	}
+	w.s.holdRecords.Set([]byte(id), h.append(make([]byte, 0, usualHoldLen)))
 	w.s.holds.add(h)
 	w.held = append(w.held, exclusive)
 	w.reheld, w.changed = true, true
-	return nil
 }
 
 // Release ends the hold of a transaction, if there is one.
-func (w *Writer) Release(id string) error {
+func (w *Writer) Release(id string) {
 	h, ok := w.s.holds.byID.Get(id)
 	if !ok {
-		return nil
+		return
 	}
-	if err := w.batch.Delete(w.layout.hold(id), nil); err != nil {
-		return fmt.Errorf("delete hold: %w", err)
-	}
+	w.s.holdRecords.Delete([]byte(id))
 	w.s.holds.remove(h)
 	w.reheld, w.changed = true, true
-	return nil
 }
+
+// AllowDeltas lets Finish leave the records of holds in deltas (internal/delta).
+func (w *Writer) AllowDeltas() { w.allowDeltas = true }
 
 // holdForm opens the record of a hold. What a later form has stops this version.
 const holdForm = 1
 
-func (h *hold) encode() []byte {
-	b := binary.AppendVarint([]byte{holdForm}, h.bound)
+// usualHoldLen is room for the record of a hold of a few keys.
+const usualHoldLen = 256
+
+func (h *hold) append(dst []byte) []byte {
+	b := binary.AppendVarint(append(dst, holdForm), h.bound)
 	return keys.AppendSet(keys.AppendSet(b, h.shared), h.exclusive)
 }
 
@@ -157,24 +159,18 @@ func decodeHold(id string, b []byte) (*hold, error) {
 }
 
 // loadHolds reads the holds of st from Pebble.
-func (s *Store) loadHolds(st *state) (err error) {
-	bounds := s.layout.holdBounds()
-	iter, err := s.db.NewIter(bounds)
+func (s *Store) loadHolds(st *state) error {
+	records, values, err := delta.Load(s.db, s.layout.prefix, spaceHolds)
 	if err != nil {
 		return fmt.Errorf("load holds: %w", err)
 	}
-	defer func() { err = closeAfter(iter, err) }()
-	for ok := iter.First(); ok; ok = iter.Next() {
-		id := string(bytes.TrimPrefix(iter.Key(), bounds.LowerBound))
-		v, err := iter.ValueAndErr()
-		if err != nil {
-			return fmt.Errorf("load hold %x: %w", id, err)
-		}
-		h, err := decodeHold(id, v)
+	for _, id := range slices.Sorted(maps.Keys(values)) {
+		h, err := decodeHold(id, values[id])
 		if err != nil {
 			return fmt.Errorf("load hold %x: %w", id, err)
 		}
 		st.holds.add(h)
 	}
-	return iter.Error()
+	s.holdRecords = records
+	return nil
 }

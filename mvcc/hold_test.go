@@ -112,8 +112,9 @@ func (x *holdMachine) begin(t *rapid.T) {
 	h.id = fmt.Sprint(rapid.IntRange(0, 9).Draw(t, "id"), ".", x.n)
 	above := x.m.rev + rapid.Int64Range(-1, 3).Draw(t, "above")
 	h.bound = max(x.m.rev, above)
-	if err := x.writer().Hold(h.id, above, keys.NewSet(h.shared...), keys.NewSet(h.exclusive...)); err != nil || !x.w.Holds(h.id) {
-		t.Fatalf("hold: %v", err)
+	x.writer().Hold(h.id, above, keys.NewSet(h.shared...), keys.NewSet(h.exclusive...))
+	if !x.w.Holds(h.id) {
+		t.Fatalf("%s holds nothing", h.id)
 	}
 	x.transactions = append(x.transactions, h)
 }
@@ -135,8 +136,9 @@ func (x *holdMachine) abort(t *rapid.T) {
 		return
 	}
 	for range 2 {
-		if err := x.writer().Release(h.id); err != nil || x.w.Holds(h.id) {
-			t.Fatalf("release: %v", err)
+		x.writer().Release(h.id)
+		if x.w.Holds(h.id) {
+			t.Fatalf("%s still holds keys", h.id)
 		}
 	}
 }
@@ -306,9 +308,7 @@ func TestHoldRecord(t *testing.T) {
 	e := memEnv(t)
 	e.put("a", "1")
 	e.apply(func(w *Writer) {
-		if err := w.Hold("x", 4, nil, keys.NewSet(keys.Point([]byte("a")))); err != nil {
-			t.Fatal(err)
-		}
+		w.Hold("x", 4, nil, keys.NewSet(keys.Point([]byte("a"))))
 	})
 	restart := func() {
 		e.close()
@@ -325,12 +325,12 @@ func TestHoldRecord(t *testing.T) {
 	if got := e.s.ResolvedOf(); got != 4 {
 		t.Fatalf("resolved up to %d after a restart, want 4", got)
 	}
-	for _, b := range [][]byte{nil, {2}, {1}, {1, 2}, append((&hold{bound: 2}).encode(), 0)} {
+	for _, b := range [][]byte{nil, {2}, {1}, {1, 2}, append((&hold{bound: 2}).append(nil), 0)} {
 		if _, err := decodeHold("x", b); err == nil {
 			t.Fatalf("a hold of %x was read", b)
 		}
 	}
-	if _, err := decodeHold("x", bytes.Clone((&hold{bound: 2}).encode())); err != nil {
+	if _, err := decodeHold("x", bytes.Clone((&hold{bound: 2}).append(nil))); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -44,7 +44,8 @@ func (w *Writer) Insert(id string, rev int64, ops []Placed) error {
 	if err := w.insert(rev, ops); err != nil {
 		return err
 	}
-	return w.Release(id)
+	w.Release(id)
+	return nil
 }
 
 // InsertUnheld makes the changes of a transaction that holds nothing here, at revision rev, which is above the

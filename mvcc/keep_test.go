@@ -26,9 +26,7 @@ func TestCompactionBehindAHold(t *testing.T) {
 				var rev int64
 				held := keys.NewSet(keys.Point([]byte("b")))
 				e.apply(func(w *Writer) {
-					if err := w.Hold("t", 0, nil, held); err != nil {
-						t.Fatal(err)
-					}
+					w.Hold("t", 0, nil, held)
 				})
 				e.put("c", "2")
 				e.apply(func(w *Writer) {
@@ -125,9 +123,7 @@ func TestCompactionsBehindHolds(t *testing.T) {
 	id := func(i int) string { return fmt.Sprint("b", i) } // of a transaction, and the key that it puts
 	hold := func(i int) {
 		e.apply(func(w *Writer) {
-			if err := w.Hold(id(i), 0, nil, keys.NewSet(keys.Point([]byte(id(i))))); err != nil {
-				t.Fatal(err)
-			}
+			w.Hold(id(i), 0, nil, keys.NewSet(keys.Point([]byte(id(i)))))
 		})
 	}
 	const rounds = 5
@@ -146,9 +142,7 @@ func TestCompactionsBehindHolds(t *testing.T) {
 	}
 	poll()
 	e.apply(func(w *Writer) {
-		if err := w.Release(id(rounds)); err != nil {
-			t.Fatal(err)
-		}
+		w.Release(id(rounds))
 	})
 	poll()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
@@ -170,9 +164,7 @@ func TestCompactionAtTheNextEventOfAWatcher(t *testing.T) {
 	defer g.Close()
 	g.Add(1, WatchOptions{Key: []byte("b"), PrevKV: true})
 	e.apply(func(w *Writer) {
-		if err := w.Hold("t", 0, nil, keys.NewSet(keys.Point([]byte("b")))); err != nil {
-			t.Fatal(err)
-		}
+		w.Hold("t", 0, nil, keys.NewSet(keys.Point([]byte("b"))))
 	})
 	e.apply(func(w *Writer) {
 		if err := errors.Join(w.Insert("t", rev, []Placed{{Op: opPut("b", "2")}}), w.Compact(rev)); err != nil {
@@ -203,9 +195,7 @@ func TestWatchersBelowTheBoundOfAHold(t *testing.T) {
 	defer g.Close()
 	g.Add(1, WatchOptions{Key: []byte("a"), End: []byte("d")})
 	e.apply(func(w *Writer) {
-		if err := w.Hold("t", 4, nil, keys.NewSet(keys.Point([]byte("a")))); err != nil {
-			t.Fatal(err)
-		}
+		w.Hold("t", 4, nil, keys.NewSet(keys.Point([]byte("a"))))
 	})
 	if _, ok, err := g.Poll(); ok || err != nil {
 		t.Fatalf("an event: %v, %v", ok, err)
@@ -233,9 +223,7 @@ func TestProgressWaitsForHolds(t *testing.T) {
 	e := memEnv(t)
 	e.put("a", "1")
 	e.apply(func(w *Writer) {
-		if err := w.Hold("t", 2, nil, keys.NewSet(keys.Point([]byte("x")))); err != nil {
-			t.Fatal(err)
-		}
+		w.Hold("t", 2, nil, keys.NewSet(keys.Point([]byte("x"))))
 	})
 	rev := e.put("b", "1")
 	g := e.s.NewGroup()
@@ -253,9 +241,7 @@ func TestProgressWaitsForHolds(t *testing.T) {
 	default:
 	}
 	e.apply(func(w *Writer) {
-		if err := w.Release("t"); err != nil {
-			t.Fatal(err)
-		}
+		w.Release("t")
 	})
 	select {
 	case <-g.Ready():

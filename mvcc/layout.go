@@ -49,15 +49,6 @@ func (l layout) historyBounds(from stamp, rev int64) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: l.appendHistory(nil, from), UpperBound: l.appendHistory(nil, stamp{rev: rev + 1})}
 }
 
-// holdBounds returns the bounds of all holds.
-func (l layout) holdBounds() *pebble.IterOptions {
-	return &pebble.IterOptions{LowerBound: l.start(spaceHolds), UpperBound: l.start(spaceHolds + 1)}
-}
-
-func (l layout) hold(id string) []byte {
-	return slices.Concat(l.prefix, []byte{spaceHolds}, []byte(id))
-}
-
 func (l layout) meta(name string) []byte { return append(l.start(spaceMeta), name...) }
 
 // versionLen is the length of the storage key of one version of key.

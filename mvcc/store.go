@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/latchkey-db/latchkey/internal/delta"
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
@@ -25,6 +26,8 @@ type Store struct {
 	cur       *tree
 	creations creations
 	holds     *holds
+	// holdRecords are the holds as Pebble has them.
+	holdRecords *delta.Records
 	// live is the logical size of the versions in cur.
 	live int64
 

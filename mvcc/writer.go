@@ -60,6 +60,8 @@ type Writer struct {
 	held   []keys.Set
 	// changed says that Finish has something to write.
 	changed bool
+	// allowDeltas is set by AllowDeltas.
+	allowDeltas bool
 
 	// The running command: the revision it will have and its changes so far.
 	// The reader's rev is number as soon as there is one. numbered says that the
@@ -274,6 +276,9 @@ func (w *Writer) Finish() error {
 		return nil
 	}
 	if err := w.flushHistory(); err != nil {
+		return err
+	}
+	if err := w.s.holdRecords.Finish(w.batch, w.allowDeltas); err != nil {
 		return err
 	}
 	a := applied{rev: w.rev, compact: w.compact, added: w.added}

@@ -110,10 +110,15 @@ func newTestCluster(t *testing.T, m placement.Map, leaderless bool) *testCluster
 		Order: order, UserStore: newestUsers{}, Self: 1, Shards: s.shards, Timeout: 7 * time.Second, WideWrites: true,
 	})
 	for _, d := range s.shards {
-		d.Connect(s.Router)
+		d.Connect(withDeltas{s.Router})
 	}
 	return s
 }
+
+// withDeltas answers what shards ask with each batch without a look at the router's system, which tests replace.
+type withDeltas struct{ *Router }
+
+func (withDeltas) WritesDeltas() bool { return true }
 
 // tally is an oracle that always leads.
 type tally struct {

@@ -96,6 +96,9 @@ func (r *Router) writesWide() bool { return r.wideWrites && r.system.State().Com
 // nodes must know that.
 func (r *Router) PreparesLess() bool { return r.system.State().PreparesLess() }
 
+// WritesDeltas reports whether all nodes can read a state with deltas.
+func (r *Router) WritesDeltas() bool { return r.system.State().WritesDeltas() }
+
 // wideTxn runs a transaction over several shards, which names keys to write.
 func (r *Router) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(access) error) (*pb.TxnResponse, error) {
 	t, err := r.newWide(req)

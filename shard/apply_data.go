@@ -206,7 +206,14 @@ func (r *dataRun) compact(req *pb.CompactionRequest, _ mvcc.Opts) (*pb.Compactio
 
 // Finish writes the last records into the batch.
 func (r *dataRun) Finish() error {
-	return errors.Join(r.d.transactions.Finish(r.batch), r.w.Finish())
+	// Replicas need not agree on deltas: they are where records lie, not what is in them. A compaction leaves none, since
+	// they have keys and values that it removes.
+	others := r.d.others.Load()
+	allowDeltas := others != nil && (*others).WritesDeltas() && !r.compacted
+	if allowDeltas {
+		r.w.AllowDeltas()
+	}
+	return errors.Join(r.d.transactions.Finish(r.batch, allowDeltas), r.w.Finish())
 }
 
 // Publish shows the changes, then tells the leader's clock, so that a lease is

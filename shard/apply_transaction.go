@@ -2,7 +2,6 @@ package shard
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -122,12 +121,8 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 			return nil, err
 		}
 	}
-	if err := r.w.Hold(p.ID.Key(), c.Number, p.Reads, p.Writes); err != nil {
-		return nil, err
-	}
-	if err := r.d.transactions.Hold(r.batch, &p); err != nil {
-		return nil, fmt.Errorf("note transaction: %w", err)
-	}
+	r.w.Hold(p.ID.Key(), c.Number, p.Reads, p.Writes)
+	r.d.transactions.Hold(&p)
 	r.held = append(r.held, p.ID)
 	return out, nil
 }
@@ -165,14 +160,10 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 		if err := r.mayPut(d.ID, mine); err != nil {
 			return nil, err
 		}
-		if err := r.d.transactions.Mark(r.batch, d.ID, d.Open); err != nil {
-			return nil, fmt.Errorf("note commit: %w", err)
-		}
+		r.d.transactions.Mark(d.ID, d.Open)
 	}
 	committed := commit.Committed{Rev: c.Number, Shares: others, Ended: h.End.Lease}
-	if err := r.d.transactions.Commit(r.batch, d.ID, committed); err != nil {
-		return nil, fmt.Errorf("note commit: %w", err)
-	}
+	r.d.transactions.Commit(d.ID, committed)
 	if err := r.settle(d.ID, c.Number, mine); err != nil {
 		return nil, err
 	}
@@ -218,13 +209,14 @@ func (r *dataRun) settle(id commit.ID, rev int64, ops []mvcc.Placed) error {
 			return err
 		}
 	}
-	return r.endTransaction(id, rev)
+	r.endTransaction(id, rev)
+	return nil
 }
 
 // endTransaction notes that a transaction has ended, at revision rev or aborted if that is 0.
-func (r *dataRun) endTransaction(id commit.ID, rev int64) error {
+func (r *dataRun) endTransaction(id commit.ID, rev int64) {
 	r.over = append(r.over, id)
-	return r.d.transactions.End(r.batch, id, rev)
+	r.d.transactions.End(id, rev)
 }
 
 // finish makes the changes of transactions that their homes have committed. Those that hold
@@ -262,9 +254,8 @@ func (r *dataRun) abort(payload []byte) (out commit.Outcome, err error) {
 			out.Rev = rev
 			continue
 		}
-		if err := errors.Join(r.w.Release(id.Key()), r.endTransaction(id, 0)); err != nil {
-			return out, fmt.Errorf("abort: %w", err)
-		}
+		r.w.Release(id.Key())
+		r.endTransaction(id, 0)
 	}
 	return out, nil
 }
@@ -277,9 +268,10 @@ func (r *dataRun) forgetCommitted(payload []byte) error {
 	}
 	for _, id := range ids {
 		c, _ := r.d.transactions.Committed(id)
-		if err := errors.Join(r.forgetLease(c.Ended), r.d.transactions.Forget(r.batch, id)); err != nil {
+		if err := r.forgetLease(c.Ended); err != nil {
 			return err
 		}
+		r.d.transactions.Forget(id)
 	}
 	return nil
 }

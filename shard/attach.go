@@ -34,6 +34,8 @@ type OtherShards interface {
 	End(ctx context.Context, home uint64, ref lease.Ref) error
 	// PreparesLess reports whether Prepares take no numbers, as all nodes know.
 	PreparesLess() bool
+	// WritesDeltas reports whether all nodes can read a state with deltas (internal/delta).
+	WritesDeltas() bool
 	// Finish has a shard make the changes of transactions that are committed.
 	Finish(ctx context.Context, shardID uint64, list []commit.Finish) error
 	// Settled asks the home of a transaction that holds keys elsewhere what became of it.

@@ -47,6 +47,8 @@ func (deadShards) Open(context.Context, commit.ID) bool { return false }
 
 func (deadShards) EndsTogether() bool { return false }
 
+func (deadShards) WritesDeltas() bool { return true }
+
 func (deadShards) PreparesLess() bool { return false }
 
 func (deadShards) End(context.Context, uint64, lease.Ref) error { return raft.ErrNotLeader }

@@ -6,8 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -58,14 +56,9 @@ func TestNewLeaderAsksAtOnce(t *testing.T) {
 		nd, _ := c.leader(0)
 		asked := make(chan time.Time, 1)
 		nd.data.Connect(silentShards{asked: asked})
-		b := nd.db.NewBatch()
-		p := &commit.Prepare{ID: commit.ID{Node: 7, Boot: 1, Counter: 1}, Home: testShard + 1}
-		if err := nd.data.transactions.Hold(b, p); err != nil {
-			t.Fatal(err)
-		}
-		if err := b.Commit(pebble.NoSync); err != nil {
-			t.Fatal(err)
-		}
+		nd.data.replica.Between(func() {
+			nd.data.transactions.Hold(&commit.Prepare{ID: commit.ID{Node: 7, Boot: 1, Counter: 1}, Home: testShard + 1})
+		})
 		began := time.Now()
 		nd.data.settler.began()
 		if took := (<-asked).Sub(began); took > raft.LeadershipTick {

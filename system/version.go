@@ -19,7 +19,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 6
+	Version = 7
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -36,6 +36,8 @@ const (
 	preparesLess = 5
 	// asksWithVote is the version from which on questions to the oracle say in which term the node that asks has voted.
 	asksWithVote = 6
+	// writesDeltas is the version from which on the states of data shards, and so their snapshots, may have deltas.
+	writesDeltas = 7
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -49,6 +51,9 @@ func (s *State) EndsTogether() bool { return s.allows(endsTogether) }
 
 // PreparesLess reports whether all nodes know Prepares without numbers and homes that are not prepared.
 func (s *State) PreparesLess() bool { return s.allows(preparesLess) }
+
+// WritesDeltas reports whether all nodes can read a state with deltas (internal/delta).
+func (s *State) WritesDeltas() bool { return s.allows(writesDeltas) }
 
 // checkVersion returns an error if this program does not speak the cluster version.
 func (s *State) checkVersion() error {

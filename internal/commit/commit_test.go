@@ -78,6 +78,12 @@ func sameOps(a, b []mvcc.Placed) bool {
 // A table holds after a restart what it held before, and what has ended stays known until its
 // node says that nothing so old is under way.
 func TestTable(t *testing.T) {
+	t.Run("with deltas", func(t *testing.T) { testTable(t, true) })
+	t.Run("without", func(t *testing.T) { testTable(t, false) })
+}
+
+func testTable(t *testing.T, allowDeltas bool) {
+	t.Helper()
 	t.Parallel()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem()})
 	if err != nil {
@@ -92,10 +98,11 @@ func TestTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	change := func(fn func(b *pebble.Batch) error) {
+	change := func(fn func()) {
 		t.Helper()
 		b := db.NewBatch()
-		if err := errors.Join(fn(b), table.Finish(b), b.Commit(pebble.NoSync)); err != nil {
+		fn()
+		if err := errors.Join(table.Finish(b, allowDeltas), b.Commit(pebble.NoSync)); err != nil {
 			t.Fatal(err)
 		}
 		again, err := Open(db, []byte("r/"))
@@ -114,19 +121,19 @@ func TestTable(t *testing.T) {
 	}
 	old, a, b, other := ID{1, 5, 9}, ID{1, 6, 1}, ID{1, 6, 2}, ID{2, 3, 1}
 	hold := func(id ID, open uint64) {
-		change(func(batch *pebble.Batch) error {
-			return table.Hold(batch, &Prepare{ID: id, Age: Age{1, id}, Open: open, Home: 3, Leases: []int64{int64(id.Counter)}})
+		change(func() {
+			table.Hold(&Prepare{ID: id, Age: Age{1, id}, Open: open, Home: 3, Leases: []int64{int64(id.Counter)}})
 		})
 	}
 	hold(a, 1)
 	if !table.Refused(old) || table.Refused(b) || table.Refused(other) || !table.HoldsLease(1) {
 		t.Errorf("an attempt of an earlier boot is taken, or one of this boot or another node refused")
 	}
-	change(func(batch *pebble.Batch) error {
-		return errors.Join(
-			table.End(batch, a, 7), table.Commit(batch, a, Committed{Rev: 7, Shares: []Share{{4, EncodeOps([]mvcc.Placed{{Op: put("x")}})}}}),
-			table.End(batch, other, 0), table.End(batch, old, 0),
-		)
+	change(func() {
+		table.End(a, 7)
+		table.Commit(a, Committed{Rev: 7, Shares: []Share{{4, EncodeOps([]mvcc.Placed{{Op: put("x")}})}}})
+		table.End(other, 0)
+		table.End(old, 0)
 	})
 	if rev, known := table.Outcome(a); rev != 7 || !known || table.HoldsLease(1) || len(table.AllHeld()) != 0 {
 		t.Errorf("what was committed is known as %d, %v", rev, known)
@@ -134,7 +141,7 @@ func TestTable(t *testing.T) {
 	if rev, known := table.Outcome(other); rev != 0 || !known || !table.Refused(other) {
 		t.Errorf("what was aborted is known as %d, %v", rev, known)
 	}
-	change(func(batch *pebble.Batch) error { return table.Forget(batch, a) })
+	change(func() { table.Forget(a) })
 	if rev, known := table.Outcome(a); rev != 7 || !known || !table.Refused(a) {
 		t.Errorf("what all have finished is known as %d, %v", rev, known)
 	}
@@ -147,8 +154,8 @@ func TestTable(t *testing.T) {
 	}
 	ref := lease.Ref{ID: 77, Incarnation: 5}
 	end := ID{1, 6, 3}
-	change(func(batch *pebble.Batch) error {
-		return table.Hold(batch, &Prepare{ID: end, Age: Age{1, end}, Open: 2, Home: 3, End: End{Lease: ref, Shards: []uint64{4}}})
+	change(func() {
+		table.Hold(&Prepare{ID: end, Age: Age{1, end}, Open: 2, Home: 3, End: End{Lease: ref, Shards: []uint64{4}}})
 	})
 	if !table.Ends(77) || !table.HoldsLease(77) || table.HasEnded(ref) || !slices.Equal(table.HoldersOf(77), []ID{end}) {
 		t.Errorf("the end of a lease is not held: %v", table.AllHeld())
@@ -156,13 +163,14 @@ func TestTable(t *testing.T) {
 	if !slices.Equal(table.HoldersOf(2), []ID{b}) || table.Ends(2) {
 		t.Errorf("lease 2 is held by %v", table.HoldersOf(2))
 	}
-	change(func(batch *pebble.Batch) error {
-		return errors.Join(table.Commit(batch, end, Committed{Rev: 9, Ended: ref}), table.End(batch, end, 9))
+	change(func() {
+		table.Commit(end, Committed{Rev: 9, Ended: ref})
+		table.End(end, 9)
 	})
 	if table.Ends(77) || table.HoldsLease(77) || !table.HasEnded(ref) {
 		t.Error("the lease has not ended")
 	}
-	change(func(batch *pebble.Batch) error { return table.Forget(batch, end) })
+	change(func() { table.Forget(end) })
 	if table.HasEnded(ref) {
 		t.Error("the end is not forgotten")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/latchkey-db/latchkey/internal/delta"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -19,11 +20,13 @@ import (
 // and what became of those that are over, so that a step of one that comes late does nothing. Its
 // records lie in Pebble.
 //
-// Methods that take a batch belong to the one goroutine that applies commands. They show in
-// memory at once, and Finish is the last for a batch. The other methods may run beside them.
+// Methods that change it belong to the one goroutine that applies commands. They show in
+// memory at once, and Finish writes them into the batch. The other methods may run beside them.
 type Table struct {
 	db     *pebble.DB
-	prefix []byte // ends in the table's own byte; immutable
+	prefix []byte // the replica's; immutable
+	// records belong to the goroutine that applies commands.
+	records *delta.Records
 
 	mu sync.RWMutex
 	// All below is protected by mu.
@@ -88,29 +91,24 @@ const (
 
 // Open loads the table of the replica whose keys begin with prefix, which is copied.
 func Open(db *pebble.DB, prefix []byte) (*Table, error) {
-	t := &Table{db: db, prefix: append(slices.Clone(prefix), tableByte)}
+	t := &Table{db: db, prefix: slices.Clone(prefix)}
 	return t, t.Reload()
 }
 
 // Reload replaces what is in memory by what Pebble holds.
-func (t *Table) Reload() (err error) {
+func (t *Table) Reload() error {
 	held, committed := make(map[ID]Held), make(map[ID]Committed)
 	over, marks := make(map[uint64][]ended), make(map[uint64]ID)
-	iter, err := t.db.NewIter(&pebble.IterOptions{LowerBound: t.prefix, UpperBound: keys.PrefixEnd(t.prefix)})
+	records, values, err := delta.Load(t.db, t.prefix, tableByte)
 	if err != nil {
 		return fmt.Errorf("load transactions: %w", err)
 	}
-	for ok := iter.First(); ok && err == nil; ok = iter.Next() {
-		k := iter.Key()[len(t.prefix):]
-		var v []byte
-		if v, err = iter.ValueAndErr(); err != nil || len(k) == 0 {
-			break
+	for _, k := range slices.Sorted(maps.Keys(values)) {
+		id, err := FromKey(k[min(1, len(k)):])
+		if err != nil {
+			return fmt.Errorf("load transactions: %w", err)
 		}
-		var id ID
-		if id, err = FromKey(string(k[1:])); err != nil {
-			break
-		}
-		r := reader{rest: v}
+		r := reader{rest: values[k]}
 		ends := false
 		if k[0] == kindHeld || k[0] == kindCommitted {
 			ends = r.eitherForm(endForm)
@@ -138,14 +136,11 @@ func (t *Table) Reload() (err error) {
 		default:
 			r.err = fmt.Errorf("record of kind %d: %w", k[0], keys.ErrNewer)
 		}
-		err = r.end()
+		if err := r.end(); err != nil {
+			return fmt.Errorf("load transactions: %w", err)
+		}
 	}
-	if cerr := iter.Close(); err == nil {
-		err = cerr
-	}
-	if err != nil {
-		return fmt.Errorf("load transactions: %w", err)
-	}
+	t.records = records
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.held, t.committed, t.over, t.marks, t.risen = held, committed, over, marks, nil
@@ -276,31 +271,26 @@ func (t *Table) AllCommitted() map[ID]Committed {
 
 // Hold notes that a transaction holds keys, and that its node has closed all attempts below
 // the open one.
-func (t *Table) Hold(b *pebble.Batch, p *Prepare) error {
+func (t *Table) Hold(p *Prepare) {
 	h := Held{Age: p.Age, Home: p.Home, Leases: p.Leases, End: p.End}
 	v := h.Age.First.append(binary.AppendVarint(append(make([]byte, 0, usualLen), h.End.form()), h.Age.Rev))
 	v = appendEnd(appendLeases(binary.AppendUvarint(v, h.Home), h.Leases), h.End)
-	if err := b.Set(t.key(kindHeld, p.ID), v, nil); err != nil {
-		return err
-	}
-	if err := t.Mark(b, p.ID, p.Open); err != nil {
-		return err
-	}
+	t.records.Set(recordKey(kindHeld, p.ID), v)
+	t.Mark(p.ID, p.Open)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.held[p.ID] = h
 	t.countLocked(h, 1)
-	return nil
 }
 
 // Mark notes that no attempt of an id's node below the open one is under way, and forgets what became
 // of them.
-func (t *Table) Mark(b *pebble.Batch, id ID, counter uint64) error {
+func (t *Table) Mark(id ID, counter uint64) {
 	open := ID{id.Node, id.Boot, counter}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.marks[open.Node].before(open) {
-		return nil
+		return
 	}
 	t.marks[open.Node] = open
 	if !slices.Contains(t.risen, open.Node) {
@@ -309,82 +299,71 @@ func (t *Table) Mark(b *pebble.Batch, id ID, counter uint64) error {
 	list := t.over[open.Node]
 	gone, _ := searchEnded(list, open)
 	for _, e := range list[:gone] {
-		if err := b.Delete(t.key(kindOver, e.id), nil); err != nil {
-			return err
-		}
+		t.records.Delete(recordKey(kindOver, e.id))
 	}
 	if gone == len(list) {
 		delete(t.over, open.Node)
 	} else {
 		t.over[open.Node] = slices.Delete(list, 0, gone)
 	}
-	return nil
 }
 
-// Finish writes the marks that have risen into a batch, which ends with that: they rise with most commands.
-func (t *Table) Finish(b *pebble.Batch) error {
+// Finish ends a batch: it writes the marks that have risen, which they do with most commands, and all that the batch has changed.
+// allowDeltas is that of delta.Records.Finish.
+func (t *Table) Finish(b *pebble.Batch, allowDeltas bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, node := range t.risen {
-		if err := b.Set(t.key(kindMark, ID{Node: node}), t.marks[node].append([]byte{messageForm}), nil); err != nil {
-			return fmt.Errorf("note mark: %w", err)
-		}
+		t.records.Set(recordKey(kindMark, ID{Node: node}), t.marks[node].append([]byte{messageForm}))
 	}
 	t.risen = t.risen[:0]
-	return nil
+	return t.records.Finish(b, allowDeltas)
 }
 
 // End notes that a transaction has ended here, at revision rev or aborted if that is 0. It holds
 // keys no more, and no step of it does anything. Whatever has ended before stays as it is.
-func (t *Table) End(b *pebble.Batch, id ID, rev int64) error {
+func (t *Table) End(id ID, rev int64) {
 	refused := t.Refused(id)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if h, ok := t.held[id]; ok {
 		delete(t.held, id)
 		t.countLocked(h, -1)
-		if err := b.Delete(t.key(kindHeld, id), nil); err != nil {
-			return err
-		}
+		t.records.Delete(recordKey(kindHeld, id))
 	}
 	if refused {
-		return nil
+		return
 	}
 	at, _ := searchEnded(t.over[id.Node], id)
 	t.over[id.Node] = slices.Insert(t.over[id.Node], at, ended{id, rev})
-	return b.Set(t.key(kindOver, id), binary.AppendVarint([]byte{messageForm}, rev), nil)
+	t.records.Set(recordKey(kindOver, id), binary.AppendVarint([]byte{messageForm}, rev))
 }
 
 // Commit notes that the shard has committed a transaction, until Forget.
-func (t *Table) Commit(b *pebble.Batch, id ID, c Committed) error {
+func (t *Table) Commit(id ID, c Committed) {
 	form := End{Lease: c.Ended}.form()
 	v := appendShares(binary.AppendVarint([]byte{form}, c.Rev), c.Shares)
 	if form == endForm {
 		v = appendRef(v, c.Ended)
 	}
-	if err := b.Set(t.key(kindCommitted, id), v, nil); err != nil {
-		return err
-	}
+	t.records.Set(recordKey(kindCommitted, id), v)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.committed[id] = c
 	t.endedLocked(c)
-	return nil
 }
 
 // Forget removes a transaction that all participants have finished.
-func (t *Table) Forget(b *pebble.Batch, id ID) error {
+func (t *Table) Forget(id ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c, ok := t.committed[id]
 	if !ok {
-		return nil
+		return
 	}
 	delete(t.ended, c.Ended)
 	delete(t.committed, id)
-	return b.Delete(t.key(kindCommitted, id), nil)
+	t.records.Delete(recordKey(kindCommitted, id))
 }
 
-func (t *Table) key(kind byte, id ID) []byte {
-	return id.append(append(append(make([]byte, 0, len(t.prefix)+1+idLen), t.prefix...), kind))
-}
+func recordKey(kind byte, id ID) []byte { return id.append(append(make([]byte, 0, 1+idLen), kind)) }

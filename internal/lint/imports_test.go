@@ -57,7 +57,7 @@ var allowed = map[string][]string{
 	"placement":       {"internal/invariant", "internal/keys"},
 	"shard":           {"mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/workers"},
 	"auth":            {"internal/invariant", "internal/keys"},
-	"mvcc":            {"internal/invariant", "internal/keys"},
+	"mvcc":            {"internal/delta", "internal/invariant", "internal/keys"},
 	"lease":           {"internal/invariant", "internal/keys"},
 
 	// What clients and resources import knows nothing of the server.
@@ -70,7 +70,8 @@ var allowed = map[string][]string{
 
 	"internal/backup":       {},
 	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement"},
-	"internal/commit":       {"internal/keys", "lease", "mvcc"},
+	"internal/commit":       {"internal/delta", "internal/keys", "lease", "mvcc"},
+	"internal/delta":        {"internal/keys"},
 	"internal/commitmodel":  {},
 	"internal/config":       {"internal/invariant"},
 	"internal/datadir":      {"internal/invariant"},

@@ -1,0 +1,91 @@
+package shard
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// earlierShards are those of a cluster with a node that can't read deltas.
+type earlierShards struct{ deadShards }
+
+func (earlierShards) WritesDeltas() bool { return false }
+
+// A state has deltas only when all nodes are known to read them, and none behind a compaction. Either way a
+// replica that starts from it has the holds.
+func TestWhenDeltasAreWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDataCluster(t, 1)
+		defer c.close()
+		nd, _ := c.leader(0)
+		d := nd.data
+		prepare := func(counter uint64) raft.Command {
+			p := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: counter}, Open: 1, Home: 77, Reads: keys.NewSet(keys.Span{})}
+			return raft.Command{Kind: raft.Kind(kindPrepareUnnumbered), Number: 10, Payload: p.Append(appendChecks(nil, nil, nil))}
+		}
+		for _, step := range []struct {
+			name          string
+			others        OtherShards
+			command       raft.Command
+			holds, deltas int
+		}{
+			{"before Connect", nil, prepare(1), 1, 0},
+			{"with an earlier node", earlierShards{}, prepare(2), 2, 0},
+			{"without one", deadShards{}, prepare(3), 3, 2},
+			{"a compaction", deadShards{}, raft.Command{Kind: raft.Kind(kindSweep), Payload: []byte{2}}, 3, 0},
+		} {
+			if step.others != nil {
+				d.Connect(step.others)
+			}
+			d.replica.Between(func() { applyOrdered(t, d, step.command) })
+			if n := countKeys(t, d.db, append(slices.Clip(d.prefix), 'd')); n != step.deltas {
+				t.Errorf("%s: %d deltas, want %d", step.name, n, step.deltas)
+			}
+			again, err := open(d.db, d.replica.ShardID(), d.replica.ReplicaID())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if holds, held := again.Unsettled().Holds, len(again.transactions.AllHeld()); holds != step.holds || held != step.holds {
+				t.Errorf("%s: %d holds of %d transactions, want %d", step.name, holds, held, step.holds)
+			}
+		}
+	})
+}
+
+// applyOrdered applies a batch of one command, which finds the shard ordered.
+func applyOrdered(t *testing.T, d *Data, c raft.Command) {
+	t.Helper()
+	b := d.db.NewBatch()
+	run, ok := d.Apply(b).(*dataRun)
+	if !ok {
+		t.Fatal("another run")
+	}
+	run.setShape(Shape{Owned: keys.NewSet(keys.Span{}), Ordered: true})
+	_, rejected, failed := run.Command(c, false)
+	if err := errors.Join(rejected, failed, run.Finish(), b.Commit(pebble.NoSync), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	run.Publish()
+}
+
+func countKeys(t *testing.T, db *pebble.DB, prefix []byte) (n int) {
+	t.Helper()
+	iter, err := db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: keys.PrefixEnd(prefix)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for ok := iter.First(); ok; ok = iter.Next() {
+		n++
+	}
+	if err := iter.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
