@@ -5,7 +5,7 @@ package workers
 import "sync"
 
 // maxIdle bounds the goroutines of a pool that wait for a function.
-const maxIdle = 32
+const maxIdle = 128
 
 // Pool keeps goroutines whose functions have returned. It bounds nothing else: no function waits for
 // another. The zero value is ready, and must be closed. It may be used by several goroutines.
