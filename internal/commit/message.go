@@ -208,7 +208,7 @@ func AppendFinishes(dst []byte, list []Finish) []byte {
 	return dst
 }
 
-// DecodeFinishes reads what AppendFinishes wrote.
+// DecodeFinishes reads what AppendFinishes wrote; the operations alias src.
 func DecodeFinishes(src []byte) (list []Finish, err error) {
 	r := reader{rest: src}
 	r.form()
@@ -424,21 +424,22 @@ func (r *reader) leaseEnd() (e End) {
 
 func (r *reader) ref() lease.Ref { return lease.Ref{ID: r.varint(), Incarnation: r.uvarint()} }
 
+// shares reads shares, in slices of their own: the home keeps them.
 func (r *reader) shares() (shares []Share) {
 	for range r.count() {
-		shares = append(shares, Share{ShardID: r.uvarint(), Ops: r.ops()})
+		shares = append(shares, Share{ShardID: r.uvarint(), Ops: slices.Clone(r.ops())})
 	}
 	return shares
 }
 
-// ops reads operations, in a slice of their own, and leaves what is in them to Decode.
+// ops reads operations, which alias the message, and leaves what is in them to Decode.
 func (r *reader) ops() Ops {
 	all := r.rest
 	n := r.eachOp(func(uint32, []byte) {})
 	if n == 0 || r.err != nil {
 		return nil
 	}
-	return slices.Clone(all[:len(all)-len(r.rest)])
+	return slices.Clip(all[:len(all)-len(r.rest)])
 }
 
 // eachOp calls fn for each of the operations that follow, and returns how many there are.
