@@ -178,3 +178,15 @@ func testTable(t *testing.T, allowDeltas bool) {
 		t.Errorf("id %v, %v", got, err)
 	}
 }
+
+// Fields of newer clients don't get into a log, where a newer node would go by them and this one would not.
+func TestUnknownFieldsAreLeftOut(t *testing.T) {
+	t.Parallel()
+	unknown := []byte{0x98, 0x06, 7} // field 99 of a message
+	op := put("k")
+	op.ProtoReflect().SetUnknown(unknown)
+	op.GetRequestPut().ProtoReflect().SetUnknown(unknown)
+	if got, want := EncodeOps([]mvcc.Placed{{Op: op}}), EncodeOps([]mvcc.Placed{{Op: put("k")}}); !slices.Equal(got, want) {
+		t.Errorf("written as %x, want %x", got, want)
+	}
+}

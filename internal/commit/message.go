@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -106,19 +107,19 @@ type Share struct {
 // have some hand them on. None are nil.
 type Ops []byte
 
-// EncodeOps writes operations.
+// EncodeOps writes operations, without the fields that this version does not know.
 func EncodeOps(list []mvcc.Placed) Ops {
 	if len(list) == 0 {
 		return nil
 	}
 	b := binary.AppendUvarint(make([]byte, 0, usualLen), uint64(len(list)))
 	for _, o := range list {
-		b = binary.AppendUvarint(b, uint64(o.Place))
-		b = binary.AppendUvarint(b, uint64(proto.Size(o.Op)))
-		var err error
-		if b, err = (proto.MarshalOptions{Deterministic: true}).MarshalAppend(b, o.Op); err != nil {
+		message, err := raft.EncodeRequest(o.Op)
+		if err != nil {
 			panic(fmt.Sprintf("encode operation: %v", err)) //nolint:forbidigo // it was decoded
 		}
+		b = binary.AppendUvarint(b, uint64(o.Place))
+		b = append(binary.AppendUvarint(b, uint64(len(message))), message...)
 	}
 	return b
 }

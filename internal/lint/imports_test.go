@@ -70,7 +70,7 @@ var allowed = map[string][]string{
 
 	"internal/backup":       {},
 	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement"},
-	"internal/commit":       {"internal/delta", "internal/keys", "lease", "mvcc"},
+	"internal/commit":       {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":        {"internal/keys"},
 	"internal/commitmodel":  {},
 	"internal/config":       {"internal/invariant"},
