@@ -46,7 +46,9 @@ func TestEntriesInMemoryAreSmall(t *testing.T) {
 
 // What a replica takes from its start on is small. With dragonboat's own values it takes 0.8 MiB more.
 func TestQueuesAreSmall(t *testing.T) {
-	const limit = 3 << 19
+	// It is 0.95 MiB, and up to 1.55 where Pebble takes its memtables from Go's heap, as it does in every second
+	// process with the race detector.
+	const limit = 1700 << 10
 	synctest.Test(t, func(t *testing.T) {
 		var c *cluster
 		took := allocated(func() {
