@@ -349,7 +349,7 @@ func TestRecoverSettles(t *testing.T) {
 	c.start(c.machines...)
 	n := c.machines[0].node
 	for _, id := range []int64{7, 8} {
-		_, err := n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: 1 + 1000*(id-7)})
+		_, err := n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: 10 + 1000*(id-7)})
 		check(t, err)
 		for _, key := range []string{"a/lease", "b/lease", "c/lease", "d/lease"} {
 			_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, key, id), Lease: id})
@@ -397,7 +397,7 @@ func TestRecoverSettles(t *testing.T) {
 			t.Errorf("key %s is %v, want what was committed at %d", key, kv, resp.Header.Revision)
 		}
 	}
-	if !maps.Equal(leases, map[int64]int64{8: 1001}) {
+	if !maps.Equal(leases, map[int64]int64{8: 1010}) {
 		t.Errorf("leases %v", leases)
 	}
 	n2 := begin(t, file)

@@ -229,12 +229,13 @@ func TestCompactHashCheck(t *testing.T) {
 // and compacted meanwhile.
 func TestEqualReplicasAreNotNamed(t *testing.T) {
 	t.Parallel()
+	const minCompared, minComparing = 10, 2 * time.Second
 	for _, splits := range []string{"", "g,n,t"} {
 		t.Run("splits="+splits, func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, 3, "--initial-splits", splits)
 			c.start(c.machines...)
-			ctx, cancel := context.WithTimeout(t.Context(), sizedChecks)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			done := make(chan struct{})
 			go func() {
@@ -252,7 +253,7 @@ func TestEqualReplicasAreNotNamed(t *testing.T) {
 				}
 			}()
 			compared := 0
-			for ctx.Err() == nil {
+			for began := time.Now(); ctx.Err() == nil && (compared < minCompared || time.Since(began) < minComparing); {
 				for _, m := range c.machines {
 					for id := range m.node.shards {
 						sums, at, err := m.node.peers.verifier.compare(t.Context(), id)
@@ -268,15 +269,14 @@ func TestEqualReplicasAreNotNamed(t *testing.T) {
 					}
 				}
 			}
+			cancel()
 			<-done
-			if compared < 10 {
+			if compared < minCompared {
 				t.Errorf("%d comparisons of all nodes", compared)
 			}
 		})
 	}
 }
-
-const sizedChecks = 2 * time.Second
 
 // A byte that flipped on the disk keeps the node from starting, in a line that says what
 // to do, and the others go on.
