@@ -34,6 +34,8 @@
 //	h | revision | sub | n              ->  length, key, length, key …
 //	m | "applied"                       ->  revision, compaction, bytes added
 //	m | "swept"                         ->  swept up to, bytes removed
+//	t | transaction                     ->  bound, keys held shared, keys held exclusively
+//	d | t | number                      ->  latest changes of those (internal/delta)
 //
 // Versions of one key lie together, newest first: the state of a key at a
 // revision is one seek. History lists the changes in their order: a watcher

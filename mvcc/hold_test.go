@@ -334,3 +334,34 @@ func TestHoldRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// A store whose content was replaced goes on from the records of holds that are there now.
+func TestHoldsAfterReload(t *testing.T) {
+	t.Parallel()
+	e := memEnv(t)
+	hold := func(id string) {
+		e.apply(func(w *Writer) {
+			w.AllowDeltas()
+			w.Hold(id, 0, nil, keys.NewSet(keys.Point([]byte(id))))
+		})
+	}
+	open := func() {
+		t.Helper()
+		var err error
+		if e.s, err = Open(e.db, testPrefix); err != nil {
+			t.Fatal(err)
+		}
+	}
+	replaced := e.s
+	open()
+	hold("a")
+	e.s = replaced
+	if err := e.s.Reload(); err != nil {
+		t.Fatal(err)
+	}
+	hold("b")
+	open()
+	if ids := e.s.Met(nil, []keys.Span{{}}); !slices.Equal(ids, []string{"a", "b"}) {
+		t.Errorf("the holds are %q", ids)
+	}
+}

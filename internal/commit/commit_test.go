@@ -190,3 +190,34 @@ func TestUnknownFieldsAreLeftOut(t *testing.T) {
 		t.Errorf("written as %x, want %x", got, want)
 	}
 }
+
+// A table whose content was replaced goes on from the records that are there now.
+func TestTableAfterReload(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem()})
+	check(err)
+	defer func() { check(db.Close()) }()
+	open := func() *Table {
+		table, err := Open(db, []byte("r/"))
+		check(err)
+		return table
+	}
+	hold := func(table *Table, counter uint64) {
+		b := db.NewBatch()
+		table.Hold(&Prepare{ID: ID{1, 1, counter}, Open: 1})
+		check(errors.Join(table.Finish(b, true), b.Commit(pebble.NoSync)))
+	}
+	replaced := open()
+	hold(open(), 1)
+	check(replaced.Reload())
+	hold(replaced, 2)
+	if held := open().AllHeld(); len(held) != 2 {
+		t.Errorf("held are %v, want two", held)
+	}
+}
