@@ -22,7 +22,12 @@ type heldBy struct {
 	exclusively bool
 }
 
-func newHolds() *holds { return &holds{bySpan: keys.NewIndex[heldBy]()} }
+// holdsDegree is that of byID: small, since each batch copies the nodes that it changes.
+const holdsDegree = 8
+
+func newHolds() *holds {
+	return &holds{byID: *btree.NewMap[string, *hold](holdsDegree), bySpan: keys.NewIndex[heldBy]()}
+}
 
 func (hs *holds) copy() *holds { return &holds{byID: *hs.byID.Copy(), bySpan: hs.bySpan.Copy()} }
 

@@ -6,13 +6,8 @@ import (
 	"math"
 	"slices"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
-	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // messageForm opens each message and record, endForm one whose last part is the end of a lease, and
@@ -103,49 +98,6 @@ type Share struct {
 	Ops     Ops
 }
 
-// Ops are operations as they are written: their number, then each as its place, its length and etcd's message. Most who
-// have some hand them on. None are nil.
-type Ops []byte
-
-// EncodeOps writes operations, without the fields that this version does not know.
-func EncodeOps(list []mvcc.Placed) Ops {
-	if len(list) == 0 {
-		return nil
-	}
-	b := binary.AppendUvarint(make([]byte, 0, usualLen), uint64(len(list)))
-	for _, o := range list {
-		message, err := raft.EncodeRequest(o.Op)
-		if err != nil {
-			panic(fmt.Sprintf("encode operation: %v", err)) //nolint:forbidigo // it was decoded
-		}
-		b = binary.AppendUvarint(b, uint64(o.Place))
-		b = append(binary.AppendUvarint(b, uint64(len(message))), message...)
-	}
-	return b
-}
-
-// Len returns how many there are.
-func (o Ops) Len() int {
-	n, _ := binary.Uvarint(o)
-	return int(n) //nolint:gosec // not above the length
-}
-
-// Decode reads them.
-func (o Ops) Decode() (list []mvcc.Placed, err error) {
-	if o == nil {
-		return nil, nil
-	}
-	r := reader{rest: o}
-	r.eachOp(func(place uint32, message []byte) {
-		op := new(pb.RequestOp)
-		if err := proto.Unmarshal(message, op); err != nil {
-			r.fail()
-		}
-		list = append(list, mvcc.Placed{Place: place, Op: op})
-	})
-	return list, r.end()
-}
-
 // Decision has the home commit a transaction.
 type Decision struct {
 	ID ID
@@ -209,11 +161,16 @@ func AppendFinishes(dst []byte, list []Finish) []byte {
 	return dst
 }
 
+// usualFinishes bounds the room that is made for messages before they are read.
+const usualFinishes = 256
+
 // DecodeFinishes reads what AppendFinishes wrote; the operations alias src.
 func DecodeFinishes(src []byte) (list []Finish, err error) {
 	r := reader{rest: src}
 	r.form()
-	for range r.count() {
+	count := r.count()
+	list = slices.Grow(list, int(min(count, usualFinishes)))
+	for range count {
 		list = append(list, Finish{ID: r.id(), Rev: r.varint(), Ops: r.ops()})
 	}
 	return list, r.end()
