@@ -103,10 +103,13 @@ func (c *ctl) follow(args ...string) (await func(want string)) {
 	}
 }
 
+// cheapBcrypt is for servers at which etcdctl logs in: it waits two seconds for that, also on a busy machine.
+const cheapBcrypt = "--bcrypt-cost=4"
+
 // Every subcommand of etcdctl that applies to one node does its work.
 func TestEtcdctl(t *testing.T) {
 	t.Parallel()
-	p := harness.NewProcess(t)
+	p := harness.NewProcess(t, cheapBcrypt)
 	c := newCtl(t, p)
 	for _, group := range []struct {
 		name string

@@ -44,7 +44,7 @@ func TestRestoreWhatEtcdctlSaved(t *testing.T) {
 
 func restoreWhatEtcdctlSaved(t *testing.T, splits []string) {
 	t.Helper()
-	p := harness.NewProcess(t, splits...)
+	p := harness.NewProcess(t, append([]string{cheapBcrypt}, splits...)...)
 	c := p.Client()
 	defer c.Close()
 	ctl := newCtl(t, p)
