@@ -9,13 +9,13 @@ package delta
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
@@ -77,7 +77,9 @@ func Load(db pebble.Reader, prefix []byte, tag byte) (*Records, map[string][]byt
 }
 
 // Set writes a record, in the place of the one that has its key. The value must not be empty. Both are copied.
-func (r *Records) Set(key, value []byte) { r.changes = appendField(appendField(r.changes, key), value) }
+func (r *Records) Set(key, value []byte) {
+	r.changes = protowire.AppendBytes(protowire.AppendBytes(r.changes, key), value)
+}
 
 // Delete removes the record of a key, if there is one.
 func (r *Records) Delete(key []byte) { r.Set(key, nil) }
@@ -147,28 +149,21 @@ func scan(db pebble.Reader, prefix []byte, fn func(key, value []byte) error) err
 	return errors.Join(err, iter.Close())
 }
 
+var errCutShort = errors.New("a delta ends within a change")
+
 // eachChange calls fn for each of the changes, oldest first. Key and value alias them.
 func eachChange(changes []byte, fn func(key, value []byte)) error {
 	for len(changes) > 0 {
-		key, rest, keyOK := cutField(changes)
-		value, rest, valueOK := cutField(rest)
-		if !keyOK || !valueOK {
-			return errors.New("a delta ends within a change")
+		key, keyLen := protowire.ConsumeBytes(changes)
+		if keyLen < 0 {
+			return errCutShort
+		}
+		value, valueLen := protowire.ConsumeBytes(changes[keyLen:])
+		if valueLen < 0 {
+			return errCutShort
 		}
 		fn(key, value)
-		changes = rest
+		changes = changes[keyLen+valueLen:]
 	}
 	return nil
-}
-
-func appendField(dst, field []byte) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(field))), field...)
-}
-
-func cutField(src []byte) (field, rest []byte, ok bool) {
-	size, n := binary.Uvarint(src)
-	if n <= 0 || size > uint64(len(src[n:])) {
-		return nil, nil, false
-	}
-	return src[n:][:size], src[n:][size:], true
 }
