@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -21,7 +22,7 @@ func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error
 	case !resp.GetAcquired():
 		return http.StatusConflict, notAcquiredJSON{
 			LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
-			Holders: placesJSONOf(resp.GetHolders()), Revision: resp.GetRevision(),
+			Holders: lockjson.PlacesOf(resp.GetHolders()), Revision: resp.GetRevision(),
 		}, nil
 	}
 	answer := acquiredJSON{Acquired: true, Revision: resp.GetRevision()}
@@ -58,7 +59,7 @@ func (a *locksAPI) release(ctx context.Context, r *releaseJSON) (int, any, error
 
 func (a *locksAPI) validate(ctx context.Context, r *validateJSON) (int, any, error) {
 	resp, err := a.calls.Validate(ctx, &latchkeyv1.ValidateRequest{LockKey: r.LockKey, FencingToken: r.FencingToken})
-	return http.StatusOK, validatedJSON{Valid: resp.GetValid(), Holders: placesJSONOf(resp.GetHolders())}, err
+	return http.StatusOK, validatedJSON{Valid: resp.GetValid(), Holders: lockjson.PlacesOf(resp.GetHolders())}, err
 }
 
 func (a *locksAPI) forceRelease(ctx context.Context, r *forceReleaseJSON) (int, any, error) {
@@ -98,14 +99,7 @@ func (a *locksAPI) get(_ http.ResponseWriter, r *http.Request, name string) (int
 	if err != nil {
 		return 0, nil, err
 	}
-	answer := lockJSON{
-		LockKey: l.GetLockKey(), Holders: placesJSONOf(l.GetHolders()), Waiters: placesJSONOf(l.GetWaiters()),
-		DelayedMS: l.GetDelayedMs(), Revision: l.GetRevision(),
-	}
-	for i, h := range l.GetHolders() {
-		answer.Holders[i].RemainingMS = &h.RemainingMs
-	}
-	return http.StatusOK, answer, nil
+	return http.StatusOK, lockjson.LockOf(l), nil
 }
 
 func (a *locksAPI) list(_ http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
@@ -129,9 +123,9 @@ func (a *locksAPI) list(_ http.ResponseWriter, r *http.Request, _ string) (int, 
 	if err != nil {
 		return 0, nil, err
 	}
-	answer := listJSON{Locks: make([]listedJSON, len(resp.GetLocks())), Cursor: resp.GetCursor(), Revision: resp.GetRevision()}
+	answer := listJSON{Locks: make([]lockjson.Summary, len(resp.GetLocks())), Cursor: resp.GetCursor(), Revision: resp.GetRevision()}
 	for i, l := range resp.GetLocks() {
-		answer.Locks[i] = listedJSON{LockKey: l.GetLockKey(), Holders: placesJSONOf(l.GetHolders()), Waiters: l.GetWaiters()}
+		answer.Locks[i] = lockjson.SummaryOf(l)
 	}
 	return http.StatusOK, answer, nil
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -74,11 +75,8 @@ func watchFrom(r *http.Request) (int64, error) {
 // sendEvents sends the events of a revision.
 func sendEvents(w http.ResponseWriter, name string, resp *latchkeyv1.WatchResponse) error {
 	for _, ev := range resp.GetEvents() {
-		kind := string(eventNames[ev.GetKind()])
-		err := writeEvent(w, kind, eventJSON{
-			Event: kind, LockKey: name, Revision: resp.GetRevision(), placeJSON: placeJSONOf(ev.GetPlace()), Reason: ev.GetReason(),
-		})
-		if err != nil {
+		event := lockjson.EventOf(name, resp.GetRevision(), ev)
+		if err := writeEvent(w, event.Event, event); err != nil {
 			return err
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -63,8 +64,8 @@ func newLocksAPI(calls latchkeyv1.LocksClient) *locksAPI {
 		posted("sessions/renew", sessionJSON{}, a.renewSession),
 		posted("sessions/close", closedJSON{}, a.closeSession),
 		{method: http.MethodGet, path: locksPath + "locks", query: []string{"prefix", "limit", "cursor", "sort"}, answer: listJSON{}, serve: a.list},
-		{method: http.MethodGet, path: watchPath, query: []string{"from"}, answer: eventJSON{}, serve: a.watch},
-		{method: http.MethodGet, path: lockPath, answer: lockJSON{}, serve: a.get},
+		{method: http.MethodGet, path: watchPath, query: []string{"from"}, answer: lockjson.Event{}, serve: a.watch},
+		{method: http.MethodGet, path: lockPath, answer: lockjson.Lock{}, serve: a.get},
 	}
 	return a
 }

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -46,27 +47,12 @@ type acquiredJSON struct {
 
 // notAcquiredJSON answers an acquire that has waited in vain.
 type notAcquiredJSON struct {
-	Acquired bool        `json:"acquired"`
-	LockKey  string      `json:"lock_key"`
-	ClientID string      `json:"client_id"`
-	Position int32       `json:"position"`
-	Holders  []placeJSON `json:"holders"`
-	Revision int64       `json:"revision"`
-}
-
-type placeJSON struct {
-	ClientID     string `json:"client_id"`
-	FencingToken int64  `json:"fencing_token"`
-	SessionID    string `json:"session_id"`
-	Mode         string `json:"mode,omitempty"`
-	Permits      int32  `json:"permits,omitempty"`
-	Of           int32  `json:"of,omitempty"`
-	Holds        int32  `json:"holds"`
-	SinceEpochMS int64  `json:"since_epoch_ms"`
-	WaitedMS     int64  `json:"waited_ms"`
-	RemainingMS  *int64 `json:"remaining_ms,omitempty"`
-	Metadata     string `json:"metadata,omitempty"`
-	Key          string `json:"key"`
+	Acquired bool             `json:"acquired"`
+	LockKey  string           `json:"lock_key"`
+	ClientID string           `json:"client_id"`
+	Position int32            `json:"position"`
+	Holders  []lockjson.Place `json:"holders"`
+	Revision int64            `json:"revision"`
 }
 
 type renewJSON struct {
@@ -99,8 +85,8 @@ type validateJSON struct {
 }
 
 type validatedJSON struct {
-	Valid   bool        `json:"valid"`
-	Holders []placeJSON `json:"holders"`
+	Valid   bool             `json:"valid"`
+	Holders []lockjson.Place `json:"holders"`
 }
 
 type forceReleaseJSON struct {
@@ -109,33 +95,10 @@ type forceReleaseJSON struct {
 	Reason       string `json:"reason"`
 }
 
-type lockJSON struct {
-	LockKey   string      `json:"lock_key"`
-	Holders   []placeJSON `json:"holders"`
-	Waiters   []placeJSON `json:"waiters"`
-	DelayedMS int64       `json:"delayed_ms,omitempty"`
-	Revision  int64       `json:"revision"`
-}
-
 type listJSON struct {
-	Locks    []listedJSON `json:"locks"`
-	Cursor   string       `json:"cursor,omitempty"`
-	Revision int64        `json:"revision"`
-}
-
-type listedJSON struct {
-	LockKey string      `json:"lock_key"`
-	Holders []placeJSON `json:"holders"`
-	Waiters int32       `json:"waiters"`
-}
-
-// eventJSON is the data of an event.
-type eventJSON struct {
-	Event    string `json:"event"`
-	LockKey  string `json:"lock_key"`
-	Revision int64  `json:"revision"`
-	placeJSON
-	Reason string `json:"reason,omitempty"`
+	Locks    []lockjson.Summary `json:"locks"`
+	Cursor   string             `json:"cursor,omitempty"`
+	Revision int64              `json:"revision"`
 }
 
 type openSessionJSON struct {
@@ -202,29 +165,11 @@ func sessionID(name string) (int64, error) {
 	return id, nil
 }
 
-func sessionName(id int64) string { return strconv.FormatInt(id, 16) }
-
 func grantOf(g *latchkeyv1.Grant) grantJSON {
 	return grantJSON{
-		LockKey: g.GetLockKey(), ClientID: g.GetClientId(), FencingToken: g.GetFencingToken(), SessionID: sessionName(g.GetSessionId()),
+		LockKey: g.GetLockKey(), ClientID: g.GetClientId(), FencingToken: g.GetFencingToken(), SessionID: lockjson.SessionName(g.GetSessionId()),
 		LeaseTimeMS: g.GetLeaseTimeMs(), ExpiresAtEpochMS: g.GetExpiresAtEpochMs(), Holds: g.GetHolds(),
 	}
-}
-
-func placeJSONOf(p *latchkeyv1.Place) placeJSON {
-	return placeJSON{
-		ClientID: p.GetClientId(), FencingToken: p.GetFencingToken(), SessionID: sessionName(p.GetSessionId()),
-		Mode: string(modeNames[p.GetMode()]), Permits: p.GetPermits(), Of: p.GetOf(), Holds: p.GetHolds(), SinceEpochMS: p.GetSinceEpochMs(),
-		WaitedMS: p.GetWaitedMs(), Metadata: p.GetMetadata(), Key: utf8Text(string(p.GetKey())),
-	}
-}
-
-func placesJSONOf(places []*latchkeyv1.Place) []placeJSON {
-	all := make([]placeJSON, len(places))
-	for i, p := range places {
-		all[i] = placeJSONOf(p)
-	}
-	return all
 }
 
 func deadlockJSONOf(d *latchkeyv1.Deadlock) (cycle []waitingJSON) {
@@ -241,5 +186,5 @@ func deadlockJSONOf(d *latchkeyv1.Deadlock) (cycle []waitingJSON) {
 }
 
 func sessionJSONOf(s *latchkeyv1.Session) *sessionJSON {
-	return &sessionJSON{SessionID: sessionName(s.GetSessionId()), TTLMS: s.GetTtlMs(), ExpiresAtEpochMS: s.GetExpiresAtEpochMs()}
+	return &sessionJSON{SessionID: lockjson.SessionName(s.GetSessionId()), TTLMS: s.GetTtlMs(), ExpiresAtEpochMS: s.GetExpiresAtEpochMs()}
 }

@@ -25,11 +25,8 @@ var eventKinds = map[lock.EventKind]latchkeyv1.LockEvent_Kind{
 	lock.Left:     latchkeyv1.LockEvent_LEFT,
 }
 
-// modeNames and eventNames are the same the other way round.
-var (
-	modeNames  = inverse(modes)
-	eventNames = inverse(eventKinds)
-)
+// modeNames is the inverse of modes.
+var modeNames = inverse(modes)
 
 func inverse[Name, Number comparable](numbers map[Name]Number) map[Number]Name {
 	names := make(map[Number]Name, len(numbers))

@@ -134,7 +134,7 @@ func TestOpenAPI(t *testing.T) {
 		}
 	}
 	var events []string
-	for _, name := range eventNames {
+	for name := range eventKinds {
 		events = append(events, string(name))
 	}
 	if got := d.Components.Schemas["Event"].Properties["event"].Enum; !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(events))) {

@@ -47,7 +47,7 @@ var allowed = map[string][]string{
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/leadership", "internal/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
 	},
 
-	"api":             {"api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft"},
+	"api":             {"api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson"},
 	"api/latchkey/v1": {},
 	"lock":            {"lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -69,7 +69,7 @@ var allowed = map[string][]string{
 	"fence/internal/statements": {"fence"},
 
 	"internal/backup":       {},
-	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement"},
+	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson"},
 	"internal/commit":       {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":        {"internal/keys"},
 	"internal/commitmodel":  {},
@@ -83,6 +83,7 @@ var allowed = map[string][]string{
 	"internal/members":      {"placement", "system", "internal/raft"},
 	"internal/leadership":   {"placement", "internal/invariant", "internal/raft"},
 	"internal/lint":         {},
+	"internal/lockjson":     {"api/latchkey/v1"},
 	"internal/peer":         {"internal/invariant", "internal/keys", "internal/workers"},
 	"internal/raft":         {"internal/invariant", "internal/keys", "internal/raftlog", "internal/share", "internal/workers"},
 	"internal/raftlog":      {"internal/invariant"},

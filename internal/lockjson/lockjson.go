@@ -1,0 +1,100 @@
+// Package lockjson defines the JSON form of locks, queue entries and lock events. The HTTP API and
+// the --json output of the command line share it.
+package lockjson
+
+import (
+	"strconv"
+	"strings"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+)
+
+// Place is a queue entry: a holder or a waiter.
+type Place struct {
+	ClientID     string `json:"client_id"`
+	FencingToken int64  `json:"fencing_token"`
+	SessionID    string `json:"session_id"`
+	Mode         string `json:"mode,omitempty"`
+	Permits      int32  `json:"permits,omitempty"`
+	Of           int32  `json:"of,omitempty"`
+	Holds        int32  `json:"holds"`
+	SinceEpochMS int64  `json:"since_epoch_ms"`
+	WaitedMS     int64  `json:"waited_ms"`
+	RemainingMS  *int64 `json:"remaining_ms,omitempty"`
+	Metadata     string `json:"metadata,omitempty"`
+	Key          string `json:"key"`
+}
+
+// Lock is a lock with its whole queue.
+type Lock struct {
+	LockKey   string  `json:"lock_key"`
+	Holders   []Place `json:"holders"`
+	Waiters   []Place `json:"waiters"`
+	DelayedMS int64   `json:"delayed_ms,omitempty"`
+	Revision  int64   `json:"revision"`
+}
+
+// Summary is a lock in a list.
+type Summary struct {
+	LockKey string  `json:"lock_key"`
+	Holders []Place `json:"holders"`
+	Waiters int32   `json:"waiters"`
+}
+
+// Event is a change to the queue of a lock.
+type Event struct {
+	Event    string `json:"event"`
+	LockKey  string `json:"lock_key"`
+	Revision int64  `json:"revision"`
+	Place
+	Reason string `json:"reason,omitempty"`
+}
+
+// SessionName formats a session ID in hexadecimal, because many JSON parsers round 64-bit numbers.
+func SessionName(id int64) string { return strconv.FormatInt(id, 16) }
+
+// PlaceOf converts a queue entry.
+func PlaceOf(p *latchkeyv1.Place) Place {
+	place := Place{
+		ClientID: p.GetClientId(), FencingToken: p.GetFencingToken(), SessionID: SessionName(p.GetSessionId()),
+		Permits: p.GetPermits(), Of: p.GetOf(), Holds: p.GetHolds(), SinceEpochMS: p.GetSinceEpochMs(),
+		WaitedMS: p.GetWaitedMs(), Metadata: p.GetMetadata(), Key: strings.ToValidUTF8(string(p.GetKey()), "\uFFFD"),
+	}
+	if p.GetMode() != latchkeyv1.Mode_MODE_UNSPECIFIED {
+		place.Mode = strings.ToLower(p.GetMode().String())
+	}
+	return place
+}
+
+// PlacesOf converts queue entries. The result is never nil, so it encodes as an array.
+func PlacesOf(places []*latchkeyv1.Place) []Place {
+	all := make([]Place, len(places))
+	for i, p := range places {
+		all[i] = PlaceOf(p)
+	}
+	return all
+}
+
+// LockOf converts a lock.
+func LockOf(l *latchkeyv1.Lock) Lock {
+	lock := Lock{
+		LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: PlacesOf(l.GetWaiters()),
+		DelayedMS: l.GetDelayedMs(), Revision: l.GetRevision(),
+	}
+	for i, h := range l.GetHolders() {
+		lock.Holders[i].RemainingMS = &h.RemainingMs
+	}
+	return lock
+}
+
+// SummaryOf converts a lock in a list.
+func SummaryOf(l *latchkeyv1.LockSummary) Summary {
+	return Summary{LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: l.GetWaiters()}
+}
+
+// EventOf converts an event of the named lock.
+func EventOf(name string, revision int64, e *latchkeyv1.LockEvent) Event {
+	return Event{
+		Event: strings.ToLower(e.GetKind().String()), LockKey: name, Revision: revision, Place: PlaceOf(e.GetPlace()), Reason: e.GetReason(),
+	}
+}
