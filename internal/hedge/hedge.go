@@ -1,0 +1,87 @@
+// Package hedge repeats an idempotent request while earlier attempts are still in flight.
+//
+// A frozen node keeps its connections open and returns no error, so a client that only retries after
+// errors waits forever. clientv3 sends each call to the next endpoint, so another attempt soon reaches
+// a working node.
+package hedge
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// Delay is how long an ordinary request waits for a response before its second attempt.
+	Delay    = 250 * time.Millisecond
+	maxDelay = 2 * time.Second
+	// maxInFlight bounds the attempts of one request. A further attempt cancels the oldest.
+	maxInFlight = 32
+)
+
+// Do starts attempts at growing intervals until one succeeds, one fails with an error that is not
+// Transient, or ctx ends. It cancels the other attempts without waiting for them.
+func Do[T any](ctx context.Context, attempt func(context.Context) (T, error)) (T, error) {
+	return run(ctx, Delay, maxDelay, attempt)
+}
+
+// Every is like Do with a constant interval, for requests that must succeed before a deadline.
+func Every[T any](ctx context.Context, interval time.Duration, attempt func(context.Context) (T, error)) (T, error) {
+	return run(ctx, interval, interval, attempt)
+}
+
+func run[T any](ctx context.Context, delay, limit time.Duration, attempt func(context.Context) (T, error)) (zero T, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		value T
+		err   error
+	}
+	results := make(chan result)
+	var inFlight []context.CancelFunc
+	for ctx.Err() == nil {
+		if len(inFlight) == maxInFlight {
+			inFlight[0]()
+			inFlight = inFlight[1:]
+		}
+		attemptCtx, stop := context.WithCancel(ctx)
+		inFlight = append(inFlight, stop)
+		go func() {
+			value, err := attempt(attemptCtx)
+			if Transient(err) || attemptCtx.Err() != nil {
+				return
+			}
+			select {
+			case results <- result{value, err}:
+			case <-ctx.Done():
+			}
+		}()
+		select {
+		case r := <-results:
+			return r.value, r.err
+		case <-time.After(Jitter(delay)):
+			delay = min(delay+delay/4, limit)
+		case <-ctx.Done():
+		}
+	}
+	return zero, ctx.Err()
+}
+
+// Jitter returns a random duration within a quarter of d. Without it, callers that share a connection
+// can fall into step with its round robin, and one of them reaches the same node every time.
+func Jitter(d time.Duration) time.Duration { return d - d/4 + rand.N(d/2+1) }
+
+// Transient reports whether another attempt may succeed. The outcome of a write that failed with such
+// an error is unknown.
+func Transient(err error) bool {
+	code := status.Code(err)
+	if etcd, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = etcd.Code()
+	}
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
+}

@@ -1,0 +1,51 @@
+package hedge
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+func TestDoSkipsFrozenAndUnavailableNodes(t *testing.T) {
+	for _, want := range []error{nil, rpctypes.ErrPermissionDenied} {
+		synctest.Test(t, func(t *testing.T) {
+			var attempts atomic.Int32
+			got, err := Do(t.Context(), func(ctx context.Context) (int32, error) {
+				switch n := attempts.Add(1); n {
+				case 1:
+					<-ctx.Done()
+					return n, ctx.Err()
+				case 2:
+					return n, rpctypes.ErrNoLeader
+				default:
+					return n, want
+				}
+			})
+			if got != 3 || !errors.Is(err, want) {
+				t.Errorf("got attempt %d, %v; want 3, %v", got, err, want)
+			}
+		})
+	}
+}
+
+func TestAttemptsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var inFlight atomic.Int32
+		go Every(t.Context(), time.Second, func(ctx context.Context) (int, error) {
+			inFlight.Add(1)
+			defer inFlight.Add(-1)
+			<-ctx.Done()
+			return 0, ctx.Err()
+		})
+		time.Sleep(10 * time.Minute)
+		synctest.Wait()
+		if n := inFlight.Load(); n != maxInFlight {
+			t.Errorf("%d attempts in flight, want %d", n, maxInFlight)
+		}
+	})
+}
