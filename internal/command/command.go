@@ -3,74 +3,110 @@ package command
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/latchkey-db/latchkey/internal/config"
 )
 
-// Exit codes, beside those of the programs that are run.
+// Exit codes. The lock command also passes on the exit code of its program.
 const (
 	exitFailed = 1
 	exitUsage  = 2
-	// exitNotAcquired says that a lock was not free in time, or never would be while others wait: a
-	// temporary failure.
+	// exitNotAcquired is EX_TEMPFAIL: the lock was not acquired in time, or waiting would deadlock.
 	exitNotAcquired = 75
 )
 
-// Streams are those of the process, and its environment.
+// Streams are the standard streams and the environment of the process.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
 	Environ  []string
 }
 
-// commands by the first argument.
-var commands = map[string]func(ctx context.Context, args []string, s Streams) (int, error){
-	"lock":     runLock,
-	"locks":    runLocks,
-	"recover":  runRecover,
-	"snapshot": runSnapshot,
-}
-
-// Known reports whether the first of the binary's arguments names a command of this package.
-func Known(args []string) bool { return len(args) > 0 && commands[args[0]] != nil }
-
-// errUsage says that the arguments can't be.
+// errUsage marks invalid arguments.
 var errUsage = errors.New("see --help")
 
-// parse reads arguments by a set of flags, and returns those that are none, wherever they
-// stand. Its errors are errUsage and flag.ErrHelp, of which the set has told.
-func parse(set *flag.FlagSet, usage string, args []string, s Streams) (others []string, err error) {
-	set.SetOutput(s.Err)
-	set.Usage = func() {
-		_, _ = fmt.Fprint(s.Err, usage) // nobody may listen
-		set.PrintDefaults()
-	}
-	for {
-		err := set.Parse(args)
-		switch {
-		case errors.Is(err, flag.ErrHelp):
-			return nil, err
-		case err != nil:
-			return nil, errUsage
-		case set.NArg() == 0:
-			return others, nil
-		}
-		others, args = append(others, set.Arg(0)), set.Args()[1:]
-	}
+// exitError ends a command with a specific exit code. If err is nil, nothing is printed.
+type exitError struct {
+	code int
+	err  error
 }
 
-// Run carries out a known command and returns the exit code. It ends with ctx.
-func Run(ctx context.Context, args []string, s Streams) int {
-	code, err := commands[args[0]](ctx, args[1:], s)
-	switch {
-	case err == nil, errors.Is(err, flag.ErrHelp):
-		return code
-	case errors.Is(err, errUsage):
-		code = exitUsage
-	case code == 0:
-		code = exitFailed
+// Error returns the message to print.
+func (e *exitError) Error() string {
+	if e.err == nil {
+		return ""
 	}
-	_, _ = fmt.Fprintf(s.Err, "latchkey %s: %v\n", args[0], err) // nobody may listen
-	return code
+	return e.err.Error()
+}
+
+// newRoot returns the command tree.
+func newRoot(s Streams) *cobra.Command {
+	root := &cobra.Command{
+		Use: "latchkey", SilenceErrors: true, SilenceUsage: true,
+		// The root's flags are the server's. Cobra only completes them.
+		DisableFlagParsing: true,
+		ValidArgsFunction:  completeServerFlag,
+	}
+	root.SetOut(s.Out)
+	root.SetErr(s.Err)
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return fmt.Errorf("%w; %w", err, errUsage) })
+	root.AddCommand(lockCommand(s), locksCommand(s), snapshotCommand(s), recoverCommand(s))
+	root.InitDefaultCompletionCmd()
+	requireSubcommand(subcommand(root, "completion"))
+	return root
+}
+
+func completeServerFlag(_ *cobra.Command, _ []string, prefix string) (flags []string, _ cobra.ShellCompDirective) {
+	for _, flag := range config.FlagNames() {
+		if prefix != "" && strings.HasPrefix(flag, prefix) {
+			flags = append(flags, flag)
+		}
+	}
+	return flags, cobra.ShellCompDirectiveDefault
+}
+
+// subcommand returns the named child of a command, or nil.
+func subcommand(parent *cobra.Command, name string) *cobra.Command {
+	for _, c := range parent.Commands() {
+		if c.Name() == name {
+			return c
+		}
+	}
+	return nil
+}
+
+// Known reports whether the binary's arguments select a subcommand. All other arguments are the server's.
+func Known(args []string) bool {
+	if len(args) > 1 && args[0] == "help" {
+		args = args[1:]
+	}
+	return len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd ||
+		subcommand(newRoot(Streams{}), args[0]) != nil)
+}
+
+// Run runs a subcommand and returns its exit code. The caller cancels ctx on SIGINT and SIGTERM.
+func Run(ctx context.Context, args []string, s Streams) int {
+	root := newRoot(s)
+	root.SetArgs(normalize(root, args))
+	err := root.ExecuteContext(ctx)
+	if err == nil {
+		return 0
+	}
+	if text := err.Error(); text != "" {
+		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(text)) // there is nowhere else to report to
+	}
+	var exit *exitError
+	switch {
+	case errors.As(err, &exit):
+		return exit.code
+	case errors.Is(err, errUsage):
+		return exitUsage
+	default:
+		return exitFailed
+	}
 }

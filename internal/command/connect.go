@@ -3,64 +3,93 @@ package command
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/internal/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
-// connection has etcdctl's flags, which its environment gives defaults.
+// connection holds etcdctl's connection flags.
 type connection struct {
 	endpoints, user, password string
 	tls                       transport.TLSInfo
 	dialTimeout               time.Duration
-	// commandTimeout bounds calls that wait for nobody but the servers.
+	// commandTimeout bounds each request that does not wait for a lock.
 	commandTimeout time.Duration
+	// keepAlive is the idle time after which the client pings a node, or 0 for no pings.
+	keepAlive time.Duration
 }
 
-// flags adds those of the connection to a set.
-func (c *connection) flags(set *flag.FlagSet, environ []string) {
-	env := func(name, value string) string {
+// register adds the connection flags to a command and its subcommands. The ETCDCTL_ variables apply
+// after parsing instead of as defaults, because help prints defaults and the variables hold passwords.
+func (c *connection) register(cmd *cobra.Command, environ []string) {
+	set := pflag.NewFlagSet("connection", pflag.ContinueOnError)
+	set.StringVar(&c.endpoints, "endpoints", "127.0.0.1:2379", "comma-separated `addresses` of the nodes")
+	set.StringVar(&c.user, "user", "", "authenticate as `name[:password]`")
+	set.StringVar(&c.password, "password", "", "password for --user")
+	set.StringVar(&c.tls.TrustedCAFile, "cacert", "", "verify server certificates with this CA `file`")
+	set.StringVar(&c.tls.CertFile, "cert", "", "TLS client certificate `file`")
+	set.StringVar(&c.tls.KeyFile, "key", "", "TLS client key `file`")
+	set.BoolVar(&c.tls.InsecureSkipVerify, "insecure-skip-tls-verify", false, "do not verify server certificates")
+	set.DurationVar(&c.dialTimeout, "dial-timeout", 2*time.Second, "timeout for one attempt to connect and log in")
+	set.DurationVar(&c.commandTimeout, "command-timeout", 5*time.Second, "timeout for each request, except waiting for a lock")
+	cmd.PersistentFlags().AddFlagSet(set)
+	cmd.PersistentPreRunE = func(*cobra.Command, []string) error {
+		if err := applyEnvironment(set, environ); err != nil {
+			return err
+		}
+		switch {
+		case len(c.addresses()) == 0:
+			return fmt.Errorf("--endpoints is empty; %w", errUsage)
+		case c.commandTimeout <= 0:
+			return fmt.Errorf("--command-timeout must be positive; %w", errUsage)
+		}
+		return nil
+	}
+}
+
+// applyEnvironment sets each flag that the command line omits from its ETCDCTL_ variable.
+func applyEnvironment(set *pflag.FlagSet, environ []string) (err error) {
+	set.VisitAll(func(f *pflag.Flag) {
+		name := "ETCDCTL_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 		for _, e := range environ {
-			if set, ok := strings.CutPrefix(e, "ETCDCTL_"+name+"="); ok {
-				value = set
+			if value, ok := strings.CutPrefix(e, name+"="); ok && value != "" && !f.Changed && f.Value.Set(value) != nil {
+				err = fmt.Errorf("%s is not a valid %s; %w", name, f.Value.Type(), errUsage)
 			}
 		}
-		return value
-	}
-	set.StringVar(&c.endpoints, "endpoints", env("ENDPOINTS", "127.0.0.1:2379"), "servers, separated by commas")
-	set.StringVar(&c.user, "user", env("USER", ""), "user, perhaps with :password")
-	set.StringVar(&c.password, "password", env("PASSWORD", ""), "password of the user")
-	set.StringVar(&c.tls.TrustedCAFile, "cacert", env("CACERT", ""), "file of the authorities for the servers' certificates")
-	set.StringVar(&c.tls.CertFile, "cert", env("CERT", ""), "file of the certificate to show the servers")
-	set.StringVar(&c.tls.KeyFile, "key", env("KEY", ""), "file of its key")
-	set.BoolVar(&c.tls.InsecureSkipVerify, "insecure-skip-tls-verify", env("INSECURE_SKIP_TLS_VERIFY", "") == "true", "do not check the servers' certificates")
-	timeout, err := time.ParseDuration(env("DIAL_TIMEOUT", "2s"))
-	if err != nil {
-		timeout = 2 * time.Second
-	}
-	set.DurationVar(&c.dialTimeout, "dial-timeout", timeout, "how long a connection may take")
-	set.DurationVar(&c.commandTimeout, "command-timeout", 5*time.Second, "how long a call may take that waits for nobody but the servers")
+	})
+	return err
 }
 
-// bounded returns a context for a call that waits for nobody but the servers.
+func (c *connection) addresses() []string {
+	all := strings.Split(c.endpoints, ",")
+	for i := range all {
+		all[i] = strings.TrimSpace(all[i])
+	}
+	return slices.DeleteFunc(all, func(address string) bool { return address == "" })
+}
+
+// bounded returns a context for one request.
 func (c *connection) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, c.commandTimeout, errNoAnswer)
 }
 
-var errNoAnswer = errors.New("no server answers in time")
+var errNoAnswer = errors.New("no response within --command-timeout; check --endpoints, the TLS flags and that the cluster has a quorum")
 
-// open returns a client, which the caller closes.
-func (c *connection) open() (*clientv3.Client, error) {
+// open returns a client, which the caller closes. It retries a login that times out during an election.
+func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 	config := clientv3.Config{
-		Endpoints: strings.Split(c.endpoints, ","), DialTimeout: c.dialTimeout,
-		Logger: etcdlog.New(slog.New(slog.DiscardHandler)), // errors are told once
+		Endpoints: c.addresses(), DialTimeout: c.dialTimeout, DialKeepAliveTime: c.keepAlive, DialKeepAliveTimeout: c.dialTimeout,
+		Logger: etcdlog.New(slog.New(slog.DiscardHandler)), // Run prints the error
 	}
 	config.Username, config.Password = c.user, c.password
 	if name, password, ok := strings.Cut(c.user, ":"); ok && c.password == "" {
@@ -72,5 +101,17 @@ func (c *connection) open() (*clientv3.Client, error) {
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
 	}
-	return clientv3.New(config)
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	for {
+		etcd, err := clientv3.New(config)
+		if !hedge.Transient(err) {
+			return etcd, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(hedge.Delay):
+		}
+	}
 }

@@ -1,3 +1,3 @@
-// Package command is what the binary does beside serving: it runs a program under a lock, and
-// shows locks.
+// Package command implements the subcommands of the latchkey binary: lock, locks, snapshot, recover
+// and completion. The server itself has no subcommand; package config parses its flags.
 package command

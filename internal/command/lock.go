@@ -3,10 +3,10 @@ package command
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"slices"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/client"
 )
@@ -14,14 +14,14 @@ import (
 // tokenVariable is where the program that runs under a lock finds its fencing token.
 const tokenVariable = "LATCHKEY_FENCING_TOKEN"
 
-const lockUsage = `Usage: latchkey lock NAME [flags] -- COMMAND [ARGUMENT...]
+const lockHelp = `Acquire a lock, run COMMAND, and exit with its exit status.
 
-Runs a command while it holds a lock, and ends as that does. The command finds the fencing
-token in ` + tokenVariable + `. Where the lock can't be kept it gets SIGTERM, and SIGKILL before
-the lease can have ended. Without a command the token is printed, and the lock held until a signal.
-Exit codes: the command's; 75 if the lock was not free in time, or in a deadlock; 1 for other failures.
+COMMAND finds the fencing token in ` + tokenVariable + `. If the lease cannot
+be renewed, COMMAND receives SIGTERM, and then SIGKILL before the lease expires.
+Without COMMAND, print the token and hold the lock until interrupted.
 
-`
+The exit status is 75 if the lock was not acquired in time or waiting would
+deadlock, 2 for invalid arguments, and 1 for a lost lock or any other failure.`
 
 // lockFlags are those of the command lock.
 type lockFlags struct {
@@ -35,43 +35,49 @@ type lockFlags struct {
 	program     []string
 }
 
-// parseLock reads the arguments. The name may stand before flags or behind them.
-func parseLock(args []string, s Streams) (*lockFlags, error) {
+func lockCommand(s Streams) *cobra.Command {
 	f := new(lockFlags)
-	set := flag.NewFlagSet("lock", flag.ContinueOnError)
-	f.flags(set, s.Environ)
-	set.DurationVar(&f.ttl, "ttl", 10*time.Second, "time to live of the lock's lease, in whole seconds")
-	set.DurationVar(&f.wait, "wait", -1, "how long to wait for the lock; 0 for not at all, below for as long as it takes")
-	set.BoolVar(&f.shared, "shared", false, "hold the lock with other shared holders")
-	set.IntVar(&f.permits, "permits", 0, "permits of a semaphore to hold")
-	set.IntVar(&f.of, "of", 0, "permits that the semaphore has")
-	set.StringVar(&f.client, "client", "", "who asks, one thread of work; where clients wait for each other the youngest fails")
-	own := args
-	if at := slices.Index(args, "--"); at >= 0 {
-		own, f.program = args[:at], args[at+1:]
+	cmd := &cobra.Command{
+		Use: "lock NAME [flags] [-- COMMAND [ARGUMENT...]]", Short: "Run a command while holding a lock", Long: lockHelp,
+		Args: f.parse,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			code, err := f.run(cmd.Context(), s)
+			if code != 0 {
+				return &exitError{code, err}
+			}
+			return withoutCode(err)
+		},
 	}
-	names, err := parse(set, lockUsage, own, s)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(names) == 0:
-		return nil, fmt.Errorf("the lock has no name; %w", errUsage)
-	case len(names) > 1:
-		return nil, fmt.Errorf("%q is not expected; the command stands behind --; %w", names[1], errUsage)
-	}
-	f.name = names[0]
-	if f.ttl < client.MinTTL {
-		return nil, fmt.Errorf("--ttl is below %v; %w", client.MinTTL, errUsage)
-	}
-	return f, nil
+	f.register(cmd, s.Environ)
+	set := cmd.Flags()
+	set.DurationVar(&f.ttl, "ttl", 10*time.Second, "time to live of the lease, rounded up to whole seconds")
+	set.DurationVar(&f.wait, "wait", -time.Second, "maximum wait for the lock; 0 tries once, negative waits forever")
+	set.BoolVar(&f.shared, "shared", false, "acquire the lock in shared mode")
+	set.IntVar(&f.permits, "permits", 0, "number of semaphore permits to acquire; requires --of")
+	set.IntVar(&f.of, "of", 0, "capacity of the semaphore")
+	set.StringVar(&f.client, "client", "", "client `ID`; enables deadlock detection")
+	return cmd
 }
 
-func runLock(ctx context.Context, args []string, s Streams) (code int, err error) {
-	f, err := parseLock(args, s)
-	if err != nil {
-		return 0, err
+// parse reads the positional arguments and validates the flags.
+func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
+	if at := cmd.ArgsLenAtDash(); at >= 0 {
+		args, f.program = args[:at], args[at:]
 	}
-	etcd, err := f.open()
+	switch {
+	case len(args) == 0 || args[0] == "":
+		return fmt.Errorf("the lock has no name; %w", errUsage)
+	case len(args) > 1:
+		return fmt.Errorf("unexpected argument %q: put the command after --; %w", args[1], errUsage)
+	case f.ttl < client.MinTTL:
+		return fmt.Errorf("--ttl must be at least %v; %w", client.MinTTL, errUsage)
+	}
+	f.name = args[0]
+	return nil
+}
+
+func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
+	etcd, err := f.open(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -3,149 +3,167 @@ package command
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
+	"math"
+	"strconv"
+	"sync/atomic"
 
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
-const locksUsage = `Usage:
-  latchkey locks ls [PREFIX] [flags]              locks that somebody has, and how many wait
-  latchkey locks show NAME [flags]                who has a lock and who waits, in order
-  latchkey locks watch NAME [flags]               what happens to a lock, until a signal
-  latchkey locks force-release NAME TOKEN [flags] takes a lock from its holder, or a place from who waits
-
-`
-
-// locksCall is a call of the lock service, with the arguments behind its name.
-type locksCall struct {
-	// least and most bound the arguments.
-	least, most int
-	// long says that the call goes on until it is ended.
-	long bool
-	run  func(ctx context.Context, locks latchkeyv1.LocksClient, f *locksFlags, p *printer) error
-}
-
-var locksCalls = map[string]locksCall{
-	"ls":            {0, 1, false, listLocks},
-	"show":          {1, 1, false, showLock},
-	"watch":         {1, 1, true, watchLock},
-	"force-release": {2, 2, false, forceRelease},
-}
-
-// locksFlags are those of the command locks.
-type locksFlags struct {
+// inspector runs the subcommands of latchkey locks.
+type inspector struct {
 	connection
 
-	args      []string
 	json      bool
 	byWaiters bool
 	from      int64
 	reason    string
+	token     int64
+
+	locks latchkeyv1.LocksClient
+	out   *printer
 }
 
-func runLocks(ctx context.Context, args []string, s Streams) (int, error) {
-	f := new(locksFlags)
-	set := flag.NewFlagSet("locks", flag.ContinueOnError)
-	f.flags(set, s.Environ)
-	set.BoolVar(&f.json, "json", false, "print JSON, a line for each lock or event")
-	set.BoolVar(&f.byWaiters, "by-waiters", false, "ls: those that most wait for first, in each page")
-	set.Int64Var(&f.from, "from", 0, "watch: the first revision that is told of")
-	set.StringVar(&f.reason, "reason", "", "force-release: what watchers are told")
-	var err error
-	if f.args, err = parse(set, locksUsage, args, s); err != nil {
-		return 0, err
+func locksCommand(s Streams) *cobra.Command {
+	in := new(inspector)
+	locks := &cobra.Command{Use: "locks", Short: "Inspect and force-release locks"}
+	in.register(locks, s.Environ)
+	locks.PersistentFlags().BoolVar(&in.json, "json", false, "print the HTTP API's JSON, one lock or event per line")
+	ls := &cobra.Command{
+		Use: "ls [PREFIX]", Short: "List held locks with their holders and number of waiters",
+		Args: arguments(0, 1), RunE: in.connected(s, in.list), ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	if len(f.args) == 0 {
-		return 0, fmt.Errorf("no command; %w", errUsage)
+	ls.Flags().BoolVar(&in.byWaiters, "by-waiters", false, "list the locks with the most waiters first")
+	show := &cobra.Command{
+		Use: "show NAME", Short: "Show the holders and waiters of a lock in queue order",
+		Args: arguments(1, 1), RunE: in.connected(s, in.show), ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	call, ok := locksCalls[f.args[0]]
-	f.args = f.args[1:]
-	if !ok || len(f.args) < call.least || len(f.args) > call.most {
-		return 0, fmt.Errorf("the arguments are not those of a command; %w", errUsage)
+	watch := &cobra.Command{
+		Use: "watch NAME", Short: "Print the events of a lock until interrupted",
+		PreRun: func(*cobra.Command, []string) { in.keepAlive = watchKeepAlive },
+		Args:   arguments(1, 1), RunE: in.connected(s, in.watch), ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	etcd, err := f.open()
-	if err != nil {
-		return 0, err
+	watch.Flags().Int64Var(&in.from, "from", 0, "start at this `revision` instead of the current state")
+	force := &cobra.Command{
+		Use: "force-release NAME TOKEN", Short: "Remove the holder, waiter or lock delay that has the fencing token",
+		Args: cobra.MatchAll(arguments(2, 2), in.parseToken), RunE: in.connected(s, in.forceRelease), ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	defer func() { _ = etcd.Close() }()
-	p := newPrinter(s.Out, f.json)
-	if !call.long {
-		var cancel context.CancelFunc
-		ctx, cancel = f.bounded(ctx)
-		defer cancel()
-	}
-	err = call.run(ctx, latchkeyv1.NewLocksClient(etcd.ActiveConnection()), f, p)
-	if cause := context.Cause(ctx); err != nil && cause != nil {
-		err = cause
-	} else if told, ok := status.FromError(err); ok && err != nil {
-		err = errors.New(told.Message())
-	}
-	return 0, errors.Join(err, p.flush())
+	force.Flags().StringVar(&in.reason, "reason", "", "reason to report to watchers")
+	return group(locks, ls, show, watch, force)
 }
 
-// pageSize is how many locks are asked for at a time.
-const pageSize = 1000
-
-func listLocks(ctx context.Context, locks latchkeyv1.LocksClient, f *locksFlags, p *printer) error {
-	r := &latchkeyv1.ListRequest{Limit: pageSize, ByWaiters: f.byWaiters}
-	if len(f.args) > 0 {
-		r.Prefix = f.args[0]
-	}
-	p.columns("LOCK", "HOLDERS", "TOKEN", "WAITERS")
-	for {
-		page, err := locks.List(ctx, r)
+// connected wraps a subcommand with the setup of its client and printer.
+func (in *inspector) connected(s Streams, run func(context.Context, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		etcd, err := in.open(cmd.Context())
 		if err != nil {
 			return err
 		}
-		for _, l := range page.Locks {
-			p.summary(l)
-		}
-		if r.Cursor = page.Cursor; r.Cursor == "" {
-			return nil
-		}
+		defer func() { _ = etcd.Close() }()
+		in.locks, in.out = latchkeyv1.NewLocksClient(etcd.ActiveConnection()), newPrinter(s.Out, in.json)
+		return errors.Join(withoutCode(run(cmd.Context(), args)), in.out.flush())
 	}
 }
 
-func showLock(ctx context.Context, locks latchkeyv1.LocksClient, f *locksFlags, p *printer) error {
-	l, err := locks.Get(ctx, &latchkeyv1.GetRequest{LockKey: f.args[0]})
-	if err != nil {
-		return err
+// withoutCode strips the "rpc error" prefix from a gRPC error.
+func withoutCode(err error) error {
+	if s, ok := status.FromError(err); ok && err != nil {
+		return errors.New(s.Message())
 	}
-	p.lock(l)
+	return err
+}
+
+// anySize lifts gRPC's limit of 4 MiB per response, which a page of locks with metadata can exceed.
+var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
+
+// request sends a hedged request within the command timeout.
+func request[T any](ctx context.Context, c *connection, send func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	var unavailable atomic.Pointer[error]
+	resp, err := hedge.Do(ctx, func(ctx context.Context) (T, error) {
+		resp, err := send(ctx)
+		if status.Code(err) == codes.Unavailable {
+			unavailable.Store(&err)
+		}
+		return resp, err
+	})
+	if err == nil || ctx.Err() == nil {
+		return resp, err
+	}
+	if last := unavailable.Load(); last != nil {
+		return resp, fmt.Errorf("%w (last error: %w)", context.Cause(ctx), withoutCode(*last))
+	}
+	return resp, context.Cause(ctx)
+}
+
+// pageSize is the largest page that the server returns.
+const pageSize = 1000
+
+func (in *inspector) list(ctx context.Context, args []string) error {
+	var prefix, cursor string
+	if len(args) > 0 {
+		prefix = args[0]
+	}
+	for {
+		r := &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize, ByWaiters: in.byWaiters}
+		page, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
+			return in.locks.List(ctx, r, anySize)
+		})
+		if err != nil {
+			return err
+		}
+		if cursor == "" {
+			in.out.columns("LOCK", "HOLDERS", "TOKEN", "WAITERS")
+		}
+		for _, l := range page.Locks {
+			in.out.summary(l)
+		}
+		if err := in.out.flush(); err != nil || page.Cursor == "" {
+			return err
+		}
+		cursor = page.Cursor
+	}
+}
+
+func (in *inspector) show(ctx context.Context, args []string) error {
+	l, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.Lock, error) {
+		return in.locks.Get(ctx, &latchkeyv1.GetRequest{LockKey: args[0]}, anySize)
+	})
+	if err == nil {
+		in.out.lock(l)
+	}
+	return err
+}
+
+func (in *inspector) parseToken(_ *cobra.Command, args []string) (err error) {
+	if in.token, err = strconv.ParseInt(args[1], 10, 64); err != nil || in.token <= 0 {
+		return fmt.Errorf("invalid token %q: expected a positive decimal number; %w", args[1], errUsage)
+	}
 	return nil
 }
 
-func watchLock(ctx context.Context, locks latchkeyv1.LocksClient, f *locksFlags, p *printer) error {
-	stream, err := locks.Watch(ctx, &latchkeyv1.WatchRequest{LockKey: f.args[0], FromRevision: f.from})
-	if err != nil {
+// forceRelease reads the lock first, which waits for a working node. The write is not hedged: a
+// duplicate would report that the token is unknown.
+func (in *inspector) forceRelease(ctx context.Context, args []string) error {
+	_, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
+		return in.locks.Validate(ctx, &latchkeyv1.ValidateRequest{LockKey: args[0], FencingToken: in.token}, anySize)
+	})
+	if errors.Is(err, errNoAnswer) {
 		return err
 	}
-	p.columns("REVISION", "EVENT", "TOKEN", "CLIENT", "REASON")
-	for {
-		e, err := stream.Recv()
-		if ctx.Err() != nil {
-			return nil //nolint:nilerr // a signal ends the watch as it should
-		}
-		if err != nil {
-			return err
-		}
-		for _, event := range e.Events {
-			p.event(e.Revision, event)
-		}
-		if err := p.flush(); err != nil {
-			return err
-		}
+	ctx, cancel := in.bounded(ctx)
+	defer cancel()
+	_, err = in.locks.ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{LockKey: args[0], FencingToken: in.token, Reason: in.reason})
+	if hedge.Transient(err) {
+		return fmt.Errorf("the outcome is unknown; check with latchkey locks show: %w", withoutCode(err))
 	}
-}
-
-func forceRelease(ctx context.Context, locks latchkeyv1.LocksClient, f *locksFlags, _ *printer) error {
-	var token int64
-	if _, err := fmt.Sscanf(f.args[1], "%d", &token); err != nil {
-		return fmt.Errorf("%q is no token; %w", f.args[1], errUsage)
-	}
-	_, err := locks.ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{LockKey: f.args[0], FencingToken: token, Reason: f.reason})
 	return err
 }

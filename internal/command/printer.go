@@ -4,11 +4,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode/utf8"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockjson"
 )
 
 // printer prints tables, or JSON.
@@ -42,7 +45,7 @@ func (p *printer) columns(names ...any) {
 func (p *printer) row(fields ...any) {
 	text := make([]string, len(fields))
 	for i, f := range fields {
-		if text[i] = fmt.Sprint(f); text[i] == "" {
+		if text[i] = escape(fmt.Sprint(f)); text[i] == "" {
 			text[i] = "-"
 		}
 	}
@@ -57,35 +60,20 @@ func (p *printer) note(err error) {
 	}
 }
 
-// place is one in the queue of a lock, as JSON.
-type place struct {
-	Client    string `json:"client_id,omitempty"`
-	Token     int64  `json:"fencing_token"`
-	Session   int64  `json:"session_id"`
-	Mode      string `json:"mode,omitempty"`
-	Permits   int32  `json:"permits,omitempty"`
-	Of        int32  `json:"of,omitempty"`
-	Holds     int32  `json:"holds,omitempty"`
-	Since     int64  `json:"since_epoch_ms,omitempty"`
-	Waited    int64  `json:"waited_ms,omitempty"`
-	Remaining int64  `json:"remaining_ms,omitempty"`
-	Metadata  string `json:"metadata,omitempty"`
-	Key       string `json:"key"`
-}
-
-func placeOf(p *latchkeyv1.Place) place {
-	return place{
-		Client: p.ClientId, Token: p.FencingToken, Session: p.SessionId, Mode: mode(p), Permits: p.Permits, Of: p.Of,
-		Holds: p.Holds, Since: p.SinceEpochMs, Waited: p.WaitedMs, Remaining: p.RemainingMs, Metadata: p.Metadata, Key: string(p.Key),
+// escape replaces control characters and invalid UTF-8 with Go escape sequences, so that user text
+// cannot forge a row or control the terminal.
+func escape(text string) string {
+	var b strings.Builder
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		char := text[:size]
+		if r == utf8.RuneError || !strconv.IsGraphic(r) {
+			char = strings.Trim(strconv.Quote(char), `"`)
+		}
+		b.WriteString(char)
+		text = text[size:]
 	}
-}
-
-func placesOf(all []*latchkeyv1.Place) []place {
-	places := make([]place, len(all))
-	for i, p := range all {
-		places[i] = placeOf(p)
-	}
-	return places
+	return b.String()
 }
 
 // mode is how a place holds the lock, as people read it.
@@ -110,11 +98,7 @@ func who(p *latchkeyv1.Place) string {
 // summary prints a lock of a list.
 func (p *printer) summary(l *latchkeyv1.LockSummary) {
 	if p.json != nil {
-		p.encode(struct {
-			Name    string  `json:"lock_key"`
-			Holders []place `json:"holders"`
-			Waiters int32   `json:"waiters"`
-		}{l.LockKey, placesOf(l.Holders), l.Waiters})
+		p.encode(lockjson.SummaryOf(l))
 		return
 	}
 	var names []string
@@ -129,20 +113,15 @@ func (p *printer) summary(l *latchkeyv1.LockSummary) {
 // lock prints a lock with all its places.
 func (p *printer) lock(l *latchkeyv1.Lock) {
 	if p.json != nil {
-		p.encode(struct {
-			Name     string  `json:"lock_key"`
-			Holders  []place `json:"holders"`
-			Waiters  []place `json:"waiters"`
-			Revision int64   `json:"revision"`
-		}{l.LockKey, placesOf(l.Holders), placesOf(l.Waiters), l.Revision})
+		p.encode(lockjson.LockOf(l))
 		return
 	}
-	p.columns("PLACE", "CLIENT", "TOKEN", "MODE", "FOR", "REMAINING")
+	p.columns("PLACE", "CLIENT", "TOKEN", "MODE", "FOR", "REMAINING", "METADATA")
 	for _, h := range l.Holders {
-		p.row("holder", who(h), h.FencingToken, mode(h), milliseconds(h.WaitedMs), milliseconds(h.RemainingMs))
+		p.row("holder", who(h), h.FencingToken, mode(h), milliseconds(h.WaitedMs), milliseconds(h.RemainingMs), h.Metadata)
 	}
 	for i, w := range l.Waiters {
-		p.row(fmt.Sprint("waiter ", i+1), who(w), w.FencingToken, mode(w), milliseconds(w.WaitedMs), "")
+		p.row(fmt.Sprint("waiter ", i+1), who(w), w.FencingToken, mode(w), milliseconds(w.WaitedMs), "", w.Metadata)
 	}
 }
 
@@ -156,16 +135,15 @@ func milliseconds(ms int64) string {
 func (p *printer) encode(v any) { p.note(p.json.Encode(v)) }
 
 // event prints what has happened at a revision.
-func (p *printer) event(rev int64, e *latchkeyv1.LockEvent) {
-	kind := strings.ToLower(e.Kind.String())
+func (p *printer) event(name string, rev int64, e *latchkeyv1.LockEvent) {
+	event := lockjson.EventOf(name, rev, e)
 	if p.json != nil {
 		p.encode(struct {
-			Revision int64  `json:"revision"`
-			Event    string `json:"event"`
-			Place    place  `json:"place"`
-			Reason   string `json:"reason,omitempty"`
-		}{rev, kind, placeOf(e.Place), e.Reason})
+			lockjson.Event
+			// Nested repeats the queue entry for scripts written against earlier releases.
+			Nested lockjson.Place `json:"place"`
+		}{event, event.Place})
 		return
 	}
-	p.row(rev, kind, e.Place.GetFencingToken(), who(e.Place), e.Reason)
+	p.row(rev, event.Event, event.FencingToken, who(e.Place), e.Reason)
 }

@@ -3,42 +3,46 @@ package command
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 
+	"github.com/spf13/cobra"
+
 	"github.com/latchkey-db/latchkey/internal/recovery"
 	"github.com/latchkey-db/latchkey/placement"
 )
 
-const recoverUsage = `Usage: latchkey recover DIRECTORY... --output FILE
+func recoverCommand(s Streams) *cobra.Command {
+	var output string
+	cmd := &cobra.Command{
+		Use:   "recover DIRECTORY... --output FILE",
+		Short: "Build a backup from data directories after a permanent loss of quorum",
+		Long: `Build a backup from data directories after a permanent loss of quorum.
 
-Makes a backup of what is left of a cluster whose majority is lost for good, from the data directories of nodes that
-are stopped. Name all that are left, each once. They are not changed. latchkey snapshot restore makes a
-new cluster of the backup, whose revisions go on far above those of the old one.
+Stop the surviving nodes and list each of their data directories once. The
+directories are not modified. Then run "latchkey snapshot restore" to create a
+new cluster, whose revisions start far above those of the old one.`,
+		RunE: func(cmd *cobra.Command, paths []string) error { return runRecover(cmd.Context(), paths, output, s) },
+	}
+	cmd.Flags().StringVar(&output, "output", "", "backup `file` to create; a temporary directory is created next to it")
+	return cmd
+}
 
-`
-
-func runRecover(ctx context.Context, args []string, s Streams) (code int, err error) {
-	set := flag.NewFlagSet("recover", flag.ContinueOnError)
-	output := set.String("output", "", "the backup to make; states are copied, or linked, to a directory beside it meanwhile")
-	paths, err := parse(set, recoverUsage, args, s)
+func runRecover(ctx context.Context, paths []string, output string, s Streams) (err error) {
 	switch {
-	case err != nil:
-		return 0, err
 	case len(paths) == 0:
-		return 0, fmt.Errorf("no data directory; %w", errUsage)
-	case *output == "":
-		return 0, fmt.Errorf("no --output; %w", errUsage)
+		return fmt.Errorf("no data directory; %w", errUsage)
+	case output == "":
+		return fmt.Errorf("no --output; %w", errUsage)
 	}
-	if _, err := os.Lstat(*output); err == nil {
-		return 0, fmt.Errorf("%s is there already: name another file as --output", *output)
+	if _, err := os.Lstat(output); err == nil {
+		return fmt.Errorf("%s is there already: name another file as --output", output)
 	}
-	work, err := os.MkdirTemp(filepath.Dir(*output), filepath.Base(*output)+".work-")
+	work, err := os.MkdirTemp(filepath.Dir(output), filepath.Base(output)+".work-")
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 	directories := make([]recovery.Directory, len(paths))
@@ -47,17 +51,17 @@ func runRecover(ctx context.Context, args []string, s Streams) (code int, err er
 	}
 	found, err := recovery.Recover(directories)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer func() { err = errors.Join(err, found.Close()) }()
 	part := filepath.Join(work, "backup")
 	if err := writeFile(part, func(w io.Writer) error { return found.Save(ctx, w) }); err != nil {
-		return 0, fmt.Errorf("write %s: %w", *output, err)
+		return fmt.Errorf("write %s: %w", output, err)
 	}
-	if err := os.Rename(part, *output); err != nil {
-		return 0, err
+	if err := os.Rename(part, output); err != nil {
+		return err
 	}
-	return 0, errors.Join(syncDir(filepath.Dir(*output)), sayRecovered(s.Out, *output, found))
+	return errors.Join(syncDir(filepath.Dir(output)), sayRecovered(s.Out, output, found))
 }
 
 // writeFile writes a file that nobody else reads, durably.

@@ -24,7 +24,6 @@ func TestRecoverArguments(t *testing.T) {
 		code int
 		err  string
 	}{
-		{"help", []string{"--help"}, 0, "(?s)^Usage: latchkey recover DIRECTORY... --output FILE.*-output"},
 		{"no directory", []string{"--output", output}, 2, "no data directory; see --help"},
 		{"no output", []string{dir}, 2, "no --output; see --help"},
 		{"unknown flag", []string{dir, "--no"}, 2, "see --help"},

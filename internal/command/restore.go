@@ -2,10 +2,10 @@ package command
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/pflag"
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
@@ -15,12 +15,12 @@ import (
 // nodeFlags are those of the node that decide who it is, with what restore says of them. The
 // node's own parser reads them.
 var nodeFlags = map[string]string{
-	"data-dir":                    "restore: the data directory to make",
-	"name":                        "restore: the node's name",
-	"initial-cluster":             "restore: the nodes of the new cluster, as at their first start",
-	"initial-cluster-token":       "restore: the token of the new cluster",
-	"initial-advertise-peer-urls": "restore: the node's peer URLs",
-	"initial-splits":              "restore: the keys at which the new cluster's keys are divided among shards",
+	"data-dir":                    "data directory to create",
+	"name":                        "name of this node",
+	"initial-cluster":             "members of the new cluster, as name=peer-URL pairs",
+	"initial-cluster-token":       "token of the new cluster",
+	"initial-advertise-peer-urls": "peer URLs of this node",
+	"initial-splits":              "split keys that divide the new cluster into shards",
 }
 
 const (
@@ -37,17 +37,16 @@ type restoreFlags struct {
 
 	// skipHash has a snapshot of etcd not be compared with its SHA-256; it is for status, too.
 	skipHash bool
-	set      *flag.FlagSet
+	set      *pflag.FlagSet
 }
 
-func (f *restoreFlags) flags(set *flag.FlagSet) {
+func (f *restoreFlags) flags(set *pflag.FlagSet) {
 	f.set = set
 	for name, usage := range nodeFlags {
 		set.String(name, "", usage)
 	}
-	set.BoolVar(&f.skipHash, "skip-hash-check", false, "take a database copied from an etcd, which has no SHA-256 behind it")
-	set.Int64Var(&f.Bump, bumpFlag, 0, "restore: by how much revisions go on above those of the backup")
-	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "restore: have watches below the new revision be told that it is compacted")
+	set.Int64Var(&f.Bump, bumpFlag, 0, "add this amount to the backup's revision")
+	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "mark all revisions below the new one as compacted")
 }
 
 // restore makes a node's data directory from the backup in a file.
@@ -56,7 +55,7 @@ func (f *restoreFlags) restore(path string, s Streams) (err error) {
 		return fmt.Errorf("--%s is below 0 or above %d; %w", bumpFlag, int64(maxBump), errUsage)
 	}
 	var args []string
-	f.set.Visit(func(set *flag.Flag) {
+	f.set.Visit(func(set *pflag.Flag) {
 		if _, ok := nodeFlags[set.Name]; ok {
 			args = append(args, "--"+set.Name+"="+set.Value.String())
 		}
@@ -87,7 +86,7 @@ func (f *restoreFlags) bump(least int64) error {
 		return nil
 	}
 	given := make(map[string]bool)
-	f.set.Visit(func(set *flag.Flag) { given[set.Name] = true })
+	f.set.Visit(func(set *pflag.Flag) { given[set.Name] = true })
 	switch {
 	case !given[bumpFlag]:
 		f.Bump = least

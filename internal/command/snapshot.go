@@ -1,45 +1,47 @@
 package command
 
 import (
-	"context"
 	"errors"
-	"flag"
 	"fmt"
+
+	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
-const snapshotUsage = `Usage:
-  latchkey snapshot status FILE [flags]    what a backup holds, after all of it has been checked
-  latchkey snapshot restore FILE [flags]   make the data directory of a node that begins with a backup
+func snapshotCommand(s Streams) *cobra.Command {
+	var (
+		f      restoreFlags
+		asJSON bool
+	)
+	snapshot := &cobra.Command{
+		Use:   "snapshot",
+		Short: "Verify and restore backups",
+		Long: `Verify and restore backups.
 
-Backups are saved by etcdctl snapshot save, from Latchkey or from etcd, and by latchkey recover.
-
-`
-
-func runSnapshot(_ context.Context, args []string, s Streams) (int, error) {
-	set := flag.NewFlagSet("snapshot", flag.ContinueOnError)
-	asJSON := set.Bool("json", false, "print JSON")
-	var f restoreFlags
-	f.flags(set)
-	args, err := parse(set, snapshotUsage, args, s)
-	switch {
-	case err != nil:
-		return 0, err
-	case len(args) == 0:
-		return 0, fmt.Errorf("no command; %w", errUsage)
-	case args[0] == "restore" && len(args) == 2:
-		return 0, f.restore(args[1], s)
-	case args[0] != "status" || len(args) != 2:
-		return 0, fmt.Errorf("the arguments are not those of a command; %w", errUsage)
+Create a backup with "etcdctl snapshot save", from Latchkey or etcd, or with
+"latchkey recover".`,
 	}
-	from, err := openBackup(args[1], f.skipHash)
-	if err != nil {
-		return 0, err
+	snapshot.PersistentFlags().BoolVar(&f.skipHash, "skip-hash-check", false, "accept a database file copied from etcd, which has no SHA-256 trailer")
+	status := &cobra.Command{
+		Use: "status FILE", Short: "Verify a backup and summarize its contents", Args: arguments(1, 1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			from, err := openBackup(args[0], f.skipHash)
+			if err != nil {
+				return err
+			}
+			p := newPrinter(s.Out, asJSON)
+			p.summaryOf(from.Summary())
+			return errors.Join(p.flush(), from.Close())
+		},
 	}
-	p := newPrinter(s.Out, *asJSON)
-	p.summaryOf(from.Summary())
-	return 0, errors.Join(p.flush(), from.Close())
+	status.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	restore := &cobra.Command{
+		Use: "restore FILE", Short: "Create the data directory of a new cluster's node from a backup", Args: arguments(1, 1),
+		RunE: func(_ *cobra.Command, args []string) error { return f.restore(args[0], s) },
+	}
+	f.flags(restore.Flags())
+	return group(snapshot, status, restore)
 }
 
 // summaryOf prints what a backup holds, by the names that etcdutl has for it.

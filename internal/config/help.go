@@ -12,6 +12,9 @@ const helpIntro = `Usage:
   latchkey [flags]      start a node
   latchkey lock ...     run a command under a lock (lock --help)
   latchkey locks ...    show locks and who waits for them (locks --help)
+  latchkey snapshot ... verify and restore backups (snapshot --help)
+  latchkey recover ...  build a backup after a loss of quorum (recover --help)
+  latchkey completion   print a shell completion script (completion --help)
   latchkey version      print the version, as --version does
   latchkey help         print this help, as --help does
 

@@ -61,7 +61,7 @@ var allowed = map[string][]string{
 	"lease":           {"internal/invariant", "internal/keys"},
 
 	// What clients and resources import knows nothing of the server.
-	"client":                    {"api/latchkey/v1", "fence", "lock/queue"},
+	"client":                    {"api/latchkey/v1", "fence", "lock/queue", "internal/hedge"},
 	"fence":                     {},
 	"fence/fencegrpc":           {"fence"},
 	"fence/fencepgx":            {"fence", "fence/internal/statements"},
@@ -69,7 +69,7 @@ var allowed = map[string][]string{
 	"fence/internal/statements": {"fence"},
 
 	"internal/backup":       {},
-	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson"},
+	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson", "internal/hedge"},
 	"internal/commit":       {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":        {"internal/keys"},
 	"internal/commitmodel":  {},
@@ -78,6 +78,7 @@ var allowed = map[string][]string{
 	"internal/etcdlog":      {},
 	"internal/etcdsnapshot": {"internal/backup"},
 	"internal/freeport":     {},
+	"internal/hedge":        {},
 	"internal/invariant":    {},
 	"internal/keys":         {"internal/invariant"},
 	"internal/members":      {"placement", "system", "internal/raft"},

@@ -1,0 +1,132 @@
+package command
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/spf13/cobra"
+
+	"github.com/latchkey-db/latchkey/internal/config"
+)
+
+var update = flag.Bool("update", false, "regenerate the reference in docs/cli.md")
+
+// execute runs a command line and returns its exit code and combined output.
+func execute(t *testing.T, line string, environ ...string) (int, string) {
+	t.Helper()
+	var out strings.Builder
+	code := Run(t.Context(), strings.Fields(line), Streams{Out: &out, Err: &out, Environ: environ})
+	return code, out.String()
+}
+
+func TestReferenceIsCurrent(t *testing.T) {
+	const path, marker = "../../docs/cli.md", "<!-- The rest is generated: go test ./internal/command -run Reference -update -->\n"
+	page, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	intro, _, _ := strings.Cut(string(page), marker)
+	want := intro + marker
+	var describe func(*cobra.Command)
+	describe = func(parent *cobra.Command) {
+		for _, c := range parent.Commands() {
+			if c.Hidden || parent.Name() == "completion" {
+				continue
+			}
+			_, help := execute(t, strings.TrimPrefix(c.CommandPath(), "latchkey")+" --help")
+			help, _, _ = strings.Cut(help, "\nGlobal Flags:")
+			want += fmt.Sprintf("\n### %s\n\n```text\n%s```\n", c.CommandPath(), help)
+			describe(c)
+		}
+	}
+	describe(newRoot(Streams{}))
+	if *update {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if diff := cmp.Diff(string(page), want); diff != "" {
+		t.Errorf("docs/cli.md is stale; run go test ./internal/command -run Reference -update\n%s", diff)
+	}
+}
+
+func TestServerHelpListsEveryCommand(t *testing.T) {
+	var help strings.Builder
+	if err := config.WriteHelp(&help); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range newRoot(Streams{}).Commands() {
+		if !c.Hidden && !strings.Contains(help.String(), c.CommandPath()+" ") {
+			t.Errorf("latchkey --help omits %s", c.Name())
+		}
+	}
+}
+
+func TestKnown(t *testing.T) {
+	for line, want := range map[string]bool{
+		"": false, "--name lock": false, "-h": false, "help": false, "version": false,
+		"lock": true, "help locks": true, "completion zsh": true, "__complete lo": true,
+	} {
+		if got := Known(strings.Fields(line)); got != want {
+			t.Errorf("Known(%q) = %t", line, got)
+		}
+	}
+}
+
+func TestGoFlagSyntax(t *testing.T) {
+	for line, want := range map[string]string{
+		"lock -ttl 5s a -shared -wait -1s -- ls -l -- -x": "lock a --ttl=5s --shared --wait=-1s -- ls -l -- -x",
+		"locks -by-waiters -endpoints=x ls":               "locks ls --by-waiters --endpoints=x",
+		"locks force-release -- -a 7 -reason -json":       "locks force-release --reason=-json -- -a 7",
+		"snapshot -name status restore f":                 "snapshot restore f --name=status",
+	} {
+		if got := strings.Join(normalize(newRoot(Streams{}), strings.Fields(line)), " "); got != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
+}
+
+func TestArguments(t *testing.T) {
+	for _, tc := range []struct {
+		line string
+		code int
+		want string
+	}{
+		{"lock -h", 0, "--password"},
+		{"help locks ls", 0, "--by-waiters"},
+		{"recover -help", 0, "--output"},
+		{"lock a --tll 5s", 2, "unknown flag: --tll"},
+		{"lock a -pasword=hunter2", 2, "unknown flag: --pasword"},
+		{"lock a --client -- true", 2, "needs an argument"},
+		{"locks ls --jsno", 2, "unknown flag"},
+		{"locks list", 2, `unknown command "list"`},
+		{"locks force-release L 63abc", 2, "invalid token"},
+		{"locks force-release L 63.5", 2, "invalid token"},
+		{"locks force-release L 0x3f", 2, "invalid token"},
+		{"locks ls", 2, "ETCDCTL_DIAL_TIMEOUT is not a valid duration"},
+		{"locks ls --dial-timeout 1s --endpoints ,", 2, "--endpoints is empty"},
+		{"snapshot -data-dir d status missing", 1, "open missing"},
+		{"completion bash", 0, "__start_latchkey"},
+		{"completion csh", 2, "unknown command"},
+		{"__complete locks fo", 0, "force-release"},
+		{"__complete lock a --sh", 0, "--shared"},
+		{"__complete --name a --data", 0, "--data-dir"},
+	} {
+		code, out := execute(t, tc.line, "ETCDCTL_PASSWORD=hunter2", "ETCDCTL_USER=root:hunter2", "ETCDCTL_DIAL_TIMEOUT=soon")
+		if code != tc.code || !strings.Contains(out, tc.want) || strings.Contains(out, "hunter2") {
+			t.Errorf("%s: got %d, %q; want %d, %q and no password", tc.line, code, out, tc.code, tc.want)
+		}
+	}
+}
+
+func TestTablesEscapeUserText(t *testing.T) {
+	var out strings.Builder
+	p := newPrinter(&out, false)
+	p.row("a\tb\nc", "\x1b[2J\xff\u202e", "größe")
+	if err := p.flush(); err != nil || out.String() != `a\tb\nc  \x1b[2J\xff\u202e  größe`+"\n" {
+		t.Errorf("got %q, %v", out.String(), err)
+	}
+}
