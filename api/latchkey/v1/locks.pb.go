@@ -21,14 +21,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Mode says who may have a lock at the same time.
+// Mode determines which clients can hold a lock concurrently.
 type Mode int32
 
 const (
-	// MODE_UNSPECIFIED is exclusive, or what "of" says.
+	// MODE_UNSPECIFIED means exclusive, or a semaphore if "of" is set.
 	Mode_MODE_UNSPECIFIED Mode = 0
 	Mode_EXCLUSIVE        Mode = 1
-	// SHARED holders have the lock together, until somebody else waits before them.
+	// SHARED requests hold the lock together, but do not overtake an earlier waiter.
 	Mode_SHARED Mode = 2
 )
 
@@ -77,19 +77,17 @@ type LockEvent_Kind int32
 
 const (
 	LockEvent_KIND_UNSPECIFIED LockEvent_Kind = 0
-	// QUEUED says that somebody waits.
+	// QUEUED means that an entry was added to the queue.
 	LockEvent_QUEUED LockEvent_Kind = 1
-	// GRANTED says that somebody has the lock.
+	// GRANTED means that an entry became a holder.
 	LockEvent_GRANTED LockEvent_Kind = 2
-	// RELEASED says that a holder is gone whose lease was still there: by its own will, or by
-	// another's (reason).
+	// RELEASED means that a holder released the lock or was force-released.
 	LockEvent_RELEASED LockEvent_Kind = 3
-	// EXPIRED says that a holder is gone with its session.
+	// EXPIRED means that a holder's lease expired.
 	LockEvent_EXPIRED LockEvent_Kind = 4
-	// LEFT says that somebody waits no longer.
+	// LEFT means that a waiter left the queue.
 	LockEvent_LEFT LockEvent_Kind = 5
-	// ENDED says that a holder is gone, and that it is not known any more whether it had released
-	// the lock or its lease had ended.
+	// ENDED means that a holder is gone and the server cannot tell a release from an expiry.
 	LockEvent_ENDED LockEvent_Kind = 6
 )
 
@@ -144,30 +142,29 @@ func (LockEvent_Kind) EnumDescriptor() ([]byte, []int) {
 
 type AcquireRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Either a lock, or up to 64 of which the client gets all or none.
+	// Set either lock_key, or up to 64 keys to acquire all or none.
 	LockKey string   `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	Keys    []string `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
-	// client_id is how the client calls itself. What one client asks of a lock is for one hold, which
-	// counts how often it was asked. Empty is a client of this call alone, which has no part in
-	// deadlocks. A client is taken for one thread of work, which releases nothing while it waits.
+	// client_id identifies one thread of work. Acquires with the same client_id are reentrant and
+	// take part in deadlock detection. If it is empty, the request is a client of its own.
 	ClientId string `protobuf:"bytes,3,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	// request_id names the request among those of the client: made again, after an answer that was
-	// lost, it gets the same grant.
+	// request_id makes the request idempotent within its client_id or session: a retry at any node
+	// gets the same hold. The server generates one if it is empty.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// lease_time_ms is for how long the lock is the client's without a renewal. Leases count in
-	// whole seconds, and have a shortest time.
+	// lease_time_ms is how long the lock lasts without a renewal. It is rounded up to whole seconds
+	// and to the server's minimum TTL.
 	LeaseTimeMs int64 `protobuf:"varint,5,opt,name=lease_time_ms,json=leaseTimeMs,proto3" json:"lease_time_ms,omitempty"`
-	// session_id is the session that the lock lasts with, in place of lease_time_ms.
+	// session_id attaches the lock to a session instead of a lease of its own.
 	SessionId int64 `protobuf:"varint,6,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	// block_time_ms is how long the call may wait; 0 for not at all.
+	// block_time_ms is the longest wait. 0 makes the request a try-lock.
 	BlockTimeMs int64 `protobuf:"varint,7,opt,name=block_time_ms,json=blockTimeMs,proto3" json:"block_time_ms,omitempty"`
 	Mode        Mode  `protobuf:"varint,8,opt,name=mode,proto3,enum=latchkey.v1.Mode" json:"mode,omitempty"`
-	// permits of a semaphore that has "of".
+	// permits is the number of permits to take from a semaphore whose capacity is "of".
 	Permits int32 `protobuf:"varint,9,opt,name=permits,proto3" json:"permits,omitempty"`
 	Of      int32 `protobuf:"varint,10,opt,name=of,proto3" json:"of,omitempty"`
-	// lock_delay_ms is for how long nobody is granted the lock after a holder with this delay has died.
+	// lock_delay_ms keeps the lock unavailable for this long if its lease ends without a release.
 	LockDelayMs int64 `protobuf:"varint,11,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
-	// metadata is stored with the place.
+	// metadata is stored with the queue entry.
 	Metadata      string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -290,16 +287,18 @@ func (x *AcquireRequest) GetMetadata() string {
 type AcquireResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Acquired bool                   `protobuf:"varint,1,opt,name=acquired,proto3" json:"acquired,omitempty"`
-	// grants has one for each lock that was asked for, in the order of their names; none if
-	// they were not acquired.
+	// grants has one element per requested lock, sorted by name. It is empty unless acquired is true.
 	Grants []*Grant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
-	// Of the lock that was waited for in vain: how many were before the caller in the queue at the
-	// end, and the holders.
+	// If acquired is false: the unavailable lock, the number of entries ahead of the caller, and the
+	// holders.
 	LockKey  string   `protobuf:"bytes,3,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	Position int32    `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
 	Holders  []*Place `protobuf:"bytes,5,rep,name=holders,proto3" json:"holders,omitempty"`
-	// revision is that of the state that the answer is about.
-	Revision      int64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
+	// revision is the store revision that the response describes.
+	Revision int64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
+	// delayed_ms and delayed_token describe a running lock delay, as in Lock.
+	DelayedMs     int64 `protobuf:"varint,7,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
+	DelayedToken  int64 `protobuf:"varint,8,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,12 +375,24 @@ func (x *AcquireResponse) GetRevision() int64 {
 	return 0
 }
 
-// Deadlock is in the details of the error, of code Aborted, with which a call ends because clients
-// wait for each other. It is the youngest of the calls by which they do.
+func (x *AcquireResponse) GetDelayedMs() int64 {
+	if x != nil {
+		return x.DelayedMs
+	}
+	return 0
+}
+
+func (x *AcquireResponse) GetDelayedToken() int64 {
+	if x != nil {
+		return x.DelayedToken
+	}
+	return 0
+}
+
+// Deadlock is a detail of the Aborted error that ends the youngest request in a wait-for cycle.
 type Deadlock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// cycle has the clients in order, the caller first: each waits for a lock that the next has, or
-	// stands before it for, and the last for one of the caller's.
+	// cycle starts with the caller. Each client waits for the next, and the last for the caller.
 	Cycle         []*WaitingClient `protobuf:"bytes,1,rep,name=cycle,proto3" json:"cycle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -424,18 +435,17 @@ func (x *Deadlock) GetCycle() []*WaitingClient {
 	return nil
 }
 
-// WaitingClient is a client in a deadlock. What the caller may not read is left empty: of a lock
-// that it has no right to read all but client_id, and that too if the lock before in the cycle is another
-// such.
+// WaitingClient is a client in a deadlock. If the caller may not read its lock, only client_id is
+// set. That is empty too if the caller may not read the previous lock of the cycle either.
 type WaitingClient struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	ClientId string                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	// lock_key is the lock that it waits for.
+	// lock_key is the lock that the client waits for.
 	LockKey string `protobuf:"bytes,2,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	// fencing_token is that of its place in the queue.
+	// fencing_token identifies its queue entry.
 	FencingToken int64 `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	// since_epoch_ms is when it asked for the lock, by the clock of the node that was asked, and
-	// waited_ms how long ago that is.
+	// since_epoch_ms is the time of its request on the receiving node's clock, and waited_ms the time
+	// since then.
 	SinceEpochMs  int64 `protobuf:"varint,4,opt,name=since_epoch_ms,json=sinceEpochMs,proto3" json:"since_epoch_ms,omitempty"`
 	WaitedMs      int64 `protobuf:"varint,5,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -507,7 +517,7 @@ func (x *WaitingClient) GetWaitedMs() int64 {
 	return 0
 }
 
-// AcquireProgress is a step of a request that waits.
+// AcquireProgress is a message of AcquireStream.
 type AcquireProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Step:
@@ -579,7 +589,6 @@ type isAcquireProgress_Step interface {
 }
 
 type AcquireProgress_Position struct {
-	// position tells where the caller stands.
 	Position *Position `protobuf:"bytes,1,opt,name=position,proto3,oneof"`
 }
 
@@ -592,11 +601,11 @@ func (*AcquireProgress_Position) isAcquireProgress_Step() {}
 
 func (*AcquireProgress_Response) isAcquireProgress_Step() {}
 
-// Position is where a caller stands in the queue of a lock.
+// Position is a waiter's position in a queue.
 type Position struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	// position is how many are before the caller, holders too.
+	// position is the number of entries ahead of the caller, including holders.
 	Position      int32 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
 	Revision      int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -654,21 +663,23 @@ func (x *Position) GetRevision() int64 {
 	return 0
 }
 
-// Grant is a lock that a client has.
+// Grant is an acquired lock.
 type Grant struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	LockKey      string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	ClientId     string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	FencingToken int64                  `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	// session_id is the lease that the lock ends with, be it a session or the lock's own.
+	// session_id is the lock's lease: the request's session or the lock's own lease.
 	SessionId int64 `protobuf:"varint,4,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	// lease_time_ms is what it was granted or renewed for.
+	// lease_time_ms is the TTL of that lease.
 	LeaseTimeMs int64 `protobuf:"varint,5,opt,name=lease_time_ms,json=leaseTimeMs,proto3" json:"lease_time_ms,omitempty"`
-	// expires_at_epoch_ms is when it ends without a renewal, by the server's clock, at the
-	// earliest. It is told; nothing is decided by it.
+	// expires_at_epoch_ms is the earliest expiry without a renewal, on the server's clock. It is
+	// informational.
 	ExpiresAtEpochMs int64 `protobuf:"varint,6,opt,name=expires_at_epoch_ms,json=expiresAtEpochMs,proto3" json:"expires_at_epoch_ms,omitempty"`
-	// holds is how many acquires of the client the grant is for.
-	Holds         int32 `protobuf:"varint,7,opt,name=holds,proto3" json:"holds,omitempty"`
+	// holds is the reentrancy count.
+	Holds int32 `protobuf:"varint,7,opt,name=holds,proto3" json:"holds,omitempty"`
+	// request_id identifies this hold. Pass it to Release to make the release idempotent.
+	RequestId     string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -752,7 +763,14 @@ func (x *Grant) GetHolds() int32 {
 	return 0
 }
 
-// Place is somebody in the queue of a lock.
+func (x *Grant) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+// Place is a queue entry: a holder or a waiter.
 type Place struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ClientId     string                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
@@ -762,14 +780,15 @@ type Place struct {
 	Permits      int32                  `protobuf:"varint,5,opt,name=permits,proto3" json:"permits,omitempty"`
 	Of           int32                  `protobuf:"varint,6,opt,name=of,proto3" json:"of,omitempty"`
 	Holds        int32                  `protobuf:"varint,7,opt,name=holds,proto3" json:"holds,omitempty"`
-	// since_epoch_ms is when it was asked for, by the clock of the node that was asked; 0 for those
-	// of etcd's recipes, which do not say. waited_ms is how long ago that is.
+	// since_epoch_ms is the time of the request on the receiving node's clock, and waited_ms the time
+	// since then. Both are 0 for entries of etcd's recipes.
 	SinceEpochMs int64 `protobuf:"varint,8,opt,name=since_epoch_ms,json=sinceEpochMs,proto3" json:"since_epoch_ms,omitempty"`
 	WaitedMs     int64 `protobuf:"varint,12,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
-	// remaining_ms is what its lease has left, at least, in whole seconds; only told of holders, by Get.
+	// remaining_ms is the lease's remaining time, rounded down to seconds. Only Get sets it, for
+	// holders.
 	RemainingMs int64  `protobuf:"varint,9,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
 	Metadata    string `protobuf:"bytes,10,opt,name=metadata,proto3" json:"metadata,omitempty"`
-	// key is its key.
+	// key is the entry's key in the store.
 	Key           []byte `protobuf:"bytes,11,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -894,7 +913,8 @@ type RenewRequest struct {
 	LockKey      string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	ClientId     string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	FencingToken int64                  `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	// extend_time_ms is what the lock has from now on; 0 for as much as it was acquired for.
+	// extend_time_ms is the new TTL, counted from now. 0 keeps the current TTL. It must not exceed
+	// the TTL of a session.
 	ExtendTimeMs  int64 `protobuf:"varint,4,opt,name=extend_time_ms,json=extendTimeMs,proto3" json:"extend_time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -962,8 +982,10 @@ type RenewResponse struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	LeaseTimeMs         int64                  `protobuf:"varint,1,opt,name=lease_time_ms,json=leaseTimeMs,proto3" json:"lease_time_ms,omitempty"`
 	NewExpiresAtEpochMs int64                  `protobuf:"varint,2,opt,name=new_expires_at_epoch_ms,json=newExpiresAtEpochMs,proto3" json:"new_expires_at_epoch_ms,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// session_id is the lock's lease. A change of the TTL can replace it.
+	SessionId     int64 `protobuf:"varint,3,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RenewResponse) Reset() {
@@ -1010,12 +1032,19 @@ func (x *RenewResponse) GetNewExpiresAtEpochMs() int64 {
 	return 0
 }
 
+func (x *RenewResponse) GetSessionId() int64 {
+	if x != nil {
+		return x.SessionId
+	}
+	return 0
+}
+
 type ReleaseRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	LockKey      string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	ClientId     string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	FencingToken int64                  `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	// request_id, if not empty, is the acquire whose hold ends; otherwise the last one's.
+	// request_id selects the hold to release. If it is empty, the newest hold is released.
 	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1080,7 +1109,9 @@ func (x *ReleaseRequest) GetRequestId() string {
 }
 
 type ReleaseResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// holds is the number of holds that remain. At 0 the client no longer holds the lock.
+	Holds         int32 `protobuf:"varint,1,opt,name=holds,proto3" json:"holds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,6 +1144,13 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
 	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReleaseResponse) GetHolds() int32 {
+	if x != nil {
+		return x.Holds
+	}
+	return 0
 }
 
 type ValidateRequest struct {
@@ -1267,11 +1305,14 @@ type Lock struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	Holders []*Place               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
-	// waiters are in order, the next first.
+	// waiters are in queue order.
 	Waiters  []*Place `protobuf:"bytes,3,rep,name=waiters,proto3" json:"waiters,omitempty"`
 	Revision int64    `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// delayed_ms is for how long the lock is still kept back after its holder was lost.
-	DelayedMs     int64 `protobuf:"varint,5,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
+	// delayed_ms is the remaining time of a lock delay, in whole seconds.
+	DelayedMs int64 `protobuf:"varint,5,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
+	// delayed_token is the token of the expired holder that caused the delay. ForceRelease with this
+	// token lifts the delay.
+	DelayedToken  int64 `protobuf:"varint,6,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1341,14 +1382,21 @@ func (x *Lock) GetDelayedMs() int64 {
 	return 0
 }
 
+func (x *Lock) GetDelayedToken() int64 {
+	if x != nil {
+		return x.DelayedToken
+	}
+	return 0
+}
+
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// limit bounds the locks of a page, to 1000 at the most; 0 for 100.
+	// limit is the page size, at most 1000. 0 means 100.
 	Limit int32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	// cursor is that of the page before.
+	// cursor comes from the previous page.
 	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// by_waiters has the locks with the most waiters first.
+	// by_waiters sorts by the number of waiters, highest first, instead of by name.
 	ByWaiters     bool `protobuf:"varint,4,opt,name=by_waiters,json=byWaiters,proto3" json:"by_waiters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1474,10 +1522,12 @@ func (x *ListResponse) GetRevision() int64 {
 }
 
 type LockSummary struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LockKey       string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	Holders       []*Place               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
-	Waiters       int32                  `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	Holders []*Place               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
+	Waiters int32                  `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	// delayed_token is set during a lock delay, as in Lock.
+	DelayedToken  int64 `protobuf:"varint,4,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1533,10 +1583,17 @@ func (x *LockSummary) GetWaiters() int32 {
 	return 0
 }
 
+func (x *LockSummary) GetDelayedToken() int64 {
+	if x != nil {
+		return x.DelayedToken
+	}
+	return 0
+}
+
 type WatchRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	// from_revision is the first revision that is told of; 0 for what is there and what comes.
+	// from_revision is the first revision to report. 0 starts with the current queue.
 	FromRevision  int64 `protobuf:"varint,2,opt,name=from_revision,json=fromRevision,proto3" json:"from_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1586,8 +1643,8 @@ func (x *WatchRequest) GetFromRevision() int64 {
 	return 0
 }
 
-// WatchResponse is all that happened to a lock by one revision, so that a watch can go on from the
-// revision after it. The first one may have no events.
+// WatchResponse carries all events of one revision, so a watch can resume at the next revision. A
+// message without events reports progress; an idle watch gets one every five seconds.
 type WatchResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -1644,7 +1701,7 @@ type LockEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  LockEvent_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=latchkey.v1.LockEvent_Kind" json:"kind,omitempty"`
 	Place *Place                 `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"`
-	// reason is that of a ForceRelease.
+	// reason is the reason given to ForceRelease.
 	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1799,7 +1856,7 @@ func (*ForceReleaseResponse) Descriptor() ([]byte, []int) {
 
 type OpenSessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// client_id is how the client calls itself. It is not stored.
+	// client_id is not stored. Each acquire names its own client.
 	ClientId      string `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	TtlMs         int64  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2054,14 +2111,17 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x02of\x18\n" +
 	" \x01(\x05R\x02of\x12\"\n" +
 	"\rlock_delay_ms\x18\v \x01(\x03R\vlockDelayMs\x12\x1a\n" +
-	"\bmetadata\x18\f \x01(\tR\bmetadata\"\xda\x01\n" +
+	"\bmetadata\x18\f \x01(\tR\bmetadata\"\x9e\x02\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
 	"\block_key\x18\x03 \x01(\tR\alockKey\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x05R\bposition\x12,\n" +
 	"\aholders\x18\x05 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x03R\brevision\"<\n" +
+	"\brevision\x18\x06 \x01(\x03R\brevision\x12\x1d\n" +
+	"\n" +
+	"delayed_ms\x18\a \x01(\x03R\tdelayedMs\x12#\n" +
+	"\rdelayed_token\x18\b \x01(\x03R\fdelayedToken\"<\n" +
 	"\bDeadlock\x120\n" +
 	"\x05cycle\x18\x01 \x03(\v2\x1a.latchkey.v1.WaitingClientR\x05cycle\"\xaf\x01\n" +
 	"\rWaitingClient\x12\x1b\n" +
@@ -2077,7 +2137,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\bPosition\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x05R\bposition\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\"\xec\x01\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\"\x8b\x02\n" +
 	"\x05Grant\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12#\n" +
@@ -2086,7 +2146,9 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"session_id\x18\x04 \x01(\x03R\tsessionId\x12\"\n" +
 	"\rlease_time_ms\x18\x05 \x01(\x03R\vleaseTimeMs\x12-\n" +
 	"\x13expires_at_epoch_ms\x18\x06 \x01(\x03R\x10expiresAtEpochMs\x12\x14\n" +
-	"\x05holds\x18\a \x01(\x05R\x05holds\"\xe3\x02\n" +
+	"\x05holds\x18\a \x01(\x05R\x05holds\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\b \x01(\tR\trequestId\"\xe3\x02\n" +
 	"\x05Place\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\x12\x1d\n" +
@@ -2106,17 +2168,20 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12#\n" +
 	"\rfencing_token\x18\x03 \x01(\x03R\ffencingToken\x12$\n" +
-	"\x0eextend_time_ms\x18\x04 \x01(\x03R\fextendTimeMs\"i\n" +
+	"\x0eextend_time_ms\x18\x04 \x01(\x03R\fextendTimeMs\"\x88\x01\n" +
 	"\rRenewResponse\x12\"\n" +
 	"\rlease_time_ms\x18\x01 \x01(\x03R\vleaseTimeMs\x124\n" +
-	"\x17new_expires_at_epoch_ms\x18\x02 \x01(\x03R\x13newExpiresAtEpochMs\"\x8c\x01\n" +
+	"\x17new_expires_at_epoch_ms\x18\x02 \x01(\x03R\x13newExpiresAtEpochMs\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x03 \x01(\x03R\tsessionId\"\x8c\x01\n" +
 	"\x0eReleaseRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12#\n" +
 	"\rfencing_token\x18\x03 \x01(\x03R\ffencingToken\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"\x11\n" +
-	"\x0fReleaseResponse\"Q\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"'\n" +
+	"\x0fReleaseResponse\x12\x14\n" +
+	"\x05holds\x18\x01 \x01(\x05R\x05holds\"Q\n" +
 	"\x0fValidateRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\"V\n" +
@@ -2125,14 +2190,15 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\"'\n" +
 	"\n" +
 	"GetRequest\x12\x19\n" +
-	"\block_key\x18\x01 \x01(\tR\alockKey\"\xb8\x01\n" +
+	"\block_key\x18\x01 \x01(\tR\alockKey\"\xdd\x01\n" +
 	"\x04Lock\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12,\n" +
 	"\awaiters\x18\x03 \x03(\v2\x12.latchkey.v1.PlaceR\awaiters\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +
-	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\"r\n" +
+	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\x12#\n" +
+	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\"r\n" +
 	"\vListRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x16\n" +
@@ -2142,11 +2208,12 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\fListResponse\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.latchkey.v1.LockSummaryR\x05locks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\"p\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\"\x95\x01\n" +
 	"\vLockSummary\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12\x18\n" +
-	"\awaiters\x18\x03 \x01(\x05R\awaiters\"N\n" +
+	"\awaiters\x18\x03 \x01(\x05R\awaiters\x12#\n" +
+	"\rdelayed_token\x18\x04 \x01(\x03R\fdelayedToken\"N\n" +
 	"\fWatchRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfrom_revision\x18\x02 \x01(\x03R\ffromRevision\"[\n" +

@@ -37,41 +37,40 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Locks has clients take turns. The queue of a lock is the keys under "lock_key/", in the
-// order of their creation, as etcd's recipes have it: who uses those stands in the same line.
+// Locks provides FIFO locks, shared locks and semaphores with fencing tokens. A lock's queue
+// consists of the entries directly under "lock_key/" in creation order, and is shared with etcd's
+// lock recipes.
 //
-// Rights are those to the keys of the queue, users and tokens are etcd's. Beside the errors
-// of etcd's calls there are InvalidArgument for a field that can't be, which a BadRequest in the
-// details names, FailedPrecondition for a caller that has not, or no longer, what its token or its
-// session says, and Aborted for one whose lock would never be free, with a Deadlock in the details.
+// Authentication is etcd's, and permissions are those for the queue's keys. In addition to etcd's
+// errors, calls return InvalidArgument for an invalid field (named by a BadRequest detail),
+// FailedPrecondition if the caller does not own the token or session, ResourceExhausted at the
+// limits for holds and waiters, and Aborted for a deadlock (described by a Deadlock detail).
 type LocksClient interface {
-	// Acquire waits until the client has the lock, or block_time_ms are over; then the answer
-	// says that it has not been acquired, and who has it. A caller that goes away leaves the
-	// queue. Where clients wait for each other the youngest call ends with Aborted.
+	// Acquire waits up to block_time_ms for the lock. If the time runs out, the response has acquired
+	// = false and lists the holders. A caller that disconnects leaves the queue.
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireResponse, error)
-	// AcquireStream is Acquire that tells the position whenever it changes. The last message
-	// has the answer.
+	// AcquireStream is Acquire with a message for each change of the queue position. The last message
+	// carries the response.
 	AcquireStream(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[AcquireProgress], error)
-	// Renew extends the time of a lock that was acquired without a session.
+	// Renew renews the lease of a held lock.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
-	// Release gives a lock back. Repeated, it does nothing.
+	// Release releases one hold. It is idempotent if request_id is set or the lock has a single hold.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
-	// Validate tells whether a token is that of a holder.
+	// Validate reports whether a token belongs to a current holder.
 	Validate(ctx context.Context, in *ValidateRequest, opts ...grpc.CallOption) (*ValidateResponse, error)
-	// Get tells who has a lock and who waits for it.
+	// Get returns a lock's holders and waiters.
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*Lock, error)
-	// List tells of locks that somebody has, in pages.
+	// List returns a page of the locks that are in use.
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
-	// Watch tells what happens to a lock. The first message comes as soon as the watch is there, with
-	// or without events.
+	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
-	// ForceRelease takes a lock from its holder, or a place from who waits.
+	// ForceRelease removes a holder or a waiter, or lifts a lock delay.
 	ForceRelease(ctx context.Context, in *ForceReleaseRequest, opts ...grpc.CallOption) (*ForceReleaseResponse, error)
-	// OpenSession grants a session: many locks that are kept by one renewal, and end with it.
+	// OpenSession creates a session: one lease that many locks share.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*Session, error)
-	// RenewSession renews a session.
+	// RenewSession renews a session and thus all its locks.
 	RenewSession(ctx context.Context, in *RenewSessionRequest, opts ...grpc.CallOption) (*Session, error)
-	// CloseSession ends a session with all its locks and places in queues.
+	// CloseSession ends a session and removes all its queue entries. It is idempotent.
 	CloseSession(ctx context.Context, in *CloseSessionRequest, opts ...grpc.CallOption) (*CloseSessionResponse, error)
 }
 
@@ -225,41 +224,40 @@ func (c *locksClient) CloseSession(ctx context.Context, in *CloseSessionRequest,
 // All implementations must embed UnimplementedLocksServer
 // for forward compatibility.
 //
-// Locks has clients take turns. The queue of a lock is the keys under "lock_key/", in the
-// order of their creation, as etcd's recipes have it: who uses those stands in the same line.
+// Locks provides FIFO locks, shared locks and semaphores with fencing tokens. A lock's queue
+// consists of the entries directly under "lock_key/" in creation order, and is shared with etcd's
+// lock recipes.
 //
-// Rights are those to the keys of the queue, users and tokens are etcd's. Beside the errors
-// of etcd's calls there are InvalidArgument for a field that can't be, which a BadRequest in the
-// details names, FailedPrecondition for a caller that has not, or no longer, what its token or its
-// session says, and Aborted for one whose lock would never be free, with a Deadlock in the details.
+// Authentication is etcd's, and permissions are those for the queue's keys. In addition to etcd's
+// errors, calls return InvalidArgument for an invalid field (named by a BadRequest detail),
+// FailedPrecondition if the caller does not own the token or session, ResourceExhausted at the
+// limits for holds and waiters, and Aborted for a deadlock (described by a Deadlock detail).
 type LocksServer interface {
-	// Acquire waits until the client has the lock, or block_time_ms are over; then the answer
-	// says that it has not been acquired, and who has it. A caller that goes away leaves the
-	// queue. Where clients wait for each other the youngest call ends with Aborted.
+	// Acquire waits up to block_time_ms for the lock. If the time runs out, the response has acquired
+	// = false and lists the holders. A caller that disconnects leaves the queue.
 	Acquire(context.Context, *AcquireRequest) (*AcquireResponse, error)
-	// AcquireStream is Acquire that tells the position whenever it changes. The last message
-	// has the answer.
+	// AcquireStream is Acquire with a message for each change of the queue position. The last message
+	// carries the response.
 	AcquireStream(*AcquireRequest, grpc.ServerStreamingServer[AcquireProgress]) error
-	// Renew extends the time of a lock that was acquired without a session.
+	// Renew renews the lease of a held lock.
 	Renew(context.Context, *RenewRequest) (*RenewResponse, error)
-	// Release gives a lock back. Repeated, it does nothing.
+	// Release releases one hold. It is idempotent if request_id is set or the lock has a single hold.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
-	// Validate tells whether a token is that of a holder.
+	// Validate reports whether a token belongs to a current holder.
 	Validate(context.Context, *ValidateRequest) (*ValidateResponse, error)
-	// Get tells who has a lock and who waits for it.
+	// Get returns a lock's holders and waiters.
 	Get(context.Context, *GetRequest) (*Lock, error)
-	// List tells of locks that somebody has, in pages.
+	// List returns a page of the locks that are in use.
 	List(context.Context, *ListRequest) (*ListResponse, error)
-	// Watch tells what happens to a lock. The first message comes as soon as the watch is there, with
-	// or without events.
+	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
-	// ForceRelease takes a lock from its holder, or a place from who waits.
+	// ForceRelease removes a holder or a waiter, or lifts a lock delay.
 	ForceRelease(context.Context, *ForceReleaseRequest) (*ForceReleaseResponse, error)
-	// OpenSession grants a session: many locks that are kept by one renewal, and end with it.
+	// OpenSession creates a session: one lease that many locks share.
 	OpenSession(context.Context, *OpenSessionRequest) (*Session, error)
-	// RenewSession renews a session.
+	// RenewSession renews a session and thus all its locks.
 	RenewSession(context.Context, *RenewSessionRequest) (*Session, error)
-	// CloseSession ends a session with all its locks and places in queues.
+	// CloseSession ends a session and removes all its queue entries. It is idempotent.
 	CloseSession(context.Context, *CloseSessionRequest) (*CloseSessionResponse, error)
 	mustEmbedUnimplementedLocksServer()
 }
