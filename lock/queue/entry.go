@@ -3,6 +3,7 @@ package queue
 import (
 	"bytes"
 	"encoding/json"
+	"strconv"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
@@ -88,6 +89,17 @@ func EntryOf(kv *mvccpb.KeyValue) Entry {
 		return Entry{Mode: Exclusive}
 	}
 	return e
+}
+
+// IsEntry reports whether a key belongs to the lock API's queue under prefix, which ends in a slash. An
+// entry lies directly under the prefix and has a lease. It is either named by that lease, as in etcd's
+// recipes, or has a value that this package wrote. Other keys, such as those of nested locks, are ignored.
+func IsEntry(prefix string, kv *mvccpb.KeyValue) bool {
+	name, ok := bytes.CutPrefix(kv.Key, []byte(prefix))
+	if !ok || kv.Lease == 0 || bytes.IndexByte(name, '/') >= 0 {
+		return false
+	}
+	return bytes.HasPrefix(kv.Value, []byte(mark)) || string(name) == strconv.FormatInt(kv.Lease, 16)
 }
 
 // kind is what decides who may hold a lock together: those of one kind, but exclusive ones.
