@@ -38,6 +38,9 @@ type ClusterRecord struct {
 	ID uint64 `json:"id"`
 	// Version is the cluster version: all nodes speak it. See version.go.
 	Version uint32 `json:"version"`
+	// Created is the first version that the nodes agreed on, or 0 if that was below 8. It lets a default
+	// change for new clusters only.
+	Created uint32 `json:"created,omitempty"`
 	// Epoch is the version of the map; it rises with every change of it.
 	Epoch uint64 `json:"epoch"`
 	// Splits are the keys at which the users' keys were divided when the cluster was

@@ -19,7 +19,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 7
+	Version = 8
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -38,6 +38,10 @@ const (
 	asksWithVote = 6
 	// writesDeltas is the version from which on the states of data shards, and so their snapshots, may have deltas.
 	writesDeltas = 7
+	// commandsLocks is the first version whose data shards apply lock commands (internal/lockcmd).
+	commandsLocks = 8
+	// recordsCreation is the first version with ClusterRecord.Created.
+	recordsCreation = 8
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -54,6 +58,9 @@ func (s *State) PreparesLess() bool { return s.allows(preparesLess) }
 
 // WritesDeltas reports whether all nodes can read a state with deltas (internal/delta).
 func (s *State) WritesDeltas() bool { return s.allows(writesDeltas) }
+
+// CommandsLocks reports whether all nodes can apply lock commands.
+func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }
 
 // checkVersion returns an error if this program does not speak the cluster version.
 func (s *State) checkVersion() error {
@@ -79,6 +86,9 @@ func (s *State) lowest(leftOut func(NodeRecord) bool) (all uint32) {
 func (r *run) raiseVersion(s *State) error {
 	all := s.lowest(func(n NodeRecord) bool { return n.Leaving && n.Version == 0 })
 	if all > s.Cluster.Version {
+		if s.Cluster.Version == firstVersion && all >= recordsCreation {
+			s.Cluster.Created = all
+		}
 		s.Cluster.Version = all
 		r.out.set(clusterKey(), s.Cluster)
 	}
