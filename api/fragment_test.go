@@ -7,13 +7,15 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // TestSendFragments checks the pieces against their rules: together they are the
 // whole, all but the last are marked, each is below the bound or one event, and
 // none could have taken one event more.
 func TestSendFragments(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		whole := &pb.WatchResponse{Header: header(rapid.Int64().Draw(t, "rev")), WatchId: rapid.Int64().Draw(t, "id")}
 		for i, n := range rapid.SliceOfN(rapid.IntRange(0, 300), 0, 30).Draw(t, "sizes") {
 			whole.Events = append(whole.Events, &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte{byte(i)}, Value: make([]byte, n)}})

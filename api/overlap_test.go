@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 func TestCheckOverlap(t *testing.T) {
@@ -128,7 +130,7 @@ func TestCheckOverlapModel(t *testing.T) {
 		})
 		return rapid.SliceOfN(op, 0, 4)
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		b := branch(3).Draw(t, "branch")
 		_, ok := slowOverlap(b)
 		if got := checkOverlap(b); (got == nil) != ok {

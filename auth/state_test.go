@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // testHash is a hash of "p" at the lowest cost.
@@ -352,7 +353,7 @@ func TestRangeRightsModel(t *testing.T) {
 		universe, next = append(universe, longer...), longer
 	}
 	base := enabled(t)
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		bound := rapid.SliceOfN(rapid.ByteRange(0, 2), 1, 3)
 		end := rapid.OneOf(rapid.Just([]byte(nil)), rapid.Just([]byte{0}), bound)
 		s := base

@@ -9,6 +9,8 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // clockModel is the clock as a map that is searched from end to end. Beside it,
@@ -68,7 +70,7 @@ func (m *clockModel) aging(limit int) []*modelLease {
 }
 
 func TestClockModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		tick := time.Duration(rapid.Int64Range(1, 1e9).Draw(t, "tick"))
 		c, m := NewClock(tick), &clockModel{tick: tick, leases: map[int64]*modelLease{}}
 		var now time.Duration

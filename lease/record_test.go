@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 func drawRecord(t *rapid.T) Record {
@@ -23,7 +25,7 @@ func drawRecord(t *rapid.T) Record {
 }
 
 func TestRecordRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		want := drawRecord(t)
 		b := appendRecord(nil, want)
 		if len(b) > maxRecord {
@@ -68,7 +70,7 @@ func TestRecordCorrupt(t *testing.T) {
 }
 
 func TestRecordKeyOrder(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		prefix := []byte("p/l")
 		a, b := rapid.Int64().Draw(t, "a"), rapid.Int64().Draw(t, "b")
 		ka, kb := appendRecordKey(nil, prefix, a), appendRecordKey(nil, prefix, b)

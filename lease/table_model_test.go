@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // tableModel is the table as a map, for comparison.
@@ -31,7 +33,7 @@ func (m *tableModel) sortedKeys(id int64) [][]byte {
 func TestTableModel(t *testing.T) {
 	db := openDB(t, vfs.NewMem())
 	prefix := byte(0)
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		prefix++ // a replica of its own for every run
 		name := []byte{'r', prefix, byte(rapid.Uint32().Draw(t, "salt")), '/'}
 		if err := db.DeleteRange(name, append(slices.Clone(name), 0xff), pebble.NoSync); err != nil {

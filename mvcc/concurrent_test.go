@@ -4,27 +4,20 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // TestConcurrent runs the applying goroutine, the sweeper, readers and streams of
 // watchers at once. Every transaction writes one number to all keys, so that
 // each answer and each batch must show one number.
 func TestConcurrent(t *testing.T) {
-	seed := rand.Uint64()
-	if s := os.Getenv("LATCHKEY_MVCC_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("replay with LATCHKEY_MVCC_SEED=%d", seed)
+	seed := testenv.Seed(t)
 	e := memEnv(t)
 	names := []string{"c/a", "c/b", "c/d/e"}
 	put := func(n int) *pb.TxnRequest {

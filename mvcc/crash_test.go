@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // crashMachine takes copies of the disk as a power cut would leave it and opens
@@ -105,7 +107,7 @@ func (x *crashMachine) find(t *rapid.T, rev, compact int64) model {
 }
 
 func TestCrash(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		fs := vfs.NewCrashableMem()
 		x := &crashMachine{mem: fs, machine: &machine{env: newEnv(t, fs), m: newModel(), published: modelState{rev: 1}, pubComp: -1}}
 		x.past = append(x.past, *x.m)

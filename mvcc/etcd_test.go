@@ -18,6 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // etcdMachine runs the same commands on a Store and on etcd's own.
@@ -158,7 +159,7 @@ func (x *etcdMachine) rangeNow(t *rapid.T) {
 // TestAgainstEtcd compares with etcd's own store, which is in the module's
 // requirements for the sake of tests.
 func TestAgainstEtcd(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	testenv.Check(t, func(rt *rapid.T) {
 		lg := zap.NewNop()
 		cfg := backend.DefaultBackendConfig(lg)
 		cfg.Path, cfg.UnsafeNoFsync = filepath.Join(t.TempDir(), "db"), true

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // heldKeys is a transaction of the model that is not settled.
@@ -287,7 +288,7 @@ func (x *holdMachine) shift(t *rapid.T, i, n int) {
 func TestHoldModel(t *testing.T) {
 	for i := range 10 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			rapid.Check(t, func(t *rapid.T) {
+			testenv.Check(t, func(t *rapid.T) {
 				runWatchMachine(t, func(w *watchMachine) map[string]func(*rapid.T) {
 					x := &holdMachine{watchMachine: w}
 					x.inserted = x.shift

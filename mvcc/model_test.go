@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 var (
@@ -482,7 +483,7 @@ func (x *machine) check(t *rapid.T) {
 
 func TestModel(t *testing.T) {
 	for i := range 10 {
-		t.Run(fmt.Sprint(i), func(t *testing.T) { rapid.Check(t, checkMachine) })
+		t.Run(fmt.Sprint(i), func(t *testing.T) { testenv.Check(t, checkMachine) })
 	}
 }
 

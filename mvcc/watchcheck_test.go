@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // watchCheck follows one watcher and compares what it gets with the model.
@@ -272,7 +273,7 @@ func (x *watchMachine) reload(t *rapid.T) {
 
 func TestWatchModel(t *testing.T) {
 	for i := range 5 {
-		t.Run(fmt.Sprint(i), func(t *testing.T) { rapid.Check(t, checkWatchMachine) })
+		t.Run(fmt.Sprint(i), func(t *testing.T) { testenv.Check(t, checkWatchMachine) })
 	}
 }
 

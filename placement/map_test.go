@@ -8,11 +8,12 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // Locate agrees with asking every piece.
 func TestLocate(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		starts := rapid.SliceOfNDistinct(rapid.SliceOfN(rapid.ByteRange(0, 3), 1, 3), 0, 6, func(b []byte) string { return string(b) }).Draw(t, "starts")
 		m := Map{{Start: []byte{}, Shard: 0}}
 		for len(m) <= len(starts) {
@@ -44,7 +45,7 @@ func TestLocate(t *testing.T) {
 }
 
 func TestPositionsAreOrdered(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		a := rapid.SliceOf(rapid.Byte()).Draw(t, "a")
 		b := rapid.SliceOf(rapid.Byte()).Draw(t, "b")
 		if bytes.Compare(keys.Position(a), keys.Position(b)) != bytes.Compare(a, b) {

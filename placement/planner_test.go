@@ -4,12 +4,14 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // However the leaders lie and whichever nodes act at the same time, they end up spread
 // evenly over the fit nodes, and then stay where they are.
 func TestHandoversSpreadLeaders(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		nodes := []uint64{11, 12, 13, 14, 15}[:rapid.IntRange(1, 5).Draw(t, "nodes")]
 		fit := nodes[:rapid.IntRange(1, len(nodes)).Draw(t, "fit")]
 		var leads []Lead

@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/placement"
 )
@@ -352,7 +353,7 @@ func (w *twin) compareStream() {
 
 // Three shards answer as one store would that has all their keys.
 func TestSeveralShardsAnswerAsOne(t *testing.T) {
-	seed := testSeed(t, "LATCHKEY_MERGE_SEED")
+	seed := testenv.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newTwin(t, seed)
 		defer w.close()

@@ -3,7 +3,6 @@ package router
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"sync"
 	"testing"
@@ -16,22 +15,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
-
-// testSeed returns a seed that a variable may name.
-func testSeed(t *testing.T, variable string) uint64 {
-	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if v := os.Getenv(variable); v != "" {
-		var err error
-		if seed, err = strconv.ParseUint(v, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("replay with %s=%d", variable, seed)
-	return seed
-}
 
 // drawWrite draws a transaction that writes, with others nested in it up to a depth.
 func (w *twin) drawWrite(depth int) *pb.TxnRequest {
@@ -100,7 +86,7 @@ func (w *twin) write() {
 // Three shards write as one store would that has all their keys: the answers, the state at
 // every revision, and the events, all of a revision together and in the order of operations.
 func TestSeveralShardsWriteAsOne(t *testing.T) {
-	seed := testSeed(t, "LATCHKEY_WIDE_SEED")
+	seed := testenv.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newTwin(t, seed)
 		defer w.close()
@@ -215,7 +201,7 @@ func (w *twin) sameEvents(group *WatchGroup, one *mvcc.Group) {
 // that read, serializable reads, and watches.
 func TestTransfersKeepTheSum(t *testing.T) {
 	const accounts, clients, rounds = 6, 8, 60
-	seed := testSeed(t, "LATCHKEY_BANK_SEED")
+	seed := testenv.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newTwin(t, seed)
 		defer w.close()

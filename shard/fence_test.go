@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // A fence turns away what was checked earlier, and only while it is closed.
@@ -171,7 +172,7 @@ func TestFenceSurvivesReload(t *testing.T) {
 }
 
 func TestGuardEncoding(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		g := Guard{Epoch: rapid.Uint64().Draw(t, "epoch"), Leases: rapid.SliceOf(rapid.Int64()).Draw(t, "leases")}
 		if len(g.Leases) == 0 {
 			g.Leases = nil

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cases
 
 import (
@@ -17,6 +19,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // jsonAnswer is what the JSON API has said.
@@ -186,7 +189,7 @@ func TestGivingUpByHTTP(t *testing.T) {
 // (hashicorp/consul 1172, 4508).
 func TestTimeToLiveByHTTP(t *testing.T) {
 	s := serve(t)
-	ttl := int64(harness.Sized(3, 5))
+	ttl := int64(testenv.Sized(3, 5))
 	granted := s.ask(s.Bound(), "/v3/lease/grant", fmt.Sprintf(`{"TTL":%d}`, ttl))
 	if got := granted.number(t, "TTL"); got != ttl {
 		t.Errorf("granted %d s, want %d", got, ttl)
@@ -221,14 +224,14 @@ func TestTimeToLiveByHTTP(t *testing.T) {
 // The next renewal tells that it is lost (vitessio/vitess 11794, 11364, 7444).
 func TestLockByHTTPOutlivesItsConnection(t *testing.T) {
 	s := serve(t)
-	ttl := int64(harness.Sized(2, 10))
+	ttl := int64(testenv.Sized(2, 10))
 	lease := s.Grant(0, ttl)
 	first := s.lockHTTP(lease)
 	token := first.token(t)
 	other := s.lockingHTTP(s.Bound(), s.Grant(0, 60))
 	renewal := time.NewTicker(time.Duration(ttl) * time.Second / 3)
 	defer renewal.Stop()
-	for range harness.Sized(6, 18) {
+	for range testenv.Sized(6, 18) {
 		<-renewal.C
 		if got := s.renewHTTP(lease); got != ttl {
 			t.Fatalf("renewed to %d s, want %d", got, ttl)

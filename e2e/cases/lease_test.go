@@ -1,3 +1,5 @@
+//go:build integration
+
 package cases
 
 import (
@@ -16,6 +18,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // putLeased writes a key with a lease.
@@ -75,7 +78,7 @@ func renew(ctx context.Context, c pb.LeaseClient, lease int64) ([]renewal, error
 func TestRenewalRacesWithExpiry(t *testing.T) {
 	s := serve(t, "--heartbeat-interval=20", "--election-timeout=200")
 	const ttl, keys, conns, abreast = 1, 200, 4, 4
-	seed := harness.Seed(t, "./e2e/cases", 0)
+	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	clients := make([]pb.LeaseClient, conns)
 	for i := range clients {
@@ -141,7 +144,7 @@ func TestRenewalRacesWithExpiry(t *testing.T) {
 			}
 		}
 	}
-	rounds := harness.Sized(12, 200) / abreast
+	rounds := testenv.Sized(12, 200) / abreast
 	for n := 0; n < rounds || (renewed.Load() == 0 || ended.Load() == 0) && n < 10*rounds; n++ {
 		// In milliseconds behind the end of the TTL. A slow machine is late, or its server is.
 		low, high := -50, 600
@@ -241,7 +244,7 @@ func TestLeaseIDs(t *testing.T) {
 // for it (9294, kubernetes/kubernetes#96836).
 func TestLeaseWithManyKeys(t *testing.T) {
 	s := serve(t)
-	keys := harness.Sized(10_000, 50_000)
+	keys := testenv.Sized(10_000, 50_000)
 	l := s.Grant(0, 3600)
 	w := s.OpenWatch()
 	w.Create(&createWatch{Key: []byte("many/"), RangeEnd: []byte("many0"), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cases
 
 import (
@@ -17,6 +19,7 @@ import (
 	recipe "go.etcd.io/etcd/client/v3/experimental/recipes"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // session opens a session, which the test's end closes.
@@ -215,7 +218,7 @@ func TestCampaignAfterDeletedKey(t *testing.T) {
 	w.Create(&createWatch{Key: []byte("e/"), RangeEnd: []byte("e0"), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
 	id := w.Created()
 	last := int64(0)
-	for range harness.Sized(100, 500) {
+	for range testenv.Sized(100, 500) {
 		e := concurrency.NewElection(session, "e")
 		if err := e.Campaign(s.Bound(), "me"); err != nil {
 			t.Fatal(err)
@@ -235,7 +238,7 @@ func TestCampaignAfterDeletedKey(t *testing.T) {
 func TestHandOverUnderLoad(t *testing.T) {
 	s := serve(t)
 	const clients = 10
-	rounds := harness.Sized(30, 1000)
+	rounds := testenv.Sized(30, 1000)
 	s.Put("counter", "0")
 	var counted int
 	var released atomic.Int64
@@ -285,7 +288,7 @@ func TestHandOverUnderLoad(t *testing.T) {
 func TestTokensOnlyGrow(t *testing.T) {
 	s := serve(t)
 	m := concurrency.NewMutex(s.session(s.C), "l")
-	last, rounds := int64(0), harness.Sized(100, 1000)
+	last, rounds := int64(0), testenv.Sized(100, 1000)
 	for i := range rounds {
 		err := harness.UntilDone(s.Bound(), func() error { return m.Lock(s.Bound()) })
 		if err != nil {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cases
 
 import (
@@ -17,6 +19,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // A store that has reached its quota refuses what makes it grow and nothing else,
@@ -67,10 +70,10 @@ func TestQuotaReached(t *testing.T) {
 // Revisions never go back, although a compaction leaves nothing of the newest one,
 // and whenever the server is killed meanwhile (17780, 16693).
 func TestRevisionsNeverGoBack(t *testing.T) {
-	seed := harness.Seed(t, "./e2e/cases", 0)
+	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	s := serve(t)
-	for round := range harness.Sized(8, 100) {
+	for round := range testenv.Sized(8, 100) {
 		s.fill(fmt.Sprintf("filler/%d/", round), 2000)
 		for _, key := range []string{"a", "b", "c", "d"} {
 			s.Put(key, "")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cases
 
 import (
@@ -16,13 +18,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // Asking for the first key of a huge prefix costs what asking for one key costs,
 // and the count stays exact (20745, 11990).
 func TestLimitOneOfHugePrefix(t *testing.T) {
 	s := serve(t)
-	keys := harness.Sized(60_000, 1_000_000)
+	keys := testenv.Sized(60_000, 1_000_000)
 	s.fill("huge/", keys)
 	timed := func(r *pb.RangeRequest) time.Duration {
 		t.Helper()
@@ -37,7 +40,7 @@ func TestLimitOneOfHugePrefix(t *testing.T) {
 	for _, order := range []pb.RangeRequest_SortOrder{pb.RangeRequest_NONE, pb.RangeRequest_ASCEND} {
 		// In turns, so that what else the machine does falls on both.
 		var points, firsts []time.Duration
-		for range harness.Sized(300, 1000) {
+		for range testenv.Sized(300, 1000) {
 			points = append(points, timed(&pb.RangeRequest{Key: []byte("huge/0000000")}))
 			firsts = append(firsts, timed(harness.UnderPrefix("huge/", &pb.RangeRequest{Limit: 1, SortOrder: order})))
 		}
@@ -154,7 +157,7 @@ func (s *served) watchMany(streams, each int, start int64) *many {
 // seconds, none is left over and none is missing (8387, 9839).
 func TestIdleWatchersAndReconnectStorm(t *testing.T) {
 	s := serve(t, "--enable-pprof")
-	streams, each := harness.Sized(20, 100), 1000
+	streams, each := testenv.Sized(20, 100), 1000
 	recent := s.Revision()
 	for range 500 {
 		s.Put("other", "")
@@ -212,7 +215,7 @@ func TestIdleWatchersAndReconnectStorm(t *testing.T) {
 // events, as etcd's does, and ends with its connection.
 func TestClosedWatchersFreeEverything(t *testing.T) {
 	s := serve(t, "--enable-pprof")
-	streams := harness.Sized(1000, 10_000)
+	streams := testenv.Sized(1000, 10_000)
 	s.OpenWatch().Stop() // what the first stream allocates for good
 	began, heap := s.goroutines(), s.heap()
 

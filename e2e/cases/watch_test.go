@@ -1,3 +1,5 @@
+//go:build integration
+
 package cases
 
 import (
@@ -18,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 type (
@@ -75,7 +78,7 @@ func TestWatchFromDeleteAtCompaction(t *testing.T) {
 // isn't the last (17529).
 func TestSlowWatchersAreToldOfCompaction(t *testing.T) {
 	s := serve(t)
-	watchers, before, after := harness.Sized(20, 40), harness.Sized(1500, 20_000), harness.Sized(100, 1000)
+	watchers, before, after := testenv.Sized(20, 40), testenv.Sized(1500, 20_000), testenv.Sized(100, 1000)
 	w := s.OpenWatch()
 	for range watchers {
 		w.Create(&createWatch{Key: []byte("p/"), RangeEnd: []byte("p0"), PrevKv: true})
@@ -231,7 +234,7 @@ func TestFragmentedAnswers(t *testing.T) {
 		write(r)
 	}
 	l := s.Grant(0, 600)
-	keys := harness.Sized(10_000, 20_000)
+	keys := testenv.Sized(10_000, 20_000)
 	for i := 0; i < keys; i += 100 {
 		r := &pb.TxnRequest{}
 		for j := range 100 {
@@ -426,7 +429,7 @@ func TestWatchOddRanges(t *testing.T) {
 func TestConcurrentWritersAreOrdered(t *testing.T) {
 	s := serve(t)
 	const writers = 32
-	each := harness.Sized(8000, 100_000) / writers
+	each := testenv.Sized(8000, 100_000) / writers
 	w := s.OpenWatch()
 	w.Create(&createWatch{Key: []byte("p/"), RangeEnd: []byte("p0")})
 	w.Created()

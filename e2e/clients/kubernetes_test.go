@@ -1,3 +1,5 @@
+//go:build integration
+
 package clients
 
 import (
@@ -21,6 +23,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // podPrefix is where the objects of these tests are.
@@ -327,7 +330,7 @@ func (a *apiServer) missed(wrote map[int64]string) (faults []string) {
 // are as fresh as they say, and follow while the history behind them is compacted by
 // one of them at a time; a list that is too old to be continued says so.
 func TestKubernetes(t *testing.T) {
-	seed := harness.Seed(t, "./e2e/clients", 0)
+	seed := testenv.Seed(t)
 	p := harness.NewProcess(t, "--watch-progress-notify-interval=200ms")
 	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
 	defer cancel()

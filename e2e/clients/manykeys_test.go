@@ -1,3 +1,5 @@
+//go:build integration
+
 package clients
 
 import (
@@ -9,11 +11,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // manyKeys are divided evenly among eight shards, and have values of manyValue bytes.
 var (
-	manyKeys  = harness.Sized(25_000, 100_000)
+	manyKeys  = testenv.Sized(25_000, 100_000)
 	manySplit = strings.Join(manySplits(), ",")
 )
 

@@ -1,4 +1,4 @@
-//go:build clients
+//go:build integration && clients
 
 package clients
 
@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // nodePrograms is a folder with the programs for Node and the package that they
@@ -61,7 +62,7 @@ func TestOtherNodePassesLocksRound(t *testing.T) {
 	c := p.Client()
 	defer c.Close()
 	const processes, locks = 5, 2
-	rounds := harness.Sized(12, 200)
+	rounds := testenv.Sized(12, 200)
 	var cmds []*exec.Cmd
 	for i := range locks {
 		put(t, c, fmt.Sprintf("count/%d", i), "0")

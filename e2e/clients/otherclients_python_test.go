@@ -1,4 +1,4 @@
-//go:build clients
+//go:build integration && clients
 
 package clients
 
@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // pythonClient is Debian's python3-etcd3, which the system's own python3 has.
@@ -46,7 +47,7 @@ func TestOtherPythonPassesLocksRound(t *testing.T) {
 		{"queue with Go", "queue", 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			rounds := harness.Sized(20, 200)
+			rounds := testenv.Sized(20, 200)
 			p := harness.NewProcess(t)
 			client := p.Client()
 			defer client.Close()

@@ -1,4 +1,4 @@
-//go:build clients
+//go:build integration && clients
 
 package clients
 
@@ -14,7 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // pgSighting is one look at a node.
@@ -225,13 +225,13 @@ func runPatroni(t *testing.T, c *pgCluster) {
 	defer stopWriting()
 	c.goesOn(rows)
 
-	rounds := harness.Sized(1, 5)
+	rounds := testenv.Sized(1, 5)
 	for range rounds {
 		c.storeCrashes(seen.patroni[0], rows)
 		c.failOver(a, b, rows)
 		c.switchOver(b, a, rows)
 	}
-	if full := harness.Sized(0, 1); full == 1 {
+	if full := testenv.Sized(0, 1); full == 1 {
 		c.storeIsAway(a)
 		c.goesOn(rows)
 	}

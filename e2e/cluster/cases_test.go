@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster
 
 import (
@@ -14,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // L03: a lease granted through one node is known to every other at once.
@@ -22,7 +24,7 @@ func TestGrantHerePutThere(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
-		for i := range harness.Sized(50, 1000) {
+		for i := range testenv.Sized(50, 1000) {
 			g, err := c.clients[i%3].Grant(t.Context(), 60)
 			c.must(err)
 			for k, key := range inShards(shards, "lease") {
@@ -69,7 +71,7 @@ func TestDeposedLeaderRevokesNothing(t *testing.T) {
 		}
 		pause(ctx, time.Second)
 		c.must(c.Nodes[leader].Freeze())
-		pause(ctx, time.Duration(harness.Sized(6, 10))*time.Second)
+		pause(ctx, time.Duration(testenv.Sized(6, 10))*time.Second)
 		if c.leader() == leader {
 			t.Fatal("nobody has taken over; the run shows nothing")
 		}
@@ -139,7 +141,7 @@ func TestAcknowledgedLockSurvivesItsLeader(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
-		for round := range harness.Sized(2, 25) {
+		for round := range testenv.Sized(2, 25) {
 			leader := c.leader()
 			mine, other := c.clients[(leader+1)%3], c.clients[(leader+2)%3]
 			s, err := concurrency.NewSession(mine, concurrency.WithTTL(10))
@@ -180,7 +182,7 @@ func TestNoStaleReadFromPausedLeader(t *testing.T) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
 		keys := inShards(shards, "stale")
-		for round := range harness.Sized(2, 50) {
+		for round := range testenv.Sized(2, 50) {
 			leader := c.leader()
 			c.must(c.Nodes[leader].Freeze())
 			writer := c.clients[(leader+1)%3]
@@ -231,7 +233,7 @@ func TestSessionsSurviveTheirNode(t *testing.T) {
 		}
 		for _, node := range []int{(c.leader() + 1) % 3, c.leader()} {
 			c.must(c.Nodes[node].Kill())
-			pause(t.Context(), time.Duration(harness.Sized(3, 6))*time.Second)
+			pause(t.Context(), time.Duration(testenv.Sized(3, 6))*time.Second)
 			c.must(c.Nodes[node].Launch())
 			c.healthy()
 		}
@@ -253,7 +255,7 @@ func TestNodeCutOffFromItsPeers(t *testing.T) {
 		t.Helper()
 		c := newCluster(t, shards, kinds)
 		all := c.all()
-		for node := range harness.Sized(1, len(c.Nodes)) {
+		for node := range testenv.Sized(1, len(c.Nodes)) {
 			c.must(c.gear.Network.Isolate(node))
 			pause(t.Context(), 3*time.Second)
 			try, stop := context.WithTimeout(t.Context(), 15*time.Second)

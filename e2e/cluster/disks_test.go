@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster
 
 import (
@@ -14,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // A leader whose disk is stuck acknowledges nothing and is replaced, in the shards that have
@@ -25,7 +27,7 @@ func TestStuckDisk(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
 		const ttl = 5
-		stuck := time.Duration(harness.Sized(8, 30)) * time.Second
+		stuck := time.Duration(testenv.Sized(8, 30)) * time.Second
 		c := newCluster(t, shards, kinds)
 		leader := c.leader()
 		if shards > 1 { // then all nodes lead data shards, which take numbers of this one

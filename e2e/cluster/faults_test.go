@@ -1,42 +1,54 @@
+//go:build integration
+
 package cluster
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
-// Clients see nothing that a single etcd could not have shown them while a minority of
-// the nodes suffers whatever the machine allows, and all are restarted.
+// Clients observe only histories that a single etcd could produce while every kind of fault
+// is injected. The test fails if a fault is unavailable on this machine or did not happen.
+// Its workloads saturate the machine, so it does not run in parallel with other tests.
 func TestFaults(t *testing.T) {
-	kinds, left, err := faults.Choose(nil)
+	kinds, unavailable, err := faults.Choose(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(left) > 0 {
-		t.Logf("left out: %s", strings.Join(left, ", "))
+	if len(unavailable) > 0 {
+		t.Fatalf("cannot inject: %s", strings.Join(unavailable, ", "))
 	}
-	onShards(t, func(t *testing.T, shards int) {
-		t.Helper()
-		c := newCluster(t, shards, kinds)
-		seed := harness.Seed(t, "./e2e/cluster", shards)
-		n := &faults.Nemesis{
-			Cluster: c.Cluster, Gear: c.gear, Report: &faults.Report{}, Kinds: kinds,
-			Longest: time.Duration(harness.Sized(3, 10)) * time.Second, Rest: time.Second,
-		}
-		sets := faults.NewLockSet(n.Report, seed, c.clients)
-		c.must(faults.Run(t.Context(), n, seed, c.clients, time.Duration(harness.Sized(10, 300))*time.Second, append(faults.Wide(n.Report, seed, c.clients),
-			faults.NewChains(n.Report, 8, c.clients), faults.NewRegisters(n.Report, seed, c.clients),
-			faults.NewLeases(n.Report, 4, 6, 25*time.Second, c.clients), sets)...))
-		faults.CheckSettled(t.Context(), n.Report, c.Cluster)
-		t.Logf("operations=%d faults=%v, %d numbers lost behind unchecked tokens", n.Report.Operations.Load(), n.Report.Faults(), sets.Lost)
-		kept(t, n.Report)
-		suffered(t, n.Report)
-	})
+	for _, shards := range []int{1, 4} {
+		t.Run(fmt.Sprintf("%d shards", shards), func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, shards, kinds)
+			seed := testenv.Seed(t) + uint64(shards)
+			n := &faults.Nemesis{
+				Cluster: c.Cluster, Gear: c.gear, Report: &faults.Report{}, Kinds: kinds,
+				Longest: testenv.Sized(3*time.Second, 10*time.Second), Rest: time.Second,
+			}
+			sets := faults.NewLockSet(n.Report, seed, c.clients)
+			c.must(faults.RunEach(t.Context(), n, seed, c.clients, testenv.Sized[uint64](1, 3), append(faults.Wide(n.Report, seed, c.clients),
+				faults.NewChains(n.Report, 8, c.clients), faults.NewRegisters(n.Report, seed, c.clients),
+				faults.NewLeases(n.Report, 4, 6, 25*time.Second, c.clients), sets)...))
+			faults.CheckSettled(t.Context(), n.Report, c.Cluster)
+			injected := n.Report.Faults()
+			t.Logf("operations=%d faults=%v, %d updates lost without fencing", n.Report.Operations.Load(), injected, sets.Lost)
+			kept(t, n.Report)
+			suffered(t, n.Report)
+			for _, kind := range kinds {
+				if injected[kind] == 0 {
+					t.Errorf("fault %s did not happen", kind)
+				}
+			}
+		})
+	}
 }
 
 // Leaders of many shards end up spread evenly over the nodes, and a node that is stopped

@@ -1,4 +1,4 @@
-//go:build soak
+//go:build integration && soak
 
 package cluster
 
@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 // over. Clients that know that node alone may lose some.
 func TestLeasesOverLateLinks(t *testing.T) {
 	kinds := require(t, "late")
-	seed := harness.Seed(t, "./e2e/cluster", 0)
+	seed := testenv.Seed(t)
 	for _, shards := range []int{1, 4} {
 		for _, leader := range []bool{true, false, true} {
 			t.Run(fmt.Sprintf("%d shards, leader %v", shards, leader), func(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster
 
 import (
@@ -14,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // L13: a lease with very many keys ends while leaders move and die: at one revision in
@@ -25,7 +27,7 @@ func TestLeaseWithManyKeysEndsWhileLeadersChange(t *testing.T) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
 		for _, way := range []string{"move", "kill"} {
-			m := &manyKeys{cluster: c, name: way, each: harness.Sized(4000, 50_000) / shards}
+			m := &manyKeys{cluster: c, name: way, each: testenv.Sized(4000, 50_000) / shards}
 			m.attach()
 			m.end(way == "kill")
 		}
@@ -174,7 +176,7 @@ func TestRenewalsSurviveTheirLeader(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
-		for range harness.Sized(1, 5) {
+		for range testenv.Sized(1, 5) {
 			k := &keepers{cluster: c}
 			ctx, cancel := context.WithCancel(t.Context())
 			k.sessions(ctx, 4, ttl)
@@ -213,9 +215,9 @@ func TestReplayStarvesNoRenewals(t *testing.T) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
 		// In every run the machine may be busy with much else.
-		ttl := int64(harness.Sized(10, 5))
+		ttl := int64(testenv.Sized(10, 5))
 		node := (c.leader() + 1) % 3
-		c.fill("history", harness.Sized(6000, 300_000), 200)
+		c.fill("history", testenv.Sized(6000, 300_000), 200)
 		keeper, err := faults.Dial(c.Nodes[node].Client)
 		c.must(err)
 		t.Cleanup(func() { keeper.Close() })
@@ -228,7 +230,7 @@ func TestReplayStarvesNoRenewals(t *testing.T) {
 			c.must(err)
 			ids, kept = append(ids, g.ID), append(kept, alive)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(harness.Sized(8, 60))*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(testenv.Sized(8, 60))*time.Second)
 		defer cancel()
 		var wg sync.WaitGroup
 		var events atomic.Int64
@@ -288,7 +290,7 @@ func TestLeaseWithKeysInEveryShard(t *testing.T) {
 	}
 	c.gone("moved", 2*5*time.Second+soon) // no leader gives a lease more than its TTL
 
-	for round := range harness.Sized(3, 25) {
+	for round := range testenv.Sized(3, 25) {
 		name := fmt.Sprintf("middle/%d", round)
 		id := c.spread(name, 1, 60)[0]
 		killed := c.killWhileRevoking(id, time.Duration(round*7%25)*time.Millisecond)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster
 
 import (
@@ -15,6 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // K01: a holder that is cut off from the store loses the lock when its TTL is over, not
@@ -173,7 +176,7 @@ func TestCampaignAfterAllStoodStill(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
-		ttl := harness.Sized(4, 15)
+		ttl := testenv.Sized(4, 15)
 		leader := c.leader()
 		client := c.clients[(leader+1)%3]
 		var old []*concurrency.Session
@@ -266,7 +269,7 @@ func TestTokensGrowOverFaults(t *testing.T) {
 			locks[name] = 0
 		}
 		s := session()
-		for round := range harness.Sized(7, 1000/shards) {
+		for round := range testenv.Sized(7, 1000/shards) {
 			for name, last := range locks {
 				m := concurrency.NewMutex(s, name)
 				c.until("lock", m.Lock)

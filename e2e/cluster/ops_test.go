@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster
 
 import (
@@ -18,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // S07: while a cluster is made, requests to any shard through any node wait or fail as
@@ -26,7 +28,7 @@ import (
 // (oxia-db/oxia-client-java#318, apache/pulsar-helm-chart#551).
 func TestRequestsWhileTheClusterIsMade(t *testing.T) {
 	t.Parallel()
-	for round := range harness.Sized(2, 20) {
+	for round := range testenv.Sized(2, 20) {
 		c := layCluster(t, 4, nil)
 		var asking sync.WaitGroup
 		for node := range c.Nodes {
@@ -202,7 +204,7 @@ func TestDefragmentUnderLoad(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
-		c.fillBytes(harness.Sized(6, 1024), harness.Sized(4<<10, 64<<10))
+		c.fillBytes(testenv.Sized(6, 1024), testenv.Sized(4<<10, 64<<10))
 		l := &upkeepLoad{cluster: c}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
@@ -215,7 +217,7 @@ func TestDefragmentUnderLoad(t *testing.T) {
 				if err := c.compactHead(ctx, c.clients[0]); err != nil && ctx.Err() == nil && !unavailable(err) {
 					t.Errorf("compact: %v", err)
 				}
-				pause(ctx, time.Duration(harness.Sized(500, 5000))*time.Millisecond)
+				pause(ctx, time.Duration(testenv.Sized(500, 5000))*time.Millisecond)
 			}
 		})
 		for i := range c.Nodes {
@@ -321,14 +323,14 @@ func (l *upkeepLoad) kept() {
 // killWhileDefragmenting kills a node that is being defragmented, and starts it again.
 func (c *cluster) killWhileDefragmenting(node int) {
 	c.t.Helper()
-	c.fillBytes(harness.Sized(4, 256), harness.Sized(4<<10, 64<<10))
+	c.fillBytes(testenv.Sized(4, 256), testenv.Sized(4<<10, 64<<10))
 	c.must(c.compactHead(c.bound(), c.clients[node]))
 	ended := make(chan error, 1)
 	go func() {
 		_, err := c.clients[node].Defragment(c.bound(), c.Nodes[node].Client)
 		ended <- err
 	}()
-	pause(c.t.Context(), time.Duration(harness.Sized(20, 200))*time.Millisecond)
+	pause(c.t.Context(), time.Duration(testenv.Sized(20, 200))*time.Millisecond)
 	c.must(c.Nodes[node].Kill())
 	c.t.Logf("the killed defragmentation ended with %v", <-ended)
 	c.must(c.Nodes[node].Launch())

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster
 
 import (
@@ -15,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // W19: watches whose clients go on to another node when theirs dies miss nothing and see
@@ -43,7 +45,7 @@ func TestWatchesSwitchNodesOverCrashes(t *testing.T) {
 		for range 5 {
 			node := c.mostWatched()
 			c.must(c.Nodes[node].Kill())
-			pause(t.Context(), time.Duration(harness.Sized(1, 3))*time.Second)
+			pause(t.Context(), time.Duration(testenv.Sized(1, 3))*time.Second)
 			c.must(c.Nodes[node].Launch())
 			c.healthy()
 		}
@@ -159,7 +161,7 @@ func TestWatchesOfNodeCutOff(t *testing.T) {
 		}
 		t.Logf("the watch that requires a leader ended after %v", time.Since(cut))
 		openTape(clientv3.WithRequireLeader(ctx), t, other, wrote[before-1]+1).want(wrote[before:], promptly)
-		for end := cut.Add(time.Duration(harness.Sized(6, 30)) * time.Second); time.Now().Before(end); pause(ctx, time.Second) {
+		for end := cut.Add(time.Duration(testenv.Sized(6, 30)) * time.Second); time.Now().Before(end); pause(ctx, time.Second) {
 			write()
 		}
 		patient.silent()

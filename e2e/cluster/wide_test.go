@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster
 
 import (
@@ -11,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 const (
@@ -27,7 +29,7 @@ const (
 func TestTransactionsSettle(t *testing.T) {
 	c := newCluster(t, 4, nil)
 	report := &faults.Report{}
-	seed := harness.Seed(t, "./e2e/cluster", c.shards)
+	seed := testenv.Seed(t) + uint64(c.shards)
 	work, stop := context.WithCancel(t.Context())
 	workloads := faults.Wide(report, seed, c.clients)
 	var running sync.WaitGroup
@@ -40,7 +42,7 @@ func TestTransactionsSettle(t *testing.T) {
 	}
 	crowd := newCrowd(c)
 	running.Go(func() { crowd.run(work) })
-	for round := range harness.Sized(4, 40) {
+	for round := range testenv.Sized(4, 40) {
 		c.until("transactions", func(context.Context) error {
 			if done := crowd.done.Load(); done < int64(100*(round+1)) {
 				return fmt.Errorf("%d transactions were answered", done)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package differential
 
 import (
@@ -16,6 +18,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // defaultAuthOps is the length of the run for each kind of tokens.
@@ -58,7 +62,7 @@ func runAuthDifferential(t *testing.T, layouts func() *layout) {
 		"simple": "simple", "jwt": "jwt,sign-method=HS256,ttl=24h,priv-key=" + key,
 	} {
 		t.Run(name, func(t *testing.T) {
-			seed := diffSeed(t)
+			seed := testenv.Seed(t)
 			reference := startEtcd(t, "etcd", func(c *embed.Config) { c.AuthToken, c.BcryptCost = tokens, 4 })
 			other := startShards(t, layouts(), seed, "--auth-token", tokens, "--bcrypt-cost", "4")
 			d := &authDiffer{differ: newDiffer(t, reference, other, seed), passwords: make(map[string]string)}

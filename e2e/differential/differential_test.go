@@ -9,12 +9,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // Settings of the differential test.
 const (
 	opsVariable    = "LATCHKEY_DIFF_OPS"
-	seedVariable   = "LATCHKEY_DIFF_SEED"
 	shardsVariable = "LATCHKEY_DIFF_SHARDS"
 	defaultOps     = 6000
 	// shardsOps is the default length with several shards, of which there are
@@ -37,7 +38,7 @@ func setting(t *testing.T, name string, otherwise uint64) uint64 {
 	if text == "" {
 		return otherwise
 	}
-	n, err := strconv.ParseUint(text, 10, 63)
+	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
@@ -48,32 +49,8 @@ func setting(t *testing.T, name string, otherwise uint64) uint64 {
 // compares everything that they answer.
 func TestDifferential(t *testing.T) {
 	t.Parallel()
-	seed := diffSeed(t)
+	seed := testenv.Seed(t)
 	runDifferential(t, startEtcd(t, "etcd"), startShards(t, layoutOf(t, 1), seed), seed, setting(t, opsVariable, defaultOps))
-}
-
-// TestDifferentialShards is TestDifferential with several shards, always as short. A run
-// of another size or number of shards is TestDifferential's.
-func TestDifferentialShards(t *testing.T) {
-	for n, ops := range map[int]uint64{defaultShards: shardsOps, manyShards: shardsOps / 2} {
-		t.Run(strconv.Itoa(n), func(t *testing.T) {
-			t.Parallel()
-			seed := diffSeed(t)
-			runDifferential(t, startEtcd(t, "etcd"), startShards(t, newLayout(n), seed), seed, ops)
-		})
-	}
-}
-
-func diffSeed(t *testing.T) uint64 {
-	t.Helper()
-	return setting(t, seedVariable, uint64(time.Now().UnixNano()))
-}
-
-// TestDifferentialOfEtcd runs the test of etcd against etcd: what it finds would
-// be a fault of its own.
-func TestDifferentialOfEtcd(t *testing.T) {
-	const ops = 1500
-	runDifferential(t, startEtcd(t, "etcd"), startEtcd(t, "other etcd"), diffSeed(t), ops)
 }
 
 func runDifferential(t *testing.T, reference, other *server, seed, ops uint64) {
@@ -100,8 +77,8 @@ func replayOf(t *testing.T, other *server, seed, ops uint64) string {
 		shards = len(other.order.layout.shards)
 	}
 	name, _, _ := strings.Cut(t.Name(), "/")
-	return fmt.Sprintf("%s=%d %s=%d %s=%d go test ./e2e/differential -run '^%s$'",
-		shardsVariable, shards, seedVariable, seed, opsVariable, ops, strings.TrimSuffix(name, "Shards"))
+	return fmt.Sprintf("%s=%d %s=%d %s=%d go test -tags integration ./e2e/differential -run '^%s$'",
+		shardsVariable, shards, testenv.SeedVariable, seed, opsVariable, ops, strings.TrimSuffix(name, "Shards"))
 }
 
 // requiredKinds and requiredErrors must occur in every run of the default length.

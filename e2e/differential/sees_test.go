@@ -1,3 +1,5 @@
+//go:build integration
+
 package differential
 
 import (
@@ -14,6 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // lie falsifies one answer of a server. It tells whether it could.
@@ -294,7 +298,7 @@ func TestDifferentialSeesShards(t *testing.T) {
 // seesLies tells each lie of the second server in a run of its own.
 func seesLies(t *testing.T, first, second *server, lies []lie) {
 	t.Helper()
-	base := setting(t, seedVariable, 1)
+	base := setting(t, testenv.SeedVariable, 1)
 	for i, lie := range lies {
 		t.Run(lie.name, func(t *testing.T) {
 			l := &liar{lie: lie}

@@ -18,16 +18,39 @@ func Wide(r *Report, seed uint64, clients []*clientv3.Client) []Workload {
 // the replicas. An error says that the run itself failed; broken promises are in the
 // report.
 func Run(ctx context.Context, n *Nemesis, seed uint64, clients []*clientv3.Client, d time.Duration, workloads ...Workload) error {
-	work, cancel := context.WithTimeout(ctx, d)
+	return n.underLoad(ctx, clients, workloads, func() error {
+		limited, cancel := context.WithTimeout(ctx, d)
+		defer cancel()
+		return n.Run(limited, seed)
+	})
+}
+
+// RunEach is like Run, but injects each of the nemesis's faults once per round, however long
+// that takes.
+func RunEach(ctx context.Context, n *Nemesis, seed uint64, clients []*clientv3.Client, rounds uint64, workloads ...Workload) error {
+	return n.underLoad(ctx, clients, workloads, func() error {
+		for round := range rounds {
+			if err := n.Each(ctx, seed+round); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// underLoad runs the workloads until inject returns, then checks them and the replicas.
+func (n *Nemesis) underLoad(ctx context.Context, clients []*clientv3.Client, workloads []Workload, inject func() error) error {
+	work, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, w := range workloads {
 		wg.Go(func() { w.Run(work) })
 	}
-	if err := n.Run(work, seed); err != nil {
+	if err := inject(); err != nil {
 		// Clients may wait for ever for a cluster that is not whole.
 		return err
 	}
+	cancel()
 	wg.Wait()
 	for _, w := range workloads {
 		w.Check(ctx)

@@ -1,6 +1,5 @@
-// Package harness is what the packages of end-to-end tests share: the server's binary, a
-// process of it with clients, links that can be cut, how large tests are, and the seeds of
-// random ones.
+// Package harness builds and runs the server for end-to-end tests. It provides clients,
+// links that can be cut, and a runner for the commands in the documentation.
 package harness
 
 import (
@@ -10,12 +9,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // BinaryVariable names the server that another process of the tests has built.
@@ -130,20 +127,4 @@ func Run(m *testing.M) int {
 		_ = os.RemoveAll(dir) // what is left is a temporary file
 	}
 	return code
-}
-
-// Seed returns the seed of a random test's round: a new one, or the one that a replay
-// asks for. folder is the test's package, as the go command takes it.
-func Seed(tb testing.TB, folder string, round int) uint64 {
-	tb.Helper()
-	const variable = "LATCHKEY_HISTORY_SEED"
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv(variable); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			tb.Fatal(err)
-		}
-	}
-	tb.Logf("round %d: replay with %s=%d go test %s -run '^%s$'", round, variable, seed, folder, tb.Name())
-	return seed
 }

@@ -101,7 +101,7 @@ func (p *Process) Launch() {
 	}, splitFlags(p.T, p.Args), p.Args)
 	p.Cmd = exec.Command(args[0], args[1:]...)
 	p.Cmd.Env = slices.DeleteFunc(os.Environ(), func(s string) bool {
-		return strings.HasPrefix(s, "LATCHKEY_E2E_") // no settings of the server's
+		return strings.HasPrefix(s, "LATCHKEY_E2E_") || strings.HasPrefix(s, "LATCHKEY_TEST_") // no settings of the server's
 	})
 	p.Log = &bytes.Buffer{}
 	p.Cmd.Stderr, p.Cmd.Stdout = p.Log, p.Log

@@ -178,7 +178,7 @@ func RunOnFourShards(t *testing.T, folder string, processes int, more ...string)
 		for _, name := range share {
 			if !bytes.Contains(outs[i], []byte("--- PASS: "+name+" ")) {
 				passed = false
-				t.Errorf("%s did not pass; try it by %s=4 go test ./e2e/%s -run '^%s$'", name, fourShardsVariable, folder, name)
+				t.Errorf("%s did not pass; try it by %s=4 go test -tags integration ./e2e/%s -run '^%s$'", name, fourShardsVariable, folder, name)
 			}
 		}
 		if !passed {

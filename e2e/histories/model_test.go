@@ -1,3 +1,5 @@
+//go:build integration
+
 package histories
 
 import (
@@ -13,6 +15,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // historyModel is the store as porcupine sees it: a write without an answer forks
@@ -48,7 +51,7 @@ func TestHistories(t *testing.T) {
 	for _, shards := range historyShards {
 		t.Run(strconv.Itoa(shards), func(t *testing.T) {
 			s := harness.Serve(t, historyFlags(shards)...)
-			for round := range harness.Sized(3, 100) {
+			for round := range testenv.Sized(3, 100) {
 				if !checkHistory(t, s, shards, round) {
 					return
 				}
@@ -76,7 +79,7 @@ func historyFlags(shards int, more ...string) []string {
 // checkHistory runs and checks one history and reports whether it is right.
 func checkHistory(t *testing.T, s *harness.Served, shards, round int) bool {
 	t.Helper()
-	seed := harness.Seed(t, "./e2e/histories", round)
+	seed := testenv.Seed(t) + uint64(round)
 	start := histState{rev: s.Revision()}
 	for _, kv := range s.Read(harness.UnderPrefix("h/", rangeAll())).Kvs {
 		key, e, err := histEntryOf(kv)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package histories
 
 import (
@@ -17,6 +19,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 func rangeAll() *pb.RangeRequest { return &pb.RangeRequest{} }
@@ -287,7 +290,7 @@ func TestWatchHistories(t *testing.T) {
 	t.Parallel()
 	for _, shards := range historyShards {
 		t.Run(strconv.Itoa(shards), func(t *testing.T) {
-			for round := range harness.Sized(2, 50) {
+			for round := range testenv.Sized(2, 50) {
 				if !watchHistory(t, shards, round) {
 					return
 				}
@@ -299,7 +302,7 @@ func TestWatchHistories(t *testing.T) {
 // watchHistory watches and checks one history and reports whether it is right.
 func watchHistory(t *testing.T, shards, round int) bool {
 	t.Helper()
-	seed := harness.Seed(t, "./e2e/histories", round)
+	seed := testenv.Seed(t) + uint64(round)
 	rnd := rand.New(rand.NewPCG(seed, 2<<32))
 	s := harness.Serve(t, historyFlags(shards, "--watch-progress-notify-interval=100ms")...)
 	groups := observations(s, rnd)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package mixed
 
 import (
@@ -11,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // Clients of every kind take the same locks, on three nodes with four shards, while nodes are killed,
@@ -34,7 +37,7 @@ const workersOf = 2
 func mix(t *testing.T, nodes, shards int, n *faults.Nemesis, fail func(n *faults.Nemesis, seed uint64) error) {
 	t.Helper()
 	e := newEnv(t, nodes, shards, n.Kinds)
-	seed := harness.Seed(t, "./e2e/mixed", shards)
+	seed := testenv.Seed(t) + uint64(shards)
 	n.Cluster, n.Gear, n.Report = e.Cluster, e.gear, &faults.Report{}
 	clients, done, err := faults.DialEach(e.Cluster)
 	must(t, err)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package server
 
 import (
@@ -18,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // chain writes 1, 2, 3 … into one key, each only over the one before, so that the
@@ -101,7 +104,7 @@ func (w *chain) watch(ctx context.Context, c *clientv3.Client) []string {
 // keys, leases, alarms; revisions go on, nothing is applied twice, and watches
 // resume without a gap.
 func TestKilledServerKeepsWhatItAcknowledged(t *testing.T) {
-	seed := harness.Seed(t, "./e2e/server", 0)
+	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	p := harness.NewProcess(t)
 	c := p.Client()

@@ -55,7 +55,7 @@
 //
 // Each rule of the protocol can be left out; then TestRules finds the run that breaks a promise,
 // and shows it with -v. With all rules TestSpaces finds nothing in 36 spaces of 3 million
-// states together, and with LATCHKEY_COMMITMODEL_LARGE=1 in ten of 61 million, which take up to 22
+// states together, and with the soak tag in ten of 61 million, which take up to 22
 // million states each, minutes and gigabytes.
 //
 // TestWalks adds random runs of three transactions, three commands of one shard and two reads,

@@ -2,9 +2,10 @@ package commitmodel
 
 import (
 	"math/rand/v2"
-	"os"
 	"slices"
 	"testing"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // space is a scenario that is gone through as a whole.
@@ -67,9 +68,6 @@ var large = []space{
 	{"crossed, writes between, with retries", scenario{wide: crossed, narrow: between, tries: 2, ages: true}},
 }
 
-// largeEnv has the large spaces gone through too.
-const largeEnv = "LATCHKEY_COMMITMODEL_LARGE"
-
 // walked is what random runs go through: too much to be gone through as a whole.
 var walked = scenario{
 	wide: []wide{t1, t2, t3}, narrow: []narrow{{writes: keyA | keyX}, {reads: keyB, writes: keyY}, {writes: keyC}},
@@ -81,8 +79,8 @@ var walked = scenario{
 func TestSpaces(t *testing.T) {
 	spaces := small
 	switch {
-	case os.Getenv(largeEnv) != "":
-		spaces = large
+	case testenv.Soak:
+		spaces = slices.Concat(small, large)
 	case testing.Short():
 		spaces = small[1:3]
 	}
@@ -167,13 +165,14 @@ func TestWalks(t *testing.T) {
 	if testing.Short() {
 		runs = 500
 	}
-	steps := 0
+	first, steps := testenv.Seed(t), 0
 	for _, fence := range []bool{false, true} {
 		sc := walked
 		sc.fence = fence
 		m := sc.without()
 		begins := m.initial()
-		for seed := range runs {
+		for run := range runs {
+			seed := first + run
 			w := m.walk(begins, seed)
 			if w.bad != "" {
 				t.Fatalf("seed %d: %s\n%v", seed, w.bad, w.acts)

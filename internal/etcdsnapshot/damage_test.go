@@ -20,13 +20,13 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // Whatever is changed or cut off a database, it is read or refused: nothing panics, faults or
 // goes on for ever.
 func TestDamagedDatabases(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	whole := unpacked(t, "etcd-3.6.db")
 	whole = whole[:len(whole)-sha256.Size]

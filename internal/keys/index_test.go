@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // An index finds what a look at each entry finds, and a copy is not touched by what becomes of the other.
@@ -49,7 +51,7 @@ func TestIndex(t *testing.T) {
 			t.Fatalf("%v is found: %v, after %d of %q", span, found, asked, want)
 		}
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		x, n := NewIndex[string](), 0
 		var in, copied []entered
 		c := x.Copy()

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // awkward draws short keys over bytes that encodings and prefixes trip over.
@@ -59,7 +61,7 @@ func TestDirectory(t *testing.T) {
 }
 
 func TestPrefixEnd(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		prefix, key := awkward().Draw(t, "prefix"), awkward().Draw(t, "key")
 		s := Span{Start: prefix, End: PrefixEnd(prefix)}
 		if s.Contains(key) != bytes.HasPrefix(key, prefix) {
@@ -72,7 +74,7 @@ func TestPrefixEnd(t *testing.T) {
 }
 
 func TestSpanAlgebra(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		span := func(name string) Span {
 			return FromRange(awkward().Draw(t, name), awkward().Draw(t, name+" end"))
 		}
@@ -100,7 +102,7 @@ func TestSpanAlgebra(t *testing.T) {
 }
 
 func TestEscapedOrder(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		a, b := awkward().Draw(t, "a"), awkward().Draw(t, "b")
 		// Whatever follows the key must not disturb the order of keys.
 		ea := append(AppendEscaped(nil, a), awkward().Draw(t, "after a")...)
@@ -115,7 +117,7 @@ func TestEscapedOrder(t *testing.T) {
 }
 
 func TestEscapedRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		key, tail := awkward().Draw(t, "key"), awkward().Draw(t, "tail")
 		enc := append(AppendEscaped([]byte("p"), key), tail...)
 		got, rest, err := Unescape([]byte("q"), enc[1:])
@@ -126,7 +128,7 @@ func TestEscapedRoundTrip(t *testing.T) {
 }
 
 func TestIntegers(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		a, b := rapid.Int64().Draw(t, "a"), rapid.Int64().Draw(t, "b")
 		if got := bytes.Compare(AppendInt64(nil, a), AppendInt64(nil, b)); got != cmp.Compare(a, b) {
 			t.Fatalf("ascending %d, %d: %d", a, b, got)

@@ -7,6 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // drawSpan draws spans of short keys, empty ones among them.
@@ -18,7 +20,7 @@ func drawSpan(t *rapid.T) Span {
 // A set contains what one of its spans contains, in a form of its own, and comes
 // back from its encoding.
 func TestSetModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		spans := rapid.SliceOfN(rapid.Custom(drawSpan), 0, 6).Draw(t, "spans")
 		s := NewSet(spans...)
 		for i, span := range s {

@@ -39,6 +39,7 @@ var allowed = map[string][]string{
 	"e2e/faults/syncfs":  {},
 	"e2e/histories":      {},
 	"e2e/mixed":          {},
+	"e2e/smoke":          {},
 	"e2e/server":         {},
 	"e2e/upgrade":        {},
 
@@ -93,6 +94,7 @@ var allowed = map[string][]string{
 	"internal/restore":      {"auth", "internal/backup", "internal/keys", "internal/raft", "lease", "mvcc", "placement", "system"},
 	"internal/share":        {},
 	"internal/sim":          {},
+	"internal/testenv":      {},
 	"internal/workers":      {},
 }
 

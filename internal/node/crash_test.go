@@ -18,6 +18,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -157,23 +158,9 @@ func TestPowerCuts(t *testing.T) {
 	}
 }
 
-// crashSeed returns the seed of a test, which is printed.
-func crashSeed(t *testing.T) uint64 {
-	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("LATCHKEY_CRASH_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("replay with LATCHKEY_CRASH_SEED=%d", seed)
-	return seed
-}
-
 func cutPower(t *testing.T, splits [][]byte) {
 	t.Helper()
-	seed := crashSeed(t)
+	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	c := &crashable{t: t, rnd: rnd, state: vfs.NewCrashableMem(), raft: raftvfs.NewStrictMem(), splits: splits}
 	writers := make([]*writer, 8)

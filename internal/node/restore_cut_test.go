@@ -13,6 +13,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // cuts are what power cuts at several moments would leave of a file system.
@@ -69,8 +70,7 @@ func TestRestoredStartCutAnywhere(t *testing.T) {
 	file := saved(t, c.node)
 	c.stop()
 
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	disk := &cuts{fs: vfs.NewCrashableMem(), rnd: rand.New(rand.NewPCG(seed, 0))}
 	check(t, Restore(parsed(t, splits), disk.fs, copyOf(file), datadir.Restore{}))
 	logs := raftvfs.NewMem()

@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // snapshotFiles returns what the Raft snapshots of the data shards consist of.
@@ -41,7 +43,7 @@ func snapshotFiles(t *testing.T, fs raftvfs.FS, dir string) []string {
 // lost its power starts from a snapshot and the log behind it, whatever has become
 // of the snapshot's files: the state does not come from them.
 func TestStartFromSnapshot(t *testing.T) {
-	seed := crashSeed(t)
+	seed := testenv.Seed(t)
 	c := &crashable{
 		t: t, rnd: rand.New(rand.NewPCG(seed, 1)),
 		state: vfs.NewCrashableMem(), raft: raftvfs.NewStrictMem(), snapshots: 2000,

@@ -12,10 +12,11 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 func TestEntryRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testenv.Check(t, func(t *rapid.T) {
 		h := batchHeader{term: rapid.Uint64().Draw(t, "term"), number: rapid.Uint64().Draw(t, "number"), compacted: -1}
 		wantKind := entryBatch
 		if h.numbered = rapid.Bool().Draw(t, "numbered"); h.numbered {

@@ -6,9 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"strconv"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -27,20 +25,6 @@ func open(t *testing.T, fs vfs.FS) *Log {
 		t.Fatal(err)
 	}
 	return l
-}
-
-// seed returns the seed of a random test, which is printed.
-func seed(t *testing.T) uint64 {
-	t.Helper()
-	n := uint64(time.Now().UnixNano())
-	if s := os.Getenv("LATCHKEY_RAFTLOG_SEED"); s != "" {
-		var err error
-		if n, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("replay with LATCHKEY_RAFTLOG_SEED=%d", n)
-	return n
 }
 
 // kept is what a log should hold of a replica.

@@ -12,6 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/lni/vfs"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // Whatever was saved is there, also after the log was opened again, over many segments of which
@@ -23,7 +25,7 @@ func TestLogHoldsWhatWasSaved(t *testing.T) {
 			if fs == nil {
 				o.FS, o.Dir = vfs.Default, filepath.Join(t.TempDir(), "log")
 			}
-			m := newModel(seed(t))
+			m := newModel(testenv.Seed(t))
 			var l *Log
 			for range 40 {
 				var err error
@@ -124,7 +126,7 @@ func TestReadOnly(t *testing.T) {
 	if _, err := Open(Options{FS: fs, Dir: testDir, ReadOnly: true}); err == nil {
 		t.Error("a log that is not there was read")
 	}
-	m, l := newModel(seed(t)), open(t, fs)
+	m, l := newModel(testenv.Seed(t)), open(t, fs)
 	for range 300 {
 		if _, err := m.step(l); err != nil {
 			t.Fatal(err)
@@ -183,7 +185,7 @@ func filesOf(t *testing.T, fs vfs.FS) map[string][]byte {
 // What was acknowledged is there after a power cut at any fsync, and a torn end is never taken for
 // damage.
 func TestPowerCuts(t *testing.T) {
-	n := seed(t)
+	n := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(n, 1))
 	for round := range uint64(60) {
 		fs := vfs.NewStrictMem()
@@ -252,7 +254,7 @@ func survived(t *testing.T, l *Log, allowed ...map[member]*kept) map[member]*kep
 
 // A bit that changed in what had been fsynced is damage, wherever it is but in the last frame.
 func TestDamageIsToldFromTornTail(t *testing.T) {
-	n := seed(t)
+	n := testenv.Seed(t)
 	m := newModel(n)
 	fs := vfs.NewMem()
 	l := open(t, fs)
@@ -343,7 +345,7 @@ func inPadding(l *Log, path string, content []byte, at int64) bool {
 // A log whose files are gone, one or all, is refused.
 func TestMissingFiles(t *testing.T) {
 	fs := vfs.NewMem()
-	m := newModel(seed(t))
+	m := newModel(testenv.Seed(t))
 	l := open(t, fs)
 	for len(l.segments) < 3 {
 		if _, err := m.step(l); err != nil {

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // Behind the directory of its shard a key has the letter of whom it is for. A value is what
@@ -343,9 +344,9 @@ func runTransactors(t *testing.T, o options, f faults, ch chaos, length time.Dur
 // Bank transfers, insertions whose causal order must show, long forks and registers, over
 // four shards, among all faults.
 func TestTransactions(t *testing.T) {
-	first := seed(t)
+	first := testenv.Seed(t)
 	length := unlessShort(5*time.Second, time.Second)
-	for round := range uint64(sized(1, 50)) {
+	for round := range uint64(testenv.Sized(1, 50)) {
 		runTransactors(t, options{seed: first + round, splits: fourShards, snapshotEntries: 400},
 			faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60},
 			chaos{transfers: 40 * time.Millisecond, campaigns: 200 * time.Millisecond, cuts: 500 * time.Millisecond, deaths: 3 * time.Second}, length)
@@ -355,9 +356,9 @@ func TestTransactions(t *testing.T) {
 // The same among replicas that apply at different speeds, and goroutines that stand still
 // between two steps of a rule; see TestRandomStalls.
 func TestTransactionsStalls(t *testing.T) {
-	first := seed(t)
+	first := testenv.Seed(t)
 	length := unlessShort(10*time.Second, 3*time.Second)
-	for round := range uint64(sized(1, 50)) {
+	for round := range uint64(testenv.Sized(1, 50)) {
 		runTransactors(t, options{seed: first + round, splits: fourShards, snapshotEntries: never},
 			faults{lose: 2, repeat: 5, reorder: 5, late: 20 * time.Millisecond, loseCall: 2, loseAnswer: 2, slow: 60},
 			chaos{

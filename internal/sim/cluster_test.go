@@ -6,9 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"runtime"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -27,23 +25,6 @@ import (
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	m.Run()
-}
-
-// seedVariable is what a test's seed is given by.
-const seedVariable = "LATCHKEY_SIM_SEED"
-
-// seed returns the seed of a test, which is printed.
-func seed(tb testing.TB) uint64 {
-	tb.Helper()
-	s := uint64(time.Now().UnixNano())
-	if v := os.Getenv(seedVariable); v != "" {
-		var err error
-		if s, err = strconv.ParseUint(v, 10, 64); err != nil {
-			tb.Fatal(err)
-		}
-	}
-	tb.Logf("replay with LATCHKEY_SIM_SEED=%d", s)
-	return s
 }
 
 // options say what a cluster is made of.

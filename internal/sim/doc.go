@@ -14,6 +14,6 @@
 //	truth_test.go     the whole history of events, and what it says of each moment
 //	checks_test.go    what answers, watches and leases are held against
 //
-// Tests that begin with a seed print it; LATCHKEY_SIM_SEED replays the choices of one.
+// Tests that begin with a seed print it; LATCHKEY_TEST_SEED replays the choices of one.
 // How goroutines take turns is not part of the seed.
 package sim

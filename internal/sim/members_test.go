@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // eightShards are the splits of tests whose members change.
@@ -14,9 +16,9 @@ var eightShards = []string{"a/2", "b", "b/2", "c", "c/2", "d", "d/2"}
 // Members join, are promoted, die, come back with their disks, without them, and with old ones, and are removed, while nodes are
 // cut off and leaders change.
 func TestMembers(t *testing.T) {
-	first := seed(t)
+	first := testenv.Seed(t)
 	length := unlessShort(6*time.Second, 3*time.Second)
-	for round := range uint64(sized(1, 40)) {
+	for round := range uint64(testenv.Sized(1, 40)) {
 		runMembers(t, options{seed: first + round, splits: eightShards, snapshotEntries: 400, tick: 50 * time.Millisecond, members: 1 + int((first+round)%3)},
 			faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60},
 			chaos{transfers: 300 * time.Millisecond, campaigns: 2 * time.Second, cuts: 2 * time.Second, deaths: 3 * time.Second}, 4, length)

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/placement"
 )
 
@@ -29,7 +30,7 @@ const (
 // does as it is told.
 func bubble(t *testing.T, fn func(c *cluster)) {
 	t.Helper()
-	bubbleOf(t, options{seed: seed(t), splits: fourShards, snapshotEntries: 60}, fn)
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: 60}, fn)
 }
 
 // bubbleOf is bubble for other options.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // slowTick is the tick of a node with the default flags.
@@ -16,7 +18,7 @@ const slowTick = 100 * time.Millisecond
 // dragonboat waits for one read. The leader hears of its followers all the time, and so
 // leads on; it proves it, late, and leases are kept.
 func TestLeaderBehindSlowLinksIsProved(t *testing.T) {
-	bubbleOf(t, options{seed: seed(t), splits: fourShards, tick: slowTick}, func(c *cluster) {
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, tick: slowTick}, func(c *cluster) {
 		t := c.tb
 		id := c.leaseAt(shardA)
 		c.node(1).grant(t, id, 60)
@@ -58,7 +60,7 @@ func (c *cluster) flap(id uint64) {
 // A node whose links come and go answers calls, and Raft now and then. It is no leader to
 // hand shards to, and is one again when its links have been good for a while.
 func TestFlappingNodeIsNotSteady(t *testing.T) {
-	bubbleOf(t, options{seed: seed(t), splits: fourShards, tick: slowTick}, func(c *cluster) {
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, tick: slowTick}, func(c *cluster) {
 		t := c.tb
 		c.placeAll(c.nodes[1])
 		from := c.node(2).shards[shardA].Replica()
@@ -92,7 +94,7 @@ func TestFlappingNodeIsNotSteady(t *testing.T) {
 // A node misses its leader again and again, for shorter than a call takes there and back. The
 // call goes on meanwhile, since nobody else leads.
 func TestCallsOutliveMomentsWithoutALeader(t *testing.T) {
-	bubbleOf(t, options{seed: seed(t), splits: fourShards, tick: slowTick}, func(c *cluster) {
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, tick: slowTick}, func(c *cluster) {
 		t := c.tb
 		c.placeAll(c.nodes[0])
 		id := c.leaseAt(shardA)

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/placement"
 )
 
@@ -14,7 +15,7 @@ import (
 // calls are answered, if slowly: no attempt is given up before it can be answered.
 func TestLatencyOfAnElectionTimeout(t *testing.T) {
 	const tick = 100 * time.Millisecond // as a node's by default
-	o := options{seed: seed(t), splits: fourShards, snapshotEntries: 60, tick: tick}
+	o := options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: 60, tick: tick}
 	bubbleOf(t, o, func(c *cluster) {
 		t := c.tb
 		// Leaders, the oracle and homes are on different nodes.

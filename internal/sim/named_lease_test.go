@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -19,7 +20,7 @@ import (
 func TestRepeatedEndOfAnEarlierGrant(t *testing.T) {
 	for name, narrow := range map[string]bool{"Finish": false, "Drop": true} {
 		t.Run(name, func(t *testing.T) {
-			bubbleOf(t, options{seed: seed(t), splits: fourShards, snapshotEntries: 60, narrow: narrow}, func(c *cluster) {
+			bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: 60, narrow: narrow}, func(c *cluster) {
 				t := c.tb
 				id := c.leaseAt(shardA)
 				c.place(shardB, c.nodes[1])

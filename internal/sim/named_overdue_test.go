@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -110,7 +111,7 @@ func TestSlowStepsGetMoreTime(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const tick = 100 * time.Millisecond // as a node's by default, and so is the time of a call
-			bubbleOf(t, options{seed: seed(t), splits: fourShards, snapshotEntries: 60, tick: tick}, func(c *cluster) {
+			bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: 60, tick: tick}, func(c *cluster) {
 				c.place(shardA, c.nodes[1])
 				c.place(shardB, c.nodes[2])
 				c.script(func(k call, n int) interference {

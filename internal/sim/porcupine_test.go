@@ -13,6 +13,8 @@ import (
 
 	"github.com/anishathalye/porcupine"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // small is a call on the few keys of a small history.
@@ -143,8 +145,8 @@ func (c *cluster) smallClient(h *history, id, n int) []porcupine.Operation {
 // Small histories of the whole keyspace, on four shards whose leaders change, have a
 // serial order that agrees with real time.
 func TestWholeKeyspaceIsLinearizable(t *testing.T) {
-	s := seed(t)
-	for round := range uint64(sized(4, 200)) {
+	s := testenv.Seed(t)
+	for round := range uint64(testenv.Sized(4, 200)) {
 		var ops []porcupine.Operation
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, options{seed: s + round, splits: fourShards, snapshotEntries: 400})

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // end has the clients and the chaos end.
@@ -185,9 +187,9 @@ func run(t *testing.T, o options, f faults, ch chaos, clients int, length time.D
 // Everything at once: thousands of fail-overs a minute, links that are cut one way or
 // both, power cuts, and a network that loses, repeats, delays and reorders.
 func TestRandom(t *testing.T) {
-	first := seed(t)
+	first := testenv.Seed(t)
 	length := unlessShort(10*time.Second, 3*time.Second)
-	for round := range uint64(sized(1, 100)) {
+	for round := range uint64(testenv.Sized(1, 100)) {
 		run(t, options{seed: first + round, splits: fourShards, snapshotEntries: 400},
 			faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60},
 			chaos{transfers: 15 * time.Millisecond, campaigns: 100 * time.Millisecond, cuts: 500 * time.Millisecond, deaths: 3 * time.Second}, 8, length)
@@ -200,9 +202,9 @@ func TestRandom(t *testing.T) {
 // it applies, which one that is to be taken waits for, and time in a bubble stands still
 // while anybody waits for a lock.
 func TestRandomStalls(t *testing.T) {
-	first := seed(t)
+	first := testenv.Seed(t)
 	length := unlessShort(8*time.Second, 3*time.Second)
-	for round := range uint64(sized(1, 30)) {
+	for round := range uint64(testenv.Sized(1, 30)) {
 		for _, splits := range [][]string{nil, fourShards} {
 			run(t, options{seed: first + round, splits: splits, snapshotEntries: never},
 				faults{lose: 2, repeat: 5, reorder: 5, late: 20 * time.Millisecond, loseCall: 2, loseAnswer: 2, slow: 60},

@@ -9,6 +9,7 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
@@ -18,7 +19,7 @@ import (
 // use it and leaders change. Nobody may be answered from an order that is not ahead of
 // what was there before.
 func TestSoloBecomesOrdered(t *testing.T) {
-	untilShown(t, options{seed: seed(t), snapshotEntries: 400}, func(c *cluster) {
+	untilShown(t, options{seed: testenv.Seed(t), snapshotEntries: 400}, func(c *cluster) {
 		w := newWorkload(c.tb, c)
 		c.net.setFaults(faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60})
 		w.start(8)
@@ -62,7 +63,7 @@ func TestSoloBecomesOrdered(t *testing.T) {
 // solo runs a test on a cluster of one shard that counts by itself, led by node 1.
 func solo(t *testing.T, fn func(c *cluster)) {
 	t.Helper()
-	bubbleOf(t, options{seed: seed(t), snapshotEntries: 60}, fn)
+	bubbleOf(t, options{seed: testenv.Seed(t), snapshotEntries: 60}, fn)
 }
 
 // A node that does not know that its shard has become an ordered one reads at a revision

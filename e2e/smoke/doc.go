@@ -1,0 +1,2 @@
+// Package smoke holds the three-node test of the default test tier.
+package smoke
