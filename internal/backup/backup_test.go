@@ -25,8 +25,8 @@ func file(records []byte) []byte {
 	return append(padded, sum[:]...)
 }
 
-func written(t *testing.T, keys int) []byte {
-	t.Helper()
+func written(tb testing.TB, keys int) []byte {
+	tb.Helper()
 	var out bytes.Buffer
 	w := backup.NewWriter(&out, 300)
 	w.Bump(1000)
@@ -38,7 +38,7 @@ func written(t *testing.T, keys int) []byte {
 		w.Key(&mvccpb.KeyValue{Key: fmt.Appendf(nil, "key%03d", i), Value: []byte("v"), CreateRevision: 2, ModRevision: int64(i) + 2, Version: 1, Lease: 5})
 	}
 	if err := w.Close(); err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
 	return out.Bytes()
 }

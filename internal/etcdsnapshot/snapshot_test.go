@@ -24,23 +24,23 @@ import (
 	"github.com/latchkey-db/latchkey/internal/etcdsnapshot"
 )
 
-func check(t *testing.T, err error) {
-	t.Helper()
+func check(tb testing.TB, err error) {
+	tb.Helper()
 	if err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
 }
 
 // unpacked returns a file of testdata, which testdata/make.sh has made.
-func unpacked(t *testing.T, name string) []byte {
-	t.Helper()
+func unpacked(tb testing.TB, name string) []byte {
+	tb.Helper()
 	f, err := os.Open(filepath.Join("testdata", name+".gz"))
-	check(t, err)
+	check(tb, err)
 	defer f.Close()
 	z, err := gzip.NewReader(f)
-	check(t, err)
+	check(tb, err)
 	b, err := io.ReadAll(z)
-	check(t, err)
+	check(tb, err)
 	return b
 }
 

@@ -80,6 +80,7 @@ var allowed = map[string][]string{
 	"internal/etcdsnapshot": {"internal/backup"},
 	"internal/freeport":     {},
 	"internal/hedge":        {},
+	"internal/fuzztest":     {},
 	"internal/invariant":    {},
 	"internal/keys":         {"internal/invariant"},
 	"internal/members":      {"placement", "system", "internal/raft"},

@@ -1,0 +1,52 @@
+package shard
+
+import (
+	"bytes"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/fuzztest"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// checkCodec checks that a command that decodes has a stable encoding.
+func checkCodec[T any](t *testing.T, input []byte, decode func([]byte) (T, error), encode func(*T, []byte) []byte) T {
+	t.Helper()
+	v, err := decode(input)
+	if err != nil {
+		var zero T
+		return zero
+	}
+	first := encode(&v, nil)
+	again, err := decode(first)
+	if err != nil || !bytes.Equal(first, encode(&again, nil)) {
+		t.Errorf("%T does not survive a round trip: %v", v, err)
+	}
+	return v
+}
+
+func FuzzCommandCodecs(f *testing.F) {
+	ops := commit.EncodeOps([]mvcc.Placed{{Op: &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
+		RequestPut: &pb.PutRequest{Key: []byte("key"), Value: []byte("value")},
+	}}}})
+	f.Add((&commit.Prepare{Home: 2}).Append(nil))
+	f.Add((&commit.Decision{Shares: []commit.Share{{ShardID: 2, Ops: ops}}}).Append(nil))
+	f.Add(commit.AppendFinishes(nil, []commit.Finish{{Rev: 5, Ops: ops}}))
+	f.Add(commit.AppendIDs(nil, commit.ID{}))
+	f.Add((&Sent{Term: 3, Guard: &Guard{}, Kind: 1, Request: []byte("request")}).Append(nil))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		fuzztest.BoundAllocation(t, len(input))
+		checkCodec(t, input, CutSent, (*Sent).Append)
+		checkCodec(t, input, commit.DecodePrepare, (*commit.Prepare).Append)
+		checkCodec(t, input, commit.DecodeDecision, (*commit.Decision).Append)
+		checkCodec(t, input, commit.DecodeIDs, func(ids *[]commit.ID, b []byte) []byte { return commit.AppendIDs(b, *ids...) })
+		appendFinishes := func(list *[]commit.Finish, b []byte) []byte { return commit.AppendFinishes(b, *list) }
+		for _, finish := range checkCodec(t, input, commit.DecodeFinishes, appendFinishes) {
+			_, _ = finish.Ops.Decode()
+		}
+		_, _ = decodeShape(input)
+		_, _ = decodeFence(input)
+	})
+}
