@@ -151,7 +151,7 @@ func readEntry(b []byte) (e raftpb.Entry, err error) {
 }
 
 // entries calls visit with the offset in the segment and the length of each entry.
-func (i item) entries(visit func(index uint64, at int64, length uint32)) error {
+func (i item) entries(visit func(index uint64, at int64, length uint32) error) error {
 	if len(i.body) < 8 {
 		return fmt.Errorf("%w: an item of entries has %d bytes", ErrDamaged, len(i.body))
 	}
@@ -164,7 +164,9 @@ func (i item) entries(visit func(index uint64, at int64, length uint32)) error {
 		if n > int64(len(rest)) {
 			return fmt.Errorf("%w: entry %d is longer than its item", ErrDamaged, index)
 		}
-		visit(index, i.at+int64(len(i.body)-len(rest)), uint32(n))
+		if err := visit(index, i.at+int64(len(i.body)-len(rest)), uint32(n)); err != nil {
+			return err
+		}
 		index, rest = index+1, rest[n:]
 	}
 	return nil

@@ -48,6 +48,10 @@ func Open(o Options) (*Log, error) {
 	if o.ReadOnly {
 		return l, nil
 	}
+	// A killed process may have created the directory without syncing its parent.
+	if err := SyncDir(o.FS, o.FS.PathDir(o.Dir)); err != nil {
+		return nil, errors.Join(err, l.closeFiles())
+	}
 	if err := l.roll(); err != nil {
 		return nil, errors.Join(err, l.closeFiles())
 	}
@@ -104,7 +108,12 @@ func (l *Log) read(number uint64) (content, error) {
 	if err != nil {
 		return content{}, fmt.Errorf("open %s: %w", path, err)
 	}
-	data, err := io.ReadAll(f)
+	var data []byte
+	info, err := f.Stat()
+	if err == nil {
+		data = make([]byte, info.Size())
+		_, err = io.ReadFull(f, data)
+	}
 	if err != nil {
 		return content{}, errors.Join(fmt.Errorf("read %s: %w", path, err), f.Close())
 	}
@@ -128,18 +137,7 @@ func (l *Log) recover(numbers []uint64) error {
 		}
 		return l.tidy(numbers)
 	}
-	first, _ := readFrame(newest.data, 0, newest.id)
-	lengths := make(map[uint64]int64)
-	err = eachItem(first, func(i item) error {
-		if i.kind != kindSegment {
-			return nil
-		}
-		n, err := i.numbers(2)
-		if err == nil {
-			lengths[n[0]] = int64(n[1])
-		}
-		return err
-	})
+	lengths, bounds, err := l.readCheckpoint(newest, numbers)
 	if err != nil {
 		return errors.Join(fmt.Errorf("read %s: %w", newest.path, err), newest.close())
 	}
@@ -154,20 +152,31 @@ func (l *Log) recover(numbers []uint64) error {
 			}
 		}
 		l.segments = append(l.segments, c.segment)
-		if err := l.replay(c, lengths[number]); err != nil {
+		if err := l.replay(c, lengths[number], bounds); err != nil {
 			return err
 		}
-		delete(lengths, number)
-	}
-	for number := range lengths {
-		return fmt.Errorf("%w: %w: %s; %s", ErrDamaged, errMissing, l.opts.FS.PathJoin(l.opts.Dir, fileName(number)), remedy)
 	}
 	for m, r := range l.replicas {
 		if err := r.check(m); err != nil {
 			return err
 		}
 	}
+	if err := l.syncRecovered(newest.segment); err != nil {
+		return fmt.Errorf("sync %s: %w", newest.path, err)
+	}
 	return l.tidy(numbers)
+}
+
+// syncRecovered makes the newest segment and its name durable. After a kill they may exist only in
+// the page cache, yet the next checkpoint records the segment's length and tidy removes its predecessors.
+func (l *Log) syncRecovered(newest *segment) error {
+	if l.opts.ReadOnly {
+		return nil
+	}
+	if err := newest.reader.Sync(); err != nil {
+		return err
+	}
+	return SyncDir(l.opts.FS, l.opts.Dir)
 }
 
 // newest returns the newest segment that was begun, which is one whose first frame is whole, and
@@ -201,7 +210,7 @@ func broken(path string, at, witness int64) error {
 
 // replay takes in what a segment says. length is that of a sealed one, and 0 for the newest, which
 // ends at the first frame that can't be read.
-func (l *Log) replay(c content, length int64) error {
+func (l *Log) replay(c content, length int64, b *bounds) error {
 	for length == 0 || c.end < length {
 		f, ok := readFrame(c.data, c.end, c.id)
 		if !ok {
@@ -214,7 +223,7 @@ func (l *Log) replay(c content, length int64) error {
 			return nil
 		}
 		seen := make(map[member]bool)
-		if err := eachItem(f, func(i item) error { return l.takeIn(c.segment, i, seen) }); err != nil {
+		if err := eachItem(f, func(i item) error { return l.takeIn(c.segment, i, seen, b) }); err != nil {
 			return fmt.Errorf("read %s at offset %d: %w", c.path, c.end, err)
 		}
 		c.end = f.next
@@ -227,7 +236,7 @@ func (l *Log) replay(c content, length int64) error {
 
 // takeIn takes in one item of a segment. seen are the replicas that the frame's checkpoint has
 // named so far.
-func (l *Log) takeIn(s *segment, i item, seen map[member]bool) error {
+func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error {
 	r := l.replicas[i.member]
 	if r == nil {
 		r = &replica{first: 1}
@@ -254,7 +263,7 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool) error {
 		}
 		// What was said of the replica before may be of one that was removed since.
 		r = &replica{first: r.first, entries: r.entries}
-		r.narrow(n[0], n[1])
+		r.narrow(b.clip(i.member, n[0], n[1]))
 		seen[i.member] = true
 	case kindBootstrap:
 		r.bootstrap = &raftpb.Bootstrap{}
@@ -276,7 +285,7 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool) error {
 			r.install(ss)
 		}
 	case kindEntries, kindCopied:
-		if err := r.takeIn(s, i); err != nil {
+		if err := r.takeIn(s, i, b); err != nil {
 			return err
 		}
 	default:
@@ -287,11 +296,15 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool) error {
 }
 
 // takeIn notes where the entries of an item are.
-func (r *replica) takeIn(s *segment, i item) error {
+func (r *replica) takeIn(s *segment, i item, b *bounds) error {
 	next := uint64(0)
-	err := i.entries(func(index uint64, at int64, length uint32) {
-		r.put(index, position{segment: s, at: at, length: length})
+	err := i.entries(func(index uint64, at int64, length uint32) error {
+		needed, err := b.admit(s, i.member, r, index)
+		if needed && err == nil {
+			r.put(index, position{segment: s, at: at, length: length})
+		}
 		next = index + 1
+		return err
 	})
 	if err == nil && next > 0 && i.kind == kindEntries {
 		r.cutBehind(next)

@@ -149,6 +149,8 @@ func (l *Log) remove(dropped []*segment) error {
 		if err := s.close(); err != nil {
 			return fmt.Errorf("close %s: %w", s.path, err)
 		}
+	}
+	for _, s := range dropped {
 		if l.spare == "" && s.filled >= l.opts.SegmentBytes {
 			l.spare = s.path
 			continue
