@@ -43,6 +43,8 @@ const (
 	raftDir      = "raft"
 	stateDir     = "state"
 	newSuffix    = ".new" // of a file that is to replace another
+	// lostAndFound is in the root of a fresh ext4 volume.
+	lostAndFound = "lost+found"
 )
 
 // Lost says what to do about a node whose data can't be put back.
@@ -247,6 +249,9 @@ func (d *Dir) open(c Config) error {
 	}
 	if err != nil {
 		return err
+	}
+	if err := d.syncInherited(); err != nil {
+		return fmt.Errorf("sync data directory %s: %w", d.path, err)
 	}
 	if d.id.Whole {
 		err = errors.Join(d.checkMarkers(), d.removeBackup())
