@@ -299,6 +299,8 @@ type testNode struct {
 	reloads func()
 	// joins is set for one that is no first member.
 	joins bool
+	// faults intercepts the file operations of the log; may be nil.
+	faults vfs.Injector
 }
 
 type cluster struct {
@@ -371,6 +373,10 @@ func (c *cluster) open(nd *testNode) (err error) {
 	if os.Getenv("RAFTLOG") != "" {
 		level = slog.LevelDebug
 	}
+	var logFS vfs.FS = nd.raftFS
+	if nd.faults != nil {
+		logFS = vfs.Wrap(logFS, nd.faults)
+	}
 	nd.host, err = OpenHost(HostConfig{
 		Dir: "/raft", Name: "test", NodeHostID: nodeHostID(nd.id), Address: c.addr(nd.id),
 		Resolve: func(id string) (string, bool) {
@@ -379,7 +385,7 @@ func (c *cluster) open(nd *testNode) (err error) {
 			return c.addr(i), err == nil
 		},
 		DeploymentID: 7, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 2, ElectionTicks: 20,
-		DB: nd.db, Syncer: NewSyncer(nd.db), StateFS: nd.state, TempDir: "tmp", RaftFS: nd.raftFS, Wire: c.net.wire(nodeHostID(nd.id), c.addr(nd.id)), Observer: c.observer,
+		DB: nd.db, Syncer: NewSyncer(nd.db), StateFS: nd.state, TempDir: "tmp", RaftFS: logFS, Wire: c.net.wire(nodeHostID(nd.id), c.addr(nd.id)), Observer: c.observer,
 		SnapshotEntries: c.snapshots, KeptEntries: c.kept,
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})),
 	})

@@ -80,16 +80,33 @@ func (f *followers) lagging(shardID, term, index uint64) bool {
 	return false
 }
 
-// Follows reports whether another replica of the shard, which this one leads, has answered
-// over Raft within half an election timeout, the gap, and how far it has acknowledged the log. It is
-// a belief, no proof.
+// Follows reports whether another replica of the shard, which this one leads, has responded over
+// Raft within half an election timeout, and how far it has acknowledged the log. match is 0 until
+// the replica has acknowledged an entry of the current term. The result is a hint, not a proof.
 func (r *Replica) Follows(replicaID uint64) (match uint64, ok bool) {
-	term := r.Serving()
+	r.mu.Lock()
+	term, from := r.serving, r.servingFrom
+	r.mu.Unlock()
 	if term == 0 {
 		return 0, false
 	}
 	f, ok := r.host.inbox.followers.of(r.shardID, replicaID, term)
-	return f.match, ok && time.Since(f.at) <= r.host.inbox.followers.gap
+	if f.match >= from {
+		match = f.match
+	}
+	return match, ok && time.Since(f.at) <= r.host.inbox.followers.gap
+}
+
+// AppliedInTerm returns the applied index if the state includes an entry of the latest leader's
+// term, for which it waits briefly, and otherwise 0. An index alone does not show that a replica
+// follows the leader: its log may have diverged.
+func (r *Replica) AppliedInTerm(ctx context.Context) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, r.host.election()/2)
+	defer cancel()
+	if r.until(ctx, func() bool { return r.applied.term >= r.led }) != nil {
+		return 0
+	}
+	return r.Applied()
 }
 
 // maxLag is how many entries a replica may be behind to count as one that has caught up.

@@ -83,11 +83,12 @@ type HostConfig struct {
 
 // Host runs the replicas of one process that share a Raft log.
 type Host struct {
-	cfg    HostConfig
-	nh     *dragonboat.NodeHost
-	logs   *logStore
-	events *eventQueue
-	inbox  *inbox
+	cfg     HostConfig
+	nh      *dragonboat.NodeHost
+	logs    *logStore
+	events  *eventQueue
+	inbox   *inbox
+	durable *durableLogs
 	// origin and sequence make command ids.
 	origin   uint64
 	sequence atomic.Uint64
@@ -140,7 +141,8 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 	if err := prepareLog(cfg); err != nil {
 		return nil, fmt.Errorf("open %s log: %w", cfg.Name, err)
 	}
-	logs := &logFactory{cfg: cfg}
+	h.durable = newDurableLogs(h.stop)
+	logs := &logFactory{cfg: cfg, durable: h.durable}
 	nh, err := dragonboat.NewNodeHost(h.nodeHostConfig(logs))
 	if err == nil && nh == nil {
 		err = errNoHost
@@ -182,7 +184,7 @@ func prepareLog(cfg HostConfig) error {
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	var transport config.TransportFactory = noPeers{}
 	if h.cfg.Wire != nil {
-		transport = wired{wire: h.cfg.Wire, log: h.cfg.Log}
+		transport = wired{wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable}
 	}
 	h.inbox = &inbox{TransportFactory: transport, followers: followers{gap: h.election() / 2}, started: h.started}
 	return config.NodeHostConfig{

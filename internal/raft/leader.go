@@ -95,7 +95,7 @@ func (r *Replica) serve(term uint64) {
 	r.mu.Lock()
 	ok := !r.closed && r.known == Leader{r.replicaID, term} && r.applied.term == term
 	if ok {
-		r.serving = term
+		r.serving, r.servingFrom = term, r.applied.index
 		r.number = r.applied.number
 		for _, f := range r.flight {
 			if f.term == term {

@@ -23,7 +23,8 @@ const (
 
 // logFactory opens the log of a host for dragonboat.
 type logFactory struct {
-	cfg HostConfig
+	cfg     HostConfig
+	durable *durableLogs
 	// store is what it opened.
 	store *logStore
 }
@@ -41,7 +42,7 @@ func (l *logFactory) Create(
 	if err != nil {
 		return nil, err
 	}
-	l.store = &logStore{ILogDB: log, log: log, cfg: l.cfg, root: dirs[0], doing: fmt.Sprintf("write %s log in %s", l.cfg.Name, l.cfg.Dir)}
+	l.store = &logStore{ILogDB: log, log: log, cfg: l.cfg, durable: l.durable, root: dirs[0], doing: fmt.Sprintf("write %s log in %s", l.cfg.Name, l.cfg.Dir)}
 	return l.store, nil
 }
 
@@ -59,7 +60,8 @@ type logStore struct {
 	raftio.ILogDB
 	log *raftlog.Log
 
-	cfg HostConfig
+	cfg     HostConfig
+	durable *durableLogs
 	// doing is what failed when a write did.
 	doing string
 	// root is the directory of snapshots.
@@ -98,7 +100,11 @@ func (s *logStore) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	if slices.ContainsFunc(updates, replicates) {
 		runtime.Gosched()
 	}
-	return s.write(func() error { return s.ILogDB.SaveRaftState(updates, worker) })
+	if err := s.write(func() error { return s.ILogDB.SaveRaftState(updates, worker) }); err != nil {
+		return err
+	}
+	s.durable.saved(updates)
+	return nil
 }
 
 // replicates reports whether a step says something to followers.

@@ -75,10 +75,11 @@ type WireConn interface {
 
 // wired is dragonboat's transport over a wire.
 type wired struct {
-	wire   Wire
-	log    *slog.Logger
-	handle raftio.MessageHandler
-	chunk  raftio.ChunkHandler
+	wire    Wire
+	log     *slog.Logger
+	durable *durableLogs
+	handle  raftio.MessageHandler
+	chunk   raftio.ChunkHandler
 }
 
 var (
@@ -139,7 +140,7 @@ func (t wired) GetConnection(ctx context.Context, target string) (raftio.IConnec
 	if err != nil {
 		return nil, err
 	}
-	return &messageConn{WireConn: c, acks: make(acks)}, nil
+	return &messageConn{WireConn: c, acks: make(acks), durable: t.durable}, nil
 }
 
 // GetSnapshotConnection opens a stream for one snapshot.
@@ -155,13 +156,17 @@ func (t wired) GetSnapshotConnection(ctx context.Context, target string) (raftio
 type messageConn struct {
 	WireConn
 
-	acks acks
+	acks    acks
+	durable *durableLogs
 }
 
 // SendMessageBatch sends one batch. An error makes dragonboat close the connection.
 func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
 	if b.Requests = c.acks.news(b.Requests); len(b.Requests) == 0 {
 		return nil
+	}
+	if err := c.durable.await(b.Requests); err != nil {
+		return err
 	}
 	frame, err := b.Marshal()
 	if err != nil {

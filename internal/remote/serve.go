@@ -70,7 +70,7 @@ func Unhurried(request, answer []byte) bool {
 }
 
 // applied answers how far a replica here has applied, unless it must not take over.
-func (s *Server) applied(_ context.Context, _ byte, r *reader) ([]byte, error) {
+func (s *Server) applied(ctx context.Context, _ byte, r *reader) ([]byte, error) {
 	id := r.uvarint()
 	if err := r.done(); err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (s *Server) applied(_ context.Context, _ byte, r *reader) ([]byte, error) {
 	case s.Unfit != nil && s.Unfit():
 		return nil, raft.ErrStopped
 	}
-	return binary.AppendUvarint([]byte{codeOK}, replica.Applied()), nil
+	return binary.AppendUvarint([]byte{codeOK}, replica.AppliedInTerm(ctx)), nil
 }
 
 // missed answers whether this node misses another.
