@@ -225,7 +225,10 @@ func (l *view) stream(ctx context.Context, req *pb.RangeRequest, maxBytes int, e
 func (m *merger) stream(maxBytes int, emit func(*pb.RangeResponse) error) error {
 	m.l.close()
 	sent := int64(0)
-	for i, p := range m.parts {
+	// A shard's final chunk is held back until a later shard yields a key. As in etcd, header, count
+	// and more must come with the last key: Kubernetes stops reading there.
+	last := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.l.rev}}
+	for _, p := range m.parts {
 		sub := proto.CloneOf(m.req)
 		sub.Key, sub.RangeEnd = p.span.Start, p.span.RangeEnd()
 		if m.req.Limit > 0 {
@@ -239,23 +242,23 @@ func (m *merger) stream(maxBytes int, emit func(*pb.RangeResponse) error) error 
 		}
 		err := v.RangeStream(m.ctx, sub, maxBytes, func(chunk *pb.RangeResponse) error {
 			sent += int64(len(chunk.Kvs))
+			if len(chunk.Kvs) > 0 && len(last.Kvs) > 0 {
+				if err := emit(&pb.RangeResponse{Kvs: last.Kvs}); err != nil {
+					return err
+				}
+				last.Kvs = nil
+			}
 			if chunk.Header == nil {
 				return emit(chunk)
 			}
-			m.count += chunk.Count
-			m.more = m.more || chunk.More || sub.CountOnly && chunk.Count > 0
-			if i == len(m.parts)-1 {
-				chunk.Count, chunk.More = m.count, m.more
-				return emit(chunk)
-			}
-			if len(chunk.Kvs) == 0 {
-				return nil
-			}
-			return emit(&pb.RangeResponse{Kvs: chunk.Kvs})
+			last.Header, last.Kvs = chunk.Header, append(last.Kvs, chunk.Kvs...)
+			last.Count += chunk.Count
+			last.More = last.More || chunk.More || sub.CountOnly && chunk.Count > 0
+			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
-	return nil
+	return emit(last)
 }

@@ -340,6 +340,10 @@ func (w *twin) compareStream() {
 			if all.Header != nil {
 				w.Errorf("%v: a chunk after the one with the header", req)
 			}
+			// Kubernetes stops reading at the chunk that reaches the limit.
+			if len(all.Kvs) > 0 && len(chunk.Kvs) == 0 {
+				w.Errorf("%v: the header comes after the chunk with the last key", req)
+			}
 			all.Kvs = append(all.Kvs, chunk.Kvs...)
 			all.Header, all.More, all.Count = chunk.Header, chunk.More, chunk.Count
 			return nil
@@ -380,6 +384,34 @@ func TestSeveralShardsAnswerAsOne(t *testing.T) {
 				w.compareUnchanged()
 			default:
 				w.compareStream()
+			}
+		}
+	})
+}
+
+// Kubernetes reads a page up to the chunk that reaches the limit, and takes the revision and the
+// remaining count from that chunk.
+func TestStreamedPageEndsWithHeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTwin(t, 1)
+		defer w.close()
+		for _, key := range []string{"a", "b", "x"} {
+			if _, err := w.s.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for limit := int64(1); limit <= 3; limit++ {
+			var received int64
+			req := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: limit}
+			err := w.s.RangeStream(t.Context(), req, 1<<20, func(chunk *pb.RangeResponse) error {
+				received += int64(len(chunk.Kvs))
+				if received == limit && (chunk.Header.GetRevision() == 0 || chunk.Count != 3 || chunk.More != (limit < 3)) {
+					t.Errorf("limit %d is reached by %v", limit, chunk)
+				}
+				return nil
+			})
+			if err != nil || received != limit {
+				t.Errorf("limit %d: %d keys, %v", limit, received, err)
 			}
 		}
 	})
