@@ -18,6 +18,8 @@ const (
 	// operations as far as one transaction fits.
 	maxFinishes  = 256
 	maxFinishOps = 4096
+	// maxFinishBytes bounds the encoded operations in the same way, far below raft.MaxPayload.
+	maxFinishBytes = 4 << 20
 	// settlePause lies between an attempt that failed and the next.
 	settlePause = 20 * time.Millisecond
 	// doubtTicks is after how many ticks of holding keys a transaction's home is asked what
@@ -214,12 +216,14 @@ func (s *settler) next(t *settling, l *finishes) []commit.Finish {
 		return nil
 	}
 	l.running = len(l.list) > 0
-	n, ops := 0, 0
-	for n < min(len(l.list), maxFinishes) && (n == 0 || ops+l.list[n].Ops.Len() <= maxFinishOps) {
-		ops += l.list[n].Ops.Len()
-		n++
+	ops, bytes := 0, 0
+	for n, f := range l.list {
+		ops, bytes = ops+f.Ops.Len(), bytes+len(f.Ops)
+		if n == maxFinishes || n > 0 && (ops > maxFinishOps || bytes > maxFinishBytes) {
+			return l.list[:n]
+		}
 	}
-	return l.list[:n]
+	return l.list
 }
 
 // finished takes the first n of a lane out of it, and forgets those that are in no other.
