@@ -1,9 +1,14 @@
 package main
 
 import (
+	"log/slog"
+	"math"
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
 const (
@@ -53,4 +58,34 @@ func percent(live uint64) int {
 		p = min(p, int(room*100/live))
 	}
 	return max(p-p%step, leastPercent)
+}
+
+// heapShare is the part of a container's memory that the Go runtime may use. The rest is for
+// Pebble's cache and memtables, which are outside the Go heap, and for the kernel.
+const heapShare = 0.8
+
+// limitHeap makes the collector run more often instead of growing beyond the container's memory
+// limit. GOMEMLIMIT takes precedence.
+func limitHeap(container memlimit.Provider, log *slog.Logger) {
+	limit, err := memlimit.Set(memlimit.WithProvider(container), memlimit.WithRatio(heapShare))
+	if err != nil {
+		log.Debug("cannot read the container's memory limit", slog.Any("error", err))
+	} else if limit < math.MaxInt64 {
+		log.Info("using a soft memory limit", slog.Int64("bytes", limit))
+	}
+}
+
+// startupPercent is the heap growth between collections during startup. Loading the index and
+// replaying the log create garbage quickly, and no request waits for the collector yet.
+const startupPercent = 50
+
+// manageHeap configures the collector for startup and returns the function that switches it to
+// serving. GOGC takes precedence.
+func manageHeap(log *slog.Logger) (started func()) {
+	limitHeap(memlimit.FromCgroup, log)
+	if os.Getenv("GOGC") != "" {
+		return func() {}
+	}
+	debug.SetGCPercent(startupPercent)
+	return paceHeap
 }

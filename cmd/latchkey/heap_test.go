@@ -1,9 +1,12 @@
 package main
 
 import (
+	"log/slog"
 	"runtime"
 	"runtime/debug"
 	"testing"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
 func TestPercent(t *testing.T) {
@@ -44,4 +47,18 @@ func TestPace(t *testing.T) {
 	settle(leastPercent)
 	runtime.KeepAlive(large)
 	settle(mostPercent)
+}
+
+func TestLimitHeap(t *testing.T) {
+	const operators = 5 << 30
+	before := debug.SetMemoryLimit(-1)
+	t.Cleanup(func() { debug.SetMemoryLimit(before) })
+	for variable, want := range map[string]int64{"": 800 << 20, "5GiB": operators} {
+		t.Setenv("GOMEMLIMIT", variable)
+		debug.SetMemoryLimit(operators)
+		limitHeap(memlimit.Limit(1000<<20), slog.New(slog.DiscardHandler))
+		if got := debug.SetMemoryLimit(-1); got != want {
+			t.Errorf("GOMEMLIMIT=%q: the limit is %d, want %d", variable, got, want)
+		}
+	}
 }

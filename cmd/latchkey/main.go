@@ -104,9 +104,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	if os.Getenv("GOGC") == "" {
-		paceHeap()
-	}
+	started := manageHeap(log)
 	n, err := node.Start(node.Options{
 		Config: c, Log: log, Stop: ctx.Done(),
 		// Without its disk the node can neither hand anything over nor answer.
@@ -118,6 +116,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 	case err != nil:
 		return fail(stderr, err)
 	}
+	started()
 	// Where systemd did not ask to be told this does nothing.
 	if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
 		log.Warn("systemd can't be told that the node serves", slog.String("error", err.Error()))
