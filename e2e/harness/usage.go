@@ -12,14 +12,19 @@ import (
 const MiB = 1 << 20
 
 // RSS returns the bytes of memory that the process has resident.
-func (p *Process) RSS() int64 {
+func (p *Process) RSS() int64 { return p.memory("VmRSS:") }
+
+// PeakRSS returns the highest RSS since the process started.
+func (p *Process) PeakRSS() int64 { return p.memory("VmHWM:") }
+
+func (p *Process) memory(field string) int64 {
 	p.T.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Cmd.Process.Pid))
 	if err != nil {
 		p.T.Fatal(err)
 	}
 	for line := range strings.Lines(string(status)) {
-		if size, ok := strings.CutPrefix(line, "VmRSS:"); ok {
+		if size, ok := strings.CutPrefix(line, field); ok {
 			kib, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(size), "kB")), 10, 64)
 			if err != nil {
 				p.T.Fatal(err)
@@ -27,7 +32,7 @@ func (p *Process) RSS() int64 {
 			return kib << 10
 		}
 	}
-	p.T.Fatalf("no VmRSS in %s", status)
+	p.T.Fatalf("no %s in %s", field, status)
 	return 0
 }
 

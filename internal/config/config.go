@@ -58,6 +58,9 @@ type Config struct {
 	// LogShards is the number of workers that write the data shards' Raft log, fixed at the
 	// first start; 0 leaves it to the number of cores.
 	LogShards uint
+	// SnapshotCount is the number of entries between log compactions, and SnapshotCatchUpEntries
+	// the number that a compaction keeps.
+	SnapshotCount, SnapshotCatchUpEntries uint64
 
 	// HeartbeatInterval is the time between a leader's heartbeats, and Raft's
 	// tick. ElectionTimeout is the time without them after which a follower
@@ -178,34 +181,36 @@ const (
 // newConfig returns the configuration without any setting made.
 func newConfig() *Config {
 	return &Config{
-		Name:                 "default",
-		ListenClientURLs:     mustURLs("http://localhost:2379"),
-		ListenPeerURLs:       mustURLs("http://localhost:2380"),
-		AdvertiseClientURLs:  mustURLs("http://localhost:2379"),
-		AdvertisePeerURLs:    mustURLs("http://localhost:2380"),
-		ClientTLS:            TLS{MinVersion: tls.VersionTLS12, SelfSignedYears: 1},
-		EnableGateway:        true,
-		StrictReconfigCheck:  true,
-		HostWhitelist:        []string{"*"},
-		ClusterState:         NewCluster,
-		ClusterToken:         "etcd-cluster",
-		HeartbeatInterval:    100 * time.Millisecond,
-		CompactHashCheckTime: time.Minute,
-		ElectionTimeout:      time.Second,
-		MaxTxnOps:            128,
-		MaxRequestBytes:      3 << 19,
-		MaxConcurrentStreams: 1<<32 - 1,
-		PingMinTime:          5 * time.Second,
-		PingInterval:         2 * time.Hour,
-		PingTimeout:          20 * time.Second,
-		CompactionMode:       PeriodicCompaction,
-		AuthToken:            "simple",
-		AuthTokenTTL:         300 * time.Second,
-		BcryptCost:           defaultBcryptCost,
-		Metrics:              BasicMetrics,
-		LogLevel:             slog.LevelInfo,
-		LogFormat:            ConsoleLog,
-		LogOutputs:           []string{"default"},
-		compactionRetention:  "0",
+		Name:                   "default",
+		ListenClientURLs:       mustURLs("http://localhost:2379"),
+		ListenPeerURLs:         mustURLs("http://localhost:2380"),
+		AdvertiseClientURLs:    mustURLs("http://localhost:2379"),
+		AdvertisePeerURLs:      mustURLs("http://localhost:2380"),
+		ClientTLS:              TLS{MinVersion: tls.VersionTLS12, SelfSignedYears: 1},
+		EnableGateway:          true,
+		StrictReconfigCheck:    true,
+		HostWhitelist:          []string{"*"},
+		ClusterState:           NewCluster,
+		ClusterToken:           "etcd-cluster",
+		HeartbeatInterval:      100 * time.Millisecond,
+		CompactHashCheckTime:   time.Minute,
+		ElectionTimeout:        time.Second,
+		SnapshotCount:          20_000,
+		SnapshotCatchUpEntries: 5_000,
+		MaxTxnOps:              128,
+		MaxRequestBytes:        3 << 19,
+		MaxConcurrentStreams:   1<<32 - 1,
+		PingMinTime:            5 * time.Second,
+		PingInterval:           2 * time.Hour,
+		PingTimeout:            20 * time.Second,
+		CompactionMode:         PeriodicCompaction,
+		AuthToken:              "simple",
+		AuthTokenTTL:           300 * time.Second,
+		BcryptCost:             defaultBcryptCost,
+		Metrics:                BasicMetrics,
+		LogLevel:               slog.LevelInfo,
+		LogFormat:              ConsoleLog,
+		LogOutputs:             []string{"default"},
+		compactionRetention:    "0",
 	}
 }

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	raftvfs "github.com/lni/vfs"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
 func TestNearlyFullDiskStopsWrites(t *testing.T) {
@@ -37,4 +40,17 @@ func TestNearlyFullDiskStopsWrites(t *testing.T) {
 			t.Errorf("%s: raised %d times, want %v", tc.name, raised, tc.want)
 		}
 	}
+}
+
+func TestSnapshotCountCompactsTheLog(t *testing.T) {
+	logs := raftvfs.NewMem()
+	c := &crashable{t: t, node: startNode(t, vfs.NewMem(), logs, func(o *Options) {
+		o.Config = parsed(t, "--snapshot-count=10", "--snapshot-catchup-entries=2")
+	})}
+	defer c.stop()
+	for range 20 {
+		_, err := c.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		check(t, err)
+	}
+	until(t, "a snapshot", func() bool { return strings.Contains(logs.String(), ".gbsnap") })
 }

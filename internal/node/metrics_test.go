@@ -328,7 +328,11 @@ func nodeDeeds() []deed {
 		{"defragmentation", func(ctx context.Context, n *measuredNode) error {
 			_, err := pb.NewMaintenanceClient(n.conn).Defragment(ctx, &pb.DefragmentRequest{})
 			return err
-		}, `etcd_disk_backend_defrag_duration_seconds`},
+		}, `etcd_disk_backend_defrag_duration_seconds latchkey_disk_state_bytes`},
+		{"large value", func(ctx context.Context, n *measuredNode) error {
+			_, err := pb.NewKVClient(n.conn).Put(ctx, &pb.PutRequest{Key: []byte("large"), Value: make([]byte, 1<<20)})
+			return err
+		}, `latchkey_disk_raft_log_bytes`},
 		{"backup", func(ctx context.Context, n *measuredNode) error {
 			s, err := pb.NewMaintenanceClient(n.conn).Snapshot(ctx, &pb.SnapshotRequest{})
 			for err == nil {

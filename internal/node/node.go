@@ -4,6 +4,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -12,7 +13,6 @@ import (
 	"net"
 	"os"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,7 +21,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/latchkey-db/latchkey/api"
@@ -192,25 +191,6 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	return n.awaitShapes(ctx)
 }
 
-// watchDisk stops writes before the disk is full.
-func (n *Node) watchDisk(fs vfs.FS) {
-	self := n.cluster.MemberID()
-	n.disk = &diskWatch{
-		usage: func() (vfs.DiskUsage, error) { return fs.GetDiskUsage(n.dir.State()) },
-		raised: func() bool {
-			return slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool {
-				return a.MemberID == self && a.Alarm == pb.AlarmType_NOSPACE
-			})
-		},
-		raise: func(ctx context.Context) error {
-			_, err := n.cluster.RaiseAlarm(ctx, self, pb.AlarmType_NOSPACE)
-			return err
-		},
-		log: n.log,
-	}
-	n.disk.start()
-}
-
 func (n *Node) openDir(ctx context.Context, o *Options) error {
 	self, ok := o.Config.InitialCluster[o.Config.Name]
 	if !ok {
@@ -352,6 +332,7 @@ func (n *Node) openHosts(o *Options) error {
 	n.electionTimeout = o.Config.ElectionTimeout
 	id := n.dir.Identity()
 	syncer := raft.NewSyncer(n.state)
+	disk, _ := o.StateFS.GetDiskUsage(n.dir.State()) // an unknown size is 0
 	open := func(name string, logs uint64) (*raft.Host, error) {
 		c := raft.HostConfig{
 			Dir: n.dir.Raft(name), Made: id.Whole, Name: name, NodeHostID: nodeHostID(name, id.NodeID), Address: name,
@@ -359,7 +340,8 @@ func (n *Node) openHosts(o *Options) error {
 			Resolve:      func(target string) (string, bool) { return target, true },
 			DeploymentID: id.DeploymentID, LogShards: logs, HeartbeatTicks: 1,
 			DB: n.state, Syncer: syncer, StateFS: o.StateFS, TempDir: n.dir.Temp(), RaftFS: o.RaftFS,
-			SnapshotEntries: o.SnapshotEntries, KeptEntries: o.KeptEntries,
+			SnapshotEntries: cmp.Or(o.SnapshotEntries, o.Config.SnapshotCount),
+			KeptEntries:     cmp.Or(o.KeptEntries, o.Config.SnapshotCatchUpEntries), DiskBytes: disk.TotalBytes,
 			Observer: n.metrics, Log: o.Log, Fatal: o.Fatal, LogWrites: &n.logWrites,
 		}
 		n.peers.connectHost(&c, o.Config)
@@ -395,7 +377,7 @@ func (n *Node) openServer(o *Options) error {
 	c := o.Config
 	n.router = router.New(router.Config{
 		System: n.cluster, Order: n.cluster, UserStore: n.cluster, Leaders: n.peers.leaders(), Self: n.membership.self, Shards: n.shards,
-		WideWrites: c.WritesOverShards, Timeout: requestTimeout(c), Compactor: n.compactState,
+		WideWrites: c.WritesOverShards, Timeout: requestTimeout(c), Compactor: n.defragment,
 	})
 	for _, d := range n.shards {
 		d.Connect(n.router)
@@ -406,6 +388,7 @@ func (n *Node) openServer(o *Options) error {
 	if err := n.metrics.know(n.membership, n.peers.reached); err != nil {
 		return err
 	}
+	n.measureDisk()
 	view := services{Router: n.router, node: n}
 	var err error
 	n.server, err = api.NewServer(api.Config{
@@ -422,10 +405,6 @@ func (n *Node) openServer(o *Options) error {
 		n.answerAll()
 	}
 	return err
-}
-
-func (n *Node) compactState(ctx context.Context) error {
-	return n.state.Compact(ctx, []byte{0}, []byte{0xff}, true)
 }
 
 // serve serves clients, unless they are served already.

@@ -80,6 +80,10 @@ func (h *Host) checkReplica(r *Replica) (held bool, err error) {
 	}
 	h.durable.opened(r.shardID, end)
 	r.cut.Store(end.snapshot.Index)
+	// Dragonboat neither reads nor drops the entries before the snapshot that it starts with.
+	if err := h.logs.RemoveEntriesTo(r.shardID, r.replicaID, end.snapshot.Index); err != nil {
+		return false, err
+	}
 	old, err := readOldLog(h.logs, r.shardID, r.replicaID, end)
 	if err != nil {
 		return false, err

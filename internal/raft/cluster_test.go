@@ -316,6 +316,8 @@ type cluster struct {
 	observer Observer
 	// snapshots and kept are the hosts' SnapshotEntries and KeptEntries; 0 is the default.
 	snapshots, kept uint64
+	// disk is their DiskBytes.
+	disk uint64
 }
 
 func nodeHostID(i uint64) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", i) }
@@ -386,7 +388,7 @@ func (c *cluster) open(nd *testNode) (err error) {
 		},
 		DeploymentID: 7, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 2, ElectionTicks: 20,
 		DB: nd.db, Syncer: NewSyncer(nd.db), StateFS: nd.state, TempDir: "tmp", RaftFS: logFS, Wire: c.net.wire(nodeHostID(nd.id), c.addr(nd.id)), Observer: c.observer,
-		SnapshotEntries: c.snapshots, KeptEntries: c.kept,
+		SnapshotEntries: c.snapshots, KeptEntries: c.kept, DiskBytes: c.disk,
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})),
 	})
 	if err != nil {

@@ -9,20 +9,24 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// A log is cut when enough entries have been applied since the last time: a snapshot is recorded, which for a state on disk
-// is no more than its index, and older entries are dropped. Some are kept for those that follow and lag; what a follower
-// lacks and is not in the log is streamed to it with the whole state. One that is given a state, or lags far
-// behind, needs all that comes meanwhile: a leader cuts nothing while it hears of such a follower, or would
-// have to stream the state again, for ever. Entries that are kept so are bounded by their bytes.
+// A replica compacts ("cuts") its log after a number of applied entries, or when the log that the
+// host's replicas share exceeds a size. It records a snapshot, which for a state on disk is only an
+// index, and drops older entries. The newest stay for slow followers; a follower that needs a
+// dropped entry receives the whole state instead. That follower then needs every entry written
+// during the transfer, so a leader postpones compaction for a responsive follower, up to a
+// second, larger size.
 
 const (
 	// snapshotEntries is how many entries lie between two cuts, and keptEntries how many applied ones stay.
 	snapshotEntries = 20_000
 	keptEntries     = 5_000
-	// maxKeptBytes is how much is kept of the logs of a host for followers that lag, of which each has an equal share, and
-	// minKeptBytes at least.
-	maxKeptBytes = 2 << 30
-	minKeptBytes = 64 << 20
+	// maxLogBytes is the size of a host's log that triggers compaction; a quarter of it stays. On a
+	// small disk the size is one part in logShare.
+	maxLogBytes, logShare = 128 << 20, 16
+	// maxKeptBytes and keptShare are the same for the size up to which a leader waits for followers.
+	maxKeptBytes, keptShare = 2 << 30, 8
+	// segmentsPerLog is the number of files that a log has when compaction is due.
+	segmentsPerLog = 8
 	// cutTimeout bounds a cut, for which the state is fsynced.
 	cutTimeout = time.Minute
 	// cutPause lies between two looks at whether the log has been cut.
@@ -30,12 +34,11 @@ const (
 )
 
 // keepLogShort cuts the log if that is due. It is called every now and then, and does not wait.
-func (r *Replica) keepLogShort() {
-	applied, kept := r.Applied(), cmp.Or(r.host.cfg.KeptEntries, keptEntries)
-	if applied < r.cut.Load()+cmp.Or(r.host.cfg.SnapshotEntries, snapshotEntries) || applied <= kept {
-		return
-	}
-	if r.lagging(applied-kept) && r.host.logs.log.Size(r.shardID, r.replicaID) < r.host.keptBytes() {
+// retained is the size of the host's log.
+func (r *Replica) keepLogShort(retained uint64) {
+	applied := r.Applied()
+	index := r.dueForCut(applied, retained)
+	if index == 0 || r.slowestFollower() < index && retained < r.host.cfg.keptBytes() {
 		return
 	}
 	if !r.cutting.CompareAndSwap(false, true) {
@@ -45,7 +48,7 @@ func (r *Replica) keepLogShort() {
 		defer r.cutting.Store(false)
 		ctx, cancel := context.WithTimeoutCause(ctx, cutTimeout, ErrTimeout)
 		defer cancel()
-		if r.cutTo(ctx, applied-kept) == nil {
+		if r.cutTo(ctx, index) == nil {
 			r.cut.Store(applied)
 		}
 	})
@@ -54,21 +57,35 @@ func (r *Replica) keepLogShort() {
 	}
 }
 
-// keptBytes is how much of each log is kept for followers that lag.
-func (h *Host) keptBytes() uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.cfg.KeptBytes > 0 {
-		return h.cfg.KeptBytes / uint64(max(len(h.replicas), 1))
+// dueForCut returns the index up to which the log should be cut now, or 0.
+func (r *Replica) dueForCut(applied, retained uint64) (index uint64) {
+	cfg, last := &r.host.cfg, r.cut.Load()
+	if applied <= last {
+		return 0
 	}
-	return max(minKeptBytes, maxKeptBytes/uint64(max(len(h.replicas), 1)))
+	if applied-last >= cmp.Or(cfg.SnapshotEntries, snapshotEntries) {
+		index = applied - min(applied, cmp.Or(cfg.KeptEntries, keptEntries))
+	}
+	if limit := cfg.logBytes(); retained > limit {
+		index = max(index, r.host.logs.log.OlderThan(r.shardID, r.replicaID, limit/4))
+	}
+	return min(index, applied-1)
 }
 
-// lagging reports whether this replica leads and hears of one that follows and has not acknowledged the entry at an
-// index.
-func (r *Replica) lagging(index uint64) bool {
-	term := r.Serving()
-	return term != 0 && r.host.inbox.followers.lagging(r.shardID, term, index)
+// logBytes is the size of the log that triggers compaction.
+func (c *HostConfig) logBytes() uint64 {
+	return min(maxLogBytes, cmp.Or(c.DiskBytes/logShare, maxLogBytes))
+}
+
+// keptBytes is the size of the log up to which leaders wait for followers.
+func (c *HostConfig) keptBytes() uint64 {
+	return min(maxKeptBytes, cmp.Or(c.KeptBytes, c.DiskBytes/keptShare, maxKeptBytes))
+}
+
+// slowestFollower returns the lowest index that a responsive follower has acknowledged, or the
+// highest possible index if this replica has no such follower.
+func (r *Replica) slowestFollower() uint64 {
+	return r.host.inbox.followers.slowest(r.shardID, r.Serving())
 }
 
 // lengthen adds an entry that does nothing to the log, if this replica leads.
@@ -104,16 +121,20 @@ func (r *Replica) CutLog(ctx context.Context) error {
 		r.lengthen()
 		return err
 	}
-	for {
-		if first, _ := log.GetRange(); first > 1 {
-			return nil
-		}
-		t := time.NewTimer(cutPause)
+	return poll(ctx, func() bool {
+		first, _ := log.GetRange()
+		return first > 1
+	})
+}
+
+// poll waits for a condition that nothing signals.
+func poll(ctx context.Context, done func() bool) error {
+	for !done() {
 		select {
-		case <-t.C:
+		case <-time.After(cutPause):
 		case <-ctx.Done():
-			t.Stop()
 			return context.Cause(ctx)
 		}
 	}
+	return nil
 }

@@ -1,9 +1,12 @@
 package raft
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
 )
 
 // A replica that joins while much is written is given one snapshot, however long that takes, and goes on from there: the log is not cut
@@ -58,5 +61,29 @@ func TestLogIsKeptForOneThatJoins(t *testing.T) {
 		}
 		close(stop)
 		<-done
+	})
+}
+
+// A few large entries are compacted by size, even if a responsive follower never gets them.
+func TestLogIsBoundedByBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const disk = 64 << 20
+		c := makeCluster(t, 3, cluster{disk: disk})
+		defer c.close()
+		a, _ := c.leader(0)
+		slow := c.other(a)
+		c.net.setDrop(func(_, to string, m *raftpb.Message) bool { return to == c.addr(slow.id) && m.Type == raftpb.Replicate })
+		cell := strings.Repeat("x", 200_000)
+		for range 100 {
+			c.addTimes(a, cell, 1)
+			time.Sleep(LeadershipTick / 4)
+			for _, nd := range c.nodes {
+				if size := nd.host.LogBytes(); size > disk/4 {
+					t.Fatalf("the log of replica %d takes %d bytes", nd.id, size)
+				}
+			}
+		}
+		c.net.heal()
+		await(t, func() bool { return slow.m.get(cell) == 100 })
 	})
 }

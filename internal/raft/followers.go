@@ -2,6 +2,7 @@ package raft
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
@@ -68,16 +69,17 @@ func (f *followers) of(shardID, replicaID, term uint64) (follower, bool) {
 	return h, ok && h.term == term
 }
 
-// lagging reports whether a replica of a shard, which answers in a term, has not acknowledged an entry.
-func (f *followers) lagging(shardID, term, index uint64) bool {
+// slowest returns the lowest index acknowledged by the replicas of a shard that respond in a term.
+func (f *followers) slowest(shardID, term uint64) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	match := uint64(math.MaxUint64)
 	for m, h := range f.heard {
-		if m.shardID == shardID && h.term == term && h.match < index && time.Since(h.at) <= f.gap {
-			return true
+		if m.shardID == shardID && h.term == term && time.Since(h.at) <= f.gap {
+			match = min(match, h.match)
 		}
 	}
-	return false
+	return match
 }
 
 // Follows reports whether another replica of the shard, which this one leads, has responded over

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,6 +67,8 @@ type HostConfig struct {
 	SnapshotEntries, KeptEntries uint64
 	// KeptBytes is how much is kept of all logs for followers that lag (cut.go); 0 is the default.
 	KeptBytes uint64
+	// DiskBytes is the size of the volume, of which the log takes a bounded share; 0 if unknown.
+	DiskBytes uint64
 	// Observer hears what the replicas do; nil is for nobody.
 	Observer Observer
 	// Stall, if not nil, is called between two steps of a rule, where a goroutine may lose
@@ -414,17 +417,19 @@ func (h *Host) tick() {
 			return
 		case <-t.C:
 		}
-		h.mu.Lock()
-		replicas := make([]*Replica, 0, len(h.replicas))
-		for _, r := range h.replicas {
-			replicas = append(replicas, r)
-		}
-		h.mu.Unlock()
-		for _, r := range replicas {
+		retained := h.logs.log.Retained()
+		for _, r := range h.running() {
 			r.tick()
-			r.keepLogShort()
+			r.keepLogShort(retained)
 		}
 	}
+}
+
+// running returns the replicas that have been started.
+func (h *Host) running() []*Replica {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Values(h.replicas))
 }
 
 // started reports whether a replica has been started, and the host is not closing.

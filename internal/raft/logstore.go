@@ -38,6 +38,7 @@ func (l *logFactory) Create(
 	fs := raftFS(l.cfg)
 	log, err := raftlog.Open(raftlog.Options{
 		FS: fs, Dir: fs.PathJoin(l.cfg.Dir, logDir), Made: l.cfg.Made, Synced: l.cfg.Observer.LogSaved, NotReused: l.notReused,
+		SegmentBytes: int64(l.cfg.logBytes() / segmentsPerLog),
 	})
 	if err != nil {
 		return nil, err

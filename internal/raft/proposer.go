@@ -38,6 +38,8 @@ const (
 	// maxQueue bounds the calls that wait, etcd's bound on requests between
 	// commit and apply.
 	maxQueue = 5000
+	// maxQueueBytes bounds the payloads that a large call may queue up with.
+	maxQueueBytes = 256 << 20
 	// successorPause lies between two empty batches behind the same batch in doubt.
 	// While dragonboat transfers the leadership it drops them at once.
 	successorPause = 2 * time.Millisecond
@@ -122,6 +124,20 @@ func (r *Replica) SubmitLater(p Proposal, fill func() ([]byte, bool), settled fu
 // queuedLocked returns the number of calls that are in no batch and in no request for numbers.
 func (r *Replica) queuedLocked() int { return len(r.queue) + len(r.announcing) + len(r.waiting) }
 
+// fitsQueueLocked reports whether the queue has room for a payload. Small payloads always fit:
+// maxQueue of them take at most another maxQueueBytes. r.mu must be held.
+func (r *Replica) fitsQueueLocked(bytes int) bool {
+	if bytes <= maxQueueBytes/maxQueue {
+		return true
+	}
+	for _, queue := range [][]*call{r.queue, r.announcing, r.waiting} {
+		for _, c := range queue {
+			bytes += len(c.Payload)
+		}
+	}
+	return bytes <= maxQueueBytes
+}
+
 func (r *Replica) submit(c *call) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +146,7 @@ func (r *Replica) submit(c *call) error {
 		return ErrStopped
 	case r.serving == 0, c.Term != 0 && c.Term != r.serving:
 		return ErrNotLeader
-	case r.queuedLocked() >= maxQueue:
+	case r.queuedLocked() >= maxQueue, !r.fitsQueueLocked(len(c.Payload)):
 		return ErrTooManyRequests
 	}
 	line := &r.queue

@@ -233,3 +233,25 @@ func TestClosedReplicaRefuses(t *testing.T) {
 		}
 	})
 }
+
+func TestQueueIsBoundedByBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		defer c.close()
+		a, _ := c.leader(0)
+		a.r.hold(true)
+		submit := func(payload []byte) error {
+			return a.r.SubmitLater(Proposal{Kind: kindAdd, Payload: payload}, nil, func(any, error) {})
+		}
+		large, queued := make([]byte, 1<<20), 0
+		for submit(large) == nil {
+			queued++
+		}
+		if queued != 256 {
+			t.Errorf("%d MiB were queued", queued)
+		}
+		if err := submit([]byte("x")); err != nil {
+			t.Errorf("large commands keep a small one out: %v", err)
+		}
+	})
+}

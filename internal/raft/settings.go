@@ -48,7 +48,14 @@ var receiveQueueLen uint64
 //go:linkname pendingProposalShards github.com/lni/dragonboat/v4.pendingProposalShards
 var pendingProposalShards uint64
 
+// maxEntriesToApplySize bounds the bytes of one apply task. A replica queues up to 64 tasks, so
+// dragonboat's own 64 MiB lets a replica that restarts or catches up hold its whole log in memory.
+//
+//go:linkname maxEntriesToApplySize github.com/lni/dragonboat/v4/internal/raft.maxEntriesToApplySize
+var maxEntriesToApplySize uint64
+
 func init() {
+	maxEntriesToApplySize = 1 << 20
 	entrySliceSize = 16
 	minEntrySliceSize = 4
 	incomingProposalsMaxLen = 64

@@ -93,3 +93,10 @@ func TestReceivedStateIsDurable(t *testing.T) {
 	d.holds(string(key("k2")), nil)
 	d.must(d.db.Close())
 }
+
+// Earlier releases must be able to open the state, whichever Pebble this one is built with.
+func TestStateFormatIsPinned(t *testing.T) {
+	if got := StateOptions(nil, quietPebble{}).FormatMajorVersion; got != 24 {
+		t.Errorf("the state has Pebble format %d", got)
+	}
+}

@@ -47,7 +47,7 @@ func (l *Log) rollLocked() error {
 	var kept, dropped []*segment
 	emptied := make(map[*segment]bool)
 	for _, s := range l.segments {
-		if s.live > l.opts.SegmentBytes/sparse {
+		if l.needed(s) {
 			kept = append(kept, s)
 			continue
 		}

@@ -1,0 +1,57 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/lni/dragonboat/v4"
+	"golang.org/x/sync/errgroup"
+)
+
+// LogBytes returns the size of the host's log on disk.
+func (h *Host) LogBytes() uint64 { return h.logs.log.DiskBytes() }
+
+// ReclaimLog compacts the log of every replica as far as its responsive followers allow, and
+// returns the space to the file system.
+func (h *Host) ReclaimLog(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, cutTimeout, ErrTimeout)
+	defer cancel()
+	var group errgroup.Group
+	for _, r := range h.running() {
+		group.Go(func() error { return r.reclaimLog(ctx) })
+	}
+	return errors.Join(group.Wait(), h.logs.write(h.logs.log.Shrink))
+}
+
+func (r *Replica) reclaimLog(ctx context.Context) error {
+	if err := poll(ctx, func() bool { return r.cutting.CompareAndSwap(false, true) }); err != nil {
+		return err
+	}
+	defer r.cutting.Store(false)
+	log, err := r.nh.GetLogReader(r.shardID)
+	if err != nil {
+		return fmt.Errorf("read log of shard %d: %w", r.shardID, err)
+	}
+	dropped := func() uint64 {
+		first, _ := log.GetRange()
+		return first - 1
+	}
+	applied := r.Applied()
+	if index := min(max(applied, 1)-1, r.slowestFollower()); index > dropped() {
+		err := r.cutTo(ctx, index)
+		if errors.Is(err, dragonboat.ErrRejected) {
+			r.lengthen() // dragonboat takes no second snapshot at one index; the next call can
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		r.cut.Store(applied)
+		if err := poll(ctx, func() bool { return dropped() >= index }); err != nil {
+			return err
+		}
+	}
+	// Dragonboat tells the store only a moment later.
+	return r.host.logs.RemoveEntriesTo(r.shardID, r.replicaID, dropped())
+}
