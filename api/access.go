@@ -34,23 +34,21 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = "/v3/" + rest
 	}
 	if host := hostname(r); r.TLS == nil && !allows(a.hosts, host) {
-		http.Error(w, fmt.Sprintf("The host %q of the request is not in --host-whitelist. "+
-			"Requests over TLS may name any host.", host), http.StatusMisdirectedRequest)
+		http.Error(w, fmt.Sprintf("Host %q is not in --host-whitelist. Add it there, or use TLS, which accepts any host.", host), http.StatusMisdirectedRequest)
 		return
 	}
 	if refused, err := a.namesUser(r); err != nil {
 		http.Error(w, text(toStatus(err)), http.StatusServiceUnavailable)
 		return
 	} else if refused {
-		http.Error(w, "The common name of a client's certificate does not name a user here. "+
-			"Use a certificate without one, and a token.", http.StatusBadRequest)
+		http.Error(w, "The HTTP API does not accept a client certificate's common name as a user. Use a certificate without a common name and send an auth token.", http.StatusBadRequest)
 		return
 	}
 	origin := r.Header.Get("Origin")
 	listed := slices.Contains(a.origins, anyone) || slices.Contains(a.origins, origin)
 	if foreign := origin != "" && !sameOrigin(r, origin); foreign && !listed {
 		if isAPI(r) {
-			http.Error(w, fmt.Sprintf("Pages of %q may not use this API: --cors does not name their origin.", origin), http.StatusForbidden)
+			http.Error(w, fmt.Sprintf("Origin %q may not use this API. Add it to --cors to allow it.", origin), http.StatusForbidden)
 			return
 		}
 	} else if len(a.origins) == 0 || slices.Contains(a.origins, anyone) {

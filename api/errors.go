@@ -67,7 +67,7 @@ var (
 
 // severalShards is what a write over several shards is told that this node does not carry out. Behind
 // it comes where they are divided.
-const severalShards = "latchkey: the keys of the request lie on several shards, and writes over several shards are switched off, or not known to all nodes yet"
+const severalShards = "latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node"
 
 // Reasons of a created answer that refuses the watch. They travel inside the
 // stream, as text.

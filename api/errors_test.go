@@ -64,12 +64,12 @@ func TestToStatus(t *testing.T) {
 		{router.ErrOutdated, codes.InvalidArgument, "etcdserver: revision of auth store is old"},
 		{
 			router.ErrSeveralShards, codes.Unimplemented,
-			"latchkey: the keys of the request lie on several shards, and writes over several shards are switched off, or not known to all nodes yet",
+			"latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node",
 		},
 		{
 			&router.WideError{}, codes.Unimplemented,
-			"latchkey: the keys of the request lie on several shards, and writes over several shards are switched off, or not known to all nodes yet: " +
-				`the keys from "" on are divided at ""`,
+			"latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node: " +
+				`the keys from "" on are split at ""`,
 		},
 		{system.ErrMemberExists, codes.FailedPrecondition, "etcdserver: member ID already exist"},
 		{system.ErrPeerURLExists, codes.FailedPrecondition, "etcdserver: Peer URLs already exists"},
@@ -79,7 +79,7 @@ func TestToStatus(t *testing.T) {
 		{system.ErrLearnerBehind, codes.FailedPrecondition, "etcdserver: can only promote a learner member which is in sync with leader"},
 		{system.ErrNotStarted, codes.Unknown, "etcdserver: re-configuration failed due to not enough started members"},
 		{system.ErrUnhealthy, codes.Unknown, "etcdserver: unhealthy cluster"},
-		{system.ErrVersion, codes.FailedPrecondition, "latchkey: a node of the cluster does not know changes of members yet, or has never started: upgrade and start all nodes first"},
+		{system.ErrVersion, codes.FailedPrecondition, "latchkey: cannot change membership: a node runs an older version or has never started; upgrade and start all nodes first"},
 		{lock.ErrNotLeader, codes.Unknown, "election: not leader"},
 		{lock.ErrNoLeader, codes.Unknown, "election: no leader"},
 		{lock.ErrClosed, codes.Unavailable, "etcdserver: server stopped"},

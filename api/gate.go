@@ -63,7 +63,7 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 	if token, ok := tokenOf(ctx); ok {
 		id, ok := g.tokens.Identify(token, users.Revision)
 		if !ok {
-			g.log.LogAttrs(ctx, slog.LevelDebug, "a token is not valid", slog.String("token_hash", fingerprint(token)))
+			g.log.LogAttrs(ctx, slog.LevelDebug, "invalid auth token", slog.String("token_hash", fingerprint(token)))
 			return users, id, auth.ErrInvalidToken
 		}
 		return users, id, nil
@@ -145,7 +145,7 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 }
 
 // errUnproved says that nothing tells against users, and that nobody was there to prove them.
-var errUnproved = errors.New("users and roles are not proved to be the newest")
+var errUnproved = errors.New("cannot confirm that the auth state is current")
 
 // prove checks a call again that users let pass, until they are proved to be the newest.
 func (g *gate) prove(ctx context.Context, users *auth.State, holds func(*auth.State, auth.Identity) error) error {

@@ -43,7 +43,7 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
 	)
 	if err != nil {
-		return nil, fmt.Errorf("make connection of the gateway: %w", err)
+		return nil, fmt.Errorf("create gateway connection: %w", err)
 	}
 	g := &gateway{
 		conn:    conn,
@@ -60,7 +60,7 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 		electiongw.RegisterElectionHandler,
 	} {
 		if err := register(context.Background(), g.mux, conn); err != nil {
-			return nil, fmt.Errorf("register routes of the gateway: %w", err)
+			return nil, fmt.Errorf("register gateway routes: %w", err)
 		}
 	}
 	g.websockets = &websockets{next: g.serve, maxMessage: g.maxBody, log: log}

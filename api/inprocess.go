@@ -72,7 +72,7 @@ func copyMessage(into, from any) error {
 	dst, ok := into.(proto.Message)
 	src, ok2 := from.(proto.Message)
 	if !ok || !ok2 {
-		return fmt.Errorf("copy %T to %T: these are no messages", from, into)
+		return fmt.Errorf("copy %T to %T: not protobuf messages", from, into)
 	}
 	proto.Merge(dst, src)
 	return nil

@@ -20,7 +20,7 @@ type requestTimes struct{ seconds *prometheus.HistogramVec }
 func newRequestTimes() requestTimes {
 	return requestTimes{prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Namespace: "etcd", Subsystem: "server", Name: "request_duration_seconds",
-		Help:    "The time that requests take, by type and success.",
+		Help:    "Request latency in seconds, by type and success.",
 		Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
 	}, []string{"type", "success"})}
 }

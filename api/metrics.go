@@ -31,26 +31,26 @@ func nodeMetrics(c *Config) []prometheus.Collector {
 	return []prometheus.Collector{
 		gauge("server", "has_leader", "Whether there is a leader: 1 or 0.",
 			func() float64 { return truth(c.Cluster.Leader() != 0) }),
-		gauge("server", "is_leader", "Whether this node leads: 1 or 0.",
+		gauge("server", "is_leader", "Whether this node leads the system shard: 1 or 0.",
 			func() float64 { return truth(c.Cluster.Leader() == c.Cluster.MemberID()) }),
 		gauge("server", "is_learner", "Whether this node is a learner: 1 or 0.",
 			func() float64 { return truth(c.Cluster.IsLearner()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts(
-			options("server", "leader_changes_seen_total", "Changes of the leader that this process has seen.")),
+			options("server", "leader_changes_seen_total", "System shard leader changes seen by this process.")),
 			func() float64 { return float64(c.Cluster.Term() - first + 1) }),
-		gauge("server", "quota_backend_bytes", "Size at which writes stop, in bytes.",
+		gauge("server", "quota_backend_bytes", "Storage quota in bytes.",
 			func() float64 { return float64(c.QuotaBytes) }),
 		info("server", "id", "The node's id, in hexadecimal.", "server_id", strconv.FormatUint(c.Cluster.MemberID(), 16)),
 		info("server", "version", "The version of etcd whose API is served.", "server_version", ServerVersion),
 		info("server", "go_version", "The version of Go.", "server_go_version", runtime.Version()),
-		info("cluster", "version", "The version that all nodes understand.", "cluster_version", clusterVersionShort),
+		info("cluster", "version", "The etcd API version of the cluster.", "cluster_version", clusterVersionShort),
 		gauge("mvcc", "db_total_size_in_bytes", "Logical size of all retained versions, in bytes.",
 			func() float64 { return float64(c.Maintenance.DBSize()) }),
 		gauge("mvcc", "db_total_size_in_use_in_bytes", "Logical size of the current versions, in bytes.",
 			func() float64 { return float64(c.Maintenance.Status().DBSizeInUse) }),
-		gauge("debugging_mvcc", "current_revision", "The newest revision that this node knows.",
+		gauge("debugging_mvcc", "current_revision", "Latest revision known to this node.",
 			func() float64 { return float64(c.Maintenance.Revision()) }),
-		gauge("debugging_auth", "revision", "The revision of the users and roles that this node knows.",
+		gauge("debugging_auth", "revision", "Latest auth revision known to this node.",
 			func() float64 { return authRevision(c.Users) }),
 	}
 }
@@ -81,11 +81,11 @@ func newWatchMetrics() *watchMetrics {
 	const subsystem = "debugging_mvcc"
 	return &watchMetrics{
 		streams: prometheus.NewGauge(prometheus.GaugeOpts(
-			options(subsystem, "watch_stream_total", "Watch streams that are open."))),
+			options(subsystem, "watch_stream_total", "Open watch streams."))),
 		watchers: prometheus.NewGauge(prometheus.GaugeOpts(
-			options(subsystem, "watcher_total", "Watches that are open."))),
+			options(subsystem, "watcher_total", "Open watches."))),
 		events: prometheus.NewCounter(prometheus.CounterOpts(
-			options(subsystem, "events_total", "Events that were sent to watches."))),
+			options(subsystem, "events_total", "Events sent to watches."))),
 	}
 }
 
@@ -104,10 +104,10 @@ func newMaintenanceMetrics() *maintenanceMetrics {
 	}
 	return &maintenanceMetrics{
 		defragmenting: prometheus.NewGauge(prometheus.GaugeOpts(
-			options("disk", "defrag_inflight", "Defragmentations that run."))),
-		defragment: histogram("backend_defrag_duration_seconds", "The time that defragmentations take.",
+			options("disk", "defrag_inflight", "Defragmentations in progress."))),
+		defragment: histogram("backend_defrag_duration_seconds", "Defragmentation duration in seconds.",
 			prometheus.ExponentialBuckets(.1, 2, 13)),
-		snapshot: histogram("backend_snapshot_duration_seconds", "The time that backups take, until the last byte is sent.",
+		snapshot: histogram("backend_snapshot_duration_seconds", "Backup duration in seconds, until the last byte is sent.",
 			prometheus.ExponentialBuckets(.01, 2, 17)),
 	}
 }
@@ -137,7 +137,7 @@ type clientMetrics struct {
 func newClientMetrics() *clientMetrics {
 	return &clientMetrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts(
-			options("server", "client_requests_total", "Calls by the version of the client.")),
+			options("server", "client_requests_total", "Requests by client version.")),
 			[]string{"type", "client_api_version"}),
 		known: make(map[string]bool),
 	}

@@ -35,7 +35,7 @@ func (a *admission) reserve(ctx context.Context, cost int) error {
 	}
 	if !a.raised(pb.AlarmType_NOSPACE) {
 		if _, err := a.cluster.RaiseAlarm(ctx, a.cluster.MemberID(), pb.AlarmType_NOSPACE); err != nil {
-			a.log.LogAttrs(ctx, slog.LevelWarn, "raising the alarm failed",
+			a.log.LogAttrs(ctx, slog.LevelWarn, "cannot raise the alarm",
 				slog.String("alarm", pb.AlarmType_NOSPACE.String()), slog.Any("error", err))
 		}
 	}

@@ -251,7 +251,7 @@ func (s *Server) Stop(ctx context.Context) {
 	select {
 	case <-drained:
 	case <-ctx.Done():
-		s.log.LogAttrs(ctx, slog.LevelWarn, "calls were cut off")
+		s.log.LogAttrs(ctx, slog.LevelWarn, "in-flight requests were aborted")
 	}
 	s.closeConns()
 	s.grpc.Stop()

@@ -98,7 +98,7 @@ func (s *streams) endLeaderless() {
 		}
 	}
 	if n > 0 {
-		s.log.LogAttrs(context.Background(), slog.LevelWarn, "ended streams that require a leader", slog.Int("streams", n))
+		s.log.LogAttrs(context.Background(), slog.LevelWarn, "closed streams that require a leader", slog.Int("streams", n))
 	}
 }
 

@@ -81,7 +81,7 @@ func readKey(options map[string]string, name string) ([]byte, error) {
 
 var (
 	errNoKey       = errors.New("key is missing")
-	errKeyMismatch = errors.New("public and private key do not belong together")
+	errKeyMismatch = errors.New("public and private keys do not match")
 	errMethod      = errors.New("signing method is not supported")
 )
 

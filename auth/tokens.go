@@ -53,7 +53,7 @@ func NewTokens(description string, ttl time.Duration) (t Tokens, ignored []strin
 	case "jwt":
 		return newSigned(options)
 	default:
-		return nil, nil, fmt.Errorf("%w: no tokens of type %q", ErrOptions, kind)
+		return nil, nil, fmt.Errorf("%w: unknown token type %q", ErrOptions, kind)
 	}
 }
 
@@ -69,7 +69,7 @@ func parseOptions(description string) (kind string, options map[string]string, e
 			return "", nil, fmt.Errorf("%w: %q is not name=value", ErrOptions, pair)
 		}
 		if _, twice := options[name]; twice {
-			return "", nil, fmt.Errorf("%w: %q is there twice", ErrOptions, name)
+			return "", nil, fmt.Errorf("%w: duplicate option %q", ErrOptions, name)
 		}
 		options[name] = value
 	}

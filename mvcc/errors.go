@@ -21,7 +21,7 @@ var (
 	ErrEmptyOp = errors.New("mvcc: empty operation in transaction")
 	// ErrHeld is returned for a compaction up to a revision, and a hash at one, below
 	// which a transaction that is not settled may still change something.
-	ErrHeld = errors.New("mvcc: a transaction that is not settled holds keys")
+	ErrHeld = errors.New("mvcc: keys are locked by an unresolved transaction")
 )
 
 // ErrReplaced is returned by reads whose View was opened before the store's

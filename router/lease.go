@@ -206,7 +206,7 @@ func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 }
 
 // errNotPassed says that nothing was applied that proves an earlier renewal.
-var errNotPassed = errors.New("nothing has applied that was proposed since")
+var errNotPassed = errors.New("no later proposal has been applied")
 
 // LeaseTimeToLive tells what a lease has left, and its keys if asked. There being
 // no such lease is lease.ErrNotFound.

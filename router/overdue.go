@@ -20,7 +20,7 @@ const (
 )
 
 // errOverdue ends the context of a step that is given up.
-var errOverdue = errors.New("the step of the transaction is overdue")
+var errOverdue = errors.New("transaction step timed out")
 
 // whenOverdue calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
 // ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.

@@ -122,7 +122,7 @@ func (p *preparation) prepareOne(ctx context.Context, at *participant, patient b
 	}
 	prepared, ok := result.(commit.Prepared)
 	if !ok {
-		return fmt.Errorf("prepare: the command answered %T", result)
+		return fmt.Errorf("prepare: unexpected result type %T", result)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 
 // ErrSeveralShards is returned for a call whose keys lie on more shards than the
 // call can be served from.
-var ErrSeveralShards = errors.New("router: the keys of the call lie on several shards")
+var ErrSeveralShards = errors.New("router: the request spans several shards")
 
 // errUnplaced is returned when the map names no shard, or one that has no
 // replica here.

@@ -278,12 +278,12 @@ func TestWideWrites(t *testing.T) {
 			req  *pb.TxnRequest
 			want string
 		}{
-			{txn(put("a"), put("z")), `"a" and "z" are divided at "m"`},
-			{txn(put("z"), get("a", "")), `"a" and "z" are divided at "m"`},
-			{txn(put("b"), txn(del("x", "y"))), `"b" and "x" are divided at "m"`},
-			{txn(put("a"), del("b", "x")), `the keys from "b" to "x" are divided at "m"`},
-			{txn(del("b", "\x00")), `the keys from "b" on are divided at "m"`},
-			{txn(put("a"), put(long)), `"a" and "` + long[:maxShown] + `"… are divided at "m"`},
+			{txn(put("a"), put("z")), `"a" and "z" are split at "m"`},
+			{txn(put("z"), get("a", "")), `"a" and "z" are split at "m"`},
+			{txn(put("b"), txn(del("x", "y"))), `"b" and "x" are split at "m"`},
+			{txn(put("a"), del("b", "x")), `the keys from "b" to "x" are split at "m"`},
+			{txn(del("b", "\x00")), `the keys from "b" on are split at "m"`},
+			{txn(put("a"), put(long)), `"a" and "` + long[:maxShown] + `"… are split at "m"`},
 		} {
 			_, err := s.Txn(t.Context(), tc.req)
 			var wide *WideError
@@ -291,7 +291,7 @@ func TestWideWrites(t *testing.T) {
 				t.Errorf("%v: %v, want %s", tc.req, err, tc.want)
 			}
 		}
-		if _, err := s.DeleteRange(t.Context(), del("b", "x")); err == nil || !strings.Contains(err.Error(), `the keys from "b" to "x" are divided at "m"`) {
+		if _, err := s.DeleteRange(t.Context(), del("b", "x")); err == nil || !strings.Contains(err.Error(), `the keys from "b" to "x" are split at "m"`) {
 			t.Errorf("delete: %v", err)
 		}
 		// A shard takes what has no keys beside what has some.

@@ -287,7 +287,7 @@ func carryOut[T any](ctx context.Context, t *coordinated, try attempt[T]) (done 
 }
 
 // errAgain says that an attempt has certainly changed nothing and that another may.
-var errAgain = errors.New("the attempt at the transaction came to nothing")
+var errAgain = errors.New("the transaction attempt was aborted")
 
 // attempt makes one attempt.
 func (t *wide) attempt(ctx context.Context, id commit.ID, open uint64) (*pb.TxnResponse, error) {
@@ -402,7 +402,7 @@ func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64
 	}
 	o, ok := result.(commit.Outcome)
 	if !ok {
-		return 0, fmt.Errorf("decide: the command answered %T", result)
+		return 0, fmt.Errorf("decide: unexpected result type %T", result)
 	}
 	return o.Rev, nil
 }

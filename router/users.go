@@ -13,7 +13,7 @@ import (
 // ErrOutdated is returned for a call whose sender's rights changed between the
 // check and the moment that counts: where a write applies, or a read looks. Nothing
 // was done; the same call may be made again.
-var ErrOutdated = errors.New("router: users or roles have changed since the call was checked")
+var ErrOutdated = errors.New("router: users or roles changed after the request was authorized")
 
 // UserStore is where users and roles are kept. system.Cluster implements it.
 type UserStore interface {

@@ -138,7 +138,7 @@ func (r *Router) readings(spans []keys.Span) ([]reading, error) {
 }
 
 // errMoved says that the shards have moved on under a view.
-var errMoved = errors.New("the shards have moved on")
+var errMoved = errors.New("the shards advanced past the read revision")
 
 func (r *Router) openViewOnce(ctx context.Context, reads []reading, f fresh) (*view, error) {
 	if len(reads) == 1 && !reads[0].d.Shape().Ordered {

@@ -26,11 +26,11 @@ func (*WideError) Unwrap() error { return ErrSeveralShards }
 func (e *WideError) Where() string {
 	switch {
 	case !bytes.Equal(e.from.Start, e.to.Start):
-		return fmt.Sprintf("%s and %s are divided at %s", quoted(e.from.Start), quoted(e.to.Start), quoted(e.split))
+		return fmt.Sprintf("%s and %s are split at %s", quoted(e.from.Start), quoted(e.to.Start), quoted(e.split))
 	case len(e.from.End) == 0:
-		return fmt.Sprintf("the keys from %s on are divided at %s", quoted(e.from.Start), quoted(e.split))
+		return fmt.Sprintf("the keys from %s on are split at %s", quoted(e.from.Start), quoted(e.split))
 	default:
-		return fmt.Sprintf("the keys from %s to %s are divided at %s", quoted(e.from.Start), quoted(e.from.End), quoted(e.split))
+		return fmt.Sprintf("the keys from %s to %s are split at %s", quoted(e.from.Start), quoted(e.from.End), quoted(e.split))
 	}
 }
 

@@ -25,7 +25,7 @@ var errUndecided = fmt.Errorf("%w: it uses a lease that the shard does not know"
 type unknownLeaseError struct{ id int64 }
 
 func (e unknownLeaseError) Error() string {
-	return fmt.Sprintf("%v: its home did not know lease %d", raft.ErrNotApplied, e.id)
+	return fmt.Sprintf("%v: lease %d not found on its owning shard", raft.ErrNotApplied, e.id)
 }
 
 func (unknownLeaseError) Unwrap() error { return raft.ErrNotApplied }

@@ -15,13 +15,13 @@ import (
 var (
 	// errUnnumbered turns away what was proposed without a number to a shard that
 	// has become an ordered one, and what it does not take any more.
-	errUnnumbered = fmt.Errorf("%w: the shard is ordered", raft.ErrNotApplied)
+	errUnnumbered = fmt.Errorf("%w: the shard takes its revisions from the oracle", raft.ErrNotApplied)
 	// errOvertaken turns away a command whose number the shard has passed.
-	errOvertaken = fmt.Errorf("%w: its number is too old", raft.ErrNotApplied)
+	errOvertaken = fmt.Errorf("%w: its revision is too old", raft.ErrNotApplied)
 	// errHeld turns away a command that meets what a transaction over several shards holds.
-	errHeld = fmt.Errorf("%w: a transaction that is not settled holds what it is for", raft.ErrNotApplied)
+	errHeld = fmt.Errorf("%w: its keys are locked by an unresolved transaction", raft.ErrNotApplied)
 	// errNotOwned turns away a command for keys or a lease of another shard.
-	errNotOwned = fmt.Errorf("%w: the shard does not own what it is for", raft.ErrNotApplied)
+	errNotOwned = fmt.Errorf("%w: the shard does not own its keys or lease", raft.ErrNotApplied)
 )
 
 // numbers returns how many numbers a command of an ordered shard takes.

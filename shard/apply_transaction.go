@@ -56,7 +56,7 @@ func appendChecks(dst []byte, g *Guard, verdicts []verdict) []byte {
 	return appendVerdicts(appendGuard(append(dst, 1), g), verdicts)
 }
 
-var errBadChecks = errors.New("malformed step of a transaction")
+var errBadChecks = errors.New("malformed transaction step")
 
 // cutChecks reads what appendChecks wrote and returns what follows.
 func cutChecks(src []byte) (g *Guard, verdicts []verdict, rest []byte, err error) {

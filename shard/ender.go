@@ -179,7 +179,7 @@ func (e *ender) drop(t *ends, shardID uint64, l *lane) {
 			continue
 		}
 		if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrStopped) && t.ctx.Err() == nil {
-			e.d.log.Warn("ends of leases are delayed; they are tried again",
+			e.d.log.Warn("lease revocations are delayed; retrying",
 				slog.Uint64("at", shardID), slog.Any("error", err))
 		}
 		select {

@@ -57,7 +57,7 @@ func (e *ender) endTogether(t *ends, l *togetherLane) {
 			continue
 		}
 		if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrStopped) && t.ctx.Err() == nil {
-			e.d.log.Warn("the end of a lease is delayed; it is tried again",
+			e.d.log.Warn("a cross-shard lease revocation is delayed; retrying",
 				slog.String("lease", fmt.Sprintf("%x", uint64(ref.ID))), slog.Any("error", err))
 		}
 		select {

@@ -128,7 +128,7 @@ func (o *Offline) Settle() (s Settled, err error) {
 func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, revs map[uint64]int64, s *Settled) error {
 	d := o.shards[share.ShardID]
 	if d == nil {
-		return fmt.Errorf("a transaction of revision %d names shard %d, which is not there", c.Rev, share.ShardID)
+		return fmt.Errorf("the transaction at revision %d refers to missing shard %d", c.Rev, share.ShardID)
 	}
 	_, held := d.transactions.Held(id)
 	_, ended := d.transactions.Outcome(id)

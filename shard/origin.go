@@ -39,7 +39,7 @@ func (s *Sent) Append(dst []byte) []byte {
 	return append(append(dst, byte(kind)), payload...)
 }
 
-var errBadSent = errors.New("malformed command of another node")
+var errBadSent = errors.New("malformed forwarded command")
 
 // CutSent reads what Append wrote; the request aliases src.
 func CutSent(src []byte) (s Sent, err error) {

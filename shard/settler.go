@@ -197,7 +197,7 @@ func (s *settler) finish(t *settling, shardID uint64, l *finishes) {
 			continue
 		}
 		if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrStopped) && t.ctx.Err() == nil {
-			s.d.log.Warn("changes of transactions are delayed; they are tried again",
+			s.d.log.Warn("cannot finish committed transactions; retrying",
 				slog.Uint64("at", shardID), slog.Any("error", err))
 		}
 		select {
@@ -323,6 +323,6 @@ func (s *settler) ask(t *settling, id commit.ID, home uint64) {
 		return
 	}
 	if _, err := s.d.Abort(t.ctx, id); err != nil && t.ctx.Err() == nil {
-		s.d.log.Warn("a transaction that is aborted still holds keys; it is tried again", slog.Any("error", err))
+		s.d.log.Warn("cannot release the key locks of an aborted transaction; retrying", slog.Any("error", err))
 	}
 }

@@ -83,7 +83,7 @@ func (s *sweeper) run() {
 
 // sweep takes steps until nothing is left, the sweeper is closed or the disk fails.
 func (s *sweeper) sweep() error {
-	defer s.host.EndOnPanic("free space of compacted versions")
+	defer s.host.EndOnPanic("remove compacted versions")
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	began, longest := time.Now(), time.Duration(0)
@@ -99,9 +99,9 @@ func (s *sweeper) sweep() error {
 		longest = max(longest, time.Since(step))
 		s.busy.Unlock()
 		if err != nil {
-			s.log.Error("space of compacted versions can't be freed; check the disk that holds the data directory",
+			s.log.Error("physical compaction failed; check the disk that holds the data directory",
 				slog.Any("error", err))
-			return fmt.Errorf("free space of compacted versions: %w", err)
+			return fmt.Errorf("remove compacted versions: %w", err)
 		}
 		if done {
 			s.observer.Swept(time.Since(began), longest)

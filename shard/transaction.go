@@ -272,7 +272,7 @@ func (d *Data) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) 
 	}
 	out, ok := result.(commit.Outcome)
 	if !ok {
-		return out, fmt.Errorf("abort: the command answered %T", result)
+		return out, fmt.Errorf("abort: unexpected result type %T", result)
 	}
 	return out, nil
 }

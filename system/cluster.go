@@ -94,7 +94,7 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 		return nil, err
 	}
 	if made := c.State().Cluster.Splits; len(splits) > 0 && !slices.EqualFunc(made, splits, bytes.Equal) {
-		return nil, fmt.Errorf("%w: made with %q, started with %q", ErrSplits, made, splits)
+		return nil, fmt.Errorf("%w: created with %q, started with %q", ErrSplits, made, splits)
 	}
 	return c.State(), nil
 }
@@ -129,7 +129,7 @@ func sameNode(known, self NodeRecord) bool {
 var (
 	// ErrSplits is returned for a node whose cluster was made with other splits than it
 	// is started with.
-	ErrSplits = errors.New("the cluster was made with other splits")
+	ErrSplits = errors.New("the cluster was created with different split keys")
 	// ErrInstance is returned for a node that was a member with another data directory.
 	ErrInstance = errors.New("the node was a member with another data directory")
 	// ErrNotMember is returned for a node that the cluster does not know.

@@ -70,7 +70,8 @@ var (
 	ErrOldProgram = errors.New("the node's program is older than what the cluster's nodes have agreed on: start a newer one")
 )
 
-// memberReasons are the errors that results of memberCommands name.
+// memberReasons are the errors that a memberCommand can return. Nodes of different versions
+// compare their texts, so the texts must not change.
 var memberReasons = []error{
 	ErrMemberExists, ErrPeerURLExists, ErrTooManyLearners, ErrNotLearner, ErrMembersChanged, ErrOldProgram, ErrNotMember, ErrInstance,
 	ErrFirstMember,

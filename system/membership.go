@@ -11,7 +11,7 @@ import (
 
 // ErrVersion is returned for a change of members while nodes are in the cluster that do not know such changes, or have not
 // said that they do.
-var ErrVersion = errors.New("a node of the cluster does not know changes of members yet, or has never started: upgrade and start all nodes first")
+var ErrVersion = errors.New("cannot change membership: a node runs an older version or has never started; upgrade and start all nodes first")
 
 // ChangesMembers reports whether all nodes know changes of the members.
 func (s *State) ChangesMembers() bool { return s.allows(changesMembers) }
@@ -93,4 +93,4 @@ func (c *Cluster) changeMembers(ctx context.Context, p memberCommand) error {
 }
 
 // errReason is returned for a reason that this version does not know.
-var errReason = errors.New("the members were not changed")
+var errReason = errors.New("membership change failed")

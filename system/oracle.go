@@ -173,7 +173,7 @@ func (c *counter) serves(term uint64) bool {
 }
 
 // errNoOrder is returned while the cluster's one shard counts by itself.
-var errNoOrder = fmt.Errorf("%w: the cluster has no order of revisions", raft.ErrNotApplied)
+var errNoOrder = fmt.Errorf("%w: the cluster has no revision oracle", raft.ErrNotApplied)
 
 var _ raft.Oracle = (*Cluster)(nil)
 

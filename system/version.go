@@ -65,7 +65,7 @@ func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }
 // checkVersion returns an error if this program does not speak the cluster version.
 func (s *State) checkVersion() error {
 	if s.Cluster.Version > Version {
-		return fmt.Errorf("the cluster speaks version %d, this program at most %d: %w", s.Cluster.Version, Version, keys.ErrNewer)
+		return fmt.Errorf("the cluster version is %d, but this binary supports at most %d: %w", s.Cluster.Version, Version, keys.ErrNewer)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 	// failed, which the API logs.
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	if exact != nil {
-		log.Warn("timers stay exact, which takes CPU time: TimerSlackNSec=4ms of systemd helps", slog.String("error", exact.Error()))
+		log.Warn("cannot set timer slack, so CPU use will be higher; set TimerSlackNSec=4ms in the systemd unit", slog.String("error", exact.Error()))
 	}
 	for _, w := range c.Warnings {
 		log.Warn("setting", slog.String("name", w.Setting), slog.String("text", w.Text))
@@ -119,7 +119,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 	started()
 	// Where systemd did not ask to be told this does nothing.
 	if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
-		log.Warn("systemd can't be told that the node serves", slog.String("error", err.Error()))
+		log.Warn("cannot notify systemd of readiness", slog.String("error", err.Error()))
 	}
 	var failed error
 	select {

@@ -35,7 +35,7 @@ func allowSlack() error {
 		return fmt.Errorf("find the program: %w", err)
 	}
 	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0); err != nil {
-		return fmt.Errorf("set the slack of timers: %w", err)
+		return fmt.Errorf("set timer slack: %w", err)
 	}
 	err = unix.Exec(program, os.Args, append(os.Environ(), againVariable+"="+strconv.Itoa(os.Getpid())))
 	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(before), 0, 0, 0)

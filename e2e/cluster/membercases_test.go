@@ -356,7 +356,7 @@ func TestForeignCluster(t *testing.T) {
 		if code == 0 || !strings.Contains(said, fmt.Sprintf("it belongs to cluster %x, this node to cluster %x", old, id)) {
 			t.Errorf("the directory of the older cluster ended with %d: %s", code, said)
 		}
-		for said = ""; !strings.Contains(said, "is no member of the cluster"); {
+		for said = ""; !strings.Contains(said, "is not a member of the cluster"); {
 			foreign := node(3, "foreign", named)
 			foreign.Launch()
 			if pause(t.Context(), time.Second); t.Context().Err() != nil {

@@ -50,7 +50,7 @@ func TestMajorityLost(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%q: %v: %s", args, err, out)
 			}
-			complete := strings.Contains(out, "nothing that was acknowledged is missing")
+			complete := strings.Contains(out, "no acknowledged write is missing")
 			if complete != (len(nodes) == 2) || complete == strings.Contains(out, "writes may be missing") {
 				t.Errorf("of %q: %s", nodes, out)
 			}

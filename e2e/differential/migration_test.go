@@ -156,7 +156,7 @@ func refusesDir(t *testing.T, dir string, args ...string) {
 	if !errors.As(err, &exit) || exit.ExitCode() != 2 || exit.Sys().(syscall.WaitStatus).Signaled() {
 		t.Fatalf("started on etcd's directory: %v: %s", err, out)
 	}
-	for _, want := range []string{"data directory is etcd's", "make-mirror", "docs/migration.md"} {
+	for _, want := range []string{"data directory belongs to etcd", "make-mirror", "docs/migration.md"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("the refusal does not say %q: %s", want, out)
 		}

@@ -189,4 +189,4 @@ func RunOnFourShards(t *testing.T, folder string, processes int, more ...string)
 
 // OverShards is how the refusal of a write over several shards begins. Behind it comes where
 // the shards are divided.
-const OverShards = "latchkey: the keys of the request lie on several shards, and writes over several shards are switched off, or not known to all nodes yet"
+const OverShards = "latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node"

@@ -281,7 +281,7 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("port in use: exit %d, %q", code, out)
 	}
 	peers := &harness.Process{T: t, Dir: port.Dir, Addr: harness.FreeAddr(t), Args: []string{"--listen-peer-urls", "http://" + p.Addr}}
-	if code, out := peers.RunToEnd(); code != 2 || !strings.Contains(out, p.Addr+", of --listen-peer-urls") || strings.Count(out, "\n") != 1 {
+	if code, out := peers.RunToEnd(); code != 2 || !strings.Contains(out, p.Addr+" (--listen-peer-urls)") || strings.Count(out, "\n") != 1 {
 		t.Errorf("port for other nodes in use: exit %d, %q", code, out)
 	}
 	if _, err := os.Stat(port.Dir); !os.IsNotExist(err) {

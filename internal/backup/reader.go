@@ -19,11 +19,11 @@ import (
 
 var (
 	// ErrForeign is returned for a file that is no backup at all.
-	ErrForeign = errors.New("it is neither a backup of Latchkey nor a snapshot of etcd")
+	ErrForeign = errors.New("the file is neither a Latchkey backup nor an etcd snapshot")
 	// ErrVersion is returned for a backup of another version of the format.
-	ErrVersion = errors.New("it is a backup of a version that this program can't read")
+	ErrVersion = errors.New("unsupported backup format version")
 	// ErrCut is returned for a backup whose last part is not there.
-	ErrCut = errors.New("the backup is cut")
+	ErrCut = errors.New("the backup is truncated")
 	// ErrDamaged is returned for a backup that was changed.
 	ErrDamaged = errors.New("the backup is damaged")
 )
@@ -68,7 +68,7 @@ func Read(r io.Reader, size int64, c Contents) (Summary, error) {
 	}
 	// Whatever follows is read by length: one that is wrong may only seem to be cut.
 	if size%Align != sha256.Size {
-		return in.summary, fmt.Errorf("%w: %d bytes are not a multiple of %d and %d more", ErrCut, size, Align, sha256.Size)
+		return in.summary, fmt.Errorf("%w: its size of %d bytes is not a multiple of %d plus %d", ErrCut, size, Align, sha256.Size)
 	}
 	for end := false; !end; {
 		var err error
@@ -81,14 +81,14 @@ func Read(r io.Reader, size int64, c Contents) (Summary, error) {
 		return in.summary, err
 	}
 	if len(padding) >= Align || len(bytes.Trim(padding, "\x00")) > 0 {
-		return in.summary, fmt.Errorf("%w: there is more behind its end", ErrDamaged)
+		return in.summary, fmt.Errorf("%w: unexpected data after the end record", ErrDamaged)
 	}
 	var sum [sha256.Size]byte
 	if _, err := io.ReadFull(r, sum[:]); err != nil {
 		return in.summary, ended(err)
 	}
 	if !bytes.Equal(sum[:], whole.Sum(nil)) {
-		return in.summary, fmt.Errorf("%w: its SHA-256 is wrong", ErrDamaged)
+		return in.summary, fmt.Errorf("%w: SHA-256 mismatch", ErrDamaged)
 	}
 	return in.summary, nil
 }
@@ -126,7 +126,7 @@ func (r *reader) head() error {
 	}
 	r.summary.Revision = int64(rev)
 	if r.summary.Revision < 0 {
-		return fmt.Errorf("%w: it is of revision %d", ErrDamaged, rev)
+		return fmt.Errorf("%w: invalid revision %d", ErrDamaged, rev)
 	}
 	if r.to.Revision != nil {
 		return r.to.Revision(r.summary.Revision)
@@ -152,14 +152,14 @@ func (r *reader) record() (end bool, err error) {
 	switch letter {
 	case letterEnd:
 		if len(body) != crc32.Size || binary.BigEndian.Uint32(body) != sum {
-			return false, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
+			return false, fmt.Errorf("%w: checksum mismatch", ErrDamaged)
 		}
 		r.summary.Hash = sum
 		return true, nil
 	case letterBump:
 		bump, n := binary.Uvarint(body)
 		if r.summary.Bump = int64(bump); n != len(body) || r.summary.Bump <= 0 {
-			return false, fmt.Errorf("%w: revisions are to go on by %d", ErrDamaged, bump)
+			return false, fmt.Errorf("%w: invalid revision bump %d", ErrDamaged, bump)
 		}
 		return false, nil
 	case letterLease:
@@ -178,7 +178,7 @@ func (r *reader) record() (end bool, err error) {
 		return false, hand(body, &mvccpb.KeyValue{}, r.to.Key)
 	case 0:
 		// So the padding begins, which stands behind the end.
-		return false, fmt.Errorf("%w: there are zeros in the place of a record", ErrDamaged)
+		return false, fmt.Errorf("%w: found zeros instead of a record", ErrDamaged)
 	}
 	return false, nil
 }
@@ -197,7 +197,7 @@ func hand[Message proto.Message](body []byte, m Message, to func(Message) error)
 // body reads so many bytes, which are good until the next call.
 func (r *reader) body(size uint64) ([]byte, error) {
 	if size > uint64(max(r.left, 0)) {
-		return nil, fmt.Errorf("%w: its records end in the middle of one", ErrCut)
+		return nil, fmt.Errorf("%w: the last record is incomplete", ErrCut)
 	}
 	if uint64(cap(r.buf)) < size {
 		r.buf = make([]byte, size)

@@ -38,7 +38,7 @@ func runRecover(ctx context.Context, paths []string, output string, s Streams) (
 		return fmt.Errorf("no --output; %w", errUsage)
 	}
 	if _, err := os.Lstat(output); err == nil {
-		return fmt.Errorf("%s is there already: name another file as --output", output)
+		return fmt.Errorf("%s already exists; choose another --output", output)
 	}
 	work, err := os.MkdirTemp(filepath.Dir(output), filepath.Base(output)+".work-")
 	if err != nil {
@@ -107,25 +107,25 @@ func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error
 	}
 	say("")
 	if complete {
-		say("A majority of the replicas of each shard was seen: nothing that was acknowledged is missing.")
+		say("Found a majority of every shard's replicas: no acknowledged write is missing.")
 	} else {
-		say("Of some shards no majority of the replicas was seen: writes may be missing that were acknowledged and that only the lost")
-		say("nodes had, and users and roles too. What is missing may differ from shard to shard: the newer of two writes may be there without the older.")
+		say("Some shards lack a majority of their replicas: acknowledged writes may be missing, including changes to users")
+		say("and roles. Each shard may have lost different writes, so a later write may be present without an earlier one.")
 	}
-	say("Writes whose outcome nobody was told may have taken effect.")
+	say("Writes that were in flight may have taken effect.")
 	if n := found.Settled.Finished; n > 0 {
-		say("%d changes of transactions over several shards were finished: they had been committed.", n)
+		say("Applied %d pending changes of committed cross-shard transactions.", n)
 	}
 	if n := found.Settled.Dropped; n > 0 {
-		say("%d transactions over several shards were dropped: they had not been committed.", n)
+		say("Dropped %d uncommitted cross-shard transactions.", n)
 	}
 	for _, t := range found.Settled.Torn {
-		say("TORN: of the transaction of revision %d the changes on shard %d are lost, those on others are there.", t.Rev, t.ShardID)
+		say("TORN: the transaction at revision %d lost its changes on shard %d; its changes on other shards are present.", t.Rev, t.ShardID)
 	}
 	if n := found.Leases.Lost; n > 0 {
-		say("%d leases have keys, and their grants are lost: their time to live is now %d s.", n, recovery.LostTTL)
+		say("%d leases have attached keys but no grant record; their TTL is now %d s.", n, recovery.LostTTL)
 	}
-	say("%s is a backup of revision %d. latchkey snapshot restore makes a new cluster of it, whose revisions begin %d higher.",
+	say("%s is a backup of revision %d. Run latchkey snapshot restore to create a new cluster from it; revisions will be at least %d higher.",
 		output, found.Revision, int64(recovery.Bump))
 	return p.err
 }

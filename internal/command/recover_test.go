@@ -27,8 +27,8 @@ func TestRecoverArguments(t *testing.T) {
 		{"no directory", []string{"--output", output}, 2, "no data directory; see --help"},
 		{"no output", []string{dir}, 2, "no --output; see --help"},
 		{"unknown flag", []string{dir, "--no"}, 2, "see --help"},
-		{"output is there", []string{dir, "--output", there}, 1, "name another file"},
-		{"nothing there", []string{dir, "--output", output}, 1, "latchkey recover: data directory holds nothing of a cluster: there is no node.json in .*; or name it no more"},
+		{"output is there", []string{dir, "--output", there}, 1, "choose another --output"},
+		{"nothing there", []string{dir, "--output", output}, 1, "latchkey recover: data directory contains no cluster data: there is no node.json in .*; or omit this directory"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var out, errs strings.Builder

@@ -52,7 +52,7 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 // restore makes a node's data directory from the backup in a file.
 func (f *restoreFlags) restore(path string, s Streams) (err error) {
 	if f.Bump < 0 || f.Bump > maxBump {
-		return fmt.Errorf("--%s is below 0 or above %d; %w", bumpFlag, int64(maxBump), errUsage)
+		return fmt.Errorf("--%s must be between 0 and %d; %w", bumpFlag, int64(maxBump), errUsage)
 	}
 	var args []string
 	f.set.Visit(func(set *pflag.Flag) {
@@ -75,7 +75,7 @@ func (f *restoreFlags) restore(path string, s Streams) (err error) {
 	if err := node.Restore(c, vfs.Default, from.Save, f.Restore); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(s.Out, "%s holds node %s of a new cluster with the backup of revision %d\n", c.DataDir, c.Name, from.Summary().Revision)
+	_, err = fmt.Fprintf(s.Out, "%s now holds node %s of a new cluster, restored from revision %d\n", c.DataDir, c.Name, from.Summary().Revision)
 	return err
 }
 
@@ -91,7 +91,7 @@ func (f *restoreFlags) bump(least int64) error {
 	case !given[bumpFlag]:
 		f.Bump = least
 	case f.Bump < least:
-		return fmt.Errorf("the backup was recovered and may lack writes: --%s must be %d at least, or left out; %w", bumpFlag, least, errUsage)
+		return fmt.Errorf("the backup was recovered and may lack writes: --%s must be at least %d, or omitted; %w", bumpFlag, least, errUsage)
 	}
 	if given[compactedFlag] && !f.MarkCompacted {
 		return fmt.Errorf("the backup was recovered and may lack writes: --%s can't be false; %w", compactedFlag, errUsage)

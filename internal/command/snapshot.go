@@ -63,7 +63,7 @@ func (p *printer) summaryOf(b backup.Summary) {
 	p.columns("HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION", "LEASES", "USERS", "ROLES")
 	p.row(fmt.Sprintf("%x", b.Hash), b.Revision, b.Keys, bytesOf(b.Size), b.Version, b.Leases, b.Users, b.Roles)
 	if b.Bump > 0 {
-		p.row(fmt.Sprintf("recovered from data directories: a restore bumps the revision by %d at least, and marks what is below as compacted", b.Bump))
+		p.row(fmt.Sprintf("recovered from data directories: a restore bumps the revision by at least %d and marks earlier revisions as compacted", b.Bump))
 	}
 }
 

@@ -57,4 +57,4 @@ func (a Age) Compare(b Age) int {
 		cmp.Compare(a.First.Boot, b.First.Boot), cmp.Compare(a.First.Counter, b.First.Counter))
 }
 
-var errMalformed = errors.New("malformed message of a transaction")
+var errMalformed = errors.New("malformed transaction message")

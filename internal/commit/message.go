@@ -263,7 +263,7 @@ type reader struct {
 
 func (r *reader) end() error {
 	if r.err == nil && len(r.rest) > 0 {
-		return fmt.Errorf("%d bytes behind a message of a transaction: %w", len(r.rest), keys.ErrNewer)
+		return fmt.Errorf("%d trailing bytes in a transaction message: %w", len(r.rest), keys.ErrNewer)
 	}
 	return r.err
 }
@@ -280,7 +280,7 @@ func (r *reader) form() {
 	case len(r.rest) == 0:
 		r.fail()
 	case r.rest[0] != messageForm:
-		r.err, r.rest = fmt.Errorf("message of a transaction of form %d: %w", r.rest[0], keys.ErrNewer), nil
+		r.err, r.rest = fmt.Errorf("transaction message has format %d: %w", r.rest[0], keys.ErrNewer), nil
 	default:
 		r.rest = r.rest[1:]
 	}

@@ -90,7 +90,7 @@ func TestEveryFlagOfEtcdIsJudged(t *testing.T) {
 		for _, s := range starts {
 			_, err := Parse(s.args, s.environ)
 			var usage *UsageError
-			if stops := errors.As(err, &usage) && strings.Contains(err.Error(), "can't be done"); stops != row.stops || !stops && err != nil {
+			if stops := errors.As(err, &usage) && strings.Contains(err.Error(), "is not supported"); stops != row.stops || !stops && err != nil {
 				t.Errorf("%q, %q: %v, want a refusal: %t", s.args, s.environ, err, row.stops)
 			}
 		}

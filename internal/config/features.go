@@ -57,7 +57,7 @@ func (c *Config) finishFeatures() error {
 	}
 	for name := range gates {
 		if _, known := features[name]; !known && name != allAlpha && name != allBeta {
-			return fmt.Errorf("invalid value %q for --feature-gates: there is no feature %q", c.featureGates, name)
+			return fmt.Errorf("invalid value %q for --feature-gates: unknown feature %q", c.featureGates, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(features)) {
@@ -75,7 +75,7 @@ func (c *Config) finishFeatures() error {
 			*f.on = on
 		case on != f.normal:
 			c.Warnings = append(c.Warnings, Warning{
-				Setting: "--feature-gates", Text: "has no effect: " + name + " is either built in here or not",
+				Setting: "--feature-gates", Text: "has no effect: " + name + " is not configurable in Latchkey",
 			})
 		}
 	}

@@ -110,7 +110,7 @@ func (c *Config) checkListens() error {
 		for _, u := range l.urls {
 			at := u.Host + u.Path
 			if other, ok := taken[at]; ok && other != l.flag && u.Port() != anyPort {
-				return fmt.Errorf("%s and %s both have %s", other, l.flag, u.String())
+				return fmt.Errorf("%s and %s both contain %s", other, l.flag, u.String())
 			}
 			taken[at] = l.flag
 		}
@@ -129,7 +129,7 @@ func hasHost(u url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" 
 func checkListen(u url.URL) error {
 	if !hasHost(u) {
 		if u.Host+u.Path == "" {
-			return errors.New("the path of the socket is missing")
+			return errors.New("the socket path is missing")
 		}
 		return nil
 	}
@@ -224,20 +224,20 @@ func (c *Config) adviseLimits() {
 		c.BcryptCost = defaultBcryptCost
 		c.Warnings = append(c.Warnings, Warning{
 			Setting: "--bcrypt-cost",
-			Text: fmt.Sprintf("the cost must be from %d to %d; passwords are hashed at %d",
+			Text: fmt.Sprintf("the cost must be from %d to %d; using %d",
 				minBcryptCost, maxBcryptCost, defaultBcryptCost),
 		})
 	}
 	if c.MaxRequestBytes > largeRequestBytes {
 		c.Warnings = append(c.Warnings, Warning{
 			Setting: "--max-request-bytes",
-			Text:    fmt.Sprintf("requests above %d bytes hold up all others", largeRequestBytes),
+			Text:    fmt.Sprintf("requests larger than %d bytes delay all other requests", largeRequestBytes),
 		})
 	}
 	if c.QuotaBytes > largeQuotaBytes {
 		c.Warnings = append(c.Warnings, Warning{
 			Setting: "--quota-backend-bytes",
-			Text:    fmt.Sprintf("more than %d bytes make snapshots and restarts slow", int64(largeQuotaBytes)),
+			Text:    fmt.Sprintf("a store larger than %d bytes makes snapshots and restarts slow", int64(largeQuotaBytes)),
 		})
 	}
 }

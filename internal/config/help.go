@@ -18,17 +18,15 @@ const helpIntro = `Usage:
   latchkey version      print the version, as --version does
   latchkey help         print this help, as --help does
 
-Each flag can also be set in the environment, as LATCHKEY_DATA_DIR or
-ETCD_DATA_DIR for --data-dir. A flag comes before the environment, and
-LATCHKEY_ before ETCD_.
+Every flag can also be set in the environment: --data-dir as LATCHKEY_DATA_DIR
+or ETCD_DATA_DIR. Flags take precedence, then LATCHKEY_, then ETCD_.
 `
 
-const helpIdle = `Accepted from etcd's command lines, without effect, and with a warning
-where a value asks for something:
+const helpIdle = `These etcd flags are accepted but have no effect. A non-default value logs a
+warning:
 `
 
-const helpAbsent = `Known from etcd, but what they ask for can't be done, so that a node does not
-start with them:
+const helpAbsent = `These etcd flags are not supported. Setting one prevents startup:
 `
 
 // WriteHelp writes the help text, in the table's groups.

@@ -32,10 +32,10 @@ func TestHints(t *testing.T) {
 	for _, w := range c.Warnings {
 		told = append(told, w.Setting+": "+w.Text)
 	}
-	want := `LATCHKEY_VERSION: no setting has this name
-ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK: no setting has this name; did you mean ETCD_FEATURE_GATES=InitialCorruptCheck=true?
-ETCD_INITIAL_CLUSTR: no setting has this name; did you mean ETCD_INITIAL_CLUSTER?
-ETCD_UNHEARD_OF: no setting has this name`
+	want := `LATCHKEY_VERSION: unknown environment variable
+ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK: unknown environment variable; did you mean ETCD_FEATURE_GATES=InitialCorruptCheck=true?
+ETCD_INITIAL_CLUSTR: unknown environment variable; did you mean ETCD_INITIAL_CLUSTER?
+ETCD_UNHEARD_OF: unknown environment variable`
 	if got := strings.Join(told, "\n"); got != want {
 		t.Errorf("warnings\n%s\nwant\n%s", got, want)
 	}
@@ -44,9 +44,9 @@ ETCD_UNHEARD_OF: no setting has this name`
 	for _, w := range c.Warnings {
 		told = append(told, w.Setting+": "+w.Text)
 	}
-	want = `initial-clustr: no setting has this key; did you mean initial-cluster?
-peer-transport-security.cert-fiel: no setting has this key; did you mean peer-transport-security.cert-file?
-unheard-of: no setting has this key`
+	want = `initial-clustr: unknown configuration key; did you mean initial-cluster?
+peer-transport-security.cert-fiel: unknown configuration key; did you mean peer-transport-security.cert-file?
+unheard-of: unknown configuration key`
 	if got := strings.Join(told, "\n"); got != want {
 		t.Errorf("warnings\n%s\nwant\n%s", got, want)
 	}

@@ -48,24 +48,24 @@ type group struct {
 
 // Reasons of settings that do nothing.
 const (
-	idleBackend   = "the store of etcd that it tunes is not used here"
-	idleLog       = "the Raft log lies in the data directory and is trimmed without it"
-	idleDials     = "the gateway needs no certificate to call its own server"
-	idleDiscovery = "it is about discovery, by which this version finds no nodes"
-	idleTracing   = "this version sends no traces"
-	idleLearners  = "a cluster has one learner at a time"
-	idleDeadPeers = "connections between nodes are given up by --election-timeout"
+	idleBackend   = "Latchkey does not use etcd's storage backend"
+	idleLog       = "the Raft log is stored in the data directory and compacted automatically"
+	idleDials     = "the HTTP gateway runs in process and needs no client certificate"
+	idleDiscovery = "discovery is not supported"
+	idleTracing   = "distributed tracing is not supported"
+	idleLearners  = "a cluster allows one learner at a time"
+	idleDeadPeers = "peer connection timeouts are derived from --election-timeout"
 	idleSlow      = "slow requests are not logged"
-	idleAlways    = "it is always so here"
-	idleRotation  = "log files are left to the tools of the system"
-	idleGone      = "it is obsolete and has long been ignored by etcd"
-	idleProxy     = "it is about etcd's old proxy"
+	idleAlways    = "it is always enabled"
+	idleRotation  = "log rotation is not built in; use journald or logrotate"
+	idleGone      = "it is obsolete and etcd ignores it too"
+	idleProxy     = "etcd's v2 proxy is not supported"
 )
 
 // Reasons of settings that stop the start.
 const (
-	absentDiscovery = "this version finds no nodes by discovery, and nodes that each start alone would be clusters of their own; name all of them in --initial-cluster"
-	absentProxy     = "this program is no proxy; clients reach any node by themselves"
+	absentDiscovery = "list all nodes in --initial-cluster"
+	absentProxy     = "Latchkey has no proxy mode; connect clients to any node directly"
 	absentForce     = "this version can't make a cluster out of one of its nodes; start a majority of the nodes with their data directories"
 	absentNoFsync   = "what is acknowledged is always synced here, and that can't be switched off; leave the setting out"
 )
@@ -109,7 +109,7 @@ func (c *Config) groups() []group {
 
 func (c *Config) generalOptions() []option {
 	return []option{
-		{name: "config-file", value: text(&c.configFile), key: noKey, help: "YAML file with the settings, under etcd's keys; flags and environment are then ignored"},
+		{name: "config-file", value: text(&c.configFile), key: noKey, help: "YAML configuration file with etcd's keys; if set, other flags and environment variables are ignored"},
 		{name: "version", value: toggle(&c.showVersion), key: noKey, flagOnly: true, help: "Print the version and exit"},
 		{name: "help", value: toggle(&c.showHelp), key: noKey, flagOnly: true, help: "Print this help and exit"},
 	}
@@ -118,13 +118,13 @@ func (c *Config) generalOptions() []option {
 func (c *Config) memberOptions() []option {
 	return []option{
 		{name: "name", value: text(&c.Name), help: "Name of this node, unique in the cluster"},
-		{name: "data-dir", value: text(&c.DataDir), help: "Directory that the node keeps everything in (default: <name>.latchkey)"},
-		{name: "listen-client-urls", value: urls(&c.ListenClientURLs), help: "URLs to serve clients on, gRPC and HTTP; gRPC alone where --listen-client-http-urls is given"},
-		{name: "listen-client-http-urls", value: urls(&c.ListenHTTPURLs), help: "URLs to serve clients on by HTTP, without gRPC"},
-		{name: "listen-peer-urls", value: urls(&c.ListenPeerURLs), help: "URLs to serve other nodes on"},
-		{name: "heartbeat-interval", value: milliseconds(&c.HeartbeatInterval), help: "Milliseconds between two heartbeats of a leader"},
-		{name: "election-timeout", value: milliseconds(&c.ElectionTimeout), help: "Milliseconds without heartbeats after which an election begins; at least five heartbeat intervals, at most 50000"},
-		{name: "log-shards", value: number(&c.LogShards, 0, 256), help: "workers that write the Raft log; fixed at the first start (0: by the number of cores)"},
+		{name: "data-dir", value: text(&c.DataDir), help: "Directory for the node's Raft log and state (default: <name>.latchkey)"},
+		{name: "listen-client-urls", value: urls(&c.ListenClientURLs), help: "URLs to listen on for gRPC and HTTP clients; gRPC only if --listen-client-http-urls is set"},
+		{name: "listen-client-http-urls", value: urls(&c.ListenHTTPURLs), help: "URLs to listen on for HTTP clients only"},
+		{name: "listen-peer-urls", value: urls(&c.ListenPeerURLs), help: "URLs to listen on for peer traffic"},
+		{name: "heartbeat-interval", value: milliseconds(&c.HeartbeatInterval), help: "Raft heartbeat interval in milliseconds"},
+		{name: "election-timeout", value: milliseconds(&c.ElectionTimeout), help: "Raft election timeout in milliseconds; at least five heartbeat intervals, at most 50000"},
+		{name: "log-shards", value: number(&c.LogShards, 0, 256), help: "Number of Raft log writers; fixed at the first start (0: based on the number of cores)"},
 		{name: "socket-reuse-port", value: toggle(&c.ReusePort), key: "socket-options.reuse-port", help: "Set SO_REUSEPORT on listeners"},
 		{name: "socket-reuse-address", value: toggle(&c.ReuseAddress), key: "socket-options.reuse-address", help: "Set SO_REUSEADDR on listeners"},
 		{name: "wal-dir", value: unreadText(""), idle: idleLog},
@@ -132,33 +132,33 @@ func (c *Config) memberOptions() []option {
 		{name: "snapshot-catchup-entries", value: number(&c.SnapshotCatchUpEntries, 0, math.MaxUint64), help: "Number of entries that a log compaction keeps for slow followers"},
 		{name: "max-snapshots", value: unreadNumber[uint](5, math.MaxUint), idle: idleLog},
 		{name: "max-wals", value: unreadNumber[uint](5, math.MaxUint), idle: idleLog},
-		{name: "initial-election-tick-advance", value: unreadToggle(true), idle: "a node's first election is not put forward here"},
+		{name: "initial-election-tick-advance", value: unreadToggle(true), idle: "Latchkey does not advance election ticks at startup"},
 		{name: "enable-grpc-gateway", value: toggle(&c.EnableGateway), help: "Serve the JSON APIs under /v3 and /api/v1"},
 	}
 }
 
 func (c *Config) limitOptions() []option {
 	return []option{
-		{name: "quota-backend-bytes", value: number(&c.QuotaBytes, math.MinInt64, math.MaxInt64), help: "Bytes of retained versions beyond which writes are refused (0: 2 GiB, negative: no bound)"},
-		{name: "max-txn-ops", value: number(&c.MaxTxnOps, 1, math.MaxInt32), help: "Most operations in a transaction"},
-		{name: "max-request-bytes", value: number(&c.MaxRequestBytes, 1, maxRequestBytes), help: "Most bytes in a request"},
-		{name: "max-concurrent-streams", value: number(&c.MaxConcurrentStreams, 0, math.MaxUint32), help: "Most calls of one connection at a time"},
-		{name: "grpc-keepalive-min-time", value: duration(&c.PingMinTime), help: "Shortest time between two pings of a client; one that pings more often is disconnected"},
-		{name: "grpc-keepalive-interval", value: duration(&c.PingInterval), help: "Silence after which the server pings a client"},
-		{name: "grpc-keepalive-timeout", value: duration(&c.PingTimeout), help: "Wait for the answer to such a ping before the connection is closed"},
-		{name: "watch-progress-notify-interval", value: duration(&c.ProgressInterval), help: "Time between the progress notices of an idle watch (0s: 10 minutes)"},
+		{name: "quota-backend-bytes", value: number(&c.QuotaBytes, math.MinInt64, math.MaxInt64), help: "Logical size of all retained versions above which writes are rejected (0: 2 GiB, negative: unlimited)"},
+		{name: "max-txn-ops", value: number(&c.MaxTxnOps, 1, math.MaxInt32), help: "Maximum number of operations in a transaction"},
+		{name: "max-request-bytes", value: number(&c.MaxRequestBytes, 1, maxRequestBytes), help: "Maximum request size in bytes"},
+		{name: "max-concurrent-streams", value: number(&c.MaxConcurrentStreams, 0, math.MaxUint32), help: "Maximum number of concurrent streams per client connection"},
+		{name: "grpc-keepalive-min-time", value: duration(&c.PingMinTime), help: "Minimum interval between client pings; a client that pings more often is disconnected"},
+		{name: "grpc-keepalive-interval", value: duration(&c.PingInterval), help: "Idle time after which the server pings a client"},
+		{name: "grpc-keepalive-timeout", value: duration(&c.PingTimeout), help: "Time to wait for a ping response before closing the connection"},
+		{name: "watch-progress-notify-interval", value: duration(&c.ProgressInterval), help: "Interval between progress notifications on an idle watch (0s: 10 minutes)"},
 	}
 }
 
 func (c *Config) clusterOptions() []option {
 	return []option{
-		{name: "advertise-client-urls", value: urls(&c.AdvertiseClientURLs), help: "Client URLs of this node that members lists show; required with --listen-client-urls"},
-		{name: "initial-advertise-peer-urls", value: urls(&c.AdvertisePeerURLs), help: "Peer URLs of this node that other nodes dial"},
-		{name: "initial-cluster", value: text(&c.initialCluster), help: "Nodes of a new cluster, name=peer-URL,...; the same on all of them, and ignored once there is one (default: this node alone)"},
-		{name: "initial-cluster-state", value: choice(&c.ClusterState, NewCluster, ExistingCluster), help: "Whether a node without data makes a new cluster; with existing it becomes a member of the cluster that the others of --initial-cluster have, which a member was added to for it"},
-		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Text that sets clusters of the same names and URLs apart"},
-		{name: "initial-splits", value: text(&c.initialSplits), help: "Keys at which a new cluster divides its keyspace among shards, separated by commas, with \\xNN for any byte; fixed at the first start"},
-		{name: "strict-reconfig-check", value: toggle(&c.StrictReconfigCheck), help: "Refuse a change of the members that too few started and reachable members would be left for"},
+		{name: "advertise-client-urls", value: urls(&c.AdvertiseClientURLs), help: "Client URLs to publish in the member list; required with --listen-client-urls"},
+		{name: "initial-advertise-peer-urls", value: urls(&c.AdvertisePeerURLs), help: "Peer URLs at which other nodes reach this node"},
+		{name: "initial-cluster", value: text(&c.initialCluster), help: "Initial members as name=peer-URL,...; must be the same on every node and is ignored after the first start (default: this node only)"},
+		{name: "initial-cluster-state", value: choice(&c.ClusterState, NewCluster, ExistingCluster), help: "Whether a node without data creates a cluster (new) or joins one after etcdctl member add (existing)"},
+		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},
+		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); fixed at the first start"},
+		{name: "strict-reconfig-check", value: toggle(&c.StrictReconfigCheck), help: "Reject membership changes that would leave fewer than a quorum of members started and reachable"},
 		{name: "pre-vote", value: unreadToggle(true), idle: idleAlways},
 		{name: "max-learners", value: unreadNumber(1, math.MaxInt), idle: idleLearners},
 		{name: "discovery-config", fileOnly: true, value: unreadText(""), absent: absentDiscovery, asks: asksDiscovery},
@@ -183,8 +183,8 @@ func (c *Config) clusterOptions() []option {
 
 func (c *Config) compactionOptions() []option {
 	return []option{
-		{name: "auto-compaction-mode", value: choice(&c.CompactionMode, PeriodicCompaction, RevisionCompaction), help: "What automatic compaction keeps: versions of a period, or a number of revisions"},
-		{name: "auto-compaction-retention", value: text(&c.compactionRetention), help: "How much it keeps: hours or a duration such as 30m, or revisions (0: no automatic compaction)"},
+		{name: "auto-compaction-mode", value: choice(&c.CompactionMode, PeriodicCompaction, RevisionCompaction), help: "Unit of --auto-compaction-retention: periodic (time) or revision (number of revisions)"},
+		{name: "auto-compaction-retention", value: text(&c.compactionRetention), help: "History to retain: hours or a duration such as 30m, or a number of revisions (0: no automatic compaction)"},
 		{name: "compaction-batch-limit", value: unreadNumber(0, math.MaxInt), idle: idleBackend},
 		{name: "compaction-sleep-interval", value: unreadDuration(0), idle: idleBackend},
 	}
@@ -195,20 +195,20 @@ func (c *Config) securityOptions() []option {
 	return append(append(c.tlsOptions(), c.peerTLSOptions()...), []option{
 		{name: "client-cert-file", value: unreadText(""), key: client + "client-cert-file", idle: idleDials},
 		{name: "client-key-file", value: unreadText(""), key: client + "client-key-file", idle: idleDials},
-		{name: "skip-client-san-verification", fileOnly: true, value: unreadToggle(false), key: client + "skip-client-san-verification", idle: "names in certificates are compared with no address here"},
-		{name: "cors", value: origins(&c.CORS), help: "Origins whose pages may use the JSON API, URLs separated by commas (* or an empty list: all)"},
-		{name: "host-whitelist", value: words(&c.HostWhitelist), help: "Hosts that HTTP requests without TLS may ask for, separated by commas (* or none: all)"},
-		{name: "auth-token", value: text(&c.AuthToken), help: "Tokens of users: simple, or jwt,sign-method=<RS256, ES256, HS256...>,pub-key=<file>,priv-key=<file>,ttl=<duration>"},
-		{name: "auth-token-ttl", value: seconds(&c.AuthTokenTTL), help: "Seconds that a simple token lasts since its last use (0: 300)"},
-		{name: "bcrypt-cost", value: number(&c.BcryptCost, 0, math.MaxInt), help: "Cost of hashing a password, from 4 to 31"},
+		{name: "skip-client-san-verification", fileOnly: true, value: unreadToggle(false), key: client + "skip-client-san-verification", idle: "client certificates are never checked against the client's address"},
+		{name: "cors", value: origins(&c.CORS), help: "Comma-separated origins whose web pages may use the JSON APIs (default: same origin only; * or an explicit empty list: all)"},
+		{name: "host-whitelist", value: words(&c.HostWhitelist), help: "Comma-separated Host header values accepted on HTTP requests without TLS (* or empty: all)"},
+		{name: "auth-token", value: text(&c.AuthToken), help: "Auth token type: simple, or jwt,sign-method=<RS256, ES256, HS256...>,pub-key=<file>,priv-key=<file>,ttl=<duration>"},
+		{name: "auth-token-ttl", value: seconds(&c.AuthTokenTTL), help: "Lifetime of a simple token in seconds, counted from its last use (0: 300)"},
+		{name: "bcrypt-cost", value: number(&c.BcryptCost, 0, math.MaxInt), help: "Cost factor for bcrypt password hashes, from 4 to 31"},
 	}...)
 }
 
 func (c *Config) monitoringOptions() []option {
 	return []option{
-		{name: "enable-pprof", value: toggle(&c.EnablePprof), help: "Serve profiles under /debug/pprof/ of the client URLs"},
-		{name: "metrics", value: choice(&c.Metrics, BasicMetrics, ExtensiveMetrics), help: "Detail of the metrics; extensive adds histograms of calls"},
-		{name: "listen-metrics-urls", value: urls(&c.ListenMetricsURLs), help: "URLs to serve metrics and health checks on, beside those of HTTP"},
+		{name: "enable-pprof", value: toggle(&c.EnablePprof), help: "Serve runtime profiles at /debug/pprof/ on the client URLs"},
+		{name: "metrics", value: choice(&c.Metrics, BasicMetrics, ExtensiveMetrics), help: "Metrics detail: basic, or extensive to add gRPC latency histograms"},
+		{name: "listen-metrics-urls", value: urls(&c.ListenMetricsURLs), help: "Additional URLs that serve only metrics and health checks"},
 		{name: "warning-unary-request-duration", value: unreadDuration(300 * time.Millisecond), idle: idleSlow},
 		{name: "warning-apply-duration", value: unreadDuration(100 * time.Millisecond), idle: idleSlow},
 		{name: "enable-distributed-tracing", value: unreadToggle(false), idle: idleTracing},
@@ -221,18 +221,19 @@ func (c *Config) monitoringOptions() []option {
 
 func (c *Config) corruptionOptions() []option {
 	return []option{
-		{name: "corrupt-check-time", value: duration(&c.CorruptCheckTime), help: "Time between two comparisons of the nodes' data (0s: never)"},
-		{name: "compact-hash-check-time", value: duration(&c.CompactHashCheckTime), help: "Shortest time between two comparisons after compactions, with the feature CompactHashCheck"},
-		{name: "feature-gates", value: gates(&c.featureGates), help: "Features to switch, name=true,...: CompactHashCheck compares the nodes' data after compactions, InitialCorruptCheck a node's with the others' before it serves"},
+		{name: "corrupt-check-time", value: duration(&c.CorruptCheckTime), help: "Interval between corruption checks, which compare the nodes' data (0s: disabled)"},
+		{name: "compact-hash-check-time", value: duration(&c.CompactHashCheckTime), help: "Minimum interval between the corruption checks of the CompactHashCheck feature"},
+		{name: "feature-gates", value: gates(&c.featureGates), help: "Feature gates as name=true|false,...: CompactHashCheck checks for corruption after compactions, InitialCorruptCheck " +
+			"checks at startup, WritesOverShards (on by default) allows cross-shard transactions"},
 	}
 }
 
 func (c *Config) loggingOptions() []option {
 	return []option{
-		{name: "log-level", value: level(&c.LogLevel), help: "Lowest level to log: debug, info, warn, error"},
-		{name: "log-format", value: choice(&c.LogFormat, JSONLog, ConsoleLog), help: "Form of a log line: json or console"},
-		{name: "log-outputs", value: list(&c.LogOutputs), help: "Where to log: stderr, stdout or files, separated by commas"},
-		{name: "logger", value: unreadChoice("zap"), idle: "there is one logger here"},
+		{name: "log-level", value: level(&c.LogLevel), help: "Minimum log level: debug, info, warn or error"},
+		{name: "log-format", value: choice(&c.LogFormat, JSONLog, ConsoleLog), help: "Log format: json or console"},
+		{name: "log-outputs", value: list(&c.LogOutputs), help: "Comma-separated log destinations: stderr, stdout or file paths"},
+		{name: "logger", value: unreadChoice("zap"), idle: "the logger is not configurable"},
 		{name: "enable-log-rotation", value: unreadToggle(false), idle: idleRotation},
 		{name: "log-rotation-config-json", value: unreadText(`{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}`), idle: idleRotation},
 	}
@@ -247,8 +248,8 @@ func tuningOptions() []option {
 		{name: "memory-mlock", value: unreadToggle(false), idle: idleBackend},
 		{name: "raft-read-timeout", value: unreadDuration(5 * time.Second), key: noKey, idle: idleDeadPeers},
 		{name: "raft-write-timeout", value: unreadDuration(5 * time.Second), key: noKey, idle: idleDeadPeers},
-		{name: "downgrade-check-time", value: unreadDuration(5 * time.Second), idle: "this version can't be downgraded to"},
-		{name: "v2-deprecation", value: unreadText("write-only-drop-data"), idle: "there is no v2 store here"},
+		{name: "downgrade-check-time", value: unreadDuration(5 * time.Second), idle: "downgrades are not supported"},
+		{name: "v2-deprecation", value: unreadText("write-only-drop-data"), idle: "the v2 API is not supported"},
 	}
 }
 
@@ -271,7 +272,7 @@ func obsoleteOptions() []option {
 		{name: "proxy-dial-timeout", value: unreadNumber(1000, math.MaxInt), idle: idleProxy},
 		{name: "proxy-write-timeout", value: unreadNumber(5000, math.MaxInt), idle: idleProxy},
 		{name: "proxy-read-timeout", value: unreadNumber(0, math.MaxInt), idle: idleProxy},
-		{name: "enable-v2", value: unreadToggle(false), idle: "there is no v2 store here"},
+		{name: "enable-v2", value: unreadToggle(false), idle: "the v2 API is not supported"},
 	}
 	for _, name := range []string{
 		"cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "config", "force",

@@ -116,7 +116,7 @@ func (p *parser) runFile(path string, env map[string]string) error {
 	if ignored {
 		p.strange = append(p.strange, Warning{
 			Setting: "--config-file",
-			Text:    "flags and environment variables are ignored beside a configuration file",
+			Text:    "flags and environment variables are ignored when a configuration file is used",
 		})
 	}
 	return p.finish()
@@ -209,7 +209,7 @@ func (p *parser) environment(env map[string]string) error {
 			}
 			o := p.envOption(name)
 			if o == nil {
-				p.strange = append(p.strange, Warning{Setting: name, Text: "no setting has this name" + p.variableHint(prefix, name)})
+				p.strange = append(p.strange, Warning{Setting: name, Text: "unknown environment variable" + p.variableHint(prefix, name)})
 				continue
 			}
 			if _, made := p.made[o.name]; made {
@@ -240,7 +240,7 @@ func (p *parser) finish() error {
 		switch {
 		case !made || o.help != "" || !o.demanding():
 		case o.absent != "":
-			return fmt.Errorf("%s can't be done: %s", setting, o.absent)
+			return fmt.Errorf("%s is not supported: %s", setting, o.absent)
 		default:
 			warnings = append(warnings, Warning{Setting: setting, Text: "has no effect: " + o.idle})
 		}

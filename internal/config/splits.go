@@ -35,7 +35,7 @@ func (c *Config) finishSplits() error {
 		}
 	}
 	if len(c.InitialSplits) > maxSplits {
-		return fmt.Errorf("--initial-splits has %d keys, %d at the most", len(c.InitialSplits), maxSplits)
+		return fmt.Errorf("--initial-splits has %d keys; the maximum is %d", len(c.InitialSplits), maxSplits)
 	}
 	return nil
 }
@@ -51,7 +51,7 @@ func unescape(word string) ([]byte, error) {
 		case strings.HasPrefix(word, `\x`) && len(word) >= 4:
 			b, err := strconv.ParseUint(word[2:4], 16, 8)
 			if err != nil {
-				return nil, fmt.Errorf("%q is no byte in hexadecimal", word[:4])
+				return nil, fmt.Errorf("%q is not a hexadecimal byte", word[:4])
 			}
 			key, word = append(key, byte(b)), word[4:]
 		default:

@@ -150,7 +150,7 @@ func made(t *testing.T, o *option, s string, want int) {
 		}
 		c, err := Parse(args, environ)
 		var usage *UsageError
-		if !errors.As(err, &usage) || err.Error() != setting+" can't be done: "+o.absent {
+		if !errors.As(err, &usage) || err.Error() != setting+" is not supported: "+o.absent {
 			t.Errorf("%q, %q: %v, %v, want a refusal of %s with its reason", args, environ, c, err, setting)
 		}
 	}

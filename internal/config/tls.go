@@ -46,18 +46,18 @@ func (c *Config) tlsOptions() []option {
 	t := &c.ClientTLS
 	const client = "client-transport-security."
 	return []option{
-		{name: "cert-file", value: text(&t.CertFile), key: client + "cert-file", help: "Certificate to serve clients with on https and unixs URLs, read again when it changes"},
-		{name: "key-file", value: text(&t.KeyFile), key: client + "key-file", help: "Key of that certificate"},
-		{name: "trusted-ca-file", value: text(&t.TrustedCAFile), key: client + "trusted-ca-file", help: "Authorities of clients' certificates; clients must then show one"},
-		{name: "client-cert-auth", value: toggle(&t.ClientCertAuth), key: client + "client-cert-auth", help: "Demand a certificate of clients, and take its common name for a user where the client has no token"},
-		{name: "client-crl-file", value: text(&t.CRLFile), key: noKey, help: "List of revoked certificates of clients, in DER, read for each connection"},
-		{name: "client-cert-allowed-hostname", value: words(&t.AllowedHostnames), key: client + "allowed-hostname", help: "Names of which a client's certificate must be for one, separated by commas"},
-		{name: "client-cert-allowed-cn", fileOnly: true, value: words(&t.AllowedCNs), key: client + "allowed-cn", help: "Common names of which a client's certificate must have one"},
-		{name: "auto-tls", value: toggle(&t.Auto), key: client + "auto-tls", help: "Make a certificate where none is given"},
-		{name: "self-signed-cert-validity", value: number(&t.SelfSignedYears, 1, math.MaxUint16), help: "Years that such a certificate is valid"},
-		{name: "cipher-suites", value: cipherSuites(&t.CipherSuites), help: "Cipher suites of TLS 1.2 by name, separated by commas (default: Go's choice)"},
-		{name: "tls-min-version", value: tlsVersion(&t.MinVersion), help: "Oldest version of TLS: TLS1.2 or TLS1.3"},
-		{name: "tls-max-version", value: tlsVersion(&t.MaxVersion), help: "Newest version of TLS: TLS1.2 or TLS1.3 (default: the newest there is)"},
+		{name: "cert-file", value: text(&t.CertFile), key: client + "cert-file", help: "Server certificate for https and unixs client URLs; reloaded when the file changes"},
+		{name: "key-file", value: text(&t.KeyFile), key: client + "key-file", help: "Private key for the preceding certificate"},
+		{name: "trusted-ca-file", value: text(&t.TrustedCAFile), key: client + "trusted-ca-file", help: "CA certificates for verifying clients; if set, clients must present a certificate"},
+		{name: "client-cert-auth", value: toggle(&t.ClientCertAuth), key: client + "client-cert-auth", help: "Require a client certificate, and use its common name as the user if the request has no auth token"},
+		{name: "client-crl-file", value: text(&t.CRLFile), key: noKey, help: "Certificate revocation list for clients, in DER format; read for each connection"},
+		{name: "client-cert-allowed-hostname", value: words(&t.AllowedHostnames), key: client + "allowed-hostname", help: "Comma-separated host names; a client certificate must be valid for one of them"},
+		{name: "client-cert-allowed-cn", fileOnly: true, value: words(&t.AllowedCNs), key: client + "allowed-cn", help: "Common names allowed in client certificates"},
+		{name: "auto-tls", value: toggle(&t.Auto), key: client + "auto-tls", help: "Generate a self-signed server certificate if none is given"},
+		{name: "self-signed-cert-validity", value: number(&t.SelfSignedYears, 1, math.MaxUint16), help: "Validity of self-signed certificates in years"},
+		{name: "cipher-suites", value: cipherSuites(&t.CipherSuites), help: "Comma-separated TLS 1.2 cipher suites (default: Go's defaults)"},
+		{name: "tls-min-version", value: tlsVersion(&t.MinVersion), help: "Minimum TLS version: TLS1.2 or TLS1.3"},
+		{name: "tls-max-version", value: tlsVersion(&t.MaxVersion), help: "Maximum TLS version: TLS1.2 or TLS1.3 (default: the latest supported)"},
 	}
 }
 
@@ -65,17 +65,17 @@ func (c *Config) peerTLSOptions() []option {
 	t := &c.PeerTLS
 	const peer = "peer-transport-security."
 	return []option{
-		{name: "peer-cert-file", value: text(&t.CertFile), key: peer + "cert-file", help: "Certificate to serve other nodes with on https and unixs URLs, and to show to them"},
-		{name: "peer-key-file", value: text(&t.KeyFile), key: peer + "key-file", help: "Key of that certificate"},
-		{name: "peer-client-cert-file", value: text(&t.ShownCertFile), key: peer + "client-cert-file", help: "Another certificate to show to other nodes"},
-		{name: "peer-client-key-file", value: text(&t.ShownKeyFile), key: peer + "client-key-file", help: "Key of that certificate"},
-		{name: "peer-client-cert-auth", value: toggle(&t.ClientCertAuth), key: peer + "client-cert-auth", help: "Demand a certificate of other nodes"},
-		{name: "peer-trusted-ca-file", value: text(&t.TrustedCAFile), key: peer + "trusted-ca-file", help: "Authorities of other nodes' certificates; they must then show one"},
-		{name: "peer-auto-tls", value: toggle(&t.Auto), key: peer + "auto-tls", help: "Make a certificate for other nodes where none is given, and check none of theirs"},
-		{name: "peer-cert-allowed-cn", value: words(&t.AllowedCNs), key: peer + "allowed-cn", help: "Common names of which another node's certificate must have one, separated by commas"},
-		{name: "peer-cert-allowed-hostname", value: words(&t.AllowedHostnames), key: peer + "allowed-hostname", help: "Names of which another node's certificate must be for one, separated by commas"},
-		{name: "peer-skip-client-san-verification", value: toggle(&t.AnyAddress), key: peer + "skip-client-san-verification", help: "Let in nodes from addresses that their certificates do not name"},
-		{name: "peer-crl-file", value: text(&t.CRLFile), key: noKey, help: "List of revoked certificates of other nodes, in DER, read for each connection"},
+		{name: "peer-cert-file", value: text(&t.CertFile), key: peer + "cert-file", help: "Certificate for incoming and outgoing peer connections on https and unixs URLs"},
+		{name: "peer-key-file", value: text(&t.KeyFile), key: peer + "key-file", help: "Private key for the preceding certificate"},
+		{name: "peer-client-cert-file", value: text(&t.ShownCertFile), key: peer + "client-cert-file", help: "Separate certificate for outgoing peer connections"},
+		{name: "peer-client-key-file", value: text(&t.ShownKeyFile), key: peer + "client-key-file", help: "Private key for the preceding certificate"},
+		{name: "peer-client-cert-auth", value: toggle(&t.ClientCertAuth), key: peer + "client-cert-auth", help: "Require peers to present a certificate"},
+		{name: "peer-trusted-ca-file", value: text(&t.TrustedCAFile), key: peer + "trusted-ca-file", help: "CA certificates for verifying peers; if set, peers must present a certificate"},
+		{name: "peer-auto-tls", value: toggle(&t.Auto), key: peer + "auto-tls", help: "Generate a self-signed peer certificate if none is given, and do not verify peers' certificates"},
+		{name: "peer-cert-allowed-cn", value: words(&t.AllowedCNs), key: peer + "allowed-cn", help: "Comma-separated common names allowed in peer certificates"},
+		{name: "peer-cert-allowed-hostname", value: words(&t.AllowedHostnames), key: peer + "allowed-hostname", help: "Comma-separated host names; a peer certificate must be valid for one of them"},
+		{name: "peer-skip-client-san-verification", value: toggle(&t.AnyAddress), key: peer + "skip-client-san-verification", help: "Accept peers whose address is not among their certificate's subject alternative names"},
+		{name: "peer-crl-file", value: text(&t.CRLFile), key: noKey, help: "Certificate revocation list for peers, in DER format; read for each connection"},
 	}
 }
 
@@ -86,7 +86,7 @@ func (c *Config) checkPeerTLS() error {
 	t.MinVersion, t.MaxVersion, t.CipherSuites = c.ClientTLS.MinVersion, c.ClientTLS.MaxVersion, c.ClientTLS.CipherSuites
 	t.SelfSignedYears = c.ClientTLS.SelfSignedYears
 	if len(t.AllowedCNs) > 0 && len(t.AllowedHostnames) > 0 {
-		return errors.New("--peer-cert-allowed-cn and --peer-cert-allowed-hostname exclude each other")
+		return errors.New("--peer-cert-allowed-cn and --peer-cert-allowed-hostname are mutually exclusive")
 	}
 	for _, u := range c.ListenPeerURLs {
 		switch {
@@ -108,12 +108,12 @@ func (c *Config) checkTLS(made map[string]string) error {
 	t := &c.ClientTLS
 	switch {
 	case len(t.AllowedCNs) > 0 && len(t.AllowedHostnames) > 0:
-		return errors.New("--client-cert-allowed-cn and --client-cert-allowed-hostname exclude each other")
+		return errors.New("--client-cert-allowed-cn and --client-cert-allowed-hostname are mutually exclusive")
 	case t.MaxVersion != 0 && t.MinVersion > t.MaxVersion:
 		return fmt.Errorf("--tls-min-version (%s) is greater than --tls-max-version (%s)",
 			versionText(t.MinVersion), versionText(t.MaxVersion))
 	case t.MinVersion == tls.VersionTLS13 && len(t.CipherSuites) > 0:
-		return errors.New("--cipher-suites cannot be set where --tls-min-version leaves nothing but TLS1.3")
+		return errors.New("--cipher-suites cannot be set if --tls-min-version is TLS1.3")
 	}
 	var plain []string
 	for _, l := range c.clientListens() {
@@ -137,13 +137,13 @@ func (c *Config) checkTLS(made map[string]string) error {
 		c.warn(made["client-cert-auth"], plainText, plain[0])
 	}
 	if t.Auto && t.CertFile != "" {
-		c.warn(made["auto-tls"], "has no effect beside %s", made["cert-file"])
+		c.warn(made["auto-tls"], "has no effect when %s is set", made["cert-file"])
 	}
 	return nil
 }
 
 // plainText warns of what is set for TLS where a URL has none.
-const plainText = "does not concern %s, which is served without TLS"
+const plainText = "does not apply to %s, which is served without TLS"
 
 func (c *Config) warn(setting, format string, args ...any) {
 	c.Warnings = append(c.Warnings, Warning{Setting: setting, Text: fmt.Sprintf(format, args...)})

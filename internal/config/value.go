@@ -91,7 +91,7 @@ func number[T integer](p *T, low, high T) value {
 	return &scalar[T]{p: p, parse: parse, format: func(n T) string { return fmt.Sprint(n) }, k: kindText}
 }
 
-var errInteger = errors.New("not an integer of the type")
+var errInteger = errors.New("not an integer in range")
 
 func parseInteger[T integer](s string) (T, error) {
 	if n, err := strconv.ParseInt(s, 0, 64); err == nil {
@@ -196,7 +196,7 @@ func listOf(p *[]string) *scalar[[]string] {
 		var words []string
 		for w := range strings.SplitSeq(s, ",") {
 			if w == "" {
-				return nil, errors.New("must be words separated by commas")
+				return nil, errors.New("must be a comma-separated list")
 			}
 			if !slices.Contains(words, w) {
 				words = append(words, w)

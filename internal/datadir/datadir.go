@@ -48,7 +48,8 @@ const (
 )
 
 // Lost says what to do about a node whose data can't be put back.
-const Lost = "or replace it: remove the member, add it again, and start it with an empty directory (etcdctl member remove, member add; see docs/operations.md)"
+const Lost = "or replace the node: remove the member, add it again, and start it with an empty " +
+	"directory (etcdctl member remove, member add; see docs/operations.md)"
 
 // etcdParts are what etcd keeps below a data directory: its state, and its log unless
 // that is kept elsewhere.
@@ -61,13 +62,13 @@ var (
 	// than the directory was made with.
 	ErrLogShards = errors.New("number of log shards changed")
 	// ErrTorn is returned when the parts of the directory don't belong together.
-	ErrTorn = errors.New("data directory is not whole")
+	ErrTorn = errors.New("data directory is incomplete")
 	// ErrEtcd is returned where a node would be made although etcd's data are there.
-	ErrEtcd = errors.New("data directory is etcd's")
+	ErrEtcd = errors.New("data directory belongs to etcd")
 	// ErrFormat is returned for a directory that this program can't read.
 	ErrFormat = errors.New("data directory has an unknown format")
 	// ErrNothing is returned by OpenStopped where there is no node that has been a member of a cluster.
-	ErrNothing = errors.New("data directory holds nothing of a cluster")
+	ErrNothing = errors.New("data directory contains no cluster data")
 )
 
 // Identity is what was decided at the first start.
@@ -153,7 +154,7 @@ func Open(c Config) (*Dir, error) {
 		return nil, err
 	}
 	if err := makeDurably(c.FS, c.Path); err != nil {
-		return nil, fmt.Errorf("make data directory: %w", err)
+		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	lock, err := c.FS.Lock(c.FS.PathJoin(c.Path, lockFile))
 	if err != nil {
@@ -175,9 +176,9 @@ func lockError(path string, err error) error {
 	)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && errors.As(err, &file), errors.Is(err, syscall.EROFS):
-		return fmt.Errorf("take data directory %s into use: %w; the user that the node runs as must be able to write there", path, err)
+		return fmt.Errorf("lock data directory %s: %w; the node's user needs write access to it", path, err)
 	case errors.As(err, &file), errors.As(err, &errno) && errno != syscall.EAGAIN && errno != syscall.EACCES:
-		return fmt.Errorf("take data directory %s into use: %w", path, err)
+		return fmt.Errorf("lock data directory %s: %w", path, err)
 	}
 	return fmt.Errorf("%w: %s (%w)", ErrInUse, path, err)
 }
@@ -198,12 +199,11 @@ func refuseEtcd(c Config) error {
 			path := c.FS.PathJoin(dir, part)
 			_, err := c.FS.Stat(path)
 			if err == nil {
-				return fmt.Errorf("%w: there is %s, which this program can't use, and no empty node is made in its place; "+
-					"start a new cluster with another --data-dir, from a snapshot of that etcd (latchkey snapshot restore) or, "+
-					"while both run, by etcdctl make-mirror (see docs/migration.md)", ErrEtcd, path)
+				return fmt.Errorf("%w: found %s, which Latchkey cannot read; create a cluster in another --data-dir from an etcd snapshot "+
+					"(latchkey snapshot restore), or copy the keys with etcdctl make-mirror (see docs/migration.md)", ErrEtcd, path)
 			}
 			if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
-				return fmt.Errorf("look for etcd's data: %w", err)
+				return fmt.Errorf("check for etcd data: %w", err)
 			}
 		}
 	}
@@ -368,10 +368,10 @@ func (d *Dir) check(c Config) error {
 		return fmt.Errorf("%w: %d, this version reads %d: start the version that made %s, and copy its keys to a new cluster of this one with etcdctl make-mirror",
 			ErrFormat, d.id.Format, Format, d.path)
 	case d.id.Format > d.id.format():
-		return fmt.Errorf("%w: %d, this version reads %d: a later version made %s, start that one", ErrFormat, d.id.Format, Format, d.path)
+		return fmt.Errorf("%w: %d, this version reads %d: %s was created by a later version; run that version", ErrFormat, d.id.Format, Format, d.path)
 	case !d.id.Whole: // nothing in it holds yet
 	case c.LogShards != 0 && c.LogShards != d.id.LogShards:
-		return fmt.Errorf("%w: %s was made with %d, %d asked for", ErrLogShards, d.path, d.id.LogShards, c.LogShards)
+		return fmt.Errorf("%w: %s was created with %d, but --log-shards is %d", ErrLogShards, d.path, d.id.LogShards, c.LogShards)
 	}
 	return nil
 }
@@ -398,7 +398,7 @@ func (d *Dir) begin(c Config) error {
 	// Before the identity says that they are there: a cut may leave either of two changes without
 	// the other.
 	if err := syncDir(d.fs, d.path); err != nil {
-		return fmt.Errorf("make the parts of %s: %w", d.path, err)
+		return fmt.Errorf("create subdirectories of %s: %w", d.path, err)
 	}
 	return nil
 }
@@ -421,7 +421,7 @@ func (d *Dir) checkMarkers() error {
 		b, err := d.readFile(d.fs.PathJoin(dir, markerFile))
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return fmt.Errorf("%w: %s is gone or empty; put it back, %s", ErrTorn, dir, Lost)
+			return fmt.Errorf("%w: %s is missing or empty; put it back, %s", ErrTorn, dir, Lost)
 		case err != nil:
 			return fmt.Errorf("read marker: %w", err)
 		case string(b) != d.id.Instance:

@@ -164,7 +164,7 @@ func (u unlockable) Lock(string) (io.Closer, error) { return nil, u.err }
 
 // Only another process that has the lock is called one.
 func TestLockThatIsNotHad(t *testing.T) {
-	const writable = "must be able to write there"
+	const writable = "needs write access"
 	for _, tc := range []struct {
 		err     error
 		inUse   bool

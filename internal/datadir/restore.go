@@ -39,7 +39,7 @@ type Restore struct {
 func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(sum []byte) Identity) (err error) {
 	there, err := fsys.List(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("look into data directory: %w", err)
+		return fmt.Errorf("read data directory: %w", err)
 	}
 	if len(there) > 0 {
 		return fmt.Errorf("%w: %s", ErrNotEmpty, path)
@@ -70,7 +70,7 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 func (d *Dir) makeBackup(save func(io.Writer) error) (sum []byte, err error) {
 	dir := d.fs.PathJoin(d.path, restoreDir)
 	if err := makeDurably(d.fs, dir); err != nil {
-		return nil, fmt.Errorf("make data directory: %w", err)
+		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	f, err := d.fs.Create(d.Backup(), vfs.WriteCategoryUnspecified)
 	if err != nil {

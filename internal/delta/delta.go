@@ -149,7 +149,7 @@ func scan(db pebble.Reader, prefix []byte, fn func(key, value []byte) error) err
 	return errors.Join(err, iter.Close())
 }
 
-var errCutShort = errors.New("a delta ends within a change")
+var errCutShort = errors.New("truncated change in a delta")
 
 // eachChange calls fn for each of the changes, oldest first. Key and value alias them.
 func eachChange(changes []byte, fn func(key, value []byte)) error {

@@ -60,7 +60,7 @@ func readContents(db *bbolt.DB) (contents, error) {
 		c.summary.Size = tx.Size()
 		meta := tx.Bucket(metaBucket)
 		if meta == nil || tx.Bucket(keyBucket) == nil {
-			return fmt.Errorf("%w: it is a database of bbolt, and has not the buckets of etcd's", backup.ErrForeign)
+			return fmt.Errorf("%w: it is a bbolt database without etcd's buckets", backup.ErrForeign)
 		}
 		// First: a newer version may have anything in its other records.
 		if err := c.version(meta.Get([]byte("storageVersion"))); err != nil {
@@ -108,11 +108,11 @@ func parseRevision(b []byte) (r revision, deleted bool, err error) {
 		b, deleted = b[:revisionBytes], true
 	}
 	if len(b) != revisionBytes || b[8] != '_' {
-		return r, false, damaged("%x is no revision", b)
+		return r, false, damaged("invalid revision %x", b)
 	}
 	r = revision{main: int64(binary.BigEndian.Uint64(b)), sub: int64(binary.BigEndian.Uint64(b[9:]))}
 	if r.main < 0 || r.main > maxRevision || r.sub < 0 {
-		return r, false, damaged("%x is no revision", b)
+		return r, false, damaged("invalid revision %x", b)
 	}
 	return r, deleted, nil
 }
@@ -147,7 +147,7 @@ func (c *contents) lease(k, v []byte) error {
 		return damaged("a lease: %v", err)
 	}
 	if l.ID == 0 || !bytes.Equal(k, binary.BigEndian.AppendUint64(nil, uint64(l.ID))) || l.TTL < 1 || l.TTL > maxTTL {
-		return damaged("lease %x with a time to live of %d s stands where %x does", l.ID, l.TTL, k)
+		return damaged("lease %x with TTL %d s is stored under key %x", l.ID, l.TTL, k)
 	}
 	c.leases[l.ID] = l.TTL
 	return nil
@@ -157,12 +157,12 @@ func (c *contents) setting(k, v []byte) error {
 	switch string(k) {
 	case "authEnabled":
 		if len(v) != 1 || v[0] > 1 {
-			return damaged("whether users are checked is %x", v)
+			return damaged("invalid auth-enabled flag %x", v)
 		}
 		c.auth.Enabled = v[0] == 1
 	case "authRevision":
 		if len(v) != 8 {
-			return damaged("the revision of users is %x", v)
+			return damaged("invalid auth revision %x", v)
 		}
 		c.auth.AuthRevision = max(binary.BigEndian.Uint64(v), 1)
 	}
@@ -205,10 +205,10 @@ func (c *contents) version(v []byte) error {
 	}
 	var major, minor int
 	if _, err := fmt.Sscanf(string(v), "%d.%d.", &major, &minor); err != nil {
-		return damaged("its version is %q", v)
+		return damaged("invalid storage version %q", v)
 	}
 	if major > newestMajor || major == newestMajor && minor > newestMinor {
-		return fmt.Errorf("%w: of etcd %s, and the newest known is %d.%d; copy the keys from the running etcd with etcdctl make-mirror instead",
+		return fmt.Errorf("%w: the snapshot is from etcd %s, and the latest supported version is %d.%d; copy the keys from the running etcd with etcdctl make-mirror instead",
 			backup.ErrVersion, v, newestMajor, newestMinor)
 	}
 	c.summary.Version = "etcd " + string(v)

@@ -84,7 +84,7 @@ func TestFirstPages(t *testing.T) {
 	for _, at := range []int{20, 4096 + 20, 4096 + 66} {
 		b := bytes.Clone(whole)
 		b[at] ^= 1
-		if _, err := etcdsnapshot.Open(put(t, b), true); !errors.Is(err, backup.ErrDamaged) || !strings.Contains(err.Error(), "first two pages") {
+		if _, err := etcdsnapshot.Open(put(t, b), true); !errors.Is(err, backup.ErrDamaged) || !strings.Contains(err.Error(), "meta pages") {
 			t.Errorf("byte %d is another: %v", at, err)
 		}
 	}
@@ -203,19 +203,19 @@ func TestWrongContents(t *testing.T) {
 		says         string
 	}{
 		{"right", "key", revision(200, 0, ""), kv, nil, ""},
-		{"revision of another length", "key", []byte("12345678_123"), kv, backup.ErrDamaged, "no revision"},
-		{"other mark", "key", revision(200, 0, "x"), kv, backup.ErrDamaged, "no revision"},
-		{"negative revision", "key", revision(1<<63, 0, ""), kv, backup.ErrDamaged, "no revision"},
-		{"revisions used up", "key", revision(1<<62+1, 0, ""), kv, backup.ErrDamaged, "no revision"},
+		{"revision of another length", "key", []byte("12345678_123"), kv, backup.ErrDamaged, "invalid revision"},
+		{"other mark", "key", revision(200, 0, "x"), kv, backup.ErrDamaged, "invalid revision"},
+		{"negative revision", "key", revision(1<<63, 0, ""), kv, backup.ErrDamaged, "invalid revision"},
+		{"revisions used up", "key", revision(1<<62+1, 0, ""), kv, backup.ErrDamaged, "invalid revision"},
 		{"of another revision", "key", revision(201, 0, ""), kv, backup.ErrDamaged, `key "k" of revision 201`},
 		{"no message", "key", revision(200, 0, ""), []byte{7}, backup.ErrDamaged, "revision 200"},
 		{"tombstone of nothing", "key", revision(200, 0, "t"), nil, backup.ErrDamaged, "revision 200 has no key"},
 		{"lease of another id", "lease", binary.BigEndian.AppendUint64(nil, 8), message(&leasepb.Lease{ID: 9, TTL: 5}), backup.ErrDamaged, "lease 9"},
 		{"lease of no time", "lease", binary.BigEndian.AppendUint64(nil, 9), message(&leasepb.Lease{ID: 9}), backup.ErrDamaged, "lease 9"},
 		{"lease for ever", "lease", binary.BigEndian.AppendUint64(nil, 9), message(&leasepb.Lease{ID: 9, TTL: 9_000_000_001}), backup.ErrDamaged, "lease 9"},
-		{"compaction", "meta", []byte("finishedCompactRev"), []byte{1}, backup.ErrDamaged, "no revision"},
-		{"auth", "auth", []byte("authEnabled"), []byte{2}, backup.ErrDamaged, "users are checked"},
-		{"auth revision", "auth", []byte("authRevision"), []byte{2}, backup.ErrDamaged, "revision of users"},
+		{"compaction", "meta", []byte("finishedCompactRev"), []byte{1}, backup.ErrDamaged, "invalid revision"},
+		{"auth", "auth", []byte("authEnabled"), []byte{2}, backup.ErrDamaged, "auth-enabled flag"},
+		{"auth revision", "auth", []byte("authRevision"), []byte{2}, backup.ErrDamaged, "invalid auth revision"},
 		{"user", "authUsers", []byte("eve"), nil, backup.ErrDamaged, `user "eve"`},
 		{"role", "authRoles", []byte("eve"), nil, backup.ErrDamaged, `role "eve"`},
 		{"no version", "meta", []byte("storageVersion"), []byte("x"), backup.ErrDamaged, "version"},
@@ -268,7 +268,7 @@ func TestLocked(t *testing.T) {
 	db, err := bbolt.Open(path, 0o600, nil)
 	check(t, err)
 	defer db.Close()
-	if _, err := etcdsnapshot.Open(path, true); err == nil || !strings.Contains(err.Error(), "stopped") {
+	if _, err := etcdsnapshot.Open(path, true); err == nil || !strings.Contains(err.Error(), "stop etcd") {
 		t.Errorf("%v", err)
 	}
 }

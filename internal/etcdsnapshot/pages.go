@@ -82,10 +82,10 @@ func findMeta(in io.ReaderAt) (meta, bool) {
 func checkPages(in io.ReaderAt, size int64) error {
 	m, found := findMeta(in)
 	if !found {
-		return fmt.Errorf("%w: its first two pages are not whole", backup.ErrDamaged)
+		return fmt.Errorf("%w: its meta pages are invalid", backup.ErrDamaged)
 	}
 	if m.end > uint64(size)/uint64(m.pageSize) {
-		return fmt.Errorf("%w: %d pages of %d bytes don't fit into it", backup.ErrCut, m.end, m.pageSize)
+		return fmt.Errorf("%w: the file is too short for %d pages of %d bytes", backup.ErrCut, m.end, m.pageSize)
 	}
 	p := &pages{in: in, size: uint64(m.pageSize), seen: make([]bool, m.end)}
 	return p.tree(m.root, 0, true)
@@ -137,7 +137,7 @@ func (w *pages) read(id uint64) (page, error) {
 	none := page{id: id}
 	// The first two are meta pages.
 	if id < 2 || id >= uint64(len(w.seen)) {
-		return none, none.damaged("is not below the %d that there are", len(w.seen))
+		return none, none.damaged("is beyond the file's %d pages", len(w.seen))
 	}
 	var head [headBytes]byte
 	if _, err := w.in.ReadAt(head[:], int64(id*w.size)); err != nil {
@@ -145,14 +145,14 @@ func (w *pages) read(id uint64) (page, error) {
 	}
 	more := uint64(binary.NativeEndian.Uint32(head[12:]))
 	if own := binary.NativeEndian.Uint64(head[:]); own != id {
-		return none, none.damaged("says that it is page %d", own)
+		return none, none.damaged("has page ID %d", own)
 	}
 	if more >= uint64(len(w.seen))-id {
-		return none, none.damaged("goes on for %d pages, beyond the %d that there are", more, len(w.seen))
+		return none, none.damaged("overflows by %d pages, beyond the file's %d pages", more, len(w.seen))
 	}
 	for i := id; i <= id+more; i++ {
 		if w.seen[i] {
-			return none, none.damaged("is there twice")
+			return none, none.damaged("is referenced twice")
 		}
 		w.seen[i] = true
 	}
@@ -191,7 +191,7 @@ func (w *pages) tree(id uint64, depth int, buckets bool) error {
 	case p.flags == leafFlag:
 		return w.leaf(&p, buckets)
 	case p.flags != branchFlag || p.count == 0 || depth == maxDepth:
-		return p.damaged("with flags %#x and %d elements is no page of keys", p.flags, p.count)
+		return p.damaged("with flags %#x and %d elements is not a valid branch or leaf page", p.flags, p.count)
 	}
 	for i := range p.count {
 		head, err := p.head(i)

@@ -35,7 +35,7 @@ func (s *Snapshot) writeKeys(from *bbolt.Bucket, b *backup.Writer) error {
 	for _, key := range slices.Sorted(maps.Keys(s.keys)) {
 		kv := &mvccpb.KeyValue{}
 		if err := proto.Unmarshal(from.Get(s.keys[key].key()), kv); err != nil || string(kv.Key) != key {
-			return damaged("key %q is not found again: %v", key, err)
+			return damaged("cannot reread key %q: %v", key, err)
 		}
 		// A key whose lease is gone stays for ever in etcd. Here it has none.
 		if _, ok := s.leases[kv.Lease]; !ok {

@@ -34,7 +34,7 @@ func Open(path string, skipHash bool) (_ *Snapshot, err error) {
 	}
 	db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
 	if errors.Is(err, berrors.ErrTimeout) {
-		return nil, errors.New("another process uses it: copy the database of an etcd when it has been stopped, or save a snapshot")
+		return nil, errors.New("the database is in use by another process; stop etcd before copying it, or save a snapshot")
 	}
 	if err != nil {
 		return nil, err
@@ -71,8 +71,7 @@ func check(path string, skipHash bool) (err error) {
 	}
 	if !skipHash {
 		if !hashed {
-			return fmt.Errorf("%w: it has no SHA-256 behind its pages; of a copy of the member/snap/db of an etcd, "+
-				"made when it had been stopped, --skip-hash-check does not expect one", backup.ErrCut)
+			return fmt.Errorf("%w: it has no trailing SHA-256; if it is a copy of member/snap/db from a stopped etcd, pass --skip-hash-check", backup.ErrCut)
 		}
 		if err := checkHash(f, size); err != nil {
 			return err
@@ -91,7 +90,7 @@ func checkHash(f io.Reader, size int64) error {
 		return err
 	}
 	if !bytes.Equal(sum.Sum(nil), want) {
-		return fmt.Errorf("%w: its SHA-256 is wrong", backup.ErrDamaged)
+		return fmt.Errorf("%w: SHA-256 mismatch", backup.ErrDamaged)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func Addrs(n int) ([]string, error) {
 			addrs = append(addrs, addr)
 		}
 	}
-	return nil, fmt.Errorf("find a free port: %d are wanted, of %d most are in use", n, block)
+	return nil, fmt.Errorf("find %d free ports: most of the %d candidates are in use", n, block)
 }
 
 // own is the block of this process.

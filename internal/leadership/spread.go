@@ -173,7 +173,7 @@ func (s *Spreader) offer(ctx context.Context, r *raft.Replica, node uint64) bool
 	err := r.HandOver(ctx, s.c.Members.ReplicaOf(r.ShardID(), node), s.applied(node, r))
 	s.backoff.offered(node, err == nil)
 	if err != nil {
-		s.c.Log.Debug("leadership was not handed over", slog.Uint64("shard", r.ShardID()), slog.Any("error", err))
+		s.c.Log.Debug("leadership transfer failed", slog.Uint64("shard", r.ShardID()), slog.Any("error", err))
 	}
 	return err == nil
 }
@@ -212,7 +212,7 @@ func (s *Spreader) Drain(ctx context.Context) {
 		handOver(s.c.System, s.others(count))
 	}
 	if len(left) > 0 && len(s.c.Members.Voters()) > 1 {
-		s.c.Log.Warn("leaderships were not handed over; others are elected when this node is missed", slog.Any("shards", left))
+		s.c.Log.Warn("cannot transfer leadership before shutdown; the remaining nodes will hold elections", slog.Any("shards", left))
 	}
 }
 

@@ -202,7 +202,7 @@ func (d *Driver) tellGone(ctx context.Context, state *system.State) bool {
 		none = false
 		if d.hasNoData(ctx, state, n.ID) {
 			if err := d.c.Record.MemberGone(ctx, n.ID); err != nil {
-				d.c.Log.Debug("member could not be taken out of the record", slog.Any("error", err))
+				d.c.Log.Debug("cannot remove the member from the membership record", slog.Any("error", err))
 			}
 		}
 	}
@@ -226,7 +226,7 @@ func (d *Driver) make(ctx context.Context, g Group, s step, host string, version
 	}
 	log := d.c.Log.With(slog.Uint64("shard", g.ShardID()), slog.String("step", s.do.String()), slog.Uint64("replica", s.replica))
 	if err != nil {
-		log.Debug("members were not changed; it is tried again", slog.Any("error", err))
+		log.Debug("membership change failed; retrying", slog.Any("error", err))
 		return
 	}
 	log.Info("members changed")

@@ -329,15 +329,15 @@ func TestNodesThatDoNotBelong(t *testing.T) {
 			}
 		}
 	}
-	expect(<-refused, "refuses this node", "another --initial-cluster-token")
-	expect(odd.launch(nil), "--initial-cluster changed", "with an empty directory")
+	expect(<-refused, "rejected this node", "a different --initial-cluster-token")
+	expect(odd.launch(nil), "--initial-cluster changed", "or an empty directory")
 	odd.wipe()
-	expect(odd.launch(nil, "--initial-cluster-state", "existing"), "refuses this node", "has never started")
-	expect(odd.launch(nil, "--initial-splits", "h"), "made with other splits")
+	expect(odd.launch(nil, "--initial-cluster-state", "existing"), "rejected this node", "has never started")
+	expect(odd.launch(nil, "--initial-splits", "h"), "created with different split keys")
 	c.start(odd)
 	c.stop(odd)
 	odd.wipe()
-	expect(odd.launch(nil), "refuses this node", "another data directory", "bring the directory back")
+	expect(odd.launch(nil), "rejected this node", "another data directory", "put that directory back")
 	c.put("k", "v")
 }
 

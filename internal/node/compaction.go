@@ -101,7 +101,7 @@ func (k *compaction) byRevisions(ctx context.Context) {
 	for tick(ctx, revisionCompactionInterval) {
 		rev, err := k.c.Store.Retaining(ctx, k.c.Revisions)
 		if err != nil {
-			k.c.Log.Warn("automatic compaction can't tell how far to go; it is tried again", slog.Any("error", err))
+			k.c.Log.Warn("cannot determine the revision for automatic compaction; retrying", slog.Any("error", err))
 		}
 		if rev > 0 && rev != last && k.compact(ctx, rev) {
 			last = rev
@@ -129,7 +129,7 @@ func (k *compaction) compact(ctx context.Context, rev int64) bool {
 	}
 	_, err := k.c.Store.Compact(ctx, &pb.CompactionRequest{Revision: rev})
 	if err != nil && !errors.Is(err, mvcc.ErrCompacted) {
-		k.c.Log.Warn("automatic compaction failed; it is tried again",
+		k.c.Log.Warn("automatic compaction failed; retrying",
 			slog.Int64("revision", rev), slog.Any("error", err))
 		return false
 	}

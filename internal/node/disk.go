@@ -75,10 +75,10 @@ func (w *diskWatch) check(ctx context.Context) {
 	if !low || w.raised() {
 		return
 	}
-	w.log.Error("the disk is nearly full: writes stop; free space, then disarm the alarm",
+	w.log.Error("the disk is nearly full: rejecting writes; free space, then disarm the alarm",
 		slog.Uint64("free_bytes", u.AvailBytes), slog.Uint64("size_bytes", u.TotalBytes))
 	if err := w.raise(ctx); err != nil && ctx.Err() == nil {
-		w.log.Error("the NOSPACE alarm can't be raised; it is tried again", slog.Any("error", err))
+		w.log.Error("cannot raise the NOSPACE alarm; retrying", slog.Any("error", err))
 	}
 }
 

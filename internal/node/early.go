@@ -55,7 +55,7 @@ func (n *Node) awaitEarly(ctx context.Context, o *Options) error {
 		if err := n.openServer(o); err != nil {
 			return err
 		}
-		n.log.Warn("serving what this node holds, without a quorum of the cluster's nodes")
+		n.log.Warn("no quorum; serving serializable reads and backups from local data")
 		return n.serve()
 	}
 }

@@ -70,7 +70,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (da
 				return datadir.Identity{}, fmt.Errorf("%w: %w", ErrRefused, err)
 			case err.Error() != said:
 				said = err.Error()
-				n.log.Warn("waiting for a member of the cluster to let this node join", slog.String("asked", m.Name), slog.String("error", said))
+				n.log.Warn("waiting for a cluster member to admit this node", slog.String("asked", m.Name), slog.String("error", said))
 			}
 		}
 		t := time.NewTimer(joinPause)
@@ -136,12 +136,11 @@ var errNotYet = errors.New("this node is starting")
 // belong to another cluster.
 func sameMembers(state *system.State, j peer.Joining) error {
 	if len(j.Members) != len(state.Nodes) {
-		return fmt.Errorf("%w: member count is unequal: %d in its --initial-cluster, %d in the cluster; it names all members, "+
-			"and the member is added first (etcdctl member add)", errMembersDiffer, len(j.Members), len(state.Nodes))
+		return fmt.Errorf("%w: member count is unequal: %d in its --initial-cluster, %d in the cluster; run etcdctl member add first, then list all members", errMembersDiffer, len(j.Members), len(state.Nodes))
 	}
 	for _, m := range state.SortedNodes() {
 		if !slices.ContainsFunc(j.Members, func(urls []string) bool { return slices.Equal(urls, m.PeerURLs) }) {
-			return fmt.Errorf("%w: its --initial-cluster does not name the member at %v", errMembersDiffer, m.PeerURLs)
+			return fmt.Errorf("%w: its --initial-cluster does not list the member at %v", errMembersDiffer, m.PeerURLs)
 		}
 	}
 	return nil

@@ -140,7 +140,7 @@ func (j *journal) logData(leaders map[uint64]uint64) {
 	}
 	if len(changed) > 0 {
 		slices.Sort(changed)
-		j.log.Info("leaders of data shards changed", slog.Any("shards", changed), slog.Int("led_here", here))
+		j.log.Info("data shard leaders changed", slog.Any("shards", changed), slog.Int("led_here", here))
 	}
 }
 

@@ -117,7 +117,7 @@ func TestJournal(t *testing.T) {
 
 		w.leadData(map[uint64]uint64{2: 0, 3: 1, 4: 2})
 		tick()
-		said(`level=INFO msg="leaders of data shards changed" shards="[3 4]" led_here=1`)
+		said(`level=INFO msg="data shard leaders changed" shards="[3 4]" led_here=1`)
 		w.leadData(map[uint64]uint64{2: 1, 3: 1, 4: 2})
 		tick()
 		said()

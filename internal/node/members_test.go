@@ -325,7 +325,7 @@ func TestMembersThatDoNotFit(t *testing.T) {
 	c.machines = c.machines[:3]
 	refused(stranger, "member count is unequal")
 	m, id := c.add("new", false)
-	refused(m, "another --initial-cluster-token", "--initial-cluster-token", "other")
+	refused(m, "a different --initial-cluster-token", "--initial-cluster-token", "other")
 	m.wipe()
 	c.start(m)
 	c.put("a", "2")

@@ -15,10 +15,10 @@ import (
 )
 
 // ErrRefused is returned for a node that the others do not let in.
-var ErrRefused = errors.New("the cluster refuses this node")
+var ErrRefused = errors.New("the cluster rejected this node")
 
 // returned says what to do about a node that was a member with another data directory.
-const returned = "it was a member with another data directory; bring the directory back, " + datadir.Lost
+const returned = "it was a member with another data directory; put that directory back, " + datadir.Lost
 
 // firstNodes returns the cluster's first nodes by id, as the flags have them.
 func firstNodes(c *config.Config) []datadir.Member {
@@ -231,7 +231,7 @@ func (r *membership) admit(h peer.Hello) error {
 		r.newer[h.Node] = h
 		r.mu.Unlock()
 	case err != nil && (state.Cluster.ID != 0 && !r.joining(state) || replicaOf(r.first, h.Node) == 0):
-		return fmt.Errorf("node %x is no member of the cluster; one that was added starts with an empty directory and --initial-cluster-state=existing", h.Node)
+		return fmt.Errorf("node %x is not a member of the cluster; start a newly added member with an empty directory and --initial-cluster-state=existing", h.Node)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func (n *Node) openMesh(o *Options) error {
 			secure = func(l net.Listener) (net.Listener, error) { return transport.NewTLSListener(l, &info) }
 		}
 		if err := p.mesh.Serve(l, secure); err != nil {
-			return fmt.Errorf("read certificates for other nodes: %w", err)
+			return fmt.Errorf("load peer certificates: %w", err)
 		}
 	}
 	for _, id := range n.membership.nodes() {
@@ -117,7 +117,7 @@ func listenPeers(c *config.Config) ([]listener, error) {
 			for _, open := range listeners {
 				_ = open.Close()
 			}
-			return nil, fmt.Errorf("%w for other nodes on %s, of --listen-peer-urls: %w", ErrListen, u.String(), err)
+			return nil, fmt.Errorf("%w for peers on %s (--listen-peer-urls): %w", ErrListen, u.String(), err)
 		}
 		listeners = append(listeners, l)
 	}
@@ -240,8 +240,8 @@ func nodesChanged(path string, made, now []datadir.Member) error {
 		}
 		return s
 	}
-	return fmt.Errorf("%w: %s was made for %v, and now there are to be %v, or another --initial-cluster-token; "+
-		"the cluster has not been made yet: start with the first flags, or with an empty directory", errOtherNodes, path, names(made), names(now))
+	return fmt.Errorf("%w: %s was initialized for %v, but the flags now give %v or a different --initial-cluster-token; "+
+		"the cluster has not formed yet, so start with the original flags or an empty directory", errOtherNodes, path, names(made), names(now))
 }
 
 var errOtherNodes = errors.New("--initial-cluster changed")

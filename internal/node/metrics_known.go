@@ -13,7 +13,7 @@ import (
 func (m *metrics) know(members *membership, reached func(node uint64) bool) error {
 	for _, c := range []prometheus.Collector{
 		openFiles("used", "Open file descriptors of this process.", runtime.FDUsage),
-		openFiles("limit", "The most that it may have open.", runtime.FDLimit),
+		openFiles("limit", "File descriptor limit of this process.", runtime.FDLimit),
 		knownPeers{members, reached},
 	} {
 		if err := m.registry.Register(c); err != nil {
@@ -25,8 +25,8 @@ func (m *metrics) know(members *membership, reached func(node uint64) bool) erro
 
 var (
 	peerLabels = []string{"Local", "Remote"}
-	knownDesc  = prometheus.NewDesc("etcd_network_known_peers", "Nodes of the cluster, each 1.", peerLabels, nil)
-	activeDesc = prometheus.NewDesc("etcd_network_active_peers", "Other nodes, 1 for one that is reached.", peerLabels, nil)
+	knownDesc  = prometheus.NewDesc("etcd_network_known_peers", "Cluster members; always 1.", peerLabels, nil)
+	activeDesc = prometheus.NewDesc("etcd_network_active_peers", "Whether a peer is reachable: 1 or 0.", peerLabels, nil)
 )
 
 // knownPeers tells of the nodes that are members now.

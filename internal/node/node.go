@@ -111,7 +111,7 @@ type Node struct {
 }
 
 // ErrStopped is returned by Start when Options.Stop was closed.
-var ErrStopped = errors.New("stopped before it served")
+var ErrStopped = errors.New("stopped during startup")
 
 // Start starts a node and returns when it serves. It waits for as many other nodes as it
 // takes, without a limit of time.
@@ -194,7 +194,7 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 func (n *Node) openDir(ctx context.Context, o *Options) error {
 	self, ok := o.Config.InitialCluster[o.Config.Name]
 	if !ok {
-		return fmt.Errorf("initial cluster does not name node %q", o.Config.Name)
+		return fmt.Errorf("initial cluster does not list node %q", o.Config.Name)
 	}
 	var join func(string) (datadir.Identity, error)
 	if o.Config.ClusterState == config.ExistingCluster {
@@ -284,7 +284,7 @@ const maxStateFailures = 10
 func (n *Node) stateFailed(err error) {
 	switch n.stateFailures.Add(1) {
 	case 1:
-		n.log.Error("the state can't be written; it is tried again", slog.String("error", err.Error()))
+		n.log.Error("cannot write to the state store; retrying", slog.String("error", err.Error()))
 	case maxStateFailures:
 		n.fail(fmt.Errorf("write state in %s: %w; check the disk and free space, then start the node again", n.dir.State(), err))
 	}
@@ -365,7 +365,7 @@ func requestTimeout(c *config.Config) time.Duration { return 5*time.Second + 2*c
 // resume has clients shown no less than before the start.
 func (n *Node) resume(ctx context.Context) {
 	if err := n.router.Resume(ctx); err != nil {
-		n.log.Warn("serializable reads may name older revisions than before the start", slog.String("error", err.Error()))
+		n.log.Warn("serializable reads may return older revisions than before the restart", slog.String("error", err.Error()))
 	}
 }
 

@@ -545,7 +545,7 @@ func TestRecoverRefuses(t *testing.T) {
 	if !ok || err != nil {
 		t.Fatal(ok, err)
 	}
-	refused("one node twice", recovery.ErrMixed, "one node", all[1].directory(), twice)
+	refused("one node twice", recovery.ErrMixed, "the same node", all[1].directory(), twice)
 	none := all[1].directory()
 	none.Path = "/none"
 	refused("no directory", datadir.ErrNothing, "node.json", none)
@@ -563,7 +563,7 @@ func TestRecoverRefuses(t *testing.T) {
 	check(t, err)
 	slices.Sort(names)
 	change(all[2], all[2].raft.PathJoin(dir, names[len(names)-1]), func(int64) int64 { return 40 })
-	refused("damaged log", raftlog.ErrDamaged, "name it no more if", all[2].directory())
+	refused("damaged log", raftlog.ErrDamaged, "omit this directory if", all[2].directory())
 
 	identity, err := all[1].state.Open(all[1].directory().Path + "/node.json")
 	check(t, err)
@@ -610,7 +610,7 @@ func TestRecoverOfChangedMembers(t *testing.T) {
 		t.Errorf("keys %v", kvs)
 	}
 	_, err := recovery.Recover(directories(c.machines[0], gone))
-	if !errors.Is(err, recovery.ErrMixed) || !strings.Contains(fmt.Sprint(err), "was removed from the cluster") {
+	if !errors.Is(err, recovery.ErrMixed) || !strings.Contains(fmt.Sprint(err), "belongs to a removed member") {
 		t.Errorf("with the directory of a removed node: %v", err)
 	}
 }

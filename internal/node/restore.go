@@ -23,12 +23,12 @@ import (
 func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) error {
 	self, ok := c.InitialCluster[c.Name]
 	if !ok {
-		return fmt.Errorf("initial cluster does not name node %q", c.Name)
+		return fmt.Errorf("initial cluster does not list node %q", c.Name)
 	}
 	of.Splits = c.InitialSplits
 	how, err := json.Marshal(of)
 	if err != nil {
-		return fmt.Errorf("encode what is restored: %w", err)
+		return fmt.Errorf("encode restore parameters: %w", err)
 	}
 	return datadir.Make(fsys, c.DataDir, save, func(sum []byte) datadir.Identity {
 		id := newIdentity(c, self, fmt.Sprintf("\x00restored %x %s", sum, how))
@@ -63,7 +63,7 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("open backup: %w", err)
 	}
-	n.log.Info("loading the backup that the node was restored from", slog.Int64("bytes", info.Size()))
+	n.log.Info("loading the restored backup", slog.Int64("bytes", info.Size()))
 	err = restore.Load(n.state, f, info.Size(), restore.Options{
 		ReplicaID: replicaIn(id), Splits: id.Restore.Splits,
 		Bump: id.Restore.Bump, MarkCompacted: id.Restore.MarkCompacted,

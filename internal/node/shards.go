@@ -32,13 +32,13 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 		return fmt.Errorf("read --auth-token: %w", err)
 	}
 	if len(ignored) > 0 {
-		o.Log.Warn("options of --auth-token are not known", slog.Any("options", ignored))
+		o.Log.Warn("unknown --auth-token options", slog.Any("options", ignored))
 	}
 	if err := n.openSystem(ctx, o); err != nil {
 		return err
 	}
 	stop := sayWaiting(ctx, func() {
-		n.log.Warn("waiting for a quorum of the cluster's nodes",
+		n.log.Warn("waiting for a quorum",
 			slog.Int("nodes", len(n.membership.nodes())), slog.Any("unreached", n.unreached()))
 	})
 	defer stop()
@@ -128,7 +128,7 @@ func (n *Node) join(ctx context.Context, o *Options) (*system.State, error) {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case errors.Is(err, system.ErrSplits):
-			return nil, fmt.Errorf("%w; start the node with the --initial-splits of its first start, or without", err)
+			return nil, fmt.Errorf("%w; use the original --initial-splits or omit the flag", err)
 		case errors.Is(err, system.ErrInstance):
 			return nil, fmt.Errorf("%w: %s", ErrRefused, returned)
 		case !errors.Is(err, raft.ErrTimeout):
@@ -222,7 +222,7 @@ func (n *Node) lacking() (shards []uint64) {
 // get one, and serves nobody until it hears that it has been removed.
 func (n *Node) awaitShapes(ctx context.Context) error {
 	stop := sayWaiting(ctx, func() {
-		n.log.Warn("waiting for what data shards hold", slog.Any("shards", n.lacking()), slog.Bool("being_removed", n.membership.leaving()))
+		n.log.Warn("waiting for local replicas to receive their initial state", slog.Any("shards", n.lacking()), slog.Bool("being_removed", n.membership.leaving()))
 	})
 	defer stop()
 	t := time.NewTicker(shapePoll)

@@ -38,7 +38,7 @@ func (s *sweeping) run(ctx context.Context) {
 		var again <-chan time.Time
 		if rev > 0 {
 			if err := s.sweep(ctx, rev); err != nil && ctx.Err() == nil && !errors.Is(err, raft.ErrStopped) {
-				s.log.Warn("a shard has not taken over a compaction yet; it is tried again",
+				s.log.Warn("cannot apply the compaction to a shard; retrying",
 					slog.Int64("revision", rev), slog.Any("error", err))
 				again = time.After(sweepPause)
 			}

@@ -114,11 +114,11 @@ func (c *certificates) newest() *tls.Config {
 	c.seen = now
 	next, err := c.read()
 	if err != nil {
-		c.log.LogAttrs(context.Background(), slog.LevelWarn, "changed certificates can't be used", slog.Any("error", err))
+		c.log.LogAttrs(context.Background(), slog.LevelWarn, "cannot reload certificates", slog.Any("error", err))
 		return c.current
 	}
 	c.current = next
-	c.log.LogAttrs(context.Background(), slog.LevelInfo, "certificates were read again")
+	c.log.LogAttrs(context.Background(), slog.LevelInfo, "reloaded certificates")
 	return c.current
 }
 

@@ -313,7 +313,7 @@ func TestReload(t *testing.T) {
 	write(t, f.path("server.key"), []byte("broken, for now"))
 	wantSerial(next)
 	wantSerial(next)
-	if n := strings.Count(g.log.String(), "can't be used"); n != 1 {
+	if n := strings.Count(g.log.String(), "cannot reload"); n != 1 {
 		t.Errorf("%d warnings of broken files:\n%s", n, g.log)
 	}
 	last := f.ca.issue("server", 2*time.Hour)

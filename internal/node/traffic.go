@@ -26,12 +26,12 @@ func newTraffic(registry *prometheus.Registry) func(node uint64) peer.Traffic {
 		registry.MustRegister(c)
 		return c
 	}
-	sent := counter("peer_sent_bytes_total", "To", "Bytes of messages to other nodes.")
-	received := counter("peer_received_bytes_total", "From", "Bytes of messages from other nodes.")
-	failures := counter("peer_sent_failures_total", "To", "Streams to other nodes that could not be opened, or broke.")
+	sent := counter("peer_sent_bytes_total", "To", "Bytes sent to peers.")
+	received := counter("peer_received_bytes_total", "From", "Bytes received from peers.")
+	failures := counter("peer_sent_failures_total", "To", "Peer streams that failed to open or broke.")
 	roundTrips := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Namespace: "etcd", Subsystem: "network", Name: "peer_round_trip_time_seconds",
-		Help: "The time that other nodes take to answer pings.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
+		Help: "Peer round-trip time in seconds.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 	}, []string{"To"})
 	registry.MustRegister(roundTrips)
 	return func(node uint64) peer.Traffic {

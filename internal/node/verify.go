@@ -211,11 +211,11 @@ func (v *verifier) accuse(ctx context.Context, shardID uint64, at shard.Fingerpr
 		for node, sum := range sums {
 			hashes[fmt.Sprintf("%x", node)] = fmt.Sprintf("%08x", sum)
 		}
-		v.log.Error("nodes hold different data: writes stop; stop the corrupt node, then disarm the alarm",
+		v.log.Error("replicas differ: rejecting writes; stop the corrupt node, then disarm the alarm",
 			slog.String("corrupt", corruptName(member)), slog.Uint64("shard", shardID), slog.Int64("revision", at.Rev),
 			slog.Int64("compacted", at.Floor), slog.Any("hashes", hashes))
 		if err := v.raise(ctx, member); err != nil && ctx.Err() == nil {
-			v.log.Error("the CORRUPT alarm can't be raised; it is tried again", slog.Any("error", err))
+			v.log.Error("cannot raise the CORRUPT alarm; retrying", slog.Any("error", err))
 		}
 	}
 }
@@ -261,7 +261,7 @@ func (v *verifier) compareAll(ctx context.Context, id uint64) (sums map[uint64]u
 		case <-t.C:
 		case <-ctx.Done():
 			t.Stop()
-			v.log.Warn("data was not compared with all nodes", slog.Uint64("shard", id), slog.Int("nodes", max(0, len(sums)-1)))
+			v.log.Warn("the corruption check did not reach every node", slog.Uint64("shard", id), slog.Int("nodes", max(0, len(sums)-1)))
 			return sums, at, err
 		}
 	}

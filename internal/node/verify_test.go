@@ -174,7 +174,7 @@ func TestInitialCorruptCheck(t *testing.T) {
 	c.stop(odd)
 	odd.falsify(t, "right-h", "wrong-h")
 	const gate = "--feature-gates=InitialCorruptCheck=true"
-	if err := odd.launch(nil, gate); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "replace it") {
+	if err := odd.launch(nil, gate); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "replace the node") {
 		t.Errorf("it starts: %v", err)
 	}
 	if got := fine.corrupt(); len(got) > 0 {

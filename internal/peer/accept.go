@@ -22,7 +22,7 @@ func (m *Mesh) acceptFrom(l net.Listener) {
 		case errors.Is(err, net.ErrClosed):
 			return
 		}
-		m.cfg.Log.Error("another node could not be let in", slog.String("address", l.Addr().String()), slog.String("error", err.Error()))
+		m.cfg.Log.Error("cannot accept peer connection", slog.String("address", l.Addr().String()), slog.String("error", err.Error()))
 		t := time.NewTimer(pause)
 		select {
 		case <-t.C:

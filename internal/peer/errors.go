@@ -13,20 +13,20 @@ var (
 	// ErrTooLarge is returned for a request that no message can hold.
 	ErrTooLarge = errors.New("peer: the request is too large")
 	// ErrBarred is what Config.Admit wraps for a node that will never be admitted as it is.
-	ErrBarred = errors.New("peer: the node is barred")
+	ErrBarred = errors.New("peer: the node is not admitted")
 	// ErrRemoved is what Config.Admit wraps for a node that was removed from the cluster. The text is etcd's.
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 
 	errClosed      = errors.New("closed")
-	errSilent      = errors.New("the other node is silent")
-	errSlow        = errors.New("the handshake took too long")
-	errNoListener  = errors.New("nobody listens there")
-	errUnknown     = errors.New("no address of the node is known")
+	errSilent      = errors.New("the peer is not responding")
+	errSlow        = errors.New("handshake timed out")
+	errNoListener  = errors.New("no process is listening at the peer address")
+	errUnknown     = errors.New("the peer has no known address")
 	errStream      = errors.New("malformed message")
-	errNoTLS       = errors.New("this node was started without certificates for other nodes")
-	errProtocol    = errors.New("the other side speaks another protocol")
-	errNotAdmitted = errors.New("the other side was not let in")
-	errChunk       = errors.New("the other node refused the snapshot")
+	errNoTLS       = errors.New("this node was started without peer certificates")
+	errProtocol    = errors.New("the peer uses a different protocol")
+	errNotAdmitted = errors.New("the peer was rejected")
+	errChunk       = errors.New("the peer rejected the snapshot")
 )
 
 // RefusalKind says why a node was not let in.
@@ -59,5 +59,5 @@ type RefusedError struct {
 
 // Error says who refused and why.
 func (e *RefusedError) Error() string {
-	return fmt.Sprintf("node %x refused this node: %s", e.Node, e.Text)
+	return fmt.Sprintf("node %x rejected this node: %s", e.Node, e.Text)
 }

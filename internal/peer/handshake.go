@@ -199,7 +199,7 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 	case c.Refused != "":
 		return &RefusedError{Node: g.To, Kind: c.Refused, Text: c.Text, Proved: true}
 	case spoken.common(versions{Protocol: c.Protocol}) != c.Protocol || c.Protocol == 0:
-		return fmt.Errorf("%w: it wants to speak version %d", errStream, c.Protocol)
+		return fmt.Errorf("%w: it requested version %d", errStream, c.Protocol)
 	case c.Node != g.To && g.Purpose != asksToJoin:
 		return &RefusedError{Node: g.To, Kind: RefusedOther, Text: wrongNode(g.To, c.Node), Proved: true}
 	}
@@ -212,7 +212,7 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 		return err
 	}
 	if !proved {
-		return fmt.Errorf("%w: a decision without a proof", errStream)
+		return fmt.Errorf("%w: unauthenticated handshake response", errStream)
 	}
 	if g.Purpose == asksToJoin && v.Refused == "" {
 		g.Join.admission = v.Admission

@@ -97,11 +97,11 @@ type decision struct {
 }
 
 // anotherToken says that a node does not know the cluster's secret.
-const anotherToken = "it was started with another --initial-cluster-token, or restored otherwise"
+const anotherToken = "it was started with a different --initial-cluster-token, or restored from a different backup or with different flags"
 
 // wrongNode says that a node was reached instead of another.
 func wrongNode(want, found uint64) string {
-	return fmt.Sprintf("it looks for node %x here, but this is node %x; check the peer URLs", want, found)
+	return fmt.Sprintf("it expected node %x at this address, but this is node %x; check the peer URLs", want, found)
 }
 
 // hello is what this node says of itself to another now.
@@ -120,7 +120,7 @@ func refuse(kind RefusalKind, format string, args ...any) *decision {
 // judgeOpening returns why a caller that has proved nothing may not go on, nil if it may.
 func (m *Mesh) judgeOpening(o *opening) *decision {
 	if spoken.common(o.versions) == 0 {
-		return refuse(RefusedOther, "it speaks %v of the protocol between nodes, this node speaks %v", o.versions, spoken)
+		return refuse(RefusedOther, "it supports %v of the peer protocol, this node supports %v", o.versions, spoken)
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func (m *Mesh) judge(o *opening, g *greeting) *decision {
 	case o.To != m.cfg.Node:
 		return refuse(RefusedOther, "%s", wrongNode(o.To, m.cfg.Node))
 	case g.Node != o.Node:
-		return refuse(RefusedOther, "it calls itself node %x and node %x", o.Node, g.Node)
+		return refuse(RefusedOther, "it identifies as both node %x and node %x", o.Node, g.Node)
 	case g.Node == m.cfg.Node:
 		return refuse(RefusedOther, "it has this node's id")
 	}
@@ -168,12 +168,12 @@ func (m *Mesh) fits(g *greeting) *decision {
 		return nil
 	case carriesMessages, carriesSnapshot:
 		if m.wires[g.Host] == nil {
-			return refuse(RefusedOther, "host %q is not there yet", g.Host)
+			return refuse(RefusedOther, "Raft host %q has not started yet", g.Host)
 		}
 		return nil
 	case asksToJoin: // judged before
 	}
-	return refuse(RefusedOther, "purpose %q is not known", g.Purpose)
+	return refuse(RefusedOther, "unknown stream purpose %q", g.Purpose)
 }
 
 // meet judges the decision of the node that was to be reached, which has proved itself.
@@ -182,7 +182,7 @@ func (m *Mesh) meet(node uint64, v *decision) error {
 		return &RefusedError{Node: node, Kind: v.Refused, Text: v.Text, Proved: true}
 	}
 	if v.Node != node {
-		return fmt.Errorf("%w: node %x calls itself node %x", errStream, node, v.Node)
+		return fmt.Errorf("%w: node %x identifies as node %x", errStream, node, v.Node)
 	}
 	if err := m.cfg.Admit(v.Hello); err != nil {
 		return fmt.Errorf("node %x is not admitted: %w", node, err)

@@ -46,7 +46,7 @@ func TestRefusedHandshakes(t *testing.T) {
 		{"address", func(c *Config) {
 			urls := c.URLs
 			c.URLs = func(uint64) []string { return urls(3) }
-		}, RefusedOther, "looks for node 2 here, but this is node 3"},
+		}, RefusedOther, "expected node 2 at this address, but this is node 3"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var told refusals

@@ -43,9 +43,9 @@ func (m *Mesh) judgeJoining(o *opening, g *greeting) *decision {
 	case m.cfg.Join == nil || m.cfg.ClusterID() == 0:
 		return refuse(RefusedOther, "%v", errNoCluster)
 	case g.Join == nil || o.Node != 0 || o.To != 0 || g.Node != 0:
-		return refuse(RefusedOther, "it asks to join, and is a member")
+		return refuse(RefusedOther, "it requested to join but is already a member")
 	}
 	return nil
 }
 
-var errNoCluster = errors.New("this node has no cluster yet that another could join")
+var errNoCluster = errors.New("this node's cluster has not formed yet")

@@ -299,7 +299,7 @@ func (l *link) take(message []byte) error {
 			l.pong()
 			return nil
 		case opFail:
-			o.err = fmt.Errorf("%w: its answer is too large", ErrLost)
+			o.err = fmt.Errorf("%w: the response is too large", ErrLost)
 		default:
 			return errStream
 		}

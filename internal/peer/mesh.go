@@ -268,7 +268,7 @@ type reporter struct {
 // over says that the node has been reached.
 func (r *reporter) over() {
 	if r.last != "" {
-		r.m.cfg.Log.Warn("node was reached again", slog.String("node", fmt.Sprintf("%x", r.node)))
+		r.m.cfg.Log.Warn("peer is reachable again", slog.String("node", fmt.Sprintf("%x", r.node)))
 	}
 	r.last = ""
 }
@@ -284,7 +284,7 @@ func (r *reporter) report(err error) {
 		return
 	}
 	r.last = key
-	r.m.cfg.Log.Warn("node can't be reached", slog.String("node", fmt.Sprintf("%x", r.node)), slog.String("error", err.Error()))
+	r.m.cfg.Log.Warn("peer is unreachable", slog.String("node", fmt.Sprintf("%x", r.node)), slog.String("error", err.Error()))
 	if refused != nil && r.m.cfg.Refused != nil {
 		r.m.cfg.Refused(refused)
 	}

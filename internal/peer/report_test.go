@@ -21,7 +21,7 @@ func TestTroubleAndItsEndAreToldAtOneLevel(t *testing.T) {
 	r.over()
 	r.over()
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-	if len(lines) != 2 || !strings.Contains(lines[0], "can't be reached") || !strings.Contains(lines[1], "reached again") {
+	if len(lines) != 2 || !strings.Contains(lines[0], "is unreachable") || !strings.Contains(lines[1], "reachable again") {
 		t.Errorf("logged:\n%s", out.String())
 	}
 }

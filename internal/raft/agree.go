@@ -14,7 +14,8 @@ import (
 var ErrDisagree = errors.New("log and state disagree")
 
 // remedy says what to do about ErrDisagree.
-const remedy = "put the directory that the node was stopped with back, or replace it: remove the member, add it again, and start it with an empty directory (etcdctl member remove, member add; see docs/operations.md)"
+const remedy = "put the node's most recent data directory back, or replace the node: remove the member, add it again, " +
+	"and start it with an empty directory (etcdctl member remove, member add; see docs/operations.md)"
 
 // logEnd is what a replica's log says before it is opened.
 type logEnd struct {
@@ -60,7 +61,7 @@ func agree(end logEnd, p progress) (held bool, err error) {
 	case p.index >= end.snapshot.OnDiskIndex:
 		return true, nil
 	case end.snapshot.Dummy:
-		return false, fmt.Errorf("%w: the state ends at entry %d, and the log begins behind %d: the state is an older copy, or lost; %s",
+		return false, fmt.Errorf("%w: the state ends at entry %d, and the log begins after %d: the state is an older copy, or lost; %s",
 			ErrDisagree, p.index, end.snapshot.OnDiskIndex, remedy)
 	}
 	return false, nil

@@ -148,8 +148,8 @@ func TestLogAndStateDisagreeOverReceivedSnapshot(t *testing.T) {
 				return b
 			}
 		}
-		c.refused("cut off", damaged(sent, half), "not whole")
-		c.refused("emptied", damaged(sent, empty), "not whole")
+		c.refused("cut off", damaged(sent, half), "incomplete")
+		c.refused("emptied", damaged(sent, empty), "incomplete")
 		c.refused("header flipped", damaged(sent, flip(9)), "header is damaged")
 		c.refused("content flipped", damaged(sent, flip(1100)), "block is damaged")
 		c.refused("end flipped", damaged(sent, flip(-1)), "end is missing")

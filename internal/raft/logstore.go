@@ -49,7 +49,7 @@ func (l *logFactory) Create(
 
 // notReused tells operators of a disk that begins to fail.
 func (l *logFactory) notReused(file string, err error) {
-	l.cfg.Log.Warn("a log file can't be used again, a new one is made", slog.String("file", file), slog.String("error", err.Error()))
+	l.cfg.Log.Warn("cannot recycle a log segment; creating a new one", slog.String("file", file), slog.String("error", err.Error()))
 }
 
 // Name returns the name of the log store.

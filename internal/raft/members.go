@@ -20,7 +20,7 @@ type Members struct {
 
 // ErrStepRefused is returned for a step of membership that was not made: the members are other ones
 // by now, or no step of them is possible. Who wants it looks at the members again.
-var ErrStepRefused = errors.New("raft: step of membership refused")
+var ErrStepRefused = errors.New("raft: membership change rejected")
 
 // Members returns the members as of now or later. It waits for the shard's leader, wherever it is.
 func (r *Replica) Members(ctx context.Context) (Members, error) {
@@ -28,7 +28,7 @@ func (r *Replica) Members(ctx context.Context) (Members, error) {
 	defer cancel()
 	m, err := r.nh.SyncGetShardMembership(ctx, r.shardID)
 	if err != nil {
-		return Members{}, fmt.Errorf("ask for members of shard %d: %w", r.shardID, err)
+		return Members{}, fmt.Errorf("get members of shard %d: %w", r.shardID, err)
 	}
 	return Members{Version: m.ConfigChangeID, Voters: m.Nodes, NonVoting: m.NonVotings, Removed: m.Removed}, nil
 }

@@ -22,7 +22,7 @@ import (
 // that nobody was told the outcome of, which take effect.
 
 // errNotLoaded is returned for a replica whose newest state is a snapshot that it has not loaded.
-var errNotLoaded = errors.New("a snapshot that another node sent has not been loaded: start the node, stop it when it waits for a quorum, and try again")
+var errNotLoaded = errors.New("a received Raft snapshot has not been loaded: start the node, stop it when it waits for a quorum, and retry")
 
 // StoppedLog is the log of a host that does not run. Nothing of it is changed.
 type StoppedLog struct{ log *raftlog.Log }

@@ -25,7 +25,7 @@ const (
 	shrunkPayload = 16
 )
 
-var errNotWhole = errors.New("the file is not whole")
+var errNotWhole = errors.New("the file is incomplete")
 
 // checkReceived refuses a snapshot that came from another node and is to be loaded, but
 // is not whole, or was loaded before into a state that is gone. root is the directory

@@ -89,7 +89,7 @@ func writeRecords(snap *pebble.Snapshot, prefix []byte, out *bufio.Writer, stop 
 // records go into a table file that Pebble takes in as it drops what was there.
 func readSnapshot(db *pebble.DB, fs vfs.FS, dir string, prefix []byte, r io.Reader, stop <-chan struct{}) error {
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("make snapshot directory: %w", err)
+		return fmt.Errorf("create snapshot directory: %w", err)
 	}
 	path := fs.PathJoin(dir, fmt.Sprintf("snapshot-%x.sst", prefix))
 	if err := unpackSnapshot(db, fs, path, prefix, r, stop); err != nil {

@@ -171,9 +171,9 @@ func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done [
 func (s *stateMachine) stop(doing string, err error) error {
 	log := s.r.log.With(slog.String("while", doing), slog.Uint64("shard", s.r.shardID), slog.Any("error", err))
 	if errors.Is(err, keys.ErrNewer) {
-		log.Error("newer nodes have written what this one does not know: the node stops; upgrade it, then start it again")
+		log.Error("stopping: found data written by a newer version; upgrade this node and restart it")
 	} else {
-		log.Error("state can't be kept: the node stops; check the disk that holds the data directory, then start it again")
+		log.Error("stopping: cannot persist state; check the disk that holds the data directory and restart the node")
 	}
 	return fmt.Errorf("%s: %w", doing, err)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // errNoPeers is what a host without a wire answers when Raft wants to reach another.
-var errNoPeers = errors.New("this host reaches no other")
+var errNoPeers = errors.New("this Raft host has no peer transport")
 
 // noPeers is the transport of a host without a wire.
 type noPeers struct{}

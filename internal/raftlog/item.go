@@ -49,7 +49,7 @@ var (
 	// ErrDamaged is returned for a log of which something can't be read that had been fsynced.
 	ErrDamaged = errors.New("the Raft log is damaged")
 	// errNewer is returned for a log that a later version wrote.
-	errNewer = errors.New("the Raft log was written by a later version, start that one")
+	errNewer = errors.New("the Raft log was written by a newer version; run that version")
 )
 
 // item is what a frame says of one replica.
@@ -176,7 +176,7 @@ func (i item) entries(visit func(index uint64, at int64, length uint32) error) e
 func eachItem(f frame, visit func(item) error) error {
 	for b := f.payload; len(b) > 0; {
 		if len(b) < itemHeader {
-			return fmt.Errorf("%w: an item is cut", ErrDamaged)
+			return fmt.Errorf("%w: truncated item", ErrDamaged)
 		}
 		n := int64(binary.LittleEndian.Uint32(b[itemHeader-4:]))
 		if n > int64(len(b)-itemHeader) {

@@ -14,13 +14,14 @@ import (
 )
 
 // remedy says what to do about a damaged log.
-const remedy = "check the disk, then put a good copy of the file back, or replace it: remove the member, add it again, and start it with an empty directory (etcdctl member remove, member add; see docs/operations.md)"
+const remedy = "check the disk, then put an intact copy of the file back, or replace the node: remove the member, add it " +
+	"again, and start it with an empty directory (etcdctl member remove, member add; see docs/operations.md)"
 
 // errMissing is returned for a file that is gone.
-var errMissing = errors.New("a file of the log is missing")
+var errMissing = errors.New("a log segment is missing")
 
 // errReadOnly is returned for writes of a log that was opened to be read.
-var errReadOnly = errors.New("the log was opened to be read")
+var errReadOnly = errors.New("the log is open read-only")
 
 // Open reads a log, or makes it. An error wraps ErrDamaged if what had been fsynced can't be
 // read, and names the file and the offset.
@@ -204,7 +205,7 @@ func (l *Log) newest(numbers []uint64) (c content, begun bool, err error) {
 // broken is the error for a frame that had been fsynced and can't be read, as the one at witness
 // shows.
 func broken(path string, at, witness int64) error {
-	return fmt.Errorf("%w: %s has an unreadable record at offset %d and whole records behind it, the first at %d; %s",
+	return fmt.Errorf("%w: %s has an unreadable record at offset %d followed by valid records, the first at %d; %s",
 		ErrDamaged, path, at, witness, remedy)
 }
 

@@ -99,7 +99,7 @@ func (l *Log) IterateEntries(
 		for _, p := range run {
 			e, err := readEntry(b[p.at-first.at:][:p.length])
 			if err == nil && e.Index != index {
-				err = fmt.Errorf("%w: entry %d is in the place of %d; %s", ErrDamaged, e.Index, index, remedy)
+				err = fmt.Errorf("%w: found entry %d instead of %d; %s", ErrDamaged, e.Index, index, remedy)
 			}
 			if err != nil {
 				return nil, 0, fmt.Errorf("read %s at offset %d: %w", p.segment.path, p.at, err)

@@ -41,7 +41,7 @@ func (l *Log) rollLocked() error {
 	l.number++
 	next, err := l.opts.create(l.number, l.spare)
 	if err != nil {
-		return fmt.Errorf("make log file %d in %s: %w", l.number, l.opts.Dir, err)
+		return fmt.Errorf("create log segment %d in %s: %w", l.number, l.opts.Dir, err)
 	}
 	l.spare = ""
 	var kept, dropped []*segment

@@ -14,13 +14,13 @@ import (
 
 var (
 	// ErrMixed is returned for directories that are not of one cluster, or of one node.
-	ErrMixed = errors.New("the data directories don't belong together")
+	ErrMixed = errors.New("the data directories do not match")
 	// ErrNotCovered is returned where a shard has no replica in any of the directories.
-	ErrNotCovered = errors.New("the data directories don't cover the cluster")
+	ErrNotCovered = errors.New("the data directories do not cover all shards")
 )
 
 // leaveOut says what to do about a directory of which nothing can be taken.
-const leaveOut = "name it no more if the other directories hold what it does"
+const leaveOut = "omit this directory if the others have its data"
 
 // Shard says what is taken of a shard.
 type Shard struct {
@@ -101,9 +101,9 @@ func (r *Recovered) belongs(o *opened) error {
 		has := other.dir.Identity()
 		switch {
 		case has.DeploymentID != id.DeploymentID:
-			return fmt.Errorf("%w: %s and %s are of different clusters", ErrMixed, other.Path, o.Path)
+			return fmt.Errorf("%w: %s and %s belong to different clusters", ErrMixed, other.Path, o.Path)
 		case has.NodeID == id.NodeID:
-			return fmt.Errorf("%w: %s and %s are of one node: name the newer one alone", ErrMixed, other.Path, o.Path)
+			return fmt.Errorf("%w: %s and %s belong to the same node; pass only the newer one", ErrMixed, other.Path, o.Path)
 		}
 	}
 	return nil
@@ -127,13 +127,13 @@ func (r *Recovered) readSystem() error {
 	}
 	switch {
 	case len(clusters) == 0 || r.system.Cluster.ID == 0:
-		return fmt.Errorf("%w: no cluster was made before the nodes stopped", ErrNotCovered)
+		return fmt.Errorf("%w: the nodes stopped before the cluster formed", ErrNotCovered)
 	case len(clusters) > 1:
-		return fmt.Errorf("%w: %q are of different clusters", ErrMixed, slices.Sorted(maps.Values(clusters)))
+		return fmt.Errorf("%w: %q belong to different clusters", ErrMixed, slices.Sorted(maps.Values(clusters)))
 	}
 	for _, o := range r.directories {
 		if _, removed := r.system.Removed[o.dir.Identity().NodeID]; removed {
-			return fmt.Errorf("%w: the node of %s was removed from the cluster, and what it has is old: name it no more", ErrMixed, o.Path)
+			return fmt.Errorf("%w: %s belongs to a removed member and is stale; omit it", ErrMixed, o.Path)
 		}
 	}
 	return r.took(newest, systemHost, 0)
@@ -152,7 +152,7 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 		}
 	}
 	if newest == nil {
-		return fmt.Errorf("%w: none has a replica of shard %d: name more of them", ErrNotCovered, id)
+		return fmt.Errorf("%w: none has a replica of shard %d; pass more directories", ErrNotCovered, id)
 	}
 	d, err := offline.Add(newest.of.state, newest.Offline)
 	if err != nil {

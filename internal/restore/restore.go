@@ -130,7 +130,7 @@ func (l *loader) user(u *authpb.User) error {
 
 func (l *loader) key(kv *mvccpb.KeyValue) error {
 	if kv.ModRevision > l.rev || kv.ModRevision < 1 || len(kv.Key) == 0 {
-		return fmt.Errorf("%w: key %q is of revision %d", backup.ErrDamaged, kv.Key, kv.ModRevision)
+		return fmt.Errorf("%w: key %q has revision %d", backup.ErrDamaged, kv.Key, kv.ModRevision)
 	}
 	s := l.owner(keys.Positions(keys.Point(kv.Key)))
 	if err := s.keys.Put(l.batch, kv); err != nil {
