@@ -22,14 +22,6 @@ const (
 
 var metrics = []string{rate, p50, p99, serverCPU, syncs, clientCPU, memory, ofEach}
 
-// better reports whether a reaches b, or is better.
-func better(metric string, a, b float64) bool {
-	if metric == rate {
-		return a >= b
-	}
-	return a <= b
-}
-
 // group is figures that are measured one after the other on the same processes.
 type group struct {
 	title   string
@@ -45,7 +37,7 @@ func (g group) metrics() []string {
 	return metrics[:len(metrics)-1]
 }
 
-// figure is one kind of work, with what is asked of it.
+// figure is one kind of work.
 type figure struct {
 	key, title string
 	// work is the flags of bench. None leave the servers idle, and then an operation is a
@@ -65,7 +57,8 @@ type figure struct {
 	api string
 	// apiOnly leaves servers out that have no choice of shards, and so are not Latchkey.
 	apiOnly bool
-	goals   []goal
+	// baseline is the key of a figure to compare with, on the same servers and in the same rounds.
+	baseline string
 }
 
 // locks reports whether the work is of locks, as any store has them.
@@ -73,25 +66,9 @@ func (f figure) locks() bool {
 	return f.api == "" && len(f.work) > 1 && (f.work[1] == "lock" || f.work[1] == "handoff")
 }
 
-// goal is what a metric shall reach with some number of shards: a ratio to the first
-// server, with toOne to the same server with one shard, or as it is with absolute.
-type goal struct {
-	metric          string
-	shards          int
-	toOne, absolute bool
-	// to is the key of another figure of the same servers, with as many shards, that the ratio is to.
-	to        string
-	must, aim float64
-}
-
 // work returns the flags of bench for a kind of work.
 func work(name string, clients int, flags ...string) []string {
 	return append([]string{"-work", name, "-clients", strconv.Itoa(clients)}, flags...)
-}
-
-// divided are the goals of dividing the keys, compared with leaving them together.
-func divided(metric string, must, aim float64) []goal {
-	return []goal{{metric: metric, shards: 4, toOne: true, must: must, aim: aim}, {metric: metric, shards: 16, toOne: true, must: must, aim: aim}}
 }
 
 var (
@@ -104,56 +81,34 @@ var (
 var figures = []group{
 	{title: "Three nodes, few clients", nodes: 3, figures: []figure{
 		{key: "idle", title: "idle (an operation is a second)", shards: each, metric: serverCPU},
-		{key: "put-1", title: "put, 1 client", work: work("put", 1), shards: each, metric: p50, goals: append([]goal{
-			{metric: p50, shards: 1, must: 1, aim: 0.8},
-			{metric: serverCPU, shards: 1, must: 1, aim: 0.8},
-			{metric: syncs, shards: 1, absolute: true, must: 1, aim: 1},
-		}, divided(p50, 1.15, 1.05)...)},
+		{key: "put-1", title: "put, 1 client", work: work("put", 1), shards: each, metric: p50},
 		{key: "put-8", title: "put, 8 clients", work: work("put", 8), shards: each, metric: p50},
 		{key: "get-1", title: "get, 1 client", work: work("get", 1, "-keys", "1000"), shards: each, metric: p50},
-		{key: "lock-1", title: "lock cycle, 1 client", work: work("lock", 1), shards: each, metric: p50, goals: append([]goal{
-			{metric: p50, shards: 1, must: 1, aim: 0.8},
-		}, divided(p50, 1.15, 1.05)...)},
+		{key: "lock-1", title: "lock cycle, 1 client", work: work("lock", 1), shards: each, metric: p50},
 		{key: "lock-8", title: "lock cycle, 8 clients", work: work("lock", 8), shards: each, metric: p50},
 	}},
 	{title: "Three nodes, hand-offs", nodes: 3, figures: []figure{
-		{key: "handoff-64", title: "hand-off, 64 clients on 8 locks", work: work("handoff", 64, "-locks", "8"), shards: sixteen, metric: rate, goals: []goal{
-			{metric: rate, shards: 1, must: 1.3, aim: 2},
-		}},
-		{key: "handoff-100", title: "hand-off, 100 clients on one lock", work: work("handoff", 100), shards: sixteen, metric: rate, goals: []goal{
-			{metric: rate, shards: 1, must: 1.3, aim: 2},
-		}},
+		{key: "handoff-64", title: "hand-off, 64 clients on 8 locks", work: work("handoff", 64, "-locks", "8"), shards: sixteen, metric: rate},
+		{key: "handoff-100", title: "hand-off, 100 clients on one lock", work: work("handoff", 100), shards: sixteen, metric: rate},
 	}},
 	{title: "Three nodes, hand-offs by the lock API, of etcd by concurrency.Mutex", nodes: 3, figures: byAPI("", "")},
 	{title: "Three nodes, 512 clients", nodes: 3, figures: []figure{
-		{key: "put-512", title: "put, 512 clients", work: work("put", 512), shards: each, metric: rate, goals: append([]goal{
-			{metric: rate, shards: 1, must: 1.6, aim: 2.2},
-		}, divided(rate, 0.85, 1)...)},
-		{key: "lock-512", title: "lock cycle, 512 clients", work: work("lock", 512), shards: each, metric: rate, goals: append([]goal{
-			{metric: rate, shards: 1, must: 1.8, aim: 2.5},
-		}, divided(rate, 0.85, 1)...)},
-		{key: "get-512", title: "get, 512 clients", work: work("get", 512), shards: each, metric: rate, goals: []goal{
-			{metric: rate, shards: 1, must: 1.4, aim: 1.8},
-		}},
+		{key: "put-512", title: "put, 512 clients", work: work("put", 512), shards: each, metric: rate},
+		{key: "lock-512", title: "lock cycle, 512 clients", work: work("lock", 512), shards: each, metric: rate},
+		{key: "get-512", title: "get, 512 clients", work: work("get", 512), shards: each, metric: rate},
 		{key: "grant-512", title: "grant, 512 clients", work: work("grant", 512), shards: sixteen, metric: rate},
 		{key: "keepalive-512", title: "keepalive, a stream for each, 512 clients", work: work("keepalive", 512), shards: sixteen, metric: rate},
-		{key: "renew-512", title: "keepalive on standing streams, 512 clients", work: work("renew", 512), shards: sixteen, metric: rate, goals: []goal{
-			{metric: rate, shards: 1, must: 2, aim: 5},
-		}},
+		{key: "renew-512", title: "keepalive on standing streams, 512 clients", work: work("renew", 512), shards: sixteen, metric: rate},
 	}},
 	{title: "Three nodes, transactions over shards", nodes: 3, figures: overShards()},
 	{title: "Three nodes, watches", nodes: 3, figures: []figure{
 		{key: "fanout-500", title: "event of a key to 500 watches", work: work("fanout", 500), shards: sixteen, metric: p99},
-		{key: "events-20", title: "event to 20 watches over everything, 200 puts/s", work: work("events", 20, "-every", "5ms"), shards: []int{1, 4, 32}, metric: p50, goals: []goal{
-			{metric: p50, shards: 32, must: 3, aim: 1.5},
-		}},
+		{key: "events-20", title: "event to 20 watches over everything, 200 puts/s", work: work("events", 20, "-every", "5ms"), shards: []int{1, 4, 32}, metric: p50},
 	}},
 	{title: "One node", nodes: 1, figures: []figure{
 		{key: "alone-put-1", title: "put, 1 client", work: work("put", 1), shards: sixteen, metric: p50},
 		{key: "alone-put-8", title: "put, 8 clients", work: work("put", 8), shards: sixteen, metric: p50},
-		{key: "bulk", title: "transactions of 100 puts of 256 bytes, 64 clients", work: work("bulk", 64, "-value", "256"), shards: one, metric: rate, goals: []goal{
-			{metric: rate, shards: 1, must: 1, aim: 1.5},
-		}},
+		{key: "bulk", title: "transactions of 100 puts of 256 bytes, 64 clients", work: work("bulk", 64, "-value", "256"), shards: one, metric: rate},
 	}},
 	{title: "One node, hand-offs by the lock API, of etcd by concurrency.Mutex", nodes: 1, figures: byAPI("alone-", "one node, ")},
 	{title: "One node, ranges, 1 client", nodes: 1, figures: ranges()},
@@ -165,7 +120,6 @@ var figures = []group{
 	{title: "One node, leases", nodes: 1, figures: []figure{
 		{
 			key: "leases", title: "100,000 leases with a key each, 512 clients", work: work("leases", 512, "-keys", "100000"), shards: one, metric: memory, counted: true,
-			goals: []goal{{metric: memory, shards: 1, must: 0.6, aim: 0.4}},
 		},
 	}},
 }
@@ -188,7 +142,6 @@ func byAPI(prefix, where string) (all []figure) {
 		for _, api := range []string{"grpc", "http", "client"} {
 			all = append(all, figure{
 				key: prefix + f.key + "-" + api, title: where + f.title + ", by " + api, work: f.work, api: api, shards: sixteen, metric: rate,
-				goals: []goal{{metric: rate, shards: 1, must: 3, aim: 6}},
 			})
 		}
 	}
@@ -203,17 +156,17 @@ func overShards() (all []figure) {
 	for _, clients := range []int{1, 64} {
 		key := fmt.Sprintf("apart-put-%d", clients)
 		all = append(all, figure{
-			key: key, title: fmt.Sprintf("put, beside the following, %d clients", clients), work: work("put", clients), shards: shards, metric: p50,
+			key: key, title: fmt.Sprintf("baseline put, %d clients", clients), work: work("put", clients), shards: shards, metric: p50,
 		}, figure{
 			key: fmt.Sprintf("apart-among-%d", clients), title: fmt.Sprintf("put with 5%% transactions over 2 shards among them, %d clients", clients),
 			work: work("put", clients, "-among", "20"), shards: shards, metric: rate,
-			goals: []goal{{metric: rate, shards: 4, to: key, must: 0.8, aim: 0.9}},
+			baseline: key,
 		})
 		for _, over := range []int{2, 4} {
 			all = append(all, figure{
 				key: fmt.Sprintf("apart-%d-%d", over, clients), title: fmt.Sprintf("transaction over %d shards, %d clients", over, clients),
 				work: work("txn", clients, "-over", strconv.Itoa(over)), shards: shards, metric: p50,
-				goals: []goal{{metric: p50, shards: 4, to: key, must: 2.5, aim: 2}},
+				baseline: key,
 			})
 		}
 	}
@@ -225,13 +178,9 @@ func ranges() []figure {
 	var all []figure
 	for _, size := range []int{256, 1024} {
 		for _, keys := range []int{400, 1000, 10_000} {
-			var goals []goal
-			if size == 256 && keys != 1000 {
-				goals = []goal{{metric: p50, shards: 1, must: 1.2, aim: 0.8}}
-			}
 			all = append(all, figure{
 				key: fmt.Sprintf("range-%d-%d", keys, size), title: fmt.Sprintf("range of %d keys of %d bytes", keys, size),
-				work: work("range", 1, "-keys", strconv.Itoa(keys), "-value", strconv.Itoa(size)), shards: one, metric: p50, goals: goals,
+				work: work("range", 1, "-keys", strconv.Itoa(keys), "-value", strconv.Itoa(size)), shards: one, metric: p50,
 			}, figure{
 				key: fmt.Sprintf("limit-%d-%d", keys, size), title: fmt.Sprintf("range with limit %d of 20000 keys of %d bytes", keys, size),
 				work:   work("range", 1, "-keys", "20000", "-limit", strconv.Itoa(keys), "-value", strconv.Itoa(size)),
@@ -242,7 +191,6 @@ func ranges() []figure {
 	return append(all, figure{
 		key: "past-500", title: "range of 500 keys of 256 bytes at a past revision",
 		work: work("range", 1, "-keys", "500", "-value", "256", "-past"), shards: one, metric: p50,
-		goals: []goal{{metric: p50, shards: 1, must: 1.2, aim: 0.8}},
 	})
 }
 

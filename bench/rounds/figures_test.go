@@ -31,10 +31,8 @@ func TestFiguresCanBeToldApart(t *testing.T) {
 			if !slices.Contains(metrics, f.metric) || len(f.shards) == 0 {
 				t.Errorf("%s has metric %q and shards %v", f.key, f.metric, f.shards)
 			}
-			for _, goal := range f.goals {
-				if !slices.Contains(f.shards, goal.shards) || goal.toOne && !slices.Contains(f.shards, 1) || !better(goal.metric, goal.aim, goal.must) {
-					t.Errorf("%s can't be held against %+v", f.key, goal)
-				}
+			if _, err := choose(figures, f.baseline); err != nil {
+				t.Errorf("baseline of %s: %v", f.key, err)
 			}
 		}
 	}

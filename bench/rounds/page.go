@@ -55,19 +55,18 @@ func (p page) write(folder string) error {
 func (p page) markdown(charts string) string {
 	var b strings.Builder
 	r := p.report
-	b.WriteString("# What bench/rounds measured\n\n")
+	b.WriteString("# Benchmark results\n\n")
 	fmt.Fprintf(&b, "%s, %d cores", r.Date.Format("2006-01-02"), r.Cores)
 	if r.CPU != "" {
 		fmt.Fprintf(&b, " (%s)", r.CPU)
 	}
-	fmt.Fprintf(&b, ", which carry servers and clients; %d alternating rounds of %v s a figure.\n", r.Rounds, r.Seconds)
-	fmt.Fprintf(&b, "Medians of the rounds; in parentheses the median of the ratios to %s in the same round,\n", p.servers[0].name)
-	b.WriteString("and behind the semicolon that to the same server with one shard. Server CPU is the sum of\n")
-	b.WriteString("all nodes.\n")
+	fmt.Fprintf(&b, ", shared by servers and clients; %d alternating rounds of %v s per workload.\n", r.Rounds, r.Seconds)
+	fmt.Fprintf(&b, "Values are medians. Parentheses give the median per-round ratio to %s and, after a semicolon,\n", p.servers[0].name)
+	b.WriteString("to the same server with one shard. Server CPU is summed over all nodes.\n")
 	if len(p.notes) > 0 {
 		b.WriteString("\n* " + strings.Join(p.notes, ".\n* ") + ".\n")
 	}
-	p.goals(&b)
+	p.comparisons(&b)
 	for _, g := range p.groups {
 		fmt.Fprintf(&b, "\n## %s\n\n| work | server | %s |\n|---|---|%s\n", g.title, strings.Join(g.metrics(), " | "), strings.Repeat("--:|", len(g.metrics())))
 		for _, f := range g.figures {
@@ -127,51 +126,21 @@ func (p page) cell(f figure, v variant, metric string) string {
 // first returns the variant that the others are compared with: of the first server, unless that is left out.
 func (p page) first(f figure) variant { return f.variants(p.servers)[0] }
 
-// goals writes what the figures shall reach, and what they do.
-func (p page) goals(b *strings.Builder) {
-	var rows strings.Builder
+// comparisons writes the ratio of each figure that has a baseline to that baseline.
+func (p page) comparisons(b *strings.Builder) {
+	header := "\n## Comparisons between workloads\n\n| work | server | metric | baseline | ratio |\n|---|---|---|---|--:|\n"
 	for _, g := range p.groups {
 		for _, f := range g.figures {
+			if f.baseline == "" {
+				continue
+			}
 			for _, v := range f.variants(p.servers) {
-				for _, goal := range f.goals {
-					if (goal.to != "" || v.name() != p.first(f).name()) && v.shards == goal.shards {
-						rows.WriteString(p.goal(f, v, goal))
-					}
-				}
+				got := ratio(p.report.values(f.key, v.name(), f.metric), p.report.values(f.baseline, v.name(), f.metric))
+				fmt.Fprintf(b, "%s| %s | %s | %s | %s | %s |\n", header, f.title, v.name(), f.metric, p.title(f.baseline), ratioText(got))
+				header = ""
 			}
 		}
 	}
-	if rows.Len() > 0 {
-		b.WriteString("\n## Figures to reach\n\n| work | server | figure | compared with | measured | must | aim | reached |\n|---|---|---|---|--:|--:|--:|---|\n")
-		b.WriteString(rows.String())
-	}
-}
-
-// goal returns the row of one goal.
-func (p page) goal(f figure, v variant, g goal) string {
-	values := p.report.values(f.key, v.name(), g.metric)
-	base := p.first(f)
-	with := base.name()
-	if g.toOne {
-		base, with = v.undivided(), "one shard"
-	}
-	figure := f.key
-	if g.to != "" {
-		base, with, figure = v, p.title(g.to), g.to
-	}
-	got := ratio(values, p.report.values(figure, base.name(), g.metric))
-	if g.absolute {
-		with, got = "", median(slices.Collect(maps.Values(values)))
-	}
-	// What is printed is what is compared.
-	got = math.Round(got*100) / 100
-	reached := "no"
-	if better(g.metric, got, g.aim) {
-		reached = "aim"
-	} else if better(g.metric, got, g.must) {
-		reached = "must"
-	}
-	return fmt.Sprintf("| %s | %s | %s | %s | %s | %v | %v | %s |\n", f.title, v.name(), g.metric, with, ratioText(got), g.must, g.aim, reached)
 }
 
 // title returns the title of a figure that is measured, and else its key.

@@ -13,11 +13,7 @@ import (
 
 // measured is a page of two rounds: the machine is half as fast in the second.
 func measured() page {
-	f := figure{key: "put-1", title: "put & get", shards: []int{1, 4}, metric: p50, goals: []goal{
-		{metric: p50, shards: 1, must: 1, aim: 0.8},
-		{metric: syncs, shards: 1, absolute: true, must: 1, aim: 0.5},
-		{metric: p50, shards: 4, toOne: true, must: 1.15, aim: 1.05},
-	}}
+	f := figure{key: "put-1", title: "put & get", shards: []int{1, 4}, metric: p50}
 	p := page{groups: []group{{title: "Nodes", figures: []figure{f}}}, servers: []server{
 		{name: "etcd", command: []string{"etcd"}}, {name: "latchkey", command: []string{"latchkey", "{}"}},
 	}}
@@ -35,9 +31,6 @@ func TestMarkdown(t *testing.T) {
 		"| put & get | etcd |  | **2.000** |  |  | 1.000 |  |  |\n",
 		"|  | latchkey |  | **1.000 (0.50)** |  |  | 1.000 (1.00) |  |  |\n",
 		"|  | latchkey, 4 shards |  | **2.000 (1.00; 2.00)** |  |  | 1.000 (1.00; 1.00) |  |  |\n",
-		"| put & get | latchkey | p50, ms | etcd | 0.50 | 1 | 0.8 | aim |\n",
-		"| put & get | latchkey | log fsyncs/op and node |  | 1.00 | 1 | 0.5 | must |\n",
-		"| put & get | latchkey, 4 shards | p50, ms | one shard | 2.00 | 1.15 | 1.05 | no |\n",
 		"![put & get](charts/put-1.svg)\n",
 	} {
 		if !strings.Contains(text, want) {
@@ -57,16 +50,10 @@ func TestMarkdownOfAFailure(t *testing.T) {
 		}
 	}
 	text := p.markdown("")
-	for _, want := range []string{"| put & get | etcd |  |  |  |", "**1.000 (?)**", "| etcd | ? | 1 | 0.8 | no |", "## Failed", "put-1 of etcd in round 1: no leader"} {
+	for _, want := range []string{"| put & get | etcd |  |  |  |", "**1.000 (?)**", "## Failed", "put-1 of etcd in round 1: no leader"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}
-	}
-}
-
-func TestBetter(t *testing.T) {
-	if !better(rate, 2, 1) || better(rate, 1, 2) || !better(p50, 1, 2) || better(p50, 2, 1) || !better(rate, 1, 1) || !better(p50, 1, 1) {
-		t.Error("more operations and less of all else is better")
 	}
 }
 
@@ -124,19 +111,19 @@ func TestWrite(t *testing.T) {
 
 // A figure that is held against another of the same servers, with as many shards, is so also where
 // there is no server but one.
-func TestGoalToAnotherFigure(t *testing.T) {
+func TestBaseline(t *testing.T) {
 	p := measured()
 	p.servers = p.servers[1:]
 	g := &p.groups[0]
 	g.figures = append(g.figures, figure{
-		key: "txn", title: "txn", shards: []int{4}, metric: p50, goals: []goal{{metric: p50, shards: 4, to: "put-1", must: 2.5, aim: 2}},
+		key: "txn", title: "txn", shards: []int{4}, metric: p50, baseline: "put-1",
 	})
 	for round, v := range []float64{5, 11} {
 		p.report.Samples = append(p.report.Samples, sample{
 			Figure: "txn", Server: "latchkey, 4 shards", Round: round, Values: map[string]float64{p50: v},
 		})
 	}
-	want := "| txn | latchkey, 4 shards | p50, ms | put & get | 2.20 | 2.5 | 2 | must |\n"
+	want := "| txn | latchkey, 4 shards | p50, ms | put & get | 2.20 |\n"
 	if text := p.markdown(""); !strings.Contains(text, want) {
 		t.Errorf("no %q in\n%s", want, text)
 	}
