@@ -72,7 +72,7 @@ func (p *preparation) prepareRest(ctx context.Context, first *shard.Data) error 
 		if at.d == first || at.d == p.home && p.unprepared {
 			continue
 		}
-		p.r.workers.Go(&wg, func() {
+		wg.Go(func() {
 			step, done := context.WithCancel(steps)
 			defer done()
 			d := at.d

@@ -11,7 +11,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/share"
-	"github.com/latchkey-db/latchkey/internal/workers"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -78,8 +77,6 @@ type Router struct {
 	newest share.Share[struct{}, raft.Block]
 	// attempts are the transactions over several shards that this node coordinates.
 	attempts attempts
-	// workers prepare their participants side by side.
-	workers workers.Pool
 	// running is the lifetime of what the router does of its own.
 	running *lifetime
 	// shown is the highest revision that clients have seen from this node.
@@ -131,7 +128,6 @@ func (r *Router) Resume(ctx context.Context) error {
 // Close ends what the router does of its own. The shards are still there.
 func (r *Router) Close() {
 	r.running.end()
-	r.workers.Close()
 }
 
 // span returns the shard that owns all keys of s. One without keys is anybody's: that is

@@ -133,7 +133,6 @@ func Start(h *raft.Host, c DataConfig) (*Data, error) {
 		return nil, err
 	}
 	d.observer, d.log = c.Observer, h.Log().With(slog.Uint64("shard", c.ShardID))
-	d.settler.workers = h.Workers()
 	d.sweeper = newSweeper(d.store, h, d.observer, d.log)
 	d.sweeper.start()
 	_, err = h.Start(raft.ReplicaConfig{

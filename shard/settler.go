@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/workers"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -32,10 +31,8 @@ const (
 // changes, then forgets them; and it asks the homes of those that hold keys here for long.
 // Every step may be repeated, so that a new leader resumes what it finds.
 type settler struct {
-	d *Data
-	// workers are the host's, nil for a replica that no host runs.
-	workers *workers.Pool
-	wg      sync.WaitGroup
+	d  *Data
+	wg sync.WaitGroup
 
 	mu sync.Mutex
 	// term is nil while this node does not lead. Protected by mu, with all that is in it;
@@ -178,7 +175,7 @@ func (s *settler) startLocked() {
 		if !l.running && len(l.list) > 0 {
 			l.running = true
 			t := s.term
-			s.workers.Go(&s.wg, func() { s.finish(t, shardID, l) })
+			s.wg.Go(func() { s.finish(t, shardID, l) })
 		}
 	}
 }

@@ -53,10 +53,10 @@ var allowed = map[string][]string{
 	"lock":            {"lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
 	"lock/queue":      {},
-	"router":          {"auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share", "internal/workers"},
+	"router":          {"auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
 	"system":          {"auth", "placement", "internal/invariant", "internal/keys", "internal/raft"},
 	"placement":       {"internal/invariant", "internal/keys"},
-	"shard":           {"mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/workers"},
+	"shard":           {"mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft"},
 	"auth":            {"internal/invariant", "internal/keys"},
 	"mvcc":            {"internal/delta", "internal/invariant", "internal/keys"},
 	"lease":           {"internal/invariant", "internal/keys"},
@@ -87,8 +87,8 @@ var allowed = map[string][]string{
 	"internal/leadership":   {"placement", "internal/invariant", "internal/raft"},
 	"internal/lint":         {},
 	"internal/lockjson":     {"api/latchkey/v1"},
-	"internal/peer":         {"internal/invariant", "internal/keys", "internal/workers"},
-	"internal/raft":         {"internal/invariant", "internal/keys", "internal/raftlog", "internal/share", "internal/workers"},
+	"internal/peer":         {"internal/invariant", "internal/keys"},
+	"internal/raft":         {"internal/invariant", "internal/keys", "internal/raftlog", "internal/share"},
 	"internal/raftlog":      {"internal/invariant"},
 	"internal/remote":       {"auth", "internal/commit", "internal/invariant", "internal/keys", "internal/peer", "internal/raft", "lease", "lock/deadlock", "mvcc", "placement", "router", "shard", "system"},
 	"internal/recovery":     {"auth", "internal/backup", "internal/datadir", "internal/keys", "internal/raft", "placement", "shard", "system"},
@@ -96,7 +96,6 @@ var allowed = map[string][]string{
 	"internal/share":        {},
 	"internal/sim":          {},
 	"internal/testenv":      {},
-	"internal/workers":      {},
 }
 
 // confined says which packages alone may import a foreign one, by the prefix of

@@ -5,8 +5,6 @@ import (
 	"runtime"
 	"sync"
 	"time"
-
-	"github.com/latchkey-db/latchkey/internal/workers"
 )
 
 // callServer serves the calls of one node.
@@ -17,9 +15,8 @@ type callServer struct {
 	ctx  context.Context //nolint:containedctx // lives as long as the stream
 	// cancel ends the stream.
 	cancel context.CancelFunc
-	// workers carry calls out, and wg counts these.
-	workers workers.Pool
-	wg      sync.WaitGroup
+	// wg counts the calls in flight.
+	wg sync.WaitGroup
 
 	mu sync.Mutex
 	// The fields below are protected by mu.
@@ -49,7 +46,6 @@ func (m *Mesh) serveCalls(ctx context.Context, g *greeting, s *inbound) error {
 	ctx, cancel := context.WithCancel(ctx)
 	c := &callServer{m: m, from: g.Node, s: s, ctx: ctx, cancel: cancel, running: make(map[uint64]context.CancelFunc)}
 	defer c.wg.Wait()
-	defer c.workers.Close()
 	defer func() { _ = s.conn.Close() }() // ends what waits to be sent
 	defer c.end()
 	defer cancel()
@@ -108,7 +104,7 @@ func (c *callServer) call(number uint64, body []byte) error {
 	ctx, cancel := context.WithCancel(c.ctx)
 	c.running[number] = cancel
 	c.held += len(body)
-	c.workers.Go(&c.wg, func() {
+	c.wg.Go(func() {
 		result := handler(ctx, c.from, body)
 		cancel()
 		c.carriedOut(number, body, result)

@@ -23,7 +23,6 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/share"
-	"github.com/latchkey-db/latchkey/internal/workers"
 )
 
 // HostConfig says how a host of replicas runs.
@@ -102,8 +101,6 @@ type Host struct {
 	turns turns
 	// gatherer proposes the batches that announce numbers.
 	gatherer gatherer
-	// workers run what replicas start for each command or batch.
-	workers workers.Pool
 
 	stop chan struct{}
 	wg   sync.WaitGroup
@@ -229,10 +226,6 @@ func (h *Host) DB() *pebble.DB { return h.cfg.DB }
 
 // Log returns the logger for what operators should see.
 func (h *Host) Log() *slog.Logger { return h.cfg.Log }
-
-// Workers returns the goroutines on which replicas and their machines run what they start for each command or batch.
-// The host closes them.
-func (h *Host) Workers() *workers.Pool { return &h.workers }
 
 // EndOnPanic is deferred around what writes state. It tells HostConfig.Fatal of an error that
 // a storage engine panics with, and lets other panics be.
@@ -452,7 +445,6 @@ func (h *Host) Close() {
 	for _, r := range replicas {
 		r.close()
 	}
-	h.workers.Close()
 	h.inbox.shut()
 	h.nh.Close()
 }

@@ -174,7 +174,7 @@ func (r *Replica) askLocked(turn turn) {
 func (r *Replica) attemptLocked(a *ask, pause time.Duration) {
 	a.answered = make(chan struct{})
 	by := Leading{r.shardID, r.serving}
-	r.host.workers.Go(&r.wg, func() { r.attempt(a, by, pause) })
+	r.wg.Go(func() { r.attempt(a, by, pause) })
 }
 
 func (r *Replica) attempt(a *ask, by Leading, pause time.Duration) {

@@ -77,7 +77,7 @@ func (r *Replica) expect(id CommandID, settled func(Outcome), send func(term uin
 	}
 	term := r.known.Term
 	r.expected[id.Sequence] = &call{Proposal: Proposal{Term: term}, settled: settled}
-	r.host.workers.Go(&r.wg, func() { send(term) })
+	r.wg.Go(func() { send(term) })
 	return nil
 }
 

@@ -172,7 +172,7 @@ func (r *Replica) proposeLocked() {
 	}
 	if !r.closed {
 		r.proposing = true
-		r.host.workers.Go(&r.wg, r.proposer)
+		r.wg.Go(r.proposer)
 	}
 }
 
@@ -191,7 +191,7 @@ func (r *Replica) proposer() {
 				r.useTurnLocked(turn)
 			} else {
 				r.awaitingTurn = true
-				r.host.workers.Go(&r.wg, r.awaitTurn)
+				r.wg.Go(r.awaitTurn)
 			}
 			r.mu.Unlock()
 		case term != 0 && !r.held && r.roomLocked() && (len(r.ready) > 0 || r.announced != nil || dueIn(r.queue) == 0):

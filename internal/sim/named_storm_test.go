@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"runtime/pprof"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -34,7 +32,7 @@ func TestStormOverTheSameKeys(t *testing.T) {
 		})
 		names := []string{"a/x", "b/x", "c/x", "d/x"}
 		synctest.Wait()
-		before := busyGoroutines()
+		before := runtime.NumGoroutine()
 		var mu sync.Mutex
 		var worst time.Duration
 		began := time.Now()
@@ -64,7 +62,7 @@ func TestStormOverTheSameKeys(t *testing.T) {
 		}
 		c.unheld(t)
 		synctest.Wait()
-		if after := busyGoroutines(); after > before+clients/2 {
+		if after := runtime.NumGoroutine(); after > before+clients/2 {
 			t.Errorf("%d goroutines, %d before", after, before)
 		}
 		found, _ := c.node(1).read(t, "a/", "e")
@@ -109,11 +107,4 @@ func TestLineOfWaitersIsBounded(t *testing.T) {
 			t.Errorf("%d of %d puts were turned away, and b/x has version %d", many, len(puts), found["b/x"].Version)
 		}
 	})
-}
-
-// busyGoroutines counts the goroutines but those that a pool keeps for the next function, which it bounds itself.
-func busyGoroutines() int {
-	var stacks strings.Builder
-	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a builder takes everything
-	return runtime.NumGoroutine() - strings.Count(stacks.String(), "]:\ngithub.com/latchkey-db/latchkey/internal/workers.(*Pool).work(")
 }
