@@ -23,10 +23,11 @@ func EncodeOps(list []mvcc.Placed) Ops {
 	}
 	b := binary.AppendUvarint(make([]byte, 0, usualLen), uint64(len(list)))
 	for _, o := range list {
-		var err error
-		if b, err = appendOp(binary.AppendUvarint(b, uint64(o.Place)), o.Op); err != nil {
+		message, err := raft.EncodeRequest(o.Op)
+		if err != nil {
 			panic(fmt.Sprintf("encode operation: %v", err)) //nolint:forbidigo // it was decoded
 		}
+		b = protowire.AppendBytes(binary.AppendUvarint(b, uint64(o.Place)), message)
 	}
 	return b
 }
@@ -44,43 +45,11 @@ func (o Ops) Decode() (list []mvcc.Placed, err error) {
 	}
 	r := reader{rest: o}
 	r.eachOp(func(place uint32, message []byte) {
-		op, err := decodeOp(message)
-		if err != nil {
+		op := new(pb.RequestOp)
+		if err := proto.Unmarshal(message, op); err != nil {
 			r.fail()
 		}
 		list = append(list, mvcc.Placed{Place: place, Op: op})
 	})
 	return list, r.end()
-}
-
-// putTag opens the message of an operation that is a put: field 2 of RequestOp, with a length. Protobuf goes through
-// a oneof by reflection, which takes longer than the put itself, and so that one field is written and read here.
-const putTag = 2<<3 | byte(protowire.BytesType)
-
-// appendOp writes the length of an operation's message, and the message, behind dst.
-func appendOp(dst []byte, op *pb.RequestOp) ([]byte, error) {
-	put := op.GetRequestPut()
-	if put == nil {
-		message, err := raft.EncodeRequest(op)
-		return protowire.AppendBytes(dst, message), err
-	}
-	field, err := raft.EncodeRequest(put)
-	dst = binary.AppendUvarint(dst, uint64(1+protowire.SizeBytes(len(field))))
-	return protowire.AppendBytes(append(dst, putTag), field), err
-}
-
-// decodeOp reads the message of an operation.
-func decodeOp(message []byte) (*pb.RequestOp, error) {
-	whole := new(struct {
-		op     pb.RequestOp
-		choice pb.RequestOp_RequestPut
-		put    pb.PutRequest
-	})
-	if len(message) > 0 && message[0] == putTag {
-		if field, n := protowire.ConsumeBytes(message[1:]); 1+n == len(message) {
-			whole.op.Request, whole.choice.RequestPut = &whole.choice, &whole.put
-			return &whole.op, proto.Unmarshal(field, &whole.put)
-		}
-	}
-	return &whole.op, proto.Unmarshal(message, &whole.op)
 }
