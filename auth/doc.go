@@ -1,12 +1,9 @@
-// Package auth knows users, roles, their rights to keys, passwords and tokens, as
-// etcd does.
+// Package auth implements etcd's users, roles, permissions, passwords and tokens.
 //
-//	State      all users and roles at one moment; never changes. Apply makes the next
-//	Identity   who sends a request, as a token or a certificate tells
-//	Tokens     makes tokens and tells whose they are: Simple or JWT
+//	State      an immutable set of users and roles; Apply returns the next one
+//	Identity   the sender of a request, from a token or certificate
+//	Tokens     issues and verifies simple tokens or JWTs
 //
-// State is part of the replicated state of the system shard: Apply reads no clock
-// and draws nothing at random. Passwords come to it as hashes.
-//
-// All rules, their order and their oddities are etcd's, since clients see them.
+// State is replicated in the system shard, so Apply is deterministic and receives passwords
+// only as hashes. The rules and their order match etcd's, because clients observe them.
 package auth

@@ -1,11 +1,9 @@
-// Package placement says which shard owns which part of the keyspace, and who should
-// lead it: types and pure functions over them. What holds is kept by the system shard
-// (package system); nothing here reads, writes or waits.
+// Package placement maps the keyspace to shards and plans leader balancing. It has only types
+// and pure functions; package system stores the map.
 //
-//	Map           which shard owns which positions
+//	Map           the owner of each position
 //	FirstMap      the map of a new cluster
-//	NextHandover  the leadership that a node should give away
+//	NextHandover  the next leadership that a node should transfer
 //
-// A position is a place in the keyspace as placement divides it: first the lease
-// section, then the users' keys (see keys.Position and keys.LeasePosition).
+// Positions order lease IDs first and keys second (see keys.Position and keys.LeasePosition).
 package placement

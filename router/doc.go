@@ -1,12 +1,8 @@
-// Package router takes requests to the shards that own their keys and leases.
+// Package router sends requests to the shards that own their keys and leases. It enforces the
+// request timeout, retries commands that certainly did not apply, and merges responses.
 //
-// It knows the map (which span belongs to which shard) and the shards with a
-// replica on this node; it bounds the time of a call, sends a command again
-// while it certainly has not applied, and puts the answers together:
+//	key or lease -> position -> shard -> leader
 //
-//	key, lease -> position -> piece of the map -> shard -> its leader
-//
-// A linearizable read has the shard's leader, on whichever node, prove that nothing is
-// missing up to an index of its log; then this node's own replica is read, once it has
-// applied that index. A serializable read is what this node knows.
+// A linearizable read gets a read barrier from the shard's leader, waits for the local replica
+// to reach it, and reads that replica. A serializable read uses the local state.
 package router

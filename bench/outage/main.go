@@ -1,19 +1,16 @@
-// Command outage measures for how long clients can't write when a node of three that
-// leads is lost: it starts each server in turn, has clients write every 10 ms through all
-// nodes, takes the leader away and tells the longest time between two writes of a client
-// that were acknowledged. Every server has as many clients, one for each shard of the one
-// with the most; their keys lie on all shards.
+// Command outage measures how long writes are unavailable after a three-node cluster loses
+// its leader. Clients write every 10 ms through all nodes and to all shards, and the command
+// reports the longest gap between a client's acknowledged writes.
 //
 //	go run ./bench/outage -rounds 20 'etcd=/tmp/etcd' 'one=latchkey' '16=latchkey --initial-splits {16}'
 //
-// The leader is killed, suspended, cut off (as root, in network namespaces of its own)
-// or asked to stop. With -ways holder a client that holds a lock, with a lease of 5 s, is
-// taken away instead, and the time until the next one has the lock is told. With -ways none
-// nothing is taken away: so long are the gaps that come of the load alone.
+// The leader is killed, paused, partitioned (which needs root) or stopped gracefully. With
+// -ways holder, the holder of a lock with a 5 s lease disappears instead, and the command
+// reports the time until the next waiter acquires it. With -ways none, it measures the gaps
+// caused by load alone.
 //
-// Printed are, for each way and server, the median and the 90th percentile over the
-// rounds, how many of the clients were hit, and the ratio of the medians to the first
-// server's.
+// For each fault and server, the output has the median, the 90th percentile, the number of
+// affected clients, and the ratio to the first server.
 package main
 
 import (

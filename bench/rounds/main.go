@@ -1,24 +1,17 @@
-// Command rounds measures servers against each other: it starts each of them in turn,
-// has bench work on it, and stops it, round after round, so that what else the machine
-// does falls on all of them alike.
+// Command rounds compares servers by running bench against each in alternating rounds, so
+// that background noise affects them equally.
 //
-//	go run ./bench/rounds -results bench
+//	go run ./bench/rounds -results /tmp/results
 //	go run ./bench/rounds -rounds 3 -for 1s -only 'put-*,lock-1'
 //	go run ./bench/rounds -work put,get -nodes 3 -clients 512 -shards 1,4 \
 //	    'etcd=/tmp/etcd' 'latchkey=latchkey --initial-splits {}'
 //
-// Each argument is a name and a command that takes etcd's flags; names, directories and
-// addresses are added to it, for each node. {} stands for the splits that lay the keys of
-// bench on shards evenly, on as many as the figure asks for; {4} for those of four shards.
-// Without arguments etcd, of bench/peers, and Latchkey are built and measured, and beside
-// them the locks of Redis and of ZooKeeper, where they are installed.
+// Each argument names a server command that accepts etcd's flags. {} expands to the split
+// keys that a workload needs, and {4} to those for four shards. Without arguments, rounds
+// builds etcd and Latchkey, and adds Redis and ZooKeeper if they are installed.
 //
-// What is measured are the figures of figures.go, or those of them that -only names, or
-// with -work any kind of work of bench. Printed are, in Markdown, medians over the rounds
-// and medians of the ratios to the first server in the same round. -results names a
-// folder for that text with charts (RESULTS.md, charts/) and for what every round
-// measured (results.json). A round that is interrupted is left out, and those before it are
-// told of.
+// It prints Markdown tables of medians and per-round ratios to the first server, omitting
+// an interrupted round. See bench/README.md.
 package main
 
 import (

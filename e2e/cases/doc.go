@@ -1,3 +1,2 @@
-// Package cases holds what went wrong for users of etcd and of other stores, as small
-// reproductions, and the table of all of them, CASES.md. It consists of tests.
+// Package cases reproduces bugs reported against etcd and other stores. CASES.md lists them.
 package cases

@@ -1,4 +1,3 @@
-// Package clients has programs that were written for etcd do their work on Latchkey: the
-// packages of its Go client, etcdctl, Kubernetes, Patroni, clients of other languages, and
-// what the README shows. It consists of tests.
+// Package clients tests Latchkey with etcd's clients (Go, etcdctl, Node.js, Python, Patroni,
+// Kubernetes workloads) and runs the examples in the documentation.
 package clients

@@ -1,4 +1,3 @@
-// Package cluster holds three nodes against what they must survive together: nodes that
-// are killed, frozen and cut off, and the cases of CASES.md that need more than one node.
-// It consists of tests.
+// Package cluster tests multi-node clusters under crashes, pauses, partitions, disk faults
+// and membership changes.
 package cluster

@@ -1,3 +1,3 @@
-// Package differential holds Latchkey against a real etcd in the same process: answers,
-// errors, metrics, and the way from one to the other. It consists of tests.
+// Package differential compares Latchkey's responses, errors and metrics with those of an
+// embedded etcd, and tests migration between the two.
 package differential

@@ -1,3 +1,2 @@
-// Package fencing has databases refuse what a holder of a lock writes after it has lost
-// it. It consists of tests.
+// Package fencing tests that real databases reject writes from a stale lock holder.
 package fencing

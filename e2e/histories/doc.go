@@ -1,3 +1,3 @@
-// Package histories checks what concurrent clients of a server were answered, while it is
-// killed and started again: some order explains it all. It consists of tests.
+// Package histories checks concurrent client histories for linearizability across server
+// crashes.
 package histories

@@ -1,3 +1,3 @@
-// Package server tries the server as a process: its flags, output and exit codes, what it
-// keeps when it is killed, and what it takes of the machine. It consists of tests.
+// Package server tests the server process: flags, output, exit codes, durability and
+// resource use.
 package server

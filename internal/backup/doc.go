@@ -1,4 +1,3 @@
-// Package backup is the format of backups, docs/snapshot.md: Writer writes the records and
-// Read checks a file of them. It does no more than that: what is in a backup, and what is made of
-// one, is for others to say.
+// Package backup writes and validates the backup format, which docs/design/storage.md
+// specifies.
 package backup

@@ -1,11 +1,10 @@
-// Package commit is what data shards keep of transactions that write keys of several of
-// them, and what is said of one in the shards' logs: two-phase commit whose participants and
-// whose decision are replicated.
+// Package commit defines the messages and stored records of cross-shard transactions, which
+// use two-phase commit with replicated participants and a replicated decision.
 //
-//	prepare   at each participant: hold the keys that the transaction names
-//	decide    at the home, one of the participants: it commits, at the decision's number
-//	finish    at the others: make the changes at that number, let the keys go
-//	abort     anywhere before the decision: let the keys go, and never hold any
+//	prepare   on each participant: lock the transaction's keys
+//	decide    on the primary shard (the home): commit at this command's revision
+//	finish    on the others: apply the changes at that revision and unlock
+//	abort     on any participant before the decision: unlock and reject later steps
 //
-// It knows formats and records, and neither Raft nor the keys themselves.
+// See docs/design/transactions.md.
 package commit

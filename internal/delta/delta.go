@@ -1,10 +1,9 @@
-// Package delta keeps records in Pebble that are soon deleted again: those of transactions under way.
+// Package delta stores short-lived records, such as those of in-flight transactions, in Pebble.
 //
-// A Pebble key for each costs two insertions into the memtable, and a tombstone that flushes and compactions
-// carry. So the changes of one batch are written under one key, as a delta. When there are many, deltas are
-// merged: the records that are still there get their own keys, and the deltas are deleted. Either happens in the
-// batch that has the changes, so that each state of Pebble is whole. Replicas merge at different moments; what
-// Load returns is the same on all.
+// A Pebble key per record would cost two memtable insertions and a tombstone. Instead, each
+// batch writes its changes under one key, a delta. When deltas accumulate, a batch merges
+// them: surviving records get their own keys and the deltas are deleted. Both forms are
+// atomic with the batch. Replicas merge at different times, but Load returns the same records.
 package delta
 
 import (

@@ -1,6 +1,5 @@
-// Package etcdlog hands what etcd's client library logs, through zap, to a
-// slog.Logger. It is the one place that knows zap; without a logger of its
-// caller's the library would write to standard error by itself.
+// Package etcdlog adapts the zap logger of etcd's client library to a slog.Logger. Without
+// it, the library would write directly to standard error.
 package etcdlog
 
 import (

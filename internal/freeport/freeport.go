@@ -1,5 +1,4 @@
-// Package freeport finds addresses of this machine for servers that tests start, stop
-// and start again.
+// Package freeport reserves local addresses for test servers, including across restarts.
 package freeport
 
 import (

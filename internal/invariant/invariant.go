@@ -1,6 +1,5 @@
-// Package invariant stops the process where a promise of the code to itself is
-// broken. It is for faults that no input can cause: a caller that meets bad
-// input returns an error instead.
+// Package invariant stops the process if an internal invariant is violated. Use it only for
+// bugs that no input can trigger; return an error for bad input.
 package invariant
 
 import "fmt"

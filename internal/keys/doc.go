@@ -1,9 +1,7 @@
-// Package keys knows the order of keys: spans of them, etcd's range_end rules,
-// directories, and byte encodings that sort as the values they stand for.
+// Package keys provides key spans, etcd's range_end rules and order-preserving encodings.
 //
-// Keys are arbitrary bytes and sort bytewise. A Span is the only way the code
-// speaks of "these keys": etcd's pair (key, range_end) with its two special
-// forms is turned into one at the edge and never seen again.
+// Keys are arbitrary bytes and sort bytewise. etcd's (key, range_end) pair is converted to a
+// Span at the API boundary:
 //
 //	key   range_end   span
 //	"a"   ""          ["a", "a\x00")     one key
@@ -11,7 +9,7 @@
 //	"a"   "c"         ["a", "c")         the usual form
 //	"c"   "a"         empty              not an error
 //
-// Encodings are for composing storage keys: AppendEscaped writes a key of any
-// length so that what follows it can't disturb the order; the integers are
-// fixed-width and sort ascending, or descending in the Desc forms.
+// The encodings compose storage keys. AppendEscaped writes a key so that a suffix cannot
+// affect its order. Integers are fixed-width and sort ascending, or descending in the Desc
+// variants.
 package keys

@@ -1,7 +1,5 @@
-// Package leadership sees to it that the right nodes lead: leaders are spread over the
-// nodes and handed over before a node stops (Spreader), and those of a node that is gone
-// get successors sooner than Raft's own timeouts would have them (Succession).
+// Package leadership balances leaders across nodes and transfers them before shutdown
+// (Spreader), and starts elections early after a node fails (Succession).
 //
-// Nothing here decides who leads: Raft does. What is wrong here costs a change of leader
-// and never a promise.
+// Raft still decides who leads, so a mistake here costs a leader change, never safety.
 package leadership

@@ -1,4 +1,3 @@
-// Package lint holds the tests of the module's own rules: which package may
-// import which, and the rules of the house that no linter knows. It has no code
-// but its tests.
+// Package lint tests the project's own rules: allowed imports, code conventions, and the
+// links and quotations in the documentation.
 package lint

@@ -1,11 +1,7 @@
-// Package members makes the replicas of each shard those that the system shard's record of the members
-// asks for: it adds the replicas of nodes that have joined, makes them voters when they have caught up,
-// and removes those of nodes that are being removed.
+// Package members reconciles each shard's replicas with the system shard's membership record.
+// It adds replicas for new nodes, promotes them after they catch up, and removes those of
+// leaving nodes.
 //
-// The leader of a shard makes its steps, one at a time, each for the members that it has looked at (raft.Members.Version).
-// No plan is kept: a step follows from the record, as this node knows it, and from the members of the moment. A record that is
-// old does no harm, since members go one way: they are added, then vote, then leave, and an id that was removed never returns.
-//
-//	step.go     which step comes next, as a pure function
-//	driver.go   makes them, over and over
+// Each shard's leader takes one step at a time and stores no plan. step.go computes the next
+// step as a pure function, and driver.go executes it. See docs/design/membership.md.
 package members

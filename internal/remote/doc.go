@@ -1,19 +1,15 @@
-// Package remote carries the calls that only a leader can answer to the node that
-// leads: requests of a method byte and its arguments over the mesh of package peer,
-// answers of a code byte and the result or a text.
+// Package remote sends calls that need a leader to the leader's node, over package peer. A
+// request is a method byte and arguments. A response is a code byte and a result or error text.
 //
-// A call is made once. One that finds no leader, or certainly did nothing, returns
-// raft.ErrNotLeader or raft.ErrNotApplied, as it does on this node; one that was lost
-// returns raft.ErrNotLeader if it may be repeated, and raft.ErrTimeout if not. So does
-// one that the leader gave up, and a command that failed there for a reason without a name:
-// nothing counts as certainly not applied but what is named so.
+// A call is sent once. If it finds no leader or certainly had no effect, it returns
+// raft.ErrNotLeader or raft.ErrNotApplied, as a local call does. If its outcome is unknown,
+// it returns raft.ErrNotLeader if it is idempotent and raft.ErrTimeout otherwise. An
+// unrecognized error never counts as "not applied".
 //
-// # Messages that grow
+// # Compatibility
 //
-// Nodes of two versions work side by side while a cluster is upgraded. What is there keeps
-// its number and its place. A new part goes behind the others: who does not know it leaves it
-// alone, and who may miss it may leave it out only if the two speak a version without it (the
-// handshake of package peer). A message whose last part reaches to the end, as that of a
-// command, can't grow: a new method takes its place. A method that a node does not know is
-// answered as malformed, and did nothing.
+// Different versions communicate during an upgrade, so numbers and field positions never
+// change. New fields are appended, and older nodes ignore them. A sender may omit a field
+// only if the negotiated protocol version lacks it. A message whose last field extends to its
+// end needs a new method instead. An unknown method is rejected as malformed and has no effect.
 package remote

@@ -1,4 +1,3 @@
-// Package restore makes of a backup the state that the replicas of a new cluster begin with,
-// before any of them has an entry in its log. All nodes do so with the same backup, and come to
-// the same state.
+// Package restore builds the initial state of a new cluster's replicas from a backup. Every
+// node derives the same state from the same backup.
 package restore

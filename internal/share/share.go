@@ -1,4 +1,5 @@
-// Package share lets calls that want about the same share an attempt to get it.
+// Package share coalesces concurrent requests. Each caller gets the result of an attempt that
+// started after its own call.
 package share
 
 import (
