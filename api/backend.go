@@ -166,6 +166,6 @@ type Maintenance interface {
 	// Defragment gives space of removed versions back to the disk.
 	Defragment(ctx context.Context) error
 	// WriteSnapshot writes a backup of the whole keyspace at one revision in the
-	// format of docs/snapshot.md, without padding and without checksum.
+	// format of docs/design/storage.md, without padding and without checksum.
 	WriteSnapshot(ctx context.Context, w io.Writer) error
 }

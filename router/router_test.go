@@ -710,7 +710,7 @@ type backupContent struct {
 	keys   []*mvccpb.KeyValue
 }
 
-// readBackup reads what docs/snapshot.md describes.
+// readBackup reads what docs/design/storage.md describes.
 func readBackup(t *testing.T, backup []byte) backupContent {
 	t.Helper()
 	in := bytes.NewReader(backup)

@@ -4,20 +4,17 @@ package clients
 
 import (
 	"fmt"
-	"net"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// The curl commands in the README do what they say.
+// The curl commands in docs/getting-started.md do what they say.
 func TestReadmeCurl(t *testing.T) {
 	p := harness.NewProcess(t)
 	var script string
@@ -40,70 +37,31 @@ func TestReadmeCurl(t *testing.T) {
 	}
 }
 
-// readmePython is the command of the README's program in Python.
-func readmePython(t *testing.T, addr string) *exec.Cmd {
-	t.Helper()
-	_, port, err := net.SplitHostPort(addr)
-	harness.Must(t, port, err)
-	program := blocks(t, "python")[0]
-	if !strings.Contains(program, "port=2379") {
-		t.Fatalf("README.md's Python names no port:\n%s", program)
-	}
-	path := filepath.Join(t.TempDir(), "lock.py")
-	harness.Must(t, path, os.WriteFile(path, []byte(strings.ReplaceAll(program, "port=2379", "port="+port)), 0o600))
-	return exec.Command("/usr/bin/python3", path)
-}
-
-// The lock in Python in the README waits for its holder, prints its token, which is
-// its key's, and lets go.
+// The Python example queues after a concurrency.Mutex of the same name, prints its key's
+// create revision as the token, and releases the lock.
 func TestReadmePython(t *testing.T) {
-	const key = "/locks/ledger"
 	s := harness.Serve(t)
-	token := func() (printed int64) {
-		t.Helper()
-		out, err := readmePython(t, s.Addr).CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		if _, err := fmt.Sscanf(string(out), "fencing token %d\n", &printed); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		return printed
+	session := must(concurrency.NewSession(s.C))
+	defer session.Close()
+	holder := concurrency.NewMutex(session, "ledger")
+	harness.Must(t, "lock", holder.Lock(s.Bound()))
+	queue := s.C.Watch(s.Bound(), "ledger/", clientv3.WithPrefix(), clientv3.WithRev(holder.Header().Revision+1))
+
+	program := strings.ReplaceAll(blocks(t, "python")[0], defaultAddr, s.Addr)
+	printed := make(chan string, 1)
+	go func() {
+		out, err := exec.CommandContext(s.Bound(), "/usr/bin/python3", "-c", program).CombinedOutput()
+		printed <- fmt.Sprint(string(out), err)
+	}()
+	joined := <-queue
+	if len(joined.Events) == 0 {
+		t.Fatalf("the example did not join the queue: %s", <-printed)
 	}
-	first := token()
-	s.Put(key, "another holder")
-	second := make(chan int64, 1)
-	before := len(s.Leases())
-	go func() { second <- token() }()
-	// It has asked for the lock, and left the lease for which it did.
-	for end := time.Now().Add(harness.LongWait); len(s.Leases()) == before; {
-		if time.Now().After(end) {
-			t.Fatal("the program does not ask for the lock")
-		}
+	harness.Still(t, "the example while the lock is held", printed)
+	harness.Must(t, "unlock", holder.Unlock(s.Bound()))
+	want := fmt.Sprintf("fencing token %d\n<nil>", joined.Events[0].Kv.CreateRevision)
+	if got := <-printed; got != want {
+		t.Errorf("the example printed %q, want %q", got, want)
 	}
-	harness.Still(t, "the lock of another holder", second)
-	freed := s.Delete(key)
-	var got int64
-	select {
-	case got = <-second:
-	case <-time.After(harness.LongWait):
-		t.Fatal("the program does not see that the lock is free")
-	}
-	if got <= freed || first >= got {
-		t.Errorf("token %d after %d, free since %d", got, first, freed)
-	}
-	var events []string
-	for r := range s.C.Watch(s.Bound(), key, clientv3.WithRev(1)) {
-		for _, e := range r.Events {
-			events = append(events, fmt.Sprintf("%s@%d", e.Type, e.Kv.ModRevision))
-		}
-		if len(events) >= 6 {
-			break
-		}
-	}
-	want := fmt.Sprintf("[PUT@%d DELETE@%d PUT@%d DELETE@%d PUT@%d DELETE@%d]",
-		first, first+1, first+2, freed, got, got+1)
-	if fmt.Sprint(events) != want {
-		t.Errorf("the lock's key has seen %v, want %s", events, want)
-	}
+	harness.Must(t, "lock after the example", holder.TryLock(s.Bound()))
 }

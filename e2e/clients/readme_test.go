@@ -26,35 +26,30 @@ import (
 
 const defaultAddr = "127.0.0.1:2379"
 
-// blocks returns the code blocks of README.md in a language.
+// blocks returns the code blocks in a language of README.md and then docs/getting-started.md.
 func blocks(t *testing.T, language string) []string {
 	t.Helper()
-	readme, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	readme := append(must(os.ReadFile("../../README.md")), must(os.ReadFile("../../docs/getting-started.md"))...)
 	var found []string
 	for _, m := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```").FindAllSubmatch(readme, -1) {
 		found = append(found, string(m[1]))
 	}
 	if len(found) == 0 {
-		t.Fatalf("README.md has no %s block", language)
+		t.Fatalf("found no %s block", language)
 	}
 	return found
 }
 
-// The first command of the README starts a working server.
+// The quick start installs and starts a server, and runs a command under a lock.
 func TestReadmeStart(t *testing.T) {
-	start := strings.TrimSpace(blocks(t, "sh")[0])
-	if start != "go run ./cmd/latchkey" {
-		t.Fatalf("README.md starts with %q", start)
-	}
+	scripts, bin := blocks(t, "sh"), t.TempDir()
 	url := "http://" + harness.FreeAddr(t)
-	cmd := exec.Command("sh", "-c", "exec "+start)
+	env := append(os.Environ(), "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"), "ETCDCTL_ENDPOINTS="+url)
+	cmd := exec.Command("bash", "-euc", scripts[0])
 	cmd.Dir = filepath.Join("..", "..")
-	cmd.Env = append(os.Environ(), "LATCHKEY_DATA_DIR="+filepath.Join(t.TempDir(), "data"),
+	cmd.Env = append(slices.Clone(env), "LATCHKEY_DATA_DIR="+filepath.Join(t.TempDir(), "data"),
 		"LATCHKEY_LISTEN_CLIENT_URLS="+url, "LATCHKEY_ADVERTISE_CLIENT_URLS="+url, "LATCHKEY_LISTEN_PEER_URLS="+harness.AnyPeerURL)
-	// The go command does not pass signals on: the group gets them.
+	// The shell does not pass signals on: the group gets them.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -77,7 +72,7 @@ func TestReadmeStart(t *testing.T) {
 		if resp, err := http.DefaultClient.Do(req); err == nil {
 			_ = resp.Body.Close()
 			if resp.StatusCode == http.StatusOK {
-				return
+				break
 			}
 		}
 		select {
@@ -86,9 +81,14 @@ func TestReadmeStart(t *testing.T) {
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
+	lock := exec.CommandContext(ctx, "bash", "-euc", scripts[1])
+	lock.Env = env
+	if out, err := lock.CombinedOutput(); err != nil || !regexp.MustCompile(`^fencing token \d+\n$`).Match(out) {
+		t.Errorf("%s: %v: %s", scripts[1], err, out)
+	}
 }
 
-// The lock in the README runs, and prints a token.
+// The lock in docs/getting-started.md runs, and prints a token.
 func TestReadmeLock(t *testing.T) {
 	p := harness.NewProcess(t)
 	program := strings.ReplaceAll(blocks(t, "go")[0], defaultAddr, p.Addr)
@@ -113,7 +113,7 @@ func TestReadmeLock(t *testing.T) {
 	}
 }
 
-// The etcdctl commands in the README do what they say.
+// The etcdctl commands in docs/getting-started.md do what they say.
 func TestReadmeEtcdctl(t *testing.T) {
 	p := harness.NewProcess(t)
 	dir, err := harness.Etcdctl()
@@ -145,7 +145,7 @@ func TestReadmeEtcdctl(t *testing.T) {
 	}
 }
 
-// The script in the README starts three nodes that serve each other's keys.
+// The script in docs/getting-started.md starts three nodes that serve each other's keys.
 func TestReadmeThreeNodes(t *testing.T) {
 	tools, err := harness.Etcdctl()
 	if err != nil {
@@ -165,10 +165,6 @@ func TestReadmeThreeNodes(t *testing.T) {
 			script = b
 		}
 	}
-	build := "go build -o latchkey ./cmd/latchkey\ngo build -C tools -o .. go.etcd.io/etcd/etcdctl/v3\n"
-	if !strings.HasPrefix(script, build) {
-		t.Fatalf("the script begins otherwise than with %q:\n%s", build, script)
-	}
 	stop := blocks(t, "sh")
 	stop = stop[slices.IndexFunc(stop, func(b string) bool { return strings.HasPrefix(b, "kill ") }):]
 	script += stop[0]
@@ -182,9 +178,9 @@ func TestReadmeThreeNodes(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-euc", strings.TrimPrefix(script, build))
+	cmd := exec.CommandContext(ctx, "bash", "-euc", script)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "PATH="+tools+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "PATH="+dir+":"+tools+":"+os.Getenv("PATH"))
 	// Were a node left, what the script prints must not wait for it, and the group ends it.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.WaitDelay = time.Second
@@ -207,7 +203,7 @@ func TestReadmeThreeNodes(t *testing.T) {
 	}
 }
 
-// ETCD_LOCK_REV of etcdctl lock is a token, as the README says: the create revision of the
+// ETCD_LOCK_REV of etcdctl lock is a token, as docs/getting-started.md says: the create revision of the
 // holder's key, or a later one of a holder that had to wait, above those of holders before.
 func TestLockRevOfEtcdctl(t *testing.T) {
 	p := harness.NewProcess(t)

@@ -22,7 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestOperations runs the commands of docs/operations.md: a cluster is started, restarted node by node
+// TestOperations runs the commands of docs/operations.md and docs/backup.md: a cluster is started, restarted node by node
 // while it is written to, gets other members, is saved, restored as a cluster, recovered from a directory, and restored as a node
 // that is alone, which grows.
 func TestOperations(t *testing.T) {
@@ -31,6 +31,7 @@ func TestOperations(t *testing.T) {
 	hosts := harness.FreeHosts(t)
 	host := func(i int) string { return fmt.Sprint(hosts, i) }
 	page := harness.OpenPage(t, "operations.md", "10.0.0.", hosts)
+	page.Include("backup.md")
 	node := func(i int) []string {
 		return []string{"name=n1", fmt.Sprint("name=n", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i)}
 	}
@@ -67,6 +68,9 @@ func TestOperations(t *testing.T) {
 	}
 	if out := page.Run("version"); strings.Count(out, host(1)) < 1 || !strings.Contains(out, "latchkey_cluster_version ") {
 		t.Errorf("versions: %s", out)
+	}
+	if out := page.Run("compact"); !strings.Contains(out, "compacted revision") {
+		t.Errorf("compaction: %s", out)
 	}
 	stops[2]()
 	stops[3]()

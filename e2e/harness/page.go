@@ -33,22 +33,28 @@ var shBlock = regexp.MustCompile("(?ms)^( *)```sh([^\n]*)\n(.*?)^ *```$")
 // an address.
 func OpenPage(tb testing.TB, name string, replace ...string) *Page {
 	tb.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", name))
-	Must(tb, name, err)
 	p := &Page{Dir: tb.TempDir(), Bin: tb.TempDir(), tb: tb, blocks: make(map[string]string), run: make(map[string]bool), replacer: strings.NewReplacer(replace...)}
-	for _, m := range shBlock.FindAllStringSubmatch(string(text), -1) {
-		name := strings.TrimSpace(m[2])
-		if name == "" || p.blocks[name] != "" {
-			tb.Fatalf("commands have no name, or %q twice:\n%s", name, m[3])
-		}
-		p.blocks[name] = strings.ReplaceAll("\n"+m[3], "\n"+m[1], "\n")
-	}
+	p.Include(name)
 	server, err := Server()
 	Must(tb, "server", err)
 	Must(tb, server, os.Symlink(server, filepath.Join(p.Bin, "latchkey")))
 	tools, err := Etcdctl()
 	p.Env = []string{"PATH=" + p.Bin + ":" + Must(tb, tools, err) + ":" + os.Getenv("PATH")}
 	return p
+}
+
+// Include adds the blocks of another page, which continues the same example.
+func (p *Page) Include(name string) {
+	p.tb.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", name))
+	Must(p.tb, name, err)
+	for _, m := range shBlock.FindAllStringSubmatch(string(text), -1) {
+		name := strings.TrimSpace(m[2])
+		if name == "" || p.blocks[name] != "" {
+			p.tb.Fatalf("commands have no name, or %q twice:\n%s", name, m[3])
+		}
+		p.blocks[name] = strings.ReplaceAll("\n"+m[3], "\n"+m[1], "\n")
+	}
 }
 
 // command is a block's, with further pairs to replace.

@@ -11,7 +11,7 @@ const helpIntro = `Usage:
 
   latchkey [flags]      start a node
   latchkey lock ...     run a command under a lock (lock --help)
-  latchkey locks ...    show locks and who waits for them (locks --help)
+  latchkey locks ...    inspect locks and their waiters (locks --help)
   latchkey snapshot ... verify and restore backups (snapshot --help)
   latchkey recover ...  build a backup after a loss of quorum (recover --help)
   latchkey completion   print a shell completion script (completion --help)

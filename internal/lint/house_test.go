@@ -26,6 +26,7 @@ const (
 type source struct {
 	// name is the file's path from the module's root, with slashes.
 	name  string
+	text  string
 	lines int
 	fset  *token.FileSet
 	file  *ast.File
@@ -46,7 +47,7 @@ func parseSource(name string, text []byte) (*source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse source: %w", err)
 	}
-	return &source{name: name, lines: bytes.Count(text, []byte("\n")), fset: fset, file: file}, nil
+	return &source{name: name, text: string(text), lines: bytes.Count(text, []byte("\n")), fset: fset, file: file}, nil
 }
 
 // root returns the module's root.

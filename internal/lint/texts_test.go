@@ -1,20 +1,18 @@
 package lint
 
 import (
-	"bytes"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// foreign are texts of docs/operations.md that others print: clients of etcd, etcdctl's tables and the kernel.
+// foreign are quoted messages that come from etcd's libraries, etcdctl or the kernel.
 var foreign = []string{
-	"ALARM NOSPACE", "ALARM CORRUPT", "IS LEADER", "connection refused", "context deadline exceeded",
+	"ALARM NOSPACE", "ALARM CORRUPT", "IS LEADER", "connection refused",
 	"etcdserver: no leader", "etcdserver: mvcc: database space exceeded", "etcdserver: corrupt cluster",
-	"can only promote a learner member which is in sync with leader",
+	"address already in use", "etcdserver: request timed out",
 }
 
 var (
@@ -22,35 +20,24 @@ var (
 	fenced = regexp.MustCompile("(?s)```.*?```")
 	// prose is a text of several words, as nodes log or print, and no command, flag or path.
 	prose    = regexp.MustCompile(`^[A-Za-z][A-Za-z',:;.… -]* [A-Za-z',:;.… -]+$`)
-	commands = regexp.MustCompile(`^(etcdctl|latchkey|member|curl|systemctl) `)
+	commands = regexp.MustCompile(`^(etcdctl|latchkey|member|curl|systemctl|journalctl) `)
 	// gaps are what stands for a name or number: an ellipsis, or one capital letter.
 	gaps = regexp.MustCompile(`…| [XY]\b`)
 )
 
-// What docs/operations.md says that a node logs or prints is in the code: who looks for a text there finds it.
-func TestOperationsQuotesTexts(t *testing.T) {
-	files, err := exec.CommandContext(t.Context(), "git", "ls-files", "-z", "--", ":/*.go").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+// Every message that the operator pages quote occurs in the code.
+func TestQuotedMessages(t *testing.T) {
 	var code strings.Builder
-	for name := range strings.SplitSeq(strings.TrimRight(string(files), "\x00"), "\x00") {
-		if strings.HasSuffix(name, "_test.go") {
-			continue
+	for _, s := range sources(t) {
+		if !s.test() {
+			code.WriteString(s.text)
 		}
-		text, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		code.Write(text)
 	}
-	page, err := os.ReadFile("../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	all := pages(t, os.DirFS(root(t)))
+	page := all["docs/operations.md"] + all["docs/troubleshooting.md"] + all["docs/security.md"] + all["docs/backup.md"]
 	n := 0
-	for _, q := range quoted.FindAllSubmatch(fenced.ReplaceAll(page, nil), -1) {
-		text := string(bytes.Join(bytes.Fields(q[1]), []byte(" ")))
+	for _, q := range quoted.FindAllStringSubmatch(page, -1) {
+		text := strings.Join(strings.Fields(q[1]), " ")
 		if !prose.MatchString(text) || commands.MatchString(text) {
 			continue
 		}

@@ -67,8 +67,9 @@ func listed(t *testing.T) (served, between, missing []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first, rest, ok := strings.Cut(string(page), "## Between nodes")
-	second, third, more := strings.Cut(rest, "## Not served")
+	_, tables, _ := strings.Cut(string(page), "## Node metrics")
+	first, rest, ok := strings.Cut(tables, "## Peer metrics")
+	second, third, more := strings.Cut(rest, "## Not exported")
 	if !ok || !more {
 		t.Fatal("the page has not its three parts")
 	}

@@ -1,0 +1,110 @@
+package config
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "regenerate the reference in docs/configuration.md")
+
+// docs/configuration.md matches the table of settings.
+func TestReference(t *testing.T) {
+	const (
+		path    = "../../docs/configuration.md"
+		command = "go test ./internal/config -run Reference -update"
+		marker  = "<!-- The rest is generated: " + command + " -->\n"
+	)
+	page, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	intro, _, _ := strings.Cut(string(page), marker)
+	want := intro + marker + reference()
+	if *update {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if string(page) != want {
+		t.Errorf("docs/configuration.md is stale; run %s", command)
+	}
+}
+
+var escapeCell = strings.NewReplacer("|", `\|`, "<", `\<`, "*", `\*`, `\`, `\\`).Replace
+
+// reference renders all settings as Markdown.
+func reference() string {
+	var b strings.Builder
+	var all []option
+	for _, g := range newConfig().groups() {
+		all = append(all, g.options...)
+		header := "\n## " + g.title + "\n\n| Flag | Default | Description |\n|---|---|---|\n"
+		for _, o := range g.options {
+			if o.help == "" {
+				continue
+			}
+			value, help := o.value.String(), escapeCell(o.help)+"."
+			if value != "" {
+				value = "`" + value + "`"
+			}
+			switch {
+			case o.key == noKey:
+				help += " Not available in the file."
+			case o.key != "" && !o.fileOnly:
+				help += " File key: `" + o.key + "`."
+			}
+			fmt.Fprintf(&b, "%s| %s | %s | %s |\n", header, referenceName(o), value, help)
+			header = ""
+		}
+	}
+	b.WriteString("\n## Flags without effect\n\n" + helpIdle)
+	writeByReason(&b, all, func(o option) string { return o.idle })
+	b.WriteString("\n## Unsupported flags\n\n" + helpAbsent)
+	writeByReason(&b, all, func(o option) string { return o.absent })
+	return b.String()
+}
+
+func referenceName(o option) string {
+	if o.fileOnly {
+		return "`" + cmp.Or(o.key, o.name) + "` (file only)"
+	}
+	return "`--" + o.name + "`"
+}
+
+// writeByReason writes a table with one row for each distinct, non-empty reason.
+func writeByReason(b *strings.Builder, all []option, reason func(option) string) {
+	names := make(map[string][]string)
+	for _, o := range all {
+		names[reason(o)] = append(names[reason(o)], referenceName(o))
+	}
+	b.WriteString("\n| Flags | Note |\n|---|---|\n")
+	for _, o := range all {
+		if r := reason(o); r != "" && names[r][0] == referenceName(o) {
+			fmt.Fprintf(b, "| %s | %s |\n", strings.Join(names[r], ", "), escapeCell(r))
+		}
+	}
+}
+
+// The configuration file of the systemd example is valid and causes no warning.
+func TestSystemdExample(t *testing.T) {
+	page, err := os.ReadFile("../../docs/operations.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, example, _ := strings.Cut(string(page), "```yaml\n")
+	example, _, _ = strings.Cut(example, "```")
+	path := t.TempDir() + "/latchkey.yaml"
+	if err := os.WriteFile(path, []byte(example), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, err := Parse([]string{"--config-file", path}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Name != "n1" || len(c.Warnings) > 0 {
+		t.Errorf("name %q, warnings %v", c.Name, c.Warnings)
+	}
+}
