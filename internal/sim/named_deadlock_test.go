@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
@@ -45,7 +46,7 @@ func TestDeadlocksUnderFaults(t *testing.T) {
 			p.waits = services[i].Waits
 			defer services[i].Close()
 		}
-		end, stop := context.WithTimeout(t.Context(), unlessShort(3*time.Minute, 20*time.Second))
+		end, stop := context.WithTimeout(t.Context(), testenv.Sized(20*time.Second, 3*time.Minute))
 		defer stop()
 		var faulty sync.WaitGroup
 		faulty.Go(func() { c.cutAndHeal(end, 3*time.Second, 6*time.Second) })
@@ -68,7 +69,7 @@ func TestDeadlocksUnderFaults(t *testing.T) {
 		for _, fault := range seen.faults {
 			t.Error(fault)
 		}
-		if seen.deadlocks < 5 || seen.done < unlessShort(20, 10) {
+		if seen.deadlocks < 5 || seen.done < testenv.Sized(10, 20) {
 			c.unshown("%d deadlocks, %d clients have had their locks", seen.deadlocks, seen.done)
 		}
 	})

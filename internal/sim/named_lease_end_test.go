@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -35,7 +36,7 @@ func TestLeaseEndsAtOneRevision(t *testing.T) {
 		t := c.tb
 		w := c.watchAll(c.node(2))
 		heard, acknowledged := 0, 0
-		for round, id := range c.leasesAt(shardC, unlessShort(60, 15)) {
+		for round, id := range c.leasesAt(shardC, testenv.Sized(15, 60)) {
 			p := c.node(uint64(1 + round%nodes))
 			p.grant(t, id, 2)
 			granted := time.Now()
@@ -139,7 +140,7 @@ func TestEndsPastAShardWithoutALeader(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		const renewed, late, delay = 4001, 2 * time.Second, 1500 * time.Millisecond
 		t, p := c.tb, c.node(1)
-		ids := c.leasesAt(shardA, unlessShort(500, 20))
+		ids := c.leasesAt(shardA, testenv.Sized(20, 500))
 		w := c.watchAll(c.node(2))
 		abreast(t, len(ids), func(n int64) error {
 			i, id := n-1, ids[n-1]
@@ -151,7 +152,7 @@ func TestEndsPastAShardWithoutALeader(t *testing.T) {
 		heal := c.drop(shardB, func(link, *raftpb.Message) bool { return true })
 		time.Sleep(3*time.Second + late)
 		slowest := time.Duration(0)
-		length := unlessShort(20*time.Second, 6*time.Second)
+		length := testenv.Sized(6*time.Second, 20*time.Second)
 		for begun := time.Now(); time.Since(begun) < length; time.Sleep(30 * time.Millisecond) {
 			asked := time.Now()
 			found, _ := p.read(t, "a/", "a0")
@@ -188,7 +189,7 @@ func TestRevocationIsJudgedWhereItApplies(t *testing.T) {
 		one.enableUsers(t)
 		root, u := one.as(t, auth.Root), three.as(t, "u")
 		refused, revoked := 0, 0
-		for round, id := range c.leasesAt(shardC, unlessShort(80, 30)) {
+		for round, id := range c.leasesAt(shardC, testenv.Sized(30, 80)) {
 			one.grant(t, id, 1000)
 			if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("a/own"), Lease: id}); err != nil {
 				t.Fatal(err)

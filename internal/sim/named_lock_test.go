@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/router"
@@ -144,7 +145,7 @@ func TestLockUnderFaults(t *testing.T) {
 			services[i] = c.node(uint64(i + 1)).locks()
 			defer services[i].Close()
 		}
-		end, stop := context.WithTimeout(t.Context(), unlessShort(4*time.Minute, 30*time.Second))
+		end, stop := context.WithTimeout(t.Context(), testenv.Sized(30*time.Second, 4*time.Minute))
 		defer stop()
 		var faulty sync.WaitGroup
 		faulty.Go(func() { c.cutAndHeal(end, 6*time.Second, 3*time.Second) })
