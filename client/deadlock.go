@@ -11,25 +11,25 @@ import (
 	"github.com/latchkey-db/latchkey/fence"
 )
 
-// DeadlockError is returned for a call that was ended because clients wait for each other; it was
-// the youngest of their calls. Who gives back what it has, and asks anew for all of it, lets the
-// others go on.
+// DeadlockError is returned to the most recent call in a wait-for cycle. To let the other clients
+// proceed, release the caller's locks and start again.
 type DeadlockError struct {
-	// Cycle are the clients in order, the caller first: each waits for a lock that the next has, or
-	// stands before it for, and the last for one of the caller's.
+	// Cycle lists the clients, starting with the caller. Each waits for the next, which holds the lock or
+	// is ahead in its queue. The last waits for the caller.
 	Cycle []Waiting
 }
 
 // Waiting is a client in a deadlock.
 type Waiting struct {
-	// Client is its name, Lock what it waits for. What the user of the call may not read is empty.
+	// Client is the client's ID and Lock is the lock it waits for. A field is empty if the caller lacks
+	// permission to read it.
 	Client, Lock string
-	// Token is that of its place in the queue of the lock, and Waited for how long it has had it.
+	// Token is the fencing token of its queue entry, and Waited is the age of that entry.
 	Token  fence.Token
 	Waited time.Duration
 }
 
-// Error tells who waits for what.
+// Error describes the cycle.
 func (e *DeadlockError) Error() string {
 	told := make([]string, len(e.Cycle))
 	for i, w := range e.Cycle {

@@ -4,26 +4,45 @@ import (
 	"context"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
-// Campaign returns when the session leads an election, as those know it who use etcd's
-// concurrency.Election. The grant is the leadership; Release resigns it.
+// Campaign waits until the session leads the election, which is compatible with etcd's
+// concurrency.Election. The grant represents the leadership, and Release resigns.
 func (s *Session) Campaign(ctx context.Context, election, value string) (*Grant, error) {
-	return s.acquireBy(ctx, election, true, func(ctx context.Context) (place, error) {
-		return s.lineAs(ctx, election, true, value)
+	return s.acquireBy(ctx, election, true, func(ctx context.Context, sl *slot) (place, error) {
+		return line{slot: sl, election: true}.acquire(ctx, value, true)
 	})
 }
 
-// Proclaim changes the value of a leader without another election. It returns the reason
-// where the leadership is lost.
+// Proclaim changes the leader's value without a new election. If the leadership has ended, it returns
+// the same error as Lost.
 func (g *Grant) Proclaim(ctx context.Context, value string) error {
-	resp, err := g.ifThere(ctx).Then(clientv3.OpPut(g.key, value, clientv3.WithLease(g.s.id))).Commit()
-	if err != nil {
-		return err
+	ctx, cancel := g.s.within(ctx)
+	defer cancel()
+	kv, _, err := g.s.c.get(ctx, g.key)
+	for err == nil && g.Lost() == nil {
+		if kv.GetCreateRevision() != int64(g.token) {
+			g.taken()
+			break
+		}
+		// The condition keeps a delayed attempt from overwriting a later value.
+		unchanged := clientv3.Compare(clientv3.ModRevision(g.key), "=", kv.ModRevision)
+		var resp *clientv3.TxnResponse
+		resp, err = hedge.Do(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+			return g.s.c.etcd.Txn(ctx).If(unchanged).Then(clientv3.OpPut(g.key, value, clientv3.WithLease(g.s.id))).Commit()
+		})
+		if err != nil || resp.Succeeded {
+			break
+		}
+		kv, _, err = g.s.c.get(ctx, g.key)
+		if kv.GetCreateRevision() == int64(g.token) && string(kv.Value) == value {
+			break // another attempt wrote it
+		}
 	}
-	if !resp.Succeeded {
-		g.taken()
-		return context.Cause(g.held.Context)
+	if lost := g.Lost(); lost != nil {
+		return lost
 	}
-	return nil
+	return err
 }

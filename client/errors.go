@@ -2,23 +2,22 @@ package client
 
 import "errors"
 
-// Why a session or a grant is over, as Lost and the causes of contexts tell it.
+// Reasons for the end of a session or a grant, as returned by Grant.Lost and context.Cause.
 var (
-	// ErrExpired says that the lease has ended, or may have: no renewal was answered in time.
-	ErrExpired = errors.New("client: the lease may have ended")
-	// ErrTaken says that the holder's key was deleted by somebody else.
-	ErrTaken = errors.New("client: the lock was taken away")
-	// ErrReleased says that the holder has released the lock.
+	// ErrExpired means that the lease has expired, or may have because no renewal succeeded in time.
+	ErrExpired = errors.New("client: the lease may have expired")
+	// ErrTaken means that the queue entry was deleted, for example by a force-release.
+	ErrTaken = errors.New("client: the lock was force-released or its key was deleted")
+	// ErrReleased means that the holder called Release.
 	ErrReleased = errors.New("client: the lock was released")
-	// ErrClosed says that the session was closed.
+	// ErrClosed means that the session was closed.
 	ErrClosed = errors.New("client: the session was closed")
 )
 
-// Errors of calls.
+// Errors returned by calls. Match them with errors.Is.
 var (
-	// ErrNotAcquired is returned by TryAcquire where somebody else has the lock, or waits
-	// for it.
+	// ErrNotAcquired is returned by TryAcquire if the caller would have to wait.
 	ErrNotAcquired = errors.New("client: the lock is not free")
-	// ErrOption is returned for options that can't be.
-	ErrOption = errors.New("client: bad option")
+	// ErrOption is returned for an invalid lock name, TTL or option.
+	ErrOption = errors.New("client: invalid option")
 )

@@ -2,14 +2,13 @@ package client
 
 import (
 	"context"
-	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/fence"
 )
 
-// Grant is a lock that a session has. Its methods may run side by side.
+// Grant is a lock held by a session. It is safe for concurrent use.
 type Grant struct {
 	s     *Session
 	name  string
@@ -18,7 +17,7 @@ type Grant struct {
 	// held ends with the session's life, or before it.
 	held held
 	// free lets the session ask for the lock again.
-	free func()
+	free func(orphan bool)
 }
 
 // held is the context of a grant. Like a lifetime it looks at the clock itself.
@@ -41,27 +40,34 @@ func (h held) Done() <-chan struct{} {
 }
 
 // newGrant returns the grant of a key, which is watched from then on.
-func (s *Session) newGrant(name, key string, token, rev int64, free func()) *Grant {
+func (s *Session) newGrant(sl *slot, p place, free func(orphan bool)) *Grant {
 	ctx, cancel := context.WithCancelCause(s.life)
-	g := &Grant{s: s, name: name, key: key, token: fence.Token(token), held: held{ctx, cancel, s.life}, free: free}
-	s.start(func() { g.watch(rev) })
+	g := &Grant{s: s, name: sl.name, key: sl.key, token: fence.Token(p.token), held: held{ctx, cancel, s.life}, free: free}
+	s.c.onDelete(ctx, g.key, p.rev, g.taken)
+	s.start(func() {
+		if s.c.pollDeleted(ctx, &mvccpb.KeyValue{Key: []byte(g.key), CreateRevision: p.token}) == nil {
+			g.taken()
+		}
+	})
 	return g
 }
 
-// Name is the lock's.
+// Name returns the name of the lock.
 func (g *Grant) Name() string { return g.name }
 
-// Token is the fencing token: larger than that of every holder before.
+// Token returns the fencing token. An exclusive holder's token is greater than that of every earlier
+// holder.
 func (g *Grant) Token() fence.Token { return g.token }
 
-// Key is the key that holds the lock.
+// Key returns the key of the holder's queue entry, relative to the client's namespace.
 func (g *Grant) Key() string { return g.key }
 
-// Context is cancelled before the lease can have ended, and when the client hears that the
-// lock was taken away. It has no deadline: renewals move it.
+// Context returns a context that is cancelled when the grant ends: on release, before the lease can
+// expire, or when the client learns of a force-release. It has no deadline, because renewals extend
+// the lease.
 func (g *Grant) Context() context.Context { return g.held }
 
-// Lost returns why the lock is not held any more, nil while it is.
+// Lost returns nil while the lock is held, and then ErrExpired, ErrTaken, ErrReleased or ErrClosed.
 func (g *Grant) Lost() error {
 	if g.held.Err() == nil {
 		return nil
@@ -69,65 +75,21 @@ func (g *Grant) Lost() error {
 	return context.Cause(g.held.Context)
 }
 
-// Release gives the lock back, and ends its context before. Where it fails the lock may be
-// held until the session ends, and Release may be called again; repeated, it does nothing.
+// Release cancels the grant's context and then releases the lock. It is idempotent.
+//
+// An error means that the release is not confirmed yet, for example because ctx has ended. The session
+// then releases the lock in the background.
 func (g *Grant) Release(ctx context.Context) error {
 	g.held.cancel(ErrReleased)
-	if _, err := g.ifThere(ctx).Then(clientv3.OpDelete(g.key)).Commit(); err != nil {
-		return err
-	}
-	g.free()
-	return nil
+	ctx, cancel := g.s.cleanup(ctx)
+	defer cancel()
+	err := g.s.c.remove(ctx, g.key, int64(g.token))
+	g.free(err != nil)
+	return err
 }
 
-// ifThere begins a transaction that does something if the key is still the one of the grant.
-func (g *Grant) ifThere(ctx context.Context) clientv3.Txn {
-	return g.s.c.etcd.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(g.key), "=", int64(g.token)))
-}
-
-// watch ends the grant when its key goes.
-func (g *Grant) watch(rev int64) {
-	for {
-		changes := g.s.c.etcd.Watch(g.held, g.key, clientv3.WithRev(rev+1), clientv3.WithFilterPut())
-		for c := range changes {
-			if len(c.Events) > 0 {
-				g.taken()
-				return
-			}
-		}
-		if g.held.Err() != nil {
-			return
-		}
-		// It ended by a compaction, behind which the key is looked up.
-		resp, err := g.s.c.etcd.Get(g.held, g.key)
-		switch {
-		case err != nil:
-			if pause(g.held) != nil {
-				return
-			}
-		case len(resp.Kvs) == 0 || resp.Kvs[0].CreateRevision != int64(g.token):
-			g.taken()
-			return
-		default:
-			rev = resp.Header.Revision
-		}
-	}
-}
-
-// taken ends a grant whose key is gone.
+// taken ends a grant whose key has been deleted.
 func (g *Grant) taken() {
 	g.held.cancel(ErrTaken)
-	g.free()
-}
-
-// pause waits for a moment between two attempts, or until ctx ends, and returns why it did.
-func pause(ctx context.Context) error {
-	t := time.NewTimer(retryPause)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	g.free(false)
 }

@@ -30,9 +30,14 @@ type lifetime struct {
 func newLifetime(c clock, sent, ttl time.Duration) *lifetime {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l := &lifetime{Context: ctx, cancel: cancel, clock: c, until: sent + safe(ttl)}
-	l.timer = time.AfterFunc(l.until-c(), l.check)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.timer = time.AfterFunc(min(l.until-c(), checkInterval), l.check)
 	return l
 }
+
+// checkInterval bounds how late Done is closed after a system suspend, which Go's timers do not count.
+const checkInterval = 100 * time.Millisecond
 
 // marginParts is how many parts of a time to live there are, of which one is left out: the
 // clocks of this process and of the server may run at different rates, by far less.
@@ -50,7 +55,6 @@ func (l *lifetime) renewed(sent, ttl time.Duration) {
 		return
 	}
 	l.until = max(l.until, sent+safe(ttl))
-	l.timer.Reset(l.until - l.clock())
 }
 
 // check ends the context if it is time.
@@ -58,11 +62,11 @@ func (l *lifetime) check() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	left := l.until - l.clock()
-	if left <= 0 {
+	if left <= 0 || l.Context.Err() != nil {
 		l.cancel(ErrExpired)
 		return
 	}
-	l.timer.Reset(left) // the clock has run on by less than the timer's
+	l.timer.Reset(min(left, checkInterval))
 }
 
 // end ends the context for a reason.

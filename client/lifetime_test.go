@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,10 +13,10 @@ import (
 // was stopped, or a machine that was suspended.
 type testClock struct {
 	began   time.Time
-	stopped time.Duration
+	stopped atomic.Int64
 }
 
-func (c *testClock) now() time.Duration { return time.Since(c.began) + c.stopped }
+func (c *testClock) now() time.Duration { return time.Since(c.began) + time.Duration(c.stopped.Load()) }
 
 func TestLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -58,7 +59,7 @@ func TestLifetimeOfTheStopped(t *testing.T) {
 		defer l.end(ErrClosed)
 		derived, cancel := context.WithCancel(l)
 		defer cancel()
-		c.stopped = time.Minute
+		c.stopped.Store(int64(time.Minute))
 		select {
 		case <-l.Done():
 		default:
@@ -66,6 +67,22 @@ func TestLifetimeOfTheStopped(t *testing.T) {
 		}
 		if l.Err() == nil || derived.Err() == nil || !errors.Is(context.Cause(derived), ErrExpired) {
 			t.Errorf("%v, %v because of %v", l.Err(), derived.Err(), context.Cause(derived))
+		}
+	})
+}
+
+// A goroutine that is already blocked on Done wakes promptly after a suspend.
+func TestDoneAfterSuspend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var suspended atomic.Int64
+		began := time.Now()
+		done := newLifetime(func() time.Duration { return time.Since(began) + time.Duration(suspended.Load()) }, 0, time.Minute).Done()
+		time.Sleep(time.Second)
+		suspended.Store(int64(time.Hour))
+		resumed := time.Now()
+		<-done
+		if late := time.Since(resumed); late > checkInterval {
+			t.Errorf("Done was closed %v after the resume", late)
 		}
 	})
 }
@@ -86,9 +103,9 @@ func TestLifetimeEnds(t *testing.T) {
 // before.
 func TestLifetimeTimerAndClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &testClock{began: time.Now(), stopped: -time.Second}
+		c := &testClock{began: time.Now()}
 		l := newLifetime(c.now, c.now(), 10*time.Second)
-		c.stopped -= time.Second // the clock has lost a second against the timer
+		c.stopped.Add(int64(-time.Second)) // the clock has lost a second against the timer
 		time.Sleep(9600 * time.Millisecond)
 		synctest.Wait()
 		if l.Err() != nil {

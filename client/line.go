@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -10,9 +11,17 @@ import (
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
-// line stands in the queue by way of keys alone, as etcd's recipes do, and counts holders as
-// the lock service does.
-func (s *Session) line(ctx context.Context, name string, wait bool, o *options) (place, error) {
+// line is a lock's queue as seen through the KV API.
+type line struct {
+	*slot
+
+	// election counts every key under the prefix, as concurrency.Election does. A lock counts only its
+	// own queue entries, as the lock service does, so that "a" and "a/b" are independent.
+	election bool
+}
+
+// value returns the value of a queue entry with these options.
+func (o *options) value() string {
 	e := queue.Entry{Client: o.client, Mode: queue.Exclusive, Permits: o.permits, Of: o.of, Metadata: o.metadata, Asked: queue.Epoch(time.Now().UnixMilli())}
 	switch {
 	case o.shared:
@@ -20,91 +29,154 @@ func (s *Session) line(ctx context.Context, name string, wait bool, o *options) 
 	case o.of > 0:
 		e.Mode = ""
 	}
-	return s.lineAs(ctx, name, wait, string(e.Value()))
+	return string(e.Value())
 }
 
-// lineAs is line with a value for the key.
-func (s *Session) lineAs(ctx context.Context, name string, wait bool, value string) (place, error) {
-	key := s.key(name)
-	made, err := s.c.etcd.Txn(ctx).
-		If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
-		Then(clientv3.OpPut(key, value, clientv3.WithLease(s.id))).
-		Else(clientv3.OpGet(key)).Commit()
+// acquire takes the lock without the lock service.
+func (l line) acquire(ctx context.Context, value string, wait bool) (place, error) {
+	if !wait { // read first, so that trying a busy lock writes nothing
+		if err := l.checkFree(ctx, value); err != nil {
+			return place{}, err
+		}
+	}
+	own, err := l.enter(ctx, value)
 	if err != nil {
 		return place{}, err
 	}
-	token := made.Header.Revision
-	if !made.Succeeded { // by an attempt whose answer was lost
-		token = made.Responses[0].GetResponseRange().Kvs[0].CreateRevision
-	}
 	for {
-		ahead, err := s.c.etcd.Get(ctx, name+"/", clientv3.WithPrefix(), clientv3.WithMaxCreateRev(token),
-			clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
-		if err != nil {
-			return place{}, err
-		}
-		standing, before := lookUp(ahead.Kvs, key, token)
+		at, err := l.locate(ctx, own)
 		switch {
-		case standing == gone:
-			return place{}, ErrTaken
-		case standing == holds:
-			return place{token, ahead.Header.Revision}, nil
+		case err != nil:
+			return place{}, err
+		case at.holds:
+			return place{own.CreateRevision, at.rev}, nil
 		case !wait:
 			return place{}, ErrNotAcquired
 		}
-		if err := s.awaitDelete(ctx, name, before, key, ahead.Header.Revision); err != nil {
-			return place{}, err
-		}
+		l.watch(ctx, own, at)
 	}
 }
 
-// How a place stands.
-const (
-	waits = iota
-	holds
-	gone
-)
-
-// lookUp tells how a place stands among the keys of a queue, in order and up to it. Where it waits,
-// before is a key that must go first; none if that may be any.
-func lookUp(kvs []*mvccpb.KeyValue, key string, token int64) (standing int, before string) {
-	if n := len(kvs); n == 0 || string(kvs[n-1].Key) != key || kvs[n-1].CreateRevision != token {
-		return gone, ""
+// checkFree returns ErrNotAcquired if a new entry with the value would have to wait.
+func (l line) checkFree(ctx context.Context, value string) error {
+	entries, rev, err := l.entries(ctx)
+	if err != nil {
+		return err
 	}
-	q := queue.New(kvs)
+	entries = slices.DeleteFunc(entries, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == l.key })
+	own := &mvccpb.KeyValue{Key: []byte(l.key), Value: []byte(value), CreateRevision: rev + 1, Lease: int64(l.s.id)}
+	if !standingOfLast(append(entries, own), rev).holds {
+		return ErrNotAcquired
+	}
+	return nil
+}
+
+// enter creates the session's entry, or finds the one that another attempt has created.
+func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error) {
+	resp, err := enqueue(ctx, l.slot, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		return l.s.c.etcd.Txn(ctx).
+			If(clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)).
+			Then(clientv3.OpPut(l.key, value, clientv3.WithLease(l.s.id)), clientv3.OpGet(l.key)).
+			Else(clientv3.OpGet(l.key)).Commit()
+	}, l.awaitQuorum)
+	if err != nil {
+		return nil, err
+	}
+	own := resp.Responses[len(resp.Responses)-1].GetResponseRange().Kvs[0]
+	if string(own.Value) != value {
+		return nil, errOtherEntry
+	}
+	return own, nil
+}
+
+// awaitQuorum returns when the cluster serves a read. Until then, more attempts would only pile up.
+func (l line) awaitQuorum(ctx context.Context) { _, _, _ = l.s.c.get(ctx, l.key) }
+
+// entries reads the queue, oldest entry first. A limit keeps the newest keys.
+func (l line) entries(ctx context.Context, opts ...clientv3.OpOption) (_ []*mvccpb.KeyValue, rev int64, _ error) {
+	prefix := l.name + "/"
+	resp, err := l.s.c.read(ctx, prefix, append(opts, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortDescend))...)
+	if err != nil {
+		return nil, 0, err
+	}
+	slices.Reverse(resp.Kvs)
+	return slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return !l.election && !queue.IsEntry(prefix, kv) }), resp.Header.Revision, nil
+}
+
+// standing is the state of an entry at a revision.
+type standing struct {
+	rev   int64
+	holds bool
+	// blocker must leave the queue before the entry can hold the lock. It is nil for a semaphore
+	// waiter that any release may admit.
+	blocker *mvccpb.KeyValue
+}
+
+// locate returns the standing of an entry, or ErrTaken if the entry has been deleted.
+func (l line) locate(ctx context.Context, own *mvccpb.KeyValue) (standing, error) {
+	entries, rev, err := l.entries(ctx, clientv3.WithMaxCreateRev(own.CreateRevision))
+	if err != nil {
+		return standing{}, err
+	}
+	if n := len(entries); n == 0 || entries[n-1].CreateRevision != own.CreateRevision {
+		return standing{}, ErrTaken
+	}
+	return standingOfLast(entries, rev), nil
+}
+
+func standingOfLast(entries []*mvccpb.KeyValue, rev int64) standing {
+	ahead, last := entries[:len(entries)-1], entries[len(entries)-1]
+	for _, kv := range slices.Backward(ahead) {
+		if !queue.Together(kv, last) {
+			return standing{rev: rev, blocker: kv}
+		}
+	}
+	q := queue.New(entries)
 	q.Advance(func(*queue.Key) {})
-	if q.Get(key).Holds {
-		return holds, ""
-	}
-	for i := len(kvs) - 2; i >= 0; i-- {
-		if !queue.Together(kvs[i], kvs[len(kvs)-1]) {
-			return waits, string(kvs[i].Key)
-		}
-	}
-	return waits, ""
+	return standing{rev: rev, holds: q.Get(string(last.Key)).Holds}
 }
 
-// awaitDelete waits until a key is deleted behind a revision, or any of the queue where key is
-// empty, or the own one.
-func (s *Session) awaitDelete(ctx context.Context, name, key, own string, rev int64) error {
-	watching, cancel := context.WithCancel(ctx)
-	defer cancel()
-	opts := []clientv3.OpOption{clientv3.WithRev(rev + 1), clientv3.WithFilterPut()}
-	if key == "" {
-		key, opts = name+"/", append(opts, clientv3.WithPrefix())
+// poll returns when the standing of a waiter may have changed.
+func (l line) poll(ctx context.Context, own *mvccpb.KeyValue, at standing) error {
+	if at.blocker == nil {
+		return l.s.c.awaitPoll(ctx)
 	}
-	theirs := s.c.etcd.Watch(watching, key, opts...)
-	mine := s.c.etcd.Watch(watching, own, clientv3.WithRev(rev+1), clientv3.WithFilterPut())
-	var c clientv3.WatchResponse
-	select {
-	case c = <-theirs:
-	case c = <-mine:
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	return l.s.c.pollDeleted(ctx, at.blocker, own)
+}
+
+// watch is like poll, but also uses watches to return without delay.
+func (l line) watch(ctx context.Context, own *mvccpb.KeyValue, at standing) {
+	ctx, changed := context.WithCancel(ctx)
+	defer changed()
+	if at.blocker != nil {
+		l.s.c.onDelete(ctx, string(at.blocker.Key), at.rev, changed)
+		l.s.c.onDelete(ctx, l.key, at.rev, changed)
+		_ = l.poll(ctx, own, at) // the caller's next read reports an ended context
+		return
 	}
-	if len(c.Events) > 0 {
-		return nil
+	l.s.c.onDelete(ctx, l.name+"/", at.rev, changed, clientv3.WithPrefix())
+	for l.poll(ctx, own, at) == nil {
+		if now, err := l.locate(ctx, own); err != nil || now.holds {
+			return
+		}
 	}
-	// A watch that ended, as by a compaction, has the queue be looked at anew.
-	return pause(ctx)
+}
+
+// awaitDecision returns when the session is not waiting in the queue: it holds the lock or has no entry.
+// A node that has not responded to a blocking acquire by then is probably frozen.
+func (l line) awaitDecision(ctx context.Context) {
+	own, _, _ := l.s.c.get(ctx, l.key)
+	if own == nil {
+		return
+	}
+	for at := (standing{}); !at.holds && l.poll(ctx, own, at) == nil; {
+		// Most waiters are blocked by their predecessor, which saves reading the whole queue.
+		last, _, err := l.entries(ctx, clientv3.WithMaxCreateRev(own.CreateRevision), clientv3.WithLimit(2))
+		if err == nil && len(last) == 2 && last[1].CreateRevision == own.CreateRevision && !queue.Together(last[0], own) {
+			at.blocker = last[0]
+		} else if at, err = l.locate(ctx, own); err != nil {
+			break
+		}
+	}
+	_ = sleep(ctx, retryPause) // the response may be on its way
 }

@@ -1,6 +1,8 @@
 package client
 
-// Option says how a lock is acquired.
+import "math"
+
+// Option configures Acquire and TryAcquire.
 type Option func(*options)
 
 type options struct {
@@ -10,24 +12,25 @@ type options struct {
 	client      string
 }
 
-// Shared acquires a lock that other shared holders may have too, until somebody else waits
-// before them.
+// Shared requests the lock in shared (read) mode. Shared holders hold it together, but never overtake
+// an earlier exclusive waiter. Shared cannot be combined with Permits.
 func Shared() Option { return func(o *options) { o.shared = true } }
 
-// Permits acquires some of the permits of a semaphore, which has as many of them as all its
-// users say alike.
+// Permits requests permits from a semaphore whose capacity is the second argument. It requires 1 <=
+// permits <= of. All clients should pass the same capacity.
 func Permits(permits, of int) Option {
 	return func(o *options) { o.permits, o.of = permits, of }
 }
 
-// As names who asks, for the lock service: where clients with names wait for each other, so that no
-// lock of theirs would ever be free, the youngest call ends with a DeadlockError. A name is that of one
-// thread of work, which releases nothing while it waits. Sessions and processes may share it, and a
-// session may have several, for different locks. Without a name a call has no part in that, nor has any call
-// on etcd.
+// As sets the client ID and enables deadlock detection. If clients with IDs wait for each other in a
+// cycle, the most recent call fails with a *DeadlockError.
+//
+// An ID stands for one thread of work, which releases nothing while it waits. Sessions and processes
+// may share an ID, and a session may use different IDs for different locks. Deadlocks are not detected
+// on etcd or in a clientv3 namespace.
 func As(client string) Option { return func(o *options) { o.client = client } }
 
-// Metadata is told to whoever looks at the queue.
+// Metadata stores text with the queue entry. Anyone who can inspect the lock can read it.
 func Metadata(s string) Option { return func(o *options) { o.metadata = s } }
 
 func newOptions(opts []Option) (*options, error) {
@@ -35,7 +38,7 @@ func newOptions(opts []Option) (*options, error) {
 	for _, opt := range opts {
 		opt(o)
 	}
-	if o.of < 0 || o.permits < 0 || o.permits > o.of || (o.of > 0) != (o.permits > 0) || o.shared && o.of > 0 {
+	if o.of < 0 || o.of > math.MaxInt32 || o.permits < 0 || o.permits > o.of || (o.of > 0) != (o.permits > 0) || o.shared && o.of > 0 {
 		return nil, ErrOption
 	}
 	return o, nil

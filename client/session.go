@@ -6,15 +6,15 @@ import (
 	"sync"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
-// Session is a lease that locks share. Its methods may run side by side.
+// Session is a lease shared by any number of locks. It is safe for concurrent use.
 //
-// A session has a lock once: a second Acquire of a name waits until the first is
-// released.
+// Locks are not reentrant: a second Acquire of a name waits until the first grant ends.
 type Session struct {
 	c   *Client
 	id  clientv3.LeaseID
@@ -31,34 +31,33 @@ type Session struct {
 	slots map[string]*slot
 }
 
-// renewals is how often a lease is renewed in its time to live, and retryPause what lies
-// between an attempt that failed and the next, at the least.
-const (
-	renewals   = 3
-	retryPause = 50 * time.Millisecond
-)
+// retryPause is the delay between a failed attempt and the next.
+const retryPause = 50 * time.Millisecond
 
-// ID is the session's lease.
+// ID returns the ID of the session's lease.
 func (s *Session) ID() clientv3.LeaseID { return s.id }
 
-// TTL is the lease's time to live, as the server granted it.
+// TTL returns the time to live that the server granted.
 func (s *Session) TTL() time.Duration { return s.ttl }
 
-// Left returns for how long the lease certainly lasts if it is not renewed any more.
+// Left returns how long the lease is guaranteed to last without another renewal.
 func (s *Session) Left() time.Duration { return s.life.left() }
 
-// Context is cancelled before the session's lease can have ended; context.Cause tells why.
+// Context returns a context that is cancelled when the session is closed, or before its lease can
+// expire. context.Cause returns the reason.
 func (s *Session) Context() context.Context { return s.life }
 
-// Close gives up all locks of the session, and ends their contexts before it asks the server
-// to end the lease. Where the server can't be reached the lease ends by itself.
+// Close cancels the contexts of all grants and then revokes the lease, which releases the locks. If
+// Close returns an error, the lease expires after its TTL.
 func (s *Session) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
 	s.life.end(ErrClosed)
 	s.running.Wait()
-	_, err := s.c.etcd.Revoke(ctx, s.id)
+	ctx, cancel := s.cleanup(ctx)
+	defer cancel()
+	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) { return s.c.etcd.Revoke(ctx, s.id) })
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return nil
 	}
@@ -74,92 +73,17 @@ func (s *Session) start(fn func()) {
 	}
 }
 
-// renew renews the lease for as long as it lasts.
-func (s *Session) renew() {
-	t := time.NewTimer(s.ttl / renewals)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-		case <-s.life.Done():
-			return
-		}
-		sent := s.c.clock()
-		ttl, err := s.renewOnce()
-		switch {
-		case err != nil:
-			t.Reset(max(retryPause, s.life.left()/marginParts))
-		case ttl <= 0:
-			s.life.end(ErrExpired)
-			return
-		default:
-			s.life.renewed(sent, ttl)
-			t.Reset(s.ttl / renewals)
-		}
-	}
+// cleanup bounds a release or revocation, so that a deferred call returns even without a quorum.
+func (s *Session) cleanup(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, max(s.ttl, 10*time.Second))
 }
 
-// renewOnce asks for one renewal. Its answer is the time to live, 0 if there is no such
-// lease.
-func (s *Session) renewOnce() (ttl time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(s.life, s.ttl/renewals)
-	defer cancel()
-	stream, err := pb.NewLeaseClient(s.c.etcd.ActiveConnection()).LeaseKeepAlive(ctx)
-	if err != nil {
-		return 0, err
+// within returns a context that also ends with the session.
+func (s *Session) within(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(s.life, func() { cancel(context.Cause(s.life)) })
+	if s.life.Err() != nil {
+		cancel(context.Cause(s.life))
 	}
-	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(s.id)}); err != nil {
-		return 0, err
-	}
-	resp, err := stream.Recv()
-	if err != nil {
-		return 0, err
-	}
-	return time.Duration(resp.TTL) * time.Second, nil
-}
-
-// slot is the right of a session to have, or ask for, a lock.
-type slot struct {
-	taken chan struct{}
-	// users have the slot or wait for it. Protected by the session's mu.
-	users int
-}
-
-// reserve waits until the session may ask for a lock, and returns what gives that back.
-func (s *Session) reserve(ctx context.Context, name string, wait bool) (free func(), err error) {
-	s.mu.Lock()
-	own := s.slots[name]
-	if own == nil {
-		own = &slot{taken: make(chan struct{}, 1)}
-		s.slots[name] = own
-	}
-	own.users++
-	s.mu.Unlock()
-	leave := func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if own.users--; own.users == 0 {
-			delete(s.slots, name)
-		}
-	}
-	free = sync.OnceFunc(func() { <-own.taken; leave() })
-	select {
-	case own.taken <- struct{}{}:
-		return free, nil
-	default:
-	}
-	if !wait {
-		leave()
-		return nil, ErrNotAcquired
-	}
-	select {
-	case own.taken <- struct{}{}:
-		return free, nil
-	case <-ctx.Done():
-		leave()
-		return nil, context.Cause(ctx)
-	case <-s.life.Done():
-		leave()
-		return nil, context.Cause(s.life)
-	}
+	return ctx, func() { stop(); cancel(nil) }
 }

@@ -1,0 +1,96 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+const (
+	// maxAttempts bounds the attempts that one acquire has in flight.
+	maxAttempts = 16
+	// linger is how long an attempt stays open after its acquire has returned.
+	linger = 10 * time.Minute
+)
+
+// enqueue sends an idempotent write that may create the slot's queue entry, and returns the first
+// definite result. It retries after a transient error. If there is no response, it calls overdue and
+// starts another attempt when that returns.
+//
+// Unlike package hedge, enqueue does not cancel the remaining attempts. A frozen node may execute one
+// much later, and only its response tells the sweeper when to look for the orphan.
+func enqueue[T any](ctx context.Context, sl *slot, send func(context.Context) (T, error), overdue func(context.Context)) (zero T, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		value T
+		err   error
+	}
+	results, inFlight := make(chan result), 0
+	attempt := func() {
+		inFlight++
+		done := sl.track()
+		sl.s.start(func() {
+			lingering, hangUp := sl.s.outliving(ctx)
+			value, err := send(lingering)
+			hangUp()
+			done(err)
+			select {
+			case results <- result{value, err}:
+			case <-ctx.Done():
+			}
+		})
+	}
+	attempt()
+	due := make(chan struct{}, 1)
+	check := time.AfterFunc(hedge.Jitter(hedge.Delay), func() { overdue(ctx); due <- struct{}{} })
+	defer check.Stop()
+	for {
+		select {
+		case r := <-results:
+			if inFlight--; !hedge.Transient(r.err) {
+				return r.value, r.err
+			}
+			if sleep(ctx, retryPause) == nil {
+				attempt()
+			}
+		case <-due:
+			if inFlight < maxAttempts && ctx.Err() == nil {
+				attempt()
+				check.Reset(hedge.Jitter(time.Duration(inFlight) * hedge.Delay / 2))
+			}
+		case <-ctx.Done():
+			return zero, context.Cause(ctx)
+		}
+	}
+}
+
+// outliving returns a context with the values of ctx that ends linger after ctx, or with the session.
+func (s *Session) outliving(ctx context.Context) (context.Context, context.CancelFunc) {
+	longer, cancel := s.within(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		_ = sleep(longer, linger) // returns early if the attempt has ended
+		cancel()
+	})
+	return longer, func() { stop(); cancel() }
+}
+
+// outcomeUnknown reports whether a write that returned err may still be applied.
+func outcomeUnknown(err error) bool {
+	return hedge.Transient(err) || errors.Is(err, context.Canceled) || status.Code(err) == codes.Canceled
+}
+
+// sleep waits for about d. If ctx ends first, it returns the cause.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(hedge.Jitter(d)):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

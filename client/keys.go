@@ -1,0 +1,85 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+// A watch on a frozen node stays silent, so holders and waiters also poll. Each polls once per
+// pollInterval, or less often if the client as a whole would poll more than once per pollSpacing.
+const (
+	pollInterval = time.Second
+	pollSpacing  = 5 * time.Millisecond
+)
+
+// read is a hedged, linearizable range request.
+func (c *Client) read(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return c.etcd.Get(ctx, key, opts...) })
+}
+
+// get returns a key, or nil if it does not exist, and the revision of the read.
+func (c *Client) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, rev int64, err error) {
+	resp, err := c.read(ctx, key)
+	if err != nil {
+		return nil, 0, err
+	}
+	if len(resp.Kvs) > 0 {
+		kv = resp.Kvs[0]
+	}
+	return kv, resp.Header.Revision, nil
+}
+
+// remove deletes a key if it still has the given create revision, so a delayed duplicate does nothing.
+func (c *Client) remove(ctx context.Context, key string, created int64) error {
+	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		return c.etcd.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", created)).Then(clientv3.OpDelete(key)).Commit()
+	})
+	return err
+}
+
+// awaitPoll waits until the caller's next poll is due.
+func (c *Client) awaitPoll(ctx context.Context) error {
+	pollers := c.pollers.Add(1)
+	defer c.pollers.Add(-1)
+	return sleep(ctx, max(pollInterval, time.Duration(pollers)*pollSpacing))
+}
+
+// pollDeleted returns nil when one of the keys has been deleted, or an error when ctx ends.
+func (c *Client) pollDeleted(ctx context.Context, keys ...*mvccpb.KeyValue) error {
+	for {
+		if err := c.awaitPoll(ctx); err != nil {
+			return err
+		}
+		for _, was := range keys {
+			if kv, _, err := c.get(ctx, string(was.Key)); err == nil && kv.GetCreateRevision() != was.CreateRevision {
+				return nil
+			}
+		}
+	}
+}
+
+// onDelete calls deleted if a watch reports a deletion after rev. It may miss one, for example during a
+// compaction, so callers also poll.
+func (c *Client) onDelete(ctx context.Context, key string, rev int64, deleted func(), opts ...clientv3.OpOption) {
+	opts = append(opts, clientv3.WithFilterPut())
+	// Session.Close does not wait for this goroutine, because clientv3 closes the channel asynchronously.
+	go func() {
+		for {
+			for resp := range c.etcd.Watch(ctx, key, append(opts, clientv3.WithRev(rev+1))...) {
+				if len(resp.Events) > 0 {
+					deleted()
+					return
+				}
+				rev = max(rev, resp.CompactRevision-1)
+			}
+			if sleep(ctx, pollInterval) != nil {
+				return
+			}
+		}
+	}()
+}

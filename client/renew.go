@@ -1,0 +1,120 @@
+package client
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+const (
+	// renewals is the number of renewals per TTL.
+	renewals = 3
+	// hedgesPerTTL sets how often a renewal without a response is repeated.
+	hedgesPerTTL = 50
+)
+
+// renewer keeps a session's lease alive. It reuses a stream while that works, because clientv3 logs in
+// again for every new stream.
+type renewer struct {
+	*Session
+
+	// idle holds a stream whose last renewal succeeded.
+	idle chan *keepAlive
+}
+
+type keepAlive struct {
+	stream pb.Lease_LeaseKeepAliveClient
+	close  context.CancelFunc
+}
+
+// renew runs until the session ends.
+func (s *Session) renew() {
+	r := renewer{s, make(chan *keepAlive, 1)}
+	interval := min(max(s.ttl/hedgesPerTTL, retryPause), time.Second)
+	for s.life.Err() == nil {
+		if wait := s.life.left() - (safe(s.ttl) - s.ttl/renewals); wait > 0 {
+			select {
+			case <-time.After(min(wait, time.Second)): // timers do not count a suspend
+			case <-s.life.Done():
+			}
+			continue
+		}
+		var hedging atomic.Bool
+		// Each attempt records its own result. After an error, the renewal is still due.
+		_, _ = hedge.Every(s.life, interval, func(ctx context.Context) (struct{}, error) {
+			if hedging.Swap(true) && !s.c.plain.Load() {
+				if err := r.byService(ctx); err == nil || outcomeUnknown(err) {
+					return struct{}{}, err
+				}
+			}
+			return struct{}{}, r.byStream()
+		})
+		_ = sleep(s.life, interval) // the loop checks the session
+	}
+}
+
+// byService renews with a unary call, which needs no login. etcd has no such call.
+func (r renewer) byService(ctx context.Context) error {
+	sent := r.c.clock()
+	resp, err := r.c.locks.RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: int64(r.id)})
+	if err == nil {
+		r.life.renewed(sent, time.Duration(resp.TtlMs)*time.Millisecond)
+	} else if status.Code(err) == codes.Unimplemented {
+		r.c.plain.Store(true)
+	}
+	return err
+}
+
+// byStream renews on the idle stream or a new one. It continues after another attempt has succeeded,
+// so that a stream that is only slow stays usable.
+func (r renewer) byStream() error {
+	k, err := r.stream()
+	if err != nil {
+		return err
+	}
+	timeout := time.AfterFunc(r.streamTimeout(), k.close)
+	sent := r.c.clock()
+	_ = k.stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(r.id)}) // Recv returns the error
+	resp, err := k.stream.Recv()
+	timeout.Stop()
+	switch {
+	case err != nil:
+	case resp.TTL <= 0:
+		r.life.end(ErrExpired)
+	default:
+		r.life.renewed(sent, time.Duration(resp.TTL)*time.Second)
+		select {
+		case r.idle <- k:
+			return nil
+		default:
+		}
+	}
+	k.close()
+	return err
+}
+
+func (r renewer) stream() (*keepAlive, error) {
+	select {
+	case k := <-r.idle:
+		return k, nil
+	default:
+	}
+	ctx, cancel := context.WithCancel(r.life)
+	timeout := time.AfterFunc(r.streamTimeout(), cancel)
+	defer timeout.Stop()
+	stream, err := pb.NewLeaseClient(r.c.etcd.ActiveConnection()).LeaseKeepAlive(ctx)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	return &keepAlive{stream, cancel}, nil
+}
+
+func (r renewer) streamTimeout() time.Duration { return min(r.ttl, 30*time.Second) }

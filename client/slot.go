@@ -1,0 +1,191 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+const (
+	// doubtPeriod is how long a slot is swept after a write whose outcome is unknown.
+	doubtPeriod   = time.Minute
+	maxSweepPause = 30 * time.Second
+)
+
+// slot is a session's state for one lock name. One caller at a time owns it, from the start of an
+// acquire until that fails or its grant ends.
+//
+// A failed or delayed write can leave a queue entry that no caller owns. The session's renewals would
+// keep such an orphan alive, so a sweeper deletes it.
+//
+// Invariant: no delete removes a later grant. Every delete is conditional on a create revision. The
+// sweeper deletes an entry only if the slot had no owner after the entry was read, and a caller that
+// becomes the owner while the sweeper runs deletes any existing entry before it creates its own.
+type slot struct {
+	s         *Session
+	name, key string
+	owned     chan struct{}
+	// wake asks the sweeper for another pass.
+	wake chan struct{}
+
+	// The session's mu protects the remaining fields.
+
+	// users counts the owner, callers waiting to own the slot, and the sweeper.
+	users int
+	// inFlight counts the attempts that may still create the entry.
+	inFlight   int
+	doubtUntil time.Duration
+	sweeping   bool
+	// attempts counts the attempts of the current owner. With more than one, a duplicate may have
+	// recreated the entry after its deletion.
+	attempts int
+}
+
+// reserve makes the caller the owner of the name's slot. The caller gives it up by calling free, and
+// passes true if its queue entry may still exist.
+func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot, free func(orphan bool), err error) {
+	s.mu.Lock()
+	sl := s.slots[name]
+	if sl == nil {
+		// The key is the one that etcd's recipes use.
+		sl = &slot{s: s, name: name, key: fmt.Sprintf("%s/%x", name, int64(s.id)), owned: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+		s.slots[name] = sl
+	}
+	sl.users++
+	s.mu.Unlock()
+	var once sync.Once
+	free = func(orphan bool) { once.Do(func() { sl.disown(orphan) }) }
+	select {
+	case sl.owned <- struct{}{}:
+		return sl, free, nil
+	default:
+		err = ErrNotAcquired
+	}
+	if wait {
+		select {
+		case sl.owned <- struct{}{}:
+			return sl, free, nil
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sl.leaveLocked()
+	return nil, nil, err
+}
+
+func (sl *slot) disown(orphan bool) {
+	s := sl.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	<-sl.owned
+	switch {
+	case sl.sweeping:
+		sl.wakeLocked()
+	case !s.closed && (orphan || sl.attempts > 1 || sl.inDoubtLocked()):
+		sl.sweeping = true
+		sl.users++
+		s.running.Go(sl.sweep)
+	}
+	sl.attempts = 0
+	sl.leaveLocked()
+}
+
+func (sl *slot) leaveLocked() {
+	if sl.users--; sl.users == 0 {
+		delete(sl.s.slots, sl.name)
+	}
+}
+
+func (sl *slot) inDoubtLocked() bool { return sl.inFlight > 0 || sl.s.c.clock() < sl.doubtUntil }
+
+func (sl *slot) wakeLocked() {
+	select {
+	case sl.wake <- struct{}{}:
+	default:
+	}
+}
+
+// track registers an attempt to create the entry. The caller passes the attempt's error to done.
+func (sl *slot) track() (done func(error)) {
+	s := sl.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sl.inFlight++
+	sl.attempts++
+	return func(err error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		sl.inFlight--
+		if outcomeUnknown(err) {
+			sl.doubtUntil = s.c.clock() + doubtPeriod
+		}
+		sl.wakeLocked()
+	}
+}
+
+// clear deletes an orphan on behalf of the slot's owner, and reports whether there was one.
+func (sl *slot) clear(ctx context.Context) (found bool, err error) {
+	sl.s.mu.Lock()
+	sweeping := sl.sweeping
+	sl.s.mu.Unlock()
+	if !sweeping {
+		return false, nil
+	}
+	kv, _, err := sl.s.c.get(ctx, sl.key)
+	if kv == nil {
+		return false, err
+	}
+	return true, sl.s.c.remove(ctx, sl.key, kv.CreateRevision)
+}
+
+// sweep deletes orphans until no more can appear or the session ends.
+func (sl *slot) sweep() {
+	for delay := hedge.Delay; ; {
+		select {
+		case <-sl.wake: // this pass covers it
+		default:
+		}
+		if sl.sweepOnce() && sl.stopSweeping() {
+			return
+		}
+		select {
+		case <-sl.wake:
+			delay = hedge.Delay
+		case <-time.After(delay):
+			delay = min(2*delay, maxSweepPause)
+		case <-sl.s.life.Done():
+			return
+		}
+	}
+}
+
+// sweepOnce reports whether it left nothing to delete.
+func (sl *slot) sweepOnce() bool {
+	if len(sl.owned) > 0 {
+		return false
+	}
+	kv, _, err := sl.s.c.get(sl.s.life, sl.key)
+	if kv == nil {
+		return err == nil || errors.Is(err, rpctypes.ErrPermissionDenied)
+	}
+	return len(sl.owned) == 0 && sl.s.c.remove(sl.s.life, sl.key, kv.CreateRevision) == nil
+}
+
+func (sl *slot) stopSweeping() bool {
+	sl.s.mu.Lock()
+	defer sl.s.mu.Unlock()
+	if len(sl.wake) > 0 || len(sl.owned) > 0 || sl.inDoubtLocked() {
+		return false
+	}
+	sl.sweeping = false
+	sl.leaveLocked()
+	return true
+}

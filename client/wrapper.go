@@ -1,0 +1,36 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"reflect"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+// unwrappedKV is the type of clientv3's own KV.
+var unwrappedKV = reflect.TypeOf(clientv3.NewKVFromKVClient(nil, nil))
+
+// keysAreLiteral reports whether the client's KV is known to pass keys on unchanged. Calls to the lock
+// service bypass a wrapper such as namespace.NewKV, so they would take a different lock.
+func (c *Client) keysAreLiteral() bool {
+	literal := c.literal.Load()
+	return reflect.TypeOf(c.etcd.KV) == unwrappedKV || literal != nil && *literal
+}
+
+// probeWrapper finds out once whether a wrapper changes keys: it reads, without the wrapper, an entry
+// that was written through it. A wrapper for tracing or metrics then keeps the use of the lock service.
+func (c *Client) probeWrapper(ctx context.Context, key string, p place) {
+	if c.plain.Load() || c.literal.Load() != nil {
+		return
+	}
+	resp, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return clientv3.NewKV(c.etcd).Get(ctx, key, clientv3.WithRev(p.rev))
+	})
+	if err == nil || errors.Is(err, rpctypes.ErrPermissionDenied) {
+		c.literal.Store(new(err == nil && len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.token))
+	}
+}
