@@ -1,12 +1,13 @@
-// Package fence is for resources that the holders of locks write to. It refuses a holder
-// that has lost its lock without knowing.
+// Package fence lets a resource reject writes from a client that has lost its lock without noticing.
 //
-// A lock is held under a lease, and a lease is time: a process that was stopped, or whose
-// writes were under way for long, may write after its lock has been given to somebody else.
-// No lock can prevent that; the resource can. Each grant of a lock has a token, a number
-// that only grows. The holder sends it with everything that it writes, and the resource
-// remembers the highest that it has seen and refuses what comes with a lower one.
+// A paused process or a delayed request can write after the lock has passed to another client. Only
+// the resource can prevent that. Every grant has a fencing token, which increases from holder to
+// holder. The holder sends it with each write, and the resource rejects a token lower than the highest
+// it has seen.
 //
-// Guard does so in memory, Handler for HTTP, package fencegrpc for gRPC, and packages
-// fencesql and fencepgx for PostgreSQL, in the transaction of the write.
+// The package is for exclusive locks. Concurrent holders of a shared lock or a semaphore have
+// different tokens, so it would reject all but the newest. See docs/fencing.md for alternatives.
+//
+// Guard checks tokens in memory, Handler in HTTP servers and package fencegrpc in gRPC servers.
+// Packages fencesql and fencepgx check them inside a PostgreSQL transaction.
 package fence

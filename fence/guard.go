@@ -5,10 +5,11 @@ import (
 	"sync"
 )
 
-// Guard remembers the highest token of each resource, in memory: a process that starts anew
-// takes any token at first. What has to be safe over restarts keeps the token beside the
-// data, as package fencesql does. It keeps a few dozen bytes for each resource for ever. The zero Guard
-// is ready for use, and all methods may run side by side.
+// Guard keeps the highest token of each resource in memory. The zero value is ready to use, and a
+// Guard is safe for concurrent use. It never frees the few dozen bytes that it stores per resource.
+//
+// After a restart, a Guard accepts any token. To stay safe across restarts, store the token with the
+// data, as package fencesql does.
 type Guard struct {
 	mu sync.Mutex
 	// resources by name, protected by mu.
@@ -25,10 +26,10 @@ type resource struct {
 	drained chan struct{}
 }
 
-// Check refuses a token that is lower than one seen for the resource, with a *StaleError,
-// and remembers it otherwise; an equal one passes. Errors are that and ErrInvalid. It is for
-// resources that put what they are asked in an order themselves, behind the check: a caller that
-// was let in may otherwise still be at work when a higher token comes. Enter waits for that.
+// Check returns a *StaleError if t is lower than the highest token seen for the resource, and
+// ErrInvalid if t is not positive. Otherwise it records t. An equal token is accepted.
+//
+// The caller must make the check and its write atomic, for example with a mutex. Otherwise use Enter.
 func (g *Guard) Check(name string, t Token) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -36,10 +37,9 @@ func (g *Guard) Check(name string, t Token) error {
 	return err
 }
 
-// Enter refuses a token as Check does, and returns when nobody with a lower one is at work
-// any more. The caller may then work until it calls leave; others with the same token may
-// do so beside it. Where ctx ends first its error is returned, and the token is remembered
-// all the same.
+// Enter checks t like Check, then waits until all callers with lower tokens have left. The caller may
+// use the resource until it calls leave. Callers with the same token run concurrently. If ctx ends
+// first, Enter returns its cause and t stays recorded.
 func (g *Guard) Enter(ctx context.Context, name string, t Token) (leave func(), err error) {
 	for {
 		r, wait, err := g.tryEnter(name, t)

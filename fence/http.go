@@ -5,22 +5,23 @@ import (
 	"net/http"
 )
 
-// Header is the header of a request that carries the token, in decimal.
+// Header is the HTTP request header that carries the token in decimal.
 const Header = "Fencing-Token"
 
-// SetHeader has a request carry a token.
+// SetHeader sets the token of a request.
 func SetHeader(r *http.Request, t Token) { r.Header.Set(Header, t.String()) }
 
-// Handler returns a handler that lets requests through to next by the tokens in their
-// headers, each while nobody with a lower token is being served. A request without one is
-// answered 428 (precondition required), one with a stale token 412 (precondition failed), one
-// with anything else there 400. resource names what a request is about; the Guard keeps an
-// entry for each name, so that names should be of what exists, not of what a client makes up.
+// Handler calls next inside Guard.Enter with the token of each request. It responds with 428
+// (Precondition Required) if the token is missing, 412 (Precondition Failed) if it is stale, and 400
+// if it is malformed.
+//
+// The resource function names the resource of a request. The Guard stores every name permanently, so
+// do not return unvalidated client input.
 func Handler(g *Guard, resource func(*http.Request) string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		values := r.Header.Values(Header)
 		if len(values) == 0 {
-			http.Error(w, "the header "+Header+" is missing", http.StatusPreconditionRequired)
+			http.Error(w, "the "+Header+" header is missing", http.StatusPreconditionRequired)
 			return
 		}
 		t, err := ParseToken(values[0])

@@ -6,37 +6,35 @@ import (
 	"strconv"
 )
 
-// Token is the fencing token of a grant: the create revision of the holder's key. Tokens of
-// one lock grow from grant to grant; those of different locks have nothing to do with each
-// other. It is positive.
+// Token is the fencing token of a grant: the create revision of the holder's key. It is positive and
+// increases with each exclusive grant of a lock. Do not compare tokens of different locks.
 type Token int64
 
 var (
-	// ErrStale is matched by the errors for tokens that are lower than one seen before.
+	// ErrStale matches every *StaleError in errors.Is.
 	ErrStale = errors.New("fence: the token is stale")
-	// ErrInvalid is returned for tokens that no grant has: those that are not positive, or
-	// no number.
+	// ErrInvalid is returned for a token that is not a positive decimal number.
 	ErrInvalid = errors.New("fence: not a fencing token")
 )
 
-// StaleError says that a token is lower than one that the resource has seen.
+// StaleError reports a token lower than one that the resource has already seen.
 type StaleError struct {
 	Resource string
-	// Token is the one that was refused, Newest the highest seen.
+	// Token is the rejected token and Newest is the highest one seen.
 	Token, Newest Token
 }
 
 func (e *StaleError) Error() string {
-	return fmt.Sprintf("%v: %s has seen %d, this is %d", ErrStale, strconv.Quote(e.Resource), e.Newest, e.Token)
+	return fmt.Sprintf("%v: resource %s has seen token %d, got %d", ErrStale, strconv.Quote(e.Resource), e.Newest, e.Token)
 }
 
 // Is reports whether target is ErrStale.
 func (e *StaleError) Is(target error) bool { return target == ErrStale }
 
-// String returns the token in decimal, as headers and environments carry it.
+// String formats the token in decimal, as used in headers and environment variables.
 func (t Token) String() string { return strconv.FormatInt(int64(t), 10) }
 
-// Valid returns ErrInvalid for a token that no grant has.
+// Valid returns an error that wraps ErrInvalid if the token is not positive.
 func (t Token) Valid() error {
 	if t <= 0 {
 		return fmt.Errorf("%w: %d is not positive", ErrInvalid, t)
@@ -44,7 +42,7 @@ func (t Token) Valid() error {
 	return nil
 }
 
-// ParseToken reads what String wrote. Errors are ErrInvalid.
+// ParseToken parses a decimal token. Its errors wrap ErrInvalid.
 func ParseToken(s string) (Token, error) {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || s[0] == '+' {

@@ -65,7 +65,7 @@ func TestPausedHolder(t *testing.T) {
 				}
 				return
 			}
-			if !strings.HasPrefix(said, "a refused: ") || !strings.Contains(said, fmt.Sprintf("has seen %d, this is %d", tokenB, tokenA)) {
+			if !strings.HasPrefix(said, "a refused: ") || !strings.Contains(said, fmt.Sprintf("has seen token %d, got %d", tokenB, tokenA)) {
 				t.Errorf("the stale holder says %q", said)
 			}
 			if code := a.exit(); code != 3 {

@@ -1,4 +1,4 @@
-// Package fencegrpc has gRPC servers refuse calls with stale fencing tokens.
+// Package fencegrpc rejects gRPC calls that carry a stale fencing token.
 package fencegrpc
 
 import (
@@ -13,21 +13,20 @@ import (
 	"github.com/latchkey-db/latchkey/fence"
 )
 
-// Key is that of the metadata of a call that carries the token, in decimal.
+// Key is the metadata key that carries the token in decimal.
 const Key = "fencing-token"
 
-// WithToken has calls with the context returned carry a token.
+// WithToken returns a context that adds the token to outgoing calls.
 func WithToken(ctx context.Context, t fence.Token) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, Key, t.String())
 }
 
-// Resource names what a call is about. What it returns "" for is not fenced.
+// Resource returns the name of the resource that a call accesses, or "" to skip the check.
 type Resource func(method string, request any) string
 
-// UnaryServerInterceptor lets calls through by their tokens, each while nobody with a
-// lower token is being served. A call without one is answered InvalidArgument, one with a
-// stale token FailedPrecondition: repeating it does not help, whoever made it has lost the
-// lock.
+// UnaryServerInterceptor runs each call inside Guard.Enter. It returns InvalidArgument if the token is
+// missing or malformed, and FailedPrecondition if it is stale. A caller with a stale token has lost
+// the lock and should not retry.
 func UnaryServerInterceptor(g *fence.Guard, resource Resource) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		name := resource(info.FullMethod, request)

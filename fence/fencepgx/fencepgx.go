@@ -1,4 +1,5 @@
-// Package fencepgx is package fencesql for pgx.
+// Package fencepgx checks fencing tokens in PostgreSQL through pgx. See package fencesql for the
+// schema and the locking behavior.
 package fencepgx
 
 import (
@@ -12,10 +13,10 @@ import (
 	"github.com/latchkey-db/latchkey/fence/internal/statements"
 )
 
-// Row is a row of a table with a column last_fencing_token.
+// Row identifies a row of a table that has a last_fencing_token column.
 type Row = statements.Row
 
-// ErrNoRow is returned for a row that is not there.
+// ErrNoRow is returned by CheckRow if the row does not exist.
 var ErrNoRow = statements.ErrNoRow
 
 // Beginner begins transactions, as *pgx.Conn and *pgxpool.Pool do.
@@ -23,17 +24,20 @@ type Beginner interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }
 
-// Check is fencesql.Check.
+// Check records the token of a resource in the transaction. It returns a *fence.StaleError if a higher
+// token is recorded, and fence.ErrInvalid if t is not positive. Roll back after any error.
 func Check(ctx context.Context, tx pgx.Tx, resource string, t fence.Token) error {
 	return statements.Check(ctx, transaction{tx}, resource, t)
 }
 
-// CheckRow is fencesql.CheckRow.
+// CheckRow is like Check for a token that is stored in the row itself. It returns ErrNoRow if the row
+// does not exist.
 func CheckRow(ctx context.Context, tx pgx.Tx, row Row, t fence.Token) error {
 	return statements.CheckRow(ctx, transaction{tx}, row, t)
 }
 
-// Write is fencesql.Write.
+// Write runs Check and then fn in one transaction at the default isolation level. It commits only if
+// both succeed.
 func Write(ctx context.Context, db Beginner, resource string, t fence.Token, fn func(pgx.Tx) error) error {
 	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		if err := Check(ctx, tx, resource, t); err != nil {

@@ -1,11 +1,10 @@
-// Package fencesql checks fencing tokens in PostgreSQL by way of database/sql, in the
-// transaction of the write that they protect: a stale write fails and changes nothing.
+// Package fencesql checks fencing tokens in PostgreSQL through database/sql. The check runs in the
+// transaction of the write, so a stale write changes nothing.
 //
-// A token is kept either for a resource of any name, in a table of its own (Migration,
-// Check), or in each row (AddColumn, CheckRow). In both the row stays locked to the end of the
-// transaction, so that writers with the same token go one after the other. Where
-// transactions are REPEATABLE READ or SERIALIZABLE, a token that was raised meanwhile is
-// PostgreSQL's serialization failure (40001); tried again, the transaction is refused as stale.
+// Tokens are stored per named resource in a separate table (Migration, Check) or in each row
+// (AddColumn, CheckRow). The row stays locked until the transaction ends, which serializes writers. At
+// REPEATABLE READ or SERIALIZABLE, a token that is raised concurrently causes a serialization failure
+// (40001), and the retry is rejected as stale.
 package fencesql
 
 import (
@@ -18,34 +17,33 @@ import (
 	"github.com/latchkey-db/latchkey/fence/internal/statements"
 )
 
-// Row is a row of a table with a column last_fencing_token.
+// Row identifies a row of a table that has a last_fencing_token column.
 type Row = statements.Row
 
-// ErrNoRow is returned for a row that is not there.
+// ErrNoRow is returned by CheckRow if the row does not exist.
 var ErrNoRow = statements.ErrNoRow
 
-// Migration returns the statement that makes the table of Check, if it is not there.
+// Migration returns an idempotent statement that creates the table used by Check.
 func Migration() string { return statements.Migration }
 
-// AddColumn returns the statement that gives a table the column of CheckRow, if it has
-// none. The name may stand behind that of a schema and a point.
+// AddColumn returns an idempotent statement that adds the column used by CheckRow. The table name may
+// be schema-qualified.
 func AddColumn(table string) string { return statements.AddColumn(table) }
 
-// Check records the token of a resource in the transaction. With a lower one than recorded it
-// returns a *fence.StaleError, and the transaction is to be rolled back; other errors are
-// fence.ErrInvalid and the database's.
+// Check records the token of a resource in the transaction. It returns a *fence.StaleError if a higher
+// token is recorded, and fence.ErrInvalid if t is not positive. Roll back after any error.
 func Check(ctx context.Context, tx *sql.Tx, resource string, t fence.Token) error {
 	return statements.Check(ctx, transaction{tx}, resource, t)
 }
 
-// CheckRow is Check for one row, whose token lies beside its data. A row that is not there
-// is ErrNoRow.
+// CheckRow is like Check for a token that is stored in the row itself. It returns ErrNoRow if the row
+// does not exist.
 func CheckRow(ctx context.Context, tx *sql.Tx, row Row, t fence.Token) error {
 	return statements.CheckRow(ctx, transaction{tx}, row, t)
 }
 
-// Write runs fn in a transaction of the database's default isolation, behind Check, and
-// commits what it wrote, or nothing if either fails.
+// Write runs Check and then fn in one transaction at the default isolation level. It commits only if
+// both succeed.
 func Write(ctx context.Context, db *sql.DB, resource string, t fence.Token, fn func(*sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {

@@ -27,9 +27,9 @@ type Tx interface {
 
 // Row is a row of a table with a column last_fencing_token.
 type Row struct {
-	// Table is its name, perhaps behind that of its schema and a point.
+	// Table is the table name, optionally schema-qualified.
 	Table string
-	// Column is the one that tells the row from all others, Key its value there.
+	// Column is a unique column, and Key is the row's value in it.
 	Column string
 	Key    any
 }
