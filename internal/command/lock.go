@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,8 +18,9 @@ const tokenVariable = "LATCHKEY_FENCING_TOKEN"
 
 const lockHelp = `Acquire a lock, run COMMAND, and exit with its exit status.
 
-COMMAND finds the fencing token in ` + tokenVariable + `. If the lease cannot
-be renewed, COMMAND receives SIGTERM, and then SIGKILL before the lease expires.
+COMMAND runs in its own process group, and the lock is held until the whole group
+has exited. The fencing token is in ` + tokenVariable + `. If the lease cannot
+be renewed, the group receives SIGTERM, and then SIGKILL before the lease expires.
 Without COMMAND, print the token and hold the lock until interrupted.
 
 The exit status is 75 if the lock was not acquired in time or waiting would
@@ -28,6 +31,9 @@ type lockFlags struct {
 	connection
 
 	ttl, wait   time.Duration
+	holdAtLeast time.Duration
+	killAfter   time.Duration
+	metadata    string
 	shared      bool
 	permits, of int
 	client      string
@@ -56,6 +62,9 @@ func lockCommand(s Streams) *cobra.Command {
 	set.IntVar(&f.permits, "permits", 0, "number of semaphore permits to acquire; requires --of")
 	set.IntVar(&f.of, "of", 0, "capacity of the semaphore")
 	set.StringVar(&f.client, "client", "", "client `ID`; enables deadlock detection")
+	set.StringVar(&f.metadata, "metadata", "", "`text` to store with the lock (default \"host=HOST pid=PID\")")
+	set.DurationVar(&f.holdAtLeast, "hold-at-least", 0, "hold the lock this long even if COMMAND exits earlier")
+	set.DurationVar(&f.killAfter, "kill-after", 0, "kill COMMAND this long after forwarding SIGINT or SIGTERM")
 	return cmd
 }
 
@@ -64,6 +73,7 @@ func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
 	if at := cmd.ArgsLenAtDash(); at >= 0 {
 		args, f.program = args[:at], args[at:]
 	}
+	semaphore := f.permits != 0 || f.of != 0
 	switch {
 	case len(args) == 0 || args[0] == "":
 		return fmt.Errorf("the lock has no name; %w", errUsage)
@@ -71,6 +81,18 @@ func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("unexpected argument %q: put the command after --; %w", args[1], errUsage)
 	case f.ttl < client.MinTTL:
 		return fmt.Errorf("--ttl must be at least %v; %w", client.MinTTL, errUsage)
+	case f.holdAtLeast < 0 || f.killAfter < 0:
+		return fmt.Errorf("--hold-at-least and --kill-after must not be negative; %w", errUsage)
+	case len(f.program) == 0 && (f.holdAtLeast > 0 || f.killAfter > 0):
+		return fmt.Errorf("--hold-at-least and --kill-after require a command; %w", errUsage)
+	case semaphore && f.shared:
+		return fmt.Errorf("--shared cannot be combined with --permits or --of; %w", errUsage)
+	case semaphore && (f.permits < 1 || f.permits > f.of || f.of > math.MaxInt32):
+		return fmt.Errorf("a semaphore requires 1 <= --permits <= --of <= %d; %w", math.MaxInt32, errUsage)
+	}
+	if !cmd.Flags().Changed("metadata") {
+		host, _ := os.Hostname() // the process ID is useful without it
+		f.metadata = fmt.Sprintf("host=%s pid=%d", host, os.Getpid())
 	}
 	f.name = args[0]
 	return nil
@@ -101,14 +123,27 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	}
 	if len(f.program) == 0 {
 		_, _ = fmt.Fprintln(s.Out, grant.Token()) // nobody may listen
-		select {
-		case <-ctx.Done():
-			return 0, nil
-		case <-grant.Context().Done():
-			return 0, grant.Lost()
-		}
+		return 0, hold(ctx, grant, nil)
 	}
-	return runUnder(ctx, session, grant, f.program, s)
+	minimum := time.After(f.holdAtLeast)
+	if code, err = f.runUnder(ctx, session, grant, s); err != nil || f.holdAtLeast == 0 {
+		return code, err
+	}
+	if err := hold(ctx, grant, minimum); err != nil {
+		return exitFailed, err
+	}
+	return code, nil
+}
+
+// hold keeps the lock until a signal arrives or until fires. It returns an error if the lock is lost first.
+func hold(ctx context.Context, grant *client.Grant, until <-chan time.Time) error {
+	select {
+	case <-ctx.Done():
+	case <-until:
+	case <-grant.Context().Done():
+		return fmt.Errorf("lost lock %q: %w", grant.Name(), grant.Lost())
+	}
+	return nil
 }
 
 func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.Session, error) {
@@ -124,7 +159,7 @@ func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.
 var errNotInTime = errors.New("the lock was not free in time")
 
 func (f *lockFlags) acquire(ctx context.Context, session *client.Session) (*client.Grant, error) {
-	opts := []client.Option{client.As(f.client)}
+	opts := []client.Option{client.As(f.client), client.Metadata(f.metadata)}
 	if f.shared {
 		opts = append(opts, client.Shared())
 	}

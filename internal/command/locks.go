@@ -88,7 +88,8 @@ func request[T any](ctx context.Context, c *connection, send func(context.Contex
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	var unavailable atomic.Pointer[error]
-	resp, err := hedge.Do(ctx, func(ctx context.Context) (T, error) {
+	// Hedge late: a page can be expensive, and duplicates would slow it down further.
+	resp, err := hedge.Every(ctx, c.commandTimeout/3, func(ctx context.Context) (T, error) {
 		resp, err := send(ctx)
 		if status.Code(err) == codes.Unavailable {
 			unavailable.Store(&err)

@@ -107,6 +107,9 @@ func (p *printer) summary(l *latchkeyv1.LockSummary) {
 		names = append(names, who(h))
 		token = fmt.Sprint(h.FencingToken)
 	}
+	if l.DelayedToken != 0 {
+		names, token = append(names, "(lock delay)"), fmt.Sprint(l.DelayedToken)
+	}
 	p.row(l.LockKey, strings.Join(names, ","), token, l.Waiters)
 }
 
@@ -119,6 +122,9 @@ func (p *printer) lock(l *latchkeyv1.Lock) {
 	p.columns("PLACE", "CLIENT", "TOKEN", "MODE", "FOR", "REMAINING", "METADATA")
 	for _, h := range l.Holders {
 		p.row("holder", who(h), h.FencingToken, mode(h), milliseconds(h.WaitedMs), milliseconds(h.RemainingMs), h.Metadata)
+	}
+	if l.DelayedToken != 0 || l.DelayedMs != 0 {
+		p.row("lock delay", "", l.DelayedToken, "", "", milliseconds(l.DelayedMs), "")
 	}
 	for i, w := range l.Waiters {
 		p.row(fmt.Sprint("waiter ", i+1), who(w), w.FencingToken, mode(w), milliseconds(w.WaitedMs), "", w.Metadata)
@@ -145,5 +151,10 @@ func (p *printer) event(name string, rev int64, e *latchkeyv1.LockEvent) {
 		}{event, event.Place})
 		return
 	}
-	p.row(rev, event.Event, event.FencingToken, who(e.Place), e.Reason)
+	p.eventRow(rev, event.Event, event.FencingToken, who(e.Place), e.Reason)
+}
+
+// eventRow pads its columns, because a stream is flushed too often for the table to align them.
+func (p *printer) eventRow(rev, kind, token, client, reason any) {
+	p.columns(fmt.Sprintf("%-10v", rev), fmt.Sprintf("%-8v", kind), fmt.Sprintf("%-10v", token), fmt.Sprintf("%-32v", client), reason)
 }

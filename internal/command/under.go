@@ -5,99 +5,89 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"runtime"
-	"syscall"
+	"slices"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/internal/job"
 )
 
-// graceParts is how many parts of a time to live there are, of which one is left for a program
-// to end by itself.
-const graceParts = 4
+const (
+	// graceParts sets the time between SIGTERM and SIGKILL for a lease that is not renewed: TTL / graceParts.
+	graceParts = 4
+	// takenGrace caps that time after a force-release, when the next holder may be running already.
+	takenGrace = time.Second
+)
 
-// runUnder runs a program under a lock and returns its exit code. Where the lock may be lost
-// it is ended before that: asked first, while there is time, and killed when there is none
-// left. With ctx it is asked to end.
-func runUnder(ctx context.Context, session *client.Session, grant *client.Grant, program []string, s Streams) (int, error) {
-	runtime.LockOSThread() // the program is killed if this thread ends
-	defer runtime.UnlockOSThread()
-	cmd := exec.Command(program[0], program[1:]...)
+var errNotRenewed = errors.New("the lease was not renewed in time")
+
+func watchdogCommand(s Streams) *cobra.Command {
+	return &cobra.Command{
+		Use: job.WatchdogCommand, Hidden: true, Args: arguments(0, 0),
+		RunE: func(*cobra.Command, []string) error { return job.Watchdog(s.In, s.Out) },
+	}
+}
+
+// runUnder runs the program and returns its exit status after all of its processes have exited.
+func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant *client.Grant, s Streams) (int, error) {
+	// After an outage, let the lease be renewed first. Otherwise the program would be terminated at once.
+	for ctx.Err() == nil && session.Left() <= session.TTL()/2 {
+		if err := hold(ctx, grant, time.After(10*time.Millisecond)); err != nil {
+			return exitFailed, err
+		}
+	}
+	cmd := exec.Command(f.program[0], f.program[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.In, s.Out, s.Err
-	cmd.Env = append(append([]string(nil), s.Environ...), tokenVariable+"="+grant.Token().String())
-	cmd.SysProcAttr = diesWithParent()
-	if err := cmd.Start(); err != nil {
+	cmd.Env = append(slices.Clone(s.Environ), tokenVariable+"="+grant.Token().String())
+	j, err := job.Start(ctx, cmd, session.Left)
+	if err != nil {
 		return exitFailed, err
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	w := watchman{cmd: cmd, session: session, grant: grant, grace: session.TTL() / graceParts, ended: ended}
-	err := w.wait(ctx)
-	lost := grant.Lost()
+	code, lost := f.supervise(ctx, j, session, grant)
 	if lost != nil {
-		return exitFailed, fmt.Errorf("the command was ended: %w", lost)
+		return exitFailed, fmt.Errorf("lost lock %q and terminated the command: %w", f.name, lost)
 	}
-	var exit *exec.ExitError
-	switch {
-	case errors.As(err, &exit) && exit.Exited():
-		return exit.ExitCode(), nil
-	case errors.As(err, &exit):
-		if status, ok := exit.Sys().(syscall.WaitStatus); ok {
-			return 128 + int(status.Signal()), nil // as a shell has it
-		}
-		return exitFailed, nil
-	default:
-		return 0, err
-	}
+	return code, nil
 }
 
-// watchman ends a program in time.
-type watchman struct {
-	cmd     *exec.Cmd
-	session *client.Session
-	grant   *client.Grant
-	// grace is for how long the lease must certainly last while the program is not asked to
-	// end.
-	grace time.Duration
-	ended <-chan error
-}
-
-// wait waits until the program has ended.
-func (w *watchman) wait(ctx context.Context) error {
-	signaled := ctx.Done()
-	asked := false
-	ask := func() {
-		if !asked {
-			asked = true
-			_ = w.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+// supervise waits for the job. It ends the job if the lock is lost or about to expire, and returns why.
+func (f *lockFlags) supervise(ctx context.Context, j *job.Job, session *client.Session, grant *client.Grant) (code int, lost error) {
+	grace := session.TTL() / graceParts
+	stop := func(reason error, within time.Duration) {
+		if lost == nil && within > 0 {
+			j.Terminate()
 		}
+		lost = reason
+		time.AfterFunc(within, j.Kill)
 	}
-	lost := w.grant.Context().Done()
-	look := time.NewTimer(w.session.Left() - w.grace)
-	defer look.Stop()
+	interrupted, ended, check := ctx.Done(), grant.Context().Done(), time.After(0)
 	for {
 		select {
-		case err := <-w.ended:
-			return err
-		case <-signaled:
-			signaled = nil
-			ask()
-		case <-look.C:
-			left := w.session.Left() - w.grace
-			if left <= 0 {
-				ask()
-				left = w.grace
+		case code = <-j.Done():
+			if lost == nil {
+				lost = grant.Lost()
 			}
-			look.Reset(left)
-		case <-lost:
-			lost = nil
-			if errors.Is(w.grant.Lost(), client.ErrTaken) && !asked {
-				// It is another's already; the program may still tidy up for a moment.
-				ask()
-				time.AfterFunc(w.grace, func() { _ = w.cmd.Process.Kill() })
-				continue
+			return code, lost
+		case <-interrupted: // the job relays the signal itself
+			interrupted = nil
+			if f.killAfter > 0 {
+				time.AfterFunc(f.killAfter, j.Kill)
 			}
-			_ = w.cmd.Process.Kill() // it may have ended
+		case <-check:
+			if left := session.Left(); left > grace {
+				check = time.After(min(left-grace, time.Second))
+			} else {
+				stop(errNotRenewed, left)
+			}
+		case <-ended:
+			ended, check = nil, nil
+			if reason := grant.Lost(); errors.Is(reason, client.ErrTaken) {
+				stop(reason, min(grace, takenGrace))
+			} else {
+				stop(reason, 0)
+			}
 		}
 	}
 }

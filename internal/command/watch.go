@@ -22,7 +22,7 @@ func (in *inspector) watch(ctx context.Context, args []string) error {
 	for {
 		err := in.follow(ctx, name, func(resp *latchkeyv1.WatchResponse) error {
 			if !started {
-				in.out.columns("REVISION", "EVENT", "TOKEN", "CLIENT", "REASON")
+				in.out.eventRow("REVISION", "EVENT", "TOKEN", "CLIENT", "REASON")
 			}
 			started, in.from = true, max(in.from, resp.Revision+1)
 			for _, event := range resp.Events {

@@ -70,7 +70,7 @@ var allowed = map[string][]string{
 	"fence/internal/statements": {"fence"},
 
 	"internal/backup":       {},
-	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson", "internal/hedge"},
+	"internal/command":      {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson", "internal/hedge", "internal/job"},
 	"internal/commit":       {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":        {"internal/keys"},
 	"internal/commitmodel":  {},
@@ -82,6 +82,7 @@ var allowed = map[string][]string{
 	"internal/hedge":        {},
 	"internal/fuzztest":     {},
 	"internal/invariant":    {},
+	"internal/job":          {},
 	"internal/keys":         {"internal/invariant"},
 	"internal/members":      {"placement", "system", "internal/raft"},
 	"internal/leadership":   {"placement", "internal/invariant", "internal/raft"},

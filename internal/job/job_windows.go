@@ -1,0 +1,113 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os/exec"
+	"runtime"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+// Job is a running program with its descendants.
+type Job struct {
+	// object stays open until the calling process exits.
+	object windows.Handle
+	done   chan int
+}
+
+// Start runs cmd as a job, and kills the job when left reports that no time remains. The console
+// delivers Ctrl-C to the job directly.
+func Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) (*Job, error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	object, err := windows.CreateJobObject(nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
+	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
+	var pin runtime.Pinner // the system call takes the address as an integer
+	pin.Pin(&limits)
+	defer pin.Unpin()
+	_, err = windows.SetInformationJobObject(object, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
+	if err == nil {
+		// The program starts suspended, so that it cannot create a process outside the job.
+		cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED}
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, errors.Join(err, windows.CloseHandle(object))
+	}
+	var assigned error
+	err = cmd.Process.WithHandle(func(h uintptr) { assigned = windows.AssignProcessToJobObject(object, windows.Handle(h)) })
+	if err = errors.Join(err, assigned); err == nil {
+		err = resume(uint32(cmd.Process.Pid))
+	}
+	if err != nil {
+		return nil, errors.Join(err, cmd.Process.Kill(), windows.CloseHandle(object))
+	}
+	j := &Job{object: object, done: make(chan int, 1)}
+	go func() {
+		for ; j.active(); time.Sleep(pollInterval) {
+			if left() <= 0 {
+				j.Kill()
+			}
+		}
+		_ = cmd.Wait() // ProcessState has the status
+		j.done <- cmd.ProcessState.ExitCode()
+	}()
+	return j, nil
+}
+
+// resume starts the only thread of a suspended process.
+func resume(pid uint32) error {
+	threads, err := windows.CreateToolhelp32Snapshot(windows.TH32CS_SNAPTHREAD, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = windows.CloseHandle(threads) }()
+	entry := windows.ThreadEntry32{Size: uint32(unsafe.Sizeof(windows.ThreadEntry32{}))}
+	for err = windows.Thread32First(threads, &entry); err == nil && entry.OwnerProcessID != pid; {
+		err = windows.Thread32Next(threads, &entry)
+	}
+	if err != nil {
+		return err
+	}
+	thread, err := windows.OpenThread(windows.THREAD_SUSPEND_RESUME, false, entry.ThreadID)
+	if err != nil {
+		return err
+	}
+	_, err = windows.ResumeThread(thread)
+	return errors.Join(err, windows.CloseHandle(thread))
+}
+
+// active reports whether any process of the job is running.
+func (j *Job) active() bool {
+	var info struct { // JOBOBJECT_BASIC_ACCOUNTING_INFORMATION
+		_               [4]int64
+		_, _, active, _ uint32
+	}
+	var pin runtime.Pinner
+	pin.Pin(&info)
+	defer pin.Unpin()
+	err := windows.QueryInformationJobObject(j.object, windows.JobObjectBasicAccountingInformation, uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)), nil)
+	return err == nil && info.active > 0
+}
+
+// Done delivers the program's exit status after every process of the job has exited.
+func (j *Job) Done() <-chan int { return j.done }
+
+// Terminate kills the job, because Windows has no equivalent of SIGTERM.
+func (j *Job) Terminate() { j.Kill() }
+
+// Kill kills every process of the job.
+func (j *Job) Kill() { _ = windows.TerminateJobObject(j.object, 1) }
+
+// Watchdog is not used on Windows.
+func Watchdog(io.Reader, io.Writer) error { return errors.ErrUnsupported }
