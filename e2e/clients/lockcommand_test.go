@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +15,10 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
@@ -60,7 +65,7 @@ func TestLockCommand(t *testing.T) {
 		{"lock a true", 2, "after --"},
 		{"lock a --ttl 1ms -- true", 2, "--ttl"},
 		{"lock a --unknown", 2, "unknown"},
-		{"lock a --shared --permits 1 --of 2 -- true", 1, "option"},
+		{"lock a --shared --permits 1 --of 2 -- true", 2, "cannot be combined"},
 		{"locks", 2, "no command"},
 		{"locks show", 2, "arguments"},
 		{"locks force-release a x", 2, "invalid token"},
@@ -214,5 +219,49 @@ func TestLockCommandDeadlock(t *testing.T) {
 	code, _, said := outcome(t, latchkey(t, p, "lock", "two", "--client", "a", "--wait", "5m", "--", "true"))
 	if code != 75 || !strings.Contains(said, `"a" waits for "two" behind "b", "b" waits for "one" behind "a"`) {
 		t.Errorf("%d, %q", code, said)
+	}
+}
+
+func TestLocksShowMatchesAPI(t *testing.T) {
+	t.Parallel()
+	p := harness.NewProcess(t)
+	holder, _ := holding(t, p, "lock", "L", "-permits", "1", "-of", "2")
+	inBackground(t, latchkey(t, p, "locks", "show", "L")).wantExit(t, 0, fmt.Sprintf("host=%s pid=%d", must(os.Hostname()), holder.Process.Pid))
+	resp := must(http.Get("http://" + p.Addr + "/api/v1/locks/L"))
+	defer resp.Body.Close()
+	_, out, _ := outcome(t, latchkey(t, p, "locks", "show", "L", "--json"))
+	var got, want any
+	must(0, json.NewDecoder(resp.Body).Decode(&want))
+	must(0, json.Unmarshal([]byte(out), &got))
+	changing := cmpopts.IgnoreMapEntries(func(k string, _ any) bool { return k == "waited_ms" || k == "remaining_ms" })
+	if diff := cmp.Diff(want, got, changing); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestLocksListsManyLocks(t *testing.T) {
+	const locks, batch = 100_000, 125
+	s := harness.Serve(t)
+	lease := s.Grant(0, 3600)
+	for i := 0; i < locks; i += batch {
+		txn := new(pb.TxnRequest)
+		for j := range batch {
+			put := harness.OpPut(fmt.Sprintf("lock-%06d/%x", i+j, lease), "")
+			put.GetRequestPut().Lease = lease
+			txn.Success = append(txn.Success, put)
+		}
+		s.Txn(txn)
+	}
+	began := time.Now()
+	code, out, said := outcome(t, latchkey(t, s.Process, "locks", "ls"))
+	t.Logf("listed in %v", time.Since(began))
+	rows := strings.Split(strings.TrimSpace(out), "\n")[1:]
+	if code != 0 || len(rows) != locks {
+		t.Fatalf("exit status %d, %d rows: %s", code, len(rows), said)
+	}
+	for i, row := range rows {
+		if !strings.HasPrefix(row, fmt.Sprintf("lock-%06d ", i)) {
+			t.Fatalf("row %d is %q", i, row)
+		}
 	}
 }
