@@ -21,7 +21,7 @@ func (s *Session) Campaign(ctx context.Context, election, value string) (*Grant,
 func (g *Grant) Proclaim(ctx context.Context, value string) error {
 	ctx, cancel := g.s.within(ctx)
 	defer cancel()
-	kv, _, err := g.s.c.get(ctx, g.key)
+	kv, err := g.s.c.get(ctx, g.key)
 	for err == nil && g.Lost() == nil {
 		if kv.GetCreateRevision() != int64(g.token) {
 			g.taken()
@@ -36,7 +36,7 @@ func (g *Grant) Proclaim(ctx context.Context, value string) error {
 		if err != nil || resp.Succeeded {
 			break
 		}
-		kv, _, err = g.s.c.get(ctx, g.key)
+		kv, err = g.s.c.get(ctx, g.key)
 		if kv.GetCreateRevision() == int64(g.token) && string(kv.Value) == value {
 			break // another attempt wrote it
 		}

@@ -22,16 +22,16 @@ func (c *Client) read(ctx context.Context, key string, opts ...clientv3.OpOption
 	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return c.etcd.Get(ctx, key, opts...) })
 }
 
-// get returns a key, or nil if it does not exist, and the revision of the read.
-func (c *Client) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, rev int64, err error) {
+// get returns a key, or nil if it does not exist.
+func (c *Client) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, err error) {
 	resp, err := c.read(ctx, key)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	if len(resp.Kvs) > 0 {
 		kv = resp.Kvs[0]
 	}
-	return kv, resp.Header.Revision, nil
+	return kv, nil
 }
 
 // remove deletes a key if it still has the given create revision, so a delayed duplicate does nothing.
@@ -56,7 +56,7 @@ func (c *Client) pollDeleted(ctx context.Context, keys ...*mvccpb.KeyValue) erro
 			return err
 		}
 		for _, was := range keys {
-			if kv, _, err := c.get(ctx, string(was.Key)); err == nil && kv.GetCreateRevision() != was.CreateRevision {
+			if kv, err := c.get(ctx, string(was.Key)); err == nil && kv.GetCreateRevision() != was.CreateRevision {
 				return nil
 			}
 		}

@@ -90,7 +90,7 @@ func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error)
 }
 
 // awaitQuorum returns when the cluster serves a read. Until then, more attempts would only pile up.
-func (l line) awaitQuorum(ctx context.Context) { _, _, _ = l.s.c.get(ctx, l.key) }
+func (l line) awaitQuorum(ctx context.Context) { _, _ = l.s.c.get(ctx, l.key) }
 
 // entries reads the queue, oldest entry first. A limit keeps the newest keys.
 func (l line) entries(ctx context.Context, opts ...clientv3.OpOption) (_ []*mvccpb.KeyValue, rev int64, _ error) {
@@ -165,7 +165,7 @@ func (l line) watch(ctx context.Context, own *mvccpb.KeyValue, at standing) {
 // awaitDecision returns when the session is not waiting in the queue: it holds the lock or has no entry.
 // A node that has not responded to a blocking acquire by then is probably frozen.
 func (l line) awaitDecision(ctx context.Context) {
-	own, _, _ := l.s.c.get(ctx, l.key)
+	own, _ := l.s.c.get(ctx, l.key)
 	if own == nil {
 		return
 	}

@@ -139,7 +139,7 @@ func (sl *slot) clear(ctx context.Context) (found bool, err error) {
 	if !sweeping {
 		return false, nil
 	}
-	kv, _, err := sl.s.c.get(ctx, sl.key)
+	kv, err := sl.s.c.get(ctx, sl.key)
 	if kv == nil {
 		return false, err
 	}
@@ -172,7 +172,7 @@ func (sl *slot) sweepOnce() bool {
 	if len(sl.owned) > 0 {
 		return false
 	}
-	kv, _, err := sl.s.c.get(sl.s.life, sl.key)
+	kv, err := sl.s.c.get(sl.s.life, sl.key)
 	if kv == nil {
 		return err == nil || errors.Is(err, rpctypes.ErrPermissionDenied)
 	}
