@@ -583,7 +583,7 @@ func TestRecoverRefuses(t *testing.T) {
 		refused(name, want, text, all[1].directory())
 	}
 	rewrite("later format", datadir.ErrFormat, "a later version", `"format": 2`, `"format": 4`)
-	rewrite("cut first start", datadir.ErrNothing, "cut", `"whole": true`, `"whole": false`)
+	rewrite("cut first start", datadir.ErrNothing, "interrupted", `"whole": true`, `"whole": false`)
 	rewrite("other parts", datadir.ErrTorn, "belongs to another", `"instance": "`, `"instance": "0`)
 	state := vfs.NewMem()
 	check(t, Restore(parsed(t), state, copyOf([]byte("a backup")), datadir.Restore{}))

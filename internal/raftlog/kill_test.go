@@ -7,6 +7,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/lni/vfs"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // A killed process leaves unsynced frames in the page cache. The next start must not refer to
@@ -42,7 +44,7 @@ func (k *killer) MaybeError(vfs.Op) error {
 
 // Kills and power cuts follow each other in random order, during writes and during startup.
 func TestKillsAndPowerCuts(t *testing.T) {
-	n := seed(t)
+	n := testenv.Seed(t)
 	for round := range uint64(100) {
 		fs, m := vfs.NewStrictMem(), newModel(n+round)
 		allowed := []map[member]*kept{m.clone()}
