@@ -26,7 +26,7 @@ const (
 	diffCompactHash  difference = "HashKV at the revisions of the last compactions"
 	diffLeaseOrder   difference = "order of leases and of a lease's keys"
 	diffSortTies     difference = "order of what sorts equal"
-	diffChunks       difference = "chunk borders of RangeStream"
+	diffChunks       difference = "number of keys in each chunk of RangeStream"
 	diffStreamSort   difference = "RangeStream sorted by other than keys"
 	diffGrouping     difference = "grouping of catch-up events"
 	diffExpired      difference = "revocation of a short lease on a slow machine"
@@ -58,7 +58,7 @@ type masked struct {
 
 var allowances = []allowance{
 	{diffIDs, "each cluster draws its own", maskIDs},
-	{diffTerm, "elections are each server's own business", maskTerm},
+	{diffTerm, "elections are each server's own business; a term that etcd sets must not be 0", maskTerm},
 	{diffPickedLease, "each server draws its own; they are mapped onto each other", maskPicked},
 	{diffRemainingTTL, "the servers read their clocks at different moments", maskTTL},
 	{diffStatus, "storage engines and logs are not the same", maskStatus},
@@ -66,9 +66,9 @@ var allowances = []allowance{
 	{diffCompactHash, "etcd keeps the hashes that its last compactions made and answers with them, even if that history is gone", nil},
 	{diffLeaseOrder, "etcd lists leases by their end and keys as its map has them", maskLeaseOrder},
 	{diffSortTies, "etcd's sort is not stable for more than 12 keys", maskTies},
-	{diffChunks, "a chunk's size follows the encoded size of the chunk before", nil},
+	{diffChunks, "a chunk's size follows the encoded size of the chunk before; header, count and more must come with the last key", nil},
 	{diffStreamSort, "etcd sorts each chunk by itself, so that the order follows the chunk borders and keys repeat", nil},
-	{diffGrouping, "etcd catches up in rounds of 100 ms; what comes live meanwhile joins them", nil},
+	{diffGrouping, "etcd catches up in rounds of 100 ms; what comes live meanwhile joins them; a revision must stay in one response", nil},
 	{diffExpired, "a lease of two seconds may have expired when the machine stalls for as long", nil},
 	{diffNotices, "the servers' timers run by themselves", nil},
 	{diffLag, "with several shards they carry a revision that was issued, and none below what was shown", nil},
@@ -135,10 +135,10 @@ func maskIDs(m *masked) string {
 func maskTerm(m *masked) string {
 	var was string
 	for _, h := range headers(m.msg) {
-		was += own(&h.RaftTerm, h.GetRaftTerm())
+		was += own(&h.RaftTerm, max(1, h.GetRaftTerm()))
 	}
 	if r, ok := m.msg.(*pb.StatusResponse); ok {
-		was += own(&r.RaftTerm, r.GetRaftTerm())
+		was += own(&r.RaftTerm, max(1, r.GetRaftTerm()))
 	}
 	return was
 }
@@ -175,7 +175,7 @@ func maskStatus(m *masked) string {
 	}
 	var was string
 	for _, n := range []*int64{&r.DbSize, &r.DbSizeInUse} {
-		if *n >= 0 {
+		if *n > 0 { // etcdctl divides by the size
 			was += fmt.Sprint(*n, " ")
 			*n = 1
 		}

@@ -154,7 +154,7 @@ func (d *differ) opRangeStream() {
 		switch {
 		case max(len(a.GetKvs()), len(b.GetKvs())) > firstChunk:
 			d.ledger[diffStreamSort]++
-			return
+			answers[0].msg, answers[1].msg = &pb.RangeResponse{Header: a.Header}, &pb.RangeResponse{Header: b.Header}
 		case a.GetMore() && b.GetMore() && a.GetCount() != b.GetCount():
 			d.ledger[diffStreamSort]++
 			a.Count, b.Count = 0, 0

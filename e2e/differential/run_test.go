@@ -373,6 +373,10 @@ func streamRange(ctx context.Context, s *server, req *pb.RangeRequest) (answer, 
 		if r.Header == nil && (r.GetMore() || r.GetCount() != 0) {
 			return whole, errors.New("a chunk without header has more or count")
 		}
+		// Kubernetes stops reading at the chunk that reaches the limit, and needs the header there.
+		if len(r.GetKvs()) == 0 && (len(whole.chunks) > 0 || r.Header == nil) {
+			return whole, errors.New("an empty chunk is not the only one")
+		}
 		sum.Header, sum.More, sum.Count = r.Header, r.GetMore(), r.GetCount()
 		sum.Kvs = append(sum.Kvs, r.GetKvs()...)
 		whole.chunks = append(whole.chunks, len(r.GetKvs()))
