@@ -129,6 +129,8 @@ func (c *contents) key(k, v []byte) error {
 	}
 	c.summary.Revision = max(c.summary.Revision, r.main)
 	switch {
+	case len(v) == 0 && !deleted:
+		// etcdutl snapshot restore --bump-revision writes an empty record to hold the revision.
 	case len(kv.Key) == 0:
 		return damaged("the record of revision %d has no key", r.main)
 	case deleted:

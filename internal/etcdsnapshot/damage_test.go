@@ -272,3 +272,16 @@ func TestLocked(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
+
+// etcdutl snapshot restore --bump-revision leaves an empty record at the new revision.
+func TestBumpedSnapshot(t *testing.T) {
+	b := changedBy(t, unpacked(t, "etcd-3.6.db"), func(tx *bbolt.Tx) error {
+		return tx.Bucket([]byte("key")).Put(revision(1_000_116, 0, ""), []byte{})
+	})
+	s, err := etcdsnapshot.Open(put(t, b), true)
+	check(t, err)
+	defer s.Close()
+	if r := saved(t, s); r.summary.Revision != 1_000_116 || len(r.keys) != 50 {
+		t.Errorf("restored as %+v", r.summary)
+	}
+}
