@@ -56,6 +56,8 @@ type opening struct {
 	Node  uint64 `json:"node"`
 	To    uint64 `json:"to"`
 	Nonce []byte `json:"nonce"`
+	// Guest says that the caller uses guestSecret.
+	Guest bool `json:"guest,omitempty"`
 }
 
 // challenge answers an opening.
@@ -185,7 +187,7 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 	if _, err := conn.Write([]byte(preface)); err != nil {
 		return fmt.Errorf("shake hands: %w", err)
 	}
-	o := opening{versions: spoken, Node: m.cfg.Node, To: g.To, Nonce: nonce()}
+	o := opening{versions: spoken, Node: m.cfg.Node, To: g.To, Nonce: nonce(), Guest: g.Join != nil && g.Join.GuestKey != nil}
 	if err := h.send(&o); err != nil {
 		return err
 	}
@@ -236,7 +238,12 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	if err := h.receive(&o); err != nil {
 		return nil, err
 	}
-	if o.Node == 0 && o.To == 0 && m.cfg.JoinSecret != nil {
+	join := m.cfg.Join
+	switch {
+	case o.Node != 0 || o.To != 0: // not a join request
+	case o.Guest && m.cfg.Expects != nil:
+		h.secret, join = []byte(guestSecret), m.admitGuest
+	case m.cfg.JoinSecret != nil:
 		h.secret = m.cfg.JoinSecret
 	}
 	c := challenge{Protocol: spoken.common(o.versions), Node: m.cfg.Node, Nonce: nonce()}
@@ -265,7 +272,7 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	}
 	let := decision{Hello: m.hello(o.Node)}
 	if g.Purpose == asksToJoin {
-		let.Admission, err = m.cfg.Join(ctx, *g.Join)
+		let.Admission, err = join(ctx, *g.Join)
 		if err != nil {
 			let = *refuse(kindOf(err), "%v", err)
 		}

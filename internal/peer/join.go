@@ -16,6 +16,8 @@ type Joining struct {
 	// Members are the peer URLs of each member that it was told of, itself among them.
 	Members [][]string `json:"members"`
 
+	// GuestKey is the public key of a node without the token (guest.go).
+	GuestKey []byte `json:"guest_key,omitempty"`
 	// admission is what it was told.
 	admission []byte
 }
@@ -42,7 +44,7 @@ func (m *Mesh) judgeJoining(o *opening, g *greeting) *decision {
 	switch {
 	case m.cfg.Join == nil || m.cfg.ClusterID() == 0:
 		return refuse(RefusedOther, "%v", errNoCluster)
-	case g.Join == nil || o.Node != 0 || o.To != 0 || g.Node != 0:
+	case g.Join == nil || o.Node != 0 || o.To != 0 || g.Node != 0 || o.Guest != (g.Join.GuestKey != nil):
 		return refuse(RefusedOther, "it requested to join but is already a member")
 	}
 	return nil
