@@ -43,3 +43,7 @@ func (r *Restorer) Finish(b *pebble.Batch, rev, compact int64) error {
 	}
 	return nil
 }
+
+// MarkLost declares that unknown changes may have happened before revision rev, as after a restore
+// from a backup. Once rev is compacted in the same batch, a watch from an earlier revision is canceled.
+func (w *Writer) MarkLost(rev int64) { w.base = max(w.base, rev-1) }

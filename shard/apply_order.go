@@ -131,6 +131,9 @@ func (r *dataRun) sweep(payload []byte) error {
 		return nil
 	}
 	r.w.Reach(rev)
+	if !r.shape.HasShape() {
+		r.w.MarkLost(rev) // only a restored cluster compacts this early, at its first revision
+	}
 	if err := r.w.Compact(rev); err != nil {
 		return err
 	}

@@ -84,10 +84,13 @@ func decodeFence(v []byte) (Fence, error) {
 	if len(v) == 0 {
 		return Fence{}, errBadFence
 	}
-	if v[0] != fenceForm {
-		return Fence{}, fmt.Errorf("fence of form %d: %w", v[0], keys.ErrNewer)
+	// Data directory format 1 stored only the epoch and one byte, without a form.
+	if _, n := binary.Uvarint(v); len(v) != n+1 {
+		if v[0] != fenceForm {
+			return Fence{}, fmt.Errorf("fence of form %d: %w", v[0], keys.ErrNewer)
+		}
+		v = v[1:]
 	}
-	v = v[1:]
 	epoch, n := binary.Uvarint(v)
 	if n <= 0 || len(v) != n+1 || v[n] > 1 {
 		return Fence{}, errBadFence

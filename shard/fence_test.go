@@ -208,3 +208,14 @@ func TestFenceEncoding(t *testing.T) {
 		}
 	}
 }
+
+func TestFenceOfFormat1(t *testing.T) {
+	for _, want := range []Fence{{}, {Epoch: 1, Closed: true}, {Epoch: 2}, {Epoch: 300, Closed: true}} {
+		current := appendFence(nil, want)
+		for _, v := range [][]byte{current, current[1:]} {
+			if got, err := decodeFence(v); err != nil || got != want {
+				t.Errorf("%x: got %v, %v; want %v", v, got, err, want)
+			}
+		}
+	}
+}

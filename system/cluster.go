@@ -31,6 +31,8 @@ type Cluster struct {
 	first   map[uint64]uint64
 	remote  func() Leader
 	timeout time.Duration
+	// firstRevision is Config.FirstRevision.
+	firstRevision func() int64
 }
 
 // Config says who this node is.
@@ -50,13 +52,16 @@ type Config struct {
 	Remote func() Leader
 	// Timeout bounds calls that go through the system shard.
 	Timeout time.Duration
+	// FirstRevision, unless nil, returns ClusterRecord.FirstRevision for a cluster that this node
+	// proposes to create. The first proposal that applies decides for all nodes.
+	FirstRevision func() int64
 }
 
 // Start starts the system shard's replica.
 func Start(c Config) (*Cluster, error) {
 	cluster := &Cluster{
 		machine: c.Machine, counter: &counter{machine: c.Machine}, raising: make(chan struct{}, 1),
-		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout,
+		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
 	}
 	_, err := c.Host.Start(raft.ReplicaConfig{
 		ShardID: placement.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Machine: c.Machine, Leads: cluster.counter,
@@ -83,6 +88,9 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 		}
 		if restored := c.State().Order; restored.Begun {
 			p.Order = restored
+		}
+		if c.firstRevision != nil {
+			p.startAt(c.firstRevision())
 		}
 		if _, err := c.propose(ctx, kindBootstrap, p); err != nil {
 			return nil, fmt.Errorf("bootstrap cluster: %w", err)

@@ -257,6 +257,7 @@ func (r *run) node(p NodeRecord) (bool, error) {
 	}
 	s := r.change()
 	known.Name, known.ClientURLs, known.Version, known.Instance = p.Name, p.ClientURLs, p.Version, p.Instance
+	known.Migrated = p.Migrated
 	s.Nodes[p.ID] = known
 	r.out.set(nodeKey(p.ID), known)
 	return true, r.raiseVersion(s)

@@ -20,3 +20,11 @@ func Restore(b *pebble.Batch, prefix []byte, users *auth.State, order OrderRecor
 	}
 	return out.err
 }
+
+// startAt makes a restored cluster start at a revision.
+func (b *bootstrap) startAt(rev int64) {
+	b.Cluster.FirstRevision = rev
+	if b.Order.Begun {
+		b.Order = OrderRecord{Begun: true, Limit: rev, Base: rev, Compacted: rev}
+	}
+}

@@ -41,6 +41,9 @@ type ClusterRecord struct {
 	// Created is the first version that the nodes agreed on, or 0 if that was below 8. It lets a default
 	// change for new clusters only.
 	Created uint32 `json:"created,omitempty"`
+	// FirstRevision, unless 0, is the revision at which a restored cluster started. All earlier
+	// revisions are compacted.
+	FirstRevision int64 `json:"first_revision,omitempty"`
 	// Epoch is the version of the map; it rises with every change of it.
 	Epoch uint64 `json:"epoch"`
 	// Splits are the keys at which the users' keys were divided when the cluster was
@@ -64,6 +67,8 @@ type NodeRecord struct {
 	// Version is the newest cluster version that the node speaks, 0 until it has announced
 	// itself. It may go back with the node's program.
 	Version uint32 `json:"version,omitempty"`
+	// Migrated says that the node's data directory predates cluster versions.
+	Migrated bool `json:"migrated,omitempty"`
 	// Learner says that the node does not vote until it is promoted.
 	Learner bool `json:"learner,omitempty"`
 	// Leaving says that the node is being removed: it takes over nothing, and votes until its

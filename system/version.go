@@ -2,6 +2,7 @@ package system
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
@@ -86,7 +87,8 @@ func (s *State) lowest(leftOut func(NodeRecord) bool) (all uint32) {
 func (r *run) raiseVersion(s *State) error {
 	all := s.lowest(func(n NodeRecord) bool { return n.Leaving && n.Version == 0 })
 	if all > s.Cluster.Version {
-		if s.Cluster.Version == firstVersion && all >= recordsCreation {
+		migrated := slices.ContainsFunc(s.SortedNodes(), func(n NodeRecord) bool { return n.Migrated })
+		if s.Cluster.Version == firstVersion && all >= recordsCreation && !migrated {
 			s.Cluster.Created = all
 		}
 		s.Cluster.Version = all

@@ -182,9 +182,9 @@ func clocks(s *source) []string {
 	return uses(s, "time", clockNames, "reads a clock with time.")
 }
 
-// wallFiles alone know the time of day: tokens that are signed end at one, and who has a lock is
-// told one.
-var wallFiles = []string{"auth/signed.go", "lock/told.go", "client/line.go"}
+// wallFiles may read the time of day: for the first revision after a restore, the expiry of signed
+// tokens, and the times shown to lock holders.
+var wallFiles = []string{"internal/restore/clock.go", "auth/signed.go", "lock/told.go", "client/line.go"}
 
 // wallNames are methods of time.Time whose results hold no monotonic reading, wallMakers
 // functions of package time that return such times.

@@ -74,7 +74,7 @@ var allowed = map[string][]string{
 	"internal/commit":       {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":        {"internal/keys"},
 	"internal/commitmodel":  {},
-	"internal/config":       {"internal/invariant"},
+	"internal/config":       {"internal/datadir", "internal/invariant"},
 	"internal/datadir":      {"internal/invariant"},
 	"internal/etcdlog":      {},
 	"internal/etcdsnapshot": {"internal/backup"},
