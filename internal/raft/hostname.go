@@ -66,29 +66,36 @@ func nameHost(fsys raftvfs.FS, dir, host string) error {
 	return nil
 }
 
-// writeHost replaces the host's name in the owner file: the last half of an MD5 sum, and
-// the message that it is of.
+// writeHost replaces the host's name in the owner file.
 func writeHost(fsys raftvfs.FS, dir, host string) error {
-	path := fsys.PathJoin(dir, logOwner)
-	f, err := fsys.Open(path)
-	if err != nil {
+	owner, err := readOwner(fsys, dir)
+	if err != nil || owner.Hostname == host {
 		return err
+	}
+	owner.Hostname = host
+	return writeOwner(fsys, dir, owner)
+}
+
+// readOwner reads the owner file: the last half of a message's MD5 sum, then the message.
+func readOwner(fsys raftvfs.FS, dir string) (owner raftpb.RaftDataStatus, err error) {
+	f, err := fsys.Open(fsys.PathJoin(dir, logOwner))
+	if err != nil {
+		return owner, err
 	}
 	b, err := io.ReadAll(f)
 	if err = errors.Join(err, f.Close()); err != nil {
-		return err
+		return owner, err
 	}
 	if len(b) < md5.Size/2 || !bytes.Equal(b[:md5.Size/2], ownerSum(b[md5.Size/2:])) {
-		return errBadOwner
+		return owner, errBadOwner
 	}
-	var owner raftpb.RaftDataStatus
 	if err := owner.Unmarshal(b[md5.Size/2:]); err != nil {
-		return fmt.Errorf("%w: %w", errBadOwner, err)
+		return owner, fmt.Errorf("%w: %w", errBadOwner, err)
 	}
-	if owner.Hostname == host {
-		return nil
-	}
-	owner.Hostname = host
+	return owner, nil
+}
+
+func writeOwner(fsys raftvfs.FS, dir string, owner raftpb.RaftDataStatus) error {
 	content, err := owner.Marshal()
 	if err != nil {
 		return err
