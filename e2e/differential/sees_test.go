@@ -267,7 +267,11 @@ type audience struct {
 	heard atomic.Bool
 }
 
-func (a *audience) Errorf(string, ...any) { a.heard.Store(true) }
+func (a *audience) Errorf(format string, args ...any) {
+	if !a.heard.Swap(true) {
+		a.Logf(format, args...)
+	}
+}
 
 func (a *audience) FailNow() { runtime.Goexit() }
 

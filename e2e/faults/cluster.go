@@ -42,6 +42,8 @@ type Options struct {
 type Cluster struct {
 	// Nodes are the members, Later those that may join.
 	Nodes, Later []*Node
+	// Learners are the members without a vote. They serve no workload.
+	Learners []*Node
 }
 
 // Node is one server process and its directory.
@@ -54,6 +56,7 @@ type Node struct {
 	// peer is where other nodes reach it, and data its directory.
 	peer, data string
 	binary     string
+	disk       *disk // nil without Disks
 	log        string
 	ns         string // network namespace, empty for the test's own
 
@@ -86,7 +89,8 @@ func New(o Options) (*Cluster, error) {
 		}
 		data := o.Dir
 		if o.Disks != nil {
-			data = o.Disks.disks[i].data
+			n.disk = o.Disks.disks[i]
+			data = n.disk.data
 		}
 		n.data = filepath.Join(data, name)
 		n.args = append([]string{
@@ -130,7 +134,7 @@ func (c *Cluster) Start(ctx context.Context) error {
 
 // AwaitHealthy waits until every node says of itself that it is healthy.
 func (c *Cluster) AwaitHealthy(ctx context.Context) error {
-	for _, n := range c.Nodes {
+	for _, n := range slices.Concat(c.Nodes, c.Learners) {
 		if err := n.AwaitHealthy(ctx); err != nil {
 			return err
 		}
@@ -141,7 +145,7 @@ func (c *Cluster) AwaitHealthy(ctx context.Context) error {
 // Close kills whatever runs.
 func (c *Cluster) Close() error {
 	var errs []error
-	for _, n := range slices.Concat(c.Nodes, c.Later) {
+	for _, n := range slices.Concat(c.Nodes, c.Learners, c.Later) {
 		errs = append(errs, n.Kill())
 	}
 	return errors.Join(errs...)

@@ -19,6 +19,8 @@ type Disks struct{ disks []*disk }
 type disk struct {
 	// mount is where the file system is, data the directory that the node makes its own in.
 	mount, data string
+	// image is the file that holds the file system.
+	image string
 	// sync passes data on to mount, nil where nothing is done to fsyncs.
 	sync            *syncfs.FS
 	mounted, frozen bool
@@ -38,7 +40,7 @@ func NewDisks(nodes int, dir string, syncs bool) (d *Disks, err error) {
 	}()
 	for i := range nodes {
 		image := filepath.Join(dir, fmt.Sprintf("disk%d.img", i+1))
-		k := &disk{mount: filepath.Join(dir, fmt.Sprintf("disk%d", i+1))}
+		k := &disk{image: image, mount: filepath.Join(dir, fmt.Sprintf("disk%d", i+1))}
 		k.data = filepath.Join(k.mount, "data")
 		d.disks = append(d.disks, k)
 		if err := os.Mkdir(k.mount, 0o700); err != nil {
@@ -55,6 +57,9 @@ func NewDisks(nodes int, dir string, syncs bool) (d *Disks, err error) {
 		}
 		k.mounted = true
 		if err := os.Mkdir(k.data, 0o700); err != nil {
+			return d, err
+		}
+		if err := command("sync", k.data, k.mount); err != nil {
 			return d, err
 		}
 		if !syncs {

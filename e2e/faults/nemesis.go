@@ -75,6 +75,10 @@ var faults = map[string]fault{
 		}
 		return l.Close, nil
 	}},
+	"power-cut": {[]*need{loops}, func(n *Nemesis, node int, rnd *rand.Rand) (func() error, error) {
+		return n.Cluster.Nodes[node].Launch, n.Cluster.Nodes[node].CrashRepeatedly(rnd)
+	}},
+	"power-cut-all": {[]*need{loops}, func(n *Nemesis, _ int, _ *rand.Rand) (func() error, error) { return n.Cluster.cutAllPower() }},
 	"stuck-disk": {[]*need{loops}, func(n *Nemesis, node int, _ *rand.Rand) (func() error, error) {
 		return func() error { return n.Gear.Disks.Thaw(node) }, n.Gear.Disks.Freeze(node)
 	}},
@@ -146,7 +150,7 @@ func (n *Nemesis) strike(ctx context.Context, kind string, rnd *rand.Rand) error
 	return nil
 }
 
-// killAll ends all nodes as a power cut would; end starts them again.
+// killAll kills all nodes; end starts them again.
 func (c *Cluster) killAll() (end func() error, err error) {
 	for _, node := range c.Nodes {
 		if err := node.Kill(); err != nil {

@@ -18,6 +18,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -52,6 +53,7 @@ type options struct {
 	longest, rest time.Duration
 	binary, dir   string
 	kinds         string
+	learner       bool
 }
 
 func run(ctx context.Context, args []string, out io.Writer) (err error) {
@@ -61,6 +63,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	f.Uint64Var(&o.seed, "seed", 1, "what the faults are drawn from")
 	f.IntVar(&o.shards, "shards", 1, "`number` of data shards, up to 26")
 	f.IntVar(&o.nodes, "nodes", 3, "`number` of nodes")
+	f.BoolVar(&o.learner, "learner", false, "add a learner, and promote and compare it at the end")
 	f.DurationVar(&o.longest, "longest", 15*time.Second, "how long a fault lasts at the most")
 	f.DurationVar(&o.rest, "rest", 3*time.Second, "pause between two faults")
 	f.StringVar(&o.binary, "binary", "", "server to break (default: the one of this module)")
@@ -117,6 +120,9 @@ func choose(o options, out io.Writer) (kinds []string, err error) {
 			return nil, err
 		}
 	}
+	if o.nodes == 1 { // a sole voter cannot be removed
+		kinds = slices.DeleteFunc(kinds, func(kind string) bool { return kind == "replace" || kind == "lose" })
+	}
 	if len(kinds) == 0 {
 		return nil, errNoFault
 	}
@@ -130,6 +136,9 @@ func soak(ctx context.Context, o options, out io.Writer) (err error) {
 	}
 	n := &faults.Nemesis{Report: &faults.Report{}, Kinds: kinds, Longest: o.longest, Rest: o.rest}
 	layout := faults.Options{Binary: o.binary, Nodes: o.nodes, Later: 1, Dir: o.dir}
+	if o.learner {
+		layout.Later++
+	}
 	if splits := faults.Splits(o.shards); splits != "" {
 		layout.Args = []string{"--initial-splits", splits}
 	}
@@ -147,6 +156,16 @@ func soak(ctx context.Context, o options, out io.Writer) (err error) {
 	if err := n.Cluster.Start(start); err != nil {
 		return err
 	}
+	if o.learner {
+		if err := n.Cluster.AddLearner(); err != nil {
+			return err
+		}
+	}
+	return work(ctx, o, n, out)
+}
+
+// work runs the workloads on a started cluster and prints the report.
+func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err error) {
 	clients, done, err := faults.DialEach(n.Cluster)
 	if err != nil {
 		return err
@@ -155,7 +174,10 @@ func soak(ctx context.Context, o options, out io.Writer) (err error) {
 	sets := faults.NewLockSet(n.Report, o.seed, clients)
 	err = faults.Run(ctx, n, o.seed, clients, o.duration, append(faults.Wide(n.Report, o.seed, clients),
 		faults.NewChains(n.Report, 12, clients), faults.NewRegisters(n.Report, o.seed, clients),
-		faults.NewLeases(n.Report, 6, 10, 25*time.Second+o.longest, clients), sets)...)
+		faults.NewLeases(n.Report, 6, 10, 25*time.Second+o.longest, clients), faults.NewLargeValues(n.Report, clients), sets)...)
+	if err == nil && o.learner {
+		err = n.Cluster.CheckLearners(ctx, n.Report)
+	}
 	if err == nil && o.shards > 1 {
 		faults.CheckSettled(ctx, n.Report, n.Cluster)
 	}
