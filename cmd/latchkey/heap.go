@@ -77,7 +77,7 @@ func limitHeap(container memlimit.Provider, log *slog.Logger) {
 
 // startupPercent is the heap growth between collections during startup. Loading the index and
 // replaying the log create garbage quickly, and no request waits for the collector yet.
-const startupPercent = 50
+const startupPercent = 25
 
 // manageHeap configures the collector for startup and returns the function that switches it to
 // serving. GOGC takes precedence.

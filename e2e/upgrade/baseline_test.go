@@ -9,43 +9,35 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// baseline is the subject of the commit that is upgraded from: the last that changed formats in
-// a way that earlier nodes were not made for. At a release it becomes the subject of the
-// commit that was released last, and from then on it moves with each release.
-const baseline = "system: say what an unknown field means, and agree on a cluster version"
+// The servers of the releases that are upgraded from. A new release becomes latestRelease, here
+// and in .ci/apidiff.
+var (
+	firstRelease  = release("dc980ad2e94d9591f2c17e3182ae0d0699c747fe")
+	latestRelease = release("45a4d849efb7d671827f46b9a8af2b972239d0c9")
+)
 
-// earlier builds the server as it was at the baseline and returns its path.
+// release returns a function that builds the server of a commit once and returns its path.
+func release(commit string) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		root, err := git("rev-parse", "--show-toplevel")
+		if err != nil {
+			return "", fmt.Errorf("this test needs a clone with its history: %w", err)
+		}
+		return build(root, commit)
+	})
+}
+
+// earlier returns the path of the latest release's server.
 func earlier(t *testing.T) string {
 	t.Helper()
-	root, err := git("rev-parse", "--show-toplevel")
-	if err != nil {
-		t.Fatalf("the sources are in no repository: %v", err)
-	}
-	commits, err := git("log", "--fixed-strings", "--grep", baseline, "--format=%H %s")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var commit string
-	for line := range strings.Lines(commits) {
-		hash, subject, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if subject == baseline {
-			commit = hash
-			break
-		}
-	}
-	if commit == "" {
-		t.Fatalf("no commit has the subject %q; a clone needs its history for this test", baseline)
-	}
-	bin, err := build(root, commit)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return bin
+	bin, err := latestRelease()
+	return harness.Must(t, bin, err)
 }
 
 // build builds the server of a commit.

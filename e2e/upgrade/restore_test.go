@@ -13,8 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// An earlier version, which knows nothing of backups, does not start on a directory whose backup is
-// still to be loaded: it would begin empty. This version then has what was restored.
+// The latest release refuses a directory from a default restore: it would not bump the revision.
 func TestEarlierVersionRefusesWhatIsToLoad(t *testing.T) {
 	before := earlier(t)
 	p := harness.NewProcess(t)
@@ -53,7 +52,7 @@ func TestEarlierVersionRefusesWhatIsToLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	url := "http://" + to.Addr
-	out, err := run(before, "--data-dir", to.Dir, "--listen-client-urls", url, "--advertise-client-urls", url)
+	out, err := run(before, "--data-dir", to.Dir, "--listen-client-urls", url, "--advertise-client-urls", url, "--listen-peer-urls", harness.AnyPeerURL)
 	if err == nil || !strings.Contains(out, "unknown format") || !strings.Contains(out, "a later version") {
 		t.Errorf("the earlier version: %v, %s", err, out)
 	}

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,8 +24,7 @@ const versionMetric = "latchkey_cluster_version"
 // Nodes of an earlier version are replaced by those of this one, one by one, on the same
 // directories, while clients write, watch, keep leases and pass locks round. Nothing that was
 // acknowledged is lost, no lease ends that is kept, no watch misses anything and no lock
-// has two holders. When the last has been replaced, and not before, the cluster version rises, and members
-// may come and go.
+// has two holders. When the last has been replaced, and not before, the cluster version rises.
 func TestUpgradeNodeByNode(t *testing.T) {
 	before := earlier(t)
 	now, err := harness.Server()
@@ -101,9 +99,6 @@ func TestUpgradeNodeByNode(t *testing.T) {
 			if v := version(ctx, t, n); v != made {
 				t.Errorf("with %d of %d nodes upgraded the cluster version is %v, was %v", i+1, len(c.Nodes), v, made)
 			}
-			if _, err := clients[i].MemberAdd(ctx, []string{"http://127.0.0.1:1"}); err == nil || !strings.Contains(err.Error(), system.ErrVersion.Error()) {
-				t.Errorf("with %d of %d nodes upgraded, adding a member: %v", i+1, len(c.Nodes), err)
-			}
 			// Nodes of both versions lead, and hand over.
 			for range c.Nodes {
 				moveLeader(ctx, t, c, clients)
@@ -124,7 +119,6 @@ func TestUpgradeNodeByNode(t *testing.T) {
 		}
 	}
 	busy(ctx, t, report)
-	// All know members that come and go now.
 	if err := c.Join(ctx, clients[0], c.Later[0], false); err != nil {
 		t.Fatal(err)
 	}

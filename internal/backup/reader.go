@@ -52,6 +52,8 @@ type Summary struct {
 	Bump int64
 	// Keys, Leases, Users and Roles count the records.
 	Keys, Leases, Users, Roles int
+	// NoAuth says that the backup has no auth record: the first release wrote none, nor users or roles.
+	NoAuth bool
 	// Size is that of the file in bytes.
 	Size int64
 }
@@ -61,7 +63,7 @@ func Read(r io.Reader, size int64, c Contents) (Summary, error) {
 	whole := sha256.New()
 	in := &reader{
 		in: bufio.NewReaderSize(io.TeeReader(io.LimitReader(r, size-sha256.Size), whole), 256<<10), left: size - sha256.Size,
-		sum: crc32.New(castagnoli), summary: Summary{Version: Version, Size: size}, to: c,
+		sum: crc32.New(castagnoli), summary: Summary{Version: Version, Size: size, NoAuth: true}, to: c,
 	}
 	if err := in.head(); err != nil {
 		return in.summary, err
@@ -166,6 +168,7 @@ func (r *reader) record() (end bool, err error) {
 		r.summary.Leases++
 		return false, hand(body, &pb.LeaseGrantRequest{}, r.to.Lease)
 	case letterAuth:
+		r.summary.NoAuth = false
 		return false, hand(body, &pb.AuthStatusResponse{}, r.to.Auth)
 	case letterRole:
 		r.summary.Roles++

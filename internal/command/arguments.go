@@ -35,6 +35,11 @@ func normalize(root *cobra.Command, args []string) []string {
 			if name == "" {
 				name = arg
 			}
+			if short, _, _ := strings.Cut(name, "="); len(short) == 1 {
+				if f := cmd.PersistentFlags().ShorthandLookup(short); f != nil {
+					name = f.Name + name[1:]
+				}
+			}
 			if f := cmd.Flag(name); f != nil && f.NoOptDefVal == "" {
 				if i++; i == len(args) {
 					return []string{args[0], "--" + name} // cobra reports the missing value

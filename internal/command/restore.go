@@ -3,10 +3,12 @@ package command
 import (
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/pflag"
 
+	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/node"
@@ -26,6 +28,7 @@ var nodeFlags = map[string]string{
 const (
 	bumpFlag      = "bump-revision"
 	compactedFlag = "mark-compacted"
+	walDirFlag    = "wal-dir"
 )
 
 // maxBump leaves revisions for what comes.
@@ -45,8 +48,9 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 	for name, usage := range nodeFlags {
 		set.String(name, "", usage)
 	}
-	set.Int64Var(&f.Bump, bumpFlag, 0, "add this amount to the backup's revision")
-	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "mark all revisions below the new one as compacted")
+	set.Int64Var(&f.Bump, bumpFlag, 0, "add this amount to the backup's revision; without this flag, the cluster starts at the Unix time in microseconds, so that no fencing token repeats")
+	set.String(walDirFlag, "", "ignored: the Raft log is kept in the data directory")
+	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "mark all revisions below the new one as compacted (implied without --bump-revision)")
 }
 
 // restore makes a node's data directory from the backup in a file.
@@ -72,6 +76,10 @@ func (f *restoreFlags) restore(path string, s Streams) (err error) {
 	if err := f.bump(from.Summary().Bump); err != nil {
 		return err
 	}
+	if !f.set.Changed(bumpFlag) {
+		f.ClockAbove = max(from.Summary().Revision, 1) + 1 + f.Bump
+	}
+	f.warn(from.Summary(), s.Err)
 	if err := node.Restore(c, vfs.Default, from.Save, f.Restore); err != nil {
 		return err
 	}
@@ -98,4 +106,19 @@ func (f *restoreFlags) bump(least int64) error {
 	}
 	f.MarkCompacted = true
 	return nil
+}
+
+// warn reports how the restored cluster differs from what the operator may expect.
+func (f *restoreFlags) warn(b backup.Summary, w io.Writer) {
+	say := func(text string) { _, _ = fmt.Fprintln(w, "warning:", text) }
+	if b.NoAuth {
+		say("the backup has no users, roles or auth setting, so authentication is OFF in the restored cluster; " +
+			"if it was on, add the users and run \"etcdctl auth enable\" before clients can connect")
+	}
+	if f.set.Changed(walDirFlag) {
+		say("--wal-dir has no effect: the Raft log is kept in the data directory")
+	}
+	if f.ClockAbove > 0 && f.set.Changed(compactedFlag) && !f.MarkCompacted {
+		say("--mark-compacted=false has no effect without --bump-revision")
+	}
 }

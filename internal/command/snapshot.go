@@ -3,6 +3,7 @@ package command
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +14,7 @@ func snapshotCommand(s Streams) *cobra.Command {
 	var (
 		f      restoreFlags
 		asJSON bool
+		format = outputFormat("table")
 	)
 	snapshot := &cobra.Command{
 		Use:   "snapshot",
@@ -23,6 +25,7 @@ Create a backup with "etcdctl snapshot save", from Latchkey or etcd, or with
 "latchkey recover".`,
 	}
 	snapshot.PersistentFlags().BoolVar(&f.skipHash, "skip-hash-check", false, "accept a database file copied from etcd, which has no SHA-256 trailer")
+	snapshot.PersistentFlags().VarP(&format, "write-out", "w", "output format of status: table, json, simple or fields")
 	status := &cobra.Command{
 		Use: "status FILE", Short: "Verify a backup and summarize its contents", Args: arguments(1, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -30,8 +33,8 @@ Create a backup with "etcdctl snapshot save", from Latchkey or etcd, or with
 			if err != nil {
 				return err
 			}
-			p := newPrinter(s.Out, asJSON)
-			p.summaryOf(from.Summary())
+			p := newPrinter(s.Out, asJSON || format == "json")
+			p.summaryOf(from.Summary(), format)
 			return errors.Join(p.flush(), from.Close())
 		},
 	}
@@ -44,8 +47,26 @@ Create a backup with "etcdctl snapshot save", from Latchkey or etcd, or with
 	return group(snapshot, status, restore)
 }
 
+// outputFormat is the value of etcdutl's --write-out.
+type outputFormat string
+
+// String returns the format's name.
+func (f *outputFormat) String() string { return string(*f) }
+
+// Type names the value in the help text.
+func (*outputFormat) Type() string { return "format" }
+
+// Set selects a format by name.
+func (f *outputFormat) Set(name string) error {
+	if !slices.Contains([]string{"table", "json", "simple", "fields"}, name) {
+		return errors.New("must be table, json, simple or fields")
+	}
+	*f = outputFormat(name)
+	return nil
+}
+
 // summaryOf prints what a backup holds, by the names that etcdutl has for it.
-func (p *printer) summaryOf(b backup.Summary) {
+func (p *printer) summaryOf(b backup.Summary, format outputFormat) {
 	if p.json != nil {
 		p.encode(struct {
 			Hash     uint32 `json:"hash"`
@@ -58,6 +79,16 @@ func (p *printer) summaryOf(b backup.Summary) {
 			Roles    int    `json:"roles"`
 			Bump     int64  `json:"bumpRevision,omitempty"`
 		}{b.Hash, b.Revision, b.Keys, b.Size, b.Version, b.Leases, b.Users, b.Roles, b.Bump})
+		return
+	}
+	switch format {
+	case "simple":
+		p.row(fmt.Sprintf("%x, %d, %d, %s, %s", b.Hash, b.Revision, b.Keys, bytesOf(b.Size), b.Version))
+		return
+	case "fields":
+		for _, field := range [][2]any{{"Hash", b.Hash}, {"Revision", b.Revision}, {"Keys", b.Keys}, {"Size", b.Size}, {"Version", b.Version}} {
+			p.row(fmt.Sprintf("%q : %v", field[0], field[1]))
+		}
 		return
 	}
 	p.columns("HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION", "LEASES", "USERS", "ROLES")

@@ -136,6 +136,11 @@ func TestSnapshotStatus(t *testing.T) {
 		{"of etcd, JSON", snapshot, []string{"--json"}, 0, `^{"hash":61634142,"revision":116,"totalKey":50,"totalSize":73728,"version":"etcd 3.6.0","leases":2,"users":3,"roles":1}\n$`, "^$"},
 		{"of etcd, cut", snapshot[:9000], nil, 1, "^$", "/backup: the backup is truncated: .*--skip-hash-check"},
 		{"copied from etcd", snapshot[:len(snapshot)-sha256.Size], []string{"--skip-hash-check"}, 0, "^HASH", "^$"},
+		{"-w table", whole, []string{"-w", "table"}, 0, "^HASH", "^$"},
+		{"-w json", whole, []string{"--write-out=json"}, 0, `^{"hash"`, "^$"},
+		{"-w simple", whole, []string{"-w", "simple"}, 0, "^[0-9a-f]+, 7, 2, 544 B, 1\n$", "^$"},
+		{"-w fields", whole, []string{"-w", "fields"}, 0, `\n"Revision" : 7\n`, "^$"},
+		{"unknown format", whole, []string{"-w", "xml"}, 2, "^$", "must be table"},
 		{"two files", whole, []string{"other"}, 2, "^$", "see --help"},
 		{"flags", whole, []string{"--no"}, 2, "^$", "see --help"},
 	} {

@@ -58,6 +58,8 @@ type Config struct {
 	// LogShards is the number of workers that write the data shards' Raft log, fixed at the
 	// first start; 0 leaves it to the number of cores.
 	LogShards uint
+	// ForceNewCluster is etcd's flag. A node accepts it only as the sole member.
+	ForceNewCluster bool
 	// SnapshotCount is the number of entries between log compactions, and SnapshotCatchUpEntries
 	// the number that a compaction keeps.
 	SnapshotCount, SnapshotCatchUpEntries uint64
@@ -191,7 +193,7 @@ func newConfig() *Config {
 		StrictReconfigCheck:    true,
 		HostWhitelist:          []string{"*"},
 		ClusterState:           NewCluster,
-		ClusterToken:           "etcd-cluster",
+		ClusterToken:           DefaultClusterToken,
 		HeartbeatInterval:      100 * time.Millisecond,
 		CompactHashCheckTime:   time.Minute,
 		ElectionTimeout:        time.Second,
@@ -214,3 +216,6 @@ func newConfig() *Config {
 		compactionRetention:    "0",
 	}
 }
+
+// DefaultClusterToken is the token of a node that is started without one.
+const DefaultClusterToken = "etcd-cluster"

@@ -33,8 +33,8 @@ var deciding = map[string]struct {
 	"discovery-srv-name":          {"n", true},
 	"discovery-endpoints":         {"http://example.com:2379", true},
 	"discovery-token":             {"t", true},
-	"force-new-cluster":           {"true", true},
-	"unsafe-no-fsync":             {"true", true},
+	"force-new-cluster":           {"true", false},
+	"unsafe-no-fsync":             {"true", false},
 }
 
 // others are etcd's settings that decide neither; those of discovery only tune it.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/latchkey-db/latchkey/internal/datadir"
 )
 
 const (
@@ -146,9 +148,20 @@ func checkPort(s string) error {
 	return nil
 }
 
-// finishCluster reads --initial-cluster, which must agree with what this node
-// says of itself.
+// finishCluster ignores an --initial-cluster that does not fit, if the data directory overrides it anyway.
 func (c *Config) finishCluster() error {
+	err := c.readCluster()
+	if err == nil || !datadir.HasNode(c.DataDir) {
+		return err
+	}
+	c.Warnings = append(c.Warnings, Warning{Setting: "--initial-cluster", Text: "is ignored because the data directory is initialized: " + err.Error()})
+	c.initialCluster = ""
+	return c.readCluster()
+}
+
+// readCluster reads --initial-cluster, which must agree with what this node
+// says of itself.
+func (c *Config) readCluster() error {
 	if c.initialCluster == "" {
 		c.InitialCluster = types.URLsMap{c.Name: slices.Clone(c.AdvertisePeerURLs)}
 		return nil

@@ -74,8 +74,22 @@ func TestCommit(t *testing.T) {
 		{[]debug.BuildSetting{{Key: "vcs", Value: "git"}, {Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "false"}}, "abc"},
 		{[]debug.BuildSetting{{Key: "vcs.modified", Value: "true"}, {Key: "vcs.revision", Value: "abc"}}, "abc-modified"},
 	} {
-		if got := commitOf(tc.settings); got != tc.want {
+		if got := commitOf(&debug.BuildInfo{Settings: tc.settings}); got != tc.want {
 			t.Errorf("commit %q, want %q", got, tc.want)
+		}
+	}
+}
+
+// go install records a module version but no VCS settings.
+func TestVersionFromBuildInfo(t *testing.T) {
+	for recorded, want := range map[string][2]string{
+		"(devel)":                            {"0.0.0-devel", "unknown"},
+		"v1.2.3":                             {"1.2.3", "v1.2.3"},
+		"v0.0.0-20260102030405-45a4d84abcde": {"0.0.0-20260102030405-45a4d84abcde", "45a4d84abcde"},
+	} {
+		info := &debug.BuildInfo{Main: debug.Module{Version: recorded}}
+		if got := [2]string{versionOf(info), commitOf(info)}; got != want {
+			t.Errorf("%s: got %q, want %q", recorded, got, want)
 		}
 	}
 }

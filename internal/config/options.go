@@ -66,8 +66,6 @@ const (
 const (
 	absentDiscovery = "list all nodes in --initial-cluster"
 	absentProxy     = "Latchkey has no proxy mode; connect clients to any node directly"
-	absentForce     = "this version can't make a cluster out of one of its nodes; start a majority of the nodes with their data directories"
-	absentNoFsync   = "what is acknowledged is always synced here, and that can't be switched off; leave the setting out"
 )
 
 // never is option.asks of a setting that asks for nothing by itself.
@@ -102,7 +100,7 @@ func (c *Config) groups() []group {
 		{"Corruption", c.corruptionOptions()},
 		{"Logging", c.loggingOptions()},
 		{"Tuning", tuningOptions()},
-		{"Unsafe", unsafeOptions()},
+		{"Unsafe", c.unsafeOptions()},
 		{obsolete, obsoleteOptions()},
 	}
 }
@@ -253,10 +251,10 @@ func tuningOptions() []option {
 	}
 }
 
-func unsafeOptions() []option {
+func (c *Config) unsafeOptions() []option {
 	return []option{
-		{name: "force-new-cluster", value: unreadToggle(false), absent: absentForce},
-		{name: "unsafe-no-fsync", value: unreadToggle(false), absent: absentNoFsync},
+		{name: "force-new-cluster", value: toggle(&c.ForceNewCluster), help: "Accepted on a one-member cluster, where it changes nothing; after a loss of quorum, use latchkey recover"},
+		{name: "unsafe-no-fsync", value: unreadToggle(false), idle: "writes are always synced before they are acknowledged"},
 	}
 }
 

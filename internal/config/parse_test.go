@@ -243,7 +243,6 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"--discovery-srv=example.com", "--name=b"}, "--discovery-srv is not supported: list all nodes"},
 		{[]string{"--discovery-token=a", "--discovery-endpoints=b"}, "is not supported"},
 		{[]string{"--discovery=https://discovery.example/1"}, "--discovery is not supported"},
-		{[]string{"--force-new-cluster"}, "--force-new-cluster is not supported"},
 		{[]string{"--tls-min-version=TLS1.1"}, `must be "TLS1.2" or "TLS1.3"`},
 		{[]string{"--config-file=/nonexistent/x"}, "read configuration file: open /nonexistent/x"},
 	} {
@@ -274,7 +273,7 @@ func TestHelpAndVersion(t *testing.T) {
 	if err := WriteVersion(&b); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(b.String(), "latchkey "+Version+"\netcd API 3.7.3\ngo1.") || !strings.Contains(b.String(), "\ncommit ") {
+	if !strings.HasPrefix(b.String(), "latchkey "+Version()+"\netcd API 3.7.3\ngo1.") || !strings.Contains(b.String(), "\ncommit ") {
 		t.Errorf("version:\n%s", b.String())
 	}
 }

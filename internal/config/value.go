@@ -244,6 +244,7 @@ func level(p *slog.Level) value {
 		{"debug", slog.LevelDebug},
 		{"info", slog.LevelInfo},
 		{"warn", slog.LevelWarn},
+		{"warning", slog.LevelWarn},
 		{"error", slog.LevelError},
 		{"dpanic", slog.LevelError},
 		{"panic", slog.LevelError},
@@ -251,7 +252,7 @@ func level(p *slog.Level) value {
 	}
 	parse := func(s string) (slog.Level, error) {
 		for _, n := range names {
-			if n.name == s {
+			if strings.EqualFold(n.name, s) {
 				return n.level, nil
 			}
 		}

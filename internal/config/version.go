@@ -5,36 +5,52 @@ import (
 	"io"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/version"
+	"golang.org/x/mod/module"
 )
 
-// Version is the version of Latchkey.
-const Version = "0.1.0"
+// Version returns the module version that the program was built from, without the "v": a tag, or
+// a pseudo-version between tags.
+func Version() string { return versionOf(buildInfo()) }
+
+func buildInfo() *debug.BuildInfo {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		return info
+	}
+	return &debug.BuildInfo{}
+}
+
+func versionOf(info *debug.BuildInfo) string {
+	if v, ok := strings.CutPrefix(info.Main.Version, "v"); ok {
+		return v
+	}
+	return "0.0.0-devel"
+}
 
 // WriteVersion writes what --version prints.
 func WriteVersion(w io.Writer) error {
 	_, err := fmt.Fprintf(w, "latchkey %s\netcd API %s\n%s %s/%s\ncommit %s\n",
-		Version, version.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, Commit())
+		Version(), version.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, Commit())
 	if err != nil {
 		return fmt.Errorf("write version: %w", err)
 	}
 	return nil
 }
 
-// Commit returns the commit that the program was built from, with "-modified" behind it
-// where files were changed since; "unknown" where the build did not note it, as by go run.
-func Commit() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		info = &debug.BuildInfo{}
-	}
-	return commitOf(info.Settings)
-}
+// Commit returns the commit that the program was built from, followed by "-modified" if the tree
+// had changes. After go install of a tag it is the tag, and without any record "unknown".
+func Commit() string { return commitOf(buildInfo()) }
 
-func commitOf(settings []debug.BuildSetting) string {
+func commitOf(info *debug.BuildInfo) string {
 	commit, modified := "unknown", ""
-	for _, s := range settings {
+	if rev, err := module.PseudoVersionRev(info.Main.Version); err == nil && module.IsPseudoVersion(info.Main.Version) {
+		commit = rev
+	} else if strings.HasPrefix(info.Main.Version, "v") {
+		commit = info.Main.Version
+	}
+	for _, s := range info.Settings {
 		switch {
 		case s.Key == "vcs.revision":
 			commit = s.Value

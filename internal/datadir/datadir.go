@@ -27,14 +27,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Format is the version of the layout that this program reads and writes. In format 1 the Raft log
-// was dragonboat's.
-const Format = 2
-
-// laterFormat is that of a directory which programs would misread that read Format alone: one whose node begins with a backup
-// that has not been loaded yet, where they would begin with nothing, and one whose node has joined a cluster, where
-// they would take its replicas for those of another node. They refuse it.
-const laterFormat = 3
+// A directory has the lowest format that describes it, so that earlier releases open it if they can.
+const (
+	// firstFormat kept the Raft logs in dragonboat's store. It is migrated at startup.
+	firstFormat = 1
+	// Format is that of a cluster's initial member.
+	Format = 2
+	// laterFormat is that of a node that joined, or that has a backup to load.
+	laterFormat = 3
+	// newestFormat is that of a node that was migrated, or restored with a revision from the clock.
+	newestFormat = 4
+)
 
 const (
 	lockFile     = "LOCK"
@@ -100,6 +103,8 @@ type Identity struct {
 	// Joining says that the node joins, or joined, a cluster that was there: until Whole is set, the instance is
 	// all that holds.
 	Joining bool `json:"joining,omitempty"`
+	// Migrated says that the directory once had format 1.
+	Migrated bool `json:"migrated,omitempty"`
 	// Whole is set once the first start has made all files. Until then nothing in the
 	// directory is worth keeping.
 	Whole bool `json:"whole"`
@@ -107,6 +112,9 @@ type Identity struct {
 
 // format is the version that a directory has with this identity.
 func (id *Identity) format() int {
+	if id.Migrated || id.Restore != nil && id.Restore.ClockAbove > 0 {
+		return newestFormat
+	}
 	if id.Restore != nil && !id.Whole || id.Joining {
 		return laterFormat
 	}
@@ -133,6 +141,8 @@ type Config struct {
 	// cluster that is there. It is given the directory's instance, which is written down before, so that a first start that was cut
 	// asks for the same again.
 	Join func(instance string) (Identity, error)
+	// Migrate is called for a directory of format 1.
+	Migrate Migration
 	// Former, unless empty, is where etcd would have kept the data of this node: with
 	// etcd's data there no node is made, nor with etcd's data in Path.
 	Former string
@@ -254,6 +264,9 @@ func (d *Dir) open(c Config) error {
 		return fmt.Errorf("sync data directory %s: %w", d.path, err)
 	}
 	if d.id.Whole {
+		if err := d.migrate(c.Migrate); err != nil {
+			return fmt.Errorf("migrate %s from format 1: %w", d.path, err)
+		}
 		err = errors.Join(d.checkMarkers(), d.removeBackup())
 	} else {
 		err = d.begin(c)
@@ -303,16 +316,19 @@ func (d *Dir) refuseParts() error {
 }
 
 // create draws an instance and writes the identity, in the place of that of a first
-// start that was cut, if any.
+// start that was cut, if any. A restored or admitted node keeps its identity, whatever c says.
 func (d *Dir) create(c Config) error {
-	if d.id.Restore != nil {
-		if d.id.NodeID != c.New.NodeID {
-			return fmt.Errorf("%w: %s", ErrRestored, d.path)
-		}
+	_, err := d.fs.Stat(d.Backup())
+	switch {
+	case d.id.Restore != nil:
 		c.New = d.id
-	}
-	if c.Join != nil {
+	case err == nil:
+		return fmt.Errorf("%w: %s holds a backup, but %s no longer refers to it; restore %s into a new directory",
+			ErrTorn, d.path, identityFile, d.Backup())
+	case c.Join != nil:
 		return d.join(c)
+	case d.id.Joining && d.id.NodeID != 0: // the cluster has admitted this instance
+		return nil
 	}
 	instance, err := newInstance()
 	if err != nil {
@@ -364,11 +380,10 @@ func (d *Dir) become(c Config, id Identity, instance string) error {
 
 func (d *Dir) check(c Config) error {
 	switch {
-	case d.id.Format < Format:
-		return fmt.Errorf("%w: %d, this version reads %d: start the version that made %s, and copy its keys to a new cluster of this one with etcdctl make-mirror",
-			ErrFormat, d.id.Format, Format, d.path)
+	case d.id.Format < firstFormat:
+		return fmt.Errorf("%w: %s in %s names none", ErrFormat, identityFile, d.path)
 	case d.id.Format > d.id.format():
-		return fmt.Errorf("%w: %d, this version reads %d: %s was created by a later version; run that version", ErrFormat, d.id.Format, Format, d.path)
+		return fmt.Errorf("%w: %d, this version reads %d: %s was created by a later version; run that version", ErrFormat, d.id.Format, d.id.format(), d.path)
 	case !d.id.Whole: // nothing in it holds yet
 	case c.LogShards != 0 && c.LogShards != d.id.LogShards:
 		return fmt.Errorf("%w: %s was created with %d, but --log-shards is %d", ErrLogShards, d.path, d.id.LogShards, c.LogShards)
@@ -384,21 +399,28 @@ func (d *Dir) begin(c Config) error {
 		return err
 	}
 	for _, part := range []string{raftDir, stateDir} {
-		dir := d.fs.PathJoin(d.path, part)
-		if err := d.fs.RemoveAll(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("empty %s: %w", dir, err)
-		}
-		if err := d.fs.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("make %s: %w", dir, err)
-		}
-		if err := d.writeFile(dir, markerFile, []byte(d.id.Instance)); err != nil {
-			return fmt.Errorf("mark %s: %w", dir, err)
+		if err := d.makePart(d.fs.PathJoin(d.path, part)); err != nil {
+			return err
 		}
 	}
 	// Before the identity says that they are there: a cut may leave either of two changes without
 	// the other.
 	if err := syncDir(d.fs, d.path); err != nil {
 		return fmt.Errorf("create subdirectories of %s: %w", d.path, err)
+	}
+	return nil
+}
+
+// makePart creates a directory that holds only the marker.
+func (d *Dir) makePart(dir string) error {
+	if err := d.fs.RemoveAll(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("empty %s: %w", dir, err)
+	}
+	if err := d.fs.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("make %s: %w", dir, err)
+	}
+	if err := d.writeFile(dir, markerFile, []byte(d.id.Instance)); err != nil {
+		return fmt.Errorf("mark %s: %w", dir, err)
 	}
 	return nil
 }
@@ -495,3 +517,10 @@ func (d *Dir) Temp() string { return d.fs.PathJoin(d.path, "tmp") }
 
 // Close lets another process use the directory.
 func (d *Dir) Close() error { return d.lock.Close() }
+
+// HasNode reports whether a directory was initialized or restored, and so decides who its node is.
+func HasNode(path string) bool {
+	d := &Dir{fs: vfs.Default, path: path}
+	_, err := d.read()
+	return err == nil && (d.id.Whole || d.id.Restore != nil)
+}

@@ -83,7 +83,7 @@ func TestRefused(t *testing.T) {
 		{"format of one to load", func(fs vfs.FS, _ *Config) error {
 			return write(fs, "data/node.json", `{"format":3,"restore":{},"whole":true}`)
 		}, ErrFormat, "a later version"},
-		{"earlier format", func(fs vfs.FS, _ *Config) error { return write(fs, "data/node.json", `{"format":1}`) }, ErrFormat, "make-mirror"},
+		{"no format", func(fs vfs.FS, _ *Config) error { return write(fs, "data/node.json", `{}`) }, ErrFormat, "names none"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			fs := vfs.NewMem()

@@ -7,6 +7,7 @@ import (
 	"hash"
 	"io"
 	"io/fs"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -16,14 +17,8 @@ const (
 	backupFile = "backup"
 )
 
-var (
-	// ErrNotEmpty is returned when a directory that is to be made has something in it.
-	ErrNotEmpty = errors.New("data directory is not empty")
-	// ErrRestored is returned for a first start as another node than the directory was
-	// restored for.
-	ErrRestored = errors.New("data directory was restored for another node: start it with the --name, --initial-cluster, " +
-		"--initial-cluster-token and --initial-advertise-peer-urls that it was restored with")
-)
+// ErrNotEmpty is returned if the target of a restore is not empty.
+var ErrNotEmpty = errors.New("data directory is not empty")
 
 // Restore says what a node makes of the backup that it begins with.
 type Restore struct {
@@ -31,6 +26,9 @@ type Restore struct {
 	Bump          int64    `json:"bump,omitempty"`
 	MarkCompacted bool     `json:"mark_compacted,omitempty"`
 	Splits        [][]byte `json:"splits,omitempty"`
+	// ClockAbove, unless 0, makes the cluster start at a revision that is derived from the clock and
+	// is above this one.
+	ClockAbove int64 `json:"clock_above,omitempty"`
 }
 
 // Make makes the directory of a node that begins with a backup, which save writes. The first
@@ -41,7 +39,7 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read data directory: %w", err)
 	}
-	if len(there) > 0 {
+	if slices.ContainsFunc(there, func(name string) bool { return name != lostAndFound }) {
 		return fmt.Errorf("%w: %s", ErrNotEmpty, path)
 	}
 	made := []string{path}

@@ -39,7 +39,11 @@ func (d *Dir) checkStopped() error {
 	if err := d.check(Config{}); err != nil {
 		return err
 	}
-	switch {
+	switch pending, err := d.migrationPending(); {
+	case err != nil:
+		return err
+	case pending:
+		return fmt.Errorf("%w: %s is not migrated from format 1; start its node once, which needs no quorum, and stop it", ErrFormat, d.path)
 	case d.id.Whole:
 		return d.checkMarkers()
 	case d.id.Restore != nil:

@@ -330,7 +330,7 @@ func TestNodesThatDoNotBelong(t *testing.T) {
 		}
 	}
 	expect(<-refused, "rejected this node", "a different --initial-cluster-token")
-	expect(odd.launch(nil), "--initial-cluster changed", "or an empty directory")
+	expect(odd.launch(nil), "--initial-cluster-token") // the directory keeps its token
 	odd.wipe()
 	expect(odd.launch(nil, "--initial-cluster-state", "existing"), "rejected this node", "has never started")
 	expect(odd.launch(nil, "--initial-splits", "h"), "created with different split keys")

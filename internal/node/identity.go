@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -58,4 +59,10 @@ func nodeHostID(host string, nodeID uint64) string {
 	sum[8] = sum[8]&0x3f | 0x80
 	h := hex.EncodeToString(sum[:16])
 	return strings.Join([]string{h[:8], h[8:12], h[12:16], h[16:20], h[20:]}, "-")
+}
+
+// migratedSecret is the peer secret of a cluster from format 1. Its directories hold no token, and
+// a restart need not pass one, so the secret follows from the token's digest.
+func migratedSecret(deployment uint64) string {
+	return peerSecret("", fmt.Sprintf("\x00migrated %x", deployment))
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,14 +28,21 @@ type admission struct {
 	// Deployment is datadir.Identity's, and Salt what a restored cluster has beside its token.
 	Deployment uint64 `json:"deployment,string"`
 	Salt       string `json:"salt,omitempty"`
+	// PeerSecret and JoinSecret are datadir.Identity's. Only a guest gets them, encrypted.
+	PeerSecret string `json:"peer_secret,omitempty"`
+	JoinSecret string `json:"join_secret,omitempty"`
 	// Nodes are the members.
 	Nodes []datadir.Member `json:"nodes"`
 }
 
 // joinCluster asks the nodes of --initial-cluster, in turn, to let this one join, until one does or says that it never
 // will. instance is that of the node's data directory.
-func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (datadir.Identity, error) {
+func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ datadir.Identity, err error) {
 	c := o.Config
+	if len(c.InitialCluster) == 1 {
+		return datadir.Identity{}, fmt.Errorf("cannot join: %s holds no node and --initial-cluster names no other member; "+
+			"check --data-dir, or pass the settings that etcdctl member add printed", c.DataDir)
+	}
 	self := sortedURLs(c.InitialCluster[c.Name])
 	j := peer.Joining{PeerURLs: self, Instance: instance, Version: system.Version}
 	for _, m := range firstNodes(c) {
@@ -44,9 +52,21 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (da
 	if err != nil {
 		return datadir.Identity{}, err
 	}
-	mesh := peer.Config{
-		Secret: []byte(peerSecret(c.ClusterToken, "")), TLS: info.ClientConfig, Log: n.log,
-		Timeout: silentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c),
+	mesh := peer.Config{TLS: info.ClientConfig, Log: n.log, Timeout: silentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
+	ask := &joiner{token: c.ClusterToken, mesh: mesh, request: j}
+	if c.ClusterToken == config.DefaultClusterToken {
+		if ask.guest, err = peer.NewGuest(mesh, j); err != nil {
+			return datadir.Identity{}, err
+		}
+		defer func() {
+			ask.guest.Close() // closes the listeners
+			if n.peerListeners = nil; err == nil {
+				n.peerListeners, err = listenPeers(c)
+			}
+		}()
+		if err := n.servePeers(ask.guest.Mesh, info); err != nil {
+			return datadir.Identity{}, err
+		}
 	}
 	said := ""
 	for {
@@ -54,11 +74,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (da
 			if slices.Equal(m.PeerURLs, self) {
 				continue
 			}
-			told, err := peer.Join(ctx, mesh, m.PeerURLs, j)
-			var a admission
-			if err == nil {
-				err = json.Unmarshal(told, &a)
-			}
+			a, err := ask.member(ctx, m.PeerURLs)
 			if err == nil {
 				return a.identity(c), nil
 			}
@@ -83,11 +99,46 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (da
 	}
 }
 
+// joiner sends join requests.
+type joiner struct {
+	token   string
+	mesh    peer.Config
+	request peer.Joining
+	// guest is nil if the operator passed a token.
+	guest *peer.Guest
+}
+
+// member asks the member at urls with each credential that the node has, until one fits.
+func (j *joiner) member(ctx context.Context, urls []string) (a admission, err error) {
+	with := func(secret string) ([]byte, error) {
+		j.mesh.Secret = []byte(secret)
+		return peer.Join(ctx, j.mesh, urls, j.request)
+	}
+	told, err := with(peerSecret(j.token, ""))
+	if wrongSecret(err) {
+		a.PeerSecret = migratedSecret(deploymentID(j.token, ""))
+		told, err = with(a.PeerSecret)
+	}
+	if wrongSecret(err) && j.guest != nil {
+		told, err = j.guest.Join(ctx, urls)
+	}
+	if err == nil {
+		err = json.Unmarshal(told, &a)
+	}
+	return a, err
+}
+
+func wrongSecret(err error) bool {
+	var refused *peer.RefusedError
+	return errors.As(err, &refused) && !refused.Proved
+}
+
 // identity returns that of the node that was admitted.
 func (a admission) identity(c *config.Config) datadir.Identity {
 	return datadir.Identity{
 		NodeID: a.Node, Replica: a.Replica, DeploymentID: a.Deployment,
-		PeerSecret: peerSecret(c.ClusterToken, a.Salt), JoinSecret: joinSecret(c.ClusterToken, a.Salt), Salt: a.Salt,
+		PeerSecret: cmp.Or(a.PeerSecret, peerSecret(c.ClusterToken, a.Salt)),
+		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(c.ClusterToken, a.Salt)), Salt: a.Salt,
 		Nodes: a.Nodes, LogShards: defaultLogShards(),
 	}
 }
@@ -119,6 +170,9 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	}
 	id := n.dir.Identity()
 	a := admission{Deployment: id.DeploymentID, Salt: id.Salt}
+	if j.GuestKey != nil {
+		a.PeerSecret, a.JoinSecret = id.PeerSecret, id.JoinSecret
+	}
 	state := cluster.State()
 	for _, m := range state.SortedNodes() {
 		a.Nodes = append(a.Nodes, datadir.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs})
@@ -127,6 +181,24 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 		}
 	}
 	return json.Marshal(a)
+}
+
+// expects is peer.Config.Expects. It tells a stranger nothing about the members.
+func (n *Node) expects(ctx context.Context, j peer.Joining) error {
+	cluster := n.admitting.Load()
+	if cluster == nil {
+		return errNotYet
+	}
+	if _, err := cluster.Members(ctx, true); err != nil {
+		return err
+	}
+	for _, m := range cluster.State().Nodes {
+		if slices.Equal(m.PeerURLs, j.PeerURLs) && !m.Started() && (m.Instance == "" || m.Instance == j.Instance) {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: no unstarted member has the peer URLs %q; run etcdctl member add first, "+
+		"after member remove if the node was a member with another data directory", peer.ErrBarred, j.PeerURLs)
 }
 
 // errNotYet is returned where the system shard does not run yet.

@@ -2,15 +2,18 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"math"
 	"net"
 	"path/filepath"
-	"slices"
 	"sync"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
@@ -53,7 +56,7 @@ func (n *Node) openMesh(o *Options) error {
 	p.mesh = peer.New(peer.Config{
 		Secret: []byte(id.PeerSecret), JoinSecret: secretOf(id.JoinSecret), Node: id.NodeID, Instance: id.Instance,
 		ClusterID:  func() uint64 { return machine.State().Cluster.ID },
-		Membership: n.membership.says, URLs: n.membership.urls, Admit: n.membership.admit, Join: n.admitNew,
+		Membership: n.membership.says, URLs: n.membership.urls, Admit: n.membership.admit, Join: n.admitNew, Expects: n.expects,
 		Refused: func(e *peer.RefusedError) {
 			err := n.membership.refused(e)
 			if errors.Is(err, peer.ErrRemoved) {
@@ -69,17 +72,36 @@ func (n *Node) openMesh(o *Options) error {
 		Timeout: silentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
 	})
 	n.peers = p
+	if err := n.servePeers(p.mesh, info); err != nil {
+		return err
+	}
+	for _, id := range n.membership.nodes() {
+		p.mesh.Reach(id)
+	}
+	return nil
+}
+
+// servePeers hands the peer listeners to a mesh.
+func (n *Node) servePeers(mesh *peer.Mesh, info transport.TLSInfo) error {
+	// A rejected node retries several times a second.
+	sometimes := rate.Sometimes{Interval: waitLogInterval}
+	info.HandshakeFailure = func(conn *tls.Conn, err error) {
+		if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
+			return // a TCP health check, or shutdown
+		}
+		sometimes.Do(func() {
+			n.log.Warn("rejected a peer's TLS connection; check its certificate",
+				slog.Any("address", conn.RemoteAddr()), slog.String("error", err.Error()))
+		})
+	}
 	for _, l := range n.peerListeners {
 		var secure func(net.Listener) (net.Listener, error)
 		if l.secure {
 			secure = func(l net.Listener) (net.Listener, error) { return transport.NewTLSListener(l, &info) }
 		}
-		if err := p.mesh.Serve(l, secure); err != nil {
+		if err := mesh.Serve(l, secure); err != nil {
 			return fmt.Errorf("load peer certificates: %w", err)
 		}
-	}
-	for _, id := range n.membership.nodes() {
-		p.mesh.Reach(id)
 	}
 	return nil
 }
@@ -225,23 +247,3 @@ func (w *wire) ConnectSnapshot(ctx context.Context, host string) (raft.WireConn,
 	}
 	return s, nil
 }
-
-// nodesChanged is returned for a node that is to make another cluster than the one that
-// its directory was made for.
-func nodesChanged(path string, made, now []datadir.Member) error {
-	same := slices.EqualFunc(made, now, func(a, b datadir.Member) bool { return a.ID == b.ID })
-	if same {
-		return nil
-	}
-	names := func(all []datadir.Member) []string {
-		var s []string
-		for _, m := range all {
-			s = append(s, m.Name+"="+fmt.Sprint(m.PeerURLs))
-		}
-		return s
-	}
-	return fmt.Errorf("%w: %s was initialized for %v, but the flags now give %v or a different --initial-cluster-token; "+
-		"the cluster has not formed yet, so start with the original flags or an empty directory", errOtherNodes, path, names(made), names(now))
-}
-
-var errOtherNodes = errors.New("--initial-cluster changed")

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -93,6 +94,10 @@ func newMetrics() *metrics {
 		}),
 	}
 	m.registry.MustRegister(
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "latchkey_build_info", Help: "Always 1. The labels identify the build.",
+			ConstLabels: prometheus.Labels{"version": config.Version(), "commit": config.Commit()},
+		}, func() float64 { return 1 }),
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		m.fsync, m.logBytes, m.loading, m.commit, m.apply, m.slowApplies, m.failedProposals, m.slowReads, m.failedReads,

@@ -396,6 +396,7 @@ var fixed = map[string]float64{
 	"etcd_server_snapshot_apply_in_progress_total": 0, // TestSnapshotHealsDeposedLeader moves it
 	"etcd_network_known_peers":                     1,
 	"etcd_disk_defrag_inflight":                    0, "etcd_server_proposals_pending": 0, "latchkey_shards_led": 1,
+	"latchkey_build_info":            1,
 	"latchkey_cluster_version":       system.Version,
 	"latchkey_replicas_without_vote": 0, // TestLearner moves it
 	// TestUnsettledTransactions moves these.

@@ -12,7 +12,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,7 +20,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/auth"
@@ -47,9 +45,8 @@ type Options struct {
 	RaftFS  raftvfs.FS
 	// SnapshotEntries and KeptEntries are raft.HostConfig's.
 	SnapshotEntries, KeptEntries uint64
-	// Listeners serve clients without TLS, and PeerListeners other nodes; nil opens those
-	// of the configuration.
-	Listeners, PeerListeners []net.Listener
+	// Listeners serve clients without TLS; nil opens those of the configuration.
+	Listeners []net.Listener
 	// Fatal is told of an error after which the process must end at once, such as a log that
 	// can't be written. It ends it and does not return; nil panics.
 	Fatal func(error)
@@ -64,8 +61,10 @@ type Node struct {
 	// peerListeners are where other nodes come in. The mesh closes them once there is one.
 	peerListeners []listener
 	// tls is what secure listeners serve with, nil where there is none.
-	tls        *tls.Config
-	dir        *datadir.Dir
+	tls *tls.Config
+	dir *datadir.Dir
+	// restarted says that an earlier start initialized dir.
+	restarted  bool
 	state      *pebble.DB
 	membership *membership
 	peers      *peers
@@ -116,7 +115,7 @@ var ErrStopped = errors.New("stopped during startup")
 // Start starts a node and returns when it serves. It waits for as many other nodes as it
 // takes, without a limit of time.
 func Start(o Options) (n *Node, err error) {
-	n = &Node{log: o.Log, listeners: plain(o.Listeners), peerListeners: plain(o.PeerListeners), shards: make(map[uint64]*shard.Data), failed: make(chan error, 1), served: make(chan struct{})}
+	n = &Node{log: o.Log, listeners: plain(o.Listeners), shards: make(map[uint64]*shard.Data), failed: make(chan error, 1), served: make(chan struct{})}
 	n.spool, n.metrics = os.TempDir, newMetrics()
 	ctx, giveUp := context.WithCancelCause(context.Background())
 	n.giveUp = giveUp
@@ -144,10 +143,8 @@ func Start(o Options) (n *Node, err error) {
 			return n, err
 		}
 	}
-	if n.peerListeners == nil {
-		if n.peerListeners, err = listenPeers(o.Config); err != nil {
-			return n, err
-		}
+	if n.peerListeners, err = listenPeers(o.Config); err != nil {
+		return n, err
 	}
 	if o.StateFS == nil {
 		o.StateFS = vfs.Default
@@ -189,52 +186,6 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	n.members = n.driveMembers()
 	n.followers.Go(func() { n.handOverWhenLeaving(ctx) })
 	return n.awaitShapes(ctx)
-}
-
-func (n *Node) openDir(ctx context.Context, o *Options) error {
-	self, ok := o.Config.InitialCluster[o.Config.Name]
-	if !ok {
-		return fmt.Errorf("initial cluster does not list node %q", o.Config.Name)
-	}
-	var join func(string) (datadir.Identity, error)
-	if o.Config.ClusterState == config.ExistingCluster {
-		join = func(instance string) (datadir.Identity, error) { return n.joinCluster(ctx, o, instance) }
-	}
-	var err error
-	n.dir, err = datadir.Open(datadir.Config{
-		FS: o.StateFS, Path: o.Config.DataDir, LogShards: uint64(o.Config.LogShards),
-		Join: join, Former: o.Config.EtcdDataDir, New: newIdentity(o.Config, self, ""),
-	})
-	return err
-}
-
-// newIdentity is that of a node that is made now, in a cluster that its token, and salt where it is restored, keep apart from
-// others.
-func newIdentity(c *config.Config, self types.URLs, salt string) datadir.Identity {
-	return datadir.Identity{
-		NodeID:       memberID(sortedURLs(self), c.ClusterToken),
-		DeploymentID: deploymentID(c.ClusterToken, salt),
-		PeerSecret:   peerSecret(c.ClusterToken, salt),
-		JoinSecret:   joinSecret(c.ClusterToken, salt),
-		Salt:         salt,
-		Nodes:        firstNodes(c),
-		LogShards:    defaultLogShards(),
-	}
-}
-
-// defaultLogShards is the number of workers that write the log, by cores. One makes the largest
-// groups for each fsync; more pay only where there are cores for them.
-func defaultLogShards() uint64 {
-	switch cores := runtime.NumCPU(); {
-	case cores <= 4:
-		return 1
-	case cores <= 8:
-		return 2
-	case cores <= 16:
-		return 4
-	default:
-		return 8
-	}
 }
 
 // Sizes of the state's Pebble. What is hot is small; what is cold is on disk.
@@ -357,7 +308,10 @@ func (n *Node) openHosts(o *Options) error {
 
 // finishDir says that the first start has made all files: from here on shards put into
 // them what must not be lost.
-func (n *Node) finishDir(*Options) error { return n.dir.Finish() }
+func (n *Node) finishDir(*Options) error {
+	n.restarted = n.dir.Identity().Whole
+	return n.dir.Finish()
+}
 
 // requestTimeout is etcd's: five seconds and what two elections take.
 func requestTimeout(c *config.Config) time.Duration { return 5*time.Second + 2*c.ElectionTimeout }

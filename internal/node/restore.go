@@ -1,20 +1,18 @@
 package node
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/restore"
-	"github.com/latchkey-db/latchkey/system"
 )
 
 // Restore makes the data directory of a node of a new cluster that begins with a backup, which
@@ -43,14 +41,10 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	if id.Restore == nil {
 		return nil
 	}
+	n.ignoreSplits(o.Config, id.Restore.Splits)
 	c := *o.Config
-	if len(c.InitialSplits) == 0 {
-		c.InitialSplits = id.Restore.Splits
-	}
+	c.InitialSplits = id.Restore.Splits
 	o.Config = &c
-	if !slices.EqualFunc(c.InitialSplits, id.Restore.Splits, bytes.Equal) {
-		return fmt.Errorf("%w: restored with %q, started with %q", system.ErrSplits, id.Restore.Splits, c.InitialSplits)
-	}
 	if id.Whole {
 		return nil
 	}
@@ -72,4 +66,20 @@ func (n *Node) loadBackup(o *Options) (err error) {
 		return fmt.Errorf("load backup: %w", err)
 	}
 	return n.state.Flush()
+}
+
+// firstRevision returns system.Config.FirstRevision.
+func (n *Node) firstRevision() func() int64 {
+	r := n.dir.Identity().Restore
+	if r == nil || r.ClockAbove == 0 {
+		return nil
+	}
+	return func() int64 {
+		rev, fromClock := restore.FirstRevision(time.Now(), r.ClockAbove)
+		if !fromClock {
+			n.log.Warn("the restored revision is ahead of the clock: another restore of this backup may repeat fencing tokens unless it passes a larger --bump-revision",
+				slog.Int64("revision", rev))
+		}
+		return rev
+	}
 }

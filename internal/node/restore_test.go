@@ -23,7 +23,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/system"
 )
 
 func parsed(t *testing.T, flags ...string) *config.Config {
@@ -191,8 +190,7 @@ func (c *crashable) goesOn(want *pb.RangeResponse, rev int64) {
 	}
 }
 
-// A first start that is cut begins again with the backup, and one as another node, with other
-// splits or with a damaged backup is refused.
+// A restored directory overrides the --initial-* flags. A damaged backup is refused.
 func TestRestoredStarts(t *testing.T) {
 	c := &crashable{t: t, node: startNode(t, vfs.NewMem(), raftvfs.NewMem())}
 	fill(c)
@@ -210,9 +208,9 @@ func TestRestoredStarts(t *testing.T) {
 			t.Errorf("%q: %v", flags, err)
 		}
 	}
-	refused(system.ErrSplits, "--initial-splits=x")
-	refused(datadir.ErrRestored, "--initial-cluster-token=other")
-	c.node = startNode(t, state, raftvfs.NewMem())
+	c.node = startNode(t, state, raftvfs.NewMem(), func(o *Options) {
+		o.Config = parsed(t, "--initial-splits=x", "--initial-cluster-token=other", "--initial-cluster-state=existing")
+	})
 	got, err := c.everything(0)
 	if err != nil || len(got.Kvs) == 0 {
 		t.Errorf("%v, %v", got, err)

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/shard"
@@ -72,14 +74,13 @@ func (n *Node) answerAll() {
 func (n *Node) openSystem(ctx context.Context, o *Options) error {
 	id := n.dir.Identity()
 	members := n.membership.born()
-	if n.membership.system.State().Cluster.ID == 0 && !n.membership.joined {
-		if err := nodesChanged(o.Config.DataDir, n.membership.first, firstNodes(o.Config)); err != nil {
-			return err
-		}
+	sameID := func(a, b datadir.Member) bool { return a.ID == b.ID }
+	if !n.membership.joined && !slices.EqualFunc(n.membership.first, firstNodes(o.Config), sameID) {
+		n.log.Info("the data directory decides the membership; ignoring --initial-cluster and --initial-cluster-token")
 	}
 	c := system.Config{
 		Host: n.system, Machine: n.membership.system, Self: id.NodeID, ReplicaID: n.membership.replica,
-		Members: members, Targets: targets("system", members), Timeout: requestTimeout(o.Config),
+		Members: members, Targets: targets("system", members), Timeout: requestTimeout(o.Config), FirstRevision: n.firstRevision(),
 	}
 	n.peers.connectSystem(&c)
 	var err error
@@ -89,6 +90,9 @@ func (n *Node) openSystem(ctx context.Context, o *Options) error {
 	n.peers.answer(remote.Server{System: n.cluster.Here()})
 	n.admitting.Store(n.cluster)
 	n.followers.Go(func() { n.followMembers(ctx) })
+	if o.Config.ForceNewCluster {
+		return n.checkForceNewCluster(ctx)
+	}
 	return nil
 }
 
@@ -127,6 +131,10 @@ func (n *Node) join(ctx context.Context, o *Options) (*system.State, error) {
 			return state, nil
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
+		case errors.Is(err, system.ErrSplits) && n.restarted:
+			state = n.cluster.State()
+			n.ignoreSplits(o.Config, state.Cluster.Splits)
+			return state, nil
 		case errors.Is(err, system.ErrSplits):
 			return nil, fmt.Errorf("%w; use the original --initial-splits or omit the flag", err)
 		case errors.Is(err, system.ErrInstance):
@@ -143,7 +151,7 @@ func (n *Node) record(o *Options) system.NodeRecord {
 	id := n.dir.Identity()
 	return system.NodeRecord{
 		ID: id.NodeID, Name: o.Config.Name, PeerURLs: n.membership.urls(id.NodeID),
-		ClientURLs: sortedURLs(o.Config.AdvertiseClientURLs), Instance: id.Instance,
+		ClientURLs: sortedURLs(o.Config.AdvertiseClientURLs), Instance: id.Instance, Migrated: id.Migrated,
 	}
 }
 
@@ -187,7 +195,7 @@ func (n *Node) awaitShards(ctx context.Context, state *system.State) error {
 	for !n.membership.leaving() {
 		ready := true
 		for id, d := range n.shards {
-			ok, err := giveShape(ctx, d, shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(id)}, 4*n.electionTimeout)
+			ok, err := giveShape(ctx, d, state, 4*n.electionTimeout)
 			if err != nil {
 				return fmt.Errorf("give shard %d its shape: %w", id, err)
 			}
@@ -239,7 +247,7 @@ func (n *Node) awaitShapes(ctx context.Context) error {
 
 // giveShape gives a shard its first shape, if this node leads it, and reports whether it has
 // one and a leader. An attempt takes no longer than within.
-func giveShape(ctx context.Context, d *shard.Data, shape shard.Shape, within time.Duration) (ready bool, err error) {
+func giveShape(ctx context.Context, d *shard.Data, state *system.State, within time.Duration) (ready bool, err error) {
 	leader, serving := d.Replica().Leader().ReplicaID, d.Replica().Serving() != 0
 	if d.Shape().HasShape() {
 		return serving || leader != 0 && leader != d.Replica().ReplicaID(), nil
@@ -249,7 +257,13 @@ func giveShape(ctx context.Context, d *shard.Data, shape shard.Shape, within tim
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, within, raft.ErrTimeout)
 	defer cancel()
-	err = d.GiveShape(ctx, shape)
+	// The revision comes first: no node serves clients before the shard has its shape.
+	if rev := state.Cluster.FirstRevision; rev > 0 {
+		err = d.SweepTo(ctx, rev)
+	}
+	if err == nil {
+		err = d.GiveShape(ctx, shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(d.Replica().ShardID())})
+	}
 	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrNotApplied) || errors.Is(err, raft.ErrTimeout) {
 		err = nil // the next attempt tells
 	}

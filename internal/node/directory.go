@@ -1,0 +1,96 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"runtime"
+	"slices"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+func (n *Node) openDir(ctx context.Context, o *Options) error {
+	self, ok := o.Config.InitialCluster[o.Config.Name]
+	if !ok {
+		return fmt.Errorf("initial cluster does not list node %q", o.Config.Name)
+	}
+	var join func(string) (datadir.Identity, error)
+	if o.Config.ClusterState == config.ExistingCluster {
+		join = func(instance string) (datadir.Identity, error) { return n.joinCluster(ctx, o, instance) }
+	}
+	var err error
+	n.dir, err = datadir.Open(datadir.Config{
+		FS: o.StateFS, Path: o.Config.DataDir, LogShards: uint64(o.Config.LogShards),
+		Join: join, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: newIdentity(o.Config, self, ""),
+	})
+	return err
+}
+
+// newIdentity is that of a node that is made now, in a cluster that its token, and salt where it is restored, keep apart from
+// others.
+func newIdentity(c *config.Config, self types.URLs, salt string) datadir.Identity {
+	return datadir.Identity{
+		NodeID:       memberID(sortedURLs(self), c.ClusterToken),
+		DeploymentID: deploymentID(c.ClusterToken, salt),
+		PeerSecret:   peerSecret(c.ClusterToken, salt),
+		JoinSecret:   joinSecret(c.ClusterToken, salt),
+		Salt:         salt,
+		Nodes:        firstNodes(c),
+		LogShards:    defaultLogShards(),
+	}
+}
+
+// defaultLogShards is the number of workers that write the log, by cores. One makes the largest
+// groups for each fsync; more pay only where there are cores for them.
+func defaultLogShards() uint64 {
+	switch cores := runtime.NumCPU(); {
+	case cores <= 4:
+		return 1
+	case cores <= 8:
+		return 2
+	case cores <= 16:
+		return 4
+	default:
+		return 8
+	}
+}
+
+// migrate converts a data directory of format 1. See datadir.Migration.
+func (n *Node) migrate(id *datadir.Identity, from, to string) error {
+	n.log.Info("migrating the data directory from format 1; the previous release cannot open it afterwards")
+	for _, host := range []string{"system", "data"} {
+		if err := raft.MigrateHost(filepath.Join(from, host), filepath.Join(to, host), n.log); err != nil {
+			return err
+		}
+	}
+	id.PeerSecret = migratedSecret(id.DeploymentID)
+	return nil
+}
+
+// ignoreSplits warns if --initial-splits differs from the split keys that the node already has.
+func (n *Node) ignoreSplits(c *config.Config, splits [][]byte) {
+	if len(c.InitialSplits) > 0 && !slices.EqualFunc(c.InitialSplits, splits, bytes.Equal) {
+		n.log.Warn("ignoring --initial-splits: the data directory has other split keys", slog.String("splits", fmt.Sprintf("%q", splits)))
+	}
+}
+
+// checkForceNewCluster accepts --force-new-cluster if there is no other member to remove.
+func (n *Node) checkForceNewCluster(ctx context.Context) error {
+	// The state may lack membership changes that are only in the log.
+	if err := n.cluster.Replica().AwaitRecovered(ctx); err != nil {
+		return err
+	}
+	if members := len(n.membership.nodes()); members > 1 {
+		return &config.UsageError{Err: fmt.Errorf("--force-new-cluster is not supported on a cluster of %d members; "+
+			"if its quorum is lost, run \"latchkey recover\" on the remaining data directories and restore the result", members)}
+	}
+	n.log.Warn("--force-new-cluster has no effect: this node is already the only member")
+	return nil
+}
