@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +53,16 @@ type Config struct {
 	Timeout time.Duration
 	// Compactor gives disk space of removed records back.
 	Compactor func(ctx context.Context) error
+
+	// Map is used if System is nil.
+	//
+	// Deprecated: Use System.
+	Map System
+
+	// Directory is used if UserStore is nil.
+	//
+	// Deprecated: Use UserStore.
+	Directory UserStore
 }
 
 // Router serves the keyspace on this node. It implements what package api asks
@@ -86,7 +97,7 @@ type Router struct {
 // New returns a router.
 func New(c Config) *Router {
 	r := &Router{
-		system: c.System, order: c.Order, leaders: c.Leaders, self: c.Self, wideWrites: c.WideWrites, userStore: c.UserStore, nobody: auth.New(), shards: c.Shards, timeout: c.Timeout, compact: c.Compactor,
+		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: c.Leaders, self: c.Self, wideWrites: c.WideWrites, userStore: cmp.Or(c.UserStore, c.Directory), nobody: auth.New(), shards: c.Shards, timeout: c.Timeout, compact: c.Compactor,
 	}
 	r.promiser, r.running = newPromiser(r), newLifetime()
 	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]

@@ -15,7 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/shardmap"
 )
 
 // Cluster is this node's place in the cluster, and the calls that change the
@@ -64,7 +64,7 @@ func Start(c Config) (*Cluster, error) {
 		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
 	}
 	_, err := c.Host.Start(raft.ReplicaConfig{
-		ShardID: placement.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Machine: c.Machine, Leads: cluster.counter,
+		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Machine: c.Machine, Leads: cluster.counter,
 		Bind: func(r *raft.Replica) { cluster.replica = r },
 	})
 	if err != nil {
@@ -157,15 +157,15 @@ func newBootstrap(nodes []NodeRecord, members map[uint64]uint64, splits [][]byte
 			Version:   firstVersion,
 			Epoch:     1,
 			Splits:    splits,
-			NextShard: placement.FirstDataShard + uint64(len(splits)) + 1,
+			NextShard: shardmap.FirstDataShard + uint64(len(splits)) + 1,
 		},
 		Nodes: nodes,
-		Map:   placement.FirstMap(splits),
+		Map:   shardmap.FirstMap(splits),
 		Order: OrderRecord{Compacted: -1},
 	}
 	for i := range len(splits) + 1 {
 		b.Shards = append(b.Shards, ShardRecord{
-			ID: placement.FirstDataShard + uint64(i), Replicas: members, NextReplica: uint64(len(members)) + 1,
+			ID: shardmap.FirstDataShard + uint64(i), Replicas: members, NextReplica: uint64(len(members)) + 1,
 		})
 	}
 	if len(splits) > 0 {

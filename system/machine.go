@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/shardmap"
 )
 
 // kind says what a command of the system shard is. The numbers are in the log for
@@ -43,7 +43,7 @@ type bootstrap struct {
 	Cluster ClusterRecord `json:"cluster"`
 	Nodes   []NodeRecord  `json:"nodes"`
 	Shards  []ShardRecord `json:"shards"`
-	Map     placement.Map `json:"map"`
+	Map     shardmap.Map  `json:"map"`
 	// Order is the zero value for a cluster of one shard, which counts by itself.
 	Order OrderRecord `json:"order"`
 }

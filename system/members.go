@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/shardmap"
 )
 
 // memberOp is what is done to a member. The numbers are in the log for ever.
@@ -237,7 +237,7 @@ func (h ShardRecord) replicaOn(node uint64) uint64 {
 
 // Shard returns the record of a shard, that of the system shard among them; the zero value for none.
 func (s *State) Shard(id uint64) ShardRecord {
-	if id == placement.SystemShard {
+	if id == shardmap.SystemShard {
 		return s.System
 	}
 	return s.Shards[id]

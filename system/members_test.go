@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/shardmap"
 )
 
 // change applies a change of members and returns what it says.
@@ -32,7 +32,7 @@ func three(t *testing.T) *system {
 	for id, name := range []string{"a", "b", "c"} {
 		p.Nodes = append(p.Nodes, NodeRecord{ID: uint64(id) + 7, Name: name, PeerURLs: []string{"http://" + name + ":1"}, Instance: name, Version: Version})
 	}
-	p.Shards = append(p.Shards, ShardRecord{ID: placement.FirstDataShard + 1})
+	p.Shards = append(p.Shards, ShardRecord{ID: shardmap.FirstDataShard + 1})
 	for i := range p.Shards {
 		p.Shards[i].Replicas, p.Shards[i].NextReplica = map[uint64]uint64{1: 7, 2: 8, 3: 9}, 4
 	}
@@ -97,7 +97,7 @@ func TestMemberThatNeverStarted(t *testing.T) {
 	s := newSystem(t)
 	s.apply(kindBootstrap, bootstrap{
 		Cluster: ClusterRecord{ID: 1, Version: firstVersion}, Nodes: []NodeRecord{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}, {ID: 5}},
-		Shards: []ShardRecord{{ID: placement.SystemShard, Replicas: map[uint64]uint64{1: 1, 2: 2, 3: 3, 4: 4, 5: 5}, NextReplica: 6}},
+		Shards: []ShardRecord{{ID: shardmap.SystemShard, Replicas: map[uint64]uint64{1: 1, 2: 2, 3: 3, 4: 4, 5: 5}, NextReplica: 6}},
 	})
 	removes := func(want ...uint64) {
 		t.Helper()

@@ -12,7 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/shardmap"
 )
 
 // The system shard's records lie below its replica's prefix under 's' and a
@@ -111,7 +111,7 @@ func load(db *pebble.DB, prefix []byte) (s *State, err error) {
 func (s *State) deriveSystem() {
 	for _, h := range s.Shards {
 		if s.System.Replicas == nil {
-			s.System = ShardRecord{ID: placement.SystemShard, Replicas: h.Replicas, NextReplica: h.NextReplica}
+			s.System = ShardRecord{ID: shardmap.SystemShard, Replicas: h.Replicas, NextReplica: h.NextReplica}
 		}
 	}
 }
@@ -151,7 +151,7 @@ func (s *State) take(key, value []byte) error {
 		s.Shards[h.ID] = h
 		return err
 	case pieceTag:
-		var p placement.Piece
+		var p shardmap.Piece
 		err := decode(value, &p)
 		s.Map = append(s.Map, p)
 		return err

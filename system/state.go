@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/shardmap"
 )
 
 // State is everything that the system shard says, at one moment. It is
@@ -23,7 +23,7 @@ type State struct {
 	// System is the system shard; the zero value until the cluster has been bootstrapped.
 	System ShardRecord
 	// Map says which shard owns which positions.
-	Map placement.Map
+	Map shardmap.Map
 	// Alarms are raised, ordered by member and type.
 	Alarms []AlarmRecord
 	// Order is the cluster's one order of revisions.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/shardmap"
 )
 
 // system is a system shard's state without the Raft around it.
@@ -85,10 +85,10 @@ func (s *system) reloaded() {
 
 func cluster(id uint64) bootstrap {
 	return bootstrap{
-		Cluster: ClusterRecord{ID: id, Version: Version, Epoch: 1, NextShard: placement.FirstDataShard + 1},
+		Cluster: ClusterRecord{ID: id, Version: Version, Epoch: 1, NextShard: shardmap.FirstDataShard + 1},
 		Nodes:   []NodeRecord{{ID: 7, Name: "a", PeerURLs: []string{"http://localhost:2380"}, ClientURLs: []string{"http://localhost:2379"}}},
-		Shards:  []ShardRecord{{ID: placement.FirstDataShard, Replicas: map[uint64]uint64{1: 7}, NextReplica: 2}},
-		Map:     placement.Map{{Start: []byte{}, Shard: placement.FirstDataShard}},
+		Shards:  []ShardRecord{{ID: shardmap.FirstDataShard, Replicas: map[uint64]uint64{1: 7}, NextReplica: 2}},
+		Map:     shardmap.Map{{Start: []byte{}, Shard: shardmap.FirstDataShard}},
 	}
 }
 

@@ -37,8 +37,13 @@ func (c *Caller[L]) Leader() (l L, ok bool) {
 // Again calls fn with the leader, again for as long as the error says that nothing was applied
 // and nothing will be, until ctx ends. It waits while there is no leader.
 func (c *Caller[L]) Again(ctx context.Context, fn func(context.Context, L) error) error {
+	return Retry(ctx, func(ctx context.Context) error { return c.once(ctx, fn) })
+}
+
+// Retry calls fn until its error no longer says that nothing was applied, or ctx ends.
+func Retry(ctx context.Context, fn func(context.Context) error) error {
 	for {
-		err := c.once(ctx, fn)
+		err := fn(ctx)
 		if !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrNotApplied) {
 			return err
 		}

@@ -1,4 +1,6 @@
-package placement
+// Package shardmap maps positions to shards. Package placement exports it; the system shard imports it
+// directly, because the deprecated names of placement refer to package system.
+package shardmap
 
 import (
 	"bytes"

@@ -1,0 +1,191 @@
+package shard
+
+import (
+	"context"
+	"errors"
+
+	"github.com/cockroachdb/pebble/v2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// Block is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Block = raft.Block
+
+// Command is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Command = raft.Command
+
+// CommandID is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type CommandID = raft.CommandID
+
+// Host is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Host = raft.Host
+
+// HostConfig is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type HostConfig = raft.HostConfig
+
+// Leader is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Leader = raft.Leader
+
+// Leadership is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Leadership = raft.Leadership
+
+// LogWrites is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type LogWrites = raft.LogWrites
+
+// Machine is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Machine = raft.Machine
+
+// Oracle is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Oracle = raft.Oracle
+
+// Promised is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Promised = raft.Promised
+
+// Proposal is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Proposal = raft.Proposal
+
+// Replica is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Replica = raft.Replica
+
+// ReplicaConfig is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type ReplicaConfig = raft.ReplicaConfig
+
+// Run is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Run = raft.Run
+
+// Syncer is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Syncer = raft.Syncer
+
+// Wire is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Wire = raft.Wire
+
+// WireConn is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type WireConn = raft.WireConn
+
+// Writes is an alias kept for compatibility.
+//
+// Deprecated: The Raft layer is internal.
+type Writes = raft.Writes
+
+// These are the errors of a replica.
+//
+// Deprecated: The Raft layer is internal.
+var (
+	ErrDisagree        = raft.ErrDisagree
+	ErrNotApplied      = raft.ErrNotApplied
+	ErrNotLeader       = raft.ErrNotLeader
+	ErrRequestTooLarge = raft.ErrRequestTooLarge
+	ErrStopped         = raft.ErrStopped
+	ErrTimeout         = raft.ErrTimeout
+	ErrTooManyRequests = raft.ErrTooManyRequests
+)
+
+// ErrNoLeader is no longer returned.
+//
+// Deprecated: A call without a leader waits, and then returns ErrTimeout.
+var ErrNoLeader = errors.New("shard: no leader")
+
+// MaxPayload bounds the bytes of one command.
+//
+// Deprecated: The Raft layer is internal.
+const MaxPayload = raft.MaxPayload
+
+// OpenHost opens a Raft log and starts its host.
+//
+// Deprecated: The Raft layer is internal.
+func OpenHost(c HostConfig) (*Host, error) { return raft.OpenHost(c) }
+
+// NewSyncer returns the syncer that all replicas in db share.
+//
+// Deprecated: The Raft layer is internal.
+func NewSyncer(db *pebble.DB) *Syncer { return raft.NewSyncer(db) }
+
+// Prefix returns the prefix of a replica's keys.
+//
+// Deprecated: The Raft layer is internal.
+func Prefix(shardID, replicaID uint64) []byte { return raft.Prefix(shardID, replicaID) }
+
+// Again retries fn while its error says that nothing was applied, until ctx ends.
+//
+// Deprecated: The Raft layer is internal.
+func Again(ctx context.Context, fn func(context.Context) error) error { return raft.Retry(ctx, fn) }
+
+// Everything returns the set of all positions.
+//
+// Deprecated: Use the Owned method of placement.Map.
+func Everything() keys.Set { return keys.NewSet(keys.Span{}) }
+
+// Roads is the former name of OtherShards.
+//
+// Deprecated: Use OtherShards.
+type Roads = OtherShards
+
+// Born is the former name of HasShape.
+//
+// Deprecated: Use HasShape.
+func (s *Shape) Born() bool { return s.HasShape() }
+
+// Bear is the former name of GiveShape.
+//
+// Deprecated: Use GiveShape.
+func (d *Data) Bear(ctx context.Context, s Shape) error { return d.GiveShape(ctx, s) }
+
+// Carry is the former name of WriteForwarded.
+//
+// Deprecated: Use WriteForwarded.
+func (d *Data) Carry(ctx context.Context, s Sent) error { return d.WriteForwarded(ctx, s) }
+
+// WriteGuarded is the former name of Write.
+//
+// Deprecated: Use Write.
+func (d *Data) WriteGuarded(ctx context.Context, g *Guard, kind Kind, request proto.Message) (any, error) {
+	return d.Write(ctx, g, kind, request)
+}
+
+// WriteElsewhere is the former name of Forward.
+//
+// Deprecated: Use Forward.
+func (d *Data) WriteElsewhere(
+	ctx context.Context, g *Guard, kind Kind, request proto.Message, send func(context.Context, Sent) error,
+) (any, error) {
+	return d.Forward(ctx, send, g, kind, request)
+}
