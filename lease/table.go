@@ -166,6 +166,24 @@ func (t *Table) Grant(b *pebble.Batch, id, ttl int64) (Record, error) {
 		}
 		return Record{}, ErrExists
 	}
+	return t.grantLocked(b, id, ttl, &entry{})
+}
+
+// Resize grants a lease again with a new TTL and keeps its keys. The new incarnation turns expiries and
+// checkpoints that are in flight into no-ops. The lease must not be ending or registered on other shards.
+// Resize fails with ErrNotFound if there is no such lease.
+func (t *Table) Resize(b *pebble.Batch, id, ttl int64) (Record, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e, ok := t.leases[id]
+	if !ok {
+		return Record{}, ErrNotFound
+	}
+	return t.grantLocked(b, id, ttl, e)
+}
+
+// grantLocked stores a new incarnation of a lease in e. t.mu must be held.
+func (t *Table) grantLocked(b *pebble.Batch, id, ttl int64, e *entry) (Record, error) {
 	r := Record{ID: id, TTL: ttl, Incarnation: t.granted + 1}
 	if err := b.Set(t.counterKey(), encodeCounter(r.Incarnation), nil); err != nil {
 		return Record{}, fmt.Errorf("write grant counter: %w", err)
@@ -174,7 +192,7 @@ func (t *Table) Grant(b *pebble.Batch, id, ttl int64) (Record, error) {
 		return Record{}, err
 	}
 	t.granted = r.Incarnation
-	t.leases[id] = &entry{Record: r}
+	e.Record, t.leases[id] = r, e
 	t.countLocked()
 	return r, nil
 }

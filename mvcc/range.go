@@ -31,6 +31,9 @@ func (r *reader) rangeKeys(ctx context.Context, req *pb.RangeRequest) (*pb.Range
 	if req.CountOnly {
 		return resp, nil
 	}
+	if r.childrenOf != nil {
+		f.items = slices.DeleteFunc(f.items, func(it *item) bool { return !it.leasedChild(r.childrenOf) })
+	}
 	if hasFilters(req) {
 		f.items = slices.DeleteFunc(f.items, func(it *item) bool { return filtered(req, it) })
 	}

@@ -31,6 +31,8 @@ type reader struct {
 	top int64
 	// pending is what the running batch has written, nil in a View.
 	pending *pending
+	// childrenOf is the directory given to View.OnlyLeasedChildren, or nil.
+	childrenOf []byte
 	// counters are the store's.
 	counters *counters
 

@@ -85,6 +85,15 @@ func (v *View) Compacted() int64 { return v.compact }
 // Len returns the number of current keys.
 func (v *View) Len() int { return v.cur.Len() }
 
+// HasAny reports whether a current key lies in span.
+func (v *View) HasAny(span keys.Span) (found bool) {
+	v.ascend(span, func(*item) bool {
+		found = true
+		return false
+	})
+	return found
+}
+
 // Size returns the logical size in bytes of the retained versions.
 func (v *View) Size() int64 { return v.st.added - v.s.sweep.removed.Load() }
 

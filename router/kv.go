@@ -15,13 +15,20 @@ import (
 )
 
 // Range answers a range request.
-func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
+func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return r.rangeWith(ctx, req, func(l *view) (*pb.RangeResponse, error) { return l.rangeKeys(ctx, req) })
+}
+
+// rangeWith opens the view that a range request needs, checks permissions and calls read.
+func (r *Router) rangeWith(
+	ctx context.Context, req *pb.RangeRequest, read func(*view) (*pb.RangeResponse, error),
+) (resp *pb.RangeResponse, err error) {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	f := fresh{serializable: req.Serializable, rev: req.Revision}
 	err = r.readAt(ctx, []keys.Span{span}, f, func(a access) error {
 		return a.users.Read(a.id, req.Key, req.RangeEnd)
 	}, func(l *view) error {
-		resp, err = l.rangeKeys(ctx, req)
+		resp, err = read(l)
 		return err
 	})
 	if err != nil {

@@ -73,7 +73,7 @@ func (r *dataRun) attached(c raft.Command, want bool) (result any, rejected, fai
 	if len(rest) == 0 {
 		return nil, nil, errBadVerdicts
 	}
-	if Kind(rest[0]) != KindPut && Kind(rest[0]) != KindTxn {
+	if k := Kind(rest[0]); k != KindPut && k != KindTxn && k != KindLock {
 		return nil, nil, fmt.Errorf("verdicts for a command of kind %d: %w", rest[0], keys.ErrNewer)
 	}
 	r.verdicts = verdicts

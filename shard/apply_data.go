@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -107,6 +108,8 @@ func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 		result, err = applyOwned(r, c, want, new(pb.DeleteRangeRequest), r.w.DeleteRange)
 	case KindTxn:
 		result, err = applyOwned(r, c, want, new(pb.TxnRequest), r.w.Txn)
+	case KindLock:
+		result, err = applyOwned(r, c, want, new(lockcmd.Command), r.lock)
 	case KindCompact:
 		result, err = apply(c, want, new(pb.CompactionRequest), r.compact)
 	case KindLeaseGrant, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseAging, kindLeaseFresh,

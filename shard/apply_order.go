@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -158,6 +159,8 @@ func touches(request any) (reads, writes []keys.Span, known bool) {
 			}
 			return true
 		})
+	case *lockcmd.Command:
+		reads, writes = req.Spans()
 	default:
 		return nil, nil, false
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -64,6 +65,10 @@ func (d *Data) foreignLeases(shape *Shape, request proto.Message) []int64 {
 		add(req.Lease)
 	case *pb.TxnRequest:
 		mvcc.EachPut(req, func(put *pb.PutRequest) { add(put.Lease) })
+	case *lockcmd.Command:
+		for _, id := range req.Attaches() {
+			add(id)
+		}
 	}
 	return ids
 }

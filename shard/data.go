@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -77,6 +78,8 @@ const (
 	KindLeaseRevokeHere Kind = 26
 	// kindPrepareUnnumbered is kindPrepare that takes no number: it carries one that the transaction's is above.
 	kindPrepareUnnumbered Kind = 27
+	// KindLock carries a lockcmd.Command.
+	KindLock Kind = 28
 )
 
 // Data is a replica of a data shard: versioned keys and leases.
@@ -240,7 +243,7 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 	if !shape.HasShape() {
 		return o, raft.ErrNotLeader
 	}
-	if d.standsBehind(ctx, request) {
+	if d.standsBehind(request) {
 		p.Patience = raft.BehindOthers
 	}
 	if shape.Ordered {
@@ -257,6 +260,8 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 			n.use(req.Lease)
 		case *pb.TxnRequest:
 			mvcc.EachPut(req, func(put *pb.PutRequest) { n.use(put.Lease) })
+		case *lockcmd.Command:
+			n.leases = req.Attaches()
 		}
 		if err := d.awaitNeed(ctx, &n); err != nil {
 			return o, err

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -261,7 +262,30 @@ func (k *keeper) runs(c *lease.Clock) bool {
 // Renew gives a lease its full TTL from the moment of the call, proves that this
 // node leads in the term whose clock was renewed, and returns the TTL in seconds, 0 if
 // there is no such lease. While the lease's end is on its way it waits for the outcome.
+//
+// If the lease has a lock-delay lease (keys.DelayLease), that is renewed afterwards. So the delay holds
+// whichever API renews the lock.
 func (d *Data) Renew(ctx context.Context, id int64) (int64, error) {
+	ttl, err := d.renew(ctx, id)
+	if err != nil || ttl == 0 {
+		return 0, err
+	}
+	if delay, ok := d.delayLease(id); ok {
+		if _, err := d.renew(ctx, delay); err != nil {
+			return 0, err
+		}
+	}
+	return ttl, nil
+}
+
+// delayLease returns the lock-delay lease of a lease, if it has one.
+func (d *Data) delayLease(id int64) (int64, bool) {
+	delay, ok := keys.DelayLease(id)
+	return delay, ok && d.leases.Holds(delay)
+}
+
+// renew is Renew for a single lease.
+func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
 	for {
 		n, ok := d.keeper.renew(id)
 		if !ok {

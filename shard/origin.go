@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -78,6 +79,8 @@ func (s *Sent) request() (proto.Message, error) {
 		m = new(pb.DeleteRangeRequest)
 	case KindTxn:
 		m = new(pb.TxnRequest)
+	case KindLock:
+		m = new(lockcmd.Command)
 	case KindCompact:
 		m = new(pb.CompactionRequest)
 	case KindLeaseGrant:

@@ -2,19 +2,24 @@ package shard
 
 import (
 	"bytes"
-	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
 // standsBehind reports whether a request makes a key in a queue in which another is before it, as far
 // as this replica knows: whoever sent it waits for that to go. So its entry may wait for the next, which is
 // at the latest the one that makes it the first. This is how locks are asked for, by package lock and by
 // etcd's Mutex: the key, unless it is there, and a look at who was created first beside it.
-func (d *Data) standsBehind(ctx context.Context, request proto.Message) bool {
+func (d *Data) standsBehind(request proto.Message) bool {
+	if c, ok := request.(*lockcmd.Command); ok {
+		check := c.GetCheck()
+		waits := check != nil && !check.GetRequired() && !check.GetShared() && check.GetCapacity() == 0
+		return waits && c.GetModRevision() == 0 && d.occupied(c.Queue())
+	}
 	txn, ok := request.(*pb.TxnRequest)
 	if !ok || len(txn.Compare) != 1 || len(txn.Success) < 2 {
 		return false
@@ -29,10 +34,12 @@ func (d *Data) standsBehind(ctx context.Context, request proto.Message) bool {
 		!keys.FromRange(first.Key, first.RangeEnd).Contains(put.Key):
 		return false
 	}
+	return d.occupied(keys.FromRange(first.Key, first.RangeEnd))
+}
+
+// occupied reports whether this replica has a key in a span.
+func (d *Data) occupied(s keys.Span) bool {
 	v := d.store.View()
 	defer v.Close()
-	resp, err := v.Range(ctx, &pb.RangeRequest{
-		Key: first.Key, RangeEnd: first.RangeEnd, SortTarget: first.SortTarget, SortOrder: first.SortOrder, Limit: 1, KeysOnly: true,
-	})
-	return err == nil && len(resp.Kvs) > 0
+	return v.HasAny(s)
 }

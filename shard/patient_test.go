@@ -86,11 +86,11 @@ func TestStandsBehind(t *testing.T) {
 			"a look elsewhere":    changed(func(r *pb.TxnRequest) { look(r).Key, look(r).RangeEnd = []byte("m/"), []byte("m0") }),
 			"nobody in the queue": changed(func(r *pb.TxnRequest) { *r = *place("l/2"); look(r).Key = []byte("l/2") }),
 		} {
-			if nd.data.standsBehind(t.Context(), request) {
+			if nd.data.standsBehind(request) {
 				t.Errorf("%s: waits", name)
 			}
 		}
-		if !nd.data.standsBehind(t.Context(), place("l/2")) {
+		if !nd.data.standsBehind(place("l/2")) {
 			t.Error("a second place does not wait")
 		}
 	})

@@ -1,0 +1,41 @@
+package keys
+
+import (
+	"encoding/binary"
+	"math"
+)
+
+// LeaseRange returns the bounds of the lease positions in a span of positions, as LeaseAt takes them. end is
+// exclusive. ok is false if the span contains none.
+func LeaseRange(s Span) (start, end uint64, ok bool) {
+	number := func(position []byte) uint64 {
+		var padded [9]byte
+		copy(padded[:], position)
+		if padded[0] != leaseSection {
+			return math.MaxUint64
+		}
+		return binary.BigEndian.Uint64(padded[1:])
+	}
+	start, end = number(s.Start), number(s.End)
+	if s.Unbounded() {
+		end = math.MaxUint64
+	}
+	return start, end, start < end
+}
+
+// LeaseAt returns the ID of the lease whose position in the lease section is at. It inverts mix.
+func LeaseAt(at uint64) int64 {
+	at ^= at>>31 ^ at>>62
+	at *= 0x319642b2d24d8ec3
+	at ^= at>>27 ^ at>>54
+	at *= 0x96de1b173f119089
+	return int64(at ^ at>>30 ^ at>>60)
+}
+
+// DelayLease returns the ID that is reserved for the lock-delay lease of lease id: the one at the next
+// position, so that one shard owns both. Only leases at even positions have one. The pairing is part of
+// the data format.
+func DelayLease(id int64) (delay int64, ok bool) {
+	at := mix(uint64(id))
+	return LeaseAt(at | 1), at&1 == 0
+}

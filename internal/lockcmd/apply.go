@@ -1,0 +1,126 @@
+package lockcmd
+
+import (
+	"math"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/lock/queue"
+)
+
+// State is a shard's state while it applies a command.
+type State interface {
+	// Get and EachLeasedChild are those of mvcc.Writer.
+	Get(key []byte) *mvccpb.KeyValue
+	EachLeasedChild(dir []byte, after, before int64, fn func(*mvccpb.KeyValue) bool) error
+	// Write runs ops at one revision.
+	Write(ops []*pb.RequestOp) error
+
+	// Lease describes a lease that this shard owns. It returns false if there is none.
+	Lease(id int64) (LeaseInfo, bool)
+	// Attachable returns the error of attaching a key to a lease, or nil.
+	Attachable(id int64) error
+	Grant(l *Lease) error
+	Resize(l *Lease) error
+	Revoke(id int64) error
+}
+
+// LeaseInfo is what a command needs to know about a lease.
+type LeaseInfo struct {
+	TTL int64
+	// Keys is the number of attached keys on this shard. Counting may stop at 2.
+	Keys int
+	// Pinned means that other shards may have keys on the lease, that a cross-shard transaction uses it,
+	// or that it is ending.
+	Pinned bool
+}
+
+// Apply evaluates the command's conditions and, if they hold, makes its changes. The caller sets the
+// result's header. If want is false nobody reads the result, and an optional Check is skipped.
+func (c *Command) Apply(s State, want bool) (*Result, error) {
+	current := s.Get(c.GetKey())
+	if current.GetModRevision() != c.GetModRevision() {
+		return &Result{Status: Stale}, nil
+	}
+	r := &Result{Status: c.checkLeases(s)}
+	if r.Status != Applied {
+		return r, nil
+	}
+	for _, id := range c.Attaches() {
+		if err := s.Attachable(id); err != nil {
+			return nil, err
+		}
+	}
+	if check := c.GetCheck(); check != nil && (want || check.GetRequired()) {
+		var err error
+		if r.Clear, err = check.passes(s, keys.Directory(c.GetKey()), current); err != nil {
+			return nil, err
+		}
+		if !r.Clear && check.GetRequired() {
+			return &Result{Status: Blocked}, nil
+		}
+	}
+	return r, c.change(s)
+}
+
+func (c *Command) checkLeases(s State) Status {
+	for _, l := range c.GetGrants() {
+		if _, taken := s.Lease(l.GetId()); taken {
+			return Stale
+		}
+	}
+	for _, l := range c.GetResizes() {
+		// A shorter TTL would also end the other keys early.
+		if info, ok := s.Lease(l.GetId()); !ok || info.Pinned || l.GetTtl() < info.TTL && info.Keys > 1 {
+			return NotResizable
+		}
+	}
+	return Applied
+}
+
+// passes reports whether no entry ahead of current blocks it. A nil current stands for a new entry.
+func (c *Check) passes(s State, dir []byte, current *mvccpb.KeyValue) (bool, error) {
+	before := int64(math.MaxInt64)
+	if current != nil {
+		before = current.CreateRevision
+	}
+	passes, room := true, c.GetRoom()
+	err := s.EachLeasedChild(dir, c.GetSince(), before, func(kv *mvccpb.KeyValue) bool {
+		if !queue.IsEntry(string(dir), kv) {
+			return true
+		}
+		if passes = c.GetShared() || c.GetCapacity() > 0; passes {
+			e := queue.EntryOf(kv)
+			room -= int64(e.Permits)
+			passes = (e.Mode == queue.Shared) == c.GetShared() && int64(e.Of) == c.GetCapacity() && room >= 0
+		}
+		return passes
+	})
+	return passes, err
+}
+
+func (c *Command) change(s State) error {
+	for _, l := range c.GetGrants() {
+		if err := s.Grant(l); err != nil {
+			return err
+		}
+	}
+	for _, l := range c.GetResizes() {
+		if err := s.Resize(l); err != nil {
+			return err
+		}
+	}
+	if err := s.Write(c.Writes()); err != nil {
+		return err
+	}
+	for _, id := range c.GetRevokes() {
+		if info, ok := s.Lease(id); ok && !info.Pinned && info.Keys == 0 {
+			if err := s.Revoke(id); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

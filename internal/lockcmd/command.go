@@ -1,0 +1,96 @@
+package lockcmd
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+)
+
+// Status is the outcome of a command. Only Applied changes anything.
+type Status int
+
+// The outcomes of a command.
+const (
+	// Applied means that all conditions held.
+	Applied Status = iota + 1
+	// Stale means that the key has another mod revision, or that a lease ID to grant is taken.
+	Stale
+	// Blocked means that a required Check failed.
+	Blocked
+	// NotResizable means that a lease cannot be resized in place and must be replaced.
+	NotResizable
+	// Unsupported means that the command was not proposed: a node runs an older version, or the command's
+	// keys and leases lie on several shards.
+	Unsupported
+)
+
+// Result is the response to a command.
+type Result struct {
+	Header *pb.ResponseHeader
+	Status Status
+	// Clear reports that the command had a Check and that no entry blocked its key.
+	Clear bool
+}
+
+// GetHeader returns the header, as etcd's responses do.
+func (r *Result) GetHeader() *pb.ResponseHeader { return r.Header }
+
+// Queue returns the span of the queue that the command's key belongs to.
+func (c *Command) Queue() keys.Span {
+	dir := keys.Directory(c.GetKey())
+	return keys.Span{Start: dir, End: keys.PrefixEnd(dir)}
+}
+
+// Txn returns the command's condition on its key and its writes as a transaction.
+func (c *Command) Txn() *pb.TxnRequest {
+	return &pb.TxnRequest{
+		Compare: []*pb.Compare{{
+			Target: pb.Compare_MOD, Key: c.GetKey(), TargetUnion: &pb.Compare_ModRevision{ModRevision: c.GetModRevision()},
+		}},
+		Success: c.Writes(),
+	}
+}
+
+// Writes returns the command's ops as operations of a transaction.
+func (c *Command) Writes() []*pb.RequestOp {
+	ops := make([]*pb.RequestOp, len(c.GetOps()))
+	for i, op := range c.GetOps() {
+		ops[i] = &pb.RequestOp{}
+		if op.GetDelete() {
+			ops[i].Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: op.GetKey()}}
+		} else {
+			ops[i].Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: op.GetKey(), Value: op.GetValue(), Lease: op.GetLease()}}
+		}
+	}
+	return ops
+}
+
+// Spans returns the keys that the command reads and writes.
+func (c *Command) Spans() (reads, writes []keys.Span) {
+	for _, op := range c.GetOps() {
+		writes = append(writes, keys.Point(op.GetKey()))
+	}
+	if c.GetCheck() != nil {
+		return []keys.Span{c.Queue()}, writes
+	}
+	return []keys.Span{keys.Point(c.GetKey())}, writes
+}
+
+// Attaches returns the existing leases that the command attaches keys to.
+func (c *Command) Attaches() (ids []int64) {
+	for _, op := range c.GetOps() {
+		if id := op.GetLease(); id != 0 && !c.creates(id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+func (c *Command) creates(id int64) bool {
+	for _, l := range c.GetGrants() {
+		if l.GetId() == id {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,110 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"math"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+var _ lockcmd.Store = (*Router)(nil)
+
+// ApplyLock runs a command of the lock API on the shard of its key.
+func (r *Router) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	d, err := r.lockShard(c)
+	if errors.Is(err, ErrSeveralShards) || !r.system.State().CommandsLocks() {
+		return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	a, err := r.access(ctx)
+	if err != nil {
+		return nil, err
+	}
+	leases := c.Attaches()
+	for _, l := range c.GetResizes() {
+		leases = append(leases, l.GetId())
+	}
+	if err := a.mayLock(c); err != nil {
+		return nil, err
+	}
+	if err := r.mayUse(ctx, a, d, leases...); err != nil {
+		return nil, err
+	}
+	return write[*lockcmd.Result](ctx, r, d, a.command(shard.KindLock, c, leases...))
+}
+
+// mayLock checks the caller's permissions for the keys of a lock command.
+func (a access) mayLock(c *lockcmd.Command) error {
+	if !a.users.Enabled {
+		return nil
+	}
+	if err := a.users.Txn(a.id, c.Txn()); err != nil || c.GetCheck() == nil {
+		return err
+	}
+	queue := c.Queue()
+	return a.users.Read(a.id, queue.Start, queue.End)
+}
+
+// lockShard returns the shard that owns all keys and new leases of a command, or ErrSeveralShards.
+func (r *Router) lockShard(c *lockcmd.Command) (*shard.Data, error) {
+	reads, writes := c.Spans()
+	d, err := r.span(reads[0])
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range writes {
+		if owner, _ := r.span(s); owner != d {
+			return nil, ErrSeveralShards
+		}
+	}
+	for _, l := range c.GetGrants() {
+		if home, _ := r.lease(l.GetId()); home != d {
+			return nil, ErrSeveralShards
+		}
+	}
+	return d, nil
+}
+
+// minLeasePositions is the smallest range that LeaseNear draws from. In a smaller one IDs would repeat, and
+// a late revocation could end the lease of another holder.
+const minLeasePositions = 1 << 48
+
+// LeaseNear returns a random lease ID for a lock, preferably one that the shard of key owns.
+func (r *Router) LeaseNear(key []byte) int64 {
+	if d, err := r.span(keys.Point(key)); err == nil {
+		for _, s := range d.Shape().Owned {
+			if start, end, ok := keys.LeaseRange(s); ok && end-start >= minLeasePositions {
+				return lockcmd.DrawLease(start, end)
+			}
+		}
+	}
+	return lockcmd.DrawLease(0, math.MaxUint64)
+}
+
+// RangeQueue is Range for the leased keys directly under the prefix req.Key. The request has no limit.
+func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return r.rangeWith(ctx, req, func(l *view) (*pb.RangeResponse, error) {
+		for _, v := range l.views {
+			v.OnlyLeasedChildren(req.Key)
+		}
+		return l.rangeKeys(ctx, req)
+	})
+}
+
+// RangeLocal reads the local replica of one shard, however stale it is. It checks no permissions.
+func (r *Router) RangeLocal(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	d, err := r.span(keys.FromRange(req.Key, req.RangeEnd))
+	if err != nil {
+		return nil, err
+	}
+	v := d.Store().View()
+	defer v.Close()
+	return v.Range(ctx, req)
+}

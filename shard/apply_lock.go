@@ -1,0 +1,81 @@
+package shard
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// lock applies a command of the lock API.
+func (r *dataRun) lock(c *lockcmd.Command, o mvcc.Opts) (*lockcmd.Result, error) {
+	for _, l := range c.GetGrants() {
+		if !r.home(l.GetId()) {
+			return nil, errNotOwned
+		}
+	}
+	result, err := c.Apply(&lockState{Writer: r.w, run: r, number: o.Number}, o.Want)
+	if err != nil {
+		return nil, err
+	}
+	result.Header = &pb.ResponseHeader{Revision: max(r.w.Rev(), o.Number)}
+	return result, nil
+}
+
+// lockState is the shard as one lock command sees it.
+type lockState struct {
+	*mvcc.Writer
+
+	run *dataRun
+	// number is the command's revision from the oracle, or 0.
+	number int64
+}
+
+// Write runs ops at the command's revision.
+func (s *lockState) Write(ops []*pb.RequestOp) error {
+	_, err := s.Txn(&pb.TxnRequest{Success: ops}, mvcc.Opts{Number: s.number})
+	return err
+}
+
+// Lease describes a lease that this shard owns.
+func (s *lockState) Lease(id int64) (lockcmd.LeaseInfo, bool) {
+	leases := s.run.d.leases
+	rec, ok := leases.Get(id)
+	if !ok {
+		return lockcmd.LeaseInfo{}, false
+	}
+	info := lockcmd.LeaseInfo{TTL: rec.TTL, Pinned: rec.Ending || len(leases.Registered(id)) > 0 || s.run.leaseHeld(id)}
+	leases.Every(id, func([]byte) bool {
+		info.Keys++
+		return info.Keys < 2
+	})
+	return info, true
+}
+
+// Attachable returns the error that a put with this lease would get.
+func (s *lockState) Attachable(id int64) error {
+	if !(runLeases{s.run}).Exists(id) {
+		return mvcc.ErrLeaseNotFound
+	}
+	return nil
+}
+
+// Grant creates a lease.
+func (s *lockState) Grant(l *lockcmd.Lease) error {
+	_, err := s.run.grant(&pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}, mvcc.Opts{})
+	return err
+}
+
+// Resize restarts a lease with a new TTL. Metrics count that as an end and a grant.
+func (s *lockState) Resize(l *lockcmd.Lease) error {
+	r := s.run
+	rec, err := r.d.leases.Resize(r.batch, l.GetId(), l.GetTtl())
+	if err != nil {
+		return err
+	}
+	r.ended, r.granted = append(r.ended, rec.ID), append(r.granted, rec)
+	return nil
+}
+
+// Revoke ends a lease without keys.
+func (s *lockState) Revoke(id int64) error { return s.run.end(id, 0) }
