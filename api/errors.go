@@ -61,6 +61,11 @@ var (
 	errSeveralShards = unimplemented(severalShards)
 	errPanic         = status.Error(codes.Internal, "latchkey: internal error")
 
+	errTooManyHolds = status.Errorf(codes.ResourceExhausted,
+		"latchkey: the client has too many holds on this lock (at most %d); release some first", lock.MaxHolds)
+	errTooManyWaiters = status.Errorf(codes.ResourceExhausted,
+		"latchkey: too many requests are waiting at this node (at most %d); retry later or at another node", lock.MaxWaiters)
+
 	errLeaseNotFound = rpctypes.ErrGRPCLeaseNotFound
 	errNoSession     = precondition("latchkey: there is no such session")
 )
@@ -124,12 +129,15 @@ var sentinels = []struct{ is, wire error }{
 	{lock.ErrNoLeader, unknown("election: no leader")},
 	{lock.ErrClosed, rpctypes.ErrGRPCStopped},
 	{lock.ErrCompacted, rpctypes.ErrGRPCCompacted},
-	{lock.ErrNotHolder, precondition("latchkey: the client does not have the lock by this token")},
+	{lock.ErrNotHolder, precondition("latchkey: the client does not hold the lock with this fencing_token")},
+	{lock.ErrUnknownRequest, precondition("latchkey: request_id matches none of the client's holds; the lock was not released")},
+	{lock.ErrTooManyHolds, errTooManyHolds},
+	{lock.ErrTooManyWaiters, errTooManyWaiters},
 	{lock.ErrNoSession, errNoSession},
-	{lock.ErrOtherMode, precondition("latchkey: the client has a place for the lock in another mode")},
-	{lock.ErrOtherClient, precondition("latchkey: the session has a place for another client")},
+	{lock.ErrOtherMode, precondition("latchkey: the client already holds or awaits this lock with a different mode, permits or of")},
+	{lock.ErrOtherClient, precondition("latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id")},
 	// Lock and Election have texts of etcd's for it.
-	{lock.ErrLost, precondition("latchkey: the client's place is gone, by force or with its lease")},
+	{lock.ErrLost, precondition("latchkey: the client's queue entry was deleted or its lease ended")},
 
 	{raft.ErrTimeout, rpctypes.ErrGRPCTimeout},
 	{raft.ErrStopped, rpctypes.ErrGRPCStopped},

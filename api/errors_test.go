@@ -84,11 +84,14 @@ func TestToStatus(t *testing.T) {
 		{lock.ErrNoLeader, codes.Unknown, "election: no leader"},
 		{lock.ErrClosed, codes.Unavailable, "etcdserver: server stopped"},
 		{lock.ErrCompacted, codes.OutOfRange, "etcdserver: mvcc: required revision has been compacted"},
-		{lock.ErrNotHolder, codes.FailedPrecondition, "latchkey: the client does not have the lock by this token"},
+		{lock.ErrNotHolder, codes.FailedPrecondition, "latchkey: the client does not hold the lock with this fencing_token"},
+		{lock.ErrUnknownRequest, codes.FailedPrecondition, "latchkey: request_id matches none of the client's holds; the lock was not released"},
+		{lock.ErrTooManyHolds, codes.ResourceExhausted, "latchkey: the client has too many holds on this lock (at most 128); release some first"},
+		{lock.ErrTooManyWaiters, codes.ResourceExhausted, "latchkey: too many requests are waiting at this node (at most 32768); retry later or at another node"},
 		{lock.ErrNoSession, codes.FailedPrecondition, "latchkey: there is no such session"},
-		{lock.ErrOtherMode, codes.FailedPrecondition, "latchkey: the client has a place for the lock in another mode"},
-		{lock.ErrOtherClient, codes.FailedPrecondition, "latchkey: the session has a place for another client"},
-		{lock.ErrLost, codes.FailedPrecondition, "latchkey: the client's place is gone, by force or with its lease"},
+		{lock.ErrOtherMode, codes.FailedPrecondition, "latchkey: the client already holds or awaits this lock with a different mode, permits or of"},
+		{lock.ErrOtherClient, codes.FailedPrecondition, "latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id"},
+		{lock.ErrLost, codes.FailedPrecondition, "latchkey: the client's queue entry was deleted or its lease ended"},
 		{errors.New("disk on fire"), codes.Unknown, "disk on fire"},
 	}
 	for _, s := range sentinels {

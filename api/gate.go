@@ -60,6 +60,9 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 	if err != nil || !users.Enabled {
 		return users, auth.Identity{}, err
 	}
+	if auth.From(ctx) == auth.Server {
+		return users, auth.Server, nil // see lockStore.AsServer
+	}
 	if token, ok := tokenOf(ctx); ok {
 		id, ok := g.tokens.Identify(token, users.Revision)
 		if !ok {

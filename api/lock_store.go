@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -14,6 +15,8 @@ import (
 type lockStore struct {
 	kv    *kvService
 	lease *leaseService
+	// commands is the store below kv.
+	commands lockcmd.Store
 	// watches are this node's.
 	watches Watches
 }

@@ -93,9 +93,11 @@ func (s *locksService) acquire(
 	}
 	var late *lock.NotGrantedError
 	if errors.As(err, &late) {
-		return &latchkeyv1.AcquireResponse{
+		resp := &latchkeyv1.AcquireResponse{
 			LockKey: late.Queue.Name, Position: int32(late.Position), Holders: s.places(late.Queue.Holders()), Revision: late.Queue.Revision,
-		}, nil
+		}
+		resp.DelayedMs, resp.DelayedToken, err = s.delay(ctx, &late.Queue)
+		return resp, err
 	}
 	if err != nil {
 		return nil, err
@@ -108,10 +110,19 @@ func (s *locksService) acquire(
 	return resp, nil
 }
 
+// delay returns the remaining time and the token of a queue's lock delay, or zeros.
+func (s *locksService) delay(ctx context.Context, q *lock.Queue) (ms, token int64, err error) {
+	if q.Delayed == nil {
+		return 0, 0, nil
+	}
+	left, err := s.locks.Remaining(ctx, *q.Delayed)
+	return max(left, time.Second).Milliseconds(), q.Delayed.Token, err
+}
+
 // asked returns what a message asks for.
 func asked(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 	if r.GetLockKey() != "" && len(r.GetKeys()) > 0 {
-		return nil, &lock.FieldError{Field: "keys", Reason: "are in place of lock_key, not beside it"}
+		return nil, &lock.FieldError{Field: "keys", Reason: "cannot be combined with lock_key"}
 	}
 	asked := &lock.Request{
 		Name: r.GetLockKey(), Client: r.GetClientId(), ID: r.GetRequestId(), Session: r.GetSessionId(),
@@ -134,19 +145,19 @@ func millis(ms int64) time.Duration {
 // Renew extends the time of a lock.
 func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*latchkeyv1.RenewResponse, error) {
 	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
-		l, err := s.locks.Renew(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
+		l, err := s.locks.RenewLock(beyondQuota(ctx), r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
 		if err != nil {
 			return nil, err
 		}
-		return &latchkeyv1.RenewResponse{LeaseTimeMs: l.TTL.Milliseconds(), NewExpiresAtEpochMs: int64(l.Expires)}, nil
+		return &latchkeyv1.RenewResponse{LeaseTimeMs: l.TTL.Milliseconds(), NewExpiresAtEpochMs: int64(l.Expires), SessionId: l.ID}, nil
 	})
 }
 
 // Release gives a lock back.
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
 	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
-		err := s.locks.Release(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
-		return &latchkeyv1.ReleaseResponse{}, err
+		holds, err := s.locks.ReleaseHold(beyondQuota(ctx), r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
+		return &latchkeyv1.ReleaseResponse{Holds: int32(holds)}, err
 	})
 }
 
@@ -171,20 +182,17 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 		l := &latchkeyv1.Lock{
 			LockKey: q.Name, Revision: q.Revision, Holders: s.places(q.Holders()), Waiters: s.places(q.Waiters()),
 		}
+		if l.DelayedMs, l.DelayedToken, err = s.delay(ctx, q); err != nil {
+			return nil, err
+		}
 		g, ctx := errgroup.WithContext(ctx)
 		g.SetLimit(remainingAtATime)
-		remaining := func(p lock.Place, ms *int64) {
+		for i, h := range q.Holders() {
 			g.Go(func() error {
-				left, err := s.locks.Remaining(ctx, p)
-				*ms = left.Milliseconds()
+				left, err := s.locks.Remaining(ctx, h.Place)
+				l.Holders[i].RemainingMs = left.Milliseconds()
 				return err
 			})
-		}
-		for i, h := range q.Holders() {
-			remaining(h.Place, &l.Holders[i].RemainingMs)
-		}
-		if q.Delayed != nil {
-			remaining(*q.Delayed, &l.DelayedMs)
 		}
 		return l, g.Wait()
 	})
@@ -196,7 +204,7 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 		// A cursor may be a name, and not every name is text.
 		cursor, err := base64.RawURLEncoding.DecodeString(r.GetCursor())
 		if err != nil {
-			return nil, &lock.FieldError{Field: "cursor", Reason: "is none of a page"}
+			return nil, &lock.FieldError{Field: "cursor", Reason: "must come from a previous page"}
 		}
 		page, err := s.locks.List(ctx, &lock.ListRequest{
 			Prefix: r.GetPrefix(), Limit: cmp.Or(int(r.GetLimit()), defaultListed), Cursor: string(cursor), ByWaiters: r.GetByWaiters(),
@@ -206,9 +214,11 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 		}
 		resp := &latchkeyv1.ListResponse{Cursor: base64.RawURLEncoding.EncodeToString([]byte(page.Cursor)), Revision: page.Revision}
 		for _, l := range page.Locks {
-			resp.Locks = append(resp.Locks, &latchkeyv1.LockSummary{
-				LockKey: utf8Text(l.Name), Holders: s.places(l.Holders), Waiters: int32(l.Waiters),
-			})
+			summary := &latchkeyv1.LockSummary{LockKey: utf8Text(l.Name), Holders: s.places(l.Holders), Waiters: int32(l.Waiters)}
+			if l.Delayed != nil {
+				summary.DelayedToken = l.Delayed.Token
+			}
+			resp.Locks = append(resp.Locks, summary)
 		}
 		return resp, nil
 	})
@@ -236,7 +246,7 @@ func (s *locksService) ForceRelease(
 	ctx context.Context, r *latchkeyv1.ForceReleaseRequest,
 ) (*latchkeyv1.ForceReleaseResponse, error) {
 	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ForceReleaseResponse, error) {
-		err := s.locks.ForceRelease(ctx, r.GetLockKey(), r.GetFencingToken(), r.GetReason())
+		err := s.locks.ForceRelease(beyondQuota(ctx), r.GetLockKey(), r.GetFencingToken(), r.GetReason())
 		return &latchkeyv1.ForceReleaseResponse{}, err
 	})
 }
@@ -279,7 +289,7 @@ func (s *locksService) CloseSession(
 
 func checkSession(id int64) error {
 	if id <= 0 {
-		return &lock.FieldError{Field: "session_id", Reason: "is none"}
+		return &lock.FieldError{Field: "session_id", Reason: "is not a valid session ID"}
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error
 		return http.StatusConflict, notAcquiredJSON{
 			LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
 			Holders: lockjson.PlacesOf(resp.GetHolders()), Revision: resp.GetRevision(),
+			DelayedMS: resp.GetDelayedMs(), DelayedToken: resp.GetDelayedToken(),
 		}, nil
 	}
 	answer := acquiredJSON{Acquired: true, Revision: resp.GetRevision()}
@@ -46,15 +47,15 @@ func (a *locksAPI) renew(ctx context.Context, r *renewJSON) (int, any, error) {
 	}
 	resp, err := a.calls.Renew(ctx, m)
 	return http.StatusOK, renewedJSON{
-		Renewed: true, LeaseTimeMS: resp.GetLeaseTimeMs(), NewExpiresAt: resp.GetNewExpiresAtEpochMs(),
+		Renewed: true, LeaseTimeMS: resp.GetLeaseTimeMs(), NewExpiresAt: resp.GetNewExpiresAtEpochMs(), SessionID: lockjson.SessionName(resp.GetSessionId()),
 	}, err
 }
 
 func (a *locksAPI) release(ctx context.Context, r *releaseJSON) (int, any, error) {
-	_, err := a.calls.Release(ctx, &latchkeyv1.ReleaseRequest{
+	resp, err := a.calls.Release(ctx, &latchkeyv1.ReleaseRequest{
 		LockKey: r.LockKey, ClientId: r.ClientID, FencingToken: r.FencingToken, RequestId: r.RequestID,
 	})
-	return http.StatusOK, releasedJSON{Released: true}, err
+	return http.StatusOK, releasedJSON{Released: true, Holds: resp.GetHolds()}, err
 }
 
 func (a *locksAPI) validate(ctx context.Context, r *validateJSON) (int, any, error) {
@@ -66,7 +67,7 @@ func (a *locksAPI) forceRelease(ctx context.Context, r *forceReleaseJSON) (int, 
 	_, err := a.calls.ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{
 		LockKey: r.LockKey, FencingToken: r.FencingToken, Reason: r.Reason,
 	})
-	return http.StatusOK, releasedJSON{Released: true}, err
+	return http.StatusOK, forceReleasedJSON{Released: true}, err
 }
 
 func (a *locksAPI) openSession(ctx context.Context, r *openSessionJSON) (int, any, error) {
@@ -115,7 +116,7 @@ func (a *locksAPI) list(_ http.ResponseWriter, r *http.Request, _ string) (int, 
 	if query.Has("limit") {
 		limit, err := strconv.ParseInt(query.Get("limit"), 10, 32)
 		if err != nil || limit <= 0 {
-			return 0, nil, &lock.FieldError{Field: "limit", Reason: "is no number above 0, or too large"}
+			return 0, nil, &lock.FieldError{Field: "limit", Reason: "must be an integer from 1 to 1000"}
 		}
 		m.Limit = int32(limit)
 	}

@@ -57,7 +57,7 @@ func watchFrom(r *http.Request) (int64, error) {
 	if last := r.Header.Get(lastEventID); last != "" {
 		rev, err := strconv.ParseInt(last, 10, 63)
 		if err != nil || rev < 0 {
-			return 0, &lock.FieldError{Field: lastEventID, Reason: "is no revision"}
+			return 0, &lock.FieldError{Field: lastEventID, Reason: "must be a revision number"}
 		}
 		return rev + 1, nil
 	}
@@ -67,7 +67,7 @@ func watchFrom(r *http.Request) (int64, error) {
 	}
 	rev, err := strconv.ParseInt(query.Get("from"), 10, 64)
 	if err != nil || rev < 0 {
-		return 0, &lock.FieldError{Field: "from", Reason: "is no revision"}
+		return 0, &lock.FieldError{Field: "from", Reason: "must be a revision number"}
 	}
 	return rev, nil
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -59,7 +58,7 @@ func newLocksAPI(calls latchkeyv1.LocksClient) *locksAPI {
 		posted("locks/renew", renewedJSON{}, a.renew),
 		posted("locks/release", releasedJSON{}, a.release),
 		posted("locks/validate", validatedJSON{}, a.validate),
-		posted("locks/force-release", releasedJSON{}, a.forceRelease),
+		posted("locks/force-release", forceReleasedJSON{}, a.forceRelease),
 		posted("sessions", sessionJSON{}, a.openSession),
 		posted("sessions/renew", sessionJSON{}, a.renewSession),
 		posted("sessions/close", closedJSON{}, a.closeSession),
@@ -75,8 +74,12 @@ func posted[Request any](path string, answer any, call func(context.Context, *Re
 	return endpoint{
 		method: http.MethodPost, path: locksPath + path, request: *new(Request), answer: answer,
 		serve: func(w http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
+			body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLocksBody))
+			if err != nil {
+				return 0, nil, err
+			}
 			request := new(Request)
-			if err := readJSON(http.MaxBytesReader(w, r.Body, maxLocksBody), request); err != nil {
+			if err := decodeRequest(body, request); err != nil {
 				return 0, nil, err
 			}
 			return call(r.Context(), request)
@@ -88,7 +91,7 @@ func posted[Request any](path string, answer any, call func(context.Context, *Re
 func (a *locksAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e, key := a.find(r.URL.EscapedPath())
 	if e == nil {
-		answerJSON(w, http.StatusNotFound, errorJSON{Error: "there is nothing at this path"})
+		answerJSON(w, http.StatusNotFound, errorJSON{Error: "unknown path"})
 		return
 	}
 	if r.Method != e.method {
@@ -138,7 +141,7 @@ func (a *locksAPI) find(escaped string) (e *endpoint, name string) {
 func lockName(key string) (string, error) {
 	name, err := url.PathUnescape(key)
 	if err != nil || !utf8.ValidString(name) {
-		return "", &lock.FieldError{Field: "lock_key", Reason: "is not text in UTF-8"}
+		return "", &lock.FieldError{Field: "lock_key", Reason: "is not valid UTF-8"}
 	}
 	return name, nil
 }
@@ -147,47 +150,19 @@ func lockName(key string) (string, error) {
 func checkQuery(r *http.Request, known []string) error {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return invalid("latchkey: the query can't be read: " + err.Error())
+		return invalid("latchkey: invalid query string: " + err.Error())
 	}
 	for name, all := range values {
 		switch {
 		case !slices.Contains(known, name):
-			return &lock.FieldError{Field: name, Reason: "is not known here"}
+			return &lock.FieldError{Field: name, Reason: "is not a known parameter"}
 		case len(all) > 1:
-			return &lock.FieldError{Field: name, Reason: "is there twice"}
+			return &lock.FieldError{Field: name, Reason: "is given twice"}
 		case !utf8.ValidString(all[0]):
-			return &lock.FieldError{Field: name, Reason: "is not text in UTF-8"}
+			return &lock.FieldError{Field: name, Reason: "is not valid UTF-8"}
 		}
 	}
 	return nil
-}
-
-// readJSON reads a body that is one object of known fields.
-func readJSON(body io.Reader, into any) error {
-	text, err := io.ReadAll(body)
-	if err != nil {
-		return err
-	}
-	if !utf8.Valid(text) {
-		return invalid("latchkey: the body is not text in UTF-8")
-	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields()
-	err = decoder.Decode(into)
-	var wrong *json.UnmarshalTypeError
-	switch {
-	case errors.As(err, &wrong) && wrong.Field != "":
-		return &lock.FieldError{Field: wrong.Field, Reason: "can't be a " + wrong.Value}
-	case err != nil:
-		if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-			return &lock.FieldError{Field: strings.Trim(field, `"`), Reason: "is not known here"}
-		}
-		return invalid("latchkey: the body is no JSON object: " + err.Error())
-	case len(bytes.TrimSpace(text[decoder.InputOffset():])) > 0:
-		return invalid("latchkey: there is more behind the JSON object")
-	default:
-		return nil
-	}
 }
 
 // answerJSON sends an answer.
@@ -227,7 +202,7 @@ func httpCode(err error) int {
 		return http.StatusUnauthorized
 	case errors.Is(err, rpctypes.ErrGRPCCompacted):
 		return http.StatusGone
-	case text(err) == text(errTooManyRequests):
+	case text(err) == text(errTooManyRequests), errors.Is(err, errTooManyHolds), errors.Is(err, errTooManyWaiters):
 		return http.StatusTooManyRequests
 	}
 	switch status.Code(err) {

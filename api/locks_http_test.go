@@ -45,7 +45,7 @@ func TestLockFields(t *testing.T) {
 		{"locks/acquire", `{"lock_key":"l","client_id":"a","lease_time_ms":9223372036854775807}`, "lease_time_ms"},
 		{"locks/acquire", `{"lock_key":"l","client_id":"a","lease_time_ms":1e30}`, "lease_time_ms"},
 		{"locks/acquire", `{"lock_key":"l","client_id":"a","lease_time_ms":1.5}`, "lease_time_ms"},
-		{"locks/acquire", `{"lock_key":"l","client_id":"a","lease_time_ms":"10"}`, "lease_time_ms"},
+		{"locks/acquire", `{"lock_key":"l","client_id":"a","lease_time_ms":"10s"}`, "lease_time_ms"},
 		{"locks/acquire", `{` + ok + `,"block_time_ms":-1}`, "block_time_ms"},
 		{"locks/acquire", `{` + ok + `,"block_time_ms":9223372036854775807}`, "block_time_ms"},
 		{"locks/acquire", `{` + ok + `,"lock_delay_ms":-1}`, "lock_delay_ms"},
@@ -217,7 +217,7 @@ func TestLockEvents(t *testing.T) {
 	}{
 		{"locks/l/watch", "", "event: queued; event: granted; id: 4"},
 		{"locks/free/watch", "", "id: 4"},
-		{"locks/l/watch?from=2", "", "id: 1; event: queued; event: granted; id: 2; event: ended; id: 3; event: queued; event: granted; id: 4"},
+		{"locks/l/watch?from=2", "", "id: 1; event: queued; event: granted; id: 2; event: released; id: 3; event: queued; event: granted; id: 4"},
 		{"locks/l/watch?from=2", "3", "id: 3; event: queued; event: granted; id: 4"},
 	} {
 		var header []string
@@ -294,4 +294,8 @@ func TestLocksEndWithTheServer(t *testing.T) {
 		t.Errorf("a waiting call: %d", status)
 	}
 	soon(t, stopped)
+	resp, err := r.Range(t.Context(), &pb.RangeRequest{Key: []byte("l/"), RangeEnd: []byte("l0")})
+	if err != nil || len(resp.Kvs) != 2 {
+		t.Errorf("the waiter has lost its position: %v, %v", resp, err)
+	}
 }

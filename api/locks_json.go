@@ -35,6 +35,7 @@ type grantJSON struct {
 	LeaseTimeMS      int64  `json:"lease_time_ms"`
 	ExpiresAtEpochMS int64  `json:"expires_at_epoch_ms"`
 	Holds            int32  `json:"holds"`
+	RequestID        string `json:"request_id"`
 }
 
 // acquiredJSON answers an acquire of one lock, whose grant it has, or of several.
@@ -47,12 +48,14 @@ type acquiredJSON struct {
 
 // notAcquiredJSON answers an acquire that has waited in vain.
 type notAcquiredJSON struct {
-	Acquired bool             `json:"acquired"`
-	LockKey  string           `json:"lock_key"`
-	ClientID string           `json:"client_id"`
-	Position int32            `json:"position"`
-	Holders  []lockjson.Place `json:"holders"`
-	Revision int64            `json:"revision"`
+	Acquired     bool             `json:"acquired"`
+	LockKey      string           `json:"lock_key"`
+	ClientID     string           `json:"client_id"`
+	Position     int32            `json:"position"`
+	Holders      []lockjson.Place `json:"holders"`
+	Revision     int64            `json:"revision"`
+	DelayedMS    int64            `json:"delayed_ms,omitempty"`
+	DelayedToken int64            `json:"delayed_token,omitempty"`
 }
 
 type renewJSON struct {
@@ -63,9 +66,10 @@ type renewJSON struct {
 }
 
 type renewedJSON struct {
-	Renewed      bool  `json:"renewed"`
-	LeaseTimeMS  int64 `json:"lease_time_ms"`
-	NewExpiresAt int64 `json:"new_expires_at"`
+	Renewed      bool   `json:"renewed"`
+	LeaseTimeMS  int64  `json:"lease_time_ms"`
+	NewExpiresAt int64  `json:"new_expires_at"`
+	SessionID    string `json:"session_id"`
 }
 
 type releaseJSON struct {
@@ -76,6 +80,11 @@ type releaseJSON struct {
 }
 
 type releasedJSON struct {
+	Released bool  `json:"released"`
+	Holds    int32 `json:"holds"`
+}
+
+type forceReleasedJSON struct {
 	Released bool `json:"released"`
 }
 
@@ -144,6 +153,9 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 		BlockTimeMs: r.BlockTimeMS, Permits: r.Permits, Of: r.Of, LockDelayMs: r.LockDelayMS, Metadata: r.Metadata,
 	}
 	var ok bool
+	if number, ok := latchkeyv1.Mode_value[r.Mode]; ok { // as protojson writes it
+		r.Mode = string(modeNames[latchkeyv1.Mode(number)])
+	}
 	if m.Mode, ok = modes[lock.Mode(r.Mode)]; !ok {
 		return nil, errMode
 	}
@@ -160,7 +172,7 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 func sessionID(name string) (int64, error) {
 	id, err := strconv.ParseInt(name, 16, 64)
 	if err != nil || id <= 0 {
-		return 0, &lock.FieldError{Field: "session_id", Reason: "is none"}
+		return 0, &lock.FieldError{Field: "session_id", Reason: "is not a valid session ID"}
 	}
 	return id, nil
 }
@@ -168,7 +180,7 @@ func sessionID(name string) (int64, error) {
 func grantOf(g *latchkeyv1.Grant) grantJSON {
 	return grantJSON{
 		LockKey: g.GetLockKey(), ClientID: g.GetClientId(), FencingToken: g.GetFencingToken(), SessionID: lockjson.SessionName(g.GetSessionId()),
-		LeaseTimeMS: g.GetLeaseTimeMs(), ExpiresAtEpochMS: g.GetExpiresAtEpochMs(), Holds: g.GetHolds(),
+		LeaseTimeMS: g.GetLeaseTimeMs(), ExpiresAtEpochMS: g.GetExpiresAtEpochMs(), Holds: g.GetHolds(), RequestID: g.GetRequestId(),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
 // requestTimes measure how long the layers below take for a request.
@@ -37,7 +38,7 @@ func timed[Request, Response any](
 
 // measured puts the measurement between the services and the layers below.
 func (t requestTimes) measured(c *Config) {
-	c.Store = measuredStore{c.Store, t}
+	c.Store = measuredStore{c.Store, lockcmd.StoreOf(c.Store), t}
 	c.Leases = measuredLeases{c.Leases, t}
 	c.Users = measuredUsers{c.Users, t}
 	c.Cluster = measuredCluster{c.Cluster, t}
@@ -46,8 +47,22 @@ func (t requestTimes) measured(c *Config) {
 // measuredStore is a Store whose requests are measured.
 type measuredStore struct {
 	Store
+	lockCommands
 
 	times requestTimes
+}
+
+// lockCommands lets a struct embed lockcmd.Store beside Store.
+type lockCommands = lockcmd.Store
+
+// ApplyLock counts as a transaction.
+func (m measuredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	return timed(ctx, m.times, "Txn", c, m.lockCommands.ApplyLock)
+}
+
+// RangeQueue counts as a range request.
+func (m measuredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeQueue)
 }
 
 // Range is the store's.

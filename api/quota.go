@@ -27,10 +27,20 @@ type admission struct {
 	log   *slog.Logger
 }
 
+type beyondQuotaKey struct{}
+
+// beyondQuota returns a context whose writes are admitted in a full store. Releases and renewals can
+// rewrite a queue entry, and refusing them would strand locks or let them expire.
+func beyondQuota(ctx context.Context) context.Context {
+	return context.WithValue(ctx, beyondQuotaKey{}, true)
+}
+
+func isBeyondQuota(ctx context.Context) bool { return ctx.Value(beyondQuotaKey{}) != nil }
+
 // reserve refuses a request that would add cost bytes where there is no room,
 // after it has raised the NOSPACE alarm. A request that costs nothing passes.
 func (a *admission) reserve(ctx context.Context, cost int) error {
-	if cost == 0 || a.quota < 0 || a.size()+int64(cost) < a.quota {
+	if cost == 0 || a.quota < 0 || a.size()+int64(cost) < a.quota || isBeyondQuota(ctx) {
 		return nil
 	}
 	if !a.raised(pb.AlarmType_NOSPACE) {
@@ -56,7 +66,7 @@ func (a *admission) write(ctx context.Context, grows bool) error {
 	if hasAlarm(alarms, pb.AlarmType_CORRUPT) {
 		return errCorrupt
 	}
-	if grows && hasAlarm(alarms, pb.AlarmType_NOSPACE) {
+	if grows && hasAlarm(alarms, pb.AlarmType_NOSPACE) && !isBeyondQuota(ctx) {
 		return errNoSpace
 	}
 	return nil

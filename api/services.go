@@ -11,6 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -64,7 +65,7 @@ func (s *Server) services() *services {
 		},
 		health: s.health,
 	}
-	below := lockStore{kv: kv, lease: leases, watches: c.Watches}
+	below := lockStore{kv: kv, lease: leases, commands: lockcmd.StoreOf(c.Store), watches: c.Watches}
 	s.locks = lock.New(lock.Config{Store: below, Node: below, Peers: c.Peers, Patience: c.ElectionTimeout, Now: time.Now})
 	t := turns{locks: s.locks, streams: s.streams, headers: h}
 	all.lock, all.election = &lockService{turns: t}, &electionService{turns: t}

@@ -32,22 +32,26 @@ func (s *Service) askAhead(ctx context.Context, p Place, answer chan<- ahead) {
 	}
 }
 
-// grantAhead returns the grant of a place whose turn has come by what was asked ahead, nil if
-// that is not there, too old, or not proved.
-func (s *Service) grantAhead(ctx context.Context, t *ticket, h *hold, asked <-chan ahead) (*Grant, error) {
+// grantAhead returns the grant of a ticket whose turn has come, using the renewal that was made ahead. It
+// returns nil if there is none, if it is too old or unconfirmed, or if the entry has changed.
+func (t *ticket) grantAhead(ctx context.Context, asked <-chan ahead) (*Grant, error) {
 	var a ahead
 	select {
 	case a = <-asked:
 	default:
 		return nil, nil
 	}
-	resp, err := a.proved(ctx, h.find())
+	resp, err := a.proved(ctx, t.entry.find())
 	if err != nil || resp == nil || time.Since(a.began) > maxAhead {
 		return nil, err
 	}
-	if !h.is(resp) {
+	if !t.entry.is(resp) {
 		return nil, ErrLost
 	}
-	h.rev = max(h.rev, resp.Header.Revision)
-	return s.grant(t, h, a.began, a.ttl), nil
+	// An entry that was never rewritten lists no other attempt, and has the lease that was renewed.
+	if resp.Kvs[0].ModRevision != t.entry.Token {
+		return nil, nil
+	}
+	t.rev = max(t.rev, resp.Header.Revision)
+	return t.grant(life(a.began, a.ttl)), nil
 }

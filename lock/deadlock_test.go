@@ -330,7 +330,7 @@ func TestUpgradeIsNoDeadlock(t *testing.T) {
 		// A session may be what a former life of the client has left.
 		session, err := n.OpenSession(n.ctx(), time.Minute)
 		check(n.t, err)
-		n.granted(n.with(0, "b", "m", func(r *Request) { r.Session = session.ID }))
+		n.granted(n.with(0, "b", "m", func(r *Request) { r.Session, r.TTL = session.ID, 0 }))
 		other := n.on(2, "c", "m")
 		anew := n.on(1, "b", "m")
 		n.wait(other, anew)

@@ -1,13 +1,8 @@
-// Package lock is how clients take turns: locks and elections, as queues of keys.
+// Package lock implements the lock API and etcd's Lock and Election services.
 //
-// A name's queue is what it is for etcd's clients: the keys under NAME/, each named by a
-// lease and attached to it, in the order in which they were created. The first has the lock.
-// So etcd's own recipes, its Lock and Election calls and the calls of this package stand in
-// one line.
+// A lock is a FIFO queue of leased keys under NAME/, ordered by create revision. That is the layout of
+// etcd's recipes, so all these APIs exclude each other. Unlike in the recipes, the server waits: each node
+// watches a queue once for all its local waiters and wakes only the next holder.
 //
-// What differs from the recipes is who waits: here the node that was asked does. It follows
-// the keys of a queue while somebody waits in it, once for all who do, and wakes exactly the
-// one whose turn it is.
-//
-// DESIGN.md says why a grant is right.
+// docs/design/locks.md describes the protocol and its invariants.
 package lock

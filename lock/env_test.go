@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/placement"
@@ -37,6 +37,7 @@ const hostID = "00000000-0000-4000-8000-000000000001"
 type env struct {
 	*Service
 	router *router.Router
+	shards map[uint64]*shard.Data
 	t      *testing.T
 
 	// proofs, txns, reads and peeks count the calls of the service.
@@ -52,6 +53,14 @@ type env struct {
 	// passing, if set, runs before what was asked ahead is proved, and unproved keeps it from being that.
 	passing  func()
 	unproved bool
+	// applied counts the commands that the shards apply.
+	applied *commandCount
+	// upgrading makes lock commands unsupported, as during a rolling upgrade.
+	upgrading bool
+	// failRenewal, if set, can fail the renewal of a lease.
+	failRenewal func(id int64) error
+	// keysRead counts the keys that reads return.
+	keysRead atomic.Int64
 	// stale, if set, is what this node knows of the queue.
 	stale *pb.RangeResponse
 }
@@ -59,16 +68,17 @@ type env struct {
 // whole is a map of one shard, split one where the queue of "l" is divided.
 var (
 	whole = placement.Map{{Start: []byte{}, Shard: 2}}
-	split = placement.Map{{Start: []byte{}, Shard: 2}, {Start: keys.Position([]byte("l/8")), Shard: 3}}
+	split = placement.FirstMap([][]byte{[]byte("l/4")})
 )
 
 // run runs a test of a service over the shards of a map.
 func run(t *testing.T, m placement.Map, test func(*env)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r, end := startRouter(t, m)
+		applied := &commandCount{}
+		r, shards, end := startRouter(t, m, applied)
 		defer end()
-		e := &env{router: r, t: t}
+		e := &env{router: r, shards: shards, t: t, applied: applied}
 		e.Service = New(e.config())
 		defer pause() // who still waited leaves
 		defer e.Close()
@@ -88,7 +98,7 @@ func runBoth(t *testing.T, test func(*env)) {
 	t.Run("a divided queue", func(t *testing.T) { run(t, split, test) })
 }
 
-func startRouter(t *testing.T, m placement.Map) (_ *router.Router, end func()) {
+func startRouter(t *testing.T, m placement.Map, applied shard.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	check(t, err)
@@ -101,9 +111,12 @@ func startRouter(t *testing.T, m placement.Map) (_ *router.Router, end func()) {
 	})
 	check(t, err)
 	order := &tally{last: 1}
-	shards := make(map[uint64]*shard.Data)
+	shards = make(map[uint64]*shard.Data)
 	for _, p := range m {
-		d, err := shard.Start(host, shard.DataConfig{ShardID: p.Shard, ReplicaID: 1, Members: map[uint64]string{1: hostID}, Oracle: order})
+		if shards[p.Shard] != nil {
+			continue
+		}
+		d, err := shard.Start(host, shard.DataConfig{ShardID: p.Shard, ReplicaID: 1, Members: map[uint64]string{1: hostID}, Oracle: order, Observer: applied})
 		check(t, err)
 		shards[p.Shard] = d
 		caller := raft.Caller[*shard.Data]{Replica: d.Replica(), Here: d}
@@ -112,13 +125,13 @@ func startRouter(t *testing.T, m placement.Map) (_ *router.Router, end func()) {
 		}))
 	}
 	r := router.New(router.Config{
-		System: fixedMap{system.State{Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
-		Shards: shards, Timeout: 7 * time.Second,
+		System: fixedMap{system.State{Cluster: system.ClusterRecord{Version: system.Version}, Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
+		Shards: shards, WideWrites: true, Timeout: 7 * time.Second,
 	})
 	for _, d := range shards {
 		d.Connect(r)
 	}
-	return r, func() {
+	return r, shards, func() {
 		r.Close()
 		host.Close()
 		for _, d := range shards {
@@ -155,7 +168,7 @@ func (*tally) Prove(_ context.Context, claims []raft.Claim) (raft.Since, []bool,
 	return raft.Since{}, make([]bool, len(claims)), nil
 }
 
-func (*tally) Compact(context.Context, int64) (bool, error) { return false, nil }
+func (*tally) Compact(context.Context, int64) (bool, error) { return true, nil }
 
 // env is what the service stands on, with calls counted and held.
 var (
@@ -177,8 +190,48 @@ func (e *env) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse,
 	if e.hidden != nil && e.hidden(r) {
 		return nil, auth.ErrPermissionDenied
 	}
-	return e.router.Range(ctx, r)
+	return e.counted(e.router.Range(ctx, r))
 }
+
+func (e *env) counted(resp *pb.RangeResponse, err error) (*pb.RangeResponse, error) {
+	e.keysRead.Add(int64(len(resp.GetKvs())))
+	return resp, err
+}
+
+func (e *env) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	if e.upgrading {
+		return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
+	}
+	e.txns.Add(1)
+	if e.stuck.Load() {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return e.router.ApplyLock(ctx, c)
+}
+
+func (e *env) LeaseNear(key []byte) int64 { return e.router.LeaseNear(key) }
+
+func (e *env) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	e.reads.Add(1)
+	return e.counted(e.router.RangeQueue(ctx, r))
+}
+
+func (e *env) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if e.stale != nil {
+		return e.stale, nil
+	}
+	return e.router.RangeLocal(ctx, r)
+}
+
+// commandCount is a shard.Observer that counts commands.
+type commandCount struct{ atomic.Int64 }
+
+func (c *commandCount) Applied(string, bool, time.Duration) { c.Add(1) }
+func (*commandCount) LeaseGranted(int64)                    {}
+func (*commandCount) LeasesEnded(int, int)                  {}
+func (*commandCount) LeaseRenewed()                         {}
+func (*commandCount) Swept(time.Duration, time.Duration)    {}
 
 func (e *env) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	e.proofs.Add(1)
@@ -202,6 +255,11 @@ func (e *env) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.Le
 
 func (e *env) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	e.renewals.Add(1)
+	if e.failRenewal != nil {
+		if err := e.failRenewal(id); err != nil {
+			return nil, err
+		}
+	}
 	resp, err := e.router.LeaseRenew(ctx, id)
 	if errors.Is(err, lease.ErrNotFound) {
 		return &pb.LeaseKeepAliveResponse{ID: id}, nil

@@ -1,16 +1,10 @@
 package lock
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-
-	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 // Queue is who has a lock and who waits for it, at one revision.
@@ -22,6 +16,9 @@ type Queue struct {
 	// Delayed is the guard of a holder that was lost, while it keeps the others waiting; nil
 	// else. Its lease tells for how long.
 	Delayed *Place
+
+	// guarded is set if the queue contains a lock-delay key.
+	guarded bool
 }
 
 // Standing is a place and how it stands.
@@ -33,6 +30,9 @@ type Standing struct {
 	// queue.
 	Holds    bool
 	Position int
+
+	// mod is the mod revision of the key, or 0 if it is still to be created.
+	mod int64
 }
 
 // Holders returns those who have the lock.
@@ -46,6 +46,28 @@ func (q *Queue) Holders() []Standing {
 
 // Waiters returns those who wait, in order.
 func (q *Queue) Waiters() []Standing { return q.Places[len(q.Holders()):] }
+
+// byToken returns the entry with a token, or nil.
+func (q *Queue) byToken(token int64) *Standing {
+	for i := range q.Places {
+		if q.Places[i].Token == token {
+			return &q.Places[i]
+		}
+	}
+	return nil
+}
+
+// admits reports whether a new entry would hold the lock at once, and if so how many permits are taken.
+func (q *Queue) admits(e *Entry) (taken int, ok bool) {
+	for i := range q.Places {
+		other := &q.Places[i]
+		if !e.Sharable() || other.Mode != e.Mode || other.Of != e.Of {
+			return 0, false
+		}
+		taken += other.Permits
+	}
+	return taken, !q.guarded && taken+e.Permits <= e.Of
+}
 
 // Get returns who has a lock and who waits for it.
 func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
@@ -84,50 +106,4 @@ func (s *Service) remaining(ctx context.Context, p Place) (left time.Duration, t
 		return 0, false, err
 	}
 	return time.Duration(max(resp.TTL, 0)) * time.Second, resp.TTL >= 0, nil
-}
-
-// read reads a queue, up to the place of a token, or all of it where that is 0.
-func (s *Service) read(ctx context.Context, name string, token int64) (*Queue, error) {
-	prefix := []byte(prefixOf([]byte(name)))
-	resp, err := s.store.Range(ctx, &pb.RangeRequest{
-		Key: prefix, RangeEnd: keys.PrefixEnd(prefix), MaxCreateRevision: token,
-		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
-	})
-	if err != nil {
-		return nil, err
-	}
-	q := standings(resp.Kvs)
-	q.Name, q.Revision = name, resp.Header.Revision
-	return q, nil
-}
-
-// standings returns how the places of a queue stand, in order.
-func standings(kvs []*mvccpb.KeyValue) *Queue {
-	queued := queue.New(slices.SortedStableFunc(slices.Values(kvs), func(a, b *mvccpb.KeyValue) int {
-		return cmp.Compare(a.CreateRevision, b.CreateRevision)
-	}))
-	queued.Advance(func(*queue.Key) {})
-	found := make(map[string]*mvccpb.KeyValue, len(kvs))
-	for _, kv := range kvs {
-		found[string(kv.Key)] = kv
-	}
-	q := &Queue{Places: make([]Standing, 0, len(kvs))}
-	for e := queued.First(); e != nil; e = e.Next() {
-		kv := found[e.Name]
-		if isGuard(kv) {
-			if p := placeOf(kv); e == queued.First() {
-				q.Delayed = &p
-			}
-			continue
-		}
-		q.Places = append(q.Places, Standing{
-			Place: placeOf(kv), Entry: queue.EntryOf(kv), Holds: e.Holds, Position: len(q.Places),
-		})
-	}
-	return q
-}
-
-// placeOf returns the place that a key is.
-func placeOf(kv *mvccpb.KeyValue) Place {
-	return Place{Key: string(kv.Key), Lease: kv.Lease, Token: kv.CreateRevision}
 }

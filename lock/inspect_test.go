@@ -41,9 +41,9 @@ func TestList(t *testing.T) {
 			r    ListRequest
 			want []string
 		}{
-			{ListRequest{}, []string{"a 1+1", "l 1+2", "m 1+1", "m/x 1+0", "z 1+0"}},
-			{ListRequest{ByWaiters: true}, []string{"l 1+2", "a 1+1", "m 1+1", "m/x 1+0", "z 1+0"}},
-			{ListRequest{Prefix: "m"}, []string{"m 1+1", "m/x 1+0"}},
+			{ListRequest{}, []string{"a 1+1", "l 1+2", "m 1+0", "m/x 1+0", "z 1+0"}},
+			{ListRequest{ByWaiters: true}, []string{"l 1+2", "a 1+1", "m 1+0", "m/x 1+0", "z 1+0"}},
+			{ListRequest{Prefix: "m"}, []string{"m 1+0", "m/x 1+0"}},
 		} {
 			page, err := e.List(e.ctx(), &tc.r)
 			check(t, err)

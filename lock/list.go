@@ -1,14 +1,15 @@
 package lock
 
 import (
-	"bytes"
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
@@ -21,6 +22,10 @@ const (
 	MaxListed = 1000
 	// listChunk is how many keys are read at a time.
 	listChunk = 5000
+	// A page ends early after maxPageBytes, half of gRPC's default message limit. A holder counts
+	// holderBytes plus its strings.
+	maxPageBytes = 2 << 20
+	holderBytes  = 64
 )
 
 // ListRequest asks for locks.
@@ -40,6 +45,8 @@ type Listed struct {
 	Name    string
 	Holders []Standing
 	Waiters int
+	// Delayed is set during a lock delay, as in Queue.
+	Delayed *Place
 }
 
 // Page is a part of a list.
@@ -50,129 +57,132 @@ type Page struct {
 	Revision int64
 }
 
-// List lists locks that somebody has. A lock is known by its keys: those of this package, and
-// those that are named by the lease which they hang on. Each page is of one revision, which
-// the next may be beyond.
+// List returns a page of the locks that have a queue entry. Each page is read at one revision. A page by
+// name reads about as many keys as it covers; a page by waiters reads all keys under the prefix.
 func (s *Service) List(ctx context.Context, r *ListRequest) (*Page, error) {
-	after := 0
-	switch limit, err := strconv.Atoi(r.Cursor); {
+	switch {
 	case r.Limit < 0 || r.Limit > MaxListed:
-		return nil, &FieldError{"limit", "is negative or too large"}
+		return nil, &FieldError{"limit", fmt.Sprintf("must be from 1 to %d", MaxListed)}
 	case len(r.Prefix) > MaxName:
-		return nil, &FieldError{"prefix", "is too long"}
-	case r.ByWaiters && r.Cursor != "" && (err != nil || limit < 0):
-		return nil, &FieldError{"cursor", "is none of a page"}
-	case r.ByWaiters:
-		after = limit
+		return nil, tooLong("prefix", MaxName)
 	}
-	kvs, rev, err := s.places(ctx, r.Prefix)
+	l := &listing{s: s, prefix: r.Prefix, limit: cmp.Or(r.Limit, MaxListed), queues: make(map[string][]*mvccpb.KeyValue)}
+	if r.ByWaiters {
+		return l.byWaiters(ctx, r.Cursor)
+	}
+	l.from = r.Cursor
+	return l.byName(ctx)
+}
+
+// listing is one call of List.
+type listing struct {
+	s      *Service
+	prefix string
+	limit  int
+	// from is the lowest name to list.
+	from string
+	// queues has the entries found so far, by lock name. rev is their revision.
+	queues map[string][]*mvccpb.KeyValue
+	rev    int64
+}
+
+func (l *listing) byName(ctx context.Context) (*Page, error) {
+	last, err := l.scan(ctx, l.limit+1)
 	if err != nil {
 		return nil, err
 	}
-	locks := queues(kvs)
-	if r.ByWaiters {
-		byWaiters(locks)
-	} else {
-		after, _ = slices.BinarySearchFunc(locks, r.Cursor, func(l queued, name string) int { return strings.Compare(l.name, name) })
-	}
-	locks = locks[min(after, len(locks)):]
-	page := &Page{Revision: rev}
-	limit := cmp.Or(r.Limit, MaxListed)
-	if len(locks) > limit {
-		page.Cursor = locks[limit].name
-		if r.ByWaiters {
-			page.Cursor = strconv.Itoa(after + limit)
+	// Names and keys differ in order: "a" precedes "a-b" and "a/b", but its keys can follow theirs. The
+	// only names before the last key that can have keys after it are prefixes of that key.
+	for i := range len(last) {
+		name, dir := last[:i], last[:i]+"/"
+		if last[i] > '/' || name == "" || name < l.from || !strings.HasPrefix(dir, l.prefix) {
+			continue
 		}
-		locks = locks[:limit]
+		r := under(dir)
+		r.Revision = l.rev
+		resp, err := l.s.commands.RangeQueue(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		if kvs := entries(dir, resp.Kvs); len(kvs) > 0 {
+			l.queues[name] = kvs
+		}
 	}
-	for _, l := range locks {
-		page.Locks = append(page.Locks, l.listed())
-	}
-	return page, nil
+	names := slices.Sorted(maps.Keys(l.queues))
+	return l.page(names, func(next int) string { return names[next] }), nil
 }
 
-// places reads all keys below a prefix that are places, at one revision.
-func (s *Service) places(ctx context.Context, prefix string) (found []*mvccpb.KeyValue, rev int64, err error) {
-	r := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: keys.PrefixEnd([]byte(prefix)), Limit: listChunk}
-	if prefix == "" {
-		r.Key = []byte{0}
+func (l *listing) byWaiters(ctx context.Context, cursor string) (*Page, error) {
+	skip, err := strconv.Atoi(cmp.Or(cursor, "0"))
+	if err != nil || skip < 0 {
+		return nil, &FieldError{"cursor", "must come from a previous page with the same sort order"}
 	}
+	if _, err := l.scan(ctx, math.MaxInt); err != nil {
+		return nil, err
+	}
+	waiters := make(map[string]int)
+	for name, kvs := range l.queues {
+		if len(kvs) > 1 {
+			waiters[name] = l.listed(name).Waiters
+		}
+	}
+	names := slices.SortedFunc(maps.Keys(l.queues), func(a, b string) int {
+		return cmp.Or(cmp.Compare(waiters[b], waiters[a]), strings.Compare(a, b))
+	})
+	return l.page(names[min(skip, len(names)):], func(next int) string { return strconv.Itoa(skip + next) }), nil
+}
+
+// scan collects entries in key order until it has seen want names. It returns the last key that it has
+// used, or "" if it has reached the end.
+func (l *listing) scan(ctx context.Context, want int) (last string, err error) {
+	r := under(l.prefix)
+	r.Key, r.Limit = []byte(max(l.prefix, l.from, "\x00")), int64(min(want, listChunk))
 	if len(r.RangeEnd) == 0 {
 		r.RangeEnd = []byte{0}
 	}
 	for {
-		resp, err := s.store.Range(ctx, r)
+		resp, err := l.s.store.Range(ctx, r)
 		if err != nil {
-			return nil, 0, err
+			return "", err
 		}
-		if rev == 0 {
-			rev = resp.Header.Revision
-		}
+		l.rev = cmp.Or(l.rev, resp.Header.Revision)
 		for _, kv := range resp.Kvs {
-			if isPlace(kv) {
-				found = append(found, kv)
+			dir := string(keys.Directory(kv.Key))
+			if name := strings.TrimSuffix(dir, "/"); name != "" && name >= l.from && strings.HasPrefix(dir, l.prefix) && queue.IsEntry(dir, kv) {
+				l.queues[name] = append(l.queues[name], kv)
+			}
+			if len(l.queues) == want {
+				return string(kv.Key), nil
 			}
 		}
 		if !resp.More || len(resp.Kvs) == 0 {
-			return found, rev, nil
+			return "", nil
 		}
-		r.Key, r.Revision = keys.Next(resp.Kvs[len(resp.Kvs)-1].Key), rev
+		r.Key, r.Revision, r.Limit = keys.Next(resp.Kvs[len(resp.Kvs)-1].Key), l.rev, min(2*r.Limit, listChunk)
 	}
 }
 
-// isPlace reports whether a key is a place in a queue.
-func isPlace(kv *mvccpb.KeyValue) bool {
-	dir := keys.Directory(kv.Key)
-	if len(dir) < 2 || kv.Lease == 0 {
-		return false
-	}
-	if string(kv.Key[len(dir):]) == strconv.FormatInt(kv.Lease, 16) {
-		return true
-	}
-	says := queue.EntryOf(kv)
-	return len(says.Calls) > 0 || says.Guards
-}
-
-// queued is a lock with the keys of its queue.
-type queued struct {
-	name string
-	kvs  []*mvccpb.KeyValue
-}
-
-// queues returns the locks that places are of, in the order of names. What is in the queue of
-// a name below stands in that of the name, too.
-func queues(kvs []*mvccpb.KeyValue) []queued {
-	names := make(map[string]bool)
-	for _, kv := range kvs {
-		names[string(keys.Directory(kv.Key))] = true
-	}
-	locks := make([]queued, 0, len(names))
-	for dir := range names {
-		from, _ := slices.BinarySearchFunc(kvs, []byte(dir), func(kv *mvccpb.KeyValue, at []byte) int { return bytes.Compare(kv.Key, at) })
-		to := from
-		for to < len(kvs) && bytes.HasPrefix(kvs[to].Key, []byte(dir)) {
-			to++
+// page lists as many of names as fit. cursor returns the cursor for an index into names.
+func (l *listing) page(names []string, cursor func(next int) string) *Page {
+	page, size := &Page{Revision: l.rev}, 0
+	for i, name := range names {
+		if i == l.limit || size > maxPageBytes {
+			page.Cursor = cursor(i)
+			break
 		}
-		locks = append(locks, queued{strings.TrimSuffix(dir, "/"), kvs[from:to]})
+		listed := l.listed(name)
+		page.Locks = append(page.Locks, listed)
+		size += len(name)
+		for j := range listed.Holders {
+			h := &listed.Holders[j]
+			size += holderBytes + len(h.Key) + len(h.Client) + len(h.Metadata)
+		}
 	}
-	slices.SortFunc(locks, func(a, b queued) int { return strings.Compare(a.name, b.name) })
-	return locks
+	return page
 }
 
-// listed reads what the keys say, which for all locks would take long.
-func (l queued) listed() Listed {
-	q := standings(l.kvs)
+func (l *listing) listed(name string) Listed {
+	q := standings(entries(name+"/", l.queues[name]))
 	holders := slices.Clip(q.Holders())
-	return Listed{Name: l.name, Holders: holders, Waiters: len(q.Places) - len(holders)}
-}
-
-// byWaiters sorts locks by how many wait for them, most first. Where there is one key nobody waits.
-func byWaiters(locks []queued) {
-	waiters := make(map[string]int)
-	for _, l := range locks {
-		if len(l.kvs) > 1 {
-			waiters[l.name] = l.listed().Waiters
-		}
-	}
-	slices.SortStableFunc(locks, func(a, b queued) int { return cmp.Compare(waiters[b.name], waiters[a.name]) })
+	return Listed{Name: name, Holders: holders, Waiters: len(q.Places) - len(holders), Delayed: q.Delayed}
 }

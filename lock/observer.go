@@ -39,7 +39,7 @@ type observer struct {
 	tell     func(leader *mvccpb.KeyValue, rev int64) error
 	// idle, unless it is nil, is called when there is nothing to see, and says when to call it
 	// again if there still is not.
-	idle func(context.Context) (next time.Duration, again bool)
+	idle func(context.Context) (next time.Duration, err error)
 }
 
 // reign tells of a leader that was seen at a revision, until its key is gone.
@@ -110,11 +110,13 @@ func (o *observer) follow(ctx context.Context, see func(*mvcc.WatchBatch) (enoug
 func (o *observer) await(ctx context.Context) error {
 	pause := ctx
 	if o.idle != nil {
-		if next, again := o.idle(ctx); again {
-			var cancel context.CancelFunc
-			pause, cancel = context.WithTimeout(ctx, next)
-			defer cancel()
+		next, err := o.idle(ctx)
+		if err != nil {
+			return err
 		}
+		var cancel context.CancelFunc
+		pause, cancel = context.WithTimeout(ctx, next)
+		defer cancel()
 	}
 	select {
 	case <-o.watchers.Ready():

@@ -3,7 +3,6 @@ package lock
 import (
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -65,19 +64,13 @@ func (s *Service) enter(ctx context.Context, prefix string, lease int64, value [
 	if err != nil {
 		return entered{}, err
 	}
-	return s.enterAs(ctx, prefix, prefix+strconv.FormatInt(lease, 16), lease, value)
-}
-
-// enterAs is enter by a key of the queue, together with more if a place is made.
-func (s *Service) enterAs(
-	ctx context.Context, prefix, name string, lease int64, value []byte, more ...*pb.RequestOp,
-) (entered, error) {
+	name := prefix + strconv.FormatInt(lease, 16)
 	p := Place{Key: name, Lease: lease}
 	key := []byte(name)
 	first := s.first(prefix)
 	resp, err := s.store.Txn(ctx, &pb.TxnRequest{
 		Compare: created(key, 0),
-		Success: slices.Concat([]*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})}, first, more),
+		Success: append([]*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})}, first...),
 		Failure: append([]*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: key})}, first...),
 	})
 	if err != nil {
@@ -169,7 +162,8 @@ func (s *Service) stay(ctx context.Context, prefix string, e *entered) (*pb.Resp
 		return e.header, nil
 	}
 	header, err := s.await(ctx, prefix, e.Place)
-	if err != nil && !errors.Is(err, ErrLost) {
+	// An entry of the lock API stays: that API may have granted it.
+	if err != nil && !errors.Is(err, ErrLost) && (e.found == nil || !written(e.found)) {
 		s.quit(ctx, e.Place)
 	}
 	return header, err
@@ -177,23 +171,11 @@ func (s *Service) stay(ctx context.Context, prefix string, e *entered) (*pb.Resp
 
 // quit gives a place up for a caller that has failed, and may be gone.
 func (s *Service) quit(ctx context.Context, p Place) {
-	s.depart(ctx, func(ctx context.Context) {
-		// Where that fails too the place ends with its lease.
-		_, _ = s.remove(ctx, []byte(p.Key), p.Token)
+	// If this fails too, the entry ends with its lease.
+	_ = s.depart(ctx, func(ctx context.Context) error {
+		_, err := s.remove(ctx, []byte(p.Key), p.Token)
+		return err
 	})
-}
-
-// depart calls fn, by which a caller leaves, once there is room for one more who does: within
-// maxDeparture or not at all.
-func (s *Service) depart(ctx context.Context, fn func(context.Context)) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxDeparture)
-	defer cancel()
-	select {
-	case s.leaving <- struct{}{}:
-		defer func() { <-s.leaving }()
-		fn(ctx)
-	case <-ctx.Done():
-	}
 }
 
 // remove deletes a place, and nothing that was put in its stead since.
@@ -206,13 +188,6 @@ func (s *Service) remove(ctx context.Context, key []byte, token int64) (*pb.Resp
 		return nil, err
 	}
 	return resp.Header, nil
-}
-
-// unchanged compares a key with what was found.
-func unchanged(found *mvccpb.KeyValue) []*pb.Compare {
-	return []*pb.Compare{{
-		Target: pb.Compare_MOD, Key: found.Key, TargetUnion: &pb.Compare_ModRevision{ModRevision: found.ModRevision},
-	}}
 }
 
 // created compares a key's create revision.

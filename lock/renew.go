@@ -1,102 +1,122 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-
-	"github.com/latchkey-db/latchkey/lock/queue"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
-// Renew renews the lease of a lock that the client has by a token. ttl is what the lease is
-// to have from now on; 0 leaves that as it is. A session keeps its own. ErrNotHolder says that
-// the client does not have the lock any more.
+// Renew is RenewLock without the lease's ID.
 func (s *Service) Renew(ctx context.Context, name, client string, token int64, ttl time.Duration) (*Life, error) {
-	if err := checkToken(name, client, token); err != nil {
+	lease, err := s.RenewLock(ctx, name, client, token, ttl)
+	if err != nil {
 		return nil, err
 	}
-	if ttl < 0 || ttl > MaxTTL {
-		return nil, &FieldError{"extend_time_ms", "is negative or too long"}
+	return &lease.Life, nil
+}
+
+// RenewLock renews the lease of a lock that the client holds, and returns that lease. ttl is the new TTL;
+// 0 keeps the current one. A session keeps its TTL, which ttl must not exceed. ErrNotHolder means that
+// the client does not hold the lock with this token.
+func (s *Service) RenewLock(ctx context.Context, name, client string, token int64, ttl time.Duration) (*Session, error) {
+	if err := cmp.Or(checkToken(name, client, token), checkDuration("extend_time_ms", ttl, MaxTTL)); err != nil {
+		return nil, err
 	}
 	for {
-		kv, err := s.find(ctx, name, token)
-		if errors.Is(err, errAbsent) {
-			err = ErrNotHolder
-		}
+		q, err := s.read(ctx, name, token)
 		if err != nil {
 			return nil, err
 		}
-		e := queue.EntryOf(kv)
-		if e.Client != client {
+		e := q.byToken(token)
+		if e == nil || e.Client != client || !e.Holds {
 			return nil, ErrNotHolder
 		}
-		var l *Life
-		if want := seconds(ttl); want > 0 && e.Own && want != e.TTL {
-			l, err = s.renewFor(ctx, kv, &e, want)
-		} else {
-			l, err = s.renewPlace(ctx, kv, e.Guard)
+		if ttl == 0 || !e.Own || s.leaseTTL(ttl) == e.TTL {
+			return s.renewHolder(ctx, e, ttl)
 		}
-		if err != nil || l != nil {
-			return l, err
+		began := s.now()
+		e.TTL = s.leaseTTL(ttl)
+		result, err := s.resize(ctx, e)
+		if err != nil {
+			return nil, err
+		}
+		if result.Status == lockcmd.Applied {
+			return &Session{life(began, e.TTL), e.Lease}, nil
 		}
 	}
 }
 
-// renewPlace renews the lease of a place, and then proves that its key still hangs on it. It
-// returns nothing if that has changed.
-func (s *Service) renewPlace(ctx context.Context, found *mvccpb.KeyValue, guard *queue.Guard) (*Life, error) {
-	began := s.now()
-	ttl, err := s.renewLease(ctx, found.Lease)
-	if errors.Is(err, ErrLost) {
-		return nil, ErrNotHolder
-	}
-	if err != nil {
-		return nil, err
-	}
-	s.renewGuard(ctx, guard)
-	now, err := s.look(ctx, string(found.Key))
+// renewHolder renews a holder's lease without changing its TTL.
+func (s *Service) renewHolder(ctx context.Context, e *Standing, ttl time.Duration) (*Session, error) {
+	l, e, _, err := s.renewEntry(ctx, e)
 	switch {
-	case errors.Is(err, errAbsent):
+	case errors.Is(err, ErrLost):
 		return nil, ErrNotHolder
 	case err != nil:
 		return nil, err
-	case now.CreateRevision != found.CreateRevision:
-		return nil, ErrNotHolder
-	case now.Lease != found.Lease:
-		return nil, nil
+	case !e.Own && ttl > l.TTL:
+		return nil, beyondSession("extend_time_ms", l.TTL)
 	default:
-		l := life(began, ttl)
-		return &l, nil
+		return &Session{l, e.Lease}, nil
 	}
 }
 
-// renewFor gives a place a new lease of another time to live. It returns nothing if the place
-// has changed meanwhile.
-func (s *Service) renewFor(ctx context.Context, found *mvccpb.KeyValue, e *Entry, ttl int64) (*Life, error) {
-	began := s.now()
-	granted, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: ttl})
-	if err != nil {
-		return nil, err
-	}
-	e.TTL = ttl
-	old, guard, err := s.renewGuardFor(ctx, e)
-	if err != nil {
-		s.revoke(ctx, granted.ID)
-		return nil, err
-	}
-	resp, err := s.rewrite(ctx, found, e, granted.ID, guard...)
-	if err != nil || !resp.Succeeded {
-		if err == nil {
-			s.revoke(ctx, granted.ID)
-			s.revokeGuard(ctx, e.Guard)
+// renewEntry renews an entry's leases, and concurrently verifies that the entry still exists and uses
+// them. It returns the entry as it is now and the revision of that read, or ErrLost.
+func (s *Service) renewEntry(ctx context.Context, e *Standing) (l Life, now *Standing, rev int64, err error) {
+	for lost := false; ; e = now {
+		var renewing sync.WaitGroup
+		var failed error
+		renewing.Go(func() { l, failed = s.renewLeases(ctx, e) })
+		now, rev, err = s.load(ctx, e.Key)
+		renewing.Wait()
+		switch {
+		case err != nil:
+			return l, nil, 0, err
+		case now == nil || now.Token != e.Token:
+			return l, nil, 0, ErrLost
+		case now.Lease != e.Lease || now.TTL != e.TTL:
+			lost = false
+		case errors.Is(failed, ErrLost) && !lost:
+			lost = true // the lease may have been replaced just after the read
+		default:
+			return l, now, rev, failed
 		}
-		return nil, err
 	}
-	s.revoke(ctx, found.Lease)
-	s.revokeGuard(ctx, old)
-	l := life(began, granted.TTL)
-	return &l, nil
 }
+
+// renewLeases renews an entry's lease and then its lock-delay lease, so that the latter ends later.
+func (s *Service) renewLeases(ctx context.Context, e *Standing) (Life, error) {
+	began := s.now()
+	ttl, err := s.renewLease(ctx, e.Lease)
+	if err != nil {
+		return Life{}, err
+	}
+	if e.Guard != nil {
+		// The shard renews both together, but not if it or the entry is of an older version.
+		if _, err := s.renewLease(ctx, e.Guard.Lease); err != nil && !errors.Is(err, ErrLost) {
+			return Life{}, err
+		}
+	}
+	return life(began, ttl), nil
+}
+
+// renewLease renews a lease and returns its TTL in seconds, or ErrLost.
+func (s *Service) renewLease(ctx context.Context, id int64) (ttl int64, err error) {
+	resp, err := s.store.LeaseRenew(ctx, id)
+	switch {
+	case err != nil:
+		return 0, err
+	case resp.TTL <= 0:
+		return 0, ErrLost
+	default:
+		return resp.TTL, nil
+	}
+}
+
+// leaseTTL returns the TTL in seconds of a lease that lasts at least d.
+func (s *Service) leaseTTL(d time.Duration) int64 { return max(seconds(d), s.host.MinTTL()) }

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/semaphore"
 
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -15,7 +17,7 @@ import (
 var (
 	// ErrLost is returned to a caller whose own key has gone while it waited, mostly because
 	// its lease has ended.
-	ErrLost = errors.New("lock: the caller's key is gone")
+	ErrLost = errors.New("lock: the queue entry was deleted or its lease ended")
 	// ErrNotLeader is returned to a candidate for what only the leader may do.
 	ErrNotLeader = errors.New("lock: the candidate is not the leader")
 	// ErrNoLeader is returned where nobody has campaigned.
@@ -77,6 +79,9 @@ type Service struct {
 	store Store
 	node  Node
 	peers Peers
+	// commands and host are the optional extensions of store, or their defaults.
+	commands lockcmd.Store
+	host     lockcmd.Host
 	// patience is how long a search for deadlocks waits for another node.
 	patience time.Duration
 	// now tells the time, which is passed on and decides nothing.
@@ -84,8 +89,8 @@ type Service struct {
 
 	// leaving has room for those who give up a place at a time.
 	leaving chan struct{}
-
-	granted granted
+	// waiting enforces MaxWaiters.
+	waiting *semaphore.Weighted
 
 	// ctx ends with the service, by stop.
 	ctx  context.Context //nolint:containedctx // the lifetime of what follows queues, which belongs to no call
@@ -95,9 +100,9 @@ type Service struct {
 	tracking sync.WaitGroup
 
 	mu sync.Mutex
-	// tracked are the queues that somebody waits in, by prefix; protected by mu, with what
+	// tracked are the queues that somebody waits in; protected by mu, with what
 	// follows.
-	tracked map[string]*tracker
+	tracked map[queueID]*tracker
 	// clients are the waiters of clients with a name. While there are any, looking says that
 	// somebody looks out for deadlocks among them.
 	clients map[string][]*waiter
@@ -131,9 +136,14 @@ type Config struct {
 // New returns a service over a node's keyspace.
 func New(c Config) *Service {
 	ctx, stop := context.WithCancelCause(context.Background())
+	host, ok := c.Store.(lockcmd.Host)
+	if !ok {
+		host = routerHost{}
+	}
 	return &Service{
+		commands: lockcmd.StoreOf(c.Store), host: host, waiting: semaphore.NewWeighted(MaxWaiters),
 		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now, leaving: make(chan struct{}, maxLeaving),
-		ctx: ctx, stop: stop, tracked: make(map[string]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
+		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}
 }
 

@@ -21,7 +21,7 @@ var ErrNoSession = errors.New("lock: there is no such session")
 // OpenSession grants a session.
 func (s *Service) OpenSession(ctx context.Context, ttl time.Duration) (*Session, error) {
 	if ttl <= 0 || ttl > MaxTTL {
-		return nil, &FieldError{"ttl_ms", "must be above 0 and not too long"}
+		return nil, &FieldError{"ttl_ms", "must be above 0 and at most ten years"}
 	}
 	began := s.now()
 	resp, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds(ttl)})
@@ -48,4 +48,19 @@ func (s *Service) RenewSession(ctx context.Context, id int64) (*Session, error) 
 func (s *Service) CloseSession(ctx context.Context, id int64) error {
 	_, err := s.store.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
 	return err
+}
+
+// checkSession verifies that a session exists and that its TTL is at least ttl.
+func (s *Service) checkSession(ctx context.Context, id int64, ttl time.Duration) error {
+	resp, err := s.store.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
+	switch {
+	case err != nil:
+		return err
+	case resp.TTL < 0:
+		return ErrNoSession
+	case seconds(ttl) > resp.GrantedTTL:
+		return beyondSession("lease_time_ms", time.Duration(resp.GrantedTTL)*time.Second)
+	default:
+		return nil
+	}
 }

@@ -14,11 +14,20 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
+// queueID identifies a queue.
+type queueID struct {
+	prefix string
+	// allKeys selects etcd's view, in which every key under the prefix is queued. The lock API counts only
+	// entries (queue.IsEntry).
+	allKeys bool
+}
+
 // tracker follows the keys of one queue on this node, for all who wait in it here. It
 // begins with the first of them and ends with the last.
 type tracker struct {
-	s      *Service
-	prefix string
+	queueID
+
+	s *Service
 	// stop ends it. The service's mu is held.
 	stop context.CancelFunc
 	// waiting is the number of waiters, named that of those whose clients have a name; seen says that
@@ -98,12 +107,13 @@ func (s *Service) join(prefix string, w *waiter) (leave func(), err error) {
 	if err := context.Cause(s.ctx); err != nil {
 		return nil, err
 	}
-	tr := s.tracked[prefix]
+	id := queueID{prefix, w.alone}
+	tr := s.tracked[id]
 	if tr == nil {
 		var ctx context.Context
-		tr = &tracker{s: s, prefix: prefix, waiters: make(map[string][]*waiter)}
+		tr = &tracker{s: s, queueID: id, waiters: make(map[string][]*waiter)}
 		ctx, tr.stop = context.WithCancel(s.ctx)
-		s.tracked[prefix] = tr
+		s.tracked[id] = tr
 		s.tracking.Go(func() { tr.run(ctx) })
 	}
 	tr.waiting++
@@ -126,8 +136,8 @@ func (s *Service) leave(tr *tracker, w *waiter) {
 // drop ends a tracker. mu must be held.
 func (s *Service) drop(tr *tracker) {
 	tr.stop()
-	if s.tracked[tr.prefix] == tr {
-		delete(s.tracked, tr.prefix)
+	if s.tracked[tr.queueID] == tr {
+		delete(s.tracked, tr.queueID)
 	}
 }
 
@@ -219,6 +229,9 @@ func (tr *tracker) trackFrom(ctx context.Context, w Watchers) error {
 	if err != nil {
 		return err
 	}
+	if !tr.allKeys {
+		resp.Kvs = entries(tr.prefix, resp.Kvs)
+	}
 	tr.load(resp)
 	o := observer{watchers: w}
 	err = o.follow(ctx, func(b *mvcc.WatchBatch) (bool, error) {
@@ -254,6 +267,9 @@ func (tr *tracker) apply(events []*mvccpb.Event) {
 	for _, ev := range events {
 		if ev.Kv.ModRevision <= tr.rev {
 			continue // the queue was read with it
+		}
+		if !tr.allKeys {
+			ev = asEntryEvent(tr.prefix, ev)
 		}
 		if ev.Type == mvccpb.Event_DELETE {
 			tr.queue.Delete(string(ev.Kv.Key), ev.Kv.ModRevision)
@@ -302,7 +318,9 @@ func (tr *tracker) position() {
 				w.move(Position{before, tr.rev})
 			}
 		}
-		before++
+		if !e.Guards {
+			before++
+		}
 	}
 }
 

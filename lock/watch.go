@@ -3,12 +3,11 @@ package lock
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -41,13 +40,14 @@ type Event struct {
 }
 
 // ErrCompacted is returned for a watch from a revision of which not all is known any more.
-var ErrCompacted = errors.New("lock: what happened since is compacted")
+var ErrCompacted = errors.New("lock: the requested revision has been compacted")
 
 // Watch hands what happens in a lock's queue from a revision on to tell, all of one revision
 // together and in order, so that another watch may go on from the revision after that. With from
 // 0 it begins with what is there now: each place as queued, and as granted if it has the lock, at
 // the revision of the watch. Otherwise it begins with nothing, at the revision before from. It
-// returns when ctx ends, or with the error of tell.
+// returns when ctx ends, or with the error of tell. An idle watch reports its revision, without events,
+// every five seconds.
 func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(rev int64, events []Event) error) error {
 	switch err := checkNames(name, ""); {
 	case err != nil:
@@ -55,29 +55,33 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 	case from < 0:
 		return &FieldError{"from", "is negative"}
 	}
-	prefix := []byte(prefixOf([]byte(name)))
-	span := &pb.RangeRequest{
-		Key: prefix, RangeEnd: keys.PrefixEnd(prefix), SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
-	}
+	prefix := prefixOf([]byte(name))
+	span := under(prefix)
 	if from > 0 {
 		span.Revision = max(from-1, 1)
 	}
-	resp, err := s.store.Range(ctx, span)
+	resp, err := s.commands.RangeQueue(ctx, span)
 	if err != nil {
 		return err
 	}
-	v := &viewer{s: s, queue: queue.New(nil), places: make(map[string]Event), ends: make(map[string]time.Time), known: resp.Header.Revision}
-	there, start := v.see(ctx, putEvents(resp.Kvs), resp.Header.Revision), resp.Header.Revision+1
+	v := &viewer{
+		s: s, prefix: prefix, queue: queue.New(nil), places: make(map[string]Event), ends: make(map[string]time.Time), known: resp.Header.Revision,
+	}
+	there, start := v.see(ctx, putEvents(entries(prefix, resp.Kvs)), resp.Header.Revision), resp.Header.Revision+1
 	if from > 0 {
 		there, start = nil, from
 	}
-	if err := tell(start-1, there); err != nil {
+	p := &progress{watchers: s.node.Watchers(), tell: tell}
+	defer p.watchers.Close()
+	if err := p.send(start-1, there); err != nil {
 		return err
 	}
-	o := observer{watchers: s.node.Watchers(), idle: v.learn}
-	defer o.watchers.Close()
+	o := observer{watchers: p.watchers, idle: func(ctx context.Context) (time.Duration, error) {
+		next, err := p.report()
+		return min(next, v.learn(ctx)), err
+	}}
 	err = o.watch(ctx, mvcc.WatchOptions{Key: span.Key, End: span.RangeEnd, Start: start}, func(b *mvcc.WatchBatch) (bool, error) {
-		return false, v.seeAll(ctx, b.Events, tell)
+		return false, v.seeAll(ctx, b.Events, p.send)
 	})
 	if err == nil {
 		return ErrCompacted
@@ -87,8 +91,9 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 
 // viewer makes events of a queue out of those of its keys.
 type viewer struct {
-	s     *Service
-	queue *queue.Queue
+	s      *Service
+	prefix string
+	queue  *queue.Queue
 	// places are those that are there, by key.
 	places map[string]Event
 	// known is the revision at which the watch began: what comes later is seen when it happens.
@@ -101,10 +106,10 @@ type viewer struct {
 // and how long it waits until it asks again.
 const lookAhead = time.Second
 
-// learn asks for the leases of holders that may end soon, and returns when to do so again; never
-// if there are no holders. So who is gone before that was not gone with the lease.
-func (v *viewer) learn(ctx context.Context) (next time.Duration, again bool) {
-	now := v.s.now()
+// learn asks for the leases of holders that may end soon, and returns when to do so again.
+// So who is gone before that was not gone with the lease.
+func (v *viewer) learn(ctx context.Context) time.Duration {
+	now, next := v.s.now(), progressInterval
 	for e := v.queue.First(); e != nil && e.Holds; e = e.Next() {
 		if v.places[e.Name].Guards {
 			continue
@@ -118,11 +123,9 @@ func (v *viewer) learn(ctx context.Context) (next time.Duration, again bool) {
 				v.ends[e.Name] = end
 			}
 		}
-		if due := max(end.Sub(now)-lookAhead, lookAhead); !again || due < next {
-			next, again = due, true
-		}
+		next = min(next, max(end.Sub(now)-lookAhead, lookAhead))
 	}
-	return next, again
+	return next
 }
 
 // putEvents returns keys that are there as events.
@@ -155,7 +158,12 @@ func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, tell func(i
 func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (told []Event) {
 	for _, ev := range events {
 		key := string(ev.Kv.Key)
-		if ev.Type == mvccpb.Event_DELETE {
+		if of, ok := strings.CutSuffix(key, reasonSuffix); ok && ev.Type == mvccpb.Event_PUT && v.queue.Get(of) != nil {
+			p := v.places[of]
+			p.Reason = queue.EntryOf(ev.Kv).Reason
+			v.places[of] = p
+		}
+		if asEntryEvent(v.prefix, ev).Type == mvccpb.Event_DELETE {
 			if e := v.queue.Get(key); e != nil && !v.places[key].Guards {
 				told = append(told, v.gone(ctx, e, rev))
 			}
@@ -168,7 +176,7 @@ func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (to
 		if v.queue.Get(key) == nil && !p.Guards {
 			told = append(told, p)
 		}
-		if v.places[key].Lease != p.Lease {
+		if was := v.places[key]; was.Lease != p.Lease || was.TTL != p.TTL {
 			delete(v.ends, key)
 		}
 		v.places[key] = p
@@ -194,6 +202,8 @@ func (v *viewer) gone(ctx context.Context, e *queue.Key, rev int64) Event {
 		p.Kind = Left
 	case p.Reason != "", learned && v.s.now().Before(end):
 		p.Kind = Released
+	case rev > v.known && p.Own && v.s.Age(p.Asked) < time.Duration(p.TTL)*time.Second/2:
+		p.Kind = Released // its lease was too young to expire
 	default:
 		p.Kind = Ended
 		left, err := v.s.Remaining(ctx, p.Place)

@@ -3,8 +3,8 @@ info:
   title: Latchkey's lock API
   version: v1
   description: >-
-    Locks with fencing tokens, on the client port. docs/lock-api.md explains each call. Users send the
-    token of a log-in in the header Authorization.
+    Locks with fencing tokens, on the client port. docs/lock-api.md explains each call. If authentication is
+    enabled, send an auth token in the Authorization header.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -23,12 +23,12 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/Acquire'}}}
       responses:
         '200':
-          description: The client has what it asked for.
+          description: All requested locks were acquired.
           content: {application/json: {schema: {$ref: '#/components/schemas/Acquired'}}}
         '409':
           description: >-
-            It was not granted in time; or it would never be, because clients wait for each other: then the
-            answer is an Error with a deadlock.
+            The lock was not acquired within block_time_ms (NotAcquired), or the request was part of a
+            deadlock (Error).
           content: {application/json: {schema: {oneOf: [{$ref: '#/components/schemas/NotAcquired'}, {$ref: '#/components/schemas/Error'}]}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/locks/renew:
@@ -46,47 +46,47 @@ paths:
   /api/v1/locks/release:
     post:
       operationId: release
-      summary: Release a lock. Repeated it does nothing.
+      summary: Release one hold. Idempotent if request_id is set or the lock has a single hold.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/Release'}}}
       responses:
         '200':
-          description: The client does not have the lock by this acquire.
+          description: The hold was released or had already ended.
           content: {application/json: {schema: {$ref: '#/components/schemas/Released'}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/locks/validate:
     post:
       operationId: validate
-      summary: Tell whether a token is that of a holder.
+      summary: Check whether a token belongs to a current holder.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/Validate'}}}
       responses:
         '200':
-          description: Whether it is, and who holds the lock.
+          description: The result and the current holders.
           content: {application/json: {schema: {$ref: '#/components/schemas/Validated'}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/locks/force-release:
     post:
       operationId: forceRelease
-      summary: Take a lock from its holder, or a place in the queue from who waits.
+      summary: Remove a holder or a waiter, or lift a lock delay.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/ForceRelease'}}}
       responses:
         '200':
-          description: The place is gone.
-          content: {application/json: {schema: {$ref: '#/components/schemas/Released'}}}
+          description: The entry or the delay was removed.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ForceReleased'}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/locks:
     get:
       operationId: list
-      summary: List locks that somebody has, in pages.
+      summary: List a page of the locks that are in use.
       parameters:
-        - {name: prefix, in: query, schema: {type: string}, description: What the names begin with.}
+        - {name: prefix, in: query, schema: {type: string}, description: A prefix of the lock names.}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
-        - {name: cursor, in: query, schema: {type: string}, description: That of the page before.}
+        - {name: cursor, in: query, schema: {type: string}, description: The cursor from the previous page.}
         - {name: sort, in: query, schema: {type: string, enum: [waiters]}, description: 'Most waiters first, instead of by name.'}
       responses:
         '200':
@@ -98,7 +98,7 @@ paths:
       - {$ref: '#/components/parameters/lock_key'}
     get:
       operationId: get
-      summary: Tell who has a lock and who waits for it.
+      summary: Get a lock's holders and waiters.
       responses:
         '200':
           description: The lock, which may be free.
@@ -109,13 +109,13 @@ paths:
       - {$ref: '#/components/parameters/lock_key'}
     get:
       operationId: watch
-      summary: Tell what happens to a lock, as server-sent events.
+      summary: Stream a lock's events as server-sent events.
       parameters:
-        - {name: from, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The first revision; without one what is there and what comes.}
-        - {name: Last-Event-ID, in: header, schema: {type: integer, format: int64}, description: 'The last id that was read; it goes before from.'}
+        - {name: from, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The first revision to report. By default the stream starts with the current queue.}
+        - {name: Last-Event-ID, in: header, schema: {type: integer, format: int64}, description: 'The last id received. It takes precedence over from.'}
       responses:
         '200':
-          description: Events whose data is an Event. An id, behind all events of a revision, is that revision.
+          description: Events whose data is an Event. The revision follows its events as an id, and is repeated every five seconds while the lock is idle.
           content: {text/event-stream: {schema: {$ref: '#/components/schemas/Event'}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/sessions:
@@ -145,7 +145,7 @@ paths:
   /api/v1/sessions/close:
     post:
       operationId: closeSession
-      summary: Close a session, with its locks and places in queues. Repeated it does nothing.
+      summary: Close a session and remove its queue entries. Idempotent.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/SessionID'}}}
@@ -164,14 +164,14 @@ components:
       required: true
       schema: {type: string, maxLength: 1024}
       description: >-
-        The name of the lock. It may have slashes, plain or escaped (%2F). A name that is that of a call,
+        The name of the lock. It may contain slashes, plain or escaped (%2F). A name that equals a call's name,
         or ends with /watch, needs an escaped character.
   responses:
     Failed:
       description: >-
-        400 for a field that can't be, 401 without a valid token where users are checked, 403 for who has not
-        the lock, the session or the right, 404 and 405 for paths and methods, 410 for history that is
-        compacted, 413 for bodies that are too large, 429 for too many requests, 503 without a majority, 507 without space.
+        400 for an invalid field, 401 without a valid auth token, 403 if the caller lacks the lock, the session or
+        the permission, 404 and 405 for unknown paths and methods, 410 for compacted history, 413 for an oversized
+        body, 429 for too many requests, holds or waiters, 503 if the outcome is unknown, 507 if the store is full.
       content: {application/json: {schema: {$ref: '#/components/schemas/Error'}}}
   schemas:
     Acquire:
@@ -181,7 +181,7 @@ components:
         lock_key: {type: string, maxLength: 1024}
         keys: {type: array, maxItems: 64, items: {type: string}, description: Several locks instead of lock_key.}
         client_id: {type: string, maxLength: 256, description: 'One thread of work, which releases nothing while it waits.'}
-        request_id: {type: string, maxLength: 256, description: 'The same again gets the same grant.'}
+        request_id: {type: string, maxLength: 256, description: 'Makes the request idempotent within its client_id or session.'}
         lease_time_ms: {type: integer, format: int64, minimum: 1}
         session_id: {type: string, description: A session instead of lease_time_ms.}
         block_time_ms: {type: integer, format: int64, minimum: 0, default: 0}
@@ -200,9 +200,10 @@ components:
         lease_time_ms: {type: integer, format: int64}
         expires_at_epoch_ms: {type: integer, format: int64}
         holds: {type: integer, format: int32}
+        request_id: {type: string, description: Identifies this hold for an idempotent release.}
     Acquired:
       type: object
-      description: The fields of a Grant of one lock, or grants.
+      description: The fields of one Grant, or grants if the request had keys.
       properties:
         acquired: {type: boolean}
         lock_key: {type: string}
@@ -214,15 +215,18 @@ components:
         holds: {type: integer, format: int32}
         grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
         revision: {type: integer, format: int64}
+        request_id: {type: string, description: Identifies this hold for an idempotent release.}
     NotAcquired:
       type: object
       properties:
         acquired: {type: boolean}
         lock_key: {type: string}
         client_id: {type: string}
-        position: {type: integer, format: int32, description: 'How many were before the caller at the end, holders too.'}
+        position: {type: integer, format: int32, description: 'The number of entries ahead of the caller, including holders.'}
         holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
         revision: {type: integer, format: int64}
+        delayed_ms: {type: integer, format: int64}
+        delayed_token: {type: integer, format: int64, description: Set during a lock delay. Force-release with this token lifts the delay.}
     Place:
       type: object
       properties:
@@ -252,6 +256,7 @@ components:
         renewed: {type: boolean}
         lease_time_ms: {type: integer, format: int64}
         new_expires_at: {type: integer, format: int64}
+        session_id: {type: string, description: The lock's lease. A change of the TTL can replace it.}
     Release:
       type: object
       additionalProperties: false
@@ -261,6 +266,11 @@ components:
         fencing_token: {type: integer, format: int64}
         request_id: {type: string}
     Released:
+      type: object
+      properties:
+        released: {type: boolean}
+        holds: {type: integer, format: int32, description: The holds that remain.}
+    ForceReleased:
       type: object
       properties:
         released: {type: boolean}
@@ -290,6 +300,7 @@ components:
         waiters: {type: array, items: {$ref: '#/components/schemas/Place'}}
         delayed_ms: {type: integer, format: int64}
         revision: {type: integer, format: int64}
+        delayed_token: {type: integer, format: int64, description: Set during a lock delay. Force-release with this token lifts the delay.}
     List:
       type: object
       properties:
@@ -302,6 +313,7 @@ components:
         lock_key: {type: string}
         holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
         waiters: {type: integer, format: int32}
+        delayed_token: {type: integer, format: int64, description: Set during a lock delay. Force-release with this token lifts the delay.}
     Event:
       type: object
       properties:
@@ -352,11 +364,10 @@ components:
           type: array
           items: {$ref: '#/components/schemas/Waiting'}
           description: >-
-            The clients, the caller first: each waits for a lock that the next has, or stands before it for, and the
-            last for one of the caller's.
+            The wait-for cycle, starting with the caller. Each client waits for the next, and the last for the caller.
     Waiting:
       type: object
-      description: What the caller may not read is left out.
+      description: Fields about locks that the caller may not read are omitted.
       properties:
         client_id: {type: string}
         lock_key: {type: string, description: The lock that the client waits for.}

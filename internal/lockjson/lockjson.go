@@ -27,18 +27,20 @@ type Place struct {
 
 // Lock is a lock with its whole queue.
 type Lock struct {
-	LockKey   string  `json:"lock_key"`
-	Holders   []Place `json:"holders"`
-	Waiters   []Place `json:"waiters"`
-	DelayedMS int64   `json:"delayed_ms,omitempty"`
-	Revision  int64   `json:"revision"`
+	LockKey      string  `json:"lock_key"`
+	Holders      []Place `json:"holders"`
+	Waiters      []Place `json:"waiters"`
+	DelayedMS    int64   `json:"delayed_ms,omitempty"`
+	Revision     int64   `json:"revision"`
+	DelayedToken int64   `json:"delayed_token,omitempty"`
 }
 
 // Summary is a lock in a list.
 type Summary struct {
-	LockKey string  `json:"lock_key"`
-	Holders []Place `json:"holders"`
-	Waiters int32   `json:"waiters"`
+	LockKey      string  `json:"lock_key"`
+	Holders      []Place `json:"holders"`
+	Waiters      int32   `json:"waiters"`
+	DelayedToken int64   `json:"delayed_token,omitempty"`
 }
 
 // Event is a change to the queue of a lock.
@@ -79,7 +81,7 @@ func PlacesOf(places []*latchkeyv1.Place) []Place {
 func LockOf(l *latchkeyv1.Lock) Lock {
 	lock := Lock{
 		LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: PlacesOf(l.GetWaiters()),
-		DelayedMS: l.GetDelayedMs(), Revision: l.GetRevision(),
+		DelayedMS: l.GetDelayedMs(), DelayedToken: l.GetDelayedToken(), Revision: l.GetRevision(),
 	}
 	for i, h := range l.GetHolders() {
 		lock.Holders[i].RemainingMS = &h.RemainingMs
@@ -89,7 +91,7 @@ func LockOf(l *latchkeyv1.Lock) Lock {
 
 // SummaryOf converts a lock in a list.
 func SummaryOf(l *latchkeyv1.LockSummary) Summary {
-	return Summary{LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: l.GetWaiters()}
+	return Summary{LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: l.GetWaiters(), DelayedToken: l.GetDelayedToken()}
 }
 
 // EventOf converts an event of the named lock.

@@ -36,6 +36,8 @@ type Entry struct {
 	Of      int  `json:"of,omitempty"`
 	// Calls are the acquires that the place is for, all of the one client.
 	Calls []Call `json:"calls,omitempty"`
+	// Released has digests of the request IDs of the most recently released holds.
+	Released []string `json:"released,omitempty"`
 	// Own says that the key's lease was granted for this place alone, and TTL for how many
 	// seconds it was asked.
 	Own bool  `json:"own,omitempty"`
@@ -66,8 +68,8 @@ type Guard struct {
 type Call struct {
 	// ID is the request's, by which the client makes it again.
 	ID string `json:"id"`
-	// Attempt tells the times apart that it was made. The last one counts: what an earlier
-	// one gives up is not its own any more.
+	// Attempt lists the request's attempts that have not been cancelled, oldest first and separated by
+	// spaces.
 	Attempt string `json:"attempt"`
 }
 

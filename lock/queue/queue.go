@@ -31,6 +31,8 @@ type Key struct {
 	// Client is who asked, as Entry.Client, and Permits are those of a semaphore that it asked for.
 	Client  string
 	Permits int
+	// Guards is set for a lock-delay key, as in Entry.
+	Guards bool
 
 	kind kind
 
@@ -65,7 +67,7 @@ func (q *Queue) Put(kv *mvccpb.KeyValue) {
 	}
 	says := EntryOf(kv)
 	e := &Key{
-		Name: string(kv.Key), Created: kv.CreateRevision, Client: says.Client, Permits: says.Permits, kind: says.kind(), prev: q.last,
+		Name: string(kv.Key), Created: kv.CreateRevision, Client: says.Client, Permits: says.Permits, Guards: says.Guards, kind: says.kind(), prev: q.last,
 	}
 	// Two keys of one transaction are as old as each other, and the first of them in order of
 	// keys is the first in the queue. Anything else is newer than all that is there.
@@ -121,7 +123,7 @@ func (k *Key) before(o *Key) bool {
 
 // Delete takes note of a key that was deleted at revision rev.
 func (q *Queue) Delete(key string, rev int64) {
-	if e := q.byKey[key]; e != nil && e.Created < rev {
+	if e := q.byKey[key]; e != nil && e.Created <= rev {
 		q.unlink(e)
 	}
 }

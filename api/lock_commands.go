@@ -1,0 +1,72 @@
+package api
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+)
+
+var (
+	_ lockcmd.Store = lockStore{}
+	_ lockcmd.Host  = lockStore{}
+)
+
+// ApplyLock runs a lock command, with the admission and authentication of a transaction.
+func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	cost := leaseOverhead * len(c.GetGrants())
+	for _, op := range c.GetOps() {
+		if !op.GetDelete() {
+			cost += keyOverhead + len(op.GetKey()) + len(op.GetValue())
+		}
+	}
+	if err := s.kv.admit.reserve(ctx, cost); err != nil {
+		return nil, err
+	}
+	return checked(ctx, s.kv.gate, needUser, func(ctx context.Context) (*lockcmd.Result, error) {
+		if err := s.kv.mayWrite(ctx, c, cost > 0); err != nil {
+			return nil, err
+		}
+		return s.commands.ApplyLock(ctx, c)
+	})
+}
+
+// LeaseNear returns a lease ID on the shard of key.
+func (s lockStore) LeaseNear(key []byte) int64 { return s.commands.LeaseNear(key) }
+
+// RangeQueue reads a lock's queue.
+func (s lockStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.kv.rangeBy(ctx, r, s.commands.RangeQueue)
+}
+
+// RangeLocal reads the local replica.
+func (s lockStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.commands.RangeLocal(ctx, r)
+}
+
+// AsServer returns a context that passes authentication and the quota.
+func (lockStore) AsServer(ctx context.Context) context.Context {
+	return beyondQuota(auth.With(ctx, auth.Server))
+}
+
+// Rejected reports whether a status means that the request was refused before it could apply.
+func (lockStore) Rejected(err error) bool {
+	switch status.Code(err) {
+	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated,
+		codes.ResourceExhausted, codes.FailedPrecondition, codes.Unimplemented:
+		return true
+	default:
+		return false
+	}
+}
+
+// Stopping reports whether the server's shutdown has ended a call.
+func (lockStore) Stopping(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errStopped) }
+
+// MinTTL returns the shortest TTL of a lease in seconds.
+func (s lockStore) MinTTL() int64 { return s.lease.rules.minLeaseTTL }

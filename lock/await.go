@@ -1,0 +1,108 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+// await returns the grant of a queued ticket when its entry holds the lock.
+func (t *ticket) await(ctx context.Context) (*Grant, error) {
+	if t.secure {
+		return t.grantAtOnce(ctx)
+	}
+	if t.try {
+		return t.giveUp(ctx, nil)
+	}
+	if t.leased.IsZero() {
+		t.renewed = time.Time{} // the lease of an existing entry may be about to expire
+		if err := t.keepAlive(ctx); err != nil {
+			return nil, err
+		}
+	}
+	w := &waiter{key: t.key, created: t.entry.Token, client: t.r.Client, attempt: t.id, turn: make(chan turn, 1)}
+	if t.r.Moved != nil {
+		w.moved = make(chan Position, 1)
+	}
+	if t.entry.Guard == nil {
+		w.soon = make(chan struct{}, 1)
+	}
+	leave, err := t.s.join(t.prefix, w)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	waiting, cancel := context.WithDeadline(ctx, t.deadline)
+	defer cancel()
+	asked := make(chan ahead, 1)
+	err = t.awaitTurn(waiting, w, func() {
+		p := t.entry.Place
+		asking.Go(func() { t.s.askAhead(waiting, p, asked) })
+	})
+	var deadlock *DeadlockError
+	switch {
+	case errors.As(err, &deadlock):
+		return t.giveUp(ctx, err)
+	case err != nil && ctx.Err() == nil && waiting.Err() != nil:
+		return t.giveUp(ctx, nil)
+	case err != nil:
+		return nil, err
+	}
+	if g, err := t.grantAhead(ctx, asked); g != nil || err != nil {
+		return g, err
+	}
+	return t.confirm(ctx)
+}
+
+// awaitTurn returns when the tracker reports the waiter's turn. It keeps the attempt's leases alive, and
+// calls soon when the waiter is second in the queue.
+func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
+	for {
+		var renew <-chan time.Time
+		if t.ttl > 0 {
+			renew = time.After(time.Until(t.nextRenewal()))
+		}
+		select {
+		case got := <-w.turn:
+			t.rev = max(t.rev, got.rev)
+			return got.err
+		case <-w.soon:
+			soon()
+		case p := <-w.moved:
+			if p.Before != t.before {
+				t.before = p.Before
+				t.r.Moved(t.name, p)
+			}
+		case <-renew:
+			if err := t.keepAlive(ctx); err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// giveUp ends a wait with reason, or with a NotGrantedError if that is nil. If the entry holds the lock
+// by now, it returns the grant instead.
+func (t *ticket) giveUp(ctx context.Context, reason error) (*Grant, error) {
+	q, err := t.s.read(ctx, t.name, t.entry.Token)
+	if err != nil {
+		return nil, err
+	}
+	position := len(q.Places)
+	if e := q.byToken(t.entry.Token); e != nil {
+		if e.Holds {
+			t.rev = max(t.rev, q.Revision)
+			return t.confirm(ctx)
+		}
+		position, t.leaving = e.Position, withOlder
+	}
+	if reason != nil {
+		return nil, reason
+	}
+	return nil, &NotGrantedError{Queue: *q, Position: position}
+}

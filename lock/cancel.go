@@ -1,0 +1,117 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+)
+
+// A cancellation that fails is retried in the background so often, with this pause. Otherwise an entry
+// on a live session would become a holder that nobody knows about.
+const (
+	cancelRetries = 60
+	cancelPause   = time.Second
+)
+
+// cancel removes a failed attempt from all queues. It returns an error if it may still be listed.
+func (a *attempt) cancel(ctx context.Context, cause error) error {
+	// Only a request that a retry can find again is parked. On a session it also needs an ID as a sign
+	// that the client retries, since the entry would not expire.
+	retried := a.r.Session == 0 && a.r.Client != "" || a.r.Session != 0 && a.r.ID != ""
+	park := retried && !a.try && (errors.Is(cause, ErrClosed) || a.s.host.Stopping(ctx))
+	var g errgroup.Group
+	for _, t := range a.tickets {
+		if !t.wrote {
+			continue
+		}
+		if park {
+			t.leaving = parking
+		}
+		g.Go(func() error {
+			err := a.s.depart(ctx, t.withdraw)
+			if err != nil {
+				a.s.retryLater(t.withdraw)
+			}
+			return err
+		})
+	}
+	return g.Wait()
+}
+
+// withdraw removes the attempt from its entry. It is idempotent.
+func (t *ticket) withdraw(ctx context.Context) error {
+	load := func() (*Standing, error) {
+		e, _, err := t.s.load(ctx, t.key)
+		return e, err
+	}
+	return t.s.update(ctx, t.entry, load, func(found *Standing) (*lockcmd.Command, error) {
+		if found == nil {
+			if t.entry == nil || !t.entry.Own {
+				return nil, nil
+			}
+			// The key may have been deleted through etcd's API, which leaves the lease.
+			return &lockcmd.Command{Key: []byte(t.key), Revokes: []int64{t.entry.Lease}}, nil
+		}
+		calls, listed := withoutAttempt(found.Calls, t.request, t.id, t.leaving)
+		if !listed {
+			return nil, nil
+		}
+		e := *found
+		e.Calls = calls
+		return e.holdsCommand(), nil
+	})
+}
+
+// depart runs the cleanup of a failed call within maxDeparture. It runs with the server's permissions,
+// because the caller may have hung up or its token may have expired.
+func (s *Service) depart(ctx context.Context, cleanup func(context.Context) error) error {
+	return s.cleanUp(context.WithoutCancel(ctx), cleanup)
+}
+
+func (s *Service) cleanUp(ctx context.Context, cleanup func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(s.host.AsServer(ctx), maxDeparture)
+	defer cancel()
+	select {
+	case s.leaving <- struct{}{}:
+		defer func() { <-s.leaving }()
+		return cleanup(ctx)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// retryLater retries a failed cleanup in the background. It counts as a waiter, which bounds the backlog.
+func (s *Service) retryLater(cleanup func(context.Context) error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil || !s.waiting.TryAcquire(1) {
+		return
+	}
+	s.tracking.Go(func() {
+		defer s.waiting.Release(1)
+		for range cancelRetries {
+			select {
+			case <-time.After(cancelPause):
+			case <-s.ctx.Done():
+				return
+			}
+			if s.cleanUp(s.ctx, cleanup) == nil {
+				return
+			}
+		}
+	})
+}
+
+// outlast returns a context that ends maxDeparture after ctx, or when done is called.
+func outlast(ctx context.Context) (_ context.Context, done func()) {
+	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(maxDeparture, cancel) })
+	return detached, func() {
+		stop()
+		cancel()
+	}
+}

@@ -1,0 +1,80 @@
+package lock
+
+import (
+	"strconv"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/lock/queue"
+)
+
+// The commands that change a queue entry. Each applies only if the entry's key still has the mod revision
+// that was read, so a delayed command cannot undo a later change.
+
+// putCommand stores the entry.
+func (e *Standing) putCommand() *lockcmd.Command {
+	key := []byte(e.Key)
+	return &lockcmd.Command{Key: key, ModRevision: e.mod, Ops: []*lockcmd.Op{{Key: key, Value: e.Value(), Lease: e.Lease}}}
+}
+
+// deleteCommand deletes the entry and its lock-delay key, and ends the leases that were created for them.
+func (e *Standing) deleteCommand() *lockcmd.Command {
+	key := []byte(e.Key)
+	c := &lockcmd.Command{Key: key, ModRevision: e.mod, Ops: []*lockcmd.Op{{Key: key, Delete: true}}}
+	if e.Guard != nil {
+		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Guard.Key), Delete: true})
+	}
+	if e.Own || e.Guards {
+		c.Revokes = e.leaseIDs()
+	}
+	return c
+}
+
+// holdsCommand stores the entry, or deletes it if it has no hold left.
+func (e *Standing) holdsCommand() *lockcmd.Command {
+	if len(e.Calls) == 0 {
+		return e.deleteCommand()
+	}
+	return e.putCommand()
+}
+
+// grantCommand attaches the entry to a new lease of its own, and its lock-delay key to a second one. It
+// ends the leases that they replace.
+func (e *Standing) grantCommand(lease int64) *lockcmd.Command {
+	var replaced []int64
+	if e.Lease != 0 {
+		replaced = e.leaseIDs()
+	}
+	e.Lease = lease
+	if e.Delay > 0 {
+		delay, _ := keys.DelayLease(lease)
+		guard := &queue.Guard{Key: e.Key + "-" + strconv.FormatInt(delay, 16), Lease: delay}
+		if e.Guard != nil {
+			guard.Key = e.Guard.Key // its create revision is its position in the queue
+		}
+		e.Guard = guard
+	}
+	c := e.putCommand()
+	c.Grants, c.Revokes = e.leases(), replaced
+	if e.Guard != nil {
+		value := Entry{Mode: Exclusive, Guards: true}
+		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Guard.Key), Value: value.Value(), Lease: e.Guard.Lease})
+	}
+	return c
+}
+
+// leases returns the entry's lease and then its lock-delay lease, if it has one.
+func (e *Standing) leases() []*lockcmd.Lease {
+	leases := []*lockcmd.Lease{{Id: e.Lease, Ttl: e.TTL}}
+	if e.Guard != nil {
+		leases = append(leases, &lockcmd.Lease{Id: e.Guard.Lease, Ttl: e.TTL + e.Delay})
+	}
+	return leases
+}
+
+func (e *Standing) leaseIDs() []int64 {
+	if e.Guard == nil {
+		return []int64{e.Lease}
+	}
+	return []int64{e.Lease, e.Guard.Lease}
+}

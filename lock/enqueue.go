@@ -1,0 +1,246 @@
+package lock
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+)
+
+// ticket is an attempt's state for one lock.
+type ticket struct {
+	*attempt
+
+	name, prefix string
+	// key is the key of the queue entry. For a request without client and session it is set by create.
+	key string
+	// found is the client's existing entry, if one was read. check is the condition for a new entry.
+	found *Standing
+	check *lockcmd.Check
+
+	// wrote is set once a command of the ticket may have applied.
+	wrote bool
+	// entry is the queue entry as last seen, and nil until the attempt is listed in it. rev is the highest
+	// revision seen.
+	entry *Standing
+	rev   int64
+	// leased is a time before the entry's lease was granted, if this ticket granted it.
+	leased time.Time
+	// secure is set if the attempt was listed while the entry held the lock. No other attempt can remove
+	// it then.
+	secure bool
+	// leaving is how the attempt leaves if it fails.
+	leaving departure
+	// before is the position that was last passed to Request.Moved.
+	before int
+}
+
+func (a *attempt) newTicket(name string) *ticket {
+	t := &ticket{attempt: a, name: name, prefix: prefixOf([]byte(name))}
+	switch {
+	case a.r.Session != 0:
+		t.key = t.prefix + strconv.FormatInt(a.r.Session, 16)
+	case a.r.Client != "":
+		t.key = clientKey(t.prefix, a.r.Client)
+	}
+	// A waiting request asks only whether it is first, so that the shard never scans many holders.
+	if a.try {
+		t.check = t.admission(0, 0)
+	} else if !t.divided() {
+		t.check = &lockcmd.Check{}
+	}
+	return t
+}
+
+// divided reports whether a split point divides the queue.
+func (t *ticket) divided() bool {
+	return t.s.store.Divided([]byte(t.prefix), keys.PrefixEnd([]byte(t.prefix)))
+}
+
+// admission returns the condition of a try-lock that has found some permits taken at revision rev.
+func (t *ticket) admission(rev int64, taken int) *lockcmd.Check {
+	return &lockcmd.Check{
+		Required: true, Since: rev, Shared: t.r.Mode == Shared, Capacity: int64(t.r.Of), Room: int64(t.r.Of - t.r.Permits - taken),
+	}
+}
+
+// survey reads the queue for a try-lock, and refuses the request if it would have to wait.
+func (t *ticket) survey(ctx context.Context) error {
+	q, err := t.s.read(ctx, t.name, 0)
+	if err != nil {
+		return err
+	}
+	t.found = nil
+	if i := slices.IndexFunc(q.Places, func(e Standing) bool { return e.Key == t.key }); i >= 0 {
+		t.found = &q.Places[i]
+		// The retry of a waiting request goes on, because it has to take that request out of the queue.
+		calls := active(t.found.Calls)
+		if err := t.mayJoin(); err != nil || t.found.Holds || len(calls) == 0 || callIndex(calls, t.request) >= 0 {
+			return err
+		}
+		return &NotGrantedError{Queue: *q, Position: i}
+	}
+	if taken, ok := q.admits(t.r.kind()); ok {
+		t.check = t.admission(q.Revision, taken)
+		return nil
+	}
+	if t.r.Session != 0 {
+		if err := t.s.checkSession(ctx, t.r.Session, 0); err != nil {
+			return err
+		}
+	}
+	return &NotGrantedError{Queue: *q, Position: len(q.Places)}
+}
+
+// maxConflicts is how often a try-lock retries a command that runs in steps, where every new key under the
+// prefix is a conflict. Then it enters the queue unconditionally, and leaves if it is blocked.
+const maxConflicts = 8
+
+// enqueue lists the attempt in its client's queue entry, which it creates if necessary.
+func (t *ticket) enqueue(ctx context.Context) error {
+	for conflicts := 0; ; {
+		status, err := t.write(ctx)
+		if t.check.GetRequired() && t.s.host.Rejected(err) && t.divided() {
+			t.check, conflicts = nil, maxConflicts // cross-shard transactions may be disabled
+			continue
+		}
+		if err != nil || status == lockcmd.Applied {
+			return err
+		}
+		if status == lockcmd.Stale {
+			conflicts++
+		}
+		// A plain key in the entry's place does not show in the queue, and conflicts for ever.
+		if !t.try || conflicts > 1 {
+			if t.found, _, err = t.s.load(ctx, t.key); err != nil {
+				return err
+			}
+			if t.found != nil && (len(t.found.Calls) == 0 || t.found.Lease == 0) {
+				return ErrOtherClient
+			}
+		}
+		if t.try {
+			if err := t.survey(ctx); err != nil {
+				return err
+			}
+		}
+		if conflicts >= maxConflicts {
+			t.check = nil
+		}
+	}
+}
+
+// write runs one command that lists the attempt. It awaits the outcome even if the caller hangs up, so
+// that the cancellation cannot overtake the command.
+func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
+	if err := ctx.Err(); err != nil {
+		return 0, err
+	}
+	prepare := t.create
+	if t.found != nil {
+		prepare = t.join
+	}
+	e, c, err := prepare()
+	if err != nil {
+		return 0, err
+	}
+	ctx, done := outlast(ctx)
+	defer done()
+	began := t.s.now()
+	var result *lockcmd.Result
+	if c != nil {
+		result, err = t.s.execute(ctx, c)
+	} else {
+		result, err = t.s.resize(ctx, e)
+	}
+	if err != nil {
+		t.wrote = t.wrote || !t.s.host.Rejected(err)
+		return 0, err
+	}
+	if result.Status == lockcmd.Applied {
+		e.mod = result.Header.Revision
+		t.wrote, t.entry, t.rev, t.secure = true, e, max(t.rev, e.mod), e.Holds || result.Clear
+		if t.found == nil {
+			e.Token, t.leased = e.mod, began
+		}
+	}
+	return result.Status, nil
+}
+
+// create returns a new entry and the command that stores it.
+func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
+	r := t.r
+	e := &Standing{Place: Place{Key: t.key, Lease: r.Session}, Entry: *r.kind()}
+	e.Client, e.Metadata, e.Asked = r.Client, r.Metadata, epoch(t.s.now())
+	e.Own, e.TTL, e.Delay = r.Session == 0, t.ttl, seconds(r.Delay)
+	e.Calls = withAttempt(nil, t.request, t.id)
+	var c *lockcmd.Command
+	switch {
+	case !e.Own:
+		c = e.putCommand()
+	case r.Client != "":
+		c = e.grantCommand(t.s.commands.LeaseNear([]byte(t.key)))
+	default:
+		lease := t.s.commands.LeaseNear([]byte(t.prefix))
+		t.key = t.prefix + strconv.FormatInt(lease, 16)
+		if t.divided() {
+			lease = t.s.commands.LeaseNear([]byte(t.key))
+		}
+		e.Key = t.key
+		c = e.grantCommand(lease)
+	}
+	c.Check = t.check
+	return e, c, nil
+}
+
+// mayJoin checks that the request is a retry or a reentrant acquire of the entry that was found.
+func (t *ticket) mayJoin() error {
+	e, r := t.found, t.r
+	calls := active(e.Calls)
+	reenters := len(calls) > 0 && callIndex(calls, t.request) < 0
+	switch {
+	case e.Client != r.Client, len(e.Calls) == 0:
+		return ErrOtherClient
+	case e.Own && r.Session != 0 && r.Session != e.Lease, !e.Own && r.Session == 0:
+		return ErrOtherClient
+	case !e.Alike(r.kind()):
+		return ErrOtherMode
+	case reenters && r.Client == "" && r.Mode != Shared:
+		return ErrOtherClient
+	case reenters && len(calls) >= MaxHolds:
+		return ErrTooManyHolds
+	case r.Delay > 0 && e.Guard == nil:
+		return &FieldError{"lock_delay_ms", "cannot be added to a lock that the client requested without it; release the lock first"}
+	default:
+		return nil
+	}
+}
+
+// join returns the entry that was found with the attempt listed, and the command that stores it. The
+// command is nil if the entry's leases must be resized: the longest TTL and delay of its holds apply.
+func (t *ticket) join() (*Standing, *lockcmd.Command, error) {
+	if err := t.mayJoin(); err != nil {
+		return nil, nil, err
+	}
+	e := *t.found
+	reenters := callIndex(e.Calls, t.request) < 0
+	if reenters && t.r.Metadata != "" {
+		e.Metadata = t.r.Metadata
+	}
+	e.Calls = withAttempt(e.Calls, t.request, t.id)
+	c := e.putCommand()
+	if reenters && len(c.GetOps()[0].GetValue()) > maxEntryBytes {
+		return nil, nil, ErrTooManyHolds
+	}
+	if delay := seconds(t.r.Delay); t.ttl > e.TTL || delay > e.Delay {
+		e.TTL, e.Delay = max(e.TTL, t.ttl), max(e.Delay, delay)
+		return &e, nil, nil
+	}
+	if !t.try {
+		c.Check = t.check
+	}
+	return &e, c, nil
+}

@@ -1,0 +1,91 @@
+package lock
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+)
+
+// execute runs a command: as one Raft entry if possible, and otherwise in steps.
+func (s *Service) execute(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	result, err := s.commands.ApplyLock(ctx, c)
+	if err != nil || result.Status != lockcmd.Unsupported {
+		return result, err
+	}
+	return s.executeInSteps(ctx, c)
+}
+
+// executeInSteps runs a command through etcd's calls, during a rolling upgrade or across a split point.
+// It never revokes a lease that a client may know, because another key can be attached at any time. Such
+// a lease expires by itself.
+func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	if len(c.GetResizes()) > 0 {
+		return &lockcmd.Result{Status: lockcmd.NotResizable}, nil
+	}
+	for _, l := range c.GetGrants() {
+		if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}); err != nil {
+			return nil, err
+		}
+	}
+	txn, required := c.Txn(), c.GetCheck().GetRequired()
+	if required {
+		// This is stricter than the Check: any new key under the prefix fails it.
+		queue := c.Queue()
+		txn.Compare = append(txn.Compare, &pb.Compare{
+			Target: pb.Compare_CREATE, Result: pb.Compare_LESS, Key: queue.Start, RangeEnd: queue.End,
+			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: c.GetCheck().GetSince() + 1},
+		})
+	}
+	resp, err := s.store.Txn(ctx, txn)
+	switch {
+	case err == nil && resp.Succeeded:
+		return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: required}, nil
+	case err != nil && !s.host.Rejected(err):
+		return nil, err
+	}
+	for _, l := range c.GetGrants() {
+		// The transaction did not apply, so nobody knows this lease. If the revocation fails it expires.
+		_, _ = s.store.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: l.GetId()})
+	}
+	return &lockcmd.Result{Status: lockcmd.Stale}, err
+}
+
+// resize stores an entry whose TTL or delay has changed, and restarts its leases. They keep their IDs if
+// the shard can resize them in place.
+func (s *Service) resize(ctx context.Context, e *Standing) (*lockcmd.Result, error) {
+	c := e.putCommand()
+	c.Resizes = e.leases()
+	result, err := s.execute(ctx, c)
+	if err != nil || result.Status != lockcmd.NotResizable {
+		return result, err
+	}
+	return s.execute(ctx, e.grantCommand(s.commands.LeaseNear(c.GetKey())))
+}
+
+// update changes an entry optimistically. decide returns the command for the entry that load has read, or
+// nil if there is nothing to do; both run again if the entry has changed. A hint, which may be stale or
+// nil, saves the first read. Only a command can result from it, since the shard verifies that.
+func (s *Service) update(
+	ctx context.Context, hint *Standing, load func() (*Standing, error), decide func(*Standing) (*lockcmd.Command, error),
+) error {
+	var c *lockcmd.Command
+	if hint != nil {
+		c, _ = decide(hint)
+	}
+	for {
+		if c != nil {
+			if result, err := s.execute(ctx, c); err != nil || result.Status == lockcmd.Applied {
+				return err
+			}
+		}
+		e, err := load()
+		if err != nil {
+			return err
+		}
+		if c, err = decide(e); c == nil || err != nil {
+			return err
+		}
+	}
+}

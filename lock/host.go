@@ -1,0 +1,27 @@
+package lock
+
+import (
+	"context"
+	"errors"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// routerHost is the lockcmd.Host for a Store that calls the router directly.
+type routerHost struct{}
+
+// AsServer returns a context with the server's identity.
+func (routerHost) AsServer(ctx context.Context) context.Context { return auth.With(ctx, auth.Server) }
+
+// Rejected reports whether the router refused a request.
+func (routerHost) Rejected(err error) bool {
+	return mvcc.Rejected(err) || errors.Is(err, router.ErrSeveralShards) || errors.Is(err, auth.ErrPermissionDenied)
+}
+
+// Stopping reports whether the context was cancelled with ErrClosed.
+func (routerHost) Stopping(ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrClosed) }
+
+// MinTTL returns one second.
+func (routerHost) MinTTL() int64 { return 1 }

@@ -1,0 +1,124 @@
+package lock
+
+import (
+	"context"
+	"maps"
+	"math"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+func TestModelWithCommands(t *testing.T) {
+	checkModel(t, testenv.Sized(1, 2), func(m *memory) Store { return commanded{m} })
+}
+
+// A command that is refused changes nothing, and no command leaves a key without its lease.
+func FuzzCommand(f *testing.F) {
+	holder := func() (*Standing, *lockcmd.Command) {
+		e := &Standing{Place: Place{Key: "l/1"}, Entry: Entry{Own: true, TTL: 5, Delay: 5}}
+		c := e.grantCommand(keys.LeaseAt(2))
+		e.mod = 2
+		return e, c
+	}
+	e, _ := holder()
+	try := (&Standing{Place: Place{Key: "l/7", Lease: modelSession}}).putCommand()
+	try.Check = &lockcmd.Check{Required: true, Capacity: 2, Room: 1}
+	for _, c := range []*lockcmd.Command{try, e.putCommand(), e.deleteCommand(), e.grantCommand(keys.LeaseAt(4))} {
+		payload, _ := raft.EncodeRequest(c)
+		f.Add(payload)
+	}
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		c, m := &lockcmd.Command{}, commanded{newMemory(nil)}
+		if raft.DecodeRequest(payload, c) != nil {
+			return
+		}
+		_, create := holder()
+		_, err := create.Apply(m, false)
+		check(t, err)
+		kvs, ttls := maps.Clone(m.kvs), maps.Clone(m.ttls)
+		if r, err := c.Apply(m, true); (err != nil || r.Status != lockcmd.Applied) && (!maps.Equal(kvs, m.kvs) || !maps.Equal(ttls, m.ttls)) {
+			t.Fatalf("%v was refused (%v, %v) and changed the state", c, r, err)
+		}
+		for key, kv := range m.kvs {
+			if kv.Lease != 0 && m.ttls[kv.Lease] == 0 {
+				t.Fatalf("%v left %q without its lease", c, key)
+			}
+		}
+	})
+}
+
+// commanded is a memory that applies lock commands, with the code that shards use.
+type commanded struct{ *memory }
+
+func (m commanded) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	return scheduled(ctx, m.memory, "write "+string(c.Queue().Start), func() (*lockcmd.Result, error) {
+		r, err := c.Apply(m, true)
+		if err == nil {
+			r.Header = m.header()
+		}
+		return r, err
+	})
+}
+
+func (commanded) LeaseNear([]byte) int64 { return lockcmd.DrawLease(0, math.MaxUint64) }
+
+func (m commanded) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return m.Range(ctx, r)
+}
+
+func (m commanded) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return m.Peek(ctx, r, 0)
+}
+
+func (m commanded) Get(key []byte) *mvccpb.KeyValue { return m.kvs[string(key)] }
+
+func (m commanded) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccpb.KeyValue) bool) error {
+	for _, kv := range m.scan(under(string(dir))).Kvs {
+		if kv.CreateRevision > after && kv.CreateRevision < before && !fn(kv) {
+			break
+		}
+	}
+	return nil
+}
+
+func (m commanded) Write(ops []*pb.RequestOp) error {
+	_, err := m.apply(ops)
+	return err
+}
+
+func (m commanded) Lease(id int64) (lockcmd.LeaseInfo, bool) {
+	info := lockcmd.LeaseInfo{TTL: m.ttls[id]}
+	for _, kv := range m.kvs {
+		if kv.Lease == id {
+			info.Keys++
+		}
+	}
+	return info, info.TTL != 0
+}
+
+func (m commanded) Attachable(id int64) error {
+	if m.ttls[id] == 0 {
+		return mvcc.ErrLeaseNotFound
+	}
+	return nil
+}
+
+func (m commanded) Grant(l *lockcmd.Lease) error {
+	m.ttls[l.GetId()] = max(l.GetTtl(), 1)
+	return nil
+}
+
+func (m commanded) Resize(l *lockcmd.Lease) error { return m.Grant(l) }
+
+func (m commanded) Revoke(id int64) error {
+	delete(m.ttls, id)
+	return nil
+}

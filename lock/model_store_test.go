@@ -1,0 +1,201 @@
+package lock
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// memory is a linearizable Store and Node for the model check. Every call that would cross the network
+// waits for the scheduler.
+type memory struct {
+	Store // the calls that the scenarios do not need
+	Node
+
+	run *schedule
+
+	mu        sync.Mutex
+	rev       int64
+	kvs       map[string]*mvccpb.KeyValue
+	ttls      map[int64]int64
+	lastLease int64
+	history   []*mvccpb.Event
+	watchers  []*memoryWatcher
+}
+
+func newMemory(run *schedule) *memory {
+	return &memory{run: run, rev: 1, kvs: map[string]*mvccpb.KeyValue{}, ttls: map[int64]int64{modelSession: 3600}, lastLease: 100}
+}
+
+func (m *memory) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: m.rev} }
+
+// scan answers a range request in queue order.
+func (m *memory) scan(r *pb.RangeRequest) *pb.RangeResponse {
+	resp := &pb.RangeResponse{Header: m.header()}
+	for _, kv := range m.kvs {
+		created := kv.CreateRevision
+		if keys.FromRange(r.Key, r.RangeEnd).Contains(kv.Key) && created >= r.MinCreateRevision && created <= cmp.Or(r.MaxCreateRevision, created) {
+			resp.Kvs = append(resp.Kvs, kv)
+		}
+	}
+	slices.SortFunc(resp.Kvs, func(a, b *mvccpb.KeyValue) int {
+		order := cmp.Compare(a.CreateRevision, b.CreateRevision)
+		if r.SortOrder == pb.RangeRequest_DESCEND {
+			order = -order
+		}
+		return cmp.Or(order, bytes.Compare(a.Key, b.Key))
+	})
+	return resp
+}
+
+// apply runs operations at one revision.
+func (m *memory) apply(ops []*pb.RequestOp) (responses []*pb.ResponseOp, err error) {
+	for _, op := range ops {
+		if id := op.GetRequestPut().GetLease(); id != 0 && m.ttls[id] == 0 {
+			return nil, mvcc.ErrLeaseNotFound
+		}
+	}
+	rev := m.rev + 1
+	for _, op := range ops {
+		resp := &pb.ResponseOp{}
+		responses = append(responses, resp)
+		ev := &mvccpb.Event{Kv: &mvccpb.KeyValue{ModRevision: rev}}
+		switch op := op.Request.(type) {
+		case *pb.RequestOp_RequestRange:
+			resp.Response = &pb.ResponseOp_ResponseRange{ResponseRange: m.scan(op.RequestRange)}
+			continue
+		case *pb.RequestOp_RequestPut:
+			kv, put := ev.Kv, op.RequestPut
+			kv.Key, kv.Value, kv.Lease = put.Key, put.Value, put.Lease
+			kv.CreateRevision = cmp.Or(m.kvs[string(put.Key)].GetCreateRevision(), rev)
+			m.kvs[string(put.Key)] = kv
+		case *pb.RequestOp_RequestDeleteRange:
+			ev.Type, ev.Kv.Key = mvccpb.Event_DELETE, op.RequestDeleteRange.Key
+			delete(m.kvs, string(ev.Kv.Key))
+		}
+		m.rev, m.history = rev, append(m.history, ev)
+	}
+	for _, w := range m.watchers {
+		select {
+		case w.ready <- struct{}{}:
+		default:
+		}
+	}
+	return responses, nil
+}
+
+func (m *memory) compare(c *pb.Compare) bool {
+	switch kv := m.kvs[string(c.Key)]; {
+	case c.Result == pb.Compare_LESS:
+		return len(m.scan(&pb.RangeRequest{Key: c.Key, RangeEnd: c.RangeEnd, MinCreateRevision: c.GetCreateRevision()}).Kvs) == 0
+	case c.Target == pb.Compare_MOD:
+		return kv.GetModRevision() == c.GetModRevision()
+	default:
+		return kv.GetCreateRevision() == c.GetCreateRevision()
+	}
+}
+
+// revoke ends a lease and deletes its keys.
+func (m *memory) revoke(id int64) error {
+	delete(m.ttls, id)
+	var ops []*pb.RequestOp
+	for _, kv := range m.kvs {
+		if kv.Lease == id {
+			ops = append(ops, deleteOp(kv.Key))
+		}
+	}
+	_, err := m.apply(ops)
+	return err
+}
+
+func (m *memory) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return scheduled(ctx, m, "write "+string(keys.Directory(r.Compare[0].Key)), func() (*pb.TxnResponse, error) {
+		ops, succeeded := r.Failure, !slices.ContainsFunc(r.Compare, func(c *pb.Compare) bool { return !m.compare(c) })
+		if succeeded {
+			ops = r.Success
+		}
+		responses, err := m.apply(ops)
+		return &pb.TxnResponse{Header: m.header(), Succeeded: succeeded, Responses: responses}, err
+	})
+}
+
+// Range is scheduled under the lock's name, so that concurrent reads of one call have a stable order.
+func (m *memory) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return scheduled(ctx, m, "read "+string(keys.Directory(r.Key)), func() (*pb.RangeResponse, error) { return m.scan(r), nil })
+}
+
+func (m *memory) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return m.Range(ctx, r)
+}
+
+// LeaseGrant is not scheduled: no other call can know the lease yet.
+func (m *memory) LeaseGrant(_ context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lastLease++
+	id := cmp.Or(r.ID, m.lastLease)
+	m.ttls[id] = r.TTL
+	return &pb.LeaseGrantResponse{ID: id, TTL: r.TTL}, nil
+}
+
+func (m *memory) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	return scheduled(ctx, m, "write revoke", func() (*pb.LeaseRevokeResponse, error) { return &pb.LeaseRevokeResponse{}, m.revoke(r.ID) })
+}
+
+func (m *memory) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	return scheduled(ctx, m, "renew", func() (*pb.LeaseKeepAliveResponse, error) { return &pb.LeaseKeepAliveResponse{TTL: m.ttls[id]}, nil })
+}
+
+func (*memory) LeaseRenewAhead(context.Context, int64, []byte) (int64, func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), error) {
+	return 0, nil, nil
+}
+
+func (m *memory) LeaseTimeToLive(_ context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return &pb.LeaseTimeToLiveResponse{TTL: cmp.Or(m.ttls[r.ID], -1), GrantedTTL: m.ttls[r.ID]}, nil
+}
+
+func (*memory) Divided(_, _ []byte) bool { return false }
+
+func (m *memory) Peek(_ context.Context, r *pb.RangeRequest, _ int64) (*pb.RangeResponse, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.scan(r), nil
+}
+
+func (m *memory) Watchers() Watchers { return &memoryWatcher{m: m, ready: make(chan struct{}, 1)} }
+
+// memoryWatcher sees every event. The scenarios that wait use one lock.
+type memoryWatcher struct {
+	m     *memory
+	next  int
+	ready chan struct{}
+}
+
+func (w *memoryWatcher) Add(int64, mvcc.WatchOptions) int64 {
+	w.m.mu.Lock()
+	defer w.m.mu.Unlock()
+	w.next, w.m.watchers = len(w.m.history), append(w.m.watchers, w)
+	return w.m.rev
+}
+
+func (w *memoryWatcher) Poll() (mvcc.WatchBatch, bool, error) {
+	w.m.mu.Lock()
+	defer w.m.mu.Unlock()
+	events := w.m.history[w.next:]
+	w.next += len(events)
+	return mvcc.WatchBatch{Events: events}, len(events) > 0, nil
+}
+
+func (w *memoryWatcher) Ready() <-chan struct{} { return w.ready }
+func (*memoryWatcher) Remove(int64) bool        { return true }
+func (*memoryWatcher) Close()                   {}

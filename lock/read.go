@@ -1,0 +1,161 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"strconv"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/lock/queue"
+)
+
+// clientKey returns the key of a client's entry if it has a lease of its own. The key depends only on the
+// client, so that a retry at any node finds it.
+func clientKey(prefix, client string) string {
+	sum := sha256.Sum256([]byte(client))
+	return prefix + strconv.FormatUint(binary.BigEndian.Uint64(sum[:8])>>1, 16)
+}
+
+// under returns a request for all keys with a prefix.
+func under(prefix string) *pb.RangeRequest {
+	return &pb.RangeRequest{Key: []byte(prefix), RangeEnd: keys.PrefixEnd([]byte(prefix))}
+}
+
+// entries returns the queue entries among the keys under prefix, in queue order. It reuses kvs.
+func entries(prefix string, kvs []*mvccpb.KeyValue) []*mvccpb.KeyValue {
+	kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool { return !queue.IsEntry(prefix, kv) })
+	slices.SortStableFunc(kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+	return kvs
+}
+
+// asEntryEvent returns what a change of a key under prefix means for the lock API's queue. The put of a key
+// that is not an entry counts as a deletion, in case it was one.
+func asEntryEvent(prefix string, ev *mvccpb.Event) *mvccpb.Event {
+	if ev.Type == mvccpb.Event_PUT && !queue.IsEntry(prefix, ev.Kv) {
+		return &mvccpb.Event{Type: mvccpb.Event_DELETE, Kv: ev.Kv}
+	}
+	return ev
+}
+
+// read reads a queue linearizably, up to the entry with a token, or all of it if token is 0.
+func (s *Service) read(ctx context.Context, name string, token int64) (*Queue, error) {
+	prefix := prefixOf([]byte(name))
+	r := under(prefix)
+	r.MaxCreateRevision = token
+	resp, err := s.commands.RangeQueue(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	q := standings(entries(prefix, resp.Kvs))
+	q.Name, q.Revision = name, resp.Header.Revision
+	return q, nil
+}
+
+// standings returns the queue that consists of kvs, which are in queue order.
+func standings(kvs []*mvccpb.KeyValue) *Queue {
+	queued := queue.New(kvs)
+	queued.Advance(func(*queue.Key) {})
+	q := &Queue{Places: make([]Standing, 0, len(kvs))}
+	for i, kv := range kvs {
+		e := standingOf(kv)
+		if !e.Guards {
+			e.Holds, e.Position = queued.Get(e.Key).Holds, len(q.Places)
+			q.Places = append(q.Places, *e)
+			continue
+		}
+		if q.guarded = true; i == 0 {
+			q.Delayed = &e.Place
+		}
+	}
+	return q
+}
+
+// standingOf decodes a key. Holds and Position are left unset.
+func standingOf(kv *mvccpb.KeyValue) *Standing {
+	e := &Standing{Place: placeOf(kv), Entry: queue.EntryOf(kv), mod: kv.ModRevision}
+	// Anyone who may write the key can write its value, and cancellations run with the server's
+	// permissions. So the value must not be able to point at other keys.
+	if e.Guard != nil {
+		suffix, ok := strings.CutPrefix(e.Guard.Key, e.Key+"-")
+		if _, err := strconv.ParseInt(suffix, 16, 64); !ok || err != nil {
+			e.Guard = nil
+		}
+	}
+	e.TTL, e.Delay = min(max(e.TTL, 0), seconds(MaxTTL)), min(max(e.Delay, 0), seconds(MaxDelay))
+	return e
+}
+
+func placeOf(kv *mvccpb.KeyValue) Place {
+	return Place{Key: string(kv.Key), Lease: kv.Lease, Token: kv.CreateRevision}
+}
+
+// load reads one key linearizably. It returns nil if the key does not exist.
+func (s *Service) load(ctx context.Context, key string) (e *Standing, rev int64, err error) {
+	resp, err := s.store.RangeInShard(ctx, &pb.RangeRequest{Key: []byte(key)})
+	if err != nil {
+		return nil, 0, err
+	}
+	if len(resp.Kvs) > 0 {
+		e = standingOf(resp.Kvs[0])
+	}
+	return e, resp.Header.Revision, nil
+}
+
+// find reads the entry with a token linearizably. If only its lock-delay key is left it returns that, and
+// otherwise nil. ErrNotHolder means that the token has not been issued yet.
+func (s *Service) find(ctx context.Context, name string, token int64) (*Standing, error) {
+	prefix := prefixOf([]byte(name))
+	r := under(prefix)
+	r.MinCreateRevision, r.MaxCreateRevision = token, token
+	resp, err := s.commands.RangeQueue(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	if token > resp.Header.Revision {
+		return nil, ErrNotHolder
+	}
+	return withToken(prefix, resp, token), nil
+}
+
+// hint returns the entry with a token from the local replica, or nil. It may be stale.
+func (s *Service) hint(ctx context.Context, name, client string, token int64) *Standing {
+	prefix := prefixOf([]byte(name))
+	if client != "" {
+		resp, _ := s.commands.RangeLocal(ctx, &pb.RangeRequest{Key: []byte(clientKey(prefix, client))})
+		if e := withToken(prefix, resp, token); e != nil {
+			return e
+		}
+	}
+	r := oldest(prefix)
+	r.MinCreateRevision = token
+	resp, err := s.commands.RangeLocal(ctx, r)
+	if err != nil {
+		resp, _ = s.node.Peek(ctx, r, 0) // the queue may span shards
+	}
+	return withToken(prefix, resp, token)
+}
+
+// withToken returns the first entry with a token in a response, which may be nil.
+func withToken(prefix string, resp *pb.RangeResponse, token int64) *Standing {
+	for _, kv := range resp.GetKvs() {
+		if kv.CreateRevision == token && queue.IsEntry(prefix, kv) {
+			return standingOf(kv)
+		}
+	}
+	return nil
+}
+
+// mayBeBusy returns false if the local replica has no key under prefix.
+func (s *Service) mayBeBusy(ctx context.Context, prefix string) bool {
+	r := under(prefix)
+	r.Limit, r.KeysOnly = 1, true
+	resp, err := s.commands.RangeLocal(ctx, r)
+	return err != nil || len(resp.Kvs) > 0
+}

@@ -1,0 +1,213 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// runAll runs a test on one shard, on a divided queue and during a rolling upgrade.
+func runAll(t *testing.T, test func(*env)) {
+	t.Helper()
+	runBoth(t, test)
+	t.Run("during an upgrade", func(t *testing.T) {
+		run(t, whole, func(e *env) {
+			e.upgrading = true
+			test(e)
+		})
+	})
+}
+
+// take acquires a lock that must be available.
+func (e *env) take(r *Request) *Grant {
+	e.t.Helper()
+	return e.granted(e.acquire(r))
+}
+
+// holds checks whether a grant is valid.
+func (e *env) holds(g *Grant, want bool) {
+	e.t.Helper()
+	if valid, _, err := e.Validate(e.ctx(), g.Name, g.Token); valid != want || err != nil {
+		e.t.Fatalf("%s with token %d: valid is %v, %v", g.Name, g.Token, valid, err)
+	}
+}
+
+// notGranted makes a request that must be refused.
+func (e *env) notGranted(r *Request) *NotGrantedError {
+	e.t.Helper()
+	var not *NotGrantedError
+	if g, err := e.Acquire(e.ctx(), r); !errors.As(err, &not) {
+		e.t.Fatalf("got %+v, %v, want a refusal", g, err)
+	}
+	return not
+}
+
+func (e *env) queued(name string, want int) {
+	e.t.Helper()
+	if all := e.keys(name); len(all) != want {
+		e.t.Fatalf("the keys of %s are %q, want %d", name, all, want)
+	}
+}
+
+func TestLockOnTheLeaseOfAnother(t *testing.T) {
+	runAll(t, func(e *env) {
+		for _, name := range []string{"a", "z"} { // on either shard
+			x := e.take(ask("a"))
+			y := e.take(&Request{Name: name, Client: "a", Session: x.Lease})
+			e.release(x)
+			e.holds(y, true)
+			e.release(y)
+
+			x = e.take(ask("a"))
+			y = e.take(&Request{Name: name, Client: "a", Session: x.Lease})
+			_, err := e.Renew(e.ctx(), "l", "a", x.Token, 2*time.Second)
+			check(e.t, err)
+			time.Sleep(5 * time.Second)
+			e.holds(x, false)
+			e.holds(y, true)
+		}
+	})
+}
+
+func TestReleaseByRequestIsIdempotent(t *testing.T) {
+	runAll(t, func(e *env) {
+		outer, inner := e.take(ask("a")), e.take(ask("a"))
+		if _, err := e.ReleaseHold(e.ctx(), "l", "a", outer.Token, "unknown"); !errors.Is(err, ErrUnknownRequest) {
+			e.t.Errorf("the release of an unknown request: %v", err)
+		}
+		for i, g := range []*Grant{inner, inner, outer, outer} {
+			holds, err := e.ReleaseHold(e.ctx(), "l", "a", g.Token, g.Request)
+			if err != nil || holds != 1-i/2 {
+				e.t.Fatalf("release %d: %d holds, %v", i, holds, err)
+			}
+			e.holds(outer, holds > 0)
+		}
+	})
+}
+
+func TestAnonymousRequestsOnOneSession(t *testing.T) {
+	runAll(t, func(e *env) {
+		e.grant(1)
+		for _, r := range []Request{{Name: "l"}, {Name: "semaphore", Permits: 1, Of: 1}} {
+			r.Session, r.ID = 1, "1"
+			if first, retry := e.take(&r), e.take(&r); retry.Token != first.Token || retry.Holds != 1 {
+				e.t.Errorf("the retry of %+v got %+v", first, retry)
+			}
+			for _, r.ID = range []string{"2", ""} {
+				e.refused(e.acquire(&r), ErrOtherClient)
+			}
+		}
+		for range 2 {
+			e.take(&Request{Name: "shared", Session: 1, Mode: Shared})
+		}
+	})
+}
+
+// The late duplicate of a request for several keys fails at one that the client has released.
+func TestFailedDuplicateKeepsOtherKeys(t *testing.T) {
+	runAll(t, func(e *env) {
+		r := &Request{Client: "a", ID: "1", TTL: time.Hour, Wait: time.Second}
+		grants, err := e.AcquireAll(e.ctx(), []string{"l", "m"}, r)
+		check(e.t, err)
+		e.release(grants[1])
+		e.take(&Request{Name: "m", Client: "b", TTL: time.Hour})
+		var duplicates []*acquiring
+		for range 2 * maxAttempts {
+			duplicates = append(duplicates, e.acquireAll(r, "l", "m"))
+			pause()
+		}
+		for _, d := range duplicates {
+			if <-d.done; d.err == nil {
+				e.t.Fatal("a held lock was granted")
+			}
+		}
+		e.holds(grants[0], true)
+		e.queued("m", 1)
+	})
+}
+
+func TestRetryAfterShutdownKeepsPosition(t *testing.T) {
+	runAll(t, func(e *env) {
+		for _, id := range []string{"1", ""} {
+			held, stopping, r := e.take(ask("a")), New(e.config()), ask("b")
+			r.ID = id
+			first := e.acquireAt(stopping, r)
+			e.waits(first)
+			behind := e.acquire(ask("c"))
+			stopping.Close()
+			e.refused(first, ErrClosed)
+			time.Sleep(8 * time.Second)
+			retry := e.acquire(r)
+			time.Sleep(4 * time.Second)
+			e.release(held)
+			e.waits(behind)
+			e.release(e.granted(retry))
+			e.release(e.granted(behind))
+		}
+	})
+}
+
+// After a refusal the request is out of the queue, even if the node of its first attempt never cancels.
+func TestRefusedRetryRemovesEarlierAttempts(t *testing.T) {
+	runAll(t, func(e *env) {
+		e.grant(1)
+		e.take(ask("a"))
+		for _, wait := range []time.Duration{0, time.Second} {
+			first := e.acquire(&Request{Name: "l", Session: 1, ID: "1", Wait: time.Hour})
+			e.waits(first)
+			e.notGranted(&Request{Name: "l", Session: 1, ID: "1", Wait: wait})
+			e.queued("l", 1)
+			e.refused(first, ErrLost)
+		}
+	})
+}
+
+func TestFailedCancellationIsReportedAndRetried(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.grant(1)
+		e.take(&Request{Name: "l", TTL: time.Hour})
+		waiter := e.acquire(&Request{Name: "l", Session: 1, Wait: time.Second})
+		e.stuck.Store(true)
+		time.Sleep(2 * maxDeparture)
+		e.refused(waiter, context.DeadlineExceeded)
+		e.stuck.Store(false)
+		time.Sleep(2 * maxDeparture)
+		e.queued("l", 1)
+	})
+}
+
+func TestSeveralShortWaitsKeepEarlierLocks(t *testing.T) {
+	runAll(t, func(e *env) {
+		names := strings.Fields("a b c d e f g")
+		var others []*Grant
+		for _, name := range names[1:] {
+			others = append(others, e.take(&Request{Name: name, TTL: time.Hour}))
+		}
+		all := e.acquireAll(&Request{Client: "a", TTL: 3 * time.Second, Wait: time.Minute}, names...)
+		for _, g := range others {
+			time.Sleep(800 * time.Millisecond)
+			e.release(g)
+		}
+		e.holds(e.granted(all), true)
+	})
+}
+
+func TestRenewalFailsWithoutItsDelay(t *testing.T) {
+	run(t, whole, func(e *env) {
+		g := e.take(delayed("a"))
+		e.failRenewal = func(id int64) error {
+			if id != g.Lease {
+				return fmt.Errorf("renew the delay: %w", raft.ErrTimeout)
+			}
+			return nil
+		}
+		if _, err := e.Renew(e.ctx(), "l", "a", g.Token, 0); !errors.Is(err, raft.ErrTimeout) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
