@@ -179,3 +179,40 @@ func (l *clientLock) Lock(ctx context.Context) (err error) {
 
 // Unlock releases it.
 func (l *clientLock) Unlock(ctx context.Context) error { return l.grant.Release(ctx) }
+
+// leasedLock is a lock without a session, as in the README: each acquire asks for a lease of its own.
+type leasedLock struct {
+	// locks is the gRPC client. If it is nil, calls go to endpoint by HTTP.
+	locks                  latchkeyv1.LocksClient
+	endpoint, name, client string
+	token                  int64
+}
+
+// Lock acquires the lock.
+func (l *leasedLock) Lock(ctx context.Context) error {
+	r := &latchkeyv1.AcquireRequest{LockKey: l.name, ClientId: l.client, LeaseTimeMs: ttl * 1000, BlockTimeMs: longest.Milliseconds()}
+	if l.locks == nil {
+		return call(ctx, l.endpoint, "locks/acquire", r, &struct {
+			Token *int64 `json:"fencing_token"`
+		}{&l.token})
+	}
+	resp, err := l.locks.Acquire(ctx, r)
+	if err != nil {
+		return err
+	}
+	if !resp.Acquired {
+		return errNotAcquired
+	}
+	l.token = resp.Grants[0].FencingToken
+	return nil
+}
+
+// Unlock releases the lock.
+func (l *leasedLock) Unlock(ctx context.Context) error {
+	r := &latchkeyv1.ReleaseRequest{LockKey: l.name, ClientId: l.client, FencingToken: l.token}
+	if l.locks == nil {
+		return call(ctx, l.endpoint, "locks/release", r, &struct{}{})
+	}
+	_, err := l.locks.Release(ctx, r)
+	return err
+}

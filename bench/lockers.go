@@ -8,6 +8,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
 // locker is one client's handle of a lock.
@@ -22,6 +24,10 @@ type locker interface {
 // ends with ctx.
 func (o options) locker(ctx context.Context, i int, c *clientv3.Client, name string) (locker, error) {
 	switch o.store {
+	case "grpc-lease":
+		return &leasedLock{locks: latchkeyv1.NewLocksClient(c.ActiveConnection()), name: name, client: fmt.Sprint("worker-", i)}, nil
+	case "http-lease":
+		return &leasedLock{endpoint: o.endpoint(i), name: name, client: fmt.Sprint("worker-", i)}, nil
 	case "redis":
 		return newRedisLock(ctx, o.endpoint(i), name)
 	case "zookeeper":
@@ -69,8 +75,8 @@ func (o options) session(ctx context.Context, i int, c *clientv3.Client, ttl int
 }
 
 // stores are the protocols that locks can be taken with; all other work needs etcd's. The
-// lock API is spoken by HTTP, by gRPC, and by package client.
-var stores = []string{"etcd", "http", "grpc", "client", "redis", "zookeeper"}
+// lock API is spoken by HTTP, by gRPC, and by package client. The -lease variants use no session.
+var stores = []string{"etcd", "http", "grpc", "client", "http-lease", "grpc-lease", "redis", "zookeeper"}
 
 // ofOthers are those of servers that do not speak etcd's.
 var ofOthers = []string{"redis", "zookeeper"}
@@ -100,6 +106,7 @@ func within(ctx context.Context, c net.Conn, do func() error) error {
 // worksWith is the work that can be done with some stores; with others it is any.
 var worksWith = map[string][]string{
 	"http": ofLocks, "grpc": ofLocks, "client": ofLocks[:len(ofLocks)-1], "redis": ofLocks[:2], "zookeeper": ofLocks[:2],
+	"http-lease": ofLocks[:2], "grpc-lease": ofLocks[:2],
 }
 
 // ofLocks is the work with locks: any store can do the first two, package client does not list.

@@ -92,6 +92,11 @@ var figures = []group{
 		{key: "handoff-100", title: "hand-off, 100 clients on one lock", work: work("handoff", 100), shards: sixteen, metric: rate},
 	}},
 	{title: "Three nodes, hand-offs by the lock API, of etcd by concurrency.Mutex", nodes: 3, figures: byAPI("", "")},
+	{title: "Three nodes, lock cycles with lease_time_ms, 256 clients", nodes: 3, figures: []figure{
+		{key: "cycle-mutex", title: "concurrency.Mutex", work: work("lock", 256), shards: sixteen, metric: rate},
+		{key: "cycle-grpc", title: "lock API by gRPC", work: work("lock", 256), api: "grpc-lease", apiOnly: true, shards: sixteen, metric: rate, baseline: "cycle-mutex"},
+		{key: "cycle-http", title: "lock API by HTTP", work: work("lock", 256), api: "http-lease", apiOnly: true, shards: sixteen, metric: rate, baseline: "cycle-mutex"},
+	}},
 	{title: "Three nodes, 512 clients", nodes: 3, figures: []figure{
 		{key: "put-512", title: "put, 512 clients", work: work("put", 512), shards: each, metric: rate},
 		{key: "lock-512", title: "lock cycle, 512 clients", work: work("lock", 512), shards: each, metric: rate},
