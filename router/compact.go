@@ -32,12 +32,29 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	if err := r.SweepTo(ctx, req.Revision); err != nil {
 		return nil, err
 	}
+	return resp, r.awaitSwept(ctx, req.Revision)
+}
+
+// AwaitCompacted waits until this node has freed the space of the newest compaction that it knows, and
+// returns that compaction's revision, or 0.
+func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
+	rev := r.system.State().Order.Compacted
 	for _, d := range r.shards {
-		if err := d.AwaitSwept(ctx, req.Revision); err != nil {
-			return nil, err
+		rev = max(rev, d.Store().Compacted())
+	}
+	if rev <= 0 {
+		return 0, nil
+	}
+	return rev, r.awaitSwept(ctx, rev)
+}
+
+func (r *Router) awaitSwept(ctx context.Context, rev int64) error {
+	for _, d := range r.shards {
+		if err := d.AwaitSwept(ctx, rev); err != nil {
+			return err
 		}
 	}
-	return resp, nil
+	return nil
 }
 
 // compactAlone compacts the one shard of a cluster that counts by itself. The shard may

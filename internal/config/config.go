@@ -94,6 +94,8 @@ type Config struct {
 	CompactionMode      CompactionMode
 	CompactionPeriod    time.Duration
 	CompactionRevisions int64
+	// CompactionConfigured is set if a compaction flag was given, even with its default value.
+	CompactionConfigured bool
 
 	// WritesOverShards has writes whose keys lie on several shards be carried out, as they are unless it is
 	// switched off.

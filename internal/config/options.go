@@ -181,8 +181,8 @@ func (c *Config) clusterOptions() []option {
 
 func (c *Config) compactionOptions() []option {
 	return []option{
-		{name: "auto-compaction-mode", value: choice(&c.CompactionMode, PeriodicCompaction, RevisionCompaction), help: "Unit of --auto-compaction-retention: periodic (time) or revision (number of revisions)"},
-		{name: "auto-compaction-retention", value: text(&c.compactionRetention), help: "History to retain: hours or a duration such as 30m, or a number of revisions (0: no automatic compaction)"},
+		{name: "auto-compaction-mode", value: noted{choice(&c.CompactionMode, PeriodicCompaction, RevisionCompaction), &c.CompactionConfigured}, help: "Unit of --auto-compaction-retention: periodic (time) or revision (number of revisions)"},
+		{name: "auto-compaction-retention", value: noted{text(&c.compactionRetention), &c.CompactionConfigured}, help: "History to keep: hours, a duration such as 30m, or a number of revisions; 0 disables automatic compaction. Without compaction flags, a new cluster that uses the lock API compacts at 75% of the quota"},
 		{name: "compaction-batch-limit", value: unreadNumber(0, math.MaxInt), idle: idleBackend},
 		{name: "compaction-sleep-interval", value: unreadDuration(0), idle: idleBackend},
 	}

@@ -57,6 +57,17 @@ func (v *scalar[T]) String() string { return v.format(*v.p) }
 
 func (v *scalar[T]) kind() kind { return v.k }
 
+// noted is a value that records whether it was given.
+type noted struct {
+	value
+	given *bool
+}
+
+func (v noted) set(s string) error {
+	*v.given = true
+	return v.value.set(s)
+}
+
 func text(p *string) value {
 	return &scalar[string]{p: p, parse: func(s string) (string, error) { return s, nil }, format: same, k: kindText}
 }

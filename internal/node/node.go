@@ -80,6 +80,7 @@ type Node struct {
 	// probes are nil before they are served.
 	probes     *probes
 	compaction *compaction
+	quota      *quotaWatch
 	metrics    *metrics
 	disk       *diskWatch
 	sweeping   *sweeping
@@ -345,6 +346,7 @@ func (n *Node) openServer(o *Options) error {
 	n.measureDisk()
 	view := services{Router: n.router, node: n}
 	var err error
+	n.watchQuota(c)
 	n.server, err = api.NewServer(api.Config{
 		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
 		Users: n.router, Peers: n.peers.waiting(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
@@ -454,6 +456,9 @@ func (n *Node) close() error {
 	var errs []error
 	if n.compaction != nil {
 		n.compaction.close()
+	}
+	if n.quota != nil {
+		n.quota.close()
 	}
 	if n.disk != nil {
 		n.disk.close()

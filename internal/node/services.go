@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -24,6 +25,7 @@ var (
 	_ api.Watches     = services{}
 	_ api.Maintenance = services{}
 	_ api.Store       = services{}
+	_ lockcmd.Store   = services{}
 	_ api.Leases      = (*router.Router)(nil)
 )
 
@@ -81,6 +83,26 @@ func (s services) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, e
 		return nil, mvcc.ErrCorrupt
 	}
 	return s.Router.Txn(ctx, r)
+}
+
+// ApplyLock runs a lock command, unless this node's data may be corrupt.
+func (s services) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	if s.node.peers.suspect() {
+		return nil, mvcc.ErrCorrupt
+	}
+	result, err := s.Router.ApplyLock(ctx, c)
+	if err == nil {
+		s.node.quota.lockCommand()
+	}
+	return result, err
+}
+
+// RangeQueue reads a lock's queue, unless this node's data may be corrupt.
+func (s services) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if s.node.peers.suspect() {
+		return nil, mvcc.ErrCorrupt
+	}
+	return s.Router.RangeQueue(ctx, r)
 }
 
 // WriteSnapshot writes a backup, unless what this node holds may be wrong.

@@ -1,0 +1,124 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+const (
+	// quotaInterval is the time between two checks of the quota. Lock commands trigger checks in between.
+	quotaInterval = time.Second
+	// quotaWarningInterval is the shortest time between two warnings.
+	quotaWarningInterval = 10 * time.Minute
+	// History is compacted only while it takes at least 1/minHistoryShare of the quota. A store that is
+	// full of current keys thus keeps some history for its watchers.
+	minHistoryShare = 20
+)
+
+// quotaWatch warns when the store reaches 75% of its quota. Users of the lock API do not expect to manage
+// history, so by default it also compacts once that API has been used at this node.
+type quotaWatch struct {
+	store *router.Router
+	// quota is in bytes; negative means none.
+	quota int64
+	// mayCompact reports whether the default applies: in a new cluster without compaction flags.
+	mayCompact func() bool
+	log        *slog.Logger
+
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	// locksUsed is set by the first lock command. wake, of capacity 1, requests a check.
+	locksUsed atomic.Bool
+	wake      chan struct{}
+
+	// warned is the time of the last warning. It belongs to run.
+	warned time.Time
+}
+
+// watchQuota starts the node's quotaWatch.
+func (n *Node) watchQuota(c *config.Config) {
+	ctx, stop := context.WithCancel(context.Background())
+	w := &quotaWatch{
+		store: n.router, quota: cmp.Or(c.QuotaBytes, api.DefaultQuotaBytes), log: n.log, wake: make(chan struct{}, 1), stop: stop,
+		mayCompact: func() bool { return !c.CompactionConfigured && n.cluster.State().Cluster.Created != 0 },
+	}
+	w.running.Go(func() { w.run(ctx) })
+	n.quota = w
+}
+
+func (w *quotaWatch) close() {
+	w.stop()
+	w.running.Wait()
+}
+
+func (w *quotaWatch) nearlyFull() bool { return w.quota > 0 && w.store.DBSize() >= w.quota/4*3 }
+
+// lockCommand notes a use of the lock API.
+func (w *quotaWatch) lockCommand() {
+	w.locksUsed.Store(true)
+	if w.nearlyFull() {
+		select {
+		case w.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// run checks the quota until ctx ends.
+func (w *quotaWatch) run(ctx context.Context) {
+	for {
+		select {
+		case <-w.wake:
+		case <-time.After(quotaInterval):
+		case <-ctx.Done():
+			return
+		}
+		if err := w.check(ctx); err != nil && ctx.Err() == nil {
+			w.log.Warn("compaction near the quota failed; retrying", slog.Any("error", err))
+			tick(ctx, quotaInterval)
+		}
+	}
+}
+
+// check compacts the older half of the revisions until the store is below the threshold.
+func (w *quotaWatch) check(ctx context.Context) error {
+	for w.nearlyFull() {
+		retained, current := w.store.Sizes()
+		if time.Since(w.warned) >= quotaWarningInterval {
+			w.warned = time.Now()
+			w.log.Warn("the store has reached 75% of its quota; writes fail at 100% unless history is compacted or --quota-backend-bytes is raised",
+				slog.Int64("size_bytes", retained), slog.Int64("history_bytes", retained-current), slog.Int64("quota_bytes", w.quota))
+		}
+		if !w.locksUsed.Load() || !w.mayCompact() || retained-current < w.quota/minHistoryShare {
+			return nil
+		}
+		// Another node's compaction may be about to free enough.
+		compacted, err := w.store.AwaitCompacted(ctx)
+		rev := compacted + (w.store.Revision()-compacted)/2
+		if err != nil || rev == compacted || !w.nearlyFull() {
+			return err
+		}
+		switch _, err := w.store.Compact(ctx, &pb.CompactionRequest{Revision: rev, Physical: true}); {
+		case errors.Is(err, mvcc.ErrCompacted):
+			return nil
+		case err != nil:
+			return err
+		}
+		w.log.Info("compacted older history to stay within the quota; set --auto-compaction-retention to choose a policy",
+			slog.Int64("revision", rev), slog.Int64("size_bytes", w.store.DBSize()))
+	}
+	return nil
+}
