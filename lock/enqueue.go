@@ -39,7 +39,7 @@ type ticket struct {
 }
 
 func (a *attempt) newTicket(name string) *ticket {
-	t := &ticket{attempt: a, name: name, prefix: prefixOf([]byte(name))}
+	t := &ticket{attempt: a, name: name, prefix: prefixOf([]byte(name)), leaving: alone}
 	switch {
 	case a.r.Session != 0:
 		t.key = t.prefix + strconv.FormatInt(a.r.Session, 16)
