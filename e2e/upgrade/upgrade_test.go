@@ -84,6 +84,8 @@ func TestUpgradeNodeByNode(t *testing.T) {
 		wg.Go(func() { w.Run(work) })
 	}
 	busy(ctx, t, report)
+	locks := &heldLocks{t: t, clients: clients}
+	locks.check(ctx, len(c.Nodes))
 	use(now)
 	for i, n := range c.Nodes {
 		if _, err := n.Terminate(); err != nil {
@@ -99,6 +101,7 @@ func TestUpgradeNodeByNode(t *testing.T) {
 			if v := version(ctx, t, n); v != made {
 				t.Errorf("with %d of %d nodes upgraded the cluster version is %v, was %v", i+1, len(c.Nodes), v, made)
 			}
+			locks.check(ctx, len(c.Nodes))
 			// Nodes of both versions lead, and hand over.
 			for range c.Nodes {
 				moveLeader(ctx, t, c, clients)
@@ -119,6 +122,8 @@ func TestUpgradeNodeByNode(t *testing.T) {
 		}
 	}
 	busy(ctx, t, report)
+	locks.check(ctx, len(c.Nodes))
+	locks.release(ctx)
 	if err := c.Join(ctx, clients[0], c.Later[0], false); err != nil {
 		t.Fatal(err)
 	}
