@@ -216,3 +216,21 @@ func TestLockClientKeepsRenewalStream(t *testing.T) {
 		})
 	})
 }
+
+func TestLockClientNamesAreIndependent(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(l *locks) {
+		must(l.etcd.Put(l.Context(), l.name+"/config", "plain"))
+		must(l.open().Acquire(l.Context(), l.name+"/nested"))
+		g, err := l.open().TryAcquire(l.Context(), l.name)
+		if err != nil {
+			l.Fatal(err)
+		}
+		if _, err := l.open().TryAcquire(l.Context(), l.name); !errors.Is(err, client.ErrNotAcquired) {
+			l.Fatal(err)
+		}
+		if rev := must(l.etcd.Get(l.Context(), g.Key())).Header.Revision; rev != int64(g.Token()) && !harness.FourShards() {
+			l.Errorf("a refused try-lock moved the revision from %d to %d", g.Token(), rev)
+		}
+	})
+}
