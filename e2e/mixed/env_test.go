@@ -33,6 +33,7 @@ type env struct {
 	// running counts what parties have running beside.
 	running sync.WaitGroup
 	named   atomic.Int64
+	seed    uint64
 }
 
 // newEnv starts a cluster with what some kinds of faults need.
@@ -81,6 +82,16 @@ func must(tb testing.TB, err error) {
 
 // unique returns a name that nobody else has.
 func (e *env) unique(of string) string { return fmt.Sprintf("%s-%d", of, e.named.Add(1)) }
+
+// random returns a new generator derived from the run's seed.
+func (e *env) random() *rand.Rand { return rand.New(rand.NewPCG(e.seed, uint64(e.named.Add(1))<<16)) }
+
+// responsive reports whether every node serves a linearizable read promptly.
+func (e *env) responsive(ctx context.Context, lock string) bool {
+	ctx, cancel := context.WithTimeout(ctx, ttl/4)
+	defer cancel()
+	return !slices.ContainsFunc(e.nodes, func(node string) bool { return getJSON(ctx, node, "/"+lock, &struct{}{}) != nil })
+}
 
 // cutLinks ends what connections clients have to one node after the other, and refuses new ones for
 // a moment.

@@ -61,8 +61,8 @@ type grpcGrant struct {
 	at      time.Time
 }
 
-// acquire makes the same request again while the answer is lost, by a stream every other time.
-func (p *grpcParty) acquire(ctx context.Context, lock string, m mode) (grant, error) {
+// request returns a new acquire.
+func (p *grpcParty) request(ctx context.Context, lock string, m mode) *latchkeyv1.AcquireRequest {
 	p.calls++
 	r := &latchkeyv1.AcquireRequest{
 		LockKey: lock, ClientId: p.client, RequestId: fmt.Sprint(p.calls), SessionId: p.id, BlockTimeMs: left(ctx).Milliseconds(),
@@ -71,7 +71,12 @@ func (p *grpcParty) acquire(ctx context.Context, lock string, m mode) (grant, er
 	if m.shared {
 		r.Mode = latchkeyv1.Mode_SHARED
 	}
-	call := p.call
+	return r
+}
+
+// acquire makes the same request again while the answer is lost, by a stream every other time.
+func (p *grpcParty) acquire(ctx context.Context, lock string, m mode) (grant, error) {
+	r, call := p.request(ctx, lock, m), p.call
 	if p.calls%2 == 0 {
 		call = p.follow
 	}

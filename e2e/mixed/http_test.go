@@ -101,6 +101,12 @@ func epoch(ms int64) time.Time {
 
 // acquire makes the same request again, at another node, where the answer is lost.
 func (p *httpParty) acquire(ctx context.Context, lock string, m mode) (grant, error) {
+	request := p.request(ctx, lock, m)
+	return p.granted(lock, func(answer any) error { return p.anywhere(ctx, 2*ttl, "acquire", request, answer) })
+}
+
+// request returns the body of a new acquire.
+func (p *httpParty) request(ctx context.Context, lock string, m mode) map[string]any {
 	p.calls++
 	request := map[string]any{
 		"lock_key": lock, "client_id": p.client, "request_id": fmt.Sprint(p.calls),
@@ -112,12 +118,17 @@ func (p *httpParty) acquire(ctx context.Context, lock string, m mode) (grant, er
 	if m.of > 0 {
 		request["permits"], request["of"] = m.permits, m.of
 	}
+	return request
+}
+
+// granted sends an acquire and turns its response into a grant.
+func (p *httpParty) granted(lock string, send func(answer any) error) (grant, error) {
 	var answer struct {
 		Acquired     bool  `json:"acquired"`
 		FencingToken int64 `json:"fencing_token"`
 		Expires      int64 `json:"expires_at_epoch_ms"`
 	}
-	err := p.anywhere(ctx, 2*ttl, "acquire", request, &answer)
+	err := send(&answer)
 	at := time.Now()
 	var status *statusError
 	if errors.As(err, &status) && status.status == http.StatusConflict {

@@ -38,6 +38,7 @@ func mix(t *testing.T, nodes, shards int, n *faults.Nemesis, fail func(n *faults
 	t.Helper()
 	e := newEnv(t, nodes, shards, n.Kinds)
 	seed := testenv.Seed(t) + uint64(shards)
+	e.seed = seed
 	n.Cluster, n.Gear, n.Report = e.Cluster, e.gear, &faults.Report{}
 	clients, done, err := faults.DialEach(e.Cluster)
 	must(t, err)

@@ -26,6 +26,8 @@ var ways = []way{
 	{"http", true, openHTTP},
 	{"grpc", true, openGRPC},
 	{"client", true, openClient},
+	{"impatient http", true, openImpatientHTTP},
+	{"impatient grpc", true, openImpatientGRPC},
 }
 
 // party is a client of locks, with what session it needs. One goroutine uses it, but die may be

@@ -122,6 +122,9 @@ func (w *worker) have(ctx context.Context, p party, g grant, h *hold) error {
 	if time.Until(g.sure()) < ttl/2 {
 		_ = g.renew(ctx) // otherwise little is known of for how long it has the lock
 	}
+	if _, ok := p.(*impatient); ok {
+		w.awaitTheft(ctx, g, h.lock)
+	}
 	switch {
 	case w.oneIn(40):
 		p.die()
@@ -145,6 +148,18 @@ func (w *worker) have(ctx context.Context, p party, g grant, h *hold) error {
 	}
 	w.ended(h, earlier(time.Now(), g.sure()))
 	return g.release(ctx)
+}
+
+// awaitTheft keeps a lock while abandoned attempts may still act, and then long enough for the observers
+// to see the queue. Some holders wait for every node, because a frozen one acts only after it thaws.
+func (w *worker) awaitTheft(ctx context.Context, g grant, lock string) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for outlast := w.oneIn(5); outlast && !w.e.responsive(ctx, lock); {
+		outlast = !errors.Is(g.renew(ctx), errGone) && pause(ctx, 100*time.Millisecond) == nil
+	}
+	_ = pause(ctx, 50*time.Millisecond+w.upTo(100*time.Millisecond))
+	_ = g.renew(ctx) // records a violation if the lock ended early
 }
 
 // ended records a hold.
