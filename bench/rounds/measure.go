@@ -76,7 +76,7 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 			add(f, nil, err)
 			continue
 		}
-		if f.api != "" && v.server.name != b.servers[0].name {
+		if f.api != "" && (f.apiOnly || v.server.name != b.servers[0].name) {
 			r.store = f.api
 		}
 		values, failed := b.figure(ctx, r, f)
