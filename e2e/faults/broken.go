@@ -31,11 +31,19 @@ func (n *Nemesis) freeDisk(node int) error {
 			err = n.Cluster.AwaitHealthy(ctx)
 		}
 		cancel()
+		if err == nil {
+			if ended, how := n.Cluster.Nodes[node].Ended(exitPatience); ended {
+				err = fmt.Errorf("the node exited after its disk was freed: %w", how)
+			}
+		}
 		if err == nil || time.Now().After(deadline) {
 			return err
 		}
 	}
 }
+
+// exitPatience is how long a failed node may stay healthy while it transfers its leaderships.
+const exitPatience = 4 * time.Second
 
 // syncPatience is how long a node may take to stop that can't sync.
 const syncPatience = 20 * time.Second
@@ -50,11 +58,11 @@ func (n *Nemesis) endFailingSyncs(node int) error {
 	return n.Cluster.Nodes[node].Launch()
 }
 
-// awaitStop writes through the other nodes until one has stopped.
+// awaitStop writes until a node has stopped, through the other voters if there are any.
 func (n *Nemesis) awaitStop(node int) (err error) {
 	var others []string
 	for i, endpoint := range n.Cluster.Endpoints() {
-		if i != node {
+		if i != node || len(n.Cluster.Nodes) == 1 {
 			others = append(others, endpoint)
 		}
 	}

@@ -58,7 +58,13 @@ func mix(t *testing.T, nodes, shards int, n *faults.Nemesis, fail func(n *faults
 		working.Go(func() { e.watch(work, lock, clients) })
 	}
 	working.Go(func() { e.cutLinks(work, rand.New(rand.NewPCG(seed, 99))) })
-	err = fail(n, seed)
+	if err = fail(n, seed); err != nil {
+		t.Log(err)
+		// etcd's Mutex cleans up without a deadline, so workers finish only if their nodes run.
+		for _, node := range e.Nodes {
+			must(t, node.Launch())
+		}
+	}
 	stop()
 	working.Wait()
 	e.running.Wait()

@@ -164,6 +164,16 @@ func soak(ctx context.Context, o options, out io.Writer) (err error) {
 	return work(ctx, o, n, out)
 }
 
+// leaseBound returns how late an abandoned lease may expire. Lease time runs only under a leader, and with
+// a sole voter every fault is an outage, so only the rests count then.
+func (o options) leaseBound() time.Duration {
+	bound := 25*time.Second + o.longest
+	if o.nodes == 1 {
+		bound *= 2 + o.longest/max(o.rest, time.Second)
+	}
+	return bound
+}
+
 // work runs the workloads on a started cluster and prints the report.
 func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err error) {
 	clients, done, err := faults.DialEach(n.Cluster)
@@ -174,7 +184,7 @@ func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err
 	sets := faults.NewLockSet(n.Report, o.seed, clients)
 	err = faults.Run(ctx, n, o.seed, clients, o.duration, append(faults.Wide(n.Report, o.seed, clients),
 		faults.NewChains(n.Report, 12, clients), faults.NewRegisters(n.Report, o.seed, clients),
-		faults.NewLeases(n.Report, 6, 10, 25*time.Second+o.longest, clients), faults.NewLargeValues(n.Report, clients), sets)...)
+		faults.NewLeases(n.Report, 6, 10, o.leaseBound(), clients), faults.NewLargeValues(n.Report, clients), sets)...)
 	if err == nil && o.learner {
 		err = n.Cluster.CheckLearners(ctx, n.Report)
 	}
