@@ -40,7 +40,7 @@ func (r *dataRun) raise(payload []byte) error {
 	if f.Epoch <= r.fence.Epoch {
 		return nil
 	}
-	if err := r.batch.Set(fenceKey(r.d.prefix), appendFence(nil, f), nil); err != nil {
+	if err := r.batch.Set(fenceKey(r.d.prefix), encodeFence(f), nil); err != nil {
 		return fmt.Errorf("write fence: %w", err)
 	}
 	r.fence = f

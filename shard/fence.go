@@ -71,13 +71,13 @@ func fenceKey(prefix []byte) []byte {
 
 var errBadFence = errors.New("malformed fence")
 
-// appendFence writes a fence, as it is in the record and in the command.
-func appendFence(dst []byte, f Fence) []byte {
+// encodeFence encodes a fence, as it is in the record and in the command.
+func encodeFence(f Fence) []byte {
 	closed := byte(0)
 	if f.Closed {
 		closed = 1
 	}
-	return append(binary.AppendUvarint(append(dst, fenceForm), f.Epoch), closed)
+	return append(binary.AppendUvarint([]byte{fenceForm}, f.Epoch), closed)
 }
 
 func decodeFence(v []byte) (Fence, error) {
@@ -160,7 +160,7 @@ func (d *Data) Fence() Fence { return *d.fence.Load() }
 // Raise fences the shard, unless it is fenced at a later epoch already. A replica that
 // has applied the entry at index knows of it. Errors are those of Replica.Propose.
 func (d *Data) Raise(ctx context.Context, f Fence) (index uint64, err error) {
-	if _, err := d.replica.Propose(ctx, raft.Kind(kindFence), appendFence(nil, f)); err != nil {
+	if _, err := d.replica.Propose(ctx, raft.Kind(kindFence), encodeFence(f)); err != nil {
 		return 0, err
 	}
 	return d.replica.Applied(), nil
