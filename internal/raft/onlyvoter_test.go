@@ -101,7 +101,8 @@ func TestLeadAloneNotBesideOthers(t *testing.T) {
 			c.start(nd)
 			time.Sleep(atOnce)
 			c.net.heal()
-			time.Sleep(atOnce)
+			// The leader needs this replica back before it loses the next one, or it steps down.
+			time.Sleep(5 * time.Second)
 		}
 		if got := a.r.Serving(); got != term {
 			t.Errorf("the leader served term %d and serves %d", term, got)
