@@ -17,4 +17,4 @@ func Seed(tb testing.TB, _ string, round int) uint64 {
 // Sized returns full in a soak run and small otherwise.
 //
 // Deprecated: The tests of this module use internal/testenv.
-func Sized[T any](small, full T) T { return testenv.Sized(small, full) }
+func Sized(small, full int) int { return testenv.Sized(small, full) }

@@ -35,8 +35,12 @@ func TestDirectoriesOfEveryRelease(t *testing.T) {
 		before, err := release()
 		succeed(t, err)
 		for _, l := range []layout{
-			{nodes: 1, shards: 1}, {nodes: 1, shards: 4, killed: true}, {nodes: 1, shards: 1, killed: true, compactedLog: name == "first"},
-			{nodes: 3, shards: 1, killed: true}, {nodes: 3, shards: 4}, {nodes: 3, shards: 4, killed: true},
+			{nodes: 1, shards: 1},
+			{nodes: 1, shards: 4, killed: true},
+			{nodes: 1, shards: 1, killed: true, compactedLog: name == "first"},
+			{nodes: 3, shards: 1, killed: true},
+			{nodes: 3, shards: 4},
+			{nodes: 3, shards: 4, killed: true},
 		} {
 			t.Run(fmt.Sprintf("%s/%+v", name, l), func(t *testing.T) { l.upgrade(t, before, now) })
 		}
