@@ -99,8 +99,8 @@ func TestOperations(t *testing.T) {
 	alone := page.Launch("start-one")
 	one := harness.Dial(t, host(1)+":2379")
 	defer one.Close()
-	if now := checkRestored(t, one, last, 0); now >= rev {
-		t.Errorf("revision %d without --bump-revision, %d with", now, rev)
+	if now := checkRestored(t, one, last, 0); now <= rev {
+		t.Errorf("revision %d after the second restore of a backup, %d after the first", now, rev)
 	}
 	grows(t, page, alone, one)
 	page.AllRun()
