@@ -102,7 +102,7 @@ func (f *restoreFlags) bump(least int64) error {
 		return fmt.Errorf("the backup was recovered and may lack writes: --%s must be at least %d, or omitted; %w", bumpFlag, least, errUsage)
 	}
 	if given[compactedFlag] && !f.MarkCompacted {
-		return fmt.Errorf("the backup was recovered and may lack writes: --%s can't be false; %w", compactedFlag, errUsage)
+		return fmt.Errorf("the backup was recovered and may lack writes: --%s cannot be false; %w", compactedFlag, errUsage)
 	}
 	f.MarkCompacted = true
 	return nil

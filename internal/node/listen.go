@@ -16,7 +16,7 @@ import (
 
 // ErrListen is returned when a port can't be opened, mostly because another
 // process has it.
-var ErrListen = errors.New("can't listen")
+var ErrListen = errors.New("cannot listen")
 
 // reservedFiles is how many of the files that the process may open are kept for the
 // state and the logs.

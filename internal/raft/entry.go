@@ -118,7 +118,7 @@ func (r *entryReader) open(entry []byte) (byte, error) {
 // end returns an error if anything is left.
 func (r *entryReader) end() error {
 	if len(r.rest) > 0 {
-		return fmt.Errorf("%d bytes behind an entry: %w", len(r.rest), keys.ErrNewer)
+		return fmt.Errorf("%d bytes after an entry: %w", len(r.rest), keys.ErrNewer)
 	}
 	return nil
 }
