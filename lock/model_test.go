@@ -22,8 +22,9 @@ func checkModel(t *testing.T, faults int, store func(*memory) Store) {
 	for name, scenario := range scenarios {
 		t.Run(name, func(t *testing.T) {
 			faults := faults
-			if name == hedgeScenario {
-				faults-- // its timeout is a fault already
+			// The hedge's timeout is a fault already. Short runs are for the race detector.
+			if name == hedgeScenario || testing.Short() {
+				faults--
 			}
 			t.Log(explore(t, store, scenario, faults), "states")
 		})
