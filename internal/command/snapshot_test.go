@@ -87,7 +87,7 @@ func TestSnapshotRestore(t *testing.T) {
 		{"recovered, higher", recovered, []string{"--bump-revision", "1001", "--mark-compacted"}, 0, "revision 7\n$", "^$"},
 		{"recovered, too low", recovered, []string{"--bump-revision", "999"}, 2, "^$", "must be at least 1000"},
 		{"recovered, not bumped", recovered, []string{"--bump-revision=0"}, 2, "^$", "must be at least 1000"},
-		{"recovered, not compacted", recovered, []string{"--mark-compacted=false"}, 2, "^$", "can't be false"},
+		{"recovered, not compacted", recovered, []string{"--mark-compacted=false"}, 2, "^$", "cannot be false"},
 		{"too far", whole, []string{"--bump-revision", "-1"}, 2, "^$", "--bump-revision"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
