@@ -4,7 +4,9 @@ import (
 	"log/slog"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"testing"
+	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
@@ -23,24 +25,24 @@ func TestPercent(t *testing.T) {
 	}
 }
 
-// TestPace has the live heap grow and shrink, and looks at what is set: it changes the
-// collector of the whole process, so nothing runs beside it.
+// TestPace grows and shrinks the live heap. It changes the collector of the whole process, so it
+// is not parallel. It only reads the percent: pace assumes that nothing else sets it.
 func TestPace(t *testing.T) {
-	before := debug.SetGCPercent(100)
-	t.Cleanup(func() { debug.SetGCPercent(before) })
 	paceHeap()
 	settle := func(want int) {
 		t.Helper()
-		for range 1000 {
-			runtime.GC() // each ends with pace, on a goroutine of the runtime's
-			got := debug.SetGCPercent(want)
+		sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+		for deadline := time.Now().Add(time.Minute); ; <-time.After(time.Millisecond) {
+			runtime.GC() // queues pace, which runs on a goroutine of the runtime
+			metrics.Read(sample)
+			got := int(sample[0].Value.Uint64())
 			if got == want {
 				return
 			}
-			debug.SetGCPercent(got)
-			runtime.Gosched()
+			if time.Now().After(deadline) {
+				t.Fatalf("the percent is %d with %d live bytes, want %d", got, live(), want)
+			}
 		}
-		t.Fatalf("the percent never became %d", want)
 	}
 	settle(mostPercent)
 	large := make([]byte, 2*room)
