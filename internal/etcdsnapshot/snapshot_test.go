@@ -91,6 +91,7 @@ func TestSnapshots(t *testing.T) {
 		hash    uint32 // etcdutl's
 		version string
 	}{
+		{"etcd-3.4", 2102497904, "etcd"},
 		{"etcd-3.5", 240718966, "etcd"},
 		{"etcd-3.6", 61634142, "etcd 3.6.0"},
 	} {
