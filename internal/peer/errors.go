@@ -59,5 +59,8 @@ type RefusedError struct {
 
 // Error says who refused and why.
 func (e *RefusedError) Error() string {
+	if e.Node == 0 { // a joining node does not know the members' IDs
+		return "a member rejected this node: " + e.Text
+	}
 	return fmt.Sprintf("node %x rejected this node: %s", e.Node, e.Text)
 }

@@ -99,7 +99,7 @@ func (h *handshake) write(as role, v any) error {
 		h.said = append(h.said, h.proof(as)...)
 	}
 	if _, err := h.conn.Write(h.said[from:]); err != nil {
-		return fmt.Errorf("shake hands: %w", err)
+		return fmt.Errorf("handshake: %w", err)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func (h *handshake) message() ([]byte, error) {
 
 func (h *handshake) read(b []byte) error {
 	if _, err := io.ReadFull(h.conn, b); err != nil {
-		return fmt.Errorf("shake hands: %w", err)
+		return fmt.Errorf("handshake: %w", err)
 	}
 	h.said = append(h.said, b...)
 	return nil
@@ -185,7 +185,7 @@ func bound(ctx context.Context, conn net.Conn) (stop func() bool) {
 func (m *Mesh) call(conn net.Conn, g greeting) error {
 	h := &handshake{conn: conn, secret: m.cfg.Secret}
 	if _, err := conn.Write([]byte(preface)); err != nil {
-		return fmt.Errorf("shake hands: %w", err)
+		return fmt.Errorf("handshake: %w", err)
 	}
 	o := opening{versions: spoken, Node: m.cfg.Node, To: g.To, Nonce: nonce(), Guest: g.Join != nil && g.Join.GuestKey != nil}
 	if err := h.send(&o); err != nil {

@@ -33,7 +33,7 @@ func Join(ctx context.Context, cfg Config, urls []string, j Joining) (admission 
 	defer m.Close()
 	ch, err := m.open(ctx, greeting{Purpose: asksToJoin, Join: &j})
 	if err != nil {
-		return nil, fmt.Errorf("ask to join: %w", err)
+		return nil, fmt.Errorf("request to join: %w", err)
 	}
 	ch.close()
 	return j.admission, nil
