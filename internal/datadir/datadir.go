@@ -121,6 +121,9 @@ func (id *Identity) format() int {
 	return Format
 }
 
+// decided reports whether the directory was initialized or restored.
+func (id *Identity) decided() bool { return id.Whole || id.Restore != nil }
+
 // Member is one of a cluster's first nodes.
 type Member struct {
 	ID   uint64 `json:"id,string"`
@@ -195,10 +198,10 @@ func lockError(path string, err error) error {
 
 // refuseEtcd refuses to make a node where etcd kept one: it would be empty, and so would
 // a cluster of such nodes be that took the place of etcd's. Nothing is changed. A node
-// that has been made stays one, whatever lies beside it.
+// that has been made or restored stays one, whatever lies beside it.
 func refuseEtcd(c Config) error {
 	d := &Dir{fs: c.FS, path: c.Path}
-	if _, err := d.read(); err != nil || d.id.Whole {
+	if _, err := d.read(); err != nil || d.id.decided() {
 		return nil //nolint:nilerr // open says what is wrong
 	}
 	for _, dir := range []string{c.Path, c.Former} {
@@ -306,11 +309,14 @@ func (d *Dir) read() (bool, error) {
 
 // refuseParts refuses data without an identity: it would belong to nobody.
 func (d *Dir) refuseParts() error {
-	for _, part := range []string{raftDir, stateDir, restoreDir} {
+	for _, part := range []string{raftDir, stateDir} {
 		if _, err := d.fs.Stat(d.fs.PathJoin(d.path, part)); err == nil {
 			return fmt.Errorf("%w: %s has a directory %s but no %s; put the file back, or move the directory away to start an empty node",
 				ErrTorn, d.path, part, identityFile)
 		}
+	}
+	if _, err := d.fs.Stat(d.fs.PathJoin(d.path, restoreDir)); err == nil {
+		return fmt.Errorf("%w: %s %s", ErrTorn, d.path, unfinishedRestore)
 	}
 	return nil
 }
@@ -522,5 +528,5 @@ func (d *Dir) Close() error { return d.lock.Close() }
 func HasNode(path string) bool {
 	d := &Dir{fs: vfs.Default, path: path}
 	_, err := d.read()
-	return err == nil && (d.id.Whole || d.id.Restore != nil)
+	return err == nil && d.id.decided()
 }

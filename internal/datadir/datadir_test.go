@@ -460,3 +460,37 @@ func (c *cutFS) OpenDir(name string) (vfs.File, error) {
 	}
 	return c.FS.OpenDir(name)
 }
+
+func restoreBackup(fs vfs.FS) error {
+	save := func(w io.Writer) error { _, err := w.Write([]byte("backup")); return err }
+	return Make(fs, "data", save, func([]byte) Identity { return Identity{NodeID: 9, Restore: &Restore{}} })
+}
+
+// A migration restores etcd's snapshot next to etcd's own directory.
+func TestRestoredNodeBesideEtcdsData(t *testing.T) {
+	fs := vfs.NewMem()
+	if err := errors.Join(fs.MkdirAll("default.etcd/member/snap", 0o700), restoreBackup(fs)); err != nil {
+		t.Fatal(err)
+	}
+	c := configOn(fs)
+	c.Former = "default.etcd"
+	d := open(t, c)
+	defer closed(t, d)
+	if id := d.Identity().NodeID; id != 9 {
+		t.Errorf("node %d, want the restored one", id)
+	}
+}
+
+// Neither a start nor another restore uses what a killed restore left, and both name the remedy.
+func TestKilledRestore(t *testing.T) {
+	fs := vfs.NewMem()
+	if err := errors.Join(fs.MkdirAll("data/restore", 0o700), write(fs, "data/restore/backup", "bac")); err != nil {
+		t.Fatal(err)
+	}
+	_, started := Open(configOn(fs))
+	for kind, err := range map[error]error{ErrTorn: started, ErrNotEmpty: restoreBackup(fs)} {
+		if !errors.Is(err, kind) || !strings.Contains(err.Error(), "empty the directory and restore again") {
+			t.Errorf("got %v, want %q with the remedy", err, kind)
+		}
+	}
+}

@@ -15,6 +15,8 @@ import (
 const (
 	restoreDir = "restore"
 	backupFile = "backup"
+	// unfinishedRestore describes a directory with a backup but no identity.
+	unfinishedRestore = "holds a restore that has not finished; if it was interrupted, empty the directory and restore again"
 )
 
 // ErrNotEmpty is returned if the target of a restore is not empty.
@@ -39,8 +41,8 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read data directory: %w", err)
 	}
-	if slices.ContainsFunc(there, func(name string) bool { return name != lostAndFound }) {
-		return fmt.Errorf("%w: %s", ErrNotEmpty, path)
+	if err := refuseUsed(path, there); err != nil {
+		return err
 	}
 	made := []string{path}
 	if err == nil {
@@ -62,6 +64,20 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 		}
 	}
 	return err
+}
+
+// refuseUsed rejects a restore into a directory with these entries, unless it is empty.
+func refuseUsed(path string, names []string) error {
+	only := func(allowed ...string) bool {
+		return !slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(allowed, name) })
+	}
+	switch {
+	case only(lostAndFound):
+		return nil
+	case slices.Contains(names, restoreDir) && only(lostAndFound, restoreDir, lockFile, identityFile+newSuffix):
+		return fmt.Errorf("%w: %s %s", ErrNotEmpty, path, unfinishedRestore)
+	}
+	return fmt.Errorf("%w: %s; pass another --data-dir, or move this one away", ErrNotEmpty, path)
 }
 
 // makeBackup makes the file of the backup and returns its SHA-256.
