@@ -1,9 +1,11 @@
 package command
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/pflag"
@@ -34,6 +36,9 @@ const (
 // maxBump leaves revisions for what comes.
 const maxBump = 1 << 62
 
+// maxExact is the highest integer up to which a float64 is exact.
+const maxExact = 1 << 53
+
 // restoreFlags are those of snapshot restore.
 type restoreFlags struct {
 	datadir.Restore
@@ -54,7 +59,7 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 }
 
 // restore makes a node's data directory from the backup in a file.
-func (f *restoreFlags) restore(path string, s Streams) (err error) {
+func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err error) {
 	if f.Bump < 0 || f.Bump > maxBump {
 		return fmt.Errorf("--%s must be between 0 and %d; %w", bumpFlag, int64(maxBump), errUsage)
 	}
@@ -79,12 +84,32 @@ func (f *restoreFlags) restore(path string, s Streams) (err error) {
 	if !f.set.Changed(bumpFlag) {
 		f.ClockAbove = max(from.Summary().Revision, 1) + 1 + f.Bump
 	}
-	f.warn(from.Summary(), s.Err)
-	if err := node.Restore(c, vfs.Default, from.Save, f.Restore); err != nil {
+	f.warn(from.Summary(), s)
+	save := func(w io.Writer) error { return from.Save(interruptible{ctx.Done(), w}) }
+	if err := node.Restore(c, vfs.Default, save, f.Restore); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(s.Out, "%s now holds node %s of a new cluster, restored from revision %d\n", c.DataDir, c.Name, from.Summary().Revision)
 	return err
+}
+
+// errInterrupted ends a restore after SIGINT or SIGTERM.
+var errInterrupted = errors.New("interrupted")
+
+// interruptible is a writer that fails after done is closed.
+type interruptible struct {
+	done <-chan struct{}
+	to   io.Writer
+}
+
+// Write implements io.Writer.
+func (w interruptible) Write(p []byte) (int, error) {
+	select {
+	case <-w.done:
+		return 0, errInterrupted
+	default:
+		return w.to.Write(p)
+	}
 }
 
 // bump has revisions go on as far above those of a backup as it says that they must at least: it lacks writes, whose
@@ -109,8 +134,20 @@ func (f *restoreFlags) bump(least int64) error {
 }
 
 // warn reports how the restored cluster differs from what the operator may expect.
-func (f *restoreFlags) warn(b backup.Summary, w io.Writer) {
-	say := func(text string) { _, _ = fmt.Fprintln(w, "warning:", text) }
+func (f *restoreFlags) warn(b backup.Summary, s Streams) {
+	say := func(text string) { _, _ = fmt.Fprintln(s.Err, "warning:", text) }
+	// The node reads these variables, but the restored directory overrides them.
+	for _, entry := range s.Environ {
+		variable, value, _ := strings.Cut(entry, "=")
+		prefix, name, _ := strings.Cut(variable, "_")
+		flag := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
+		if _, ok := nodeFlags[flag]; ok && (prefix == "LATCHKEY" || prefix == "ETCD") && value != "" && !f.set.Changed(flag) {
+			say("a restore ignores " + variable + "; to apply it, restore again with --" + flag)
+		}
+	}
+	if f.Bump >= maxExact-b.Revision {
+		say("fencing tokens will exceed 2^53, above which JavaScript and Lua round numbers")
+	}
 	if b.NoAuth {
 		say("the backup has no users, roles or auth setting, so authentication is OFF in the restored cluster; " +
 			"if it was on, add the users and run \"etcdctl auth enable\" before clients can connect")

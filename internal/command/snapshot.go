@@ -41,7 +41,7 @@ Create a backup with "etcdctl snapshot save", from Latchkey or etcd, or with
 	status.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	restore := &cobra.Command{
 		Use: "restore FILE", Short: "Create the data directory of a new cluster's node from a backup", Args: arguments(1, 1),
-		RunE: func(_ *cobra.Command, args []string) error { return f.restore(args[0], s) },
+		RunE: func(cmd *cobra.Command, args []string) error { return f.restore(cmd.Context(), args[0], s) },
 	}
 	f.flags(restore.Flags())
 	return group(snapshot, status, restore)

@@ -3,6 +3,7 @@ package command_test
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"crypto/sha256"
 	"io"
 	"os"
@@ -88,6 +89,7 @@ func TestSnapshotRestore(t *testing.T) {
 		{"recovered, too low", recovered, []string{"--bump-revision", "999"}, 2, "^$", "must be at least 1000"},
 		{"recovered, not bumped", recovered, []string{"--bump-revision=0"}, 2, "^$", "must be at least 1000"},
 		{"recovered, not compacted", recovered, []string{"--mark-compacted=false"}, 2, "^$", "cannot be false"},
+		{"inexact tokens", whole, []string{"--bump-revision", "9007199254740992"}, 0, "revision 7\n$", `exceed 2\^53`},
 		{"too far", whole, []string{"--bump-revision", "-1"}, 2, "^$", "--bump-revision"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -156,5 +158,37 @@ func TestSnapshotStatus(t *testing.T) {
 				t.Errorf("%d, %q, %q", code, out.String(), errs.String())
 			}
 		})
+	}
+}
+
+// restoreSaved restores the backup of saved into a new directory.
+func restoreSaved(ctx context.Context, t *testing.T, environ []string, args ...string) (dir string, code int, stderr string) {
+	t.Helper()
+	path, dir := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
+	if err := os.WriteFile(path, saved(t), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var errs strings.Builder
+	args = append([]string{"snapshot", "restore", path, "--data-dir", dir}, args...)
+	code = command.Run(ctx, args, command.Streams{Out: io.Discard, Err: &errs, Environ: environ})
+	return dir, code, errs.String()
+}
+
+func TestInterruptedRestoreLeavesNothing(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	interrupt()
+	dir, code, stderr := restoreSaved(ctx, t, nil)
+	if _, err := os.Stat(dir); code != 1 || !strings.Contains(stderr, "interrupted") || err == nil {
+		t.Errorf("exit code %d, %q; the directory: %v", code, stderr, err)
+	}
+}
+
+func TestRestoreWarnsOfIgnoredEnvironment(t *testing.T) {
+	environ := []string{"LATCHKEY_INITIAL_CLUSTER_TOKEN=secret", "ETCD_INITIAL_SPLITS=m", "ETCD_NAME=n1", "ETCD_INITIAL_CLUSTER=", "ETCD_LOG_LEVEL=warn"}
+	_, code, stderr := restoreSaved(t.Context(), t, environ, "--name=n1")
+	want := "warning: a restore ignores LATCHKEY_INITIAL_CLUSTER_TOKEN; to apply it, restore again with --initial-cluster-token\n" +
+		"warning: a restore ignores ETCD_INITIAL_SPLITS; to apply it, restore again with --initial-splits\n"
+	if code != 0 || stderr != want {
+		t.Errorf("exit code %d, %q", code, stderr)
 	}
 }

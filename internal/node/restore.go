@@ -48,6 +48,10 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	if id.Whole {
 		return nil
 	}
+	if len(c.InitialCluster) > len(id.Nodes) && len(c.InitialCluster) > 1 {
+		n.log.Warn("this directory was restored with fewer members than --initial-cluster lists, so the others are not in its cluster; "+
+			"to form one cluster, restore again on every node with that --initial-cluster", slog.Int("members", max(len(id.Nodes), 1)))
+	}
 	f, err := o.StateFS.Open(n.dir.Backup())
 	if err != nil {
 		return fmt.Errorf("open backup: %w", err)
