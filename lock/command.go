@@ -38,6 +38,13 @@ func (e *Standing) holdsCommand() *lockcmd.Command {
 	return e.putCommand()
 }
 
+// resizeCommand stores the entry, and restarts its leases with the entry's TTL and delay.
+func (e *Standing) resizeCommand() *lockcmd.Command {
+	c := e.putCommand()
+	c.Resizes = e.leases()
+	return c
+}
+
 // grantCommand attaches the entry to a new lease of its own, and its lock-delay key to a second one. It
 // ends the leases that they replace.
 func (e *Standing) grantCommand(lease int64) *lockcmd.Command {

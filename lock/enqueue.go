@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -160,6 +161,9 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 		t.wrote = t.wrote || !t.s.host.Rejected(err)
 		return 0, err
 	}
+	if result.Status == lockcmd.NotResizable {
+		return 0, t.cannotGrow()
+	}
 	if result.Status == lockcmd.Applied {
 		e.mod = result.Header.Revision
 		t.wrote, t.entry, t.rev, t.secure = true, e, max(t.rev, e.mod), e.Holds || result.Clear
@@ -219,14 +223,17 @@ func (t *ticket) mayJoin() error {
 	}
 }
 
-// join returns the entry that was found with the attempt listed, and the command that stores it. The
-// command is nil if the entry's leases must be resized: the longest TTL and delay of its holds apply.
+// join returns the entry that was found with the attempt listed, and the command that stores it. A new
+// hold can raise the entry's TTL and delay; a retry cannot, because it may be older than a renewal.
+//
+// The holder may renew through the lease's ID and never see this attempt's response. So only a parked
+// entry can move to another lease, and the command is nil for that.
 func (t *ticket) join() (*Standing, *lockcmd.Command, error) {
 	if err := t.mayJoin(); err != nil {
 		return nil, nil, err
 	}
 	e := *t.found
-	reenters := callIndex(e.Calls, t.request) < 0
+	reenters, parked := callIndex(e.Calls, t.request) < 0, len(active(e.Calls)) == 0
 	if reenters && t.r.Metadata != "" {
 		e.Metadata = t.r.Metadata
 	}
@@ -235,12 +242,24 @@ func (t *ticket) join() (*Standing, *lockcmd.Command, error) {
 	if reenters && len(c.GetOps()[0].GetValue()) > maxEntryBytes {
 		return nil, nil, ErrTooManyHolds
 	}
-	if delay := seconds(t.r.Delay); t.ttl > e.TTL || delay > e.Delay {
+	if delay := seconds(t.r.Delay); (reenters || parked) && (t.ttl > e.TTL || delay > e.Delay) {
 		e.TTL, e.Delay = max(e.TTL, t.ttl), max(e.Delay, delay)
-		return &e, nil, nil
+		if parked {
+			return &e, nil, nil
+		}
+		return &e, e.resizeCommand(), nil
 	}
 	if !t.try {
 		c.Check = t.check
 	}
 	return &e, c, nil
+}
+
+// cannotGrow returns the error of a reentrant request whose entry's leases cannot be resized in place.
+func (t *ticket) cannotGrow() error {
+	field, limit := "lease_time_ms", t.found.TTL
+	if t.ttl <= limit {
+		field, limit = "lock_delay_ms", t.found.Delay
+	}
+	return &FieldError{field, fmt.Sprintf("cannot be raised while the client holds or awaits this lock; send at most %d", limit*1000)}
 }

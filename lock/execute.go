@@ -53,10 +53,9 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lock
 }
 
 // resize stores an entry whose TTL or delay has changed, and restarts its leases. They keep their IDs if
-// the shard can resize them in place.
+// the shard can resize them in place. Otherwise the entry moves to new leases.
 func (s *Service) resize(ctx context.Context, e *Standing) (*lockcmd.Result, error) {
-	c := e.putCommand()
-	c.Resizes = e.leases()
+	c := e.resizeCommand()
 	result, err := s.execute(ctx, c)
 	if err != nil || result.Status != lockcmd.NotResizable {
 		return result, err

@@ -125,11 +125,11 @@ func TestDelaySurvivesSessionRenewalsAndCanBeLifted(t *testing.T) {
 }
 
 func TestReentryHonoursFields(t *testing.T) {
-	runAll(t, func(e *env) {
+	runBoth(t, func(e *env) {
 		outer := e.take(delayed("a"))
 		inner := e.take(&Request{Name: "l", Client: "a", TTL: 30 * time.Second, Delay: 30 * time.Second, Metadata: "m"})
 		shorter := e.take(ask("a"))
-		if inner.TTL != 30*time.Second || shorter.TTL != inner.TTL || !e.upgrading && inner.Lease != outer.Lease {
+		if inner.TTL != 30*time.Second || shorter.TTL != inner.TTL || inner.Lease != outer.Lease {
 			e.t.Errorf("%+v, then %+v, then %+v", outer, inner, shorter)
 		}
 		time.Sleep(29 * time.Second)
@@ -143,6 +143,17 @@ func TestReentryHonoursFields(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		e.take(ask("a"))
 		_, err := e.Acquire(e.ctx(), delayed("a"))
+		e.invalid(err, "lock_delay_ms")
+	})
+}
+
+func TestReentryNamesADelayThatCannotGrow(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.upgrading = true
+		r := delayed("a")
+		e.take(r)
+		r.Delay *= 2
+		_, err := e.Acquire(e.ctx(), r)
 		e.invalid(err, "lock_delay_ms")
 	})
 }

@@ -40,7 +40,8 @@ func (s *Service) ReleaseHold(ctx context.Context, name, client string, token in
 		if e.Client != client {
 			return nil, ErrNotHolder
 		}
-		if e.Calls = active(e.Calls); len(e.Calls) == 0 {
+		named := request == "" || callIndex(e.Calls, request) >= 0
+		if e.Calls = active(e.Calls); len(e.Calls) == 0 && named {
 			return e.deleteCommand(), nil // a parked entry, or one of etcd's recipes
 		}
 		holds = len(e.Calls)

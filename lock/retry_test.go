@@ -211,3 +211,57 @@ func TestRenewalFailsWithoutItsDelay(t *testing.T) {
 		}
 	})
 }
+
+// A holder may renew through its session_id. It would not notice if a duplicate, or a reentrant request
+// whose response is lost, moved the lock to another lease.
+func TestAcquireNeverMovesAHeldLock(t *testing.T) {
+	for name, id := range map[string]string{"a late duplicate": "1", "a reentrant request": "2"} {
+		t.Run(name, func(t *testing.T) {
+			runAll(t, func(e *env) {
+				r := &Request{Name: "l", Client: "a", ID: "1", TTL: 20 * time.Second}
+				g := e.take(r)
+				lease, err := e.RenewLock(e.ctx(), "l", "a", g.Token, 10*time.Second)
+				check(e.t, err)
+				for _, other := range []string{"a", "z"} { // a lease that spans shards cannot be resized
+					e.take(&Request{Name: other, Session: lease.ID})
+				}
+				r.ID = id
+				again, err := e.Acquire(e.ctx(), r)
+				switch {
+				case id == "2" && (e.upgrading || len(e.shards) > 1):
+					e.invalid(err, "lease_time_ms")
+				case err != nil || again.Lease != lease.ID:
+					e.t.Errorf("got %+v, %v, want lease %x", again, err, lease.ID)
+				}
+				for range 6 {
+					time.Sleep(5 * time.Second)
+					_, err := e.RenewSession(e.ctx(), lease.ID)
+					check(e.t, err)
+				}
+				e.holds(g, true)
+			})
+		})
+	}
+}
+
+func TestUnknownRequestReleasesNoOtherEntry(t *testing.T) {
+	runAll(t, func(e *env) {
+		e.grant(1)
+		recipe, stopping, r := e.wantHeld(e.lock("l", 1)), New(e.config()), ask("b")
+		r.ID = "1"
+		parked := e.acquireAt(stopping, r)
+		e.waits(parked)
+		stopping.Close()
+		e.refused(parked, ErrClosed)
+		tokens := map[string]int64{"": recipe.Token, "b": e.queue().Waiters()[0].Token}
+		for client, token := range tokens {
+			if err := e.Release(e.ctx(), "l", client, token, "unknown"); !errors.Is(err, ErrUnknownRequest) {
+				e.t.Errorf("client %q: %v", client, err)
+			}
+		}
+		e.queued("l", 2)
+		check(e.t, e.Release(e.ctx(), "l", "b", tokens["b"], "1"))
+		check(e.t, e.Release(e.ctx(), "l", "", tokens[""], ""))
+		e.queued("l", 0)
+	})
+}
