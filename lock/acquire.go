@@ -141,10 +141,7 @@ func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error)
 	for i, t := range a.tickets {
 		err := a.keepAlive(ctx)
 		if err == nil {
-			err = t.enqueue(ctx)
-		}
-		if err == nil {
-			grants[i], err = t.await(ctx)
+			grants[i], err = t.take(ctx)
 		}
 		if err != nil {
 			return nil, err

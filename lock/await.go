@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// await returns the grant of a queued ticket when its entry holds the lock.
-func (t *ticket) await(ctx context.Context) (*Grant, error) {
+// await returns the grant of a queued ticket when its entry holds the lock. It returns errOwnEntry if
+// an entry with ownKey is ahead.
+func (t *ticket) await(ctx context.Context, ownKey string) (*Grant, error) {
 	if t.secure {
 		return t.grantAtOnce(ctx)
 	}
@@ -21,7 +22,7 @@ func (t *ticket) await(ctx context.Context) (*Grant, error) {
 			return nil, err
 		}
 	}
-	w := &waiter{key: t.key, created: t.entry.Token, client: t.r.Client, attempt: t.id, turn: make(chan turn, 1)}
+	w := &waiter{key: t.key, created: t.entry.Token, client: t.r.Client, attempt: t.id, ownKey: ownKey, turn: make(chan turn, 1)}
 	if t.r.Moved != nil {
 		w.moved = make(chan Position, 1)
 	}

@@ -43,7 +43,7 @@ func (a *attempt) newTicket(name string) *ticket {
 	t := &ticket{attempt: a, name: name, prefix: prefixOf([]byte(name)), leaving: alone}
 	switch {
 	case a.r.Session != 0:
-		t.key = t.prefix + strconv.FormatInt(a.r.Session, 16)
+		t.key = t.leaseKey(a.r.Session)
 	case a.r.Client != "":
 		t.key = clientKey(t.prefix, a.r.Client)
 	}
@@ -55,6 +55,9 @@ func (a *attempt) newTicket(name string) *ticket {
 	}
 	return t
 }
+
+// leaseKey returns the key that etcd's recipes use for a lease.
+func (t *ticket) leaseKey(lease int64) string { return t.prefix + strconv.FormatInt(lease, 16) }
 
 // divided reports whether a split point divides the queue.
 func (t *ticket) divided() bool {
@@ -75,8 +78,12 @@ func (t *ticket) survey(ctx context.Context) error {
 		return err
 	}
 	t.found = nil
-	if i := slices.IndexFunc(q.Places, func(e Standing) bool { return e.Key == t.key }); i >= 0 {
-		t.found = &q.Places[i]
+	i := slices.IndexFunc(q.Places, func(e Standing) bool { return e.Key == t.key })
+	if i < 0 && t.ownKey() != "" {
+		i = slices.IndexFunc(q.Places, func(e Standing) bool { return t.reenters(&e) })
+	}
+	if i >= 0 {
+		t.found, t.key = &q.Places[i], q.Places[i].Key
 		// The retry of a waiting request goes on, because it has to take that request out of the queue.
 		calls := active(t.found.Calls)
 		if err := t.mayJoin(); err != nil || t.found.Holds || len(calls) == 0 || callIndex(calls, t.request) >= 0 {
@@ -184,12 +191,14 @@ func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 	var c *lockcmd.Command
 	switch {
 	case !e.Own:
+		t.key = t.leaseKey(r.Session) // an entry that was to be reentered may have gone
+		e.Key = t.key
 		c = e.putCommand()
 	case r.Client != "":
 		c = e.grantCommand(t.s.commands.LeaseNear([]byte(t.key)))
 	default:
 		lease := t.s.commands.LeaseNear([]byte(t.prefix))
-		t.key = t.prefix + strconv.FormatInt(lease, 16)
+		t.key = t.leaseKey(lease)
 		if t.divided() {
 			lease = t.s.commands.LeaseNear([]byte(t.key))
 		}

@@ -93,6 +93,11 @@ var scenarios = map[string]func(*schedule){
 		s.spawn("shorten", s.renewing(0, g, time.Minute))
 		s.spawn("release", s.releasing(0, g, "1"))
 	},
+	"reentry through the lock's lease": func(s *schedule) {
+		g := s.acquire(context.Background(), 0, modelRequest("1"))
+		s.spawn("inner", s.acquiring(1, Request{Name: "l", Client: "a", ID: "2", Session: g.Lease, Wait: time.Hour}))
+		s.spawn("release", s.releasing(0, g, "1"))
+	},
 	"a late duplicate for several keys": func(s *schedule) {
 		g := s.acquire(context.Background(), 0, modelRequest("1"), "m")
 		s.spawn("duplicate", s.acquiring(1, modelRequest("1"), "m"))

@@ -53,6 +53,8 @@ type waiter struct {
 	// client is who waits, as it calls itself, and attempt names the call; both are empty for who
 	// has no part in deadlocks.
 	client, attempt string
+	// ownKey, unless it is empty, ends the wait with errOwnEntry if that key is ahead.
+	ownKey string
 	// tr follows the queue, from join on.
 	tr *tracker
 	// alone says that the waiter's turn comes when there is nothing before it, whatever
@@ -174,6 +176,8 @@ func (tr *tracker) judge(w *waiter) {
 	case e != nil && e.Created == w.created:
 		if e == tr.queue.First() || e.Holds && !w.alone {
 			w.tell(turn{rev: tr.rev})
+		} else if own := tr.queue.Get(w.ownKey); own != nil && own.Created < e.Created {
+			w.tell(turn{err: errOwnEntry})
 		}
 	case e != nil && e.Created > w.created, e == nil && w.created <= tr.rev:
 		w.tell(turn{err: ErrLost})
