@@ -91,7 +91,9 @@ func (k *keeper) Tick() {
 		return
 	}
 	c.Advance(k.now())
-	expire, age := !k.expiring && c.MayBeDue(), !k.aging && c.MayBeAging()
+	// A starting node may lead before it is connected. It cannot yet delete a lease's keys on all shards at one revision.
+	connected := k.d.others.Load() != nil || !k.d.Shape().Ordered
+	expire, age := connected && !k.expiring && c.MayBeDue(), !k.aging && c.MayBeAging()
 	k.expiring = k.expiring || expire
 	k.aging = k.aging || age
 	k.mu.Unlock()

@@ -71,6 +71,8 @@ type cluster struct {
 	interfere atomic.Pointer[func(call) interference]
 	// stalls says where goroutines stand still; nil for nowhere.
 	stalls atomic.Pointer[staller]
+	// routerDelay is how long a starting node runs its data shards without a router. Set it while no node starts.
+	routerDelay time.Duration
 	// unswept keeps the shards from taking over compactions.
 	unswept atomic.Bool
 	// ctx ends, and wg is waited for, when the cluster is closed.

@@ -10,6 +10,7 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/testenv"
@@ -117,6 +118,44 @@ func TestLeaseEndsAtOneRevision(t *testing.T) {
 		}
 		if acknowledged == 0 {
 			c.unshown("no put was in time")
+		}
+	})
+}
+
+// A restarted node leads shards before it has a router. A lease that is due meanwhile still ends at one revision.
+func TestLeaseDueDuringStartupEndsAtOneRevision(t *testing.T) {
+	bubble(t, func(c *cluster) {
+		t := c.tb
+		id, p := c.leasesAt(shardC, 1)[0], c.node(1)
+		p.grant(t, id, 2)
+		if err := errors.Join(p.attach(t, "a", id), p.attach(t, "c", id)); err != nil {
+			t.Fatal(err)
+		}
+		_, attached := p.read(t, "a", "e")
+		for _, n := range c.nodes {
+			if err := n.die(false, c.rnd); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.routerDelay = 5 * time.Second
+		var restarts errgroup.Group
+		for _, n := range c.nodes {
+			restarts.Go(func() error { return n.restart(t.Context()) })
+		}
+		if err := restarts.Wait(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		p = c.node(1)
+		found, now := p.read(t, "a", "e")
+		if len(found) > 0 {
+			t.Fatalf("the lease has not expired: %v", found)
+		}
+		for rev := attached; rev <= now; rev++ {
+			resp, err := p.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("e"), Revision: rev})
+			if err != nil || len(resp.Kvs) == 1 {
+				t.Fatalf("revision %d: %v, %v", rev, resp.GetKvs(), err)
+			}
 		}
 	})
 }

@@ -291,6 +291,9 @@ func (p *process) serve(ctx context.Context) error {
 		p.shards[id] = d
 		p.has(d.Replica())
 	}
+	if delay := p.node.c.routerDelay; delay > 0 {
+		time.Sleep(delay)
+	}
 	p.router = router.New(router.Config{
 		System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: p.leaders(), Shards: p.shards, Timeout: p.node.c.options.timeout(),
 		Self: p.node.id, WideWrites: !p.node.c.options.narrow,
