@@ -61,6 +61,8 @@ var allowed = map[string][]string{
 	"mvcc":            {"internal/delta", "internal/invariant", "internal/keys"},
 	"lease":           {"internal/invariant", "internal/keys"},
 
+	"latchkeytest": {"internal/config", "internal/etcdlog", "internal/node"},
+
 	// What clients and resources import knows nothing of the server.
 	"client":                    {"api/latchkey/v1", "fence", "lock/queue", "internal/hedge"},
 	"fence":                     {},
