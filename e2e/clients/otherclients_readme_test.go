@@ -50,7 +50,9 @@ func TestReadmePython(t *testing.T) {
 	program := strings.ReplaceAll(blocks(t, "python")[0], defaultAddr, s.Addr)
 	printed := make(chan string, 1)
 	go func() {
-		out, err := exec.CommandContext(s.Bound(), "/usr/bin/python3", "-c", program).CombinedOutput()
+		cmd := exec.CommandContext(s.Bound(), "/usr/bin/python3", "-B", "-c", program)
+		cmd.Env = append(cmd.Environ(), "PYTHONPATH=../../clients/python/src")
+		out, err := cmd.CombinedOutput()
 		printed <- fmt.Sprint(string(out), err)
 	}()
 	joined := <-queue

@@ -26,6 +26,7 @@ var ways = []way{
 	{"http", true, openHTTP},
 	{"grpc", true, openGRPC},
 	{"client", true, openClient},
+	{"python", true, openPython},
 	{"impatient http", true, openImpatientHTTP},
 	{"impatient grpc", true, openImpatientGRPC},
 }

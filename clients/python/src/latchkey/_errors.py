@@ -1,0 +1,43 @@
+"""The exceptions of the package."""
+
+from collections.abc import Sequence
+
+
+class Error(Exception):
+    """The base class of this package's exceptions."""
+
+
+class NotAcquired(Error):
+    """The lock was not acquired within the timeout. `holders` are the client IDs of its holders."""
+
+    def __init__(self, message: str, holders: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.holders = list(holders)
+
+
+class Deadlock(Error):
+    """Clients wait for each other. `cycle` lists (client ID, awaited lock), starting with the caller."""
+
+    def __init__(self, message: str, cycle: Sequence[tuple[str, str]] = ()) -> None:
+        super().__init__(message)
+        self.cycle = list(cycle)
+
+
+class LockLost(Error):
+    """The lock or queue entry was released or force-released, or its lease may have expired."""
+
+
+class Unavailable(Error):
+    """No endpoint completed the request in time."""
+
+
+class RequestError(Error):
+    """The server rejected the request with the HTTP status `status`."""
+
+    def __init__(self, message: str, status: int = 0) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class PermissionDenied(RequestError):
+    """The login failed, or the user lacks permission for the lock."""

@@ -1,0 +1,108 @@
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import PATIENCE, Proxy, eventually, free_address
+
+import latchkey
+from latchkey import _lifetime, _transport
+
+
+def test_dead_and_frozen_endpoints_are_skipped(server, proxy, name):
+    proxy.flowing.clear()
+    with latchkey.Client([free_address(), proxy.address, server.address]) as client, client.lock(name):
+        pass
+
+
+def test_no_endpoint(name):
+    address = free_address()
+    with (
+        latchkey.Client(address, request_timeout=2) as client,
+        pytest.raises(latchkey.Unavailable, match=address),
+    ):
+        client.acquire(name)
+
+
+@pytest.mark.parametrize("fault", [lambda proxy: proxy.flowing.clear(), Proxy.close], ids=["frozen", "dead"])
+def test_holder_survives_its_endpoint(server, proxy, name, fault):
+    with latchkey.Client([proxy.address, server.address]) as client, client.lock(name, ttl=4) as grant:
+        fault(proxy)
+        assert not grant.wait_lost(5)
+    assert server.queue(name)["holders"] == []
+
+
+def test_waiter_keeps_its_position_at_a_frozen_endpoint(server, proxy, client, name):
+    with ThreadPoolExecutor() as pool, latchkey.Client([proxy.address, server.address]) as other:
+        with client.lock(name):
+            waiting = pool.submit(other.acquire, name, ttl=5)
+            (waiter,) = server.await_waiters(name, 1)
+            proxy.flowing.clear()
+        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
+
+
+def test_waiter_keeps_its_position_across_refreshes(server, proxy, client, name, monkeypatch):
+    monkeypatch.setattr(_transport, "REFRESH_INTERVAL", 1)
+    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
+        with client.lock(name):
+            waiting = pool.submit(other.acquire, name)
+            (waiter,) = server.await_waiters(name, 1)
+            eventually(lambda: len(proxy.acquires) >= 4)
+        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
+
+
+@pytest.mark.parametrize("timeout", [0, None])
+def test_acquire_with_a_lost_response_takes_one_hold(server, proxy, name, timeout):
+    proxy.lose_response_to = "/locks/acquire"
+    with latchkey.Client(proxy.address, request_timeout=PATIENCE) as client, ThreadPoolExecutor() as pool:
+        acquiring = pool.submit(client.acquire, name, timeout=timeout)
+        (holder,) = eventually(lambda: server.queue(name)["holders"])
+        eventually(lambda: len(proxy.acquires) > 1)
+        proxy.lose_response_to = None
+        assert acquiring.result(PATIENCE).token == holder["fencing_token"]
+        assert [entry["holds"] for entry in server.queue(name)["holders"]] == [1]
+
+
+def test_duplicate_after_the_release_is_rejected(server, proxy, name):
+    with latchkey.Client(proxy.address) as client, client.lock(name):
+        pass
+    assert server.http.post("/api/v1/locks/acquire", json=json.loads(proxy.acquires[0])).status_code == 403
+    assert server.queue(name)["holders"] == []
+
+
+def test_loss_is_announced_before_the_next_grant(proxy, client, name, caplog):
+    with (
+        latchkey.Client(proxy.address, request_timeout=3) as cut_off,
+        pytest.raises(latchkey.LockLost, match="not renewed"),
+        cut_off.lock(name, ttl=3) as grant,
+    ):
+        proxy.flowing.clear()
+        client.acquire(name, timeout=PATIENCE)
+        assert not grant.held
+        assert grant.wait_lost(0)
+    assert "cannot release" in caplog.text
+
+
+def test_waiter_gives_up_when_its_lease_may_have_ended(server, proxy, client, name):
+    with (
+        ThreadPoolExecutor() as pool,
+        latchkey.Client(proxy.address, request_timeout=3) as cut_off,
+        client.lock(name),
+    ):
+        waiting = pool.submit(cut_off.acquire, name, ttl=3)
+        server.await_waiters(name, 1)
+        proxy.flowing.clear()
+        assert isinstance(waiting.exception(PATIENCE), latchkey.Unavailable)
+        proxy.flowing.set()
+
+
+def test_lifetime_counts_from_sending_and_is_not_revived(monkeypatch):
+    now = 103
+    monkeypatch.setattr(_lifetime, "clock", lambda: now)
+    lifetime = _lifetime.Lifetime(sent=100, ttl=20)
+    assert lifetime.remaining() == 16
+    lifetime.renewed(sent=102, ttl=20)
+    lifetime.renewed(sent=101, ttl=20)
+    assert lifetime.remaining() == 18
+    now = 121
+    lifetime.renewed(sent=120, ttl=20)
+    assert lifetime.remaining() == 0
