@@ -29,7 +29,7 @@ type Report struct {
 func (r *Report) Violation(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.violations = append(r.violations, fmt.Sprintf(format, args...))
+	r.violations = append(r.violations, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, args...)) // to find it in the logs
 }
 
 // Violations returns what was wrong.
