@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/fuzztest"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -47,6 +48,7 @@ func FuzzLockJSON(f *testing.F) {
 	}
 	endpoints := newLocksAPI(nil).endpoints
 	f.Fuzz(func(t *testing.T, body []byte) {
+		fuzztest.BoundAllocation(t, len(body))
 		for _, e := range endpoints {
 			if e.request == nil {
 				continue

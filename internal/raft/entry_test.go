@@ -11,6 +11,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"pgregory.net/rapid"
 
+	"github.com/latchkey-db/latchkey/internal/fuzztest"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 )
@@ -69,6 +70,7 @@ func FuzzEntry(f *testing.F) {
 	}
 	f.Add([]byte{entryFormat, entryBatch, 0x80})
 	f.Fuzz(func(t *testing.T, entry []byte) {
+		fuzztest.BoundAllocation(t, len(entry))
 		var r entryReader
 		kind, err := r.open(entry)
 		if err != nil || kind != entryBatch && kind != entryNumbered {

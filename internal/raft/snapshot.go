@@ -10,6 +10,7 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
@@ -134,19 +135,25 @@ func (c checkedReader) ReadByte() (byte, error) {
 	return b, err
 }
 
-// full fills p.
-func (c checkedReader) full(p []byte) error {
-	if _, err := io.ReadFull(c.Reader, p); err != nil {
-		return fmt.Errorf("%w: %w", errBadSnapshot, err)
+// appendNext appends the next n bytes to p. It allocates as they arrive, because n may be damaged.
+func (c checkedReader) appendNext(p []byte, n int) ([]byte, error) {
+	for n > 0 {
+		part := min(n, c.Size())
+		p = slices.Grow(p, part)[:len(p)+part]
+		read := p[len(p)-part:]
+		if _, err := io.ReadFull(c.Reader, read); err != nil {
+			return nil, fmt.Errorf("%w: %w", errBadSnapshot, err)
+		}
+		_, _ = c.sum.Write(read) // never fails
+		n -= part
 	}
-	_, err := c.sum.Write(p)
-	return err
+	return p, nil
 }
 
 func copyRecords(w *sstable.Writer, prefix []byte, r io.Reader, stop <-chan struct{}) error {
 	in := checkedReader{bufio.NewReaderSize(r, 256<<10), crc32.New(castagnoli)}
-	magic := make([]byte, len(snapshotMagic))
-	if err := in.full(magic); err != nil {
+	magic, err := in.appendNext(nil, len(snapshotMagic))
+	if err != nil {
 		return err
 	}
 	if !bytes.Equal(magic, []byte(snapshotMagic)) {
@@ -164,16 +171,15 @@ func copyRecords(w *sstable.Writer, prefix []byte, r io.Reader, stop <-chan stru
 		if keyLen == 0 {
 			break
 		}
-		key = append(key[:len(prefix)], make([]byte, keyLen-1)...)
-		if err := in.full(key[len(prefix):]); err != nil {
+		if key, err = in.appendNext(key[:len(prefix)], int(keyLen-1)); err != nil {
 			return err
 		}
 		valueLen, err := binary.ReadUvarint(in)
 		if err != nil || valueLen > maxSnapshotRecord {
 			return fmt.Errorf("%w: value length", errBadSnapshot)
 		}
-		value := make([]byte, valueLen)
-		if err := in.full(value); err != nil {
+		value, err := in.appendNext(nil, int(valueLen))
+		if err != nil {
 			return err
 		}
 		if err := w.Set(key, value); err != nil {

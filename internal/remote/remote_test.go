@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/latchkey-db/latchkey/internal/fuzztest"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
@@ -130,6 +131,7 @@ func FuzzHandle(f *testing.F) {
 		f.Add([]byte{method, 2, 255, 255, 255, 255, 255, 255, 255, 255, 127})
 	}
 	f.Fuzz(func(t *testing.T, request []byte) {
+		fuzztest.BoundAllocation(t, len(request))
 		r := reader{rest: request}
 		_ = r.spans()
 		r = reader{rest: request}
