@@ -169,7 +169,8 @@ func soak(ctx context.Context, o options, out io.Writer) (err error) {
 func (o options) leaseBound() time.Duration {
 	bound := 25*time.Second + o.longest
 	if o.nodes == 1 {
-		bound *= 2 + o.longest/max(o.rest, time.Second)
+		factor := 2 + int(o.longest/max(o.rest, time.Second))
+		bound *= time.Duration(factor)
 	}
 	return bound
 }
