@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/stats"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -23,6 +25,7 @@ const (
 	DefaultPingMinTime      = 5 * time.Second
 	DefaultPingInterval     = 2 * time.Hour
 	DefaultPingTimeout      = 20 * time.Second
+	DefaultSlowRequest      = 300 * time.Millisecond
 )
 
 const (
@@ -104,6 +107,12 @@ type Config struct {
 	EnablePprof bool
 	// ExtensiveMetrics adds histograms of the time that calls take.
 	ExtensiveMetrics bool
+	// LockMetrics, if set, are the lock metrics that the node's shards report to. The server registers them.
+	LockMetrics *lockmetrics.Metrics
+	// SlowRequest is the duration above which a unary request is logged.
+	SlowRequest time.Duration
+	// Tracing, if set, observes every call, including those of the JSON APIs.
+	Tracing stats.Handler
 }
 
 // withDefaults returns the configuration with its zeros filled in, or an error
@@ -123,6 +132,10 @@ func (c Config) withDefaults() (Config, error) {
 	setDefault(&c.PingMinTime, DefaultPingMinTime)
 	setDefault(&c.PingInterval, DefaultPingInterval)
 	setDefault(&c.PingTimeout, DefaultPingTimeout)
+	setDefault(&c.SlowRequest, DefaultSlowRequest)
+	if c.LockMetrics == nil {
+		c.LockMetrics = lockmetrics.New()
+	}
 	c.ProgressInterval = max(c.ProgressInterval, minProgressInterval)
 	return c, nil
 }
@@ -150,7 +163,7 @@ func (c Config) validate() error {
 		"MaxTxnOps": int64(c.MaxTxnOps), "MaxRequestBytes": int64(c.MaxRequestBytes),
 		"ElectionTimeout": int64(c.ElectionTimeout), "RequestTimeout": int64(c.RequestTimeout),
 		"ProgressInterval": int64(c.ProgressInterval), "PingMinTime": int64(c.PingMinTime),
-		"PingInterval": int64(c.PingInterval), "PingTimeout": int64(c.PingTimeout),
+		"PingInterval": int64(c.PingInterval), "PingTimeout": int64(c.PingTimeout), "SlowRequest": int64(c.SlowRequest),
 	} {
 		if value < 0 {
 			faults = append(faults, fmt.Errorf("%s is negative", name))

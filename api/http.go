@@ -58,8 +58,10 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 	control := &access{origins: s.config.AllowedOrigins, hosts: s.config.AllowedHosts, next: mux}
 	if s.gateway != nil {
 		calls := newInProcess(s.gateway.conn, steps)
-		latchkeyv1.RegisterLocksServer(calls, locks)
-		control.next = beside(mux, newLocksAPI(latchkeyv1.NewLocksClient(calls)))
+		if s.config.Tracing == nil { // only calls over a connection are traced
+			latchkeyv1.RegisterLocksServer(calls, locks)
+		}
+		control.next = withCaller(beside(mux, newLocksAPI(latchkeyv1.NewLocksClient(calls))))
 	}
 	if s.gateway != nil && s.config.CertificateUsers {
 		control.users = s.config.Users

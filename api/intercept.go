@@ -16,11 +16,12 @@ import (
 
 // interceptors are the steps that every call passes before its service.
 type interceptors struct {
-	cluster Cluster
-	streams *streams
-	metrics *promgrpc.ServerMetrics
-	clients *clientMetrics
-	log     *slog.Logger
+	cluster  Cluster
+	streams  *streams
+	metrics  *promgrpc.ServerMetrics
+	clients  *clientMetrics
+	log      *slog.Logger
+	requests *requestLog
 }
 
 // unary returns the steps of a call that is no stream. Recovery comes after metrics and log, so that these see
@@ -29,6 +30,7 @@ func (i *interceptors) unary() []grpc.UnaryServerInterceptor {
 	return []grpc.UnaryServerInterceptor{
 		i.metrics.UnaryServerInterceptor(),
 		i.logUnary,
+		i.requests.unary,
 		recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(i.recovered)),
 		i.admitUnary,
 	}

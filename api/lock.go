@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -21,7 +23,8 @@ const FencingTokenHeader = "latchkey-fencing-token"
 type lockService struct {
 	v3lockpb.UnsafeLockServer
 
-	turns turns
+	turns   turns
+	metrics *lockmetrics.Metrics
 }
 
 var _ v3lockpb.LockServer = (*lockService)(nil)
@@ -30,7 +33,9 @@ var _ v3lockpb.LockServer = (*lockService)(nil)
 // fencing token.
 func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
 	err = s.turns.take(ctx, errLockLost, func(waiting context.Context) error {
+		began := time.Now()
 		held, err := s.turns.locks.Lock(waiting, r.GetName(), r.GetLease())
+		s.measureLock(waiting, began, held.Place, err)
 		if err != nil {
 			return err
 		}

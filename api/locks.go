@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -28,6 +29,7 @@ type locksService struct {
 
 	locks   *lock.Service
 	streams *streams
+	metrics *lockmetrics.Metrics
 }
 
 var _ latchkeyv1.LocksServer = (*locksService)(nil)
@@ -78,8 +80,10 @@ func (s *locksService) AcquireStream(
 func (s *locksService) acquire(
 	ctx context.Context, r *latchkeyv1.AcquireRequest, moved func(string, lock.Position),
 ) (*latchkeyv1.AcquireResponse, error) {
+	began := time.Now()
 	asked, err := asked(r)
 	if err != nil {
+		s.measureAcquire(ctx, r, began, nil, err)
 		return nil, err
 	}
 	asked.Moved = moved
@@ -91,6 +95,7 @@ func (s *locksService) acquire(
 		g, err = s.locks.Acquire(ctx, asked)
 		grants = []*lock.Grant{g}
 	}
+	s.measureAcquire(ctx, r, began, grants, err)
 	var late *lock.NotGrantedError
 	if errors.As(err, &late) {
 		resp := &latchkeyv1.AcquireResponse{
@@ -247,6 +252,9 @@ func (s *locksService) ForceRelease(
 ) (*latchkeyv1.ForceReleaseResponse, error) {
 	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ForceReleaseResponse, error) {
 		err := s.locks.ForceRelease(beyondQuota(ctx), r.GetLockKey(), r.GetFencingToken(), r.GetReason())
+		if err == nil {
+			s.metrics.ForceReleased()
+		}
 		return &latchkeyv1.ForceReleaseResponse{}, err
 	})
 }

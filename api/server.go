@@ -118,7 +118,10 @@ func NewServer(c Config) (*Server, error) {
 		return nil, err
 	}
 	services := s.services()
-	steps := &interceptors{cluster: c.Cluster, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log}
+	steps := &interceptors{
+		cluster: c.Cluster, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
+		requests: newRequestLog(s.log, services.gate, c.SlowRequest),
+	}
 	s.grpc = grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams), grpc.NumStreamWorkers(streamWorkers))...)
 	services.register(s.grpc)
 	metrics.InitializeMetrics(s.grpc)
@@ -156,7 +159,11 @@ func NewServer(c Config) (*Server, error) {
 // options are those of a gRPC server on whose connections at most most calls run at
 // a time.
 func (s *Server) options(steps *interceptors, codec *countingCodec, most uint32) []grpc.ServerOption {
-	return append(steps.options(),
+	options := steps.options()
+	if s.config.Tracing != nil {
+		options = append(options, grpc.StatsHandler(s.config.Tracing))
+	}
+	return append(options,
 		grpc.Creds(peerCredentials{insecure.NewCredentials()}),
 		grpc.ForceServerCodecV2(codec),
 		grpc.MaxRecvMsgSize(s.config.MaxRequestBytes+messageOverhead),

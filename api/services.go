@@ -28,6 +28,7 @@ type services struct {
 	election    v3electionpb.ElectionServer
 	locks       latchkeyv1.LocksServer
 	health      *health.Server
+	gate        *gate
 }
 
 // services makes the services.
@@ -64,12 +65,13 @@ func (s *Server) services() *services {
 			node: c.Maintenance, cluster: c.Cluster, headers: h, gate: gate, metrics: s.upkeep, quota: c.QuotaBytes, spool: c.SnapshotDir,
 		},
 		health: s.health,
+		gate:   gate,
 	}
 	below := lockStore{kv: kv, lease: leases, commands: lockcmd.StoreOf(c.Store), watches: c.Watches}
 	s.locks = lock.New(lock.Config{Store: below, Node: below, Peers: c.Peers, Patience: c.ElectionTimeout, Now: time.Now})
 	t := turns{locks: s.locks, streams: s.streams, headers: h}
-	all.lock, all.election = &lockService{turns: t}, &electionService{turns: t}
-	all.locks = &locksService{locks: s.locks, streams: s.streams}
+	all.lock, all.election = &lockService{turns: t, metrics: c.LockMetrics}, &electionService{turns: t}
+	all.locks = &locksService{locks: s.locks, streams: s.streams, metrics: c.LockMetrics}
 	return all
 }
 

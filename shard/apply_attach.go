@@ -129,7 +129,10 @@ func (l runLeases) Attach(id int64, key []byte) {
 }
 
 // Detach takes key off lease id.
-func (l runLeases) Detach(id int64, key []byte) { l.r.d.leases.Detach(id, key) }
+func (l runLeases) Detach(id int64, key []byte) {
+	l.r.d.leases.Detach(id, key)
+	l.r.observeDetach(id, key)
+}
 
 // register notes that another shard may have keys of a lease and returns the lease's
 // incarnation.

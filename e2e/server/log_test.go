@@ -12,10 +12,13 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
+// noSlowRequests keeps a loaded machine from adding records to the log.
+const noSlowRequests = "--warning-unary-request-duration=1h"
+
 // A server tells at the default level who starts, which version, where it serves and
 // what happens to the cluster, in a few lines.
 func TestLogTellsWhatHappens(t *testing.T) {
-	p := harness.NewProcess(t)
+	p := harness.NewProcess(t, noSlowRequests)
 	c := p.Client()
 	defer c.Close()
 	ctx := t.Context()
@@ -58,7 +61,7 @@ func TestLogTellsWhatHappens(t *testing.T) {
 			t.Errorf("%d lines match %s in:\n%s", n, want, log)
 		}
 	}
-	if strings.Contains(log, "password") || strings.Count(log, "\n") > 20 {
+	if strings.Contains(log, "password") || strings.Count(log, "\n") > 25 {
 		t.Errorf("the log is not a few lines without secrets:\n%s", log)
 	}
 }

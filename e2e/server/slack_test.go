@@ -16,7 +16,7 @@ import (
 // needs to warn of nothing. What is left out of the environment later is still in the file.
 func TestServerStartsItselfAgain(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "2") // with one the timers stay exact
-	p := harness.NewProcess(t)
+	p := harness.NewProcess(t, noSlowRequests)
 	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.Cmd.Process.Pid))
 	if err != nil {
 		t.Fatal(err)

@@ -119,6 +119,10 @@ type Config struct {
 	EnablePprof bool
 	// Metrics is the detail of the metrics.
 	Metrics MetricsDetail
+	// SlowRequest is the duration above which a request is logged; 0 for the default.
+	SlowRequest time.Duration
+	// Tracing configures OpenTelemetry.
+	Tracing Tracing
 
 	// LogLevel is the lowest level that is logged, LogFormat the form of a line.
 	LogLevel  slog.Level
@@ -136,6 +140,14 @@ type Config struct {
 	// Settings that steer Parse.
 	configFile            string
 	showVersion, showHelp bool
+}
+
+// Tracing holds etcd's distributed tracing settings.
+type Tracing struct {
+	Enabled                          bool
+	Address, ServiceName, InstanceID string
+	// SamplingRate is the number of requests per million that start a trace.
+	SamplingRate int
 }
 
 // Warning is something about a setting that the operator should know.
@@ -212,6 +224,8 @@ func newConfig() *Config {
 		AuthTokenTTL:           300 * time.Second,
 		BcryptCost:             defaultBcryptCost,
 		Metrics:                BasicMetrics,
+		SlowRequest:            300 * time.Millisecond,
+		Tracing:                Tracing{Address: "localhost:4317", ServiceName: "latchkey"},
 		LogLevel:               slog.LevelInfo,
 		LogFormat:              ConsoleLog,
 		LogOutputs:             []string{"default"},

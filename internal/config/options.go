@@ -52,10 +52,8 @@ const (
 	idleLog       = "the Raft log is stored in the data directory and compacted automatically"
 	idleDials     = "the HTTP gateway runs in process and needs no client certificate"
 	idleDiscovery = "discovery is not supported"
-	idleTracing   = "distributed tracing is not supported"
 	idleLearners  = "a cluster allows one learner at a time"
 	idleDeadPeers = "peer connection timeouts are derived from --election-timeout"
-	idleSlow      = "slow requests are not logged"
 	idleAlways    = "it is always enabled"
 	idleRotation  = "log rotation is not built in; use journald or logrotate"
 	idleGone      = "it is obsolete and etcd ignores it too"
@@ -207,13 +205,13 @@ func (c *Config) monitoringOptions() []option {
 		{name: "enable-pprof", value: toggle(&c.EnablePprof), help: "Serve runtime profiles at /debug/pprof/ on the client URLs"},
 		{name: "metrics", value: choice(&c.Metrics, BasicMetrics, ExtensiveMetrics), help: "Metrics detail: basic, or extensive to add gRPC latency histograms"},
 		{name: "listen-metrics-urls", value: urls(&c.ListenMetricsURLs), help: "Additional URLs that serve only metrics and health checks"},
-		{name: "warning-unary-request-duration", value: unreadDuration(300 * time.Millisecond), idle: idleSlow},
-		{name: "warning-apply-duration", value: unreadDuration(100 * time.Millisecond), idle: idleSlow},
-		{name: "enable-distributed-tracing", value: unreadToggle(false), idle: idleTracing},
-		{name: "distributed-tracing-address", value: unreadText("localhost:4317"), idle: idleTracing},
-		{name: "distributed-tracing-service-name", value: unreadText("etcd"), idle: idleTracing},
-		{name: "distributed-tracing-instance-id", value: unreadText(""), idle: idleTracing},
-		{name: "distributed-tracing-sampling-rate", value: unreadNumber(0, 1_000_000), idle: idleTracing},
+		{name: "warning-unary-request-duration", value: duration(&c.SlowRequest), help: "Duration above which a request is logged as slow, unless it waits for a lock or an election (0s: 300ms)"},
+		{name: "warning-apply-duration", value: unreadDuration(100 * time.Millisecond), idle: "slow applies are only counted, in etcd_server_slow_apply_total"},
+		{name: "enable-distributed-tracing", value: toggle(&c.Tracing.Enabled), help: "Export OpenTelemetry traces of client requests"},
+		{name: "distributed-tracing-address", value: text(&c.Tracing.Address), help: "Host and port of the trace collector, which receives OTLP over gRPC without TLS"},
+		{name: "distributed-tracing-service-name", value: text(&c.Tracing.ServiceName), help: "Service name in traces; use the same on every node"},
+		{name: "distributed-tracing-instance-id", value: text(&c.Tracing.InstanceID), help: "Service instance ID in traces (default: the node's name)"},
+		{name: "distributed-tracing-sampling-rate", value: number(&c.Tracing.SamplingRate, 0, 1_000_000), help: "Requests per million that start a trace; a request with a trace context follows its caller's decision"},
 	}
 }
 

@@ -62,6 +62,8 @@ func TestDefaults(t *testing.T) {
 		AuthTokenTTL:           5 * time.Minute,
 		BcryptCost:             10,
 		Metrics:                BasicMetrics,
+		SlowRequest:            300 * time.Millisecond,
+		Tracing:                Tracing{Address: "localhost:4317", ServiceName: "latchkey"},
 		LogLevel:               slog.LevelInfo,
 		LogFormat:              ConsoleLog,
 		LogOutputs:             []string{"default"},

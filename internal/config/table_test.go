@@ -16,11 +16,12 @@ import (
 
 // differs lists the settings whose default is not etcd's, with the reason.
 var differs = map[string]string{
-	"cors":            "closed: any web page could use an unprotected node on its reader's machine",
-	"snapshot-count":  "each compaction flushes the state, and the log is bounded by size too",
-	"log-format":      "for people",
-	"initial-cluster": "made from the name and the peer URLs",
-	"v2-deprecation":  "does nothing, and etcd leaves it out of the flags that are looked at",
+	"cors":                             "closed: any web page could use an unprotected node on its reader's machine",
+	"snapshot-count":                   "each compaction flushes the state, and the log is bounded by size too",
+	"distributed-tracing-service-name": "traces should name this product",
+	"log-format":                       "for people",
+	"initial-cluster":                  "made from the name and the peer URLs",
+	"v2-deprecation":                   "does nothing, and etcd leaves it out of the flags that are looked at",
 }
 
 // etcdFlags returns etcd's own flags, and those that its main package adds.

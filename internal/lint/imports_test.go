@@ -33,6 +33,7 @@ var allowed = map[string][]string{
 	"e2e/cases":          {},
 	"e2e/clients":        {},
 	"e2e/cluster":        {},
+	"e2e/deploy":         {},
 	"e2e/differential":   {},
 	"e2e/fencing":        {},
 	"e2e/fencing/writer": {"fence", "fence/fencesql"},
@@ -46,9 +47,10 @@ var allowed = map[string][]string{
 	"internal/node": {
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/leadership", "internal/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
+		"internal/lockmetrics", "internal/tracing",
 	},
 
-	"api":             {"internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson"},
+	"api":             {"internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
 	"api/latchkey/v1": {},
 	"lock":            {"auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -92,6 +94,8 @@ var allowed = map[string][]string{
 	"internal/leadership":   {"placement", "internal/invariant", "internal/raft"},
 	"internal/lint":         {},
 	"internal/lockjson":     {"api/latchkey/v1"},
+	"internal/lockmetrics":  {},
+	"internal/tracing":      {},
 	"internal/peer":         {"internal/invariant", "internal/keys"},
 	"internal/raft":         {"internal/invariant", "internal/keys", "internal/raftlog", "internal/share"},
 	"internal/raftlog":      {"internal/invariant"},

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -26,6 +27,7 @@ const (
 // types and buckets.
 type metrics struct {
 	registry *prometheus.Registry
+	locks    *lockmetrics.Metrics
 
 	fsync, commit          prometheus.Histogram
 	logBytes, loading      prometheus.Gauge
@@ -65,6 +67,7 @@ func newMetrics() *metrics {
 		logBytes: plain("disk", "wal_write_bytes_total", "Bytes of the entries written to the Raft logs."),
 		loading:  plain("server", "snapshot_apply_in_progress_total", "Replicas that are loading a Raft snapshot."),
 		registry: prometheus.NewRegistry(),
+		locks:    lockmetrics.New(),
 		fsync: histogram(etcd, "disk", "wal_fsync_duration_seconds",
 			"Raft log write latency in seconds, including fsync.", prometheus.ExponentialBuckets(0.001, 2, 14)),
 		commit: histogram(etcd, "disk", "backend_commit_duration_seconds",

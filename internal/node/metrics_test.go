@@ -399,6 +399,9 @@ var fixed = map[string]float64{
 	"latchkey_build_info":            1,
 	"latchkey_cluster_version":       system.Version,
 	"latchkey_replicas_without_vote": 0, // TestLearner moves it
+	// TestLockMetrics in e2e/server moves these.
+	"latchkey_lock_acquires_total": 0, "latchkey_lock_wait_seconds": 0, "latchkey_lock_hold_seconds": 0, "latchkey_lock_waiters": 0,
+	"latchkey_lock_expiries_total": 0, "latchkey_lock_deadlocks_total": 0, "latchkey_lock_force_releases_total": 0,
 	// TestUnsettledTransactions moves these.
 	"latchkey_transactions_holding": 0, "latchkey_transactions_holding_oldest_seconds": 0, "latchkey_transactions_unfinished": 0,
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/tracing"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
@@ -82,6 +83,7 @@ type Node struct {
 	compaction *compaction
 	quota      *quotaWatch
 	metrics    *metrics
+	tracer     *tracing.Tracer
 	disk       *diskWatch
 	sweeping   *sweeping
 	journal    *journal
@@ -156,7 +158,7 @@ func Start(o Options) (n *Node, err error) {
 	verify := func(o *Options) error { return n.peers.verify(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
-		dir, n.sayStarting, n.openTLS, n.openState, n.loadBackup, n.openMesh, n.openHosts, n.finishDir, n.openProbes, shards, verify, n.openServer, others,
+		dir, n.sayStarting, n.openTracing, n.openTLS, n.openState, n.loadBackup, n.openMesh, n.openHosts, n.finishDir, n.openProbes, shards, verify, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
 			return n, n.explain(err)
@@ -356,6 +358,7 @@ func (n *Node) openServer(o *Options) error {
 		QuotaBytes: c.QuotaBytes, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
+		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(),
 	})
 	if err == nil {
 		n.answerAll()
@@ -454,6 +457,7 @@ func (n *Node) Stop(ctx context.Context) error {
 // close gives back whatever the node holds, in the opposite order of its start.
 func (n *Node) close() error {
 	var errs []error
+	n.closeTracing()
 	if n.compaction != nil {
 		n.compaction.close()
 	}

@@ -1,0 +1,60 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/lockmetrics"
+	"github.com/latchkey-db/latchkey/lock"
+)
+
+// measureAcquire records the result of a lock API request.
+func (s *locksService) measureAcquire(ctx context.Context, r *latchkeyv1.AcquireRequest, began time.Time, grants []*lock.Grant, err error) {
+	outcome := outcomeOf(ctx, err)
+	if outcome == lockmetrics.Timeout && r.GetBlockTimeMs() == 0 {
+		outcome = lockmetrics.Busy
+	}
+	s.metrics.Acquire(outcome, began)
+	if err == nil {
+		for _, g := range grants {
+			s.metrics.Held(g.Lease, g.Key, g.Token)
+		}
+	}
+}
+
+// measureLock records the result of etcd's Lock RPC.
+func (s *lockService) measureLock(ctx context.Context, began time.Time, held lock.Place, err error) {
+	s.metrics.Acquire(outcomeOf(ctx, err), began)
+	if err == nil {
+		s.metrics.Held(held.Lease, held.Key, held.Token)
+	}
+}
+
+// outcomeOf classifies the error of an acquire that ran with ctx.
+func outcomeOf(ctx context.Context, err error) lockmetrics.Outcome {
+	if err == nil {
+		return lockmetrics.Granted
+	}
+	var late *lock.NotGrantedError
+	var deadlock *lock.DeadlockError
+	switch {
+	case errors.As(err, &late):
+		return lockmetrics.Timeout
+	case errors.As(err, &deadlock):
+		return lockmetrics.Deadlock
+	case ctx.Err() != nil:
+		return lockmetrics.Canceled
+	case errors.Is(err, lock.ErrLost):
+		return lockmetrics.Lost
+	}
+	// A full store or node is the cluster's failure, not the request's.
+	if err = lockStatus(err); (lockStore{}).Rejected(err) && status.Code(err) != codes.ResourceExhausted {
+		return lockmetrics.Rejected
+	}
+	return lockmetrics.Failed
+}

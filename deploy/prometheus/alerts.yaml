@@ -1,0 +1,67 @@
+# Alert rules for Latchkey. Scrape each cluster as one job whose name contains "latchkey".
+groups:
+  - name: latchkey-cluster
+    rules:
+      - alert: LatchkeyNodeDown
+        expr: up{job=~".*latchkey.*"} == 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is down, so the cluster tolerates one failure fewer."
+      - alert: LatchkeyQuorumLost
+        expr: sum by (job) (up{job=~".*latchkey.*"}) <= count by (job) (up{job=~".*latchkey.*"}) / 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "At least half of the nodes of {{ $labels.job }} are down."
+      - alert: LatchkeyNoLeader
+        expr: etcd_server_has_leader{job=~".*latchkey.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no leader. It is partitioned, or the quorum is lost."
+      - alert: LatchkeyFrequentLeaderChanges
+        expr: max by (job) (increase(etcd_server_leader_changes_seen_total{job=~".*latchkey.*"}[15m])) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} keeps changing its leader. Check the network, disks and election timeout."
+      - alert: LatchkeySlowDisk
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*latchkey.*"}[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 fsync latency of {{ $labels.instance }} is above 100 ms."
+      - alert: LatchkeyQuotaNearlyFull
+        expr: etcd_mvcc_db_total_size_in_bytes{job=~".*latchkey.*"} / etcd_server_quota_backend_bytes > 0.8
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is above 80% of its quota. Compact before writes stop."
+      - alert: LatchkeyTransactionStuck
+        expr: latchkey_transactions_holding_oldest_seconds{job=~".*latchkey.*"} > 30
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A cross-shard transaction blocks keys on {{ $labels.instance }}. A shard may have no leader."
+
+  - name: latchkey-locks
+    rules:
+      - alert: LatchkeyAcquiresFailing
+        expr: |
+          sum by (job) (rate(latchkey_lock_acquires_total{job=~".*latchkey.*", outcome="failed"}[5m]))
+            / sum by (job) (rate(latchkey_lock_acquires_total{job=~".*latchkey.*"}[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} fails more than 5% of acquire requests."
+      - alert: LatchkeyLocksExpiring
+        expr: sum by (job) (increase(latchkey_lock_expiries_total{job=~".*latchkey.*"}[15m])) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "Held locks expire in {{ $labels.job }}. Clients crash or pause, or their TTLs are too short."
+      - alert: LatchkeyDeadlocks
+        expr: sum by (job) (increase(latchkey_lock_deadlocks_total{job=~".*latchkey.*"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.job }} deadlock. Make them acquire their locks in one order."

@@ -1,0 +1,134 @@
+# Run with: promtool test rules alerts_test.yaml
+rule_files: [alerts.yaml]
+
+tests:
+  # One node of three fails, and later a second. Other jobs are ignored.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="latchkey", instance="a"}', values: 0x20}
+      - {series: 'up{job="latchkey", instance="b"}', values: 1x10 0x10}
+      - {series: 'up{job="latchkey", instance="c"}', values: 1x20}
+      - {series: 'up{job="other", instance="d"}', values: 0x20}
+    alert_rule_test:
+      - {alertname: LatchkeyNodeDown, eval_time: 2m, exp_alerts: []}
+      - alertname: LatchkeyNodeDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a is down, so the cluster tolerates one failure fewer.
+      - {alertname: LatchkeyQuorumLost, eval_time: 10m, exp_alerts: []}
+      - alertname: LatchkeyQuorumLost
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: critical}
+            exp_annotations:
+              summary: At least half of the nodes of latchkey are down.
+
+  # A short election does not alert.
+  - interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{job="latchkey", instance="a"}', values: 1 0 1 0 0 0}
+    alert_rule_test:
+      - {alertname: LatchkeyNoLeader, eval_time: 1m, exp_alerts: []}
+      - alertname: LatchkeyNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: critical}
+            exp_annotations:
+              summary: a has no leader. It is partitioned, or the quorum is lost.
+
+  # A rolling restart changes the leader three times; later it changes every minute.
+  - interval: 1m
+    input_series:
+      - {series: 'etcd_server_leader_changes_seen_total{job="latchkey", instance="a"}', values: 1 2 3 4x20 5+1x20}
+    alert_rule_test:
+      - {alertname: LatchkeyFrequentLeaderChanges, eval_time: 14m, exp_alerts: []}
+      - alertname: LatchkeyFrequentLeaderChanges
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: warning}
+            exp_annotations:
+              summary: latchkey keeps changing its leader. Check the network, disks and election timeout.
+
+  # A tenth of the fsyncs are slow on node a, and none on node b.
+  - interval: 1m
+    input_series:
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey", instance="a", le="0.064"}', values: 0+90x20}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey", instance="a", le="0.512"}', values: 0+100x20}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey", instance="a", le="+Inf"}', values: 0+100x20}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey", instance="b", le="0.064"}', values: 0+100x20}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey", instance="b", le="0.512"}', values: 0+100x20}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey", instance="b", le="+Inf"}', values: 0+100x20}
+    alert_rule_test:
+      - alertname: LatchkeySlowDisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: The p99 fsync latency of a is above 100 ms.
+
+  # Node b has no quota.
+  - interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="latchkey", instance="a"}', values: 79x10 81x10}
+      - {series: 'etcd_server_quota_backend_bytes{job="latchkey", instance="a"}', values: 100x20}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="latchkey", instance="b"}', values: 81x20}
+      - {series: 'etcd_server_quota_backend_bytes{job="latchkey", instance="b"}', values: '-1+0x20'}
+    alert_rule_test:
+      - {alertname: LatchkeyQuotaNearlyFull, eval_time: 10m, exp_alerts: []}
+      - alertname: LatchkeyQuotaNearlyFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: critical}
+            exp_annotations:
+              summary: a is above 80% of its quota. Compact before writes stop.
+
+  # A transaction stops making progress.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_transactions_holding_oldest_seconds{job="latchkey", instance="a"}', values: 1x5 60+60x5}
+    alert_rule_test:
+      - {alertname: LatchkeyTransactionStuck, eval_time: 5m, exp_alerts: []}
+      - alertname: LatchkeyTransactionStuck
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: critical}
+            exp_annotations:
+              summary: A cross-shard transaction blocks keys on a. A shard may have no leader.
+
+  # Contention is not a failure.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_lock_acquires_total{job="latchkey", instance="a", outcome="granted"}', values: 0+50x30}
+      - {series: 'latchkey_lock_acquires_total{job="latchkey", instance="a", outcome="timeout"}', values: 0+50x30}
+      - {series: 'latchkey_lock_acquires_total{job="latchkey", instance="a", outcome="failed"}', values: 0x15 10+10x15}
+    alert_rule_test:
+      - {alertname: LatchkeyAcquiresFailing, eval_time: 15m, exp_alerts: []}
+      - alertname: LatchkeyAcquiresFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: critical}
+            exp_annotations:
+              summary: latchkey fails more than 5% of acquire requests.
+
+  # One expiry does not alert, but one deadlock does.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_lock_expiries_total{job="latchkey", instance="a"}', values: 0 1x20 2+1x10}
+      - {series: 'latchkey_lock_deadlocks_total{job="latchkey", instance="a"}', values: 0 1x30}
+    alert_rule_test:
+      - {alertname: LatchkeyLocksExpiring, eval_time: 10m, exp_alerts: []}
+      - alertname: LatchkeyLocksExpiring
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: warning}
+            exp_annotations:
+              summary: Held locks expire in latchkey. Clients crash or pause, or their TTLs are too short.
+      - alertname: LatchkeyDeadlocks
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: warning}
+            exp_annotations:
+              summary: Clients of latchkey deadlock. Make them acquire their locks in one order.
+      - {alertname: LatchkeyDeadlocks, eval_time: 30m, exp_alerts: []}

@@ -1,0 +1,157 @@
+// Package lockmetrics measures the locks that a node grants.
+//
+// A hold can end at any node and in many ways: a release, a deleted key, a closed session or an
+// expiry. So the granting node remembers each hold, and learns of its end from its own replicas.
+package lockmetrics
+
+import (
+	"hash/maphash"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// Outcome is the result of an acquire request.
+type Outcome int
+
+// The outcomes, which docs/metrics.md describes.
+const (
+	Granted Outcome = iota
+	Busy
+	Timeout
+	Deadlock
+	Lost
+	Canceled
+	Rejected
+	Failed
+)
+
+var outcomeLabels = [...]string{"granted", "busy", "timeout", "deadlock", "lost", "canceled", "rejected", "failed"}
+
+// maxHolds bounds the remembered holds, to about 20 MB. A hold stays remembered if a replica skips
+// its end by loading a snapshot.
+const maxHolds = 200_000
+
+// Metrics are the latchkey_lock_* metrics of one node. They are safe for concurrent use.
+type Metrics struct {
+	collectors                         []prometheus.Collector
+	acquires                           [len(outcomeLabels)]prometheus.Counter
+	wait, held                         prometheus.Histogram
+	expiries, deadlocks, forceReleases prometheus.Counter
+	seed                               maphash.Seed
+
+	mu sync.Mutex
+	// holds are those that this node granted and has not seen end, and perLease counts them by lease.
+	// Protected by mu.
+	holds    map[entry]hold
+	perLease map[int64]int
+}
+
+// entry identifies a queue entry by its lease and the hash of its key.
+type entry struct {
+	lease int64
+	key   uint64
+}
+
+type hold struct {
+	token int64
+	since time.Time
+}
+
+// New returns metrics that are not registered yet.
+func New() *Metrics {
+	m := &Metrics{seed: maphash.MakeSeed(), holds: make(map[entry]hold), perLease: make(map[int64]int)}
+	counter := func(name, help string) prometheus.Counter {
+		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+	}
+	histogram := func(name, help string) prometheus.Histogram {
+		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: []float64{
+			.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600,
+		}})
+	}
+	acquires := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "latchkey_lock_acquires_total", Help: "Completed acquire requests, by outcome.",
+	}, []string{"outcome"})
+	for o, label := range outcomeLabels {
+		m.acquires[o] = acquires.WithLabelValues(label)
+	}
+	m.wait = histogram("latchkey_lock_wait_seconds", "Time from an acquire request to its grant.")
+	m.held = histogram("latchkey_lock_hold_seconds", "Time from a grant at this node to the end of the lock.")
+	m.expiries = counter("latchkey_lock_expiries_total", "Locks granted at this node whose lease expired while they were held.")
+	m.deadlocks = counter("latchkey_lock_deadlocks_total", "Acquire requests that were aborted to break a deadlock.")
+	m.forceReleases = counter("latchkey_lock_force_releases_total", "Successful force-releases.")
+	m.collectors = []prometheus.Collector{acquires, m.wait, m.held, m.expiries, m.deadlocks, m.forceReleases}
+	return m
+}
+
+// Collectors returns the metrics to register. waiters reports the requests that wait in a queue.
+func (m *Metrics) Collectors(waiters func() int) []prometheus.Collector {
+	return append([]prometheus.Collector{prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "latchkey_lock_waiters", Help: "Requests that wait at this node for a lock or an election.",
+	}, func() float64 { return float64(waiters()) })}, m.collectors...)
+}
+
+// Acquire counts a request that began at the given time and has just completed.
+func (m *Metrics) Acquire(o Outcome, began time.Time) {
+	m.acquires[o].Inc()
+	if o == Granted {
+		m.wait.Observe(time.Since(began).Seconds())
+	}
+	if o == Deadlock {
+		m.deadlocks.Inc()
+	}
+}
+
+// ForceReleased counts a force-release.
+func (m *Metrics) ForceReleased() { m.forceReleases.Inc() }
+
+// Held starts the hold of a queue entry. A retry or a reentrant grant of the same token changes nothing.
+func (m *Metrics) Held(lease int64, key string, token int64) {
+	e := entry{lease, maphash.String(m.seed, key)}
+	now := time.Now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if old, ok := m.holds[e]; ok {
+		if old.token >= token {
+			return
+		}
+		// The session has the lock again, and the local replica has yet to apply the release.
+		m.held.Observe(now.Sub(old.since).Seconds())
+		m.forgetLocked(e)
+	}
+	if len(m.holds) >= maxHolds {
+		for arbitrary := range m.holds {
+			m.forgetLocked(arbitrary)
+			break
+		}
+	}
+	m.holds[e] = hold{token, now}
+	m.perLease[lease]++
+}
+
+// KeyDetached is called when a replica at revision rev removes any key from a lease.
+func (m *Metrics) KeyDetached(lease int64, key []byte, rev int64) {
+	e := entry{lease, maphash.Bytes(m.seed, key)}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// A lagging replica may be deleting an earlier entry with the same key.
+	if h, ok := m.holds[e]; ok && h.token <= rev {
+		m.held.Observe(time.Since(h.since).Seconds())
+		m.forgetLocked(e)
+	}
+}
+
+// LeaseExpired is called when a replica applies the expiry of any lease, before it detaches the keys.
+func (m *Metrics) LeaseExpired(lease int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expiries.Add(float64(m.perLease[lease]))
+}
+
+func (m *Metrics) forgetLocked(e entry) {
+	delete(m.holds, e)
+	if m.perLease[e.lease]--; m.perLease[e.lease] == 0 {
+		delete(m.perLease, e.lease)
+	}
+}

@@ -1,0 +1,80 @@
+// Package tracing exports a span for each gRPC call to an OpenTelemetry collector.
+package tracing
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
+	"go.opentelemetry.io/otel/metric/noop"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/sdk/resource"
+	"go.opentelemetry.io/otel/sdk/trace"
+	"google.golang.org/grpc/stats"
+)
+
+// Config describes the collector and the node.
+type Config struct {
+	// Address is the collector's host:port, for OTLP over gRPC without TLS.
+	Address string
+	// Service, Instance and Version identify the node in its spans.
+	Service, Instance, Version string
+	// PerMillion is the sampling rate of calls that carry no sampling decision.
+	PerMillion int
+	// Log receives export failures.
+	Log *slog.Logger
+}
+
+// Tracer exports spans in the background. It drops them if the collector cannot keep up.
+type Tracer struct {
+	provider *trace.TracerProvider
+}
+
+// Start returns a tracer without waiting for the collector.
+func Start(c Config) (*Tracer, error) {
+	exporter, err := otlptracegrpc.New(context.Background(), otlptracegrpc.WithInsecure(), otlptracegrpc.WithEndpoint(c.Address))
+	if err != nil {
+		return nil, fmt.Errorf("create trace exporter for --distributed-tracing-address %q: %w", c.Address, err)
+	}
+	return &Tracer{trace.NewTracerProvider(
+		trace.WithBatcher(loggingExporter{exporter, c.Log}),
+		trace.WithSampler(trace.ParentBased(trace.TraceIDRatioBased(float64(c.PerMillion)/1e6))),
+		trace.WithResource(resource.NewSchemaless(
+			attribute.String("service.name", c.Service),
+			attribute.String("service.instance.id", c.Instance),
+			attribute.String("service.version", c.Version),
+		)),
+	)}, nil
+}
+
+// Handler returns the handler that traces a gRPC server's calls.
+func (t *Tracer) Handler() stats.Handler {
+	return otelgrpc.NewServerHandler(
+		otelgrpc.WithTracerProvider(t.provider),
+		otelgrpc.WithMeterProvider(noop.NewMeterProvider()),
+		otelgrpc.WithPropagators(propagation.TraceContext{}),
+	)
+}
+
+// Stop exports the remaining spans while ctx lasts.
+func (t *Tracer) Stop(ctx context.Context) {
+	_ = t.provider.Shutdown(ctx) // an unreachable collector is no failure of the node
+}
+
+// loggingExporter reports failures to the node's log instead of OpenTelemetry's global handler.
+type loggingExporter struct {
+	trace.SpanExporter
+
+	log *slog.Logger
+}
+
+// ExportSpans exports a batch, or drops it.
+func (e loggingExporter) ExportSpans(ctx context.Context, spans []trace.ReadOnlySpan) error {
+	if err := e.SpanExporter.ExportSpans(ctx, spans); err != nil {
+		e.log.LogAttrs(ctx, slog.LevelWarn, "cannot export traces", slog.Int("spans", len(spans)), slog.String("error", err.Error()))
+	}
+	return nil
+}
