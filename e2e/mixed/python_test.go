@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 // pythonParty is a process that uses clients/python. It needs Debian's python3-httpx.
@@ -79,7 +81,9 @@ func (p *pythonParty) do(within time.Duration, command map[string]any) (r python
 		return r, errNotGranted
 	case "LockLost", "Unavailable":
 	default:
-		p.e.history.wrong("the Python client raised %s: %s", r.Error, r.Message)
+		if r.Message != rpctypes.ErrNoSpace.Error() { // expected while a disk is full
+			p.e.history.wrong("the Python client raised %s: %s", r.Error, r.Message)
+		}
 	}
 	return r, fmt.Errorf("%s: %s", r.Error, r.Message)
 }
