@@ -186,7 +186,7 @@ func grows(t *testing.T, page *harness.Page, alone *harness.Started, c *clientv3
 	alone.Stop()
 	page.Launch("start-moved", "name=n4", "name=one", "10.0.0.14", "10.0.0.1")
 	page.Run("ready-added", "10.0.0.4", "10.0.0.1")
-	page.Launch("start-added", fourNodes, added(t, page.RunAgain("add")), "first-1", "etcd-cluster")
+	page.Launch("start-added", fourNodes, added(t, page.RunAgain("add")))
 	page.Run("ready-added")
 	list, err := c.MemberList(t.Context())
 	if err != nil || len(list.Members) != 2 || list.Members[0].Name == "" || list.Members[1].Name == "" {
