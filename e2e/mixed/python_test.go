@@ -61,7 +61,8 @@ func openPython(ctx context.Context, e *env, nodes []string) (party, error) {
 		}
 		close(p.ended)
 	})
-	defer context.AfterFunc(ctx, p.die)()
+	stop := context.AfterFunc(ctx, p.die)
+	defer stop()
 	return p, p.out.Decode(&struct{}{})
 }
 
@@ -150,7 +151,8 @@ func (p *pythonParty) die() {
 }
 
 func (p *pythonParty) leave(ctx context.Context) error {
-	defer context.AfterFunc(ctx, p.die)()
+	stop := context.AfterFunc(ctx, p.die)
+	defer stop()
 	err := p.in.Close()
 	<-p.ended
 	return errors.Join(err, ctx.Err())

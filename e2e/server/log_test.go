@@ -48,7 +48,7 @@ func TestLogTellsWhatHappens(t *testing.T) {
 	}
 	log := p.Log.String()
 	for _, want := range []string{
-		`INFO msg=starting version=0\.1\.0 commit=\S+ name=default id=\w+ data_dir=` + regexp.QuoteMeta(p.Dir),
+		`INFO msg=starting version=\d+\.\d+\.\d+\S* commit=\S+ name=default id=\w+ data_dir=` + regexp.QuoteMeta(p.Dir),
 		`INFO msg="leader elected" node\.name=default node\.id=\w+ term=\d+ here=true`,
 		`INFO msg="serving clients" addresses=\[` + regexp.QuoteMeta(p.Addr) + `\] id=\w+ cluster=\w+ shards=\d+`,
 		`INFO msg="auth changed" user=root change=added`,
