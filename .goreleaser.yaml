@@ -1,0 +1,50 @@
+# Builds the release archives and Debian packages. See docs/install.md.
+version: 2
+project_name: latchkey
+
+builds:
+  - main: ./cmd/latchkey
+    env: [CGO_ENABLED=0]
+    # The binary takes its version and commit from Go's build information.
+    flags: [-trimpath, -buildvcs=true]
+    ldflags: [-s -w]
+    targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64]
+
+archives:
+  - files: [LICENSE, README.md, CHANGELOG.md]
+    format_overrides:
+      - goos: windows
+        formats: [zip]
+
+nfpms:
+  - formats: [deb]
+    file_name_template: "{{ .ConventionalFileName }}"
+    section: database
+    maintainer: The Latchkey authors
+    license: Apache-2.0
+    description: |-
+      Replicated lock and coordination store
+      Fair locks, semaphores and fencing tokens over HTTP and gRPC, and etcd's v3 API.
+    dependencies: [passwd]
+    contents:
+      - {src: deploy/debian/latchkey.service, dst: /lib/systemd/system/latchkey.service, file_info: {mode: 0644}}
+      - {src: LICENSE, dst: /usr/share/doc/latchkey/copyright, file_info: {mode: 0644}}
+      - src: deploy/debian/latchkey.yaml
+        dst: /etc/latchkey/latchkey.yaml
+        type: config|noreplace
+        file_info: {mode: 0640, group: latchkey}
+    scripts:
+      preinstall: deploy/debian/preinst
+      postinstall: deploy/debian/reload
+      preremove: deploy/debian/prerm
+      postremove: deploy/debian/reload
+
+snapshot:
+  version_template: "{{ incpatch .Version }}-snapshot.{{ .Timestamp }}"
+
+changelog:
+  disable: true
+
+release:
+  draft: true
+  github: {owner: latchkey-db, name: latchkey}

@@ -1,0 +1,16 @@
+FROM golang:1.26 AS build
+WORKDIR /src
+COPY go.mod go.sum ./
+RUN go mod download
+COPY . .
+RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/latchkey ./cmd/latchkey && mkdir -p /out/var/latchkey
+
+FROM scratch
+COPY --from=build /out/latchkey /usr/local/bin/latchkey
+COPY --from=build --chown=65532:65532 /out/var /var/lib
+USER 65532:65532
+WORKDIR /var/lib/latchkey
+VOLUME /var/lib/latchkey
+EXPOSE 2379 2380
+ENTRYPOINT ["/usr/local/bin/latchkey"]
+CMD ["--data-dir=/var/lib/latchkey/data", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"]
