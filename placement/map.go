@@ -1,6 +1,6 @@
 package placement
 
-import "github.com/latchkey-db/latchkey/internal/shardmap"
+import "github.com/latchkey-db/latchkey/internal/placement/shardmap"
 
 // SystemShard is the ID of the system shard, and FirstDataShard that of the first data shard.
 const (

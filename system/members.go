@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/shardmap"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // memberOp is what is done to a member. The numbers are in the log for ever.

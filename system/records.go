@@ -12,7 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/internal/shardmap"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // The system shard's records lie below its replica's prefix under 's' and a

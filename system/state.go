@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/shardmap"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // State is everything that the system shard says, at one moment. It is

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/leadership"
-	"github.com/latchkey-db/latchkey/internal/members"
+	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
