@@ -22,7 +22,7 @@ const backupChunk = 1 << 20
 // WriteSnapshot writes a backup: all leases, users and roles and all current keys of one
 // revision.
 func (r *Router) WriteSnapshot(ctx context.Context, w io.Writer) error {
-	s, err := r.backupState(ctx)
+	s, err := r.routes().backupState(ctx)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ type backupState struct {
 
 // backupState is the newest state, or what this node holds where there is no majority to prove
 // what the newest is.
-func (r *Router) backupState(ctx context.Context) (*backupState, error) {
+func (r *routing) backupState(ctx context.Context) (*backupState, error) {
 	s := &backupState{}
 	var all []reading
 	for _, d := range r.shards {
@@ -65,9 +65,9 @@ func (r *Router) backupState(ctx context.Context) (*backupState, error) {
 }
 
 // leaderless reports whether a shard has no leader that this node knows.
-func (r *Router) leaderless() bool {
+func (r *routing) leaderless() bool {
 	for _, d := range r.shards {
-		if d.Replica().Leader().ReplicaID == 0 {
+		if d.Leader().ReplicaID == 0 {
 			return true
 		}
 	}
@@ -75,11 +75,11 @@ func (r *Router) leaderless() bool {
 }
 
 // heldBackup is all that this node holds of each shard, which need not be of one revision.
-func (r *Router) heldBackup() *backupState {
+func (r *routing) heldBackup() *backupState {
 	s := &backupState{leases: make(map[int64]lease.Record), view: &view{r: r, compacted: -1}, users: r.knownUsers()}
 	for _, d := range r.shards {
-		d.Replica().Between(func() {
-			v := d.Store().View()
+		d.Between(func() {
+			v := d.View()
 			s.rev = max(s.rev, v.Rev())
 			s.views = append(s.views, opened{d, v})
 			for _, rec := range d.Leases() {
@@ -92,7 +92,7 @@ func (r *Router) heldBackup() *backupState {
 
 // newestBackup is the newest state. Users and roles have no revision: they were those of the
 // moment at which the keys were, if they were the same before and after.
-func (r *Router) newestBackup(ctx context.Context) (*backupState, error) {
+func (r *routing) newestBackup(ctx context.Context) (*backupState, error) {
 	users, err := r.ConfirmUsers(ctx)
 	for err == nil {
 		s, opened := r.openBackup(ctx)
@@ -110,7 +110,7 @@ func (r *Router) newestBackup(ctx context.Context) (*backupState, error) {
 
 // openBackup takes the leases before the view and with it, so that those are there which
 // end meanwhile.
-func (r *Router) openBackup(ctx context.Context) (_ *backupState, err error) {
+func (r *routing) openBackup(ctx context.Context) (_ *backupState, err error) {
 	s := &backupState{leases: make(map[int64]lease.Record)}
 	take := func() {
 		for _, d := range r.shards {
@@ -123,8 +123,8 @@ func (r *Router) openBackup(ctx context.Context) (_ *backupState, err error) {
 		if err := r.confirm(ctx, d); err != nil {
 			return s, err
 		}
-		d.Replica().Between(func() {
-			v := d.Store().View()
+		d.Between(func() {
+			v := d.View()
 			s.view = &view{rev: v.Rev(), views: []opened{{d, v}}, r: r}
 			take()
 		})

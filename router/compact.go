@@ -14,7 +14,7 @@ import (
 // Compact drops history below a revision. A physical compaction is answered once
 // the space of what is gone could be freed.
 func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
+	if d, err := r.routes().whole(); err == nil && !d.Shape().Ordered {
 		resp, err := r.compactAlone(ctx, d, req)
 		switch {
 		case errors.Is(err, errMoved):
@@ -39,8 +39,8 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 // returns that compaction's revision, or 0.
 func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	rev := r.system.State().Order.Compacted
-	for _, d := range r.shards {
-		rev = max(rev, d.Store().Compacted())
+	for _, d := range r.routes().local {
+		rev = max(rev, d.Compacted())
 	}
 	if rev <= 0 {
 		return 0, nil
@@ -49,7 +49,7 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 }
 
 func (r *Router) awaitSwept(ctx context.Context, rev int64) error {
-	for _, d := range r.shards {
+	for _, d := range r.routes().local {
 		if err := d.AwaitSwept(ctx, rev); err != nil {
 			return err
 		}
@@ -59,7 +59,7 @@ func (r *Router) awaitSwept(ctx context.Context, rev int64) error {
 
 // compactAlone compacts the one shard of a cluster that counts by itself. The shard may
 // become an ordered one meanwhile, which takes no such command.
-func (r *Router) compactAlone(ctx context.Context, d *shard.Data, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
+func (r *Router) compactAlone(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
 		if d.Shape().Ordered {
 			return errMoved
@@ -97,8 +97,8 @@ func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionRespo
 // nodes lead them.
 func (r *Router) SweepTo(ctx context.Context, rev int64) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, d := range r.shards {
-		if d.Store().Compacted() >= rev {
+	for _, d := range r.routes().shards {
+		if d.Compacted() >= rev {
 			continue
 		}
 		g.Go(func() error {

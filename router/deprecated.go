@@ -14,8 +14,8 @@ type Map = System
 //
 // Deprecated: Use Sizes.
 func (r *Router) LiveSize() (size int64) {
-	for _, d := range r.shards {
-		v := d.Store().View()
+	for _, d := range r.routes().local {
+		v := d.View()
 		size += v.LiveSize()
 		v.Close()
 	}

@@ -30,5 +30,5 @@ func (t *wide) leaderNode(p *participant) uint64 {
 	if t.r.leaders == nil {
 		return 0
 	}
-	return t.r.leaders.At(p.d.Replica().ShardID())
+	return t.r.leaders.At(p.d.ShardID())
 }

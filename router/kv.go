@@ -16,11 +16,15 @@ import (
 
 // Range answers a range request.
 func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return r.routes().tryRange(ctx, req)
+}
+
+func (r *routing) tryRange(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return r.rangeWith(ctx, req, func(l *view) (*pb.RangeResponse, error) { return l.rangeKeys(ctx, req) })
 }
 
 // rangeWith opens the view that a range request needs, checks permissions and calls read.
-func (r *Router) rangeWith(
+func (r *routing) rangeWith(
 	ctx context.Context, req *pb.RangeRequest, read func(*view) (*pb.RangeResponse, error),
 ) (resp *pb.RangeResponse, err error) {
 	span := keys.FromRange(req.Key, req.RangeEnd)
@@ -41,7 +45,7 @@ func (r *Router) rangeWith(
 // readAt calls read with the keys in spans at one revision, if the sender may and
 // nothing of that has changed when they were read; again if what was read has been
 // replaced meanwhile.
-func (r *Router) readAt(ctx context.Context, spans []keys.Span, f fresh, check func(access) error, read func(*view) error) error {
+func (r *routing) readAt(ctx context.Context, spans []keys.Span, f fresh, check func(access) error, read func(*view) error) error {
 	for {
 		l, err := r.openView(ctx, spans, f)
 		if err != nil {
@@ -57,7 +61,7 @@ func (r *Router) readAt(ctx context.Context, spans []keys.Span, f fresh, check f
 
 // refusal returns what becomes of a request that could not be tried: whoever may not
 // ask hears of that, not of which revisions there are or where keys lie.
-func (r *Router) refusal(ctx context.Context, check func(access) error, err error) error {
+func (r *routing) refusal(ctx context.Context, check func(access) error, err error) error {
 	if !errors.Is(err, mvcc.ErrFutureRev) && !errors.Is(err, mvcc.ErrCompacted) && !errors.Is(err, ErrSeveralShards) {
 		return err
 	}
@@ -74,7 +78,7 @@ func (r *Router) refusal(ctx context.Context, check func(access) error, err erro
 	return err
 }
 
-func (r *Router) readIn(ctx context.Context, l *view, check func(access) error, read func(*view) error) error {
+func (r *routing) readIn(ctx context.Context, l *view, check func(access) error, read func(*view) error) error {
 	a, err := r.access(ctx)
 	if err != nil {
 		return err
@@ -94,6 +98,10 @@ func (r *Router) readIn(ctx context.Context, l *view, check func(access) error, 
 // RangeStream answers a range request in chunks of about maxBytes, all of one
 // revision.
 func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	return r.routes().tryRangeStream(ctx, req, maxBytes, emit)
+}
+
+func (r *routing) tryRangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
 	l, err := r.openView(ctx, []keys.Span{span}, fresh{serializable: req.Serializable, rev: req.Revision})
@@ -112,6 +120,10 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes
 
 // Put writes one key.
 func (r *Router) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
+	return r.routes().tryPut(ctx, req)
+}
+
+func (r *routing) tryPut(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
 	d, err := r.span(keys.Point(req.Key))
 	if err != nil {
 		return nil, err
@@ -135,6 +147,10 @@ func (r *Router) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, 
 
 // DeleteRange deletes the keys of a range.
 func (r *Router) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+	return r.routes().tryDeleteRange(ctx, req)
+}
+
+func (r *routing) tryDeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	check := func(a access) error { return a.users.DeleteRange(a.id, req) }
 	d, err := r.span(keys.FromRange(req.Key, req.RangeEnd))
 	if errors.Is(err, ErrSeveralShards) && r.writesWide() {
@@ -157,7 +173,11 @@ func (r *Router) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*
 }
 
 // Txn runs a transaction.
-func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
+func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return r.routes().tryTxn(ctx, req)
+}
+
+func (r *routing) tryTxn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
 	check := func(a access) error { return a.users.Txn(a.id, req) }
 	if reads, serializable := readOnly(req); reads || !writes(req) {
 		return r.readTxn(ctx, req, fresh{serializable: serializable}, check)
@@ -190,7 +210,7 @@ func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnRespo
 }
 
 // readTxn answers a transaction that names no key to write.
-func (r *Router) readTxn(
+func (r *routing) readTxn(
 	ctx context.Context, req *pb.TxnRequest, f fresh, check func(access) error,
 ) (resp *pb.TxnResponse, err error) {
 	answer := (*view).txn
@@ -214,13 +234,13 @@ func (r *Router) readTxn(
 }
 
 // txnShard returns the shard that owns every key that the transaction names.
-func (r *Router) txnShard(req *pb.TxnRequest) (d *shard.Data, err error) {
+func (r *routing) txnShard(req *pb.TxnRequest) (d dataShard, err error) {
 	var first keys.Span
 	mvcc.EachSpan(req, func(s keys.Span, _ bool) bool {
 		if s.Empty() {
 			return true
 		}
-		var owner *shard.Data
+		var owner dataShard
 		owner, err = r.span(s)
 		switch {
 		case err != nil:
@@ -280,9 +300,9 @@ func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) com
 }
 
 // write puts a command through the log of d.
-func write[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *Router, d *shard.Data, c command) (resp Response, err error) {
+func write[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *routing, d dataShard, c command) (resp Response, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
-		resp, err = writeOnce[Response](ctx, r, l, c)
+		resp, err = writeOnce[Response](ctx, r.Router, l, c)
 		return err
 	})
 	return resp, err

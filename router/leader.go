@@ -7,7 +7,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -61,26 +60,14 @@ type Leaders interface {
 	Promise(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
 }
 
-// caller makes calls of the leader of d.
-func (r *Router) caller(d *shard.Data) *raft.Caller[Leader] {
-	c := &raft.Caller[Leader]{Replica: d.Replica(), Here: d, Timeout: r.timeout}
-	if r.leaders != nil {
-		c.Elsewhere = func() (Leader, bool) {
-			l := r.leaders.Leader(d.Replica().ShardID())
-			return l, l != nil
-		}
-	}
-	return c
-}
-
 // atLeader calls fn with the leader of d, again while it certainly did nothing, within
 // the time that a call may take.
-func (r *Router) atLeader(ctx context.Context, d *shard.Data, fn func(context.Context, Leader) error) error {
-	return r.caller(d).Call(ctx, fn)
+func (r *Router) atLeader(ctx context.Context, d dataShard, fn func(context.Context, Leader) error) error {
+	return d.caller().Call(ctx, fn)
 }
 
 // upTo calls fn with the leader of d and returns when this node's replica has applied
 // the entry at the index that fn returns.
-func (r *Router) upTo(ctx context.Context, d *shard.Data, fn func(context.Context, Leader) (uint64, error)) error {
-	return r.caller(d).UpTo(ctx, fn)
+func (r *Router) upTo(ctx context.Context, d dataShard, fn func(context.Context, Leader) (uint64, error)) error {
+	return d.caller().UpTo(ctx, fn)
 }

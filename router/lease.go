@@ -21,6 +21,10 @@ import (
 
 // LeaseGrant grants a lease; an id of 0 lets the server pick one.
 func (r *Router) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	return r.routes().tryLeaseGrant(ctx, req)
+}
+
+func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if req.ID != 0 {
 		return r.grant(ctx, req.ID, req.TTL)
 	}
@@ -38,17 +42,17 @@ const maxDraws = 64
 
 // pickLease draws an id that clients can keep in a signed number. Its home is one that
 // this node leads, if there is one: renewals then need no other node.
-func (r *Router) pickLease() int64 {
+func (r *routing) pickLease() int64 {
 	for draw := 1; ; draw++ {
 		id := 1 + rand.Int64N(1<<63-1)
 		d, err := r.lease(id)
-		if draw == maxDraws || err == nil && d.Replica().Serving() != 0 {
+		if draw == maxDraws || err == nil && d.Serving() != 0 {
 			return id
 		}
 	}
 }
 
-func (r *Router) grant(ctx context.Context, id, ttl int64) (*pb.LeaseGrantResponse, error) {
+func (r *routing) grant(ctx context.Context, id, ttl int64) (*pb.LeaseGrantResponse, error) {
 	d, err := r.lease(id)
 	if err != nil {
 		return nil, err
@@ -80,7 +84,7 @@ func (r *Router) grant(ctx context.Context, id, ttl int64) (*pb.LeaseGrantRespon
 // itself, and its answer has the revision. It is not below that of any change that was
 // acknowledged before, and below that of every change that begins later: asked for before
 // the call takes effect, it is of that moment.
-func (r *Router) issued(ctx context.Context, d *shard.Data) (int64, error) {
+func (r *Router) issued(ctx context.Context, d dataShard) (int64, error) {
 	if !d.Shape().Ordered {
 		return 0, nil
 	}
@@ -91,12 +95,16 @@ func (r *Router) issued(ctx context.Context, d *shard.Data) (int64, error) {
 }
 
 // awaitEnded waits until the lease whose end is under way is gone.
-func (r *Router) awaitEnded(ctx context.Context, d *shard.Data, id int64) error {
+func (r *Router) awaitEnded(ctx context.Context, d dataShard, id int64) error {
 	return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.AwaitEnded(ctx, id) })
 }
 
 // LeaseRevoke ends a lease and deletes its keys.
 func (r *Router) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	return r.routes().tryLeaseRevoke(ctx, req)
+}
+
+func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	d, err := r.lease(req.ID)
 	if err != nil {
 		return nil, err
@@ -145,6 +153,10 @@ func (r *Router) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*
 
 // LeaseRenew renews a lease at the moment of the call.
 func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	return r.routes().tryLeaseRenew(ctx, id)
+}
+
+func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	d, err := r.lease(id)
 	if err != nil {
 		return nil, err
@@ -171,6 +183,12 @@ func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveRe
 func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {
+	return r.routes().tryRenewAhead(ctx, id, key)
+}
+
+func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
+	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
+) {
 	d, err := r.lease(id)
 	if err != nil {
 		return 0, nil, err
@@ -190,8 +208,8 @@ func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 		ahead, err = l.RenewAhead(ctx, id)
 		return err
 	})
-	passed := func(_ context.Context, at *shard.Data) error {
-		if at != d || !d.Replica().Passed(ahead.Mark) {
+	passed := func(_ context.Context, at dataShard) error {
+		if at != d || !d.Passed(ahead.Mark) {
 			return errNotPassed
 		}
 		return nil
@@ -211,6 +229,10 @@ var errNotPassed = errors.New("no later proposal has been applied")
 // LeaseTimeToLive tells what a lease has left, and its keys if asked. There being
 // no such lease is lease.ErrNotFound.
 func (r *Router) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	return r.routes().tryLeaseTimeToLive(ctx, req)
+}
+
+func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	d, err := r.lease(req.ID)
 	if err != nil {
 		return nil, err
@@ -244,7 +266,7 @@ func (r *Router) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveReq
 // keys of it for those. The keys are those of one revision; which shards may have some
 // is asked once that is in hand, so that none is missed. rev is the revision, 0 where only
 // the home was asked.
-func (r *Router) life(ctx context.Context, d *shard.Data, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
+func (r *routing) life(ctx context.Context, d dataShard, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	ordered := d.Shape().Ordered
@@ -272,7 +294,7 @@ func (r *Router) life(ctx context.Context, d *shard.Data, req *pb.LeaseTimeToLiv
 }
 
 // lifeAtHome asks a lease's home alone.
-func (r *Router) lifeAtHome(ctx context.Context, d *shard.Data, id int64, keys bool) (life shard.LeaseLife, err error) {
+func (r *Router) lifeAtHome(ctx context.Context, d dataShard, id int64, keys bool) (life shard.LeaseLife, err error) {
 	for {
 		found := false
 		err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
@@ -293,7 +315,7 @@ func (r *Router) lifeAtHome(ctx context.Context, d *shard.Data, id int64, keys b
 }
 
 // attachedKeys returns the keys that hang on a lease at revision rev, in order.
-func (r *Router) attachedKeys(ctx context.Context, d *shard.Data, life shard.LeaseLife, rev int64) ([][]byte, error) {
+func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.LeaseLife, rev int64) ([][]byte, error) {
 	holders := []reading{{d: d}}
 	for _, id := range life.Holders {
 		if h := r.shards[id]; h != nil {
@@ -320,8 +342,8 @@ func (r *Router) attachedKeys(ctx context.Context, d *shard.Data, life shard.Lea
 
 // holders returns the home of a lease and the other shards of this node that may have
 // keys of it.
-func (r *Router) holders(home *shard.Data, id int64) []*shard.Data {
-	holders := []*shard.Data{home}
+func (r *routing) holders(home dataShard, id int64) []dataShard {
+	holders := []dataShard{home}
 	for _, shardID := range home.Holders(id) {
 		if d := r.shards[shardID]; d != nil {
 			holders = append(holders, d)
@@ -333,7 +355,7 @@ func (r *Router) holders(home *shard.Data, id int64) []*shard.Data {
 // everyKey checks the sender's right to every key of a lease that was attached before the
 // call, wherever it lies. That the users and roles are those of now is proved too, since
 // nothing else in the call does.
-func (r *Router) everyKey(ctx context.Context, a access, home *shard.Data, id int64, right func(auth.Identity, []byte, []byte) error) error {
+func (r *routing) everyKey(ctx context.Context, a access, home dataShard, id int64, right func(auth.Identity, []byte, []byte) error) error {
 	if !a.users.Enabled {
 		return r.holdsOnAll(a)
 	}
@@ -350,7 +372,7 @@ func (r *Router) everyKey(ctx context.Context, a access, home *shard.Data, id in
 
 // everyKeyOf is everyKey behind a proof that this node's replica of the home is the newest:
 // so are the shards that it names.
-func (r *Router) everyKeyOf(ctx context.Context, a access, home *shard.Data, id int64, right func(auth.Identity, []byte, []byte) error) error {
+func (r *routing) everyKeyOf(ctx context.Context, a access, home dataShard, id int64, right func(auth.Identity, []byte, []byte) error) error {
 	holders := r.holders(home, id)
 	g, confirming := errgroup.WithContext(ctx)
 	for _, d := range holders {
@@ -372,7 +394,7 @@ func (r *Router) everyKeyOf(ctx context.Context, a access, home *shard.Data, id 
 // mayUse checks the sender's right to use leases in a command for d: all that hangs on
 // them elsewhere must be the sender's to write. What hangs on them in d, and that users and
 // roles have not changed, is checked where the command applies.
-func (r *Router) mayUse(ctx context.Context, a access, d *shard.Data, leases ...int64) error {
+func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...int64) error {
 	if !d.Shape().Ordered || a.users.Admin(a.id) == nil {
 		return nil
 	}
@@ -401,7 +423,7 @@ var _ shard.OtherShards = (*Router)(nil)
 
 // Register has the home of a lease note that a shard may have keys of it.
 func (r *Router) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
-	home, err := r.lease(id)
+	home, err := r.routes().lease(id)
 	if err != nil {
 		return 0, err
 	}
@@ -417,7 +439,7 @@ func (r *Router) Register(ctx context.Context, id int64, shardID uint64) (incarn
 
 // Drop has a shard delete its keys of leases whose end is decided.
 func (r *Router) Drop(ctx context.Context, shardID uint64, ended []lease.Ref) error {
-	d := r.shards[shardID]
+	d := r.routes().shards[shardID]
 	if d == nil {
 		return errUnplaced
 	}
@@ -426,7 +448,7 @@ func (r *Router) Drop(ctx context.Context, shardID uint64, ended []lease.Ref) er
 
 // mayHear reports whether the sender may hear of the keys of a lease, which were looked up
 // before the call.
-func (r *Router) mayHear(ctx context.Context, a access, home *shard.Data, keys [][]byte) error {
+func (r *routing) mayHear(ctx context.Context, a access, home dataShard, keys [][]byte) error {
 	if a.users.Enabled {
 		// A promise proves which keys there are, not which fences.
 		if err := r.confirm(ctx, home); err != nil {
@@ -444,7 +466,11 @@ func (r *Router) mayHear(ctx context.Context, a access, home *shard.Data, keys [
 }
 
 // LeaseLeases lists all leases by id, to those who may read all keys of all leases.
-func (r *Router) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+func (r *Router) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	return r.routes().tryLeaseLeases(ctx, req)
+}
+
+func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	resp := &pb.LeaseLeasesResponse{Header: r.header()}
 	g, confirming := errgroup.WithContext(ctx)
 	for _, d := range r.shards {

@@ -15,7 +15,7 @@ import (
 // its keys are deleted at the transaction's revision.
 
 // revokeTogether revokes a lease that may have keys on several shards.
-func (r *Router) revokeTogether(ctx context.Context, a access, d *shard.Data, id int64) (*pb.LeaseRevokeResponse, error) {
+func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id int64) (*pb.LeaseRevokeResponse, error) {
 	for {
 		if len(d.Holders(id)) == 0 {
 			resp, err := write[shard.Revoked](ctx, r, d, a.command(shard.KindLeaseRevokeHere, &pb.LeaseRevokeRequest{ID: id}, id))
@@ -44,11 +44,11 @@ func (r *Router) revokeTogether(ctx context.Context, a access, d *shard.Data, id
 
 // End ends a lease whose end its home has decided, unless it has ended.
 func (r *Router) End(ctx context.Context, home uint64, ref lease.Ref) error {
-	d := r.shards[home]
+	d := r.routes().shards[home]
 	if d == nil {
 		return errUnplaced
 	}
-	_, err := r.endTogether(ctx, access{}, d, commit.End{Lease: ref, Decided: true})
+	_, err := r.routes().endTogether(ctx, access{}, d, commit.End{Lease: ref, Decided: true})
 	if errors.Is(err, lease.ErrNotFound) {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (r *Router) End(ctx context.Context, home uint64, ref lease.Ref) error {
 func (r *Router) EndsTogether() bool { return r.wideWrites && r.system.State().EndsTogether() }
 
 // endTogether ends a lease in a transaction and returns its revision.
-func (r *Router) endTogether(ctx context.Context, a access, home *shard.Data, end commit.End) (int64, error) {
+func (r *routing) endTogether(ctx context.Context, a access, home dataShard, end commit.End) (int64, error) {
 	t := &coordinated{r: r, access: a, home: home, end: end}
 	return carryOut(ctx, t, t.endLease)
 }
@@ -81,7 +81,7 @@ func (t *coordinated) endLease(ctx context.Context, id commit.ID, open uint64) (
 	}
 	decision := &commit.Decision{ID: id}
 	for _, p := range t.participants {
-		decision.Shares = append(decision.Shares, commit.Share{ShardID: p.d.Replica().ShardID()})
+		decision.Shares = append(decision.Shares, commit.Share{ShardID: p.d.ShardID()})
 	}
 	return t.decide(ctx, decision)
 }

@@ -16,6 +16,10 @@ var _ lockcmd.Store = (*Router)(nil)
 
 // ApplyLock runs a command of the lock API on the shard of its key.
 func (r *Router) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	return r.routes().tryApplyLock(ctx, c)
+}
+
+func (r *routing) tryApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
 	d, err := r.lockShard(c)
 	if errors.Is(err, ErrSeveralShards) || !r.system.State().CommandsLocks() {
 		return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
@@ -53,7 +57,7 @@ func (a access) mayLock(c *lockcmd.Command) error {
 }
 
 // lockShard returns the shard that owns all keys and new leases of a command, or ErrSeveralShards.
-func (r *Router) lockShard(c *lockcmd.Command) (*shard.Data, error) {
+func (r *routing) lockShard(c *lockcmd.Command) (dataShard, error) {
 	reads, writes := c.Spans()
 	d, err := r.span(reads[0])
 	if err != nil {
@@ -78,7 +82,7 @@ const minLeasePositions = 1 << 48
 
 // LeaseNear returns a random lease ID for a lock, preferably one that the shard of key owns.
 func (r *Router) LeaseNear(key []byte) int64 {
-	if d, err := r.span(keys.Point(key)); err == nil {
+	if d, err := r.routes().span(keys.Point(key)); err == nil {
 		for _, s := range d.Shape().Owned {
 			if start, end, ok := keys.LeaseRange(s); ok && end-start >= minLeasePositions {
 				return lockcmd.DrawLease(start, end)
@@ -90,6 +94,10 @@ func (r *Router) LeaseNear(key []byte) int64 {
 
 // RangeQueue is Range for the leased keys directly under the prefix req.Key. The request has no limit.
 func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return r.routes().tryRangeQueue(ctx, req)
+}
+
+func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return r.rangeWith(ctx, req, func(l *view) (*pb.RangeResponse, error) {
 		for _, v := range l.views {
 			v.OnlyLeasedChildren(req.Key)
@@ -100,11 +108,11 @@ func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.Rang
 
 // RangeLocal reads the local replica of one shard, however stale it is. It checks no permissions.
 func (r *Router) RangeLocal(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	d, err := r.span(keys.FromRange(req.Key, req.RangeEnd))
+	d, err := r.routes().span(keys.FromRange(req.Key, req.RangeEnd))
 	if err != nil {
 		return nil, err
 	}
-	v := d.Store().View()
+	v := d.View()
 	defer v.Close()
 	return v.Range(ctx, req)
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // look runs a transaction over several shards on the state that it holds, and changes nothing:
@@ -34,7 +33,7 @@ type look struct {
 	own btree.Map[string, *own]
 	// place counts the changes, and shares are what they are by shard; nil where nobody asks for them.
 	place  uint32
-	shares map[*shard.Data][]mvcc.Placed
+	shares map[dataShard][]mvcc.Placed
 }
 
 // own is what a transaction has made of a key.
@@ -319,7 +318,7 @@ func (k *look) put(op *pb.RequestOp, req *pb.PutRequest) (*pb.PutResponse, error
 			resp.PrevKv = old[0]
 		}
 	}
-	var d *shard.Data
+	var d dataShard
 	if k.shares != nil {
 		var err error
 		if d, err = k.l.r.span(keys.Point(req.Key)); err != nil {
@@ -368,7 +367,7 @@ func (k *look) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse,
 }
 
 // change notes n changes that an operation makes on a shard.
-func (k *look) change(d *shard.Data, op *pb.RequestOp, n int) {
+func (k *look) change(d dataShard, op *pb.RequestOp, n int) {
 	if k.shares != nil {
 		k.shares[d] = append(k.shares[d], mvcc.Placed{Place: k.place, Op: op})
 	}
@@ -396,7 +395,7 @@ func (l *view) startLook(ctx context.Context, rev int64) *look {
 // those, and must stay open for the answer.
 func (l *view) look(ctx context.Context, req *pb.TxnRequest, missing map[int64]bool) (o outcome, err error) {
 	k := l.startLook(ctx, unknownRev)
-	k.missing, k.shares = missing, make(map[*shard.Data][]mvcc.Placed)
+	k.missing, k.shares = missing, make(map[dataShard][]mvcc.Placed)
 	p, err := k.plan(req)
 	if err != nil {
 		return o, err
@@ -409,7 +408,7 @@ func (l *view) look(ctx context.Context, req *pb.TxnRequest, missing map[int64]b
 	}
 	o.decision.Lowest, o.decision.Highest = k.lowest, k.highest
 	for _, v := range l.views {
-		o.decision.Shares = append(o.decision.Shares, commit.Share{ShardID: v.d.Replica().ShardID(), Ops: commit.EncodeOps(k.shares[v.d])})
+		o.decision.Shares = append(o.decision.Shares, commit.Share{ShardID: v.d.ShardID(), Ops: commit.EncodeOps(k.shares[v.d])})
 	}
 	o.answer = func(rev int64) (*pb.TxnResponse, error) {
 		resp, err := l.startLook(ctx, rev).run(&p)

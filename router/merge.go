@@ -235,7 +235,7 @@ func (m *merger) stream(maxBytes int, emit func(*pb.RangeResponse) error) error 
 			sub.Limit = m.req.Limit - sent
 			sub.CountOnly = sub.Limit == 0
 		}
-		v := p.d.Store().View()
+		v := p.d.View()
 		if err := v.At(m.l.rev); err != nil {
 			v.Close()
 			return err

@@ -15,16 +15,16 @@ import (
 // Revision returns the newest revision that this node knows, and none below what
 // clients have seen from it. It counts as seen.
 func (r *Router) Revision() int64 {
-	for _, d := range r.shards {
-		raiseTo(&r.shown, d.Store().Rev())
+	for _, d := range r.routes().local {
+		raiseTo(&r.shown, d.Rev())
 	}
 	return r.shown.Load()
 }
 
 // ReadOwn reads of every shard what this node holds of it, and asks nobody.
 func (r *Router) ReadOwn(ctx context.Context) error {
-	for _, d := range r.shards {
-		v := d.Store().View()
+	for _, d := range r.routes().local {
+		v := d.View()
 		_, err := v.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: 1})
 		v.Close()
 		if err != nil {
@@ -38,8 +38,8 @@ func (r *Router) ReadOwn(ctx context.Context) error {
 // node.
 func (r *Router) DBSize() int64 {
 	var size int64
-	for _, d := range r.shards {
-		size += d.Store().Size() + d.LeaseSize()
+	for _, d := range r.routes().local {
+		size += d.Size() + d.LeaseSize()
 	}
 	return size
 }
@@ -48,9 +48,9 @@ func (r *Router) DBSize() int64 {
 // this node, each with the leases. They are of one state of each shard: the first is not below
 // the second.
 func (r *Router) Sizes() (retained, current int64) {
-	for _, d := range r.shards {
+	for _, d := range r.routes().local {
 		leases := d.LeaseSize()
-		v := d.Store().View()
+		v := d.View()
 		retained, current = retained+v.Size()+leases, current+v.LiveSize()+leases
 		v.Close()
 	}
@@ -59,7 +59,11 @@ func (r *Router) Sizes() (retained, current int64) {
 
 // HashKV hashes the keys as they were at rev, 0 for the newest revision, as this node
 // holds them. A compaction up to rev changes nothing about it.
-func (r *Router) HashKV(ctx context.Context, rev int64) (resp *pb.HashKVResponse, err error) {
+func (r *Router) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {
+	return r.routes().tryHashKV(ctx, rev)
+}
+
+func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResponse, err error) {
 	err = r.hash(ctx, max(rev, 0), func(l *view) error {
 		resp = &pb.HashKVResponse{Header: &pb.ResponseHeader{Revision: l.rev}}
 		var sum uint32
@@ -79,7 +83,7 @@ func (r *Router) HashKV(ctx context.Context, rev int64) (resp *pb.HashKVResponse
 
 // Hash hashes everything that this node's replicas retain.
 func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
-	err = r.hash(ctx, 0, func(l *view) error {
+	err = r.routes().hash(ctx, 0, func(l *view) error {
 		sum, err = l.sum((*mvcc.View).Hash)
 		return err
 	})
@@ -88,7 +92,7 @@ func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 
 // hash calls fn with all keys at one revision. The only shard of a cluster is looked
 // at as it is here.
-func (r *Router) hash(ctx context.Context, rev int64, fn func(*view) error) error {
+func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) error {
 	for {
 		l, err := r.openView(ctx, []keys.Span{{}}, fresh{serializable: len(r.shards) == 1, rev: rev})
 		if err != nil {

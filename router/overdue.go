@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // A transaction does not wait for long with keys in hand, whatever it waits for: a leader, a message that was lost, another
@@ -24,7 +22,7 @@ var errOverdue = errors.New("transaction step timed out")
 
 // whenOverdue calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
 // ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.
-func (t *coordinated) whenOverdue(ctx context.Context, d *shard.Data, fn func()) (stop func() bool) {
+func (t *coordinated) whenOverdue(ctx context.Context, d dataShard, fn func()) (stop func() bool) {
 	return time.AfterFunc(t.stepTimeout, func() {
 		select {
 		case <-time.After(2 * t.r.answerTime(ctx, d)):
@@ -44,13 +42,13 @@ func (t *coordinated) allowFor(took time.Duration) {
 
 // answerTime has the leader of d prove that it leads, and returns how long that took: a way there and back, and
 // one to its followers. It returns 0 if there is no leader, or none that does so in the time that two answers may take.
-func (r *Router) answerTime(ctx context.Context, d *shard.Data) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, 2*d.Replica().AnswerTimeout())
+func (r *Router) answerTime(ctx context.Context, d dataShard) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, 2*d.AnswerTimeout())
 	defer cancel()
-	known, over := d.Replica().LeaderUntil()
+	known, over := d.LeaderUntil()
 	stop := context.AfterFunc(over, cancel)
 	defer stop()
-	l, ok := r.caller(d).Leader()
+	l, ok := d.caller().Leader()
 	if !ok || known.ReplicaID == 0 {
 		return 0
 	}
@@ -62,12 +60,12 @@ func (r *Router) answerTime(ctx context.Context, d *shard.Data) time.Duration {
 }
 
 // leaderless reports whether this node knows no leader of d.
-func leaderless(d *shard.Data) bool { return d.Replica().Leader().ReplicaID == 0 }
+func leaderless(d dataShard) bool { return d.Leader().ReplicaID == 0 }
 
 // takeFirst returns the participant that this attempt prepares before the others, nil if all go side by
 // side: one without a leader, or else the one at which the attempt before gave up. That one is prepared
 // also if it is the home.
-func (t *coordinated) takeFirst() (first *shard.Data) {
+func (t *coordinated) takeFirst() (first dataShard) {
 	first, t.first = t.first, nil
 	for _, p := range t.participants {
 		if leaderless(p.d) {
@@ -87,5 +85,5 @@ func (t *coordinated) homeIsLed(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxLeaderless)
 	defer cancel()
-	return t.home.Replica().AwaitLeader(ctx) == nil
+	return t.home.AwaitLeader(ctx) == nil
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // What the server itself asks of the keyspace while it carries out calls of clients.
@@ -19,13 +18,17 @@ import (
 // acknowledged before the call. Its revision is that of the shard's state, which is one of the
 // whole order, but not always as high as that of the newest change of other shards. The
 // request is about the newest state.
-func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
+func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return r.routes().tryRangeInShard(ctx, req)
+}
+
+func (r *routing) tryRangeInShard(ctx context.Context, req *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
 	return r.rangeInShard(ctx, req, r.confirm)
 }
 
 // rangeInShard is RangeInShard behind a proof.
-func (r *Router) rangeInShard(
-	ctx context.Context, req *pb.RangeRequest, prove func(context.Context, *shard.Data) error,
+func (r *routing) rangeInShard(
+	ctx context.Context, req *pb.RangeRequest, prove func(context.Context, dataShard) error,
 ) (resp *pb.RangeResponse, err error) {
 	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
 	span := keys.FromRange(req.Key, req.RangeEnd)
@@ -38,7 +41,7 @@ func (r *Router) rangeInShard(
 			return nil, err
 		}
 		// What a transaction holds by now it has perhaps been acknowledged for.
-		l, err := r.open(ctx, []reading{{d, []keys.Span{span}}}, d.Store().Rev(), r.system.State().Order.Compacted)
+		l, err := r.open(ctx, []reading{{d, []keys.Span{span}}}, d.Rev(), r.system.State().Order.Compacted)
 		if err == nil {
 			err = r.readIn(ctx, l, check, func(l *view) error {
 				resp, err = l.rangeKeys(ctx, req)
@@ -62,14 +65,14 @@ func (r *Router) rangeInShard(
 // Nobody's rights are asked: what comes of it reaches only who has them.
 func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	for {
-		resp, err := r.peekOnce(ctx, req, least)
+		resp, err := r.routes().peekOnce(ctx, req, least)
 		if !errors.Is(err, mvcc.ErrReplaced) {
 			return resp, err
 		}
 	}
 }
 
-func (r *Router) peekOnce(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+func (r *routing) peekOnce(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	l, err := r.openView(ctx, []keys.Span{span}, fresh{serializable: true})
 	if err != nil {
@@ -85,6 +88,7 @@ func (r *Router) peekOnce(ctx context.Context, req *pb.RangeRequest, least int64
 // Divided reports whether the keys of a range lie on several shards.
 func (r *Router) Divided(key, end []byte) bool {
 	at := keys.Positions(keys.FromRange(key, end))
-	_, err := r.only(r.system.State().Map.Locate(at.Start, at.End))
+	rt := r.routes()
+	_, err := rt.only(rt.pieces.Locate(at.Start, at.End))
 	return errors.Is(err, ErrSeveralShards)
 }

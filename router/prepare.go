@@ -44,7 +44,7 @@ func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (m
 }
 
 // prepareFirst prepares a participant while nothing is held: that step is never overdue.
-func (p *preparation) prepareFirst(ctx context.Context, d *shard.Data) error {
+func (p *preparation) prepareFirst(ctx context.Context, d dataShard) error {
 	if p.stepTimeout == firstStepTimeout {
 		return p.prepareOne(ctx, p.participant(d), true)
 	}
@@ -63,7 +63,7 @@ func (p *preparation) prepareFirst(ctx context.Context, d *shard.Data) error {
 }
 
 // prepareRest prepares the participants but first that need it, side by side. The first that fails ends the calls of the others.
-func (p *preparation) prepareRest(ctx context.Context, first *shard.Data) error {
+func (p *preparation) prepareRest(ctx context.Context, first dataShard) error {
 	steps, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup
@@ -100,7 +100,7 @@ func (p *preparation) prepareRest(ctx context.Context, first *shard.Data) error 
 
 // prepareError says at which participant a Prepare has failed.
 type prepareError struct {
-	at  *shard.Data
+	at  dataShard
 	err error
 }
 
@@ -110,7 +110,7 @@ func (e prepareError) Error() string { return e.err.Error() }
 // prepareOne prepares a participant. patient is shard.Step's.
 func (p *preparation) prepareOne(ctx context.Context, at *participant, patient bool) error {
 	step := &shard.Step{Patient: patient, Prepare: &commit.Prepare{
-		ID: p.id, Age: p.age, Open: p.lowest, Home: p.home.Replica().ShardID(),
+		ID: p.id, Age: p.age, Open: p.lowest, Home: p.home.ShardID(),
 		Reads: keys.NewSet(at.reads...), Writes: keys.NewSet(at.writes...), Leases: at.leases, End: p.end,
 	}}
 	result, err := p.take(ctx, at.d, step, p.guard(at.leases...))

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // closeInterval is the shortest time between two promises of a shard. All who need one in
@@ -26,10 +25,10 @@ type promiser struct {
 	mu sync.Mutex
 	// wants are what is asked for by shard, and running says that a goroutine sees to them;
 	// protected by mu.
-	wants   map[*shard.Data]*want
+	wants   map[dataShard]*want
 	running bool
 	// merged counts the pieces that watchers of several shards have in each; protected by mu.
-	merged map[*shard.Data]int
+	merged map[dataShard]int
 }
 
 // want is what is asked of one shard. It is protected by the promiser's mu.
@@ -44,15 +43,15 @@ type want struct {
 // promise.
 type asked struct {
 	rev    int64
-	shards []*shard.Data
+	shards []dataShard
 }
 
 func newPromiser(r *Router) *promiser {
-	return &promiser{r: r, work: make(chan struct{}, 1), wants: make(map[*shard.Data]*want), merged: make(map[*shard.Data]int)}
+	return &promiser{r: r, work: make(chan struct{}, 1), wants: make(map[dataShard]*want), merged: make(map[dataShard]int)}
 }
 
 // watch adds to the pieces in a shard, or takes from them.
-func (c *promiser) watch(d *shard.Data, pieces int) {
+func (c *promiser) watch(d dataShard, pieces int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.merged[d] += pieces; c.merged[d] == 0 {
@@ -62,16 +61,18 @@ func (c *promiser) watch(d *shard.Data, pieces int) {
 
 // Numbered has the shards of which there are pieces promise a revision that another one with
 // pieces is about to write, so that they do so while it is being written.
-func (r *Router) Numbered(shardID uint64, rev int64) { r.promiser.ahead(r.shards[shardID], rev) }
+func (r *Router) Numbered(shardID uint64, rev int64) {
+	r.promiser.ahead(r.routes().shards[shardID], rev)
+}
 
-func (c *promiser) ahead(writes *shard.Data, rev int64) {
+func (c *promiser) ahead(writes dataShard, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.merged[writes] == 0 {
 		return
 	}
 	for d := range c.merged {
-		if d != writes && d.Store().Resolved() < rev {
+		if d != writes && d.Resolved() < rev {
 			c.wantLocked(d, rev)
 		}
 	}
@@ -79,14 +80,14 @@ func (c *promiser) ahead(writes *shard.Data, rev int64) {
 
 // want asks for a promise of all keys of d up to rev, a revision that was issued. The
 // store of d tells when it has it.
-func (c *promiser) want(d *shard.Data, rev int64) {
+func (c *promiser) want(d dataShard, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wantLocked(d, rev)
 }
 
 // wantLocked is want; c.mu must be held.
-func (c *promiser) wantLocked(d *shard.Data, rev int64) {
+func (c *promiser) wantLocked(d dataShard, rev int64) {
 	if !c.running && c.r.running.run(c.run) != nil {
 		return // nobody waits any more
 	}
@@ -143,7 +144,7 @@ func (c *promiser) due(ctx context.Context) (calls map[uint64]*asked, done bool)
 	for d, w := range c.wants {
 		switch {
 		case w.asking:
-		case d.Store().Resolved() >= w.rev:
+		case d.Resolved() >= w.rev:
 			delete(c.wants, d)
 		case now.Sub(w.asked) >= closeInterval:
 			w.asking, w.asked = true, now
@@ -164,11 +165,11 @@ func (c *promiser) due(ctx context.Context) (calls map[uint64]*asked, done bool)
 }
 
 // at returns the other node that leads a shard, 0 where there is none.
-func (r *Router) at(d *shard.Data) uint64 {
+func (r *Router) at(d dataShard) uint64 {
 	if r.elsewhere(d) == nil {
 		return 0
 	}
-	return r.leaders.At(d.Replica().ShardID())
+	return r.leaders.At(d.ShardID())
 }
 
 // ask asks one node once, and each shard by itself that it did not promise in time.
@@ -179,9 +180,9 @@ func (c *promiser) ask(ctx context.Context, node uint64, a *asked) {
 	}
 	promised := c.call(ctx, node, a)
 	for _, d := range a.shards {
-		index, ok := promised[d.Replica().ShardID()]
-		if ok && d.Replica().Applied() >= index {
-			d.Store().Resolve(a.rev)
+		index, ok := promised[d.ShardID()]
+		if ok && d.Applied() >= index {
+			d.Resolve(a.rev)
 			c.answered(d, nil)
 			continue
 		}
@@ -192,9 +193,9 @@ func (c *promiser) ask(ctx context.Context, node uint64, a *asked) {
 			}
 			ctx, cancel := c.r.bounded(ctx)
 			defer cancel()
-			err := d.Replica().AwaitApplied(ctx, index)
+			err := d.AwaitApplied(ctx, index)
 			if err == nil {
-				d.Store().Resolve(a.rev)
+				d.Resolve(a.rev)
 			}
 			c.answered(d, err)
 		}
@@ -209,7 +210,7 @@ func (c *promiser) ask(ctx context.Context, node uint64, a *asked) {
 func (c *promiser) here(ctx context.Context, a *asked) {
 	ctx, cancel := c.r.bounded(ctx)
 	defer cancel()
-	shard.PromiseEach(ctx, a.rev, a.shards, func(d *shard.Data, _ uint64, err error) {
+	promiseHere(ctx, a.rev, a.shards, func(d dataShard, err error) {
 		if err == nil {
 			c.answered(d, nil)
 			return
@@ -234,8 +235,8 @@ func (c *promiser) call(ctx context.Context, node uint64, a *asked) map[uint64]u
 		}
 	}()
 	for _, d := range a.shards {
-		ids = append(ids, d.Replica().ShardID())
-		_, over := d.Replica().LeaderOfTerm()
+		ids = append(ids, d.ShardID())
+		_, over := d.LeaderOfTerm()
 		unhook = append(unhook, context.AfterFunc(over, cancel))
 	}
 	promised, err := c.r.leaders.Promise(ctx, node, a.rev, ids)
@@ -246,12 +247,12 @@ func (c *promiser) call(ctx context.Context, node uint64, a *asked) map[uint64]u
 }
 
 // answered notes that a shard may be asked again, unless it has stopped.
-func (c *promiser) answered(d *shard.Data, err error) {
+func (c *promiser) answered(d dataShard, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w := c.wants[d]; w != nil {
 		w.asking = false
-		if errors.Is(err, raft.ErrStopped) || d.Store().Resolved() >= w.rev {
+		if errors.Is(err, raft.ErrStopped) || d.Resolved() >= w.rev {
 			delete(c.wants, d)
 		}
 	}

@@ -54,7 +54,7 @@ type newest struct {
 	begun *raft.Promised
 }
 
-func newProofs(r *Router, d *shard.Data) *proofs {
+func newProofs(r *Router, d dataShard) *proofs {
 	p := &proofs{}
 	p.confirm.Go, p.promise.Go, p.newest.Go = r.running.run, r.running.run, r.running.run
 	p.confirm.Join = share.Same[struct{}]
@@ -69,15 +69,15 @@ func newProofs(r *Router, d *shard.Data) *proofs {
 }
 
 // elsewhere returns what calls share to ask the leader of d, nil if this node may be that.
-func (r *Router) elsewhere(d *shard.Data) *proofs {
-	if r.leaders == nil || d.Replica().Serving() != 0 {
+func (r *Router) elsewhere(d dataShard) *proofs {
+	if r.leaders == nil || d.Serving() != 0 {
 		return nil
 	}
-	return r.proofs[d.Replica().ShardID()]
+	return d.proofs()
 }
 
 // confirm proves that what this node has applied of d is the newest.
-func (r *Router) confirm(ctx context.Context, d *shard.Data) error {
+func (r *Router) confirm(ctx context.Context, d dataShard) error {
 	p := r.elsewhere(d)
 	if p == nil {
 		return r.confirmOnce(ctx, d)
@@ -88,15 +88,15 @@ func (r *Router) confirm(ctx context.Context, d *shard.Data) error {
 	return err
 }
 
-func (r *Router) confirmOnce(ctx context.Context, d *shard.Data) error {
+func (r *Router) confirmOnce(ctx context.Context, d dataShard) error {
 	return r.upTo(ctx, d, func(ctx context.Context, l Leader) (uint64, error) { return l.Confirm(ctx) })
 }
 
 // promised returns when this node's replica of d holds every change to the given keys
 // up to revision rev, an issued one, that there will ever be; of all keys where reads
 // is nil, which the store hears of.
-func (r *Router) promised(ctx context.Context, d *shard.Data, rev int64, reads []keys.Span) (err error) {
-	if reads == nil && d.Store().Resolved() >= rev {
+func (r *Router) promised(ctx context.Context, d dataShard, rev int64, reads []keys.Span) (err error) {
+	if reads == nil && d.Resolved() >= rev {
 		return nil
 	}
 	q := promise{rev, spans{of: reads}}
@@ -108,12 +108,12 @@ func (r *Router) promised(ctx context.Context, d *shard.Data, rev int64, reads [
 		_, err = p.promise.Get(ctx, q)
 	}
 	if err == nil && reads == nil {
-		d.Store().Resolve(rev)
+		d.Resolve(rev)
 	}
 	return err
 }
 
-func (r *Router) promisedOnce(ctx context.Context, d *shard.Data, q promise) error {
+func (r *Router) promisedOnce(ctx context.Context, d dataShard, q promise) error {
 	return r.upTo(ctx, d, func(ctx context.Context, l Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
 }
 
@@ -129,7 +129,7 @@ func (r *Router) newestNumber(ctx context.Context) (raft.Block, error) {
 // newestOf returns the oracle's newest number when this node's replica holds every change
 // up to it of what is read that there will ever be. Calls share the number and the proof.
 func (r *Router) newestOf(ctx context.Context, read reading) (raft.Block, error) {
-	n, err := r.proofs[read.d.Replica().ShardID()].newest.Get(ctx, spans{of: read.spans})
+	n, err := read.d.proofs().newest.Get(ctx, spans{of: read.spans})
 	if err != nil || n.begun == nil {
 		return n.now, err
 	}
@@ -140,7 +140,7 @@ func (r *Router) newestOf(ctx context.Context, read reading) (raft.Block, error)
 	return n.now, err
 }
 
-func (r *Router) newestOnce(ctx context.Context, d *shard.Data, reads []keys.Span) (n newest, err error) {
+func (r *Router) newestOnce(ctx context.Context, d dataShard, reads []keys.Span) (n newest, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	if n.now, err = r.newestNumber(ctx); err != nil {

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // Retaining returns the highest revision at which a compaction keeps the last n revisions
@@ -13,8 +11,12 @@ import (
 // In the one shard that counts by itself each revision is such a one. Several share an order
 // in which many are not: they changed nothing, or nobody used them.
 func (r *Router) Retaining(ctx context.Context, n int64) (int64, error) {
+	return r.routes().tryRetaining(ctx, n)
+}
+
+func (r *routing) tryRetaining(ctx context.Context, n int64) (int64, error) {
 	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
-		return max(d.Store().Rev()-n, 0), nil
+		return max(d.Rev()-n, 0), nil
 	}
 	// One more than is kept: that is where to compact.
 	newest := make([]int64, 0, 64)
@@ -32,12 +34,12 @@ func (r *Router) Retaining(ctx context.Context, n int64) (int64, error) {
 
 // newestChanges adds the revisions that changed something in d to those of other shards,
 // which fall, and returns the newest of all, n at the most.
-func newestChanges(ctx context.Context, d *shard.Data, newest []int64, n int) ([]int64, error) {
+func newestChanges(ctx context.Context, d dataShard, newest []int64, n int) ([]int64, error) {
 	lowest := int64(0)
 	if len(newest) == n {
 		lowest = newest[n-1]
 	}
-	v := d.Store().View()
+	v := d.View()
 	defer v.Close()
 	added := 0
 	err := v.ChangesBack(ctx, func(rev int64) bool {

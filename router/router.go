@@ -4,15 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/share"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -44,8 +42,10 @@ type Config struct {
 	Leaders Leaders
 	// Self is this node's member id.
 	Self uint64
-	// Shards are the data shards with a replica on this node, by id. The Go map
-	// is the router's from then on.
+	// Replicas provides this node's replicas of the data shards, which may change.
+	Replicas Replicas
+	// Shards are used if Replicas is nil: a fixed set of replicas by shard ID. The map must not
+	// be changed afterwards.
 	Shards map[uint64]*shard.Data
 	// WideWrites has writes over several shards be carried out.
 	WideWrites bool
@@ -76,15 +76,16 @@ type Router struct {
 	wideWrites bool
 	userStore  UserStore
 	// nobody is what there is of users where the system shard's state has none.
-	nobody  *auth.State
-	shards  map[uint64]*shard.Data
-	timeout time.Duration
-	compact func(ctx context.Context) error
+	nobody   *auth.State
+	replicas Replicas
+	// current caches the routing of the latest layout; rerouting orders its replacements.
+	current   atomic.Pointer[routing]
+	rerouting sync.Mutex
+	timeout   time.Duration
+	compact   func(ctx context.Context) error
 	// promiser asks for what watches wait for.
 	promiser *promiser
-	// proofs are what calls on this node ask the leaders of shards together, by shard, and
-	// newest what they ask the oracle.
-	proofs map[uint64]*proofs
+	// newest is what calls on this node ask the oracle together.
 	newest share.Share[struct{}, raft.Block]
 	// attempts are the transactions over several shards that this node coordinates.
 	attempts attempts
@@ -97,7 +98,7 @@ type Router struct {
 // New returns a router.
 func New(c Config) *Router {
 	r := &Router{
-		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: c.Leaders, self: c.Self, wideWrites: c.WideWrites, userStore: cmp.Or(c.UserStore, c.Directory), nobody: auth.New(), shards: c.Shards, timeout: c.Timeout, compact: c.Compactor,
+		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: c.Leaders, self: c.Self, wideWrites: c.WideWrites, userStore: cmp.Or(c.UserStore, c.Directory), nobody: auth.New(), replicas: c.Replicas, timeout: c.Timeout, compact: c.Compactor,
 	}
 	r.promiser, r.running = newPromiser(r), newLifetime()
 	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]
@@ -106,9 +107,8 @@ func New(c Config) *Router {
 		defer cancel()
 		return r.order.Newest(ctx)
 	}
-	r.proofs = make(map[uint64]*proofs, len(r.shards))
-	for id, d := range r.shards {
-		r.proofs[id] = newProofs(r, d)
+	if r.replicas == nil {
+		r.replicas = &fixedShards{system: r.system, shards: c.Shards}
 	}
 	// This node may have shown what it holds before it was started anew. What it showed and
 	// does not hold yet, serializable reads wait for.
@@ -120,7 +120,7 @@ func New(c Config) *Router {
 // started anew: with several shards it may have shown one that no shard of its own holds.
 func (r *Router) Resume(ctx context.Context) error {
 	ordered := false
-	for _, d := range r.shards {
+	for _, d := range r.routes().local {
 		ordered = ordered || d.Shape().Ordered
 	}
 	if !ordered {
@@ -140,45 +140,6 @@ func (r *Router) Resume(ctx context.Context) error {
 func (r *Router) Close() {
 	r.running.end()
 }
-
-// span returns the shard that owns all keys of s. One without keys is anybody's: that is
-// whoever owns its start.
-func (r *Router) span(s keys.Span) (*shard.Data, error) {
-	if s.Empty() {
-		s = keys.Point(s.Start)
-	}
-	at := keys.Positions(s)
-	d, err := r.only(r.system.State().Map.Locate(at.Start, at.End))
-	if errors.Is(err, ErrSeveralShards) {
-		err = r.wide(s, s)
-	}
-	return d, err
-}
-
-// lease returns the home of a lease.
-func (r *Router) lease(id int64) (*shard.Data, error) {
-	at := keys.LeasePositions(id)
-	return r.only(r.system.State().Map.Locate(at.Start, at.End))
-}
-
-func (r *Router) only(pieces []placement.Piece) (*shard.Data, error) {
-	if len(pieces) == 0 {
-		return nil, errUnplaced
-	}
-	for _, p := range pieces[1:] {
-		if p.Shard != pieces[0].Shard {
-			return nil, ErrSeveralShards
-		}
-	}
-	d := r.shards[pieces[0].Shard]
-	if d == nil {
-		return nil, fmt.Errorf("%w: shard %d", errUnplaced, pieces[0].Shard)
-	}
-	return d, nil
-}
-
-// whole returns the shard that owns the whole keyspace.
-func (r *Router) whole() (*shard.Data, error) { return r.only(r.system.State().Map) }
 
 // bounded gives a call the time that it may take. When it is over the outcome is
 // etcd's timeout, not the client's.

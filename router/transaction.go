@@ -100,7 +100,7 @@ func (r *Router) PreparesLess() bool { return r.system.State().PreparesLess() }
 func (r *Router) WritesDeltas() bool { return r.system.State().WritesDeltas() }
 
 // wideTxn runs a transaction over several shards, which names keys to write.
-func (r *Router) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(access) error) (*pb.TxnResponse, error) {
+func (r *routing) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(access) error) (*pb.TxnResponse, error) {
 	t, err := r.newWide(req)
 	if err != nil {
 		return nil, err
@@ -134,7 +134,7 @@ func (r *Router) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(acc
 }
 
 // wideDelete deletes the keys of a range over several shards.
-func (r *Router) wideDelete(
+func (r *routing) wideDelete(
 	ctx context.Context, req *pb.DeleteRangeRequest, check func(access) error,
 ) (*pb.DeleteRangeResponse, error) {
 	if resp, done, err := r.unchangedDelete(ctx, req, check); done {
@@ -154,20 +154,20 @@ func (r *Router) wideDelete(
 // coordinated is what this node goes through with for a transaction over several shards, whatever
 // that does.
 type coordinated struct {
-	r      *Router
+	r      *routing
 	access access
 	// participants are the shards of its keys, by id.
 	participants []participant
 	// home is the one that decides. unprepared says that it has puts alone, which take place whatever
 	// is there, so that it need not be prepared.
-	home       *shard.Data
+	home       dataShard
 	unprepared bool
 	// end is the end of a lease that the transaction is, zero for any other.
 	end commit.End
 	age commit.Age
 	// first is the participant that is prepared before the others, nil if none is: an older
 	// transaction held keys of it, or a step was overdue there.
-	first *shard.Data
+	first dataShard
 	// stepTimeout is how long a step may take while keys are held: firstStepTimeout until one was overdue.
 	stepTimeout time.Duration
 }
@@ -183,7 +183,7 @@ type wide struct {
 
 // participant is a shard of a transaction, with the keys that it names there.
 type participant struct {
-	d             *shard.Data
+	d             dataShard
 	reads, writes []keys.Span
 	leases        []int64
 	// puts counts those of the writes that take place, and are answered, whatever is there.
@@ -191,7 +191,7 @@ type participant struct {
 }
 
 // newWide sorts what a transaction names by shards.
-func (r *Router) newWide(req *pb.TxnRequest) (*wide, error) {
+func (r *routing) newWide(req *pb.TxnRequest) (*wide, error) {
 	t := &wide{coordinated: coordinated{r: r}, req: req}
 	var failed error
 	mvcc.EachSpan(req, func(s keys.Span, write bool) bool {
@@ -219,7 +219,7 @@ func (r *Router) newWide(req *pb.TxnRequest) (*wide, error) {
 		if failed != nil {
 			return
 		}
-		var d *shard.Data
+		var d dataShard
 		if d, failed = r.span(keys.Point(put.Key)); failed != nil {
 			return
 		}
@@ -235,14 +235,14 @@ func (r *Router) newWide(req *pb.TxnRequest) (*wide, error) {
 		return nil, failed
 	}
 	slices.SortFunc(t.participants, func(a, b participant) int {
-		return cmp.Compare(a.d.Replica().ShardID(), b.d.Replica().ShardID())
+		return cmp.Compare(a.d.ShardID(), b.d.ShardID())
 	})
 	t.chooseHome()
 	return t, nil
 }
 
 // participant returns that of a shard, a new one if there is none.
-func (t *coordinated) participant(d *shard.Data) *participant {
+func (t *coordinated) participant(d dataShard) *participant {
 	at := slices.IndexFunc(t.participants, func(p participant) bool { return p.d == d })
 	if at < 0 {
 		at = len(t.participants)
@@ -345,7 +345,7 @@ func (t *coordinated) guard(leases ...int64) *shard.Guard {
 }
 
 // take has a participant take a step.
-func (t *coordinated) take(ctx context.Context, d *shard.Data, s *shard.Step, g *shard.Guard) (result any, err error) {
+func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *shard.Guard) (result any, err error) {
 	err = t.r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
 		result, err = l.Take(ctx, g, s)
 		return err
@@ -357,7 +357,7 @@ func (t *coordinated) take(ctx context.Context, d *shard.Data, s *shard.Step, g 
 func (t *coordinated) open() *view {
 	l := &view{r: t.r, compacted: t.r.system.State().Order.Compacted, views: make([]opened, 0, len(t.participants))}
 	for _, p := range t.participants {
-		v := p.d.Store().View()
+		v := p.d.View()
 		v.Forget(l.compacted)
 		l.views = append(l.views, opened{p.d, v})
 	}
@@ -431,7 +431,7 @@ func (t *coordinated) giveUp(id commit.ID, perhapsDecided bool) {
 }
 
 // abort has a participant abort an attempt, and returns what became of it there.
-func (r *Router) abort(ctx context.Context, d *shard.Data, id commit.ID) (out commit.Outcome, err error) {
+func (r *Router) abort(ctx context.Context, d dataShard, id commit.ID) (out commit.Outcome, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
 		out, err = l.Abort(ctx, id)
 		return err
@@ -441,7 +441,7 @@ func (r *Router) abort(ctx context.Context, d *shard.Data, id commit.ID) (out co
 
 // Finish has a shard make the changes of transactions that are committed.
 func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finish) error {
-	d := r.shards[shardID]
+	d := r.routes().shards[shardID]
 	if d == nil {
 		return errUnplaced
 	}
@@ -450,7 +450,7 @@ func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finis
 
 // Settled asks a transaction's home what became of it.
 func (r *Router) Settled(ctx context.Context, home uint64, id commit.ID) (out commit.Outcome, err error) {
-	d := r.shards[home]
+	d := r.routes().shards[home]
 	if d == nil {
 		return out, errUnplaced
 	}

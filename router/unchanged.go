@@ -6,7 +6,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // Where several shards share the order of revisions each command takes a number of it,
@@ -17,7 +16,7 @@ import (
 // unchangedTxn answers a transaction that takes a path without writes. compares evaluates what
 // it compares on what this node has, if that can be read. done is false if it has to go through
 // the log.
-func (r *Router) unchangedTxn(
+func (r *routing) unchangedTxn(
 	ctx context.Context, req *pb.TxnRequest, check func(access) error,
 	compares func(context.Context, *pb.TxnRequest) (succeeds, known bool),
 ) (resp *pb.TxnResponse, done bool, err error) {
@@ -42,12 +41,12 @@ func (r *Router) unchangedTxn(
 }
 
 // comparesIn returns what evaluates compares on what this node has of d, which owns all keys.
-func comparesIn(d *shard.Data) func(context.Context, *pb.TxnRequest) (succeeds, known bool) {
+func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, known bool) {
 	return func(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
 		if !d.Shape().Ordered {
 			return false, false
 		}
-		v := d.Store().View()
+		v := d.View()
 		defer v.Close()
 		resp, err := v.Txn(ctx, &pb.TxnRequest{Compare: req.Compare})
 		return resp.GetSucceeded(), err == nil
@@ -68,7 +67,7 @@ func (t *wide) compares(ctx context.Context, req *pb.TxnRequest) (succeeds, know
 
 // unchangedDelete answers a deletion that finds no keys. done is false if it has to go through
 // the log.
-func (r *Router) unchangedDelete(
+func (r *routing) unchangedDelete(
 	ctx context.Context, req *pb.DeleteRangeRequest, check func(access) error,
 ) (resp *pb.DeleteRangeResponse, done bool, err error) {
 	span := keys.FromRange(req.Key, req.RangeEnd)
@@ -92,7 +91,7 @@ func (r *Router) unchangedDelete(
 }
 
 // absent reports whether this node knows no key of a span, where shards are ordered.
-func (r *Router) absent(ctx context.Context, span keys.Span) bool {
+func (r *routing) absent(ctx context.Context, span keys.Span) bool {
 	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
 		return false
 	}
@@ -110,7 +109,7 @@ func (r *Router) absent(ctx context.Context, span keys.Span) bool {
 
 // absentIn reports whether this node knows no key of a part.
 func absentIn(ctx context.Context, p part) bool {
-	v := p.d.Store().View()
+	v := p.d.View()
 	defer v.Close()
 	found, err := v.Range(ctx, &pb.RangeRequest{Key: p.span.Start, RangeEnd: p.span.RangeEnd(), CountOnly: true})
 	return err == nil && found.Count == 0

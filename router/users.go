@@ -30,7 +30,7 @@ type UserStore interface {
 // checked against older ones passes any more: all data shards are fenced first.
 func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 	s := r.knownUsers()
-	for _, d := range r.shards {
+	for _, d := range r.routes().shards {
 		if d.Fence().Epoch >= s.Epoch {
 			continue
 		}
@@ -61,18 +61,18 @@ func (r *Router) knownUsers() *auth.State {
 func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
 	var unproved error
 	if users.Enabled {
-		unproved = r.confirm(ctx, r.ledShard())
+		unproved = r.confirm(ctx, r.routes().ledShard())
 	}
-	if err := r.holdsOnAll(access{users: users}); err != nil {
+	if err := r.routes().holdsOnAll(access{users: users}); err != nil {
 		return err
 	}
 	return unproved
 }
 
 // ledShard returns a shard that this node knows to have a leader, any if there is none.
-func (r *Router) ledShard() (led *shard.Data) {
+func (r *routing) ledShard() (led dataShard) {
 	for _, d := range r.shards {
-		if led = d; d.Replica().Leader().ReplicaID != 0 {
+		if led = d; d.Leader().ReplicaID != 0 {
 			break
 		}
 	}
@@ -145,7 +145,7 @@ func (a access) refused(err error) error {
 // holds reports whether the check still held when the state of d was read, which
 // must have been before this call. As in etcd, nothing is read with a token of
 // another revision, be it a later one.
-func (a access) holds(d *shard.Data) error {
+func (a access) holds(d dataShard) error {
 	if d.Fence().Epoch > a.users.Epoch {
 		return ErrOutdated
 	}
@@ -154,7 +154,7 @@ func (a access) holds(d *shard.Data) error {
 
 // holdsOnAll is access.holds for all shards. It is for what was read of several of them,
 // or of another node's replica.
-func (r *Router) holdsOnAll(a access) error {
+func (r *routing) holdsOnAll(a access) error {
 	for _, d := range r.shards {
 		if d.Fence().Epoch > a.users.Epoch {
 			return ErrOutdated
@@ -173,7 +173,7 @@ func (a access) current() error {
 }
 
 // everyKey checks the sender's right to every key of a lease.
-func (a access) everyKey(d *shard.Data, lease int64, right func(auth.Identity, []byte, []byte) error) error {
+func (a access) everyKey(d dataShard, lease int64, right func(auth.Identity, []byte, []byte) error) error {
 	if a.users.Admin(a.id) == nil {
 		return nil
 	}

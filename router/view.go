@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // Order is the cluster's one order of revisions as the router asks it. Placement
@@ -32,7 +31,7 @@ type Order interface {
 
 // part is what one shard owns of a span.
 type part struct {
-	d    *shard.Data
+	d    dataShard
 	span keys.Span
 }
 
@@ -43,18 +42,18 @@ type view struct {
 	views []opened
 	// compacted is the compaction revision, -1 before the first compaction.
 	compacted int64
-	r         *Router
+	r         *routing
 }
 
 // opened is the view of one shard.
 type opened struct {
-	d *shard.Data
+	d dataShard
 	*mvcc.View
 }
 
 // reading is what is to be read of one shard.
 type reading struct {
-	d     *shard.Data
+	d     dataShard
 	spans []keys.Span
 }
 
@@ -68,9 +67,9 @@ type fresh struct {
 }
 
 // parts cuts a span at the borders of the shards.
-func (r *Router) parts(s keys.Span) ([]part, error) {
+func (r *routing) parts(s keys.Span) ([]part, error) {
 	positions := keys.Positions(s)
-	pieces := r.system.State().Map.Locate(positions.Start, positions.End)
+	pieces := r.pieces.Locate(positions.Start, positions.End)
 	if len(pieces) == 0 {
 		return nil, errUnplaced
 	}
@@ -98,7 +97,7 @@ func (r *Router) parts(s keys.Span) ([]part, error) {
 
 // openView opens the keys in spans at one revision. What it shows is every change that
 // was acknowledged before the call, unless f wants less.
-func (r *Router) openView(ctx context.Context, spans []keys.Span, f fresh) (*view, error) {
+func (r *routing) openView(ctx context.Context, spans []keys.Span, f fresh) (*view, error) {
 	reads, err := r.readings(spans)
 	if err != nil {
 		return nil, err
@@ -116,7 +115,7 @@ func (r *Router) openView(ctx context.Context, spans []keys.Span, f fresh) (*vie
 }
 
 // readings sorts the spans by the shards that own them.
-func (r *Router) readings(spans []keys.Span) ([]reading, error) {
+func (r *routing) readings(spans []keys.Span) ([]reading, error) {
 	if d, err := r.whole(); err == nil && len(spans) > 0 {
 		return []reading{{d, spans}}, nil
 	}
@@ -140,7 +139,7 @@ func (r *Router) readings(spans []keys.Span) ([]reading, error) {
 // errMoved says that the shards have moved on under a view.
 var errMoved = errors.New("the shards advanced past the read revision")
 
-func (r *Router) openViewOnce(ctx context.Context, reads []reading, f fresh) (*view, error) {
+func (r *routing) openViewOnce(ctx context.Context, reads []reading, f fresh) (*view, error) {
 	if len(reads) == 1 && !reads[0].d.Shape().Ordered {
 		return r.openAlone(ctx, reads[0].d, f)
 	}
@@ -180,18 +179,18 @@ func (r *Router) openViewOnce(ctx context.Context, reads []reading, f fresh) (*v
 
 // openAlone opens the one shard of a cluster that counts by itself. A replica that is
 // behind what clients have seen from this node is no help to serializable views either.
-func (r *Router) openAlone(ctx context.Context, d *shard.Data, f fresh) (*view, error) {
+func (r *routing) openAlone(ctx context.Context, d dataShard, f fresh) (*view, error) {
 	if f.serializable {
 		if err := r.recovered(ctx, d); err != nil {
 			return nil, err
 		}
 	}
-	if !f.serializable || d.Store().Rev() < r.shown.Load() {
+	if !f.serializable || d.Rev() < r.shown.Load() {
 		if err := r.confirm(ctx, d); err != nil {
 			return nil, err
 		}
 	}
-	v := d.Store().View()
+	v := d.View()
 	if d.Shape().Ordered {
 		v.Close()
 		return nil, errMoved
@@ -201,18 +200,18 @@ func (r *Router) openAlone(ctx context.Context, d *shard.Data, f fresh) (*view, 
 
 // recovered waits until this node's replica of d shows no less than it did before its process
 // was started anew.
-func (r *Router) recovered(ctx context.Context, d *shard.Data) error {
-	if d.Replica().Recovered() {
+func (r *Router) recovered(ctx context.Context, d dataShard) error {
+	if d.Recovered() {
 		return nil
 	}
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
-	return d.Replica().AwaitRecovered(ctx)
+	return d.AwaitRecovered(ctx)
 }
 
 // openResolved opens the shards at a revision that this node knows to be resolved in all
 // of them, or nothing if it knows of none that would do.
-func (r *Router) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
+func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
 	for _, read := range reads {
 		if err := r.recovered(ctx, read.d); err != nil {
 			return nil, err
@@ -224,7 +223,7 @@ func (r *Router) openResolved(ctx context.Context, reads []reading, rev int64) (
 	}
 	resolved := int64(-1)
 	for _, read := range reads {
-		if at := read.d.Store().ResolvedOf(read.spans...); resolved < 0 || at < resolved {
+		if at := read.d.ResolvedOf(read.spans...); resolved < 0 || at < resolved {
 			resolved = at
 		}
 	}
@@ -259,7 +258,7 @@ func (r *Router) awaitLed(ctx context.Context, reads []reading) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.timeout/3, errNoLeader)
 	defer cancel()
 	for _, read := range reads {
-		if err := read.d.Replica().AwaitLeader(ctx); err != nil {
+		if err := read.d.AwaitLeader(ctx); err != nil {
 			return err
 		}
 	}
@@ -271,7 +270,7 @@ func (r *Router) awaitLed(ctx context.Context, reads []reading) error {
 func (r *Router) promiseLed(ctx context.Context, reads []reading, rev int64) error {
 	var behind []reading
 	for _, read := range reads {
-		if read.d.Store().Resolved() < rev {
+		if read.d.Resolved() < rev {
 			behind = append(behind, read)
 		}
 	}
@@ -297,7 +296,7 @@ func (r *Router) promise(ctx context.Context, reads []reading, rev int64) error 
 // newest that it has: all that is below is there, since numbers apply in order. What
 // transactions hold that may have a lower revision is waited for; those that come to hold
 // something behind the promise have a higher one.
-func (r *Router) open(ctx context.Context, reads []reading, rev, compacted int64) (*view, error) {
+func (r *routing) open(ctx context.Context, reads []reading, rev, compacted int64) (*view, error) {
 	l := &view{rev: rev, compacted: compacted, views: make([]opened, 0, len(reads)), r: r}
 	for _, read := range reads {
 		v, err := viewOf(ctx, read, rev)
@@ -321,14 +320,13 @@ func (r *Router) open(ctx context.Context, reads []reading, rev, compacted int64
 // viewOf opens the newest state of a shard that lacks nothing of what is read up to rev because
 // a transaction holds it.
 func viewOf(ctx context.Context, read reading, rev int64) (*mvcc.View, error) {
-	store := read.d.Store()
 	for {
-		v := store.View()
+		v := read.d.View()
 		if v.HeldFrom(read.spans...) >= rev {
 			return v, nil
 		}
 		v.Close()
-		err := read.d.AwaitSettled(ctx, func() bool { return store.HeldFrom(read.spans...) >= rev })
+		err := read.d.AwaitSettled(ctx, func() bool { return read.d.HeldFrom(read.spans...) >= rev })
 		if err != nil {
 			return nil, err
 		}
@@ -351,7 +349,7 @@ func (l *view) only() *mvcc.View {
 }
 
 // ofShard returns the view of d, which is one of the view's shards.
-func (l *view) ofShard(d *shard.Data) *mvcc.View {
+func (l *view) ofShard(d dataShard) *mvcc.View {
 	at := slices.IndexFunc(l.views, func(v opened) bool { return v.d == d })
 	return l.views[at].View
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/invariant"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // WatchGroup is the watchers of one client stream. A watcher of keys of one shard is
@@ -20,7 +19,7 @@ type WatchGroup struct {
 	// wake has room for one signal.
 	wake chan struct{}
 	// shared has the watchers of one shard each, by shard.
-	shared  map[*shard.Data]*feed
+	shared  map[dataShard]*feed
 	watches map[int64]watching
 	// ended are the watchers that a compaction ended before they began, which have not
 	// been told.
@@ -43,7 +42,7 @@ type watching struct {
 // feed is a group of watchers of one store.
 type feed struct {
 	g     *WatchGroup
-	d     *shard.Data
+	d     dataShard
 	group *mvcc.Group
 	// merged is the watcher that the feed is a piece of, nil for a shared one.
 	merged *merged
@@ -56,13 +55,13 @@ type feed struct {
 func (r *Router) NewWatchGroup() *WatchGroup {
 	return &WatchGroup{
 		r: r, wake: make(chan struct{}, 1),
-		shared: make(map[*shard.Data]*feed), watches: make(map[int64]watching),
+		shared: make(map[dataShard]*feed), watches: make(map[int64]watching),
 	}
 }
 
-func (g *WatchGroup) newFeed(d *shard.Data, m *merged) *feed {
+func (g *WatchGroup) newFeed(d dataShard, m *merged) *feed {
 	f := &feed{g: g, d: d, merged: m}
-	f.group = d.Store().NewNotifyingGroup(f.notify)
+	f.group = d.NewNotifyingGroup(f.notify)
 	return f
 }
 
@@ -106,13 +105,13 @@ func (g *WatchGroup) Ready() <-chan struct{} { return g.wake }
 // for the header of its created answer: an issued one, no lower than any that clients
 // have seen from this node. The map covers the whole keyspace before a node serves.
 func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
-	parts, err := g.r.parts(keys.FromRange(o.Key, o.End))
+	parts, err := g.r.routes().parts(keys.FromRange(o.Key, o.End))
 	if err != nil {
 		invariant.Violated("watch of [%q, %q): %v", o.Key, o.End, err)
 	}
 	now := g.r.shown.Load()
 	for _, p := range parts {
-		now = max(now, p.d.Store().Resolved())
+		now = max(now, p.d.Resolved())
 	}
 	// The stores may be further by the time that they have the watcher.
 	o.After = now
@@ -318,7 +317,7 @@ func (f *feed) await(rev int64) bool {
 
 // want asks for rev to be resolved, unless it is.
 func (f *feed) want(rev int64) {
-	if f.d.Store().Resolved() < rev {
+	if f.d.Resolved() < rev {
 		f.g.r.promiser.want(f.d, rev)
 	}
 }

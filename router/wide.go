@@ -47,7 +47,7 @@ func quoted(key []byte) string {
 
 // wide returns the error of a write that touches two spans on different shards, or one that
 // lies on several.
-func (r *Router) wide(a, b keys.Span) error {
+func (r *routing) wide(a, b keys.Span) error {
 	if bytes.Compare(a.Start, b.Start) > 0 {
 		a, b = b, a
 	}
@@ -55,7 +55,7 @@ func (r *Router) wide(a, b keys.Span) error {
 	if !bytes.Equal(a.Start, b.Start) {
 		at.End = keys.Positions(keys.Point(b.Start)).End
 	}
-	pieces := r.system.State().Map.Locate(at.Start, at.End)
+	pieces := r.pieces.Locate(at.Start, at.End)
 	if split := firstSplit(pieces); split != nil {
 		return &WideError{from: a, to: b, split: split}
 	}

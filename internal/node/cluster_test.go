@@ -147,7 +147,7 @@ func (c *cluster) leader(key string) (leader *Node) {
 				continue
 			}
 			for _, piece := range m.node.cluster.State().Map.Locate(keys.Position([]byte(key)), keys.Position([]byte(key+"\x00"))) {
-				if m.node.shards[piece.Shard].Replica().Serving() != 0 {
+				if m.node.replicas.Serving()[piece.Shard].Replica().Serving() != 0 {
 					leader = m.node
 				}
 			}
@@ -175,7 +175,7 @@ func (c *cluster) holds(key, value string) {
 			continue
 		}
 		until(c.t, fmt.Sprintf("%s to hold %s = %s", m.name, key, value), func() bool {
-			for _, d := range m.node.shards {
+			for _, d := range m.node.replicas.Serving() {
 				v := d.Store().View()
 				resp, err := v.Range(c.t.Context(), &pb.RangeRequest{Key: []byte(key)})
 				v.Close()

@@ -34,7 +34,7 @@ func (n *Node) serveEarly(ctx context.Context, o *Options) (end func() error) {
 }
 
 func (n *Node) awaitEarly(ctx context.Context, o *Options) error {
-	t := time.NewTicker(max(earlyElections*o.Config.ElectionTimeout, shapePoll))
+	t := time.NewTicker(max(earlyElections*o.Config.ElectionTimeout, time.Millisecond))
 	defer t.Stop()
 	for {
 		select {
@@ -46,10 +46,10 @@ func (n *Node) awaitEarly(ctx context.Context, o *Options) error {
 		if !n.joined(state) {
 			continue
 		}
-		if err := n.openData(state); err != nil {
+		if err := n.openData(); err != nil {
 			return err
 		}
-		if len(n.lacking()) > 0 {
+		if len(n.replicas.Lacking()) > 0 {
 			continue
 		}
 		if err := n.openServer(o); err != nil {
@@ -69,14 +69,9 @@ func (n *Node) joined(state *system.State) bool {
 
 // openData starts the data shards' replicas, unless they run, and answers the calls of
 // other nodes for them.
-func (n *Node) openData(state *system.State) error {
-	if len(n.shards) > 0 {
-		return nil
-	}
-	for _, h := range state.Shards {
-		if err := n.openShard(h); err != nil {
-			return err
-		}
+func (n *Node) openData() error {
+	if err := n.replicas.Start(); err != nil {
+		return err
 	}
 	n.answerAll()
 	return nil

@@ -53,8 +53,8 @@ func (n *Node) openJournal() *journal {
 		},
 		data: func() map[uint64]uint64 {
 			all := n.cluster.State().Shards
-			leaders := make(map[uint64]uint64, len(n.shards))
-			for id, d := range n.shards {
+			leaders := make(map[uint64]uint64, len(all))
+			for id, d := range n.replicas.Serving() {
 				leaders[id] = all[id].Replicas[d.Replica().Leader().ReplicaID]
 			}
 			return leaders
@@ -235,5 +235,5 @@ func (n *Node) sayServing() {
 		at = append(at, a.String())
 	}
 	n.log.Info("serving clients", slog.Any("addresses", at), slog.String("id", fmt.Sprintf("%x", n.cluster.MemberID())),
-		slog.String("cluster", fmt.Sprintf("%x", n.cluster.ClusterID())), slog.Int("shards", len(n.shards)))
+		slog.String("cluster", fmt.Sprintf("%x", n.cluster.ClusterID())), slog.Int("shards", len(n.replicas.Serving())))
 }

@@ -95,7 +95,7 @@ func abreast(t *testing.T, count int64, fn func(id int64) error) {
 // homeOf returns the shard that is the home of a lease.
 func (n *Node) homeOf(t *testing.T, id int64) uint64 {
 	t.Helper()
-	for shardID, d := range n.shards {
+	for shardID, d := range n.replicas.Serving() {
 		if d.Shape().Owned.Covers(keys.LeasePositions(id)) {
 			return shardID
 		}
@@ -106,7 +106,7 @@ func (n *Node) homeOf(t *testing.T, id int64) uint64 {
 
 // entries returns how many entries the data shards have applied.
 func (n *Node) entries() (sum int64) {
-	for _, d := range n.shards {
+	for _, d := range n.replicas.Serving() {
 		sum += int64(d.Replica().Applied())
 	}
 	return sum
@@ -114,7 +114,7 @@ func (n *Node) entries() (sum int64) {
 
 // leases returns how many leases there are, ending or not.
 func (n *Node) leases() (sum int) {
-	for _, d := range n.shards {
+	for _, d := range n.replicas.Serving() {
 		sum += len(d.Leases())
 	}
 	return sum

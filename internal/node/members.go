@@ -167,7 +167,7 @@ func (s clusterService) votes(ctx context.Context, id uint64) bool {
 // groups returns this node's replicas.
 func (n *Node) groups() []members.Group {
 	all := []members.Group{n.cluster.Replica()}
-	for _, d := range n.shards {
+	for _, d := range n.replicas.Serving() {
 		all = append(all, d.Replica())
 	}
 	return all

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -180,11 +181,11 @@ func withoutVote(r *raft.Replica) float64 {
 
 // follow registers what is looked up in the shards when it is asked for: the sums
 // over those of this node.
-func (m *metrics) follow(cluster *system.Cluster, shards map[uint64]*shard.Data) error {
-	replicas := func(value func(*raft.Replica) float64) func() float64 {
+func (m *metrics) follow(cluster *system.Cluster, local *replicas.Set) error {
+	groups := func(value func(*raft.Replica) float64) func() float64 {
 		return func() float64 {
 			sum := value(cluster.Replica())
-			for _, d := range shards {
+			for _, d := range local.Serving() {
 				sum += value(d.Replica())
 			}
 			return sum
@@ -193,7 +194,7 @@ func (m *metrics) follow(cluster *system.Cluster, shards map[uint64]*shard.Data)
 	stores := func(value func(mvcc.Stats) int64) func() float64 {
 		return func() float64 {
 			var sum int64
-			for _, d := range shards {
+			for _, d := range local.Serving() {
 				sum += value(d.Store().Stats())
 			}
 			return float64(sum)
@@ -201,23 +202,23 @@ func (m *metrics) follow(cluster *system.Cluster, shards map[uint64]*shard.Data)
 	}
 	unsettled := func(add func(sum float64, u shard.Unsettled) float64) func() float64 {
 		return func() (sum float64) {
-			for _, d := range shards {
+			for _, d := range local.Serving() {
 				sum = add(sum, d.Unsettled())
 			}
 			return sum
 		}
 	}
-	applied := replicas(func(r *raft.Replica) float64 { return float64(r.Applied()) })
-	committed := replicas(func(r *raft.Replica) float64 { return float64(r.Committed()) })
+	applied := groups(func(r *raft.Replica) float64 { return float64(r.Applied()) })
+	committed := groups(func(r *raft.Replica) float64 { return float64(r.Committed()) })
 	for _, c := range []prometheus.Collector{
 		// What is committed is applied by the time that anybody here hears of it.
 		gauge("server_proposals_committed_total", "Raft entries committed, summed over all shards.", committed),
 		gauge("server_proposals_applied_total", "Raft entries applied, summed over all shards.", applied),
 		gauge("server_proposals_pending", "Proposals that are queued or in flight.",
-			replicas(func(r *raft.Replica) float64 { return float64(r.Pending()) })),
+			groups(func(r *raft.Replica) float64 { return float64(r.Pending()) })),
 		ownGauge("shards_led", "Data shards that this node leads.", func() float64 {
 			led := 0
-			for _, d := range shards {
+			for _, d := range local.Serving() {
 				if d.Replica().Serving() != 0 {
 					led++
 				}
@@ -225,7 +226,7 @@ func (m *metrics) follow(cluster *system.Cluster, shards map[uint64]*shard.Data)
 			return float64(led)
 		}),
 		ownGauge("replicas_without_vote", "Non-voting replicas on this node, including the system shard's.",
-			replicas(withoutVote)),
+			groups(withoutVote)),
 		ownGauge("cluster_version", "The highest data format version that every node supports.",
 			func() float64 { return float64(cluster.State().Cluster.Version) }),
 		ownGauge("transactions_holding", "Cross-shard transactions that hold key locks, counted once per shard.",
@@ -251,7 +252,7 @@ func (m *metrics) follow(cluster *system.Cluster, shards map[uint64]*shard.Data)
 		gauge("debugging_mvcc_pending_events_total", "Events waiting to be sent.",
 			stores(func(s mvcc.Stats) int64 { return s.Queued })),
 		gauge("debugging_mvcc_compact_revision", "The revision of the last compaction, -1 for none.",
-			func() float64 { return newestCompaction(shards) }),
+			func() float64 { return newestCompaction(local.Serving()) }),
 		counter("debugging_mvcc_db_compaction_keys_total", "Versions that were removed after compactions.",
 			stores(func(s mvcc.Stats) int64 { return s.Swept })),
 	} {

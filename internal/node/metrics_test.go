@@ -291,7 +291,7 @@ func watchDeeds() []deed {
 			return err
 		}, `etcd_debugging_mvcc_watch_stream_total etcd_debugging_mvcc_watcher_total etcd_debugging_mvcc_events_total`},
 		{"watch of history", func(_ context.Context, n *measuredNode) error {
-			for _, d := range n.shards {
+			for _, d := range n.replicas.Serving() {
 				group = d.Store().NewGroup()
 			}
 			group.Add(1, mvcc.WatchOptions{Key: key, Start: 1})
@@ -366,7 +366,7 @@ func nodeDeeds() []deed {
 func abandon(ctx context.Context, n *measuredNode) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for _, d := range n.shards {
+	for _, d := range n.replicas.Serving() {
 		d.Replica().Between(func() {
 			done := make(chan error, 1)
 			go func() {

@@ -27,10 +27,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/internal/tracing"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
-	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -71,10 +71,11 @@ type Node struct {
 	peers      *peers
 	system     *raft.Host
 	data       *raft.Host
-	shards     map[uint64]*shard.Data
-	cluster    *system.Cluster
-	tokens     auth.Tokens
-	router     *router.Router
+	// replicas is nil before the system shard runs, and owns data from then on.
+	replicas *replicas.Set
+	cluster  *system.Cluster
+	tokens   auth.Tokens
+	router   *router.Router
 	// server is there, and serves, when the node has joined its cluster, or has waited for a
 	// quorum for long.
 	server *api.Server
@@ -118,7 +119,7 @@ var ErrStopped = errors.New("stopped during startup")
 // Start starts a node and returns when it serves. It waits for as many other nodes as it
 // takes, without a limit of time.
 func Start(o Options) (n *Node, err error) {
-	n = &Node{log: o.Log, listeners: plain(o.Listeners), shards: make(map[uint64]*shard.Data), failed: make(chan error, 1), served: make(chan struct{})}
+	n = &Node{log: o.Log, listeners: plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
 	n.spool, n.metrics = os.TempDir, newMetrics()
 	ctx, giveUp := context.WithCancelCause(context.Background())
 	n.giveUp = giveUp
@@ -333,13 +334,11 @@ func (n *Node) openServer(o *Options) error {
 	}
 	c := o.Config
 	n.router = router.New(router.Config{
-		System: n.cluster, Order: n.cluster, UserStore: n.cluster, Leaders: n.peers.leaders(), Self: n.membership.self, Shards: n.shards,
+		System: n.cluster, Order: n.cluster, UserStore: n.cluster, Leaders: n.peers.leaders(), Self: n.membership.self, Replicas: n.replicas,
 		WideWrites: c.WritesOverShards, Timeout: requestTimeout(c), Compactor: n.defragment,
 	})
-	for _, d := range n.shards {
-		d.Connect(n.router)
-	}
-	if err := n.metrics.follow(n.cluster, n.shards); err != nil {
+	n.replicas.Connect(n.router)
+	if err := n.metrics.follow(n.cluster, n.replicas); err != nil {
 		return err
 	}
 	if err := n.metrics.know(n.membership, n.peers.reached); err != nil {
@@ -504,13 +503,13 @@ func (n *Node) close() error {
 	if n.peers != nil {
 		n.peers.disconnect()
 	}
-	for _, h := range []*raft.Host{n.data, n.system} {
-		if h != nil {
-			h.Close()
-		}
+	if n.replicas != nil {
+		n.replicas.Close()
+	} else if n.data != nil {
+		n.data.Close()
 	}
-	for _, d := range n.shards {
-		d.Close()
+	if n.system != nil {
+		n.system.Close()
 	}
 	if n.state != nil {
 		errs = append(errs, n.closeState())

@@ -70,13 +70,9 @@ func (p *peers) disconnect() { p.mesh.Close() }
 // run.
 func (p *peers) leaders() router.Leaders {
 	n := p.node
-	found := &remote.Leaders{Mesh: p.mesh, Shards: n.shards, NodeOf: n.membership.NodeOf}
-	data := make(map[uint64]*raft.Replica, len(n.shards))
-	for id, d := range n.shards {
-		data[id] = d.Replica()
-	}
+	found := &remote.Leaders{Mesh: p.mesh, Shard: n.replicas.Get, NodeOf: n.membership.NodeOf}
 	p.spreader = leadership.NewSpreader(leadership.Config{
-		Self: n.membership.self, Members: n.membership, System: n.cluster.Replica(), Data: data,
+		Self: n.membership.self, Members: n.membership, System: n.cluster.Replica(), Data: n.replicas.Groups,
 		Applied: p.applied, Release: n.cluster.Release, Election: n.electionTimeout, Log: n.log,
 	})
 	return found
@@ -106,8 +102,17 @@ func (p *peers) verify(ctx context.Context, o *Options) error {
 // start begins what goes on for as long as the node serves, and stop ends it.
 func (p *peers) start(c *config.Config) {
 	p.spreader.Start()
-	p.succession.Start(p.spreader.Replicas())
+	p.succession.Start(p.candidates())
 	p.verifier.start(c)
+}
+
+// candidates returns this node's replicas of the shards that serve.
+func (p *peers) candidates() []leadership.Candidate {
+	all := []leadership.Candidate{p.node.cluster.Replica()}
+	for _, r := range p.node.replicas.Groups() {
+		all = append(all, r)
+	}
+	return all
 }
 
 func (p *peers) stop() {

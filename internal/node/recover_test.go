@@ -148,8 +148,8 @@ func (c *cluster) level() {
 			if m.node.cluster.Replica().Applied() != c.machines[0].node.cluster.Replica().Applied() {
 				return false
 			}
-			for id, d := range m.node.shards {
-				if d.Replica().Applied() != c.machines[0].node.shards[id].Replica().Applied() {
+			for id, d := range m.node.replicas.Serving() {
+				if d.Replica().Applied() != c.machines[0].node.replicas.Serving()[id].Replica().Applied() {
 					return false
 				}
 			}
@@ -319,7 +319,7 @@ func (c *cluster) shut() (open func()) {
 	shut := make(chan struct{})
 	for _, m := range c.machines {
 		u := &unsettled{Router: m.node.router, open: shut}
-		for _, d := range m.node.shards {
+		for _, d := range m.node.replicas.Serving() {
 			d.Connect(u)
 		}
 	}
@@ -340,7 +340,7 @@ func putBoth(value string, of ...string) *pb.TxnRequest {
 func (c *cluster) shardOf(key string) *shard.Data {
 	at := keys.Positions(keys.Point([]byte(key)))
 	id := c.machines[0].node.cluster.State().Map.Locate(at.Start, at.End)[0].Shard
-	return c.leader(key).shards[id]
+	return c.leader(key).replicas.Serving()[id]
 }
 
 // A transaction that its home has committed is finished where it holds keys, and one that is prepared and not committed
@@ -375,7 +375,7 @@ func TestRecoverSettles(t *testing.T) {
 	}
 	until(t, "an end that is decided", func() bool {
 		for _, m := range c.machines {
-			for _, d := range m.node.shards {
+			for _, d := range m.node.replicas.Serving() {
 				if slices.ContainsFunc(d.Leases(), func(r lease.Record) bool { return r.ID == 7 && r.Ending && r.Intact }) {
 					return true
 				}
@@ -472,7 +472,7 @@ func TestRecoverTorn(t *testing.T) {
 			if prepared {
 				until(t, "the home to forget the transaction", func() bool {
 					for _, m := range c.machines[:2] {
-						for _, d := range m.node.shards {
+						for _, d := range m.node.replicas.Serving() {
 							if u := d.Unsettled(); u.Unfinished > 0 || u.Holds > 0 {
 								return false
 							}

@@ -127,7 +127,7 @@ func (s services) ReadOwn(ctx context.Context) error {
 func (s services) Status() api.NodeStatus {
 	var status api.NodeStatus
 	status.DBSize, status.DBSizeInUse = s.Sizes()
-	for _, d := range s.node.shards {
+	for _, d := range s.node.replicas.Serving() {
 		// The applied index first, which the committed one is then not below.
 		status.RaftAppliedIndex += d.Replica().Applied()
 		status.RaftIndex += d.Replica().Committed()

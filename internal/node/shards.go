@@ -12,16 +12,12 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
-	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/system"
 )
 
-const (
-	// waitLogInterval is how often a node that waits says so.
-	waitLogInterval = 10 * time.Second
-	// shapePoll is how often it checks whether a shard has its shape.
-	shapePoll = 5 * time.Millisecond
-)
+// waitLogInterval is how often a node that waits says so.
+const waitLogInterval = 10 * time.Second
 
 // openShards starts the system shard, makes the cluster if there is none, and starts
 // the data shards that have a replica here. It waits for a quorum of the nodes as long as
@@ -45,7 +41,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	})
 	defer stop()
 	end := n.serveEarly(ctx, o)
-	state, err := n.join(ctx, o)
+	err = n.join(ctx, o)
 	if failed := end(); failed != nil {
 		return failed
 	}
@@ -54,16 +50,16 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	}
 	// Not before: the log that was there at the start would tell of tokens of earlier processes.
 	n.cluster.Follow(n.tokens)
-	if err := n.openData(state); err != nil {
+	if err := n.openData(); err != nil {
 		return err
 	}
-	return n.awaitShards(ctx, state)
+	return n.replicas.AwaitLeaders(ctx)
 }
 
 // answerAll answers the calls of other nodes for all shards, and for the calls of clients if they are
 // served.
 func (n *Node) answerAll() {
-	s := remote.Server{System: n.cluster.Here(), SystemLog: n.cluster.Replica(), Shards: n.shards, Unfit: n.unfit}
+	s := remote.Server{System: n.cluster.Here(), SystemLog: n.cluster.Replica(), Shard: n.replicas.Get, Unfit: n.unfit}
 	if n.server != nil {
 		s.Waits, s.Open = n.server.Waits, n.router.Coordinates
 	}
@@ -87,6 +83,11 @@ func (n *Node) openSystem(ctx context.Context, o *Options) error {
 	if n.cluster, err = system.Start(c); err != nil {
 		return err
 	}
+	n.replicas = replicas.New(replicas.Config{
+		Host: n.data, State: n.cluster.Changes, Self: id.NodeID, First: members, Oracle: n.cluster, Observer: n.metrics,
+		HostID:   func(node uint64) string { return nodeHostID("data", node) },
+		Election: n.electionTimeout, Linger: 2 * requestTimeout(o.Config), Fail: n.fail, Log: n.log,
+	})
 	n.peers.answer(remote.Server{System: n.cluster.Here()})
 	n.admitting.Store(n.cluster)
 	n.followers.Go(func() { n.followMembers(ctx) })
@@ -120,27 +121,26 @@ func sayWaiting(ctx context.Context, say func()) (stop func()) {
 	}
 }
 
-// join makes the cluster, unless there is one, and returns its state when this node has
+// join makes the cluster, unless there is one, and returns when this node has
 // caught up with it.
-func (n *Node) join(ctx context.Context, o *Options) (*system.State, error) {
+func (n *Node) join(ctx context.Context, o *Options) error {
 	self := n.record(o)
 	for {
-		state, err := n.cluster.Bootstrap(ctx, self, n.records(self), o.Config.InitialSplits)
+		_, err := n.cluster.Bootstrap(ctx, self, n.records(self), o.Config.InitialSplits)
 		switch {
 		case err == nil:
-			return state, nil
+			return nil
 		case ctx.Err() != nil:
-			return nil, context.Cause(ctx)
+			return context.Cause(ctx)
 		case errors.Is(err, system.ErrSplits) && n.restarted:
-			state = n.cluster.State()
-			n.ignoreSplits(o.Config, state.Cluster.Splits)
-			return state, nil
+			n.ignoreSplits(o.Config, n.cluster.State().Cluster.Splits)
+			return nil
 		case errors.Is(err, system.ErrSplits):
-			return nil, fmt.Errorf("%w; use the original --initial-splits or omit the flag", err)
+			return fmt.Errorf("%w; use the original --initial-splits or omit the flag", err)
 		case errors.Is(err, system.ErrInstance):
-			return nil, fmt.Errorf("%w: %s", ErrRefused, returned)
+			return fmt.Errorf("%w: %s", ErrRefused, returned)
 		case !errors.Is(err, raft.ErrTimeout):
-			return nil, err
+			return err
 		}
 	}
 }
@@ -169,103 +169,12 @@ func (n *Node) records(self system.NodeRecord) []system.NodeRecord {
 	return all
 }
 
-// openShard starts a data shard's replica, if there is one here.
-func (n *Node) openShard(h system.ShardRecord) error {
-	for replicaID, nodeID := range h.Replicas {
-		if nodeID != n.membership.self {
-			continue
-		}
-		d, err := shard.Start(n.data, shard.DataConfig{
-			ShardID: h.ID, ReplicaID: replicaID, Members: targets("data", n.membership.born()), Oracle: n.cluster, Observer: n.metrics,
-		})
-		if err != nil {
-			return err
-		}
-		n.shards[h.ID] = d
-	}
-	return nil
-}
-
-// awaitShards waits until every data shard has a leader, on whichever node, and a shape, and
-// until this node holds of it all that it showed before it was started anew.
-// The node that leads gives a shard its first. All are seen to at once: nodes that wait
-// for each other's shards one by one would wait for ever. A node that is being removed does not wait: shards that have let go
-// of it have no leader for it any more, and it has to hand over what it comes to lead all the same.
-func (n *Node) awaitShards(ctx context.Context, state *system.State) error {
-	for !n.membership.leaving() {
-		ready := true
-		for id, d := range n.shards {
-			ok, err := giveShape(ctx, d, state, 4*n.electionTimeout)
-			if err != nil {
-				return fmt.Errorf("give shard %d its shape: %w", id, err)
-			}
-			ready = ready && ok && d.Replica().Recovered()
-		}
-		if ready {
-			return nil
-		}
-		t := time.NewTimer(shapePoll)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
-			return context.Cause(ctx)
-		}
-	}
-	return nil
-}
-
-// lacking returns the data shards that this node holds no state of. What it has of one that has no shape is nothing, not even an old
-// state: it answers no client from that.
-func (n *Node) lacking() (shards []uint64) {
-	for _, d := range n.shards {
-		if !d.Shape().HasShape() {
-			shards = append(shards, d.Replica().ShardID())
-		}
-	}
-	return shards
-}
-
 // awaitShapes waits until this node holds a state of each data shard. Only one that is being removed may not: it may never
 // get one, and serves nobody until it hears that it has been removed.
 func (n *Node) awaitShapes(ctx context.Context) error {
 	stop := sayWaiting(ctx, func() {
-		n.log.Warn("waiting for local replicas to receive their initial state", slog.Any("shards", n.lacking()), slog.Bool("being_removed", n.membership.leaving()))
+		n.log.Warn("waiting for local replicas to receive their initial state", slog.Any("shards", n.replicas.Lacking()), slog.Bool("being_removed", n.membership.leaving()))
 	})
 	defer stop()
-	t := time.NewTicker(shapePoll)
-	defer t.Stop()
-	for len(n.lacking()) > 0 {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	return nil
-}
-
-// giveShape gives a shard its first shape, if this node leads it, and reports whether it has
-// one and a leader. An attempt takes no longer than within.
-func giveShape(ctx context.Context, d *shard.Data, state *system.State, within time.Duration) (ready bool, err error) {
-	leader, serving := d.Replica().Leader().ReplicaID, d.Replica().Serving() != 0
-	if d.Shape().HasShape() {
-		return serving || leader != 0 && leader != d.Replica().ReplicaID(), nil
-	}
-	if !serving {
-		return false, nil
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, within, raft.ErrTimeout)
-	defer cancel()
-	// The revision comes first: no node serves clients before the shard has its shape.
-	if rev := state.Cluster.FirstRevision; rev > 0 {
-		err = d.SweepTo(ctx, rev)
-	}
-	if err == nil {
-		err = d.GiveShape(ctx, shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(d.Replica().ShardID())})
-	}
-	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrNotApplied) || errors.Is(err, raft.ErrTimeout) {
-		err = nil // the next attempt tells
-	}
-	return false, err
+	return n.replicas.AwaitState(ctx)
 }

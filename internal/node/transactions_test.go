@@ -20,7 +20,7 @@ func TestUnsettledTransactions(t *testing.T) {
 	take := func(s *shard.Step) {
 		t.Helper()
 		until(t, "a step of a transaction", func() bool {
-			_, err := c.leader("a").shards[placement.FirstDataShard].Take(t.Context(), nil, s)
+			_, err := c.leader("a").replicas.Serving()[placement.FirstDataShard].Take(t.Context(), nil, s)
 			return err == nil
 		})
 	}

@@ -156,7 +156,7 @@ func TestCheckedBeforeAChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.change(revoke)
-	for _, d := range c.node.shards {
+	for _, d := range c.node.replicas.Serving() {
 		guard := &shard.Guard{Epoch: users.Epoch}
 		if _, err := d.Write(t.Context(), guard, shard.KindPut, put); !errors.Is(err, shard.ErrOutdated) {
 			t.Errorf("a write that was checked before: %v", err)

@@ -38,8 +38,9 @@ var ErrCorrupt = errors.New("this node's data differs from that of the other nod
 type verifier struct {
 	self uint64
 	// nodes returns the members that have replicas.
-	nodes  func() []uint64
-	shards map[uint64]*shard.Data
+	nodes func() []uint64
+	// shards returns the local replicas of the shards that serve.
+	shards func() map[uint64]*shard.Data
 	// ask hashes a shard as another node holds it.
 	ask func(ctx context.Context, node, shardID uint64, rev, floor int64) (shard.Fingerprint, error)
 	// alarms are those that are on, raise turns one of a corrupt member on.
@@ -57,7 +58,7 @@ type verifier struct {
 func newVerifier(p *peers) *verifier {
 	n := p.node
 	return &verifier{
-		self: n.membership.self, nodes: n.membership.started, shards: n.shards, ask: (&remote.Leaders{Mesh: p.mesh}).Fingerprint, alarms: n.cluster.Alarms,
+		self: n.membership.self, nodes: n.membership.started, shards: n.replicas.Serving, ask: (&remote.Leaders{Mesh: p.mesh}).Fingerprint, alarms: n.cluster.Alarms,
 		raise: func(ctx context.Context, member uint64) error {
 			_, err := n.cluster.RaiseAlarm(ctx, member, pb.AlarmType_CORRUPT)
 			return err
@@ -103,7 +104,7 @@ func (v *verifier) close() {
 // compacted returns the newest compaction of the shards.
 func (v *verifier) compacted() int64 {
 	rev := int64(0)
-	for _, d := range v.shards {
+	for _, d := range v.shards() {
 		rev = max(rev, d.Store().Compacted())
 	}
 	return rev
@@ -112,7 +113,7 @@ func (v *verifier) compacted() int64 {
 // check compares all shards, and reports whether all nodes took part.
 func (v *verifier) check(ctx context.Context) (all bool) {
 	all = true
-	for _, id := range slices.Sorted(maps.Keys(v.shards)) {
+	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
 		sums, at, err := v.compare(ctx, id)
 		if err != nil {
 			v.log.Warn("replicas could not be compared", slog.Uint64("shard", id), slog.Any("error", err))
@@ -130,9 +131,13 @@ func (v *verifier) check(ctx context.Context) (all bool) {
 func (v *verifier) compare(ctx context.Context, shardID uint64) (sums map[uint64]uint32, at shard.Fingerprint, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fingerprintTimeout)
 	defer cancel()
+	d := v.shards()[shardID]
+	if d == nil {
+		return nil, at, nil // it was resharded meanwhile
+	}
 	floor := int64(-1)
 	for range fingerprintAttempts {
-		at, err = v.shards[shardID].Fingerprint(ctx, 0, floor)
+		at, err = d.Fingerprint(ctx, 0, floor)
 		if err != nil {
 			return nil, at, err
 		}
@@ -230,7 +235,7 @@ func corruptName(member uint64) string {
 // atStart refuses this node if its data differs from that of a majority, or if there is no
 // majority that agrees. Nodes that have not answered by the end of ctx are passed over.
 func (v *verifier) atStart(ctx context.Context) error {
-	for _, id := range slices.Sorted(maps.Keys(v.shards)) {
+	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
 		sums, at, err := v.compareAll(ctx, id)
 		if err != nil {
 			return fmt.Errorf("compare shard %d with other nodes: %w", id, err)
@@ -253,7 +258,7 @@ func (v *verifier) compareAll(ctx context.Context, id uint64) (sums map[uint64]u
 		if len(more) > len(sums) || sums == nil {
 			sums, at, err = more, moreAt, moreErr
 		}
-		if len(sums) == len(v.nodes()) {
+		if len(sums) == len(v.nodes()) || v.shards()[id] == nil {
 			return sums, at, nil
 		}
 		t := time.NewTimer(verifyAgain)

@@ -255,7 +255,7 @@ func TestEqualReplicasAreNotNamed(t *testing.T) {
 			compared := 0
 			for began := time.Now(); ctx.Err() == nil && (compared < minCompared || time.Since(began) < minComparing); {
 				for _, m := range c.machines {
-					for id := range m.node.shards {
+					for id := range m.node.replicas.Serving() {
 						sums, at, err := m.node.peers.verifier.compare(t.Context(), id)
 						if err != nil {
 							t.Errorf("compare shard %d: %v", id, err)

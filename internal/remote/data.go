@@ -49,8 +49,8 @@ const (
 type Leaders struct {
 	// Mesh reaches the nodes.
 	Mesh Mesh
-	// Shards are this node's replicas of the data shards by id.
-	Shards map[uint64]*shard.Data
+	// Shard returns this node's replica of a data shard, or nil.
+	Shard func(id uint64) *shard.Data
 	// NodeOf returns the node that a replica of a shard is on, 0 if none is known.
 	NodeOf func(shardID, replicaID uint64) uint64
 }
@@ -103,7 +103,7 @@ func ask(ctx context.Context, mesh Mesh, node uint64, request []byte) (reader, e
 // Leader returns the leader of a shard on another node as this node's replica knows
 // it, nil if there is none.
 func (l *Leaders) Leader(shardID uint64) router.Leader {
-	d := l.Shards[shardID]
+	d := l.Shard(shardID)
 	if d == nil {
 		return nil
 	}
@@ -120,7 +120,7 @@ func (l *Leaders) Leader(shardID uint64) router.Leader {
 
 // At returns the node that leads a shard, 0 if it is not known or is this one.
 func (l *Leaders) At(shardID uint64) (node uint64) {
-	d := l.Shards[shardID]
+	d := l.Shard(shardID)
 	if d == nil {
 		return 0
 	}

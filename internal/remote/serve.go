@@ -22,8 +22,8 @@ type Server struct {
 	System system.Leader
 	// SystemLog is the Raft side of that replica; nil until there is one.
 	SystemLog *raft.Replica
-	// Shards are this node's replicas of the data shards by id.
-	Shards map[uint64]*shard.Data
+	// Shard, if not nil, returns this node's replica of a data shard, or nil.
+	Shard func(id uint64) *shard.Data
 	// Unfit, if not nil, reports that the node takes over no leadership: it is about to stop
 	// or can't write.
 	Unfit func() bool
@@ -63,6 +63,13 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 	return answer
 }
 
+func (s *Server) shard(id uint64) *shard.Data {
+	if s.Shard == nil {
+		return nil
+	}
+	return s.Shard(id)
+}
+
 // Unhurried reports whether nobody waits for an answer to a request: what became of a command that was handed to the
 // leader its origin hears from its own replica, unless it never applies.
 func Unhurried(request, answer []byte) bool {
@@ -76,7 +83,7 @@ func (s *Server) applied(ctx context.Context, _ byte, r *reader) ([]byte, error)
 		return nil, err
 	}
 	replica := s.SystemLog
-	if d := s.Shards[id]; d != nil {
+	if d := s.shard(id); d != nil {
 		replica = d.Replica()
 	} else if id != placement.SystemShard {
 		replica = nil
@@ -121,7 +128,7 @@ func (s *Server) promises(ctx context.Context, _ byte, r *reader) ([]byte, error
 	rev := r.varint()
 	var wanted []*shard.Data
 	for range r.count(1) {
-		if d := s.Shards[r.uvarint()]; d != nil {
+		if d := s.shard(r.uvarint()); d != nil {
 			wanted = append(wanted, d)
 		}
 	}
@@ -181,7 +188,7 @@ func (s *Server) data(ctx context.Context, method byte, r *reader) ([]byte, erro
 	if !ok {
 		return nil, fmt.Errorf("%w: method %d", errMalformed, method)
 	}
-	d := s.Shards[r.uvarint()]
+	d := s.shard(r.uvarint())
 	if d == nil {
 		return nil, raft.ErrNotLeader
 	}

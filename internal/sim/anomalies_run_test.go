@@ -314,7 +314,7 @@ func (c *cluster) unheld(tb testing.TB) {
 	tb.Helper()
 	time.Sleep(2 * time.Second)
 	for _, p := range c.alive() {
-		for id, d := range p.shards {
+		for id, d := range p.shards() {
 			if met := d.Store().Met(nil, []keys.Span{{}}); len(met) > 0 {
 				tb.Errorf("node %d: shard %d has %d holds left", p.node.id, id, len(met))
 			}

@@ -73,6 +73,8 @@ type cluster struct {
 	stalls atomic.Pointer[staller]
 	// routerDelay is how long a starting node runs its data shards without a router. Set it while no node starts.
 	routerDelay time.Duration
+	// made is set when the first shards have their shapes.
+	made atomic.Bool
 	// unswept keeps the shards from taking over compactions.
 	unswept atomic.Bool
 	// ctx ends, and wg is waited for, when the cluster is closed.
@@ -119,6 +121,7 @@ func newCluster(tb testing.TB, o options) *cluster {
 		tb.Fatal(err)
 	}
 	c.shape(ctx)
+	c.made.Store(true)
 	if c.monitor != nil {
 		c.wg.Go(c.monitor.run)
 	}
@@ -162,7 +165,7 @@ func (c *cluster) shape(ctx context.Context) {
 	for id := range state.Shards {
 		shape := shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(id)}
 		for {
-			d := c.leader(ctx, id).shards[id]
+			d := c.leader(ctx, id).shards()[id]
 			if d.Shape().HasShape() {
 				break
 			}
@@ -172,7 +175,7 @@ func (c *cluster) shape(ctx context.Context) {
 		}
 	}
 	for _, n := range c.nodes {
-		for _, d := range n.running().shards {
+		for _, d := range n.running().shards() {
 			for !d.Shape().HasShape() {
 				if !pause(ctx, time.Millisecond) {
 					c.tb.Fatal("a shard has no shape")
@@ -187,7 +190,7 @@ func (p *process) replica(id uint64) *raft.Replica {
 	if id == placement.SystemShard {
 		return p.cluster.Replica()
 	}
-	return p.shards[id].Replica()
+	return p.shards()[id].Replica()
 }
 
 // leader waits for a node that serves as leader of a shard.
@@ -240,7 +243,7 @@ func (c *cluster) place(id uint64, to *node) *process {
 func (c *cluster) placeAll(to *node) {
 	c.tb.Helper()
 	c.place(placement.SystemShard, to)
-	for id := range to.running().shards {
+	for id := range to.running().shards() {
 		c.place(id, to)
 	}
 }

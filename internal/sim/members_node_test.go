@@ -62,7 +62,7 @@ func (c *cluster) answering(id uint64) *process {
 func (p *process) answer() {
 	s := &remote.Server{System: p.cluster.Here(), SystemLog: p.cluster.Replica()}
 	if p.router != nil {
-		s.Shards, s.Open = p.shards, p.router.Coordinates
+		s.Shard, s.Open = p.local.Get, p.router.Coordinates
 		s.Waits = func(clients []string) []deadlock.Wait {
 			if p.waits == nil {
 				return nil
@@ -84,19 +84,18 @@ func (c *cluster) alive() []*process {
 	return all
 }
 
-// has notes that a replica of the process has started.
-func (p *process) has(r *raft.Replica) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.groups = append(p.groups, r)
-}
-
 // replicas are those of the process that have started.
 func (p *process) replicas() []*raft.Replica {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Clone(p.groups)
+	if !p.started {
+		return nil
+	}
+	return append([]*raft.Replica{p.cluster.Replica()}, slices.Collect(maps.Values(p.local.Groups()))...)
 }
+
+// shards are the process's replicas of the data shards that serve.
+func (p *process) shards() map[uint64]*shard.Data { return p.local.Serving() }
 
 // joining reports whether a state is older than the process's membership.
 func (p *process) joining(state *system.State) bool {
@@ -217,34 +216,6 @@ func (p *process) announce(ctx context.Context) error {
 	}
 }
 
-// awaitShards waits until each shard has a leader and what it showed before, as nodes do (Node.awaitShards). A cluster that is
-// being made gets its shapes later.
-func (p *process) awaitShards(ctx context.Context) error {
-	for _, d := range p.shards {
-		ready := func() bool {
-			r := d.Replica()
-			led := r.Serving() != 0 || r.Leader().ReplicaID != 0 && r.Leader().ReplicaID != r.ReplicaID()
-			return led && r.Recovered() && (p.node.told == nil || d.Shape().HasShape())
-		}
-		for !ready() && !p.cluster.State().Nodes[p.node.id].Leaving {
-			if !pause(ctx, time.Millisecond) {
-				return context.Cause(ctx)
-			}
-		}
-	}
-	return nil
-}
-
-// awaitShapes waits until a node that joined holds a state of each shard, as nodes do (Node.awaitShapes).
-func (p *process) awaitShapes(ctx context.Context) error {
-	for p.node.told != nil && slices.ContainsFunc(slices.Collect(maps.Values(p.shards)), func(d *shard.Data) bool { return !d.Shape().HasShape() }) {
-		if !pause(ctx, time.Millisecond) {
-			return context.Cause(ctx)
-		}
-	}
-	return nil
-}
-
 var _ leadership.Members = (*process)(nil)
 
 // Voters returns the nodes that vote and stay.
@@ -329,12 +300,8 @@ func (p *process) changeMembers() {
 			return hostID("data", node)
 		},
 	})
-	data := make(map[uint64]*raft.Replica)
-	for id, d := range p.shards {
-		data[id] = d.Replica()
-	}
 	spreader := leadership.NewSpreader(leadership.Config{
-		Self: p.node.id, Members: p, System: p.cluster.Replica(), Data: data, Applied: p.applied, Release: p.cluster.Release,
+		Self: p.node.id, Members: p, System: p.cluster.Replica(), Data: p.local.Groups, Applied: p.applied, Release: p.cluster.Release,
 		Election: p.election(), Log: log,
 	})
 	p.wg.Go(func() {

@@ -25,7 +25,7 @@ func (c *cluster) promiseAt(node, id uint64, rev int64, within time.Duration) (e
 	ctx, cancel := context.WithTimeout(c.tb.Context(), within)
 	defer cancel()
 	answers := 0
-	shard.PromiseEach(ctx, rev, []*shard.Data{c.node(node).shards[id]}, func(_ *shard.Data, _ uint64, failed error) {
+	shard.PromiseEach(ctx, rev, []*shard.Data{c.node(node).shards()[id]}, func(_ *shard.Data, _ uint64, failed error) {
 		answers++
 		err = failed
 	})
@@ -47,7 +47,7 @@ func (c *cluster) depose(deaf ...uint64) int64 {
 // replace is depose without the put.
 func (c *cluster) replace(deaf ...uint64) {
 	c.tb.Helper()
-	if err := c.node(1).shards[shardB].Replica().Transfer(3); err != nil {
+	if err := c.node(1).shards()[shardB].Replica().Transfer(3); err != nil {
 		c.tb.Fatal(err)
 	}
 	deaf = append(deaf, shardB)
@@ -101,7 +101,7 @@ func TestClaimOfADeposedLeader(t *testing.T) {
 					}
 				}
 				c.node(3).unnamed.Store(tc.unnamed)
-				old := c.node(1).shards[shardB].Replica()
+				old := c.node(1).shards()[shardB].Replica()
 				term := old.Serving()
 				newer := c.depose()
 				if tc.moved {
@@ -131,7 +131,7 @@ func TestClaimAtADeposedOracle(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		leader, oracle := c.node(1).shards[shardB].Replica(), c.node(1).cluster.Replica()
+		leader, oracle := c.node(1).shards()[shardB].Replica(), c.node(1).cluster.Replica()
 		term, ofOracle := leader.Serving(), oracle.Serving()
 		c.net.setDecide(func(l link, system bool, _ *raftpb.Message) fate { return fate{lose: system && l.to == 1} })
 		c.succeed()
@@ -152,7 +152,7 @@ func TestProofFromBeforeTheOraclesTime(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
 		c.place(placement.SystemShard, c.nodes[1])
-		old := c.node(1).shards[shardB].Replica()
+		old := c.node(1).shards()[shardB].Replica()
 		term := old.Serving()
 		reached, resume := c.stallOnce(1, shardB, "read index")
 		confirmed := meanwhile(func() (struct{}, error) { return struct{}{}, old.Confirm(t.Context()) })

@@ -74,7 +74,7 @@ func TestReadOvertakenByASweep(t *testing.T) {
 		}
 		c.node(1).compact(t, last)
 		time.Sleep(30 * time.Millisecond)
-		if got := c.node(3).shards[shardB].Store().Compacted(); got != last {
+		if got := c.node(3).shards()[shardB].Store().Compacted(); got != last {
 			c.unshown("swept to %d", got)
 		}
 		resp, err := read.wait()
@@ -111,7 +111,7 @@ func TestCaughtUpWatchOfAnIdleShard(t *testing.T) {
 		c.net.snapshots = 0
 		c.net.mu.Unlock()
 		for range 10_000 {
-			if c.node(3).shards[shardB].Store().Compacted() == last {
+			if c.node(3).shards()[shardB].Store().Compacted() == last {
 				break
 			}
 			time.Sleep(time.Millisecond)
@@ -140,7 +140,7 @@ func TestSerializableReadBehindASweep(t *testing.T) {
 		last := c.node(1).put(t, "a/x", "2")
 		c.node(1).compact(t, last)
 		time.Sleep(50 * time.Millisecond)
-		if at := c.node(3).shards[shardA].Store().Compacted(); at != last {
+		if at := c.node(3).shards()[shardA].Store().Compacted(); at != last {
 			c.unshown("swept to %d", at)
 		}
 		time.AfterFunc(100*time.Millisecond, func() { c.net.setDecide(nil) })

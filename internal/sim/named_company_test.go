@@ -25,7 +25,7 @@ func TestFinishThatIsAwaited(t *testing.T) {
 				do(c)
 				return nil, nil
 			})
-			for len(c.node(3).shards[shardB].Store().Met(nil, []keys.Span{keys.Point([]byte("b/x"))})) > 0 {
+			for len(c.node(3).shards()[shardB].Store().Met(nil, []keys.Span{keys.Point([]byte("b/x"))})) > 0 {
 				time.Sleep(100 * time.Microsecond)
 			}
 			took = time.Since(began)

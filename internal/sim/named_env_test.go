@@ -177,7 +177,7 @@ func (c *cluster) leaseAt(shard uint64) int64 { return c.leasesAt(shard, 1)[0] }
 
 // leasesAt returns n ids whose home is a shard.
 func (c *cluster) leasesAt(shard uint64, n int) (ids []int64) {
-	owned := c.node(1).shards[shard].Shape().Owned
+	owned := c.node(1).shards()[shard].Shape().Owned
 	for id := int64(1); len(ids) < n; id++ {
 		if owned.Covers(keys.LeasePositions(id)) {
 			ids = append(ids, id)
@@ -188,7 +188,7 @@ func (c *cluster) leasesAt(shard uint64, n int) (ids []int64) {
 
 // homeOf returns the shard that is the home of a lease.
 func (c *cluster) homeOf(id int64) uint64 {
-	for shardID, d := range c.node(1).shards {
+	for shardID, d := range c.node(1).shards() {
 		if d.Shape().Owned.Covers(keys.LeasePositions(id)) {
 			return shardID
 		}

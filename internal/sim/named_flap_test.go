@@ -22,7 +22,7 @@ func TestLeaderBehindSlowLinksIsProved(t *testing.T) {
 		t := c.tb
 		id := c.leaseAt(shardA)
 		c.node(1).grant(t, id, 60)
-		began, term := time.Now(), c.node(1).shards[shardA].Replica().Serving()
+		began, term := time.Now(), c.node(1).shards()[shardA].Replica().Serving()
 		c.net.setDecide(func(l link, _ bool, _ *raftpb.Message) fate {
 			if l.from != 1 && l.to != 1 {
 				return fate{}
@@ -36,7 +36,7 @@ func TestLeaderBehindSlowLinksIsProved(t *testing.T) {
 				t.Errorf("renewed: %v, %v", kept, err)
 			}
 		}
-		if c.node(1).shards[shardA].Replica().Serving() != term {
+		if c.node(1).shards()[shardA].Replica().Serving() != term {
 			c.unshown("the leader was replaced")
 		}
 	})
@@ -63,7 +63,7 @@ func TestFlappingNodeIsNotSteady(t *testing.T) {
 	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, tick: slowTick}, func(c *cluster) {
 		t := c.tb
 		c.placeAll(c.nodes[1])
-		from := c.node(2).shards[shardA].Replica()
+		from := c.node(2).shards()[shardA].Replica()
 		time.Sleep(15 * time.Second)
 		if !from.Steady(1) || !from.Steady(3) {
 			t.Fatalf("with good links: node 1 steady %v, node 3 %v", from.Steady(1), from.Steady(3))
@@ -99,7 +99,7 @@ func TestCallsOutliveMomentsWithoutALeader(t *testing.T) {
 		c.placeAll(c.nodes[0])
 		id := c.leaseAt(shardA)
 		c.node(1).grant(t, id, 60)
-		r := c.node(2).shards[shardA].Replica()
+		r := c.node(2).shards()[shardA].Replica()
 		term := r.Leader().Term
 		c.net.setDecide(func(l link, _ bool, _ *raftpb.Message) fate {
 			return fate{lose: l.to == 2 && time.Now().UnixMilli()%2500 >= 500}
@@ -121,7 +121,7 @@ func TestCallsOutliveMomentsWithoutALeader(t *testing.T) {
 			}
 		}
 		time.Sleep(2500 * time.Millisecond)
-		if l := c.node(1).shards[shardA].Replica(); l.Serving() != term {
+		if l := c.node(1).shards()[shardA].Replica(); l.Serving() != term {
 			c.unshown("term %d is served, %d before", l.Serving(), term)
 		}
 	})

@@ -180,7 +180,7 @@ func TestViewIsOpenedBehindThePromise(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if rev := c.node(2).shards[shardB].Store().Rev(); rev >= resp.Header.Revision {
+		if rev := c.node(2).shards()[shardB].Store().Rev(); rev >= resp.Header.Revision {
 			c.unshown("the replica has applied it")
 		}
 		if found, at := c.node(2).read(t, "a/", "c"); found["b/x"].GetModRevision() != resp.Header.Revision {
@@ -229,7 +229,7 @@ func TestHashesWaitForHolds(t *testing.T) {
 			c.unshown("it is finished")
 		}
 		hash := func(id uint64) (shard.Fingerprint, error) {
-			return c.node(id).shards[shardB].Fingerprint(t.Context(), rev, -1)
+			return c.node(id).shards()[shardB].Fingerprint(t.Context(), rev, -1)
 		}
 		early := meanwhile(func() (shard.Fingerprint, error) { return hash(2) })
 		time.Sleep(time.Second)
@@ -257,12 +257,12 @@ func TestSweepsWaitForHolds(t *testing.T) {
 			c.unshown("it is finished")
 		}
 		time.Sleep(200 * time.Millisecond)
-		if got := c.node(3).shards[shardB].Store().Compacted(); got > first {
+		if got := c.node(3).shards()[shardB].Store().Compacted(); got > first {
 			t.Errorf("swept up to %d while changes at %d are missing", got, rev)
 		}
 		time.Sleep(time.Second)
 		for _, n := range c.nodes {
-			d := n.running().shards[shardB]
+			d := n.running().shards()[shardB]
 			if err := d.AwaitSwept(t.Context(), last); err != nil {
 				t.Fatal(err)
 			}

@@ -162,7 +162,7 @@ func TestLeaseDueDuringStartupEndsAtOneRevision(t *testing.T) {
 
 // leasesOf returns the record of a lease, if its home has it.
 func (p *process) leasesOf(id int64) (found []lease.Record) {
-	for _, d := range p.shards {
+	for _, d := range p.shards() {
 		for _, rec := range d.Leases() {
 			if rec.ID == id {
 				found = append(found, rec)

@@ -80,7 +80,7 @@ func abreast(tb testing.TB, count int, fn func(id int64) error) {
 
 // entries returns how many entries the data shards have applied.
 func (p *process) entries() (sum uint64) {
-	for _, d := range p.shards {
+	for _, d := range p.shards() {
 		sum += d.Replica().Applied()
 	}
 	return sum
@@ -88,7 +88,7 @@ func (p *process) entries() (sum uint64) {
 
 // leases returns how many leases there are, ending or not.
 func (p *process) leases() (sum int) {
-	for _, d := range p.shards {
+	for _, d := range p.shards() {
 		sum += len(d.Leases())
 	}
 	return sum

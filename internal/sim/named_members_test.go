@@ -58,7 +58,7 @@ func TestLeavingNodeHandsOverWhenItStartsAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.eventually("a data shard lets go of the node", func() bool {
-			for _, d := range p.shards {
+			for _, d := range p.shards() {
 				if _, voters := d.Replica().Voters(); voters[three.replica] == "" {
 					return true
 				}
@@ -238,7 +238,7 @@ func TestWhoHoldsNothingServesNobody(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := c.admit(1, urls, address("disks", 100))
-		first := slices.Min(slices.Collect(maps.Keys(p.shards)))
+		first := slices.Min(slices.Collect(maps.Keys(p.shards())))
 		c.drop(first, func(l link, _ *raftpb.Message) bool { return l.to == n.id })
 		c.wg.Go(func() { c.revive(n) })
 		c.eventually("the node knows the members", func() bool {

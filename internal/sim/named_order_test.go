@@ -94,14 +94,14 @@ func TestNumberAskedForBeforeBegin(t *testing.T) {
 			}
 			return interference{}
 		})
-		term := c.node(1).shards[shardB].Replica().Serving()
+		term := c.node(1).shards()[shardB].Replica().Serving()
 		put := c.node(1).putting(t.Context(), "b/x", "1")
 		time.Sleep(2 * time.Millisecond)
 		begun := time.Now()
 		c.place(shardB, c.nodes[1])
 		found, at := c.node(3).read(t, "b/x", "")
 		c.place(shardB, c.nodes[0])
-		if again := c.node(1).shards[shardB].Replica().Serving(); again == term || time.Since(begun) > 60*time.Millisecond {
+		if again := c.node(1).shards()[shardB].Replica().Serving(); again == term || time.Since(begun) > 60*time.Millisecond {
 			c.unshown("term %d again after %v", again, time.Since(begun))
 		}
 		resp, err := put.wait()
@@ -164,7 +164,7 @@ func TestNumberOfWhatChangesNothing(t *testing.T) {
 			last = resp.Header.Revision
 		}
 		for _, n := range c.nodes {
-			d := n.running().shards[shardB]
+			d := n.running().shards()[shardB]
 			if err := c.agree(t.Context(), shardB); err != nil {
 				t.Fatal(err)
 			}
@@ -373,7 +373,7 @@ func TestTransferWithABatchInDoubt(t *testing.T) {
 		put := c.node(1).putting(t.Context(), "b/x", "1")
 		// dragonboat gives a batch up after two elections' time; its successor too.
 		time.Sleep(4*tick*electionTicks - 2*tick)
-		if err := c.node(1).shards[shardB].Replica().Transfer(2); err != nil {
+		if err := c.node(1).shards()[shardB].Replica().Transfer(2); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(tick * electionTicks)
@@ -392,7 +392,7 @@ func TestTransferWithABatchInDoubt(t *testing.T) {
 func TestIndexesTellOfLag(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		of := func(id uint64) *raft.Replica { return c.node(id).shards[shardA].Replica() }
+		of := func(id uint64) *raft.Replica { return c.node(id).shards()[shardA].Replica() }
 		agree := func() {
 			t.Helper()
 			if err := c.agree(t.Context(), shardA); err != nil {

@@ -96,10 +96,10 @@ func TestLostAnswersAreNotMissed(t *testing.T) {
 // Leaderships are handed over under writes: each at the first offer, soon.
 func TestHandOverUnderWrites(t *testing.T) {
 	counting(t, func(c *cluster) {
-		for id, d := range c.node(1).shards {
+		for id, d := range c.node(1).shards() {
 			ctx, cancel := context.WithTimeout(c.tb.Context(), electionTicks*tick)
 			err := d.Replica().HandOver(ctx, 2, func(context.Context) (uint64, error) {
-				return c.node(2).shards[id].Replica().Applied(), nil
+				return c.node(2).shards()[id].Replica().Applied(), nil
 			})
 			cancel()
 			if err != nil {
@@ -113,7 +113,7 @@ func TestHandOverUnderWrites(t *testing.T) {
 // handed over, and the system shard last, with no client waiting for this one.
 func TestHandOverWaitsUntilTheOtherServes(t *testing.T) {
 	bubble(t, func(c *cluster) {
-		t, from, to := c.tb, c.node(1).shards[shardA].Replica(), c.node(2).shards[shardA].Replica()
+		t, from, to := c.tb, c.node(1).shards()[shardA].Replica(), c.node(2).shards()[shardA].Replica()
 		release := c.drop(shardA, acknowledgements)
 		over := meanwhile(func() (served bool, err error) {
 			err = from.HandOver(t.Context(), 2, func(context.Context) (uint64, error) { return to.Applied(), nil })
@@ -148,11 +148,11 @@ func TestCallsWaitForALeader(t *testing.T) {
 		t, p := c.tb, c.node(2)
 		leaders := &countedLeaders{Leaders: p.leaders()}
 		r := router.New(router.Config{
-			System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: leaders, Shards: p.shards, Timeout: callTimeout,
+			System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: leaders, Replicas: p.local, Timeout: callTimeout,
 		})
 		defer r.Close()
 		c.net.sever(around(2)...)
-		for p.shards[shardA].Replica().Leader().ReplicaID != 0 {
+		for p.shards()[shardA].Replica().Leader().ReplicaID != 0 {
 			time.Sleep(time.Millisecond)
 		}
 		put := meanwhile(func() (*pb.PutResponse, error) {
@@ -174,10 +174,10 @@ func TestCallsWaitUntilTheLeaderServes(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
 		release := c.drop(shardA, acknowledgements)
-		if err := c.node(1).shards[shardA].Replica().Transfer(2); err != nil {
+		if err := c.node(1).shards()[shardA].Replica().Transfer(2); err != nil {
 			t.Fatal(err)
 		}
-		for c.node(3).shards[shardA].Replica().Leader().ReplicaID != 2 {
+		for c.node(3).shards()[shardA].Replica().Leader().ReplicaID != 2 {
 			time.Sleep(time.Millisecond)
 		}
 		var writes calls
@@ -207,7 +207,7 @@ func TestCallsWaitUntilTheLeaderServes(t *testing.T) {
 // over.
 func TestOffersToANodeOutOfReach(t *testing.T) {
 	bubble(t, func(c *cluster) {
-		t, from := c.tb, c.node(1).shards[shardA].Replica()
+		t, from := c.tb, c.node(1).shards()[shardA].Replica()
 		c.net.deafen(around(2)...)
 		time.Sleep(electionTicks * tick)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -215,7 +215,7 @@ func TestOffersToANodeOutOfReach(t *testing.T) {
 		offers := meanwhile(func() (failed int, _ error) {
 			for ; ctx.Err() == nil; failed++ {
 				attempt, cancel := context.WithTimeout(ctx, time.Second)
-				err := from.HandOver(attempt, 2, func(context.Context) (uint64, error) { return c.node(2).shards[shardA].Replica().Applied(), nil })
+				err := from.HandOver(attempt, 2, func(context.Context) (uint64, error) { return c.node(2).shards()[shardA].Replica().Applied(), nil })
 				cancel()
 				if err == nil {
 					return failed, errors.New("the leadership was handed over")

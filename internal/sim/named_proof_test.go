@@ -145,10 +145,10 @@ func TestNoCallOfALeaderIsAnsweredUnproved(t *testing.T) {
 		p.grant(t, heldOfProof, 600)
 		calls := make(map[string]func(context.Context) error)
 		for _, name := range ofShards {
-			calls[name] = func(ctx context.Context) error { return leaderCalls[name](ctx, p.shards[shardA]) }
+			calls[name] = func(ctx context.Context) error { return leaderCalls[name](ctx, p.shards()[shardA]) }
 		}
 		for name, call := range writeCalls {
-			calls[name] = func(ctx context.Context) error { return call(ctx, p.shards[shardA]) }
+			calls[name] = func(ctx context.Context) error { return call(ctx, p.shards()[shardA]) }
 		}
 		for _, name := range ofSystem {
 			calls["oracle's "+name] = func(ctx context.Context) error { return oracleCalls[name](ctx, p.cluster.Here()) }
@@ -179,7 +179,7 @@ func TestNoCallOfALeaderIsAnsweredUnproved(t *testing.T) {
 				t.Errorf("%s was answered by a leader that is cut off", name)
 			}
 		}
-		if p.shards[shardA].Replica().Serving() == 0 || p.cluster.Replica().Serving() == 0 {
+		if p.shards()[shardA].Replica().Serving() == 0 || p.cluster.Replica().Serving() == 0 {
 			c.unshown("the leader knows that it is cut off")
 		}
 	})
@@ -225,10 +225,10 @@ func renewalOfAnEarlierTerm(tb testing.TB, c *cluster, silent time.Duration) {
 	reached, resume := c.stallOnce(1, shardA, "renewed")
 	renewed := meanwhile(func() (*pb.LeaseKeepAliveResponse, error) { return p.router.LeaseRenew(tb.Context(), id) })
 	<-reached
-	term := p.shards[shardA].Replica().Serving()
+	term := p.shards()[shardA].Replica().Serving()
 	c.place(shardA, c.nodes[1])
 	c.place(shardA, c.nodes[0])
-	if p.shards[shardA].Replica().Serving() == term {
+	if p.shards()[shardA].Replica().Serving() == term {
 		c.unshown("the term is the same")
 	}
 	resume()

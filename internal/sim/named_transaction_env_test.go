@@ -101,7 +101,7 @@ func (c *cluster) attempt(counter uint64) *attempt {
 }
 
 func (a *attempt) leader(shardID uint64) *shard.Data {
-	return a.c.leader(a.c.tb.Context(), shardID).shards[shardID]
+	return a.c.leader(a.c.tb.Context(), shardID).shards()[shardID]
 }
 
 // prepare has a shard hold the attempt's key there.
@@ -155,7 +155,7 @@ func (a *attempt) refused(shardID uint64) {
 
 // held reports whether some shard holds a key, as node 1 knows.
 func (c *cluster) held(key string) bool {
-	for _, d := range c.node(1).shards {
+	for _, d := range c.node(1).shards() {
 		if len(d.Store().Met(nil, []keys.Span{keys.Point([]byte(key))})) > 0 {
 			return true
 		}
@@ -192,7 +192,7 @@ func (c *cluster) delayStepOfUnreachable(shard uint64, n int) {
 // unknownToTheLeader fails the test unless a Prepare holds b/x and node 3, which leads its shard, has not applied it.
 func (c *cluster) unknownToTheLeader() {
 	c.tb.Helper()
-	if !c.held("b/x") || len(c.node(3).shards[shardB].Store().Met(nil, []keys.Span{{}})) > 0 {
+	if !c.held("b/x") || len(c.node(3).shards()[shardB].Store().Met(nil, []keys.Span{{}})) > 0 {
 		c.unshown("the leader knows of the Prepare already, or nobody does")
 	}
 }

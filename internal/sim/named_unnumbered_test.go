@@ -22,7 +22,7 @@ func TestClaimBehindAPrepare(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		old := c.node(1).shards[shardB].Replica()
+		old := c.node(1).shards()[shardB].Replica()
 		term := old.Serving()
 		c.replace()
 		a := c.attempt(1)
@@ -64,7 +64,7 @@ func TestPromiseWaitsForAPrepare(t *testing.T) {
 		if err := c.promiseAt(3, shardB, rev, time.Second); err != nil {
 			t.Fatal(err)
 		}
-		d := c.node(3).shards[shardB].Store()
+		d := c.node(3).shards()[shardB].Store()
 		if got := d.ResolvedOf(); got >= rev && d.Rev() < rev {
 			t.Errorf("the leader takes itself for complete up to %d, without what was written at %d", got, rev)
 		}
@@ -92,14 +92,14 @@ func TestReadDoesNotWaitForALaterHold(t *testing.T) {
 		<-reached
 		time.Sleep(20 * time.Millisecond)
 		c.attempt(1).prepared(shardB)
-		if rev := c.node(3).shards[shardB].Store().Rev(); rev >= newest {
+		if rev := c.node(3).shards()[shardB].Store().Rev(); rev >= newest {
 			c.unshown("the shard is at %d", rev)
 		}
 		got, err := read.wait()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(c.node(2).shards[shardB].Store().Met(nil, []keys.Span{keys.Point([]byte("b/x"))})) == 0 {
+		if len(c.node(2).shards()[shardB].Store().Met(nil, []keys.Span{keys.Point([]byte("b/x"))})) == 0 {
 			t.Error("the read has waited for the transaction")
 		}
 		if got.Header.Revision < newest || got.Count != 1 || got.Kvs[0].ModRevision != before {

@@ -29,7 +29,7 @@ func TestPutsBehindAPrepare(t *testing.T) {
 		one := c.node(1).txn(t.Context(), req)
 		time.Sleep(5 * time.Millisecond)
 		key := []keys.Span{keys.Point([]byte("a/x"))}
-		if !c.held("a/x") || len(c.node(2).shards[shardA].Store().Met(nil, key)) > 0 {
+		if !c.held("a/x") || len(c.node(2).shards()[shardA].Store().Met(nil, key)) > 0 {
 			c.unshown("the leader knows of the Prepare already, or nobody does")
 		}
 		two := c.node(3).txn(t.Context(), puts("a/x", "c/x"))

@@ -51,7 +51,7 @@ func TestPromisedWhileWritten(t *testing.T) {
 		put := c.node(1).putting(t.Context(), "b/x", "v")
 		time.Sleep(20 * time.Millisecond)
 		for _, id := range []uint64{shardA, shardC} {
-			if rev := c.node(1).shards[id].Store().Resolved(); rev <= before {
+			if rev := c.node(1).shards()[id].Store().Resolved(); rev <= before {
 				t.Errorf("shard %d has resolved %d, and nothing above %d", id, rev, before)
 			}
 		}

@@ -21,10 +21,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
-	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -81,7 +81,7 @@ type process struct {
 	data    *raft.Host
 	machine *system.Machine
 	cluster *system.Cluster
-	shards  map[uint64]*shard.Data
+	local   *replicas.Set
 	router  *router.Router
 	// server answers calls of other nodes.
 	server atomic.Pointer[remote.Server]
@@ -109,8 +109,8 @@ type process struct {
 	begun  sync.WaitGroup
 	// closing says that nobody may begin to use the process; protected by mu.
 	closing bool
-	// groups are its replicas that have started; protected by mu.
-	groups []*raft.Replica
+	// started says that the system shard runs; protected by mu.
+	started bool
 	// users are those who do.
 	users sync.WaitGroup
 }
@@ -209,7 +209,7 @@ var errRuns = errors.New("sim: the node runs")
 func (n *node) start() (*process, error) {
 	n.life <- struct{}{}
 	defer func() { <-n.life }()
-	p := &process{node: n, shards: make(map[uint64]*shard.Data), gone: make(chan struct{})}
+	p := &process{node: n, gone: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancel(n.c.ctx)
 	n.mu.Lock()
 	runs := n.opened != nil
@@ -246,7 +246,14 @@ func (n *node) start() (*process, error) {
 	if p.cluster, err = system.Start(c); err != nil {
 		return nil, err
 	}
-	p.has(p.cluster.Replica())
+	p.local = replicas.New(replicas.Config{
+		Host: p.data, State: p.cluster.Changes, Self: n.id, First: n.born(), Oracle: oracle{p},
+		HostID:   func(node uint64) string { return hostID("data", node) },
+		Election: p.election(), Linger: 2 * n.c.options.timeout(), Fail: func(err error) { n.c.tb.Error(err) }, Log: p.data.Log(),
+	})
+	p.mu.Lock()
+	p.started = true
+	p.mu.Unlock()
 	p.answer()
 	return p, nil
 }
@@ -283,32 +290,27 @@ func (p *process) serve(ctx context.Context) error {
 			return err
 		}
 	}
-	for id := range p.cluster.State().Shards {
-		d, err := shard.Start(p.data, shard.DataConfig{ShardID: id, ReplicaID: p.node.replica, Members: p.node.targets("data"), Oracle: oracle{p}})
-		if err != nil {
-			return err
-		}
-		p.shards[id] = d
-		p.has(d.Replica())
+	if err := p.local.Start(); err != nil {
+		return err
 	}
 	if delay := p.node.c.routerDelay; delay > 0 {
 		time.Sleep(delay)
 	}
 	p.router = router.New(router.Config{
-		System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: p.leaders(), Shards: p.shards, Timeout: p.node.c.options.timeout(),
+		System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: p.leaders(), Replicas: p.local, Timeout: p.node.c.options.timeout(),
 		Self: p.node.id, WideWrites: !p.node.c.options.narrow,
 	})
-	for _, d := range p.shards {
-		d.Connect(p.router)
-	}
+	p.local.Connect(p.router)
 	p.answer()
 	p.wg.Go(p.sweep)
 	if p.node.c.monitor != nil {
-		if err := p.awaitShards(ctx); err != nil {
+		if err := p.local.AwaitLeaders(ctx); err != nil {
 			return err
 		}
 		p.changeMembers()
-		if err := p.awaitShapes(ctx); err != nil {
+	}
+	if p.node.c.made.Load() {
+		if err := p.local.AwaitState(ctx); err != nil {
 			return err
 		}
 	}
@@ -359,12 +361,8 @@ func (p *process) close() error {
 	if p.router != nil {
 		p.router.Close()
 	}
-	for _, h := range []*raft.Host{p.data, p.system} {
-		h.Close()
-	}
-	for _, d := range p.shards {
-		d.Close()
-	}
+	p.local.Close()
+	p.system.Close()
 	p.wg.Wait()
 	p.mu.Lock()
 	p.closing = true

@@ -83,7 +83,7 @@ func (w *workload) settle() int64 {
 func (c *cluster) resolved() string {
 	var b strings.Builder
 	for _, p := range c.alive() {
-		for id, d := range p.shards {
+		for id, d := range p.shards() {
 			fmt.Fprintf(&b, "node %d shard %d: applied %d, at %d, resolved %d; ", p.node.id, id, d.Replica().Applied(), d.Store().Rev(), d.Store().Resolved())
 		}
 	}
@@ -130,7 +130,7 @@ func (w *workload) replicas(t *truth, last int64) {
 				w.tb.Errorf("key without a lease: %v", kv)
 			}
 		}
-		for _, d := range p.shards {
+		for _, d := range p.shards() {
 			if err := w.c.agree(ctx, d.Replica().ShardID()); err != nil {
 				w.tb.Fatal(err)
 			}
@@ -151,7 +151,7 @@ func (c *cluster) agree(ctx context.Context, id uint64) error {
 	for {
 		indexes, swept := make(map[uint64]bool), make(map[int64]bool)
 		for _, p := range c.alive() {
-			d := p.shards[id]
+			d := p.shards()[id]
 			indexes[d.Replica().Applied()] = true
 			swept[d.Store().Compacted()] = true
 		}

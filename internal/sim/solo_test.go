@@ -33,7 +33,7 @@ func TestSoloBecomesOrdered(t *testing.T) {
 			p := c.leader(ctx, placement.FirstDataShard)
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
 			var err error
-			past, err = p.shards[placement.FirstDataShard].Order(attempt)
+			past, err = p.shards()[placement.FirstDataShard].Order(attempt)
 			cancel()
 			if err == nil {
 				break
@@ -81,7 +81,7 @@ func TestReadThatMeetsTheOrder(t *testing.T) {
 		c.net.setDecide(func(l link, system bool, _ *raftpb.Message) fate {
 			return fate{lose: !system && (l.to == 3 || l.from == 3)}
 		})
-		past, err := c.node(1).shards[placement.FirstDataShard].Order(t.Context())
+		past, err := c.node(1).shards()[placement.FirstDataShard].Order(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +89,7 @@ func TestReadThatMeetsTheOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.node(1).compact(t, c.node(1).put(t, "x", "3"))
-		if c.node(3).shards[placement.FirstDataShard].Shape().Ordered {
+		if c.node(3).shards()[placement.FirstDataShard].Shape().Ordered {
 			c.unshown("node 3 knows of the order")
 		}
 		read := meanwhile(func() (*pb.RangeResponse, error) {
@@ -115,11 +115,11 @@ func TestCompactionThatMeetsTheOrder(t *testing.T) {
 		c.net.setDecide(func(l link, system bool, _ *raftpb.Message) fate {
 			return fate{lose: !system && (l.to == 3 || l.from == 3)}
 		})
-		past, err := c.node(1).shards[placement.FirstDataShard].Order(t.Context())
+		past, err := c.node(1).shards()[placement.FirstDataShard].Order(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if c.node(3).shards[placement.FirstDataShard].Shape().Ordered {
+		if c.node(3).shards()[placement.FirstDataShard].Shape().Ordered {
 			c.unshown("node 3 knows of the order")
 		}
 		compaction := meanwhile(func() (*pb.CompactionResponse, error) {

@@ -140,7 +140,7 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 
 // leaders finds the leaders of data shards on other nodes.
 func (p *process) leaders() *remote.Leaders {
-	return &remote.Leaders{Mesh: mesh{p}, Shards: p.shards, NodeOf: p.NodeOf}
+	return &remote.Leaders{Mesh: mesh{p}, Shard: p.local.Get, NodeOf: p.NodeOf}
 }
 
 // oracle asks the leader of the system shard, on whichever node it is.

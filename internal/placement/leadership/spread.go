@@ -67,9 +67,9 @@ func (b *backoff) active(node uint64) bool {
 type Config struct {
 	// Self is this node.
 	Self uint64
-	// System and Data are this node's replicas.
+	// System is this node's replica of the system shard. Data returns those of the data shards by ID.
 	System *raft.Replica
-	Data   map[uint64]*raft.Replica
+	Data   func() map[uint64]*raft.Replica
 	// Members are the cluster's.
 	Members Members
 	// Applied asks another node how far its replica of a shard has applied. It returns soon, whatever becomes of that node.
@@ -108,19 +108,10 @@ func (s *Spreader) Close() {
 	s.wg.Wait()
 }
 
-// Replicas returns all replicas of this node.
-func (s *Spreader) Replicas() []Candidate {
-	all := []Candidate{s.c.System}
-	for _, r := range s.c.Data {
-		all = append(all, r)
-	}
-	return all
-}
-
 // leads returns who leads the data shards, as this node knows it.
-func (s *Spreader) leads() []placement.Lead {
-	leads := make([]placement.Lead, 0, len(s.c.Data))
-	for id, r := range s.c.Data {
+func (s *Spreader) leads(data map[uint64]*raft.Replica) []placement.Lead {
+	leads := make([]placement.Lead, 0, len(data))
+	for id, r := range data {
 		if node := s.leader(r); node != 0 {
 			leads = append(leads, placement.Lead{Shard: id, Node: node})
 		}
@@ -131,8 +122,9 @@ func (s *Spreader) leads() []placement.Lead {
 
 // spread hands over one leadership if this node has too many.
 func (s *Spreader) spread(ctx context.Context) {
-	leads := s.leads()
-	if len(leads) < len(s.c.Data) {
+	data := s.c.Data()
+	leads := s.leads(data)
+	if len(leads) < len(data) {
 		return // somebody is being elected
 	}
 	// Whether a node is fit is asked only of the one that would get the leadership.
@@ -142,8 +134,8 @@ func (s *Spreader) spread(ctx context.Context) {
 		if !ok {
 			return
 		}
-		if r := s.c.Data[h.Shard]; r.Steady(s.c.Members.ReplicaOf(h.Shard, h.To)) && s.caughtUp(ctx, h.To, r) {
-			s.offer(ctx, s.c.Data[h.Shard], h.To)
+		if r := data[h.Shard]; r.Steady(s.c.Members.ReplicaOf(h.Shard, h.To)) && s.caughtUp(ctx, h.To, r) {
+			s.offer(ctx, data[h.Shard], h.To)
 			return
 		}
 		fit = slices.DeleteFunc(fit, func(n uint64) bool { return n == h.To })
@@ -191,7 +183,8 @@ func (s *Spreader) Drain(ctx context.Context) {
 			left = append(left, r.ShardID())
 		}
 	}
-	leads := s.leads()
+	data := s.c.Data()
+	leads := s.leads(data)
 	count := make(map[uint64]int)
 	for _, lead := range leads {
 		count[lead.Node]++
@@ -202,7 +195,7 @@ func (s *Spreader) Drain(ctx context.Context) {
 		if lead.Node == s.c.Self {
 			to := s.others(count)
 			under.Go(func() error {
-				handOver(s.c.Data[lead.Shard], to)
+				handOver(data[lead.Shard], to)
 				return nil // told below
 			})
 		}
@@ -263,9 +256,10 @@ func rank(holds bool) int {
 // Move has a node lead the system shard, and the data shards that this node leads, and
 // reports whether it leads the system shard.
 func (s *Spreader) Move(ctx context.Context, node uint64) bool {
-	for _, lead := range s.leads() {
-		if lead.Node == s.c.Self && s.caughtUp(ctx, node, s.c.Data[lead.Shard]) {
-			s.offer(ctx, s.c.Data[lead.Shard], node)
+	data := s.c.Data()
+	for _, lead := range s.leads(data) {
+		if lead.Node == s.c.Self && s.caughtUp(ctx, node, data[lead.Shard]) {
+			s.offer(ctx, data[lead.Shard], node)
 		}
 	}
 	return s.offer(ctx, s.c.System, node)

@@ -49,6 +49,8 @@ type Succession struct {
 
 	// replicas are those of this node; none before start and after close.
 	replicas []Candidate
+	// unfollow ends the goroutines that watch them.
+	unfollow context.CancelFunc
 	// gaveUp is when a node was last given up.
 	gaveUp map[uint64]time.Time
 	// last is the replica that led each shard last. Who stands for election, and is not
@@ -79,7 +81,7 @@ func NewSuccession(self uint64, members Members, heartbeat, election time.Durati
 	ask func(ctx context.Context, node, missing uint64) (bool, error),
 ) *Succession {
 	return &Succession{
-		self: self, members: members, heartbeat: heartbeat, election: election, ask: ask, stop: func() {},
+		self: self, members: members, heartbeat: heartbeat, election: election, ask: ask, stop: func() {}, unfollow: func() {},
 		gaveUp: make(map[uint64]time.Time), last: make(map[uint64]uint64),
 	}
 }
@@ -98,14 +100,28 @@ func (s *Succession) Heard(node uint64) {
 	}
 }
 
-// Start watches who leads.
+// Start watches who leads the shards of the replicas.
 func (s *Succession) Start(replicas []Candidate) {
-	s.mu.Lock()
-	s.replicas = replicas
-	s.mu.Unlock()
 	var ctx context.Context
 	ctx, s.stop = context.WithCancel(context.Background())
 	s.wg.Go(func() { every(ctx, s.heartbeat, func() { s.count(ctx) }) })
+	s.mu.Lock()
+	s.replicas = []Candidate{}
+	s.mu.Unlock()
+	s.Follow(replicas)
+}
+
+// Follow replaces the replicas that Start was given. It does nothing unless the succession runs.
+func (s *Succession) Follow(replicas []Candidate) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.replicas == nil {
+		return
+	}
+	s.unfollow()
+	var ctx context.Context
+	ctx, s.unfollow = context.WithCancel(context.Background())
+	s.replicas = replicas
 	for _, r := range replicas {
 		s.wg.Go(func() { s.follow(ctx, r) })
 	}
@@ -114,10 +130,11 @@ func (s *Succession) Start(replicas []Candidate) {
 // Close ends that: this node stands for election no more but by Raft's own timeouts.
 func (s *Succession) Close() {
 	s.stop()
-	s.wg.Wait()
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.replicas = nil
+	s.unfollow()
+	s.mu.Unlock()
+	s.wg.Wait()
 }
 
 // count counts one heartbeat, and asks the others about leaders that this node misses.

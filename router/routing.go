@@ -1,0 +1,109 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// Replicas provides a node's current layout. The set of package internal/replicas implements it.
+type Replicas interface {
+	Layout() *replicas.Layout
+}
+
+// fixedShards is the Replicas of a router that was configured with a map of shards.
+type fixedShards struct {
+	system System
+	shards map[uint64]*shard.Data
+	layout atomic.Pointer[replicas.Layout]
+}
+
+// Layout returns the shards under the system shard's present map.
+func (f *fixedShards) Layout() *replicas.Layout {
+	l, state := f.layout.Load(), f.system.State()
+	if l == nil || l.State.Cluster.Epoch != state.Cluster.Epoch {
+		l = replicas.NewLayout(state, f.shards)
+		f.layout.Store(l)
+	}
+	return l
+}
+
+// routing is the router under one version of the shard map. One attempt at a request uses one routing
+// throughout. It is immutable.
+type routing struct {
+	*Router
+	layout *replicas.Layout
+	pieces placement.Map
+	// shards are all shards of the map, by ID. Whatever must cover the keyspace uses these.
+	shards map[uint64]dataShard
+	// local are those with a replica on this node, for questions about the node itself.
+	local []dataShard
+}
+
+// routes returns the current routing.
+func (r *Router) routes() *routing {
+	if now := r.current.Load(); now != nil && now.layout == r.replicas.Layout() {
+		return now
+	}
+	r.rerouting.Lock()
+	defer r.rerouting.Unlock()
+	old, layout := r.current.Load(), r.replicas.Layout()
+	if old != nil && old.layout == layout {
+		return old
+	}
+	next := &routing{Router: r, layout: layout, pieces: layout.State.Map, shards: make(map[uint64]dataShard, len(layout.Shards))}
+	for id, d := range layout.Shards {
+		if old != nil && old.shards[id] != nil {
+			next.shards[id] = old.shards[id]
+		} else {
+			next.shards[id] = r.newLocalShard(d)
+		}
+		next.local = append(next.local, next.shards[id])
+	}
+	r.current.Store(next)
+	return next
+}
+
+// span returns the shard that owns all keys of s. One without keys is anybody's: that is
+// whoever owns its start.
+func (r *routing) span(s keys.Span) (dataShard, error) {
+	if s.Empty() {
+		s = keys.Point(s.Start)
+	}
+	at := keys.Positions(s)
+	d, err := r.only(r.pieces.Locate(at.Start, at.End))
+	if errors.Is(err, ErrSeveralShards) {
+		err = r.wide(s, s)
+	}
+	return d, err
+}
+
+// lease returns the home of a lease.
+func (r *routing) lease(id int64) (dataShard, error) {
+	at := keys.LeasePositions(id)
+	return r.only(r.pieces.Locate(at.Start, at.End))
+}
+
+func (r *routing) only(pieces []placement.Piece) (dataShard, error) {
+	if len(pieces) == 0 {
+		return nil, errUnplaced
+	}
+	for _, p := range pieces[1:] {
+		if p.Shard != pieces[0].Shard {
+			return nil, ErrSeveralShards
+		}
+	}
+	d := r.shards[pieces[0].Shard]
+	if d == nil {
+		return nil, fmt.Errorf("%w: shard %d", errUnplaced, pieces[0].Shard)
+	}
+	return d, nil
+}
+
+// whole returns the shard that owns the whole keyspace.
+func (r *routing) whole() (dataShard, error) { return r.only(r.pieces) }
