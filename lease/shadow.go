@@ -66,6 +66,7 @@ func (t *Table) Register(b *pebble.Batch, id int64, shard uint64) (incarnation u
 	// Readers may hold the old list.
 	shards = slices.Insert(slices.Clone(shards), at, shard)
 	e.others = &shards
+	t.touchLocked(id)
 	return e.Incarnation, nil
 }
 
@@ -100,6 +101,7 @@ func (t *Table) MakeShadow(b *pebble.Batch, r Ref) error {
 		return fmt.Errorf("write shadow of lease %x: %w", r.ID, err)
 	}
 	t.shadows[r.ID] = &shadow{incarnation: r.Incarnation}
+	t.touchLocked(r.ID)
 	t.countLocked()
 	return nil
 }
@@ -157,6 +159,7 @@ func (t *Table) Drop(b *pebble.Batch, r Ref) ([][]byte, error) {
 		return nil, fmt.Errorf("delete shadow of lease %x: %w", r.ID, err)
 	}
 	delete(t.shadows, r.ID)
+	t.touchLocked(r.ID)
 	return s.keys.sorted(), nil
 }
 

@@ -41,6 +41,12 @@ type Table struct {
 	// A tomb is the highest incarnation that has ended.
 	shadows    map[int64]*shadow
 	tombstones map[int64]uint64
+	// halfEnded holds the leases that are ending and not intact; protected by mu.
+	halfEnded map[int64]struct{}
+	// orphans holds the keys that a copy has delivered ahead of their leases; protected by mu.
+	orphans map[int64]*keySet
+	// tracked collects changes for a copy, if not nil; protected by mu.
+	tracked *Changes
 	// granted counts the grants that there ever were.
 	//
 	// Invariant: granted >= Incarnation of every lease.
@@ -113,6 +119,10 @@ func (t *Table) Reload() error {
 	defer t.mu.Unlock()
 	t.leases, t.granted = leases, granted
 	t.shadows, t.tombstones = shadows, tombstones
+	t.halfEnded, t.orphans = make(map[int64]struct{}), make(map[int64]*keySet)
+	for _, e := range leases {
+		t.noteEndLocked(e.Record)
+	}
 	t.countLocked()
 	return nil
 }
@@ -193,6 +203,7 @@ func (t *Table) grantLocked(b *pebble.Batch, id, ttl int64, e *entry) (Record, e
 	}
 	t.granted = r.Incarnation
 	e.Record, t.leases[id] = r, e
+	t.touchLocked(id)
 	t.countLocked()
 	return r, nil
 }
@@ -207,15 +218,10 @@ func (t *Table) Revoke(b *pebble.Batch, id int64) ([][]byte, error) {
 	if !ok {
 		return nil, ErrNotFound
 	}
-	if err := b.Delete(t.recordKey(id), nil); err != nil {
+	if err := t.removeLocked(b, id); err != nil {
 		return nil, fmt.Errorf("delete lease %x: %w", id, err)
 	}
-	for _, shard := range e.shards() {
-		if err := b.Delete(t.registrationKey(id, shard), nil); err != nil {
-			return nil, fmt.Errorf("delete registration of lease %x: %w", id, err)
-		}
-	}
-	delete(t.leases, id)
+	t.touchLocked(id)
 	t.countLocked()
 	return e.keys.sorted(), nil
 }
@@ -258,6 +264,8 @@ func (t *Table) change(b *pebble.Batch, id int64, f func(*Record)) error {
 		return err
 	}
 	e.Record = r
+	t.noteEndLocked(r)
+	t.touchLocked(id)
 	return nil
 }
 
@@ -274,6 +282,7 @@ func (t *Table) Attach(id int64, key []byte) {
 		invariant.Violated("empty key attached to lease %x", id)
 	}
 	keys.add(key)
+	t.touchLocked(id)
 }
 
 // Detach takes key off a lease. It does nothing when the lease or the key is not
@@ -283,6 +292,7 @@ func (t *Table) Detach(id int64, key []byte) {
 	defer t.mu.Unlock()
 	if keys := t.keysLocked(id); keys != nil {
 		keys.remove(key)
+		t.touchLocked(id)
 	}
 }
 
@@ -295,7 +305,7 @@ func (t *Table) keysLocked(id int64) *keySet {
 	if s, ok := t.shadows[id]; ok {
 		return &s.keys
 	}
-	return nil
+	return t.orphans[id]
 }
 
 // Exists reports whether keys may be attached to lease id: it is there and not

@@ -73,6 +73,9 @@ func (g *Group) Add(id int64, o WatchOptions) (rev int64) {
 		rev = max(o.After, resolved)
 		w.next = rev + 1
 	}
+	if o.Resume > 0 {
+		w.next = o.Resume
+	}
 	if g.closed {
 		return rev
 	}
@@ -234,6 +237,24 @@ func (g *Group) ProgressOf(id int64) (rev int64, ok bool) {
 	}
 	rev = st.resolvedOf(w.span)
 	return rev, !w.behind && w.opts.Start <= rev && g.s.loaded()
+}
+
+// Cursor returns the first revision of which the watcher may not have been handed every event. It returns
+// false if there is no such watcher, or a compaction has ended it.
+func (g *Group) Cursor(id int64) (rev int64, ok bool) {
+	h := &g.s.hub
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch w := g.watchers[id]; {
+	case w == nil, w.state == watcherEnded:
+		return 0, false
+	case len(w.queue) > 0:
+		return w.queue[0].rev, true
+	case w.state == watcherSynced:
+		return max(w.min, g.s.state.Load().resolved+1), true
+	default:
+		return w.next, true
+	}
 }
 
 // Poll returns the next batch of one of the watchers, or false if there is none

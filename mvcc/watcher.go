@@ -17,6 +17,9 @@ type WatchOptions struct {
 	// After is the lowest revision that counts as that of the registration; without
 	// Start.
 	After int64
+	// Resume, unless 0, is the first revision to deliver. It continues a watcher of another store from
+	// its Cursor; the other options stay as they were.
+	Resume int64
 	// Compacted is a revision up to which no version before an event is told of, though
 	// the store may still have it; 0 for none.
 	Compacted int64

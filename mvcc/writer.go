@@ -171,7 +171,10 @@ func (w *Writer) write(it, old *item, value []byte) error {
 	w.rev, w.top = max(w.rev, w.number), max(w.top, w.number)
 	w.changed = true
 	it.size, it.value = int32(len(value)), value
-	if err := w.store(it, value); err != nil {
+	if err := w.storeVersion(it, value); err != nil {
+		return err
+	}
+	if err := w.note(it.key, it.stamp()); err != nil {
 		return err
 	}
 	w.pending.changes = append(w.pending.changes, change{it: it, prev: w.before(it.key, old)})
@@ -181,15 +184,12 @@ func (w *Writer) write(it, old *item, value []byte) error {
 	return nil
 }
 
-// store puts version it into the batch.
-func (w *Writer) store(it *item, value []byte) error {
+// storeVersion puts version it into the batch, without its entry in the history.
+func (w *Writer) storeVersion(it *item, value []byte) error {
 	d := w.batch.SetDeferred(w.layout.versionLen(it.key), recordLen(it))
 	w.layout.appendVersion(d.Key[:0], it.key, it.mod, it.sub)
 	appendRecord(d.Value[:0], it, value)
-	if err := d.Finish(); err != nil {
-		return err
-	}
-	return w.note(it.key, it.stamp())
+	return d.Finish()
 }
 
 // before returns what key was before the running command, given its current

@@ -45,6 +45,7 @@ var allowed = map[string][]string{
 	"e2e/upgrade":        {},
 
 	"internal/node": {
+		"internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
 		"internal/lockmetrics", "internal/tracing",
@@ -55,13 +56,13 @@ var allowed = map[string][]string{
 	"lock":            {"auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
 	"lock/queue":      {},
-	"router":          {"internal/lockcmd", "auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
-	"system":          {"auth", "internal/placement/shardmap", "internal/invariant", "internal/keys", "internal/raft"},
+	"router":          {"internal/replicas", "internal/lockcmd", "auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
+	"system":          {"internal/reshardcmd", "auth", "internal/placement/shardmap", "internal/invariant", "internal/keys", "internal/raft"},
 	"placement":       {"system", "internal/placement/shardmap", "internal/invariant", "internal/keys"},
-	"shard":           {"internal/lockcmd", "mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft"},
+	"shard":           {"internal/reshardcmd", "internal/lockcmd", "mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft"},
 	"auth":            {"internal/invariant", "internal/keys"},
-	"mvcc":            {"internal/delta", "internal/invariant", "internal/keys"},
-	"lease":           {"internal/invariant", "internal/keys"},
+	"mvcc":            {"internal/reshardcmd", "internal/delta", "internal/invariant", "internal/keys"},
+	"lease":           {"internal/reshardcmd", "internal/invariant", "internal/keys"},
 
 	"latchkeytest": {"internal/config", "internal/etcdlog", "internal/node"},
 
@@ -102,6 +103,9 @@ var allowed = map[string][]string{
 	"internal/remote":               {"auth", "internal/commit", "internal/invariant", "internal/keys", "internal/peer", "internal/raft", "lease", "lock/deadlock", "mvcc", "placement", "router", "shard", "system"},
 	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/keys", "internal/raft", "placement", "shard", "system"},
 	"internal/restore":              {"auth", "internal/backup", "internal/keys", "internal/raft", "lease", "mvcc", "placement", "system"},
+	"internal/replicas":             {"internal/raft", "mvcc", "shard", "system"},
+	"internal/reshardcmd":           {},
+	"internal/placement/reshard":    {"internal/keys", "internal/placement/shardmap", "internal/raft", "internal/replicas", "internal/reshardcmd", "lease", "mvcc", "router", "shard", "system"},
 	"internal/share":                {},
 	"internal/sim":                  {},
 	"internal/testenv":              {},

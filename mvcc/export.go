@@ -1,0 +1,176 @@
+package mvcc
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/reshardcmd"
+)
+
+// exportStep is how many versions an export reads before it reopens its iterators, which would
+// otherwise keep Pebble from freeing old tables.
+const exportStep = 10_000
+
+// Export reads a store for a copy while the store keeps changing: first its keys, then its history in
+// rounds. It is for one goroutine. It keeps Sweep from removing what it has not read yet.
+//
+// Its methods return ErrReplaced if a snapshot has replaced the store; what they emitted is then invalid.
+type Export struct {
+	v *View
+	// compact is the revision from which history is copied, and next the first that is not copied yet.
+	compact, next int64
+	// byKey is the first of the places from PlaceByKey on that this export uses.
+	byKey uint32
+}
+
+// Export begins an export. The store is number index of count that are copied together, in key order.
+func (s *Store) Export(index, count int) *Export {
+	v := s.View()
+	return &Export{v: v, compact: v.compact, next: max(v.compact, 0), byKey: PlaceByKey + uint32(index)*(PlaceByKey/uint32(count))}
+}
+
+// Close ends the export.
+func (e *Export) Close() { e.v.Close() }
+
+// Compacted returns the store's compaction revision when the export began.
+func (e *Export) Compacted() int64 { return e.compact }
+
+// Err returns ErrReplaced if a snapshot has replaced the store since the export began.
+func (e *Export) Err() error { return e.v.settle(nil) }
+
+// Keys emits the keys that were live at revision Compacted and were last changed before it. History goes
+// on from that revision. Keys returns the latest revision whose changes the copy may lack.
+func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error) (base int64, err error) {
+	compact := e.compact
+	for from, n := []byte(nil), exportStep; n == exportStep && compact > 0; {
+		n = 0
+		var failed error
+		err := e.v.scanPast(ctx, keys.Span{Start: from}, compact, func(v *pastVersion) bool {
+			if !v.rec.dead && v.at.rev < compact {
+				copied := exported(v)
+				copied.Compacted = true
+				failed = emit(copied)
+			}
+			if n++; n == exportStep {
+				from = keys.Next(v.key)
+			}
+			return failed == nil && n < exportStep
+		})
+		if failed != nil {
+			return 0, failed
+		}
+		if err != nil {
+			return 0, e.v.settle(err)
+		}
+	}
+	return e.v.st.base, e.Err()
+}
+
+// History emits the changes that no earlier call has emitted, as far as they are final: up to the
+// resolved revision, and below every exclusive hold.
+func (e *Export) History(ctx context.Context, emit func(*reshardcmd.Version) error) error {
+	for end := e.v.s.ResolvedOf(); e.next <= end; {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err := e.v.settle(e.step(end, emit)); err != nil {
+			return err
+		}
+	}
+	// Compactions up to here need not wait for the export any more.
+	now := e.v.s.View()
+	if now.compact <= e.next && now.st.generation == e.v.st.generation {
+		e.v, now = now, e.v
+	}
+	now.Close()
+	return e.Err()
+}
+
+// step emits whole revisions, up to revision end or about exportStep changes.
+func (e *Export) step(end int64, emit func(*reshardcmd.Version) error) (err error) {
+	r := &e.v.reader
+	h, err := openHistory(r.db, r.layout, stamp{rev: e.next}, end)
+	if err != nil {
+		return err
+	}
+	defer func() { err = closeAfter(h, err) }()
+	versions, err := r.db.NewIter(r.layout.versionBounds())
+	if err != nil {
+		return fmt.Errorf("read versions: %w", err)
+	}
+	defer func() { err = closeAfter(versions, err) }()
+	c := catchUp{s: e.v.s, versions: versions}
+	rev, byKey := int64(0), e.byKey
+	for n := 0; h.next(); n++ {
+		if h.at.rev != rev {
+			if n >= exportStep {
+				e.next = h.at.rev
+				return nil
+			}
+			rev, byKey = h.at.rev, e.byKey
+		}
+		it, err := c.version(bytes.Clone(h.key), h.at)
+		if err != nil {
+			return fmt.Errorf("read %q at %d: %w", h.key, rev, err)
+		}
+		// A lease end uses the same places on every shard. Renumbered, they stay distinct in a merge.
+		if it.sub >= PlaceByKey {
+			it.sub = byKey
+			byKey++
+		}
+		err = emit(&reshardcmd.Version{
+			Key: it.key, Value: it.value, Revision: it.mod, SubRevision: it.sub,
+			CreateRevision: it.create, Version: it.version, Lease: it.lease, Deleted: it.dead,
+		})
+		if err != nil {
+			return err
+		}
+	}
+	e.next = end + 1
+	return h.err
+}
+
+// exported returns a live version in memory of its own.
+func exported(v *pastVersion) *reshardcmd.Version {
+	return &reshardcmd.Version{
+		Key: bytes.Clone(v.key), Value: bytes.Clone(v.rec.value), Revision: v.at.rev, SubRevision: v.at.sub,
+		CreateRevision: v.rec.create, Version: v.rec.version, Lease: v.rec.lease,
+	}
+}
+
+// Import writes versions that an Export has emitted into a store that nobody reads yet. It keeps their keys
+// and values.
+func (w *Writer) Import(versions []*reshardcmd.Version) error {
+	for _, v := range versions {
+		it := &item{
+			key: v.GetKey(), value: v.GetValue(), size: int32(len(v.GetValue())), mod: v.GetRevision(), sub: v.GetSubRevision(),
+			create: v.GetCreateRevision(), version: v.GetVersion(), lease: v.GetLease(), dead: v.GetDeleted(),
+		}
+		old := w.get(it.key)
+		if old != nil {
+			it.key = old.key
+		}
+		err := w.storeVersion(it, it.value)
+		if err == nil && !v.GetCompacted() {
+			err = w.note(it.key, it.stamp())
+		}
+		if err != nil {
+			return fmt.Errorf("import %q at %d: %w", it.key, it.mod, err)
+		}
+		w.rev, w.top, w.changed = max(w.rev, it.mod), max(w.top, it.mod), true
+		w.pending.changes = append(w.pending.changes, change{it: it, prev: old})
+		w.added += it.bytes()
+		if old != nil || !it.dead {
+			w.index(it, old)
+		}
+		if old != nil && old.lease != 0 {
+			w.leases.Detach(old.lease, it.key)
+		}
+		if it.lease != 0 {
+			w.leases.Attach(it.lease, it.key)
+		}
+	}
+	return w.flushHistory()
+}
