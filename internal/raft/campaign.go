@@ -64,6 +64,8 @@ type inbox struct {
 	empty sync.Map
 	// started reports whether dragonboat has started a replica here.
 	started func(shardID, replicaID uint64) bool
+	// receiving is read-locked while a part of a snapshot is stored, so that its replica is not wiped meanwhile.
+	receiving sync.RWMutex
 
 	mu sync.Mutex
 	// handle and deployment are set while dragonboat takes messages; protected by mu.
@@ -84,6 +86,8 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 		h(batch)
 	}
 	taken := func(part raftpb.Chunk) bool {
+		b.receiving.RLock()
+		defer b.receiving.RUnlock()
 		return b.started(part.ShardID, part.ReplicaID) && chunk(part)
 	}
 	return b.TransportFactory.Create(c, heard, taken)

@@ -288,6 +288,7 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 		numbered:  c.Numbered,
 		kick:      make(chan struct{}, 1),
 		changed:   make(chan struct{}),
+		unloaded:  make(chan struct{}),
 
 		leaderless: time.Now(),
 	}

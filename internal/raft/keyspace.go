@@ -11,7 +11,7 @@ import (
 )
 
 // Below a replica's prefix every owner has a letter of its own: the machine's
-// (mvcc 'h', 'k', 'm', 't'; lease 'l'; system 's'; a data shard's shape 'b', fence 'f' and
+// (mvcc 'h', 'k', 'm', 't'; lease 'l'; system 's'; a data shard's shape 'b', stage 'e', fence 'f' and
 // transactions 'c'; delta 'd') and the replica's.
 const (
 	// replicaTag opens the prefix of every replica's keys.
@@ -20,7 +20,7 @@ const (
 	progressTag byte = 'x'
 
 	// ownerTags are the letters of all owners, the replica's among them.
-	ownerTags = "bcdfhklmstx"
+	ownerTags = "bcdefhklmstx"
 )
 
 // checkTags returns an error if the records of a replica have an owner that this version

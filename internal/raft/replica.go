@@ -50,6 +50,8 @@ type Replica struct {
 	confirmations share.Share[struct{}, struct{}]
 	// resolving is what was promised of all keys.
 	resolving resolving
+	// unloaded is closed when dragonboat has closed the state machine.
+	unloaded chan struct{}
 	// kick wakes the proposer.
 	kick chan struct{}
 	// ctx ends when the replica is closed.

@@ -254,7 +254,10 @@ func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) er
 }
 
 // Close is called when the replica is unloaded; the node owns Pebble.
-func (s *stateMachine) Close() error { return nil }
+func (s *stateMachine) Close() error {
+	close(s.r.unloaded)
+	return nil
+}
 
 // newStateMachine returns dragonboat's factory of the replica's state machine.
 func (r *Replica) newStateMachine(db *pebble.DB) sm.CreateOnDiskStateMachineFunc {
