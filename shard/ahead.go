@@ -17,7 +17,7 @@ type Ahead struct {
 // RenewAhead gives a lease its full TTL from the moment of the call, if nothing has to be logged for that or
 // waited for, and this node leads the shard when the mark is passed. Errors are those of Renew.
 func (d *Data) RenewAhead(_ context.Context, id int64) (a Ahead, err error) {
-	if _, ok := d.delayLease(id); ok {
+	if _, ok := d.delayLease(id); ok || d.paused() {
 		return a, nil
 	}
 	n, ok := d.keeper.renew(id)

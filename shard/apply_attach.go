@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/reshardcmd"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -116,6 +117,10 @@ func (l runLeases) Exists(id int64) bool {
 // there is none.
 func (l runLeases) Attach(id int64, key []byte) {
 	r := l.r
+	if r.stage.GetPhase() == reshardcmd.Stage_PHASE_FILLING {
+		r.d.leases.AttachCopied(id, key)
+		return
+	}
 	if !r.d.leases.Holds(id) {
 		for _, v := range r.verdicts {
 			if v.id == id {

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/reshardcmd"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -27,6 +28,9 @@ type dataRun struct {
 	shape    Shape
 	all      bool
 	reshaped bool
+	// stage is that after the commands so far; activated says that one of them was Activate.
+	stage     *reshardcmd.Stage
+	activated bool
 
 	// verdicts is what the running command brings of leases that are kept elsewhere.
 	verdicts []verdict
@@ -53,6 +57,9 @@ type dataRun struct {
 // Command applies one command. The number of one that is taken counts as reached
 // whatever comes of it.
 func (r *dataRun) Command(c raft.Command, want bool) (result any, rejected, failed error) {
+	if !r.admits(Kind(c.Kind)) {
+		return nil, ErrFrozen, nil
+	}
 	reached, rejected, failed := r.place(c)
 	if rejected != nil || failed != nil {
 		return nil, rejected, failed
@@ -115,6 +122,8 @@ func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 	case KindLeaseGrant, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseAging, kindLeaseFresh,
 		kindLeaseRegister, kindLeaseDrop, kindLeaseForget, kindDropTombstones:
 		return r.runLease(c, want)
+	case KindFreeze, KindThaw, KindCopy, KindActivate:
+		err = r.runReshard(c)
 	case kindFence:
 		err = r.raise(c.Payload)
 	case kindFirstShape:
@@ -184,7 +193,7 @@ func applyOwned[Request proto.Message, Response any](
 	r *dataRun, c raft.Command, want bool, request Request, run func(Request, mvcc.Opts) (Response, error),
 ) (any, error) {
 	return apply(c, want, request, func(request Request, o mvcc.Opts) (resp Response, err error) {
-		if !r.all {
+		if !r.all || r.shape.Ordered {
 			reads, writes, _ := touches(request)
 			if !r.owns(reads) || !r.owns(writes) {
 				return resp, errNotOwned
@@ -222,17 +231,24 @@ func (r *dataRun) Finish() error {
 // Publish shows the changes, then tells the leader's clock, so that a lease is
 // on the clock before its grant is answered.
 //
-// Fence and shape are shown before the keys that came after them.
+// Fence and shape are shown before the keys that came after them. The exception is a target's
+// shape, which makes it serve: its keys and its lease clock must be there first.
 func (r *dataRun) Publish() {
 	if r.fence != r.d.Fence() {
 		fence := r.fence
 		r.d.fence.Store(&fence)
 	}
-	if r.reshaped {
-		shape := r.shape
-		r.d.shape.Store(&shape)
+	if r.reshaped && !r.activated {
+		r.d.shape.Store(new(r.shape))
 	}
 	r.w.Publish()
+	if r.activated {
+		r.d.keeper.restart()
+		r.d.shape.Store(new(r.shape))
+	}
+	if r.stage != r.d.Stage() {
+		r.d.showStage(r.stage)
+	}
 	r.d.keeper.applied(r)
 	r.d.holding.published(r.held, r.over)
 	r.d.settler.decided(r.decided)

@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/reshardcmd"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -80,6 +81,11 @@ const (
 	kindPrepareUnnumbered Kind = 27
 	// KindLock carries a lockcmd.Command.
 	KindLock Kind = 28
+	// KindFreeze, KindThaw and KindActivate carry a reshardcmd.Step, and KindCopy a reshardcmd.Chunk.
+	KindFreeze   Kind = 29
+	KindThaw     Kind = 30
+	KindCopy     Kind = 31
+	KindActivate Kind = 32
 )
 
 // Data is a replica of a data shard: versioned keys and leases.
@@ -110,7 +116,10 @@ type Data struct {
 	// fence is the fence as of the state that was published last.
 	fence atomic.Pointer[Fence]
 	// shape is the shape as of that state.
-	shape atomic.Pointer[Shape]
+	shape   atomic.Pointer[Shape]
+	staging staging
+	// retained counts the long reads of the replica.
+	retained atomic.Int64
 }
 
 var _ raft.Machine = (*Data)(nil)
@@ -124,6 +133,9 @@ type DataConfig struct {
 	Oracle raft.Oracle
 	// Observer hears what the shard does; nil is for nobody.
 	Observer Observer
+	// Changed, if not nil, is called when the replica has applied a new phase of a reshard or a snapshot.
+	// It must not block.
+	Changed func()
 }
 
 // Start opens a data shard's state and starts its replica on a host.
@@ -136,12 +148,15 @@ func Start(h *raft.Host, c DataConfig) (*Data, error) {
 		return nil, err
 	}
 	d.observer, d.log = c.Observer, h.Log().With(slog.Uint64("shard", c.ShardID))
+	if c.Changed != nil {
+		d.staging.changed = c.Changed
+	}
 	d.sweeper = newSweeper(d.store, h, d.observer, d.log)
 	d.sweeper.start()
 	_, err = h.Start(raft.ReplicaConfig{
 		ShardID: c.ShardID, ReplicaID: c.ReplicaID, Members: c.Members,
 		Machine: d, Leads: d.keeper, Oracle: c.Oracle, Bind: func(r *raft.Replica) { d.replica = r },
-		Observe: d.observe, Resolved: d.store.Resolve, Numbered: d.numbered,
+		Observe: d.observe, Resolved: d.Resolve, Numbered: d.numbered,
 	})
 	if err != nil {
 		d.Close()
@@ -173,13 +188,19 @@ func open(db *pebble.DB, shardID, replicaID uint64) (*Data, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open shard %d: %w", shardID, err)
 	}
+	stage, err := readStage(db, prefix)
+	if err != nil {
+		return nil, fmt.Errorf("open shard %d: %w", shardID, err)
+	}
 	d := &Data{db: db, prefix: prefix, store: store, leases: leases, transactions: transactions, line: newLine()}
 	d.fence.Store(&fence)
 	d.shape.Store(&shape)
+	d.staging.stage.Store(stage)
+	d.staging.changed = func() {}
 	d.keeper = newKeeper(d)
 	d.ender = newEnder(d)
 	d.settler = newSettler(d)
-	d.attach()
+	d.attach(stage)
 	d.holding.loaded(transactions)
 	return d, nil
 }
@@ -192,11 +213,13 @@ func (d *Data) numbered(rev int64) {
 }
 
 // attach hangs the current keys on their leases.
-func (d *Data) attach() {
+func (d *Data) attach(stage *reshardcmd.Stage) {
 	v := d.store.View()
 	defer v.Close()
 	v.EachLease(func(id int64, key []byte) bool {
-		if d.leases.Holds(id) {
+		if stage.GetPhase() == reshardcmd.Stage_PHASE_FILLING {
+			d.leases.AttachCopied(id, key)
+		} else if d.leases.Holds(id) {
 			d.leases.Attach(id, key)
 		}
 		return true
@@ -209,6 +232,13 @@ func (d *Data) Close() {
 	d.ender.close()
 	d.settler.close()
 	d.sweeper.close()
+}
+
+// Discard is Close for a replica whose records are about to be deleted: reads that are still open fail with
+// mvcc.ErrReplaced.
+func (d *Data) Discard() {
+	d.Close()
+	d.store.BeginReload()
 }
 
 // Replica returns the Raft side of the shard.
@@ -239,6 +269,15 @@ func (d *Data) Write(ctx context.Context, g *Guard, kind Kind, request proto.Mes
 // Leases that are kept elsewhere are seen to first. g is nil for a command that is not
 // guarded.
 func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Message, g *Guard) (o raft.Outcome, err error) {
+	switch Kind(p.Kind) { //nolint:exhaustive // the others are requests of clients
+	case KindFreeze:
+		return d.freeze(ctx, p)
+	case KindThaw, KindCopy, KindActivate:
+		return d.replica.Decide(ctx, p)
+	}
+	if err := d.admit(len(p.Payload)); err != nil {
+		return o, err
+	}
 	shape := d.Shape()
 	if !shape.HasShape() {
 		return o, raft.ErrNotLeader
@@ -345,7 +384,7 @@ func (d *Data) AwaitSwept(ctx context.Context, rev int64) error {
 
 // Apply starts a run of commands.
 func (d *Data) Apply(b *pebble.Batch) raft.Run {
-	r := &dataRun{d: d, batch: b, fence: d.Fence()}
+	r := &dataRun{d: d, batch: b, fence: d.Fence(), stage: d.Stage()}
 	r.w = d.store.NewWriter(b, runLeases{r})
 	r.setShape(*d.Shape())
 	return r
@@ -373,7 +412,13 @@ func (d *Data) Reload() error {
 	if err != nil {
 		return err
 	}
-	d.shape.Store(&shape)
+	stage, err := readStage(d.db, d.prefix)
+	if err != nil {
+		return err
+	}
+	if d.Shape().HasShape() {
+		d.shape.Store(&shape) // a first shape makes the replica serve, so it comes last
+	}
 	if err := d.store.Reload(); err != nil {
 		return err
 	}
@@ -384,6 +429,9 @@ func (d *Data) Reload() error {
 		return err
 	}
 	d.holding.loaded(d.transactions)
-	d.attach()
+	d.attach(stage)
+	d.showStage(stage)
+	d.shape.Store(&shape)
+	d.staging.changed()
 	return nil
 }

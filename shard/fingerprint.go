@@ -22,7 +22,7 @@ type Fingerprint struct {
 func (d *Data) Fingerprint(ctx context.Context, rev, floor int64) (Fingerprint, error) {
 	for {
 		applied := d.replica.Applied()
-		if d.store.Rev() >= rev {
+		if d.store.Rev() >= rev && (d.Frozen() || !d.paused()) {
 			break
 		}
 		if err := d.replica.AwaitApplied(ctx, applied+1); err != nil {
@@ -32,7 +32,7 @@ func (d *Data) Fingerprint(ctx context.Context, rev, floor int64) (Fingerprint, 
 	if err := d.AwaitSettled(ctx, func() bool { return d.store.HeldFrom() >= max(rev, d.store.Rev()) }); err != nil {
 		return Fingerprint{}, err
 	}
-	for {
+	for ctx.Err() == nil {
 		v := d.store.View()
 		v.Forget(floor)
 		sum, floor, rev, err := v.HashRetained(rev)
@@ -41,4 +41,5 @@ func (d *Data) Fingerprint(ctx context.Context, rev, floor int64) (Fingerprint, 
 			return Fingerprint{Rev: rev, Floor: floor, Sum: sum}, err
 		}
 	}
+	return Fingerprint{}, context.Cause(ctx)
 }

@@ -55,6 +55,20 @@ func (k *keeper) Began(term uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.term = term
+	k.startLocked()
+}
+
+// restart starts the clock of an activated target as a new leader would, if this node leads.
+func (k *keeper) restart() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.clock != nil {
+		k.startLocked()
+	}
+}
+
+// startLocked starts a new clock with the leases of the table. k.mu must be held.
+func (k *keeper) startLocked() {
 	k.clock = lease.NewClock(raft.LeadershipTick)
 	k.granted = k.d.leases.Granted()
 	records := k.d.leases.All()
@@ -74,14 +88,25 @@ func (k *keeper) Ended() {
 	k.notifyLocked()
 }
 
+// notify is notifyLocked for a caller without the lock.
+func (k *keeper) notify() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.notifyLocked()
+}
+
 // notifyLocked wakes the renewals that wait for an end. k.mu must be held.
 func (k *keeper) notifyLocked() {
 	close(k.settled)
 	k.settled = make(chan struct{})
 }
 
-// Tick advances the clock and sees to what is due.
+// Tick advances the clock and sees to what is due. The clock stands still while the shard is paused,
+// because keepalives are refused then.
 func (k *keeper) Tick() {
+	if k.d.paused() {
+		return
+	}
 	k.d.ender.tick()
 	k.d.settler.tick()
 	k.mu.Lock()
@@ -296,6 +321,9 @@ func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
 		d.replica.Stall("renewed")
 		switch n.Status {
 		case lease.Ending:
+			if d.paused() {
+				return 0, ErrFrozen
+			}
 			select {
 			case <-n.settled:
 				continue
@@ -307,7 +335,7 @@ func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
 				return 0, err
 			}
 		case lease.Live, lease.Unknown:
-			if err := d.replica.Confirm(ctx); err != nil {
+			if err := d.confirmServing(ctx); err != nil {
 				return 0, err
 			}
 		}
@@ -337,7 +365,7 @@ func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
 func (d *Data) freshen(ctx context.Context, id int64, n renewal) error {
 	rec, ok := d.leases.Get(id)
 	if !ok {
-		return d.replica.Confirm(ctx)
+		return d.confirmServing(ctx)
 	}
 	payload := appendLeaseRef(nil, leaseRef{id: id, incarnation: rec.Incarnation})
 	_, err := d.replica.Submit(ctx, raft.Proposal{Kind: raft.Kind(kindLeaseFresh), Payload: payload, Term: n.term})
@@ -362,7 +390,7 @@ func (d *Data) freshen(ctx context.Context, id int64, n renewal) error {
 // applied the decision and this one has not yet. Errors are those of Confirm and the
 // context's.
 func (d *Data) AwaitEnded(ctx context.Context, id int64) error {
-	if err := d.replica.Confirm(ctx); err != nil {
+	if err := d.confirmServing(ctx); err != nil {
 		return err
 	}
 	return d.awaitForgotten(ctx, id)
@@ -379,6 +407,9 @@ func (d *Data) awaitForgotten(ctx context.Context, id int64) error {
 		k.mu.Unlock()
 		if rec, ok := d.leases.Get(id); !ok || !rec.Ending {
 			return nil
+		}
+		if d.paused() {
+			return ErrFrozen
 		}
 		if !leads {
 			return raft.ErrNotLeader
@@ -412,7 +443,7 @@ type LeaseLife struct {
 // TimeToLive returns a lease's life, or false if there is none. ErrNotLeader
 // says that this node does not keep the clock.
 func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, bool, error) {
-	if err := d.replica.Confirm(ctx); err != nil {
+	if err := d.confirmServing(ctx); err != nil {
 		return LeaseLife{}, false, err
 	}
 	k := d.keeper

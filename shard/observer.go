@@ -56,6 +56,7 @@ var operations = map[Kind]string{
 	kindGuarded: "", kindFence: "", kindFirstShape: "", kindOrder: "", kindSweep: "", kindAttached: "",
 	kindLeaseRegister: "", kindLeaseForget: "", kindDropTombstones: "",
 	kindPrepare: "", kindPrepareUnnumbered: "", kindFinish: "", kindAbort: "", kindForgetCommitted: "",
+	KindFreeze: "", KindThaw: "", KindCopy: "", KindActivate: "",
 }
 
 // observe tells of a command that was applied.

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/reshardcmd"
 )
 
 // Sent is one of etcd's requests on its way from its origin to the leader.
@@ -81,6 +82,10 @@ func (s *Sent) request() (proto.Message, error) {
 		m = new(pb.TxnRequest)
 	case KindLock:
 		m = new(lockcmd.Command)
+	case KindFreeze, KindThaw, KindActivate:
+		m = new(reshardcmd.Step)
+	case KindCopy:
+		m = new(reshardcmd.Chunk)
 	case KindCompact:
 		m = new(pb.CompactionRequest)
 	case KindLeaseGrant:

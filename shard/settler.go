@@ -166,6 +166,16 @@ func (s *settler) tick() {
 	s.doubtLocked()
 }
 
+// hurry forgets finished transactions without waiting for the next tick.
+func (s *settler) hurry() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.term; t != nil {
+		t.awaited = len(t.gone)
+		s.forgetLocked()
+	}
+}
+
 // startLocked starts the lanes that have something to do. s.mu must be held.
 func (s *settler) startLocked() {
 	if s.d.others.Load() == nil {

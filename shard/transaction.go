@@ -60,6 +60,15 @@ func (d *Data) Take(ctx context.Context, g *Guard, s *Step) (any, error) {
 
 // take is Take with what p says of the command's id and term.
 func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o raft.Outcome, err error) {
+	// A transaction that already holds keys here may finish while the shard waits to freeze.
+	if s.Prepare != nil || s.Decision.Open != 0 {
+		if d.staging.draining.Load() > 0 {
+			return o, ErrFrozen
+		}
+		if err := d.admit(0); err != nil {
+			return o, err
+		}
+	}
 	if !d.Shape().Ordered {
 		return o, raft.ErrNotLeader
 	}
@@ -218,14 +227,22 @@ func (d *Data) awaitNeed(ctx context.Context, n *need) error {
 }
 
 // awaitSettled is Store.AwaitSettled for a leader: it returns raft.ErrNotLeader when this node
-// hears of another one, or stops.
+// hears of another one, or stops, and ErrFrozen if the shard is paused.
 func (d *Data) awaitSettled(ctx context.Context, ready func() bool) error {
 	_, over := d.replica.LeaderUntil()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(over, func() { cancel(raft.ErrNotLeader) })
 	defer stop()
-	return d.AwaitSettled(ctx, ready)
+	paused := false
+	err := d.AwaitSettled(ctx, func() bool {
+		paused = d.paused()
+		return paused || ready()
+	})
+	if err != nil || !paused {
+		return err
+	}
+	return ErrFrozen
 }
 
 // AwaitSettled is Store.AwaitSettled, for which the leader, if this node is it, has transactions settled at once.
@@ -249,7 +266,7 @@ func (d *Data) hurryFor(rev int64, reads ...keys.Span) {
 // moment. Errors are those of Replica.Propose.
 func (d *Data) Finish(ctx context.Context, list []commit.Finish) error {
 	p := raft.Proposal{Kind: raft.Kind(kindFinish), Payload: commit.AppendFinishes(nil, list)}
-	awaited := d.store.Awaited()
+	awaited := d.store.Awaited() || d.staging.draining.Load() > 0
 	for _, f := range list {
 		p.Follows = max(p.Follows, f.Rev)
 		h, _ := d.transactions.Held(f.ID)

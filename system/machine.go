@@ -36,6 +36,8 @@ const (
 	kindLower kind = 9
 	// kindMembers carries a memberCommand; it came with version changesMembers.
 	kindMembers kind = 10
+	// kindReshard carries a reshardcmd.Change; it came with version reshards.
+	kindReshard kind = 11
 )
 
 // bootstrap makes the cluster. The first that applies wins.
@@ -178,6 +180,8 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 			return nil, nil, fmt.Errorf("decode alarm: %w", err)
 		}
 		return r.alarm(p), nil, r.out.err
+	case kindReshard:
+		return nil, nil, r.reshard(c.Payload)
 	case kindLimit:
 		return nil, nil, carried(r, c, r.limit)
 	case kindLower:
@@ -271,6 +275,8 @@ func (r *run) alarm(p alarm) bool {
 		s := r.change()
 		s.Alarms = slices.Insert(s.Alarms, at, p.AlarmRecord)
 		r.out.set(alarmKey(p.AlarmRecord), p.AlarmRecord)
+		// A copy needs space and keeps history, and it would spread corruption.
+		r.abortReshard("the " + p.Type.String() + " alarm was raised")
 	case !p.Raise && found:
 		s := r.change()
 		s.Alarms = slices.Delete(s.Alarms, at, at+1)

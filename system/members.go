@@ -93,6 +93,7 @@ func (r *run) members(p memberCommand) (string, error) {
 	if reason := now.refuses(p, n, known); reason != nil {
 		return reason.Error(), nil //nolint:nilerr // a result, not a failure
 	}
+	r.abortReshard("the cluster's members changed")
 	s := r.change()
 	s.Cluster.Members++
 	switch p.Op {
@@ -239,6 +240,9 @@ func (h ShardRecord) replicaOn(node uint64) uint64 {
 func (s *State) Shard(id uint64) ShardRecord {
 	if id == shardmap.SystemShard {
 		return s.System
+	}
+	if gone, retired := s.Retired[id]; retired {
+		return ShardRecord{ID: id, Replicas: gone.Replicas}
 	}
 	return s.Shards[id]
 }

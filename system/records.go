@@ -28,6 +28,9 @@ const (
 	// systemTag and removedTag came with version changesMembers.
 	systemTag  byte = 'y'
 	removedTag byte = 'x'
+	// reshardTag and retiredTag came with version reshards.
+	reshardTag byte = 'm'
+	retiredTag byte = 'd'
 
 	settingsTag byte = 'e'
 	roleTag     byte = 'r'
@@ -48,6 +51,12 @@ func systemKey() []byte { return []byte{stateTag, systemTag} }
 
 func removedKey(node uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{stateTag, removedTag}, node)
+}
+
+func reshardKey() []byte { return []byte{stateTag, reshardTag} }
+
+func retiredKey(id uint64) []byte {
+	return binary.BigEndian.AppendUint64([]byte{stateTag, retiredTag}, id)
 }
 
 func pieceKey(start []byte) []byte { return append([]byte{stateTag, pieceTag}, start...) }
@@ -94,7 +103,7 @@ func load(db *pebble.DB, prefix []byte) (s *State, err error) {
 	defer func() { err = errors.Join(err, it.Close()) }()
 	s = &State{
 		Nodes: make(map[uint64]NodeRecord), Removed: make(map[uint64]RemovedRecord), Shards: make(map[uint64]ShardRecord),
-		Order: OrderRecord{Compacted: -1}, Auth: auth.New(),
+		Retired: make(map[uint64]RetiredRecord), Order: OrderRecord{Compacted: -1}, Auth: auth.New(),
 	}
 	for it.First(); it.Valid(); it.Next() {
 		if err := s.take(it.Key()[len(low):], it.Value()); err != nil {
@@ -166,6 +175,13 @@ func (s *State) take(key, value []byte) error {
 		var gone RemovedRecord
 		err := decode(value, &gone)
 		s.Removed[gone.ID] = gone
+		return err
+	case reshardTag:
+		return decode(value, &s.Reshard)
+	case retiredTag:
+		var gone RetiredRecord
+		err := decode(value, &gone)
+		s.Retired[gone.ID] = gone
 		return err
 	case orderTag:
 		return decode(value, &s.Order)

@@ -18,8 +18,12 @@ type State struct {
 	Nodes map[uint64]NodeRecord
 	// Removed are the nodes that were members, by id, for ever.
 	Removed map[uint64]RemovedRecord
-	// Shards by id, the system shard not among them.
+	// Shards are the active and the filling data shards by id.
 	Shards map[uint64]ShardRecord
+	// Retired are the data shards that reshards have replaced, by id.
+	Retired map[uint64]RetiredRecord
+	// Reshard is the latest reshard.
+	Reshard ReshardRecord
 	// System is the system shard; the zero value until the cluster has been bootstrapped.
 	System ShardRecord
 	// Map says which shard owns which positions.
@@ -91,6 +95,11 @@ type ShardRecord struct {
 	Replicas map[uint64]uint64 `json:"replicas"`
 	// NextReplica is the id of the next member. Ids are never used again.
 	NextReplica uint64 `json:"next_replica"`
+	// Born are the initial members of a shard that a reshard created. They never change. It is nil for
+	// the shards that the cluster was created with.
+	Born map[uint64]uint64 `json:"born,omitempty"`
+	// Filling says that the shard is a target of the running reshard, and not in the map.
+	Filling bool `json:"filling,omitempty"`
 }
 
 // AlarmRecord is one raised alarm.
@@ -105,6 +114,8 @@ func (s *State) clone() *State {
 		Cluster: s.Cluster,
 		Nodes:   make(map[uint64]NodeRecord, len(s.Nodes)),
 		Removed: s.Removed,
+		Retired: s.Retired,
+		Reshard: s.Reshard,
 		Shards:  make(map[uint64]ShardRecord, len(s.Shards)),
 		System:  s.System,
 		Map:     slices.Clone(s.Map),

@@ -20,7 +20,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 8
+	Version = 9
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -43,6 +43,8 @@ const (
 	commandsLocks = 8
 	// recordsCreation is the first version with ClusterRecord.Created.
 	recordsCreation = 8
+	// reshards is the first version that can split and merge shards (internal/reshardcmd).
+	reshards = 9
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -62,6 +64,9 @@ func (s *State) WritesDeltas() bool { return s.allows(writesDeltas) }
 
 // CommandsLocks reports whether all nodes can apply lock commands.
 func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }
+
+// Reshards reports whether all nodes can split and merge shards.
+func (s *State) Reshards() bool { return s.allows(reshards) }
 
 // checkVersion returns an error if this program does not speak the cluster version.
 func (s *State) checkVersion() error {

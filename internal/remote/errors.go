@@ -41,6 +41,7 @@ var known = []struct {
 	{14, context.DeadlineExceeded},
 	{15, shard.ErrYounger},
 	{16, shard.ErrAborted},
+	{17, shard.ErrFrozen},
 	{32, system.ErrTooOld},
 	{64, auth.ErrRootUserNotExist},
 	{65, auth.ErrRootRoleNotExist},

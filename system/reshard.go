@@ -1,0 +1,219 @@
+package system
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/reshardcmd"
+)
+
+// ReshardRecord is the latest reshard. The zero value stands for none.
+type ReshardRecord struct {
+	// ID is that of the first target.
+	ID uint64 `json:"id"`
+	// Running is true until the reshard is committed or aborted.
+	Running bool `json:"running,omitempty"`
+	// Worker is the node that copies, and Nonce tells its attempts apart.
+	Worker uint64 `json:"worker"`
+	Nonce  uint64 `json:"nonce"`
+	// Sources and Targets are shard IDs in key order.
+	Sources []uint64 `json:"sources"`
+	Targets []uint64 `json:"targets"`
+	// Map is the map that the commit installs. It is empty once the reshard has ended.
+	Map shardmap.Map `json:"map,omitempty"`
+	// Beats counts the worker's heartbeats. The last one reported CopiedBytes of about TotalBytes.
+	Beats       uint64 `json:"beats,omitempty"`
+	CopiedBytes int64  `json:"copied_bytes,omitempty"`
+	TotalBytes  int64  `json:"total_bytes,omitempty"`
+	// Throttle is the write rate that each source admits, in bytes per second; 0 for no limit.
+	Throttle int64 `json:"throttle,omitempty"`
+	// Failure is the reason for an abort. Failures counts the aborts since the last commit.
+	Failure  string `json:"failure,omitempty"`
+	Failures uint64 `json:"failures,omitempty"`
+}
+
+// RetiredRecord is a shard that a reshard has replaced. It is kept for ever, because leases and
+// transactions refer to shards by ID.
+type RetiredRecord struct {
+	ID uint64 `json:"id"`
+	// Successors are the targets that took over its positions.
+	Successors []uint64 `json:"successors"`
+	// Replicas are its members when it was retired.
+	Replicas map[uint64]uint64 `json:"replicas"`
+}
+
+// Resharded reports whether the map has changed since the cluster was created.
+func (s *State) Resharded() bool { return s.Cluster.Epoch > 1 }
+
+// Active reports whether a data shard is in the map.
+func (s *State) Active(shardID uint64) bool {
+	h, ok := s.Shards[shardID]
+	return ok && !h.Filling
+}
+
+// Aborted reports whether a shard was the target of a reshard that was aborted. That is final. Since a
+// reshard has the ID of its first target, this also tells whether a reshard was aborted.
+func (s *State) Aborted(shardID uint64) bool {
+	_, live := s.Shards[shardID]
+	_, retired := s.Retired[shardID]
+	return shardID >= shardmap.FirstDataShard && shardID < s.Cluster.NextShard && !live && !retired
+}
+
+// Descendants returns the active shards that these shards stand for, in rising order: an active shard for
+// itself, and a retired one for the descendants of its successors. ok is false if a shard is newer than
+// this state's map.
+func (s *State) Descendants(shardIDs ...uint64) (active []uint64, ok bool) {
+	seen := make(map[uint64]bool, len(shardIDs))
+	for next := slices.Clone(shardIDs); len(next) > 0; next = next[1:] {
+		id := next[0]
+		gone, retired := s.Retired[id]
+		switch {
+		case seen[id]:
+		case retired:
+			next = append(next, gone.Successors...)
+		case s.Active(id):
+			active = append(active, id)
+		default:
+			return nil, false
+		}
+		seen[id] = true
+	}
+	slices.Sort(active)
+	return active, true
+}
+
+// ErrReshardVersion is returned for a reshard while some node cannot take part in one.
+var ErrReshardVersion = errors.New("cannot reshard: a node runs an older version or has never started; upgrade and start all nodes first")
+
+// ChangeReshard proposes a step of a reshard. A step that no longer fits changes nothing, so the caller
+// reads the outcome from State, which includes the step when the call returns.
+func (c *Cluster) ChangeReshard(ctx context.Context, change *reshardcmd.Change) error {
+	if !c.State().Reshards() {
+		return ErrReshardVersion
+	}
+	payload, err := raft.EncodeRequest(change)
+	if err != nil {
+		return err
+	}
+	_, err = c.send(ctx, kindReshard, payload)
+	return err
+}
+
+// Sync returns when State includes everything that was acknowledged before the call.
+func (c *Cluster) Sync(ctx context.Context) error { return c.confirmed(ctx) }
+
+// reshard applies a step of a reshard.
+func (r *run) reshard(payload []byte) error {
+	c := new(reshardcmd.Change)
+	if err := raft.DecodeRequest(payload, c); err != nil {
+		return err
+	}
+	now := r.current().Reshard
+	switch {
+	case c.GetStart() != nil:
+		r.startReshard(c.GetReshard(), c.GetStart())
+	case !now.Running || now.ID != c.GetReshard():
+		// Commit and Abort compete for the record, and the first wins.
+	case c.GetProgress() != nil:
+		p := c.GetProgress()
+		now.Beats, now.CopiedBytes, now.TotalBytes, now.Throttle = now.Beats+1, p.GetCopiedBytes(), p.GetTotalBytes(), p.GetThrottle()
+		r.setReshard(now)
+	case c.GetCommit() != nil:
+		r.commitReshard(c.GetCommit())
+	case c.GetAbort() != nil:
+		r.abortReshard(c.GetAbort().GetReason())
+	default:
+		return fmt.Errorf("empty reshard step: %w", keys.ErrNewer)
+	}
+	return r.out.err
+}
+
+func (r *run) setReshard(rec ReshardRecord) {
+	r.change().Reshard = rec
+	r.out.set(reshardKey(), rec)
+}
+
+// startReshard creates the targets, with the replicas of the sources. Learners are no initial members,
+// because Raft makes every initial member a voter.
+func (r *run) startReshard(id uint64, p *reshardcmd.Start) {
+	now := r.current()
+	if now.Reshard.Running || len(now.Alarms) > 0 ||
+		id != now.Cluster.NextShard || p.GetEpoch() != now.Cluster.Epoch || p.GetMembers() != now.Cluster.Members {
+		return
+	}
+	s := r.change()
+	rec := ReshardRecord{ID: id, Running: true, Worker: p.GetWorker(), Nonce: p.GetNonce(), Sources: p.GetSources(), Failures: s.Reshard.Failures}
+	for _, piece := range p.GetMap() {
+		rec.Map = append(rec.Map, shardmap.Piece{Start: append([]byte{}, piece.GetStart()...), Shard: piece.GetShard()})
+	}
+	born := maps.Clone(s.System.Replicas)
+	maps.DeleteFunc(born, func(_, node uint64) bool { return s.Nodes[node].Learner })
+	for i := range p.GetTargets() {
+		h := ShardRecord{ID: id + i, Replicas: s.System.Replicas, NextReplica: s.System.NextReplica, Born: born, Filling: true}
+		s.Shards[h.ID], rec.Targets = h, append(rec.Targets, h.ID)
+		r.out.set(shardKey(h.ID), h)
+	}
+	s.Cluster.NextShard += p.GetTargets()
+	r.out.set(clusterKey(), s.Cluster)
+	r.setReshard(rec)
+}
+
+// commitReshard installs the new map and retires the sources.
+func (r *run) commitReshard(p *reshardcmd.Commit) {
+	s := r.change()
+	rec := s.Reshard
+	s.Retired = maps.Clone(s.Retired)
+	for _, id := range rec.Sources {
+		gone, owned := RetiredRecord{ID: id, Replicas: s.Shards[id].Replicas}, s.Map.Owned(id)
+		for _, target := range rec.Targets {
+			if slices.ContainsFunc(rec.Map.Owned(target), owned.Overlaps) {
+				gone.Successors = append(gone.Successors, target)
+			}
+		}
+		s.Retired[id] = gone
+		r.out.set(retiredKey(id), gone)
+		r.dropShard(id)
+	}
+	for _, id := range rec.Targets {
+		h := s.Shards[id]
+		h.Filling = false
+		s.Shards[id] = h
+		r.out.set(shardKey(id), h)
+	}
+	for _, piece := range s.Map {
+		r.out.delete(pieceKey(piece.Start))
+	}
+	s.Map = rec.Map
+	for _, piece := range s.Map {
+		r.out.set(pieceKey(piece.Start), piece)
+	}
+	s.Cluster.Epoch++
+	r.out.set(clusterKey(), s.Cluster)
+	r.order(OrderRecord{Begun: true, Limit: p.GetRevision(), Base: p.GetRevision(), Compacted: p.GetCompacted()})
+	rec.Running, rec.Map, rec.Throttle, rec.Failures = false, nil, 0, 0
+	r.setReshard(rec)
+}
+
+// abortReshard drops the targets of the running reshard, if there is one.
+func (r *run) abortReshard(reason string) {
+	rec := r.current().Reshard
+	if !rec.Running {
+		return
+	}
+	for _, id := range rec.Targets {
+		r.dropShard(id)
+	}
+	rec.Running, rec.Map, rec.Throttle, rec.Failure, rec.Failures = false, nil, 0, reason, rec.Failures+1
+	r.setReshard(rec)
+}
+
+func (r *run) dropShard(id uint64) {
+	delete(r.change().Shards, id)
+	r.out.delete(shardKey(id))
+}
