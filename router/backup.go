@@ -22,7 +22,15 @@ const backupChunk = 1 << 20
 // WriteSnapshot writes a backup: all leases, users and roles and all current keys of one
 // revision.
 func (r *Router) WriteSnapshot(ctx context.Context, w io.Writer) error {
-	s, err := r.routes().backupState(ctx)
+	return r.reroute(ctx, func(rt *routing) error {
+		defer rt.retain()()
+		return rt.tryWriteSnapshot(ctx, w)
+	})
+}
+
+// tryWriteSnapshot opens its views of all shards before it writes anything.
+func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer) error {
+	s, err := r.backupState(ctx)
 	if err != nil {
 		return err
 	}

@@ -14,18 +14,7 @@ import (
 // Compact drops history below a revision. A physical compaction is answered once
 // the space of what is gone could be freed.
 func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	if d, err := r.routes().whole(); err == nil && !d.Shape().Ordered {
-		resp, err := r.compactAlone(ctx, d, req)
-		switch {
-		case errors.Is(err, errMoved):
-			// It goes through the order, which is about to begin.
-		case err != nil || !req.Physical:
-			return resp, err
-		default:
-			return resp, d.AwaitSwept(ctx, req.Revision)
-		}
-	}
-	resp, err := r.compactAll(ctx, req.Revision)
+	resp, err := routed(ctx, r, req, (*routing).tryCompact)
 	if err != nil || !req.Physical {
 		return resp, err
 	}
@@ -33,6 +22,16 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 		return nil, err
 	}
 	return resp, r.awaitSwept(ctx, req.Revision)
+}
+
+func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
+	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
+		// After errMoved it goes through the order, which is about to begin.
+		if resp, err := r.compactAlone(ctx, d, req); !errors.Is(err, errMoved) {
+			return resp, err
+		}
+	}
+	return r.compactAll(ctx, req.Revision)
 }
 
 // AwaitCompacted waits until this node has freed the space of the newest compaction that it knows, and
@@ -49,12 +48,23 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 }
 
 func (r *Router) awaitSwept(ctx context.Context, rev int64) error {
-	for _, d := range r.routes().local {
-		if err := d.AwaitSwept(ctx, rev); err != nil {
-			return err
+	return r.reroute(ctx, func(rt *routing) error {
+		for _, d := range rt.local {
+			// A shard that is retired meanwhile may never reach the compaction.
+			swept, cancel := context.WithCancel(ctx)
+			stop := context.AfterFunc(rt.layout.Current, cancel)
+			err := d.AwaitSwept(swept, rev)
+			stop()
+			cancel()
+			if rt.outdated() {
+				return shard.ErrFrozen
+			}
+			if err != nil {
+				return err
+			}
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // compactAlone compacts the one shard of a cluster that counts by itself. The shard may
@@ -96,8 +106,12 @@ func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionRespo
 // SweepTo makes all shards take over the compaction revision of the cluster, whichever
 // nodes lead them.
 func (r *Router) SweepTo(ctx context.Context, rev int64) error {
+	return r.reroute(ctx, func(rt *routing) error { return rt.trySweepTo(ctx, rev) })
+}
+
+func (r *routing) trySweepTo(ctx context.Context, rev int64) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, d := range r.routes().shards {
+	for _, d := range r.shards {
 		if d.Compacted() >= rev {
 			continue
 		}

@@ -16,7 +16,7 @@ import (
 
 // Range answers a range request.
 func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.routes().tryRange(ctx, req)
+	return routed(ctx, r, req, (*routing).tryRange)
 }
 
 func (r *routing) tryRange(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -98,7 +98,10 @@ func (r *routing) readIn(ctx context.Context, l *view, check func(access) error,
 // RangeStream answers a range request in chunks of about maxBytes, all of one
 // revision.
 func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
-	return r.routes().tryRangeStream(ctx, req, maxBytes, emit)
+	return r.reroute(ctx, func(rt *routing) error {
+		defer rt.retain()()
+		return rt.tryRangeStream(ctx, req, maxBytes, emit)
+	})
 }
 
 func (r *routing) tryRangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
@@ -120,7 +123,7 @@ func (r *routing) tryRangeStream(ctx context.Context, req *pb.RangeRequest, maxB
 
 // Put writes one key.
 func (r *Router) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
-	return r.routes().tryPut(ctx, req)
+	return routed(ctx, r, req, (*routing).tryPut)
 }
 
 func (r *routing) tryPut(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
@@ -147,7 +150,7 @@ func (r *routing) tryPut(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 
 // DeleteRange deletes the keys of a range.
 func (r *Router) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return r.routes().tryDeleteRange(ctx, req)
+	return routed(ctx, r, req, (*routing).tryDeleteRange)
 }
 
 func (r *routing) tryDeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
@@ -174,7 +177,7 @@ func (r *routing) tryDeleteRange(ctx context.Context, req *pb.DeleteRangeRequest
 
 // Txn runs a transaction.
 func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return r.routes().tryTxn(ctx, req)
+	return routed(ctx, r, req, (*routing).tryTxn)
 }
 
 func (r *routing) tryTxn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, err error) {

@@ -63,11 +63,30 @@ type Leaders interface {
 // atLeader calls fn with the leader of d, again while it certainly did nothing, within
 // the time that a call may take.
 func (r *Router) atLeader(ctx context.Context, d dataShard, fn func(context.Context, Leader) error) error {
-	return d.caller().Call(ctx, fn)
+	first := true
+	return d.caller().Call(ctx, func(ctx context.Context, l Leader) error {
+		if !first && r.routes().retired(d.ShardID()) {
+			return shard.ErrFrozen // its other replicas may be gone
+		}
+		first = false
+		return fn(ctx, l)
+	})
 }
 
 // upTo calls fn with the leader of d and returns when this node's replica has applied
-// the entry at the index that fn returns.
+// the entry at the index that fn returns, if the shard is not frozen then.
 func (r *Router) upTo(ctx context.Context, d dataShard, fn func(context.Context, Leader) (uint64, error)) error {
-	return d.caller().UpTo(ctx, fn)
+	if err := d.caller().UpTo(ctx, fn); err != nil {
+		return err
+	}
+	return owning(d)
+}
+
+// owning completes a read barrier, after this node's replica has reached it. The leader of a frozen shard
+// still leads, but other shards may own its keys by now.
+func owning(d dataShard) error {
+	if d.Frozen() {
+		return shard.ErrFrozen
+	}
+	return nil
 }

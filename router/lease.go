@@ -21,7 +21,7 @@ import (
 
 // LeaseGrant grants a lease; an id of 0 lets the server pick one.
 func (r *Router) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return r.routes().tryLeaseGrant(ctx, req)
+	return routed(ctx, r, req, (*routing).tryLeaseGrant)
 }
 
 func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
@@ -65,7 +65,7 @@ func (r *routing) grant(ctx context.Context, id, ttl int64) (*pb.LeaseGrantRespo
 		}
 		resp, err := write[*pb.LeaseGrantResponse](ctx, r, d, c)
 		if errors.Is(err, lease.ErrEnding) {
-			if err := r.awaitEnded(ctx, d, id); err != nil {
+			if err := r.awaitEnded(ctx, id); err != nil {
 				return nil, err
 			}
 			continue
@@ -94,14 +94,20 @@ func (r *Router) issued(ctx context.Context, d dataShard) (int64, error) {
 	return now.Newest, err
 }
 
-// awaitEnded waits until the lease whose end is under way is gone.
-func (r *Router) awaitEnded(ctx context.Context, d dataShard, id int64) error {
-	return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.AwaitEnded(ctx, id) })
+// awaitEnded waits until the lease whose end is under way is gone, on whichever shard owns it by then.
+func (r *Router) awaitEnded(ctx context.Context, id int64) error {
+	return r.reroute(ctx, func(rt *routing) error {
+		d, err := rt.lease(id)
+		if err != nil {
+			return err
+		}
+		return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.AwaitEnded(ctx, id) })
+	})
 }
 
 // LeaseRevoke ends a lease and deletes its keys.
 func (r *Router) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	return r.routes().tryLeaseRevoke(ctx, req)
+	return routed(ctx, r, req, (*routing).tryLeaseRevoke)
 }
 
 func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
@@ -117,7 +123,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 		resp, err := r.revokeTogether(ctx, a, d, req.ID)
 		if errors.Is(err, lease.ErrEnding) {
 			// It has expired, and was there first.
-			if err := r.awaitEnded(ctx, d, req.ID); err != nil {
+			if err := r.awaitEnded(ctx, req.ID); err != nil {
 				return nil, err
 			}
 			err = lease.ErrNotFound
@@ -131,7 +137,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 	switch {
 	case errors.Is(err, lease.ErrEnding):
 		// Somebody else's end was there first.
-		if err := r.awaitEnded(ctx, d, req.ID); err != nil {
+		if err := r.awaitEnded(ctx, req.ID); err != nil {
 			return nil, err
 		}
 		return nil, lease.ErrNotFound
@@ -140,7 +146,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 	case !resp.Ending:
 		return resp.LeaseRevokeResponse, nil
 	}
-	if err := r.awaitEnded(ctx, d, req.ID); err != nil {
+	if err := r.awaitEnded(ctx, req.ID); err != nil {
 		return nil, err
 	}
 	// Each shard has deleted its keys at a revision of its own, all up to this one.
@@ -153,7 +159,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 
 // LeaseRenew renews a lease at the moment of the call.
 func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	return r.routes().tryLeaseRenew(ctx, id)
+	return routed(ctx, r, id, (*routing).tryLeaseRenew)
 }
 
 func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
@@ -183,7 +189,11 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAli
 func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {
-	return r.routes().tryRenewAhead(ctx, id, key)
+	err = r.reroute(ctx, func(rt *routing) error {
+		ttl, proved, err = rt.tryRenewAhead(ctx, id, key)
+		return err
+	})
+	return ttl, proved, err
 }
 
 func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
@@ -209,7 +219,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 		return err
 	})
 	passed := func(_ context.Context, at dataShard) error {
-		if at != d || !d.Passed(ahead.Mark) {
+		if at != d || !d.Passed(ahead.Mark) || d.Frozen() {
 			return errNotPassed
 		}
 		return nil
@@ -229,7 +239,7 @@ var errNotPassed = errors.New("no later proposal has been applied")
 // LeaseTimeToLive tells what a lease has left, and its keys if asked. There being
 // no such lease is lease.ErrNotFound.
 func (r *Router) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	return r.routes().tryLeaseTimeToLive(ctx, req)
+	return routed(ctx, r, req, (*routing).tryLeaseTimeToLive)
 }
 
 func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
@@ -303,7 +313,7 @@ func (r *Router) lifeAtHome(ctx context.Context, d dataShard, id int64, keys boo
 		})
 		switch {
 		case errors.Is(err, lease.ErrEnding):
-			if err := r.awaitEnded(ctx, d, id); err != nil {
+			if err := r.awaitEnded(ctx, id); err != nil {
 				return life, err
 			}
 		case err == nil && !found:
@@ -316,11 +326,13 @@ func (r *Router) lifeAtHome(ctx context.Context, d dataShard, id int64, keys boo
 
 // attachedKeys returns the keys that hang on a lease at revision rev, in order.
 func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.LeaseLife, rev int64) ([][]byte, error) {
-	holders := []reading{{d: d}}
-	for _, id := range life.Holders {
-		if h := r.shards[id]; h != nil {
-			holders = append(holders, reading{d: h})
-		}
+	shards, err := r.withHolders(d, life.Holders)
+	if err != nil {
+		return nil, err
+	}
+	holders := make([]reading, len(shards))
+	for i, h := range shards {
+		holders[i].d = h
 	}
 	if err := r.promise(ctx, holders, rev); err != nil {
 		return nil, err
@@ -340,16 +352,11 @@ func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.Leas
 	return all, nil
 }
 
-// holders returns the home of a lease and the other shards of this node that may have
-// keys of it.
-func (r *routing) holders(home dataShard, id int64) []dataShard {
-	holders := []dataShard{home}
-	for _, shardID := range home.Holders(id) {
-		if d := r.shards[shardID]; d != nil {
-			holders = append(holders, d)
-		}
-	}
-	return holders
+// withHolders returns the home of a lease, followed by the other shards that may have keys of it.
+// registered are the shard IDs in its record.
+func (r *routing) withHolders(home dataShard, registered []uint64) ([]dataShard, error) {
+	others, err := r.descendants(registered)
+	return append([]dataShard{home}, slices.DeleteFunc(others, func(d dataShard) bool { return d == home })...), err
 }
 
 // everyKey checks the sender's right to every key of a lease that was attached before the
@@ -373,7 +380,10 @@ func (r *routing) everyKey(ctx context.Context, a access, home dataShard, id int
 // everyKeyOf is everyKey behind a proof that this node's replica of the home is the newest:
 // so are the shards that it names.
 func (r *routing) everyKeyOf(ctx context.Context, a access, home dataShard, id int64, right func(auth.Identity, []byte, []byte) error) error {
-	holders := r.holders(home, id)
+	holders, err := r.withHolders(home, home.Holders(id))
+	if err != nil {
+		return err
+	}
 	g, confirming := errgroup.WithContext(ctx)
 	for _, d := range holders {
 		if d != home {
@@ -421,29 +431,40 @@ func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...i
 
 var _ shard.OtherShards = (*Router)(nil)
 
-// Register has the home of a lease note that a shard may have keys of it.
+// Register has the home of a lease note that a shard may have keys of it. It returns shard.ErrFrozen if that
+// shard has been retired.
 func (r *Router) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
-	home, err := r.routes().lease(id)
-	if err != nil {
-		return 0, err
-	}
-	err = r.atLeader(ctx, home, func(ctx context.Context, l Leader) error {
-		incarnation, err = l.Register(ctx, id, shardID)
-		return err
+	retired := false
+	err = r.reroute(ctx, func(rt *routing) error {
+		home, err := rt.lease(id)
+		if retired = rt.retired(shardID); retired || err != nil {
+			return err
+		}
+		return r.atLeader(ctx, home, func(ctx context.Context, l Leader) error {
+			incarnation, err = l.Register(ctx, id, shardID)
+			return err
+		})
 	})
-	if errors.Is(err, lease.ErrEnding) {
+	switch {
+	case retired:
+		return 0, shard.ErrFrozen
+	case errors.Is(err, lease.ErrEnding):
 		return 0, lease.ErrNotFound
 	}
 	return incarnation, err
 }
 
-// Drop has a shard delete its keys of leases whose end is decided.
+// Drop has a shard, or its descendants, delete the keys of leases whose end is decided.
 func (r *Router) Drop(ctx context.Context, shardID uint64, ended []lease.Ref) error {
-	d := r.routes().shards[shardID]
-	if d == nil {
-		return errUnplaced
-	}
-	return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.Drop(ctx, ended) })
+	return r.reroute(ctx, func(rt *routing) error {
+		shards, err := rt.descendants([]uint64{shardID})
+		for _, d := range shards {
+			if err == nil {
+				err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.Drop(ctx, ended) })
+			}
+		}
+		return err
+	})
 }
 
 // mayHear reports whether the sender may hear of the keys of a lease, which were looked up
@@ -467,7 +488,7 @@ func (r *routing) mayHear(ctx context.Context, a access, home dataShard, keys []
 
 // LeaseLeases lists all leases by id, to those who may read all keys of all leases.
 func (r *Router) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	return r.routes().tryLeaseLeases(ctx, req)
+	return routed(ctx, r, req, (*routing).tryLeaseLeases)
 }
 
 func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
@@ -488,7 +509,11 @@ func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) 
 			if rec.Ending {
 				continue
 			}
-			for _, holder := range r.holders(d, rec.ID) {
+			holders, err := r.withHolders(d, d.Holders(rec.ID))
+			if err != nil {
+				return nil, err
+			}
+			for _, holder := range holders {
 				if err := a.everyKey(holder, rec.ID, a.users.Read); err != nil {
 					return nil, err
 				}

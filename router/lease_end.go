@@ -42,13 +42,13 @@ func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id 
 	}
 }
 
-// End ends a lease whose end its home has decided, unless it has ended.
+// End ends a lease whose end its home has decided, unless it has ended. If the home has been retired,
+// its successor does that.
 func (r *Router) End(ctx context.Context, home uint64, ref lease.Ref) error {
-	d := r.routes().shards[home]
-	if d == nil {
-		return errUnplaced
-	}
-	_, err := r.routes().endTogether(ctx, access{}, d, commit.End{Lease: ref, Decided: true})
+	err := r.unlessRetired(ctx, home, func(rt *routing, d dataShard) error {
+		_, err := rt.endTogether(ctx, access{}, d, commit.End{Lease: ref, Decided: true})
+		return err
+	})
 	if errors.Is(err, lease.ErrNotFound) {
 		return nil
 	}
@@ -57,7 +57,7 @@ func (r *Router) End(ctx context.Context, home uint64, ref lease.Ref) error {
 
 // EndsTogether reports whether leases with keys on several shards end in transactions: all nodes must
 // know how.
-func (r *Router) EndsTogether() bool { return r.wideWrites && r.system.State().EndsTogether() }
+func (r *Router) EndsTogether() bool { return r.allowsWide() && r.system.State().EndsTogether() }
 
 // endTogether ends a lease in a transaction and returns its revision.
 func (r *routing) endTogether(ctx context.Context, a access, home dataShard, end commit.End) (int64, error) {
@@ -68,12 +68,12 @@ func (r *routing) endTogether(ctx context.Context, a access, home dataShard, end
 // endLease makes one attempt at the end of a lease.
 func (t *coordinated) endLease(ctx context.Context, id commit.ID, open uint64) (int64, error) {
 	t.end.Shards = t.home.Holders(t.end.Lease.ID)
-	t.participants = []participant{{d: t.home}}
-	for _, shardID := range t.end.Shards {
-		d := t.r.shards[shardID]
-		if d == nil {
-			return 0, errUnplaced
-		}
+	shards, err := t.r.withHolders(t.home, t.end.Shards)
+	if err != nil {
+		return 0, err
+	}
+	t.participants = nil
+	for _, d := range shards {
 		t.participants = append(t.participants, participant{d: d})
 	}
 	if _, err := t.prepare(ctx, id, open); err != nil {

@@ -16,7 +16,7 @@ var _ lockcmd.Store = (*Router)(nil)
 
 // ApplyLock runs a command of the lock API on the shard of its key.
 func (r *Router) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	return r.routes().tryApplyLock(ctx, c)
+	return routed(ctx, r, c, (*routing).tryApplyLock)
 }
 
 func (r *routing) tryApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
@@ -94,7 +94,7 @@ func (r *Router) LeaseNear(key []byte) int64 {
 
 // RangeQueue is Range for the leased keys directly under the prefix req.Key. The request has no limit.
 func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.routes().tryRangeQueue(ctx, req)
+	return routed(ctx, r, req, (*routing).tryRangeQueue)
 }
 
 func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {

@@ -60,7 +60,7 @@ func (r *Router) Sizes() (retained, current int64) {
 // HashKV hashes the keys as they were at rev, 0 for the newest revision, as this node
 // holds them. A compaction up to rev changes nothing about it.
 func (r *Router) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {
-	return r.routes().tryHashKV(ctx, rev)
+	return routed(ctx, r, rev, (*routing).tryHashKV)
 }
 
 func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResponse, err error) {
@@ -83,18 +83,20 @@ func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResp
 
 // Hash hashes everything that this node's replicas retain.
 func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
-	err = r.routes().hash(ctx, 0, func(l *view) error {
-		sum, err = l.sum((*mvcc.View).Hash)
-		return err
+	err = r.reroute(ctx, func(rt *routing) error {
+		return rt.hash(ctx, 0, func(l *view) error {
+			sum, err = l.sum((*mvcc.View).Hash)
+			return err
+		})
 	})
 	return sum, err
 }
 
-// hash calls fn with all keys at one revision. The only shard of a cluster is looked
+// hash calls fn with all keys at one revision. A shard that was always alone is looked
 // at as it is here.
 func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) error {
 	for {
-		l, err := r.openView(ctx, []keys.Span{{}}, fresh{serializable: len(r.shards) == 1, rev: rev})
+		l, err := r.openView(ctx, []keys.Span{{}}, fresh{serializable: len(r.shards) == 1 && !r.layout.State.Resharded(), rev: rev})
 		if err != nil {
 			return err
 		}

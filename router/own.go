@@ -19,10 +19,13 @@ import (
 // whole order, but not always as high as that of the newest change of other shards. The
 // request is about the newest state.
 func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.routes().tryRangeInShard(ctx, req)
+	return routed(ctx, r, req, (*routing).tryRangeInShard)
 }
 
 func (r *routing) tryRangeInShard(ctx context.Context, req *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
+	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) && r.layout.State.Resharded() {
+		return r.tryRange(ctx, req) // a split has divided the keys since the caller looked
+	}
 	return r.rangeInShard(ctx, req, r.confirm)
 }
 
@@ -65,7 +68,9 @@ func (r *routing) rangeInShard(
 // Nobody's rights are asked: what comes of it reaches only who has them.
 func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	for {
-		resp, err := r.routes().peekOnce(ctx, req, least)
+		resp, err := routed(ctx, r, req, func(rt *routing, ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+			return rt.peekOnce(ctx, req, least)
+		})
 		if !errors.Is(err, mvcc.ErrReplaced) {
 			return resp, err
 		}

@@ -139,12 +139,12 @@ func (c *promiser) due(ctx context.Context) (calls map[uint64]*asked, done bool)
 	if ctx.Err() != nil {
 		clear(c.wants)
 	}
-	now := time.Now()
+	now, rt := time.Now(), c.r.routes()
 	calls = make(map[uint64]*asked)
 	for d, w := range c.wants {
 		switch {
 		case w.asking:
-		case d.Resolved() >= w.rev:
+		case d.Resolved() >= w.rev, rt.retired(d.ShardID()):
 			delete(c.wants, d)
 		case now.Sub(w.asked) >= closeInterval:
 			w.asking, w.asked = true, now
@@ -212,6 +212,7 @@ func (c *promiser) here(ctx context.Context, a *asked) {
 	defer cancel()
 	promiseHere(ctx, a.rev, a.shards, func(d dataShard, err error) {
 		if err == nil {
+			d.Resolve(a.rev) // the store was not told if the shard was frozen when it first closed the revision
 			c.answered(d, nil)
 			return
 		}

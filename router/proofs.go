@@ -134,8 +134,11 @@ func (r *Router) newestOf(ctx context.Context, read reading) (raft.Block, error)
 		return n.now, err
 	}
 	// Nobody waits for what only others read.
-	if _, err = n.begun.Of(ctx, read.spans); errors.Is(err, raft.ErrNotLeader) {
+	switch _, err = n.begun.Of(ctx, read.spans); {
+	case errors.Is(err, raft.ErrNotLeader):
 		err = errMoved
+	case err == nil:
+		err = owning(read.d)
 	}
 	return n.now, err
 }

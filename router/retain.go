@@ -11,7 +11,7 @@ import (
 // In the one shard that counts by itself each revision is such a one. Several share an order
 // in which many are not: they changed nothing, or nobody used them.
 func (r *Router) Retaining(ctx context.Context, n int64) (int64, error) {
-	return r.routes().tryRetaining(ctx, n)
+	return routed(ctx, r, n, (*routing).tryRetaining)
 }
 
 func (r *routing) tryRetaining(ctx context.Context, n int64) (int64, error) {

@@ -26,6 +26,7 @@ type shardStatus interface {
 	ShardID() uint64
 	Shape() *shard.Shape
 	Fence() shard.Fence
+	Frozen() bool
 	Rev() int64
 	Compacted() int64
 	Size() int64
@@ -58,6 +59,7 @@ type shardProgress interface {
 // shardReader reads a shard's keys.
 type shardReader interface {
 	View() *mvcc.View
+	Retain() (release func())
 	// Between runs fn while the state does not change.
 	Between(fn func())
 	ResolvedOf(spans ...keys.Span) int64
@@ -112,6 +114,9 @@ func (s *localShard) proofs() *proofs              { return s.shared }
 func (s *localShard) AwaitSettled(ctx context.Context, ready func() bool) error {
 	return s.Data.AwaitSettled(ctx, ready)
 }
+
+// Resolve takes a revision that the leader has closed.
+func (s *localShard) Resolve(rev int64) { s.Data.Resolve(rev) }
 
 // promiseHere is shard.PromiseEach, for those of the shards that have a replica on this node.
 func promiseHere(ctx context.Context, rev int64, shards []dataShard, answer func(dataShard, error)) {

@@ -90,7 +90,11 @@ func (r *Router) bootNumber(ctx context.Context) (uint64, error) {
 
 // writesWide reports whether writes over several shards are carried out: all nodes must know
 // how.
-func (r *Router) writesWide() bool { return r.wideWrites && r.system.State().CommitsWide() }
+func (r *Router) writesWide() bool { return r.allowsWide() && r.system.State().CommitsWide() }
+
+// allowsWide reports whether the node is configured for writes over several shards. A resharded cluster always is,
+// because a split must not make a write fail that worked before.
+func (r *Router) allowsWide() bool { return r.wideWrites || r.system.State().Resharded() }
 
 // PreparesLess reports whether Prepares take no numbers, and homes that are only put to are not prepared: all
 // nodes must know that.
@@ -439,24 +443,23 @@ func (r *Router) abort(ctx context.Context, d dataShard, id commit.ID) (out comm
 	return out, err
 }
 
-// Finish has a shard make the changes of transactions that are committed.
+// Finish has a shard make the changes of transactions that are committed. A retired shard has made them,
+// because it froze without key locks.
 func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finish) error {
-	d := r.routes().shards[shardID]
-	if d == nil {
-		return errUnplaced
-	}
-	return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.Finish(ctx, list) })
+	return r.unlessRetired(ctx, shardID, func(_ *routing, d dataShard) error {
+		return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.Finish(ctx, list) })
+	})
 }
 
-// Settled asks a transaction's home what became of it.
+// Settled asks a transaction's home what became of it, for a participant that still holds its keys. If the
+// home has been retired, the transaction is aborted: a home freezes only after all participants have
+// finished what it committed. A coordinator must not reason that way.
 func (r *Router) Settled(ctx context.Context, home uint64, id commit.ID) (out commit.Outcome, err error) {
-	d := r.routes().shards[home]
-	if d == nil {
-		return out, errUnplaced
-	}
-	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
-		out, err = l.Settled(ctx, id)
-		return err
+	err = r.unlessRetired(ctx, home, func(_ *routing, d dataShard) error {
+		return r.atLeader(ctx, d, func(ctx context.Context, l Leader) (err error) {
+			out, err = l.Settled(ctx, id)
+			return err
+		})
 	})
 	return out, err
 }

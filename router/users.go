@@ -30,7 +30,16 @@ type UserStore interface {
 // checked against older ones passes any more: all data shards are fenced first.
 func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 	s := r.knownUsers()
-	for _, d := range r.routes().shards {
+	if err := r.reroute(ctx, func(rt *routing) error { return rt.fence(ctx, s) }); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// fence raises the auth epoch barrier of every shard. A frozen shard refuses, so the caller goes on to its
+// successors. They inherit a barrier that was raised before the freeze.
+func (r *routing) fence(ctx context.Context, s *auth.State) error {
+	for _, d := range r.shards {
 		if d.Fence().Epoch >= s.Epoch {
 			continue
 		}
@@ -38,10 +47,10 @@ func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 			return l.Raise(ctx, shard.Fence{Epoch: s.Epoch, Closed: s.Enabled})
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // knownUsers returns the users and roles that this node knows. What was checked against
@@ -61,7 +70,7 @@ func (r *Router) knownUsers() *auth.State {
 func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
 	var unproved error
 	if users.Enabled {
-		unproved = r.confirm(ctx, r.routes().ledShard())
+		unproved = r.reroute(ctx, func(rt *routing) error { return r.confirm(ctx, rt.ledShard()) })
 	}
 	if err := r.routes().holdsOnAll(access{users: users}); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // Order is the cluster's one order of revisions as the router asks it. Placement
@@ -107,6 +108,9 @@ func (r *routing) openView(ctx context.Context, spans []keys.Span, f fresh) (*vi
 		return r.openView(ctx, []keys.Span{keys.Point([]byte{0})}, f)
 	}
 	for {
+		if r.outdated() {
+			return nil, shard.ErrFrozen
+		}
 		l, err := r.openViewOnce(ctx, reads, f)
 		if !errors.Is(err, errMoved) {
 			return l, err

@@ -16,6 +16,9 @@ import (
 // One goroutine calls its methods.
 type WatchGroup struct {
 	r *Router
+	// rt is the routing that the watchers were opened under; unfollow cancels the wake-up at its end.
+	rt       *routing
+	unfollow func() bool
 	// wake has room for one signal.
 	wake chan struct{}
 	// shared has the watchers of one shard each, by shard.
@@ -37,6 +40,8 @@ type watching struct {
 	// merged is what a watcher of several shards is made of, nil for others. One that a
 	// compaction ended before it began has neither.
 	merged *merged
+	// options are what the watcher was created with.
+	options mvcc.WatchOptions
 }
 
 // feed is a group of watchers of one store.
@@ -54,7 +59,7 @@ type feed struct {
 // NewWatchGroup returns the watchers of one client stream.
 func (r *Router) NewWatchGroup() *WatchGroup {
 	return &WatchGroup{
-		r: r, wake: make(chan struct{}, 1),
+		r: r, wake: make(chan struct{}, 1), unfollow: func() bool { return false },
 		shared: make(map[dataShard]*feed), watches: make(map[int64]watching),
 	}
 }
@@ -105,10 +110,8 @@ func (g *WatchGroup) Ready() <-chan struct{} { return g.wake }
 // for the header of its created answer: an issued one, no lower than any that clients
 // have seen from this node. The map covers the whole keyspace before a node serves.
 func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
-	parts, err := g.r.routes().parts(keys.FromRange(o.Key, o.End))
-	if err != nil {
-		invariant.Violated("watch of [%q, %q): %v", o.Key, o.End, err)
-	}
+	g.follow()
+	parts := g.partsOf(o)
 	now := g.r.shown.Load()
 	for _, p := range parts {
 		now = max(now, p.d.Resolved())
@@ -117,26 +120,41 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	o.After = now
 	compacted := g.r.system.State().Order.Compacted
 	o.Compacted = compacted
-	switch {
-	case o.Start > 0 && o.Start < compacted:
+	if o.Start > 0 && o.Start < compacted {
 		g.watches[id] = watching{}
 		g.ended = append(g.ended, mvcc.WatchBatch{ID: id, CompactRev: compacted})
 		g.signal()
-	case len(parts) == 1:
-		f := g.shared[parts[0].d]
-		if f == nil {
-			f = g.newFeed(parts[0].d, nil)
-			g.shared[parts[0].d] = f
-		}
-		g.watches[id] = watching{feed: f}
-		now = max(now, f.group.Add(id, o))
-	default:
-		m, added := g.newMerged(id, parts, o)
-		g.watches[id] = watching{merged: m}
-		now = max(now, added)
+	} else {
+		now = max(now, g.open(id, parts, o, nil))
 	}
 	raiseTo(&g.r.shown, now)
 	return now
+}
+
+func (g *WatchGroup) partsOf(o mvcc.WatchOptions) []part {
+	parts, err := g.rt.parts(keys.FromRange(o.Key, o.End))
+	if err != nil {
+		invariant.Violated("watch of [%q, %q): %v", o.Key, o.End, err)
+	}
+	return parts
+}
+
+// open starts a watcher on its shards, or resumes one from its cursors. It returns the revision of the
+// registration.
+func (g *WatchGroup) open(id int64, parts []part, o mvcc.WatchOptions, from cursors) int64 {
+	if len(parts) > 1 {
+		m, rev := g.newMerged(id, parts, o, from)
+		g.watches[id] = watching{merged: m, options: o}
+		return rev
+	}
+	f := g.shared[parts[0].d]
+	if f == nil {
+		f = g.newFeed(parts[0].d, nil)
+		g.shared[parts[0].d] = f
+	}
+	g.watches[id] = watching{feed: f, options: o}
+	o.Resume = from.of(parts[0].span)
+	return f.group.Add(id, o)
 }
 
 // Remove ends a watcher, of which Poll then returns nothing more; it reports whether
@@ -156,6 +174,7 @@ func (g *WatchGroup) Remove(id int64) bool {
 
 // Close ends all watchers.
 func (g *WatchGroup) Close() {
+	g.unfollow()
 	for id := range g.watches {
 		g.Remove(id)
 	}
@@ -167,6 +186,7 @@ func (g *WatchGroup) Close() {
 // Poll returns the next batch of one of the watchers, or false if there is none now.
 // It never waits for anything but the disk. An error is a fault of storage.
 func (g *WatchGroup) Poll() (mvcc.WatchBatch, bool, error) {
+	g.follow()
 	for {
 		if len(g.ended) > 0 {
 			b := g.ended[0]
@@ -202,6 +222,7 @@ func (f *feed) poll() (mvcc.WatchBatch, bool, error) {
 // there is none; later says that Ready tells when it is worth asking again, since that may be so only for what transactions
 // hold.
 func (g *WatchGroup) Progress() (rev int64, ok, later bool) {
+	g.follow()
 	p := g.progress()
 	for _, w := range g.watches {
 		switch {
@@ -221,6 +242,7 @@ func (g *WatchGroup) Progress() (rev int64, ok, later bool) {
 
 // ProgressOf is Progress of the watcher id alone.
 func (g *WatchGroup) ProgressOf(id int64) (rev int64, ok, later bool) {
+	g.follow()
 	p := g.progress()
 	switch w := g.watches[id]; {
 	case w.feed != nil:

@@ -3,6 +3,7 @@ package router
 import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -15,8 +16,8 @@ type merged struct {
 	pieces []*piece
 	// start is the first revision that was asked for, 0 for those after the creation.
 	start int64
-	// after is the revision behind which a watcher without a start begins. Pieces that
-	// were there before the last have events from before, which nobody is told of.
+	// after is the revision up to which no event is delivered any more: the last delivered one, or the one
+	// after which a watcher without a start begins. Pieces that were opened early have events before that.
 	after int64
 	// ended says that compaction ended the watcher.
 	ended bool
@@ -25,6 +26,7 @@ type merged struct {
 // piece is a merged watcher's part of one shard.
 type piece struct {
 	feed *feed
+	span keys.Span
 	// held are events that are not handed out yet. They are whole revisions, rising.
 	held []*mvccpb.Event
 	// places are those of the events among all changes of their revisions.
@@ -43,17 +45,17 @@ const (
 // newMerged starts a watcher of several shards and returns the revision of its
 // registration, behind which it begins if it has no start: that of the piece whose store
 // is the furthest, so that no piece needs history.
-func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions) (m *merged, rev int64) {
+func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from cursors) (m *merged, rev int64) {
 	m = &merged{id: id, g: g, start: o.Start}
 	o.Places = true
 	for _, p := range parts {
 		f := g.newFeed(p.d, m)
 		g.r.promiser.watch(p.d, 1)
-		m.pieces = append(m.pieces, &piece{feed: f})
-		o.Key, o.End = p.span.Start, p.span.RangeEnd()
+		m.pieces = append(m.pieces, &piece{feed: f, span: p.span})
+		o.Key, o.End, o.Resume = p.span.Start, p.span.RangeEnd(), from.of(p.span)
 		rev = max(rev, f.group.Add(pieceID, o))
 	}
-	if m.start == 0 {
+	if m.start == 0 && from == nil {
 		m.after = rev
 	}
 	return m, rev
@@ -162,6 +164,7 @@ func (m *merged) take(rev int64) (mvcc.WatchBatch, bool) {
 			p.held, p.places = p.held[1:], p.places[1:]
 		}
 		revs++
+		m.after = b.Rev
 	}
 	return b, len(b.Events) > 0
 }

@@ -43,11 +43,24 @@ func (s *Set) Serving() map[uint64]*shard.Data {
 	return nil
 }
 
-// publishLocked publishes the first layout. s.mu must be held.
+// publishLocked switches to the map of a state once the local replicas of all its shards are active, so that
+// no request reads one that is incomplete. A node whose layout is incomplete serves nobody yet, and
+// switches at once. s.mu must be held.
 func (s *Set) publishLocked(state *system.State) {
-	if s.Layout() == nil {
-		s.layout.Store(NewLayout(state, s.Running()))
+	old := s.Layout()
+	if old != nil && old.State.Cluster.Epoch == state.Cluster.Epoch {
+		return
 	}
+	next := NewLayout(state, s.Running())
+	if old != nil && len(old.lacking()) == 0 && len(next.lacking()) > 0 {
+		next.replace()
+		return
+	}
+	s.layout.Store(next)
+	if old != nil {
+		old.replace()
+	}
+	s.notify()
 }
 
 // Groups returns the Raft side of the replicas that Serving returns.

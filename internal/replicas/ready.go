@@ -72,15 +72,15 @@ func poll(ctx context.Context, done func() (bool, error)) error {
 	}
 }
 
-// giveShape gives a shard its first descriptor if this node leads it. It reports whether the shard has
-// one, and a leader.
+// giveShape gives one of the cluster's first shards its descriptor if this node leads it; Activate does
+// that for the others. It reports whether the shard has one, and a leader.
 func (s *Set) giveShape(ctx context.Context, d *shard.Data, state *system.State) (ready bool, err error) {
 	r := d.Replica()
 	leader, serving := r.Leader().ReplicaID, r.Serving() != 0
 	if d.Shape().HasShape() {
 		return serving || leader != 0 && leader != r.ReplicaID(), nil
 	}
-	if !serving {
+	if !serving || state.Shards[r.ShardID()].Born != nil || !state.Active(r.ShardID()) {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 4*s.c.Election, raft.ErrTimeout)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -49,30 +50,64 @@ type Set struct {
 	// layout is nil until Start.
 	layout atomic.Pointer[Layout]
 
+	// changed is closed, and replaced, when a replica starts or reaches a new phase, or the layout changes.
+	changed atomic.Pointer[chan struct{}]
+
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
-	// mu orders changes of running and layout, and protects others.
+	// mu orders changes of running and layout, and protects the fields below.
 	mu     sync.Mutex
 	others shard.OtherShards
+	// stopped sums the counters of the replicas that were stopped.
+	stopped mvcc.Stats
 }
 
 // New returns an empty set.
 func New(c Config) *Set {
 	s := &Set{c: c, stop: func() {}}
 	s.running.Store(&map[uint64]*shard.Data{})
+	s.changed.Store(new(make(chan struct{})))
 	return s
 }
 
-// Start starts the replicas that the records assign to this node. The cluster must exist. A second
-// call does nothing.
+// Start starts the replicas that the records assign to this node, and follows the records from then
+// on. The cluster must exist. A second call does nothing.
 func (s *Set) Start() error {
 	if s.Layout() != nil {
 		return nil
 	}
-	state, _ := s.c.State()
-	return s.reconcile(state)
+	if _, err := s.reconcile(); err != nil {
+		return err
+	}
+	var ctx context.Context
+	ctx, s.stop = context.WithCancel(context.Background())
+	s.wg.Go(func() { s.follow(ctx) })
+	s.wg.Go(func() { s.wipeLoop(ctx) })
+	return nil
 }
+
+func (s *Set) follow(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := s.Changes()
+		newState, err := s.reconcile()
+		if err != nil {
+			s.c.Fail(err)
+			return
+		}
+		select {
+		case <-changed:
+		case <-newState:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Changes returns a channel that is closed when a replica starts or reaches a new phase of a reshard, or
+// the layout changes.
+func (s *Set) Changes() <-chan struct{} { return *s.changed.Load() }
+
+func (s *Set) notify() { close(*s.changed.Swap(new(make(chan struct{})))) }
 
 // Connect tells present and future replicas how to reach other shards.
 func (s *Set) Connect(others shard.OtherShards) {
@@ -91,34 +126,44 @@ func (s *Set) Running() map[uint64]*shard.Data { return *s.running.Load() }
 // Get returns the started replica of a shard, or nil.
 func (s *Set) Get(shardID uint64) *shard.Data { return s.Running()[shardID] }
 
-// reconcile starts the replicas that are missing and updates the layout.
-func (s *Set) reconcile(state *system.State) error {
+// reconcile starts the replicas that are missing and updates the layout. It returns a channel that is
+// closed when the system state changes.
+func (s *Set) reconcile() (newState <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// The state is read under the lock, so that it is never older than the reason for which a replica was stopped.
+	state, newState := s.c.State()
 	for _, id := range slices.Sorted(maps.Keys(state.Shards)) {
 		if s.Get(id) != nil {
 			continue
 		}
 		if err := s.startLocked(state, state.Shards[id]); err != nil {
-			return fmt.Errorf("start replica: %w", err)
+			return nil, fmt.Errorf("start replica: %w", err)
 		}
 	}
 	s.publishLocked(state)
-	return nil
+	return newState, nil
 }
 
 // startLocked starts this node's replica of a shard, if it has one. s.mu must be held.
 func (s *Set) startLocked(state *system.State, h system.ShardRecord) error {
 	replicaID := state.ReplicaOf(h.ID, s.c.Self)
-	if replicaID == 0 {
+	born := s.c.First
+	if h.Born != nil {
+		born = h.Born
+	}
+	if born[replicaID] != s.c.Self {
+		born = nil // the replica joins, which it can once the shard is active
+	}
+	if replicaID == 0 || born == nil && h.Filling {
 		return nil
 	}
 	members := make(map[uint64]string)
-	for id, node := range s.c.First {
+	for id, node := range born {
 		members[id] = s.c.HostID(node)
 	}
 	d, err := shard.Start(s.c.Host, shard.DataConfig{
-		ShardID: h.ID, ReplicaID: replicaID, Members: members, Oracle: s.c.Oracle, Observer: s.c.Observer,
+		ShardID: h.ID, ReplicaID: replicaID, Members: members, Oracle: s.c.Oracle, Observer: s.c.Observer, Changed: s.notify,
 	})
 	if err != nil {
 		return err
@@ -129,6 +174,7 @@ func (s *Set) startLocked(state *system.State, h system.ShardRecord) error {
 	running := maps.Clone(s.Running())
 	running[h.ID] = d
 	s.running.Store(&running)
+	s.notify()
 	return nil
 }
 

@@ -1,0 +1,124 @@
+package replicas
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// maxRetention bounds how long a backup or a streamed read keeps a retired replica.
+const maxRetention = 10 * time.Minute
+
+// wipeLoop stops and wipes the replicas that are no longer needed, including those that a crash left behind.
+func (s *Set) wipeLoop(ctx context.Context) {
+	replaced := make(map[uint64]time.Time)
+	for ctx.Err() == nil {
+		changed := s.Changes()
+		state, newState := s.c.State()
+		pending, err := s.wipeDue(ctx, state, replaced)
+		if err != nil && ctx.Err() == nil {
+			s.c.Log.Warn("cannot delete an obsolete replica; retrying", slog.Any("error", err))
+		}
+		var again <-chan time.Time
+		if pending || err != nil {
+			again = time.After(s.c.Election)
+		}
+		select {
+		case <-changed:
+		case <-newState:
+		case <-again:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// wipeDue wipes a replica only on a final fact: its shard was aborted, or it was retired and this node's
+// replicas of all its descendants are active. Until then the source may be the only copy that recovery
+// can use. replaced holds since when that is so for the replicas that linger; pending says that some do.
+func (s *Set) wipeDue(ctx context.Context, state *system.State, replaced map[uint64]time.Time) (pending bool, err error) {
+	stored, err := s.c.Host.Stored()
+	if err != nil {
+		return false, err
+	}
+	layout := s.Layout()
+	complete := len(layout.lacking()) == 0
+	for _, id := range slices.Sorted(maps.Keys(stored)) {
+		_, retired := layout.State.Retired[id]
+		switch {
+		case state.Aborted(id):
+		case !retired || !complete:
+			continue
+		case s.lingers(id, replaced):
+			pending = true
+			continue
+		}
+		if err := s.stopReplica(id); err != nil {
+			return pending, err
+		}
+		if err := s.c.Host.Wipe(ctx, id, stored[id]); err != nil {
+			return pending, err
+		}
+		delete(replaced, id)
+		s.c.Log.Info("deleted an obsolete replica", slog.Uint64("shard", id))
+	}
+	return pending, nil
+}
+
+// lingers reports whether requests may still use the replica of a retired shard.
+func (s *Set) lingers(shardID uint64, replaced map[uint64]time.Time) bool {
+	d := s.Get(shardID)
+	if d == nil {
+		return false
+	}
+	if replaced[shardID].IsZero() {
+		replaced[shardID] = time.Now()
+	}
+	age := time.Since(replaced[shardID])
+	return age < s.c.Linger || d.Retained() && age < maxRetention
+}
+
+// stopReplica stops a replica, if it runs.
+func (s *Set) stopReplica(shardID uint64) error {
+	s.mu.Lock()
+	d := s.Get(shardID)
+	if d != nil {
+		running := maps.Clone(s.Running())
+		delete(running, shardID)
+		s.running.Store(&running)
+		addCounters(&s.stopped, d)
+	}
+	s.mu.Unlock()
+	if d == nil {
+		return nil
+	}
+	err := s.c.Host.Stop(d.Replica())
+	d.Discard()
+	return err
+}
+
+// Counters returns the statistics that only grow, summed over all replicas that have run.
+func (s *Set) Counters() mvcc.Stats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sum := s.stopped
+	for _, d := range s.Running() {
+		addCounters(&sum, d)
+	}
+	return sum
+}
+
+func addCounters(sum *mvcc.Stats, d *shard.Data) {
+	s := d.Store().Stats()
+	sum.Puts += s.Puts
+	sum.Deletes += s.Deletes
+	sum.Ranges += s.Ranges
+	sum.Txns += s.Txns
+	sum.PutBytes += s.PutBytes
+	sum.Swept += s.Swept
+}

@@ -1,0 +1,86 @@
+package router
+
+import (
+	"context"
+	"math"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+)
+
+// cursor is the first revision of some keys that a watcher has not delivered.
+type cursor struct {
+	span keys.Span
+	rev  int64
+}
+
+// cursors are those of all keys of a watcher. They differ between its shards. One low cursor for all keys
+// could lie below a compaction although nothing is missing.
+type cursors []cursor
+
+// of returns the revision from which to resume the keys of a span, or 0 for a new watcher.
+func (c cursors) of(span keys.Span) int64 {
+	if len(c) == 0 {
+		return 0
+	}
+	rev := int64(math.MaxInt64)
+	for _, at := range c {
+		if len(c) == 1 || at.span.Overlaps(span) {
+			rev = min(rev, at.rev)
+		}
+	}
+	return rev
+}
+
+// follow moves the group to the current routing. A watcher with a piece on a retired shard discards its
+// undelivered events and reopens at its cursors. The local replica of that shard need not have seen the
+// freeze: the successors have its history.
+func (g *WatchGroup) follow() {
+	if g.rt != nil && !g.rt.outdated() {
+		return
+	}
+	g.unfollow()
+	g.rt = g.r.routes()
+	g.unfollow = context.AfterFunc(g.rt.layout.Current, g.signal)
+	retired := func(f *feed) bool { return g.rt.shards[f.d.ShardID()] != f.d }
+	for id, w := range g.watches {
+		var from cursors
+		switch {
+		case w.feed != nil && retired(w.feed):
+			if rev, ok := w.feed.group.Cursor(id); ok {
+				from = cursors{{rev: rev}}
+			}
+		case w.merged != nil && slices.ContainsFunc(w.merged.pieces, func(p *piece) bool { return retired(p.feed) }):
+			from = w.merged.cursors()
+			w.merged.close()
+		default:
+			continue
+		}
+		if from == nil {
+			g.watches[id] = watching{} // a compaction has ended it
+			continue
+		}
+		g.open(id, g.partsOf(w.options), w.options, from)
+	}
+	for d, f := range g.shared {
+		if retired(f) {
+			f.group.Close()
+			delete(g.shared, d)
+		}
+	}
+}
+
+// cursors returns those of the watcher's pieces, or nil if a compaction has ended it.
+func (m *merged) cursors() (from cursors) {
+	for _, p := range m.pieces {
+		rev, ok := p.feed.group.Cursor(pieceID)
+		if !ok {
+			return nil
+		}
+		if len(p.held) > 0 {
+			rev = p.held[0].Kv.ModRevision
+		}
+		from = append(from, cursor{p.span, max(rev, m.after+1)})
+	}
+	return from
+}
