@@ -46,7 +46,7 @@ func (n *Node) awaitEarly(ctx context.Context, o *Options) error {
 		if !n.joined(state) {
 			continue
 		}
-		if err := n.openData(); err != nil {
+		if err := n.openData(o); err != nil {
 			return err
 		}
 		if len(n.replicas.Lacking()) > 0 {
@@ -69,10 +69,14 @@ func (n *Node) joined(state *system.State) bool {
 
 // openData starts the data shards' replicas, unless they run, and answers the calls of
 // other nodes for them.
-func (n *Node) openData() error {
+func (n *Node) openData(o *Options) error {
+	if n.resharding != nil {
+		return nil
+	}
 	if err := n.replicas.Start(); err != nil {
 		return err
 	}
 	n.answerAll()
+	n.startResharding(o)
 	return nil
 }

@@ -200,6 +200,9 @@ func (m *metrics) follow(cluster *system.Cluster, local *replicas.Set) error {
 			return float64(sum)
 		}
 	}
+	counted := func(value func(mvcc.Stats) int64) func() float64 {
+		return func() float64 { return float64(value(local.Counters())) }
+	}
 	unsettled := func(add func(sum float64, u shard.Unsettled) float64) func() float64 {
 		return func() (sum float64) {
 			for _, d := range local.Serving() {
@@ -236,15 +239,15 @@ func (m *metrics) follow(cluster *system.Cluster, local *replicas.Set) error {
 		ownGauge("transactions_unfinished", "Committed cross-shard transactions that some participant may not have applied yet.",
 			unsettled(func(sum float64, u shard.Unsettled) float64 { return sum + float64(u.Unfinished) })),
 		counter("mvcc_put_total", "Puts, including those in transactions.",
-			stores(func(s mvcc.Stats) int64 { return s.Puts })),
+			counted(func(s mvcc.Stats) int64 { return s.Puts })),
 		counter("mvcc_delete_total", "Deletes, including those in transactions.",
-			stores(func(s mvcc.Stats) int64 { return s.Deletes })),
+			counted(func(s mvcc.Stats) int64 { return s.Deletes })),
 		counter("mvcc_range_total", "Range reads, including those in transactions.",
-			stores(func(s mvcc.Stats) int64 { return s.Ranges })),
+			counted(func(s mvcc.Stats) int64 { return s.Ranges })),
 		counter("mvcc_txn_total", "Transactions of more than one operation.",
-			stores(func(s mvcc.Stats) int64 { return s.Txns })),
+			counted(func(s mvcc.Stats) int64 { return s.Txns })),
 		gauge("debugging_mvcc_total_put_size_in_bytes", "Bytes of the keys and values put.",
-			stores(func(s mvcc.Stats) int64 { return s.PutBytes })),
+			counted(func(s mvcc.Stats) int64 { return s.PutBytes })),
 		gauge("debugging_mvcc_keys_total", "Current keys.",
 			stores(func(s mvcc.Stats) int64 { return s.Keys })),
 		gauge("debugging_mvcc_slow_watcher_total", "Watches that are catching up from history.",
@@ -254,7 +257,7 @@ func (m *metrics) follow(cluster *system.Cluster, local *replicas.Set) error {
 		gauge("debugging_mvcc_compact_revision", "The revision of the last compaction, -1 for none.",
 			func() float64 { return newestCompaction(local.Serving()) }),
 		counter("debugging_mvcc_db_compaction_keys_total", "Versions that were removed after compactions.",
-			stores(func(s mvcc.Stats) int64 { return s.Swept })),
+			counted(func(s mvcc.Stats) int64 { return s.Swept })),
 	} {
 		if err := m.registry.Register(c); err != nil {
 			return fmt.Errorf("register metrics: %w", err)

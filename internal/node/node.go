@@ -26,6 +26,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/internal/tracing"
@@ -46,6 +47,8 @@ type Options struct {
 	RaftFS  raftvfs.FS
 	// SnapshotEntries and KeptEntries are raft.HostConfig's.
 	SnapshotEntries, KeptEntries uint64
+	// ReshardSpacing is reshard.Config.Spacing; 0 is the default.
+	ReshardSpacing time.Duration
 	// Listeners serve clients without TLS; nil opens those of the configuration.
 	Listeners []net.Listener
 	// Fatal is told of an error after which the process must end at once, such as a log that
@@ -88,6 +91,8 @@ type Node struct {
 	disk       *diskWatch
 	sweeping   *sweeping
 	journal    *journal
+	// resharding is nil before the data shards run.
+	resharding *reshard.Driver
 	// members is nil before the node serves.
 	members *members.Driver
 	// leaving is set when the node begins to stop, and removed when it hears that it was removed.
@@ -188,6 +193,7 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	n.resume(ctx)
 	n.peers.start(o.Config)
 	n.members = n.driveMembers()
+	n.followers.Go(func() { n.followLayout(ctx) })
 	n.followers.Go(func() { n.handOverWhenLeaving(ctx) })
 	return n.awaitShapes(ctx)
 }
@@ -491,6 +497,9 @@ func (n *Node) close() error {
 	}
 	if n.members != nil {
 		n.members.Close()
+	}
+	if n.resharding != nil {
+		n.resharding.Close()
 	}
 	n.giveUp(ErrStopped)
 	n.followers.Wait()

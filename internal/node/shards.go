@@ -50,7 +50,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	}
 	// Not before: the log that was there at the start would tell of tokens of earlier processes.
 	n.cluster.Follow(n.tokens)
-	if err := n.openData(); err != nil {
+	if err := n.openData(o); err != nil {
 		return err
 	}
 	return n.replicas.AwaitLeaders(ctx)

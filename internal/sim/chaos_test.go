@@ -2,7 +2,9 @@ package sim
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/placement"
@@ -18,13 +20,14 @@ type chaos struct {
 	stalls int
 }
 
-// shards returns the ids of all shards.
+// shards returns the ids of all shards that have a replica on a running node, in order.
 func (c *cluster) shards() []uint64 {
 	ids := []uint64{placement.SystemShard}
-	for i := range len(c.options.splits) + 1 {
-		ids = append(ids, placement.FirstDataShard+uint64(i))
+	for _, p := range c.alive() {
+		ids = slices.AppendSeq(ids, maps.Keys(p.local.Running()))
 	}
-	return ids
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // every calls fn now and then until stop is closed.
@@ -48,8 +51,8 @@ func (ch chaos) wreak(w *workload) {
 	source := func(n uint64) *rand.Rand { return rand.New(rand.NewPCG(c.options.seed, 10+n)) }
 	w.wg.Go(func() {
 		rnd := source(1)
-		ids := c.shards()
 		every(rnd, ch.transfers, w.stop, func() {
+			ids := c.shards()
 			id := ids[rnd.IntN(len(ids))]
 			if p := c.leads(id); p != nil {
 				if id == placement.SystemShard && rnd.IntN(2) == 0 {
@@ -60,7 +63,9 @@ func (ch chaos) wreak(w *workload) {
 				}
 				p.unnamed.Store(rnd.IntN(8) == 0)
 				// A refused transfer is one that does not happen.
-				_ = p.replica(id).Transfer(1 + (p.node.id+rnd.Uint64N(nodes-1))%nodes)
+				if r := p.replica(id); r != nil {
+					_ = r.Transfer(1 + (p.node.id+rnd.Uint64N(nodes-1))%nodes)
+				}
 			}
 		})
 	})
@@ -69,8 +74,7 @@ func (ch chaos) wreak(w *workload) {
 		s := &randomStalls{chance: ch.stalls, rnd: source(5)}
 		c.setStall(s.stall)
 		w.wg.Go(func() {
-			ids := c.shards()
-			every(source(6), ch.speeds, w.stop, func() { s.shuffle(ids) })
+			every(source(6), ch.speeds, w.stop, func() { s.shuffle(c.shards()) })
 		})
 	}
 	w.wg.Go(func() {
@@ -101,12 +105,13 @@ func (ch chaos) wreak(w *workload) {
 
 // stand has any replica stand for election, as if the leader were gone.
 func (ch chaos) stand(w *workload, rnd *rand.Rand) {
-	ids := w.c.shards()
 	every(rnd, ch.campaigns, w.stop, func() {
+		ids := w.c.shards()
 		id := ids[rnd.IntN(len(ids))]
 		if p := w.c.nodes[rnd.IntN(nodes)].running(); p != nil {
-			r := p.replica(id)
-			r.Campaign(r.Leader().ReplicaID)
+			if r := p.replica(id); r != nil {
+				r.Campaign(r.Leader().ReplicaID)
+			}
 		}
 	})
 }
@@ -116,7 +121,7 @@ func (c *cluster) terms() (sum uint64) {
 	for _, id := range c.shards() {
 		newest := uint64(0)
 		for _, n := range c.all() {
-			if p := n.running(); p != nil {
+			if p := n.running(); p != nil && p.replica(id) != nil {
 				newest = max(newest, p.replica(id).Leader().Term)
 			}
 		}

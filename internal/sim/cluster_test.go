@@ -36,6 +36,9 @@ type options struct {
 	snapshotEntries uint64
 	// narrow has the cluster do without transactions over several shards.
 	narrow bool
+	// reshards runs the drivers of reshards, with spacing as their reshard.Config.Spacing.
+	reshards bool
+	spacing  time.Duration
 	// tick is Raft's, 0 for the short one of most tests.
 	tick time.Duration
 	// members has the cluster change its members: it begins with so many nodes, which drive the steps
@@ -73,6 +76,9 @@ type cluster struct {
 	stalls atomic.Pointer[staller]
 	// routerDelay is how long a starting node runs its data shards without a router. Set it while no node starts.
 	routerDelay time.Duration
+	// atStep is called between the steps of a reshard; nil for nothing. usedDisk is taken from the free space.
+	atStep   atomic.Pointer[func(ctx context.Context, at string)]
+	usedDisk atomic.Uint64
 	// made is set when the first shards have their shapes.
 	made atomic.Bool
 	// unswept keeps the shards from taking over compactions.
@@ -185,12 +191,15 @@ func (c *cluster) shape(ctx context.Context) {
 	}
 }
 
-// replica returns a process's replica of a shard, the system shard included.
+// replica returns a process's replica of a shard, the system shard included, or nil if it has none.
 func (p *process) replica(id uint64) *raft.Replica {
 	if id == placement.SystemShard {
 		return p.cluster.Replica()
 	}
-	return p.shards()[id].Replica()
+	if d := p.local.Get(id); d != nil {
+		return d.Replica()
+	}
+	return nil
 }
 
 // leader waits for a node that serves as leader of a shard.
@@ -212,8 +221,8 @@ func (c *cluster) leads(id uint64) (leader *process) {
 	newest := uint64(0)
 	for _, n := range c.all() {
 		if p := n.running(); p != nil {
-			if term := p.replica(id).Serving(); term > newest {
-				newest, leader = term, p
+			if r := p.replica(id); r != nil && r.Serving() > newest {
+				newest, leader = r.Serving(), p
 			}
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/replicas"
@@ -85,6 +86,8 @@ type process struct {
 	router  *router.Router
 	// server answers calls of other nodes.
 	server atomic.Pointer[remote.Server]
+	// resharding is nil unless the cluster reshards.
+	resharding *reshard.Driver
 	// driver and leaving go on where the members change.
 	driver *members.Driver
 	// ctx ends when the process has died.
@@ -240,7 +243,7 @@ func (n *node) start() (*process, error) {
 		Host: p.system, Machine: p.machine, Self: n.id, ReplicaID: n.replica, Members: n.born(), Targets: n.targets("system"),
 		Timeout: n.c.options.timeout(),
 	}
-	if n.c.monitor != nil {
+	if n.c.monitor != nil || n.c.options.reshards {
 		c.Remote = func() system.Leader { return remote.SystemLeader(mesh{p}, p.cluster) }
 	}
 	if p.cluster, err = system.Start(c); err != nil {
@@ -303,6 +306,9 @@ func (p *process) serve(ctx context.Context) error {
 	p.local.Connect(p.router)
 	p.answer()
 	p.wg.Go(p.sweep)
+	if p.node.c.options.reshards {
+		p.startResharding()
+	}
 	if p.node.c.monitor != nil {
 		if err := p.local.AwaitLeaders(ctx); err != nil {
 			return err
@@ -357,6 +363,9 @@ func (p *process) close() error {
 	p.begun.Wait()
 	if p.driver != nil {
 		p.driver.Close()
+	}
+	if p.resharding != nil {
+		p.resharding.Close()
 	}
 	if p.router != nil {
 		p.router.Close()

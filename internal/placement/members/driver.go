@@ -112,6 +112,9 @@ func (d *Driver) run(ctx context.Context) {
 // drive makes the next step of a shard, if there is one.
 func (d *Driver) drive(ctx context.Context, g Group, term uint64) {
 	state := d.c.Record.State()
+	if _, retired := state.Retired[g.ShardID()]; retired {
+		return
+	}
 	d.mu.Lock()
 	last := d.settled[g.ShardID()]
 	d.mu.Unlock()
@@ -176,10 +179,13 @@ func (d *Driver) live(ctx context.Context, state *system.State, g Group, replica
 
 // hasNoData reports whether each data shard has let go of its replica on a node, and so none will have one again.
 func (d *Driver) hasNoData(ctx context.Context, state *system.State, node uint64) bool {
-	for _, g := range d.c.Groups() {
-		if g.ShardID() == placement.SystemShard {
-			continue
+	groups := d.c.Groups()
+	for id := range state.Shards {
+		at := slices.IndexFunc(groups, func(g Group) bool { return g.ShardID() == id })
+		if at < 0 {
+			return false // this node has not caught up with a reshard
 		}
+		g := groups[at]
 		have, err := g.Members(ctx)
 		if err != nil {
 			return false

@@ -1,0 +1,205 @@
+package reshard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/reshardcmd"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// The reasons for which a reshard does not start, beside those of package shardmap and
+// system.ErrReshardVersion. Nothing was changed.
+var (
+	// ErrBusy is returned while another reshard runs.
+	ErrBusy = errors.New("another split or merge is running; retry when it has finished")
+	// ErrMembers is returned while a node is joining or leaving.
+	ErrMembers = errors.New("a membership change is in progress; retry when it has finished")
+	// ErrAlarm is returned while an alarm is raised.
+	ErrAlarm = errors.New("cannot reshard while an alarm is raised; fix its cause and disarm it")
+	// ErrNoRoom is returned if the worker's disk has too little space for the copy.
+	ErrNoRoom = errors.New("not enough disk space for the copy")
+)
+
+// ErrAborted is returned for a reshard that started and was given up. The old shards serve.
+var ErrAborted = errors.New("the reshard was aborted, and the old shards serve")
+
+// diskReserve is the space that a reshard leaves free, in bytes.
+const diskReserve = 32 << 20
+
+// Progress is the state of a reshard.
+type Progress struct {
+	// Sources and Targets are shard IDs in key order.
+	Sources, Targets []uint64
+	// CopiedBytes of about TotalBytes have been copied.
+	CopiedBytes, TotalBytes int64
+	// Throttled says that writes to the sources are slowed down, so that the copy catches up.
+	Throttled bool
+}
+
+// Split adds split points and returns when the new shards serve on this node. progress may be nil.
+//
+// If ctx ends after the reshard has started, the reshard goes on. The outcome is then unknown, as it is
+// after raft.ErrTimeout and raft.ErrStopped.
+func (d *Driver) Split(ctx context.Context, at [][]byte, progress func(Progress)) error {
+	return d.reshard(ctx, progress, func(s *system.State) (shardmap.Plan, error) { return s.Map.Split(at, s.Cluster.NextShard) })
+}
+
+// Merge removes a split point. It is like Split otherwise.
+func (d *Driver) Merge(ctx context.Context, at []byte, progress func(Progress)) error {
+	return d.reshard(ctx, progress, func(s *system.State) (shardmap.Plan, error) { return s.Map.Merge(at, s.Cluster.NextShard) })
+}
+
+type planner func(*system.State) (shardmap.Plan, error)
+
+func (d *Driver) reshard(ctx context.Context, progress func(Progress), plan planner) error {
+	nonce := max(rand.Uint64(), 1)
+	if !d.nonce.CompareAndSwap(0, nonce) {
+		return ErrBusy
+	}
+	w, err := d.begin(ctx, plan, nonce)
+	if err == nil {
+		err = d.launch(w)
+	}
+	if err != nil {
+		d.nonce.Store(0) // supervise aborts a Start that applies after all
+		return err
+	}
+	var last system.ReshardRecord
+	for {
+		state, changed := d.c.Cluster.Changes()
+		if rec := state.Reshard; progress != nil && rec.Running && rec.ID == w.id && (rec.ID != last.ID || rec.Beats != last.Beats) {
+			last = rec
+			progress(Progress{rec.Sources, rec.Targets, rec.CopiedBytes, rec.TotalBytes, rec.Throttle != 0})
+		}
+		select {
+		case err := <-w.done:
+			return err
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// launch runs a worker in the driver's lifetime.
+func (d *Driver) launch(w *worker) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.ctx.Err() != nil {
+		return raft.ErrStopped
+	}
+	d.wg.Go(func() {
+		err := w.run(d.ctx)
+		d.nonce.Store(0)
+		w.done <- err
+	})
+	return nil
+}
+
+// begin validates a request against the latest state and records its plan. For up to a request timeout,
+// it waits for this node to catch up and for membership changes to finish.
+func (d *Driver) begin(ctx context.Context, plan planner, nonce uint64) (*worker, error) {
+	for deadline := time.Now().Add(d.c.Timeout); ; {
+		if err := d.c.Cluster.Sync(ctx); err != nil {
+			return nil, err
+		}
+		state := d.c.Cluster.State()
+		p, err := plan(state)
+		if err == nil {
+			err = d.check(state, p)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if err = d.ready(state, p); err == nil {
+			if err := d.c.Cluster.ChangeReshard(ctx, d.start(state, p, nonce)); err != nil {
+				return nil, err
+			}
+			if d.c.Cluster.State().Reshard.Nonce == nonce {
+				return newWorker(d, p, state.Cluster.Epoch), nil
+			}
+			err = ErrBusy // the state changed meanwhile; the next pass tells how
+		}
+		if time.Now().After(deadline) {
+			return nil, err
+		}
+		if err := sleep(ctx, d.c.Election/10); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// check returns why a plan cannot run.
+func (d *Driver) check(state *system.State, p shardmap.Plan) error {
+	switch {
+	case !state.Reshards():
+		return system.ErrReshardVersion
+	case state.Reshard.Running:
+		return ErrBusy
+	case len(state.Alarms) > 0:
+		return fmt.Errorf("%w: %s", ErrAlarm, state.Alarms[0].Type)
+	}
+	free, err := d.c.FreeDisk()
+	if err != nil {
+		return fmt.Errorf("check free disk space: %w", err)
+	}
+	// The copy is stored twice for a while: in the targets' state and in their Raft logs.
+	if need := 2*uint64(d.size(p.Sources)) + diskReserve; free < need {
+		return fmt.Errorf("%w: it needs %d MiB, and %d MiB are free; compact the history or add space", ErrNoRoom, need>>20, free>>20)
+	}
+	return nil
+}
+
+// size returns the logical size of the local replicas of some shards.
+func (d *Driver) size(shardIDs []uint64) (bytes int64) {
+	for _, id := range shardIDs {
+		if replica := d.c.Replicas.Get(id); replica != nil {
+			bytes += replica.Store().Size() + replica.LeaseSize()
+		}
+	}
+	return bytes
+}
+
+// ready returns what a plan has to wait for. The targets' initial members are all members but the
+// learners, so these must be exactly the sources' voters.
+func (d *Driver) ready(state *system.State, p shardmap.Plan) error {
+	var voters []uint64
+	for replicaID, node := range state.System.Replicas {
+		if state.Nodes[node].Leaving {
+			return ErrMembers
+		}
+		if !state.Nodes[node].Learner {
+			voters = append(voters, replicaID)
+		}
+	}
+	slices.Sort(voters)
+	for _, id := range p.Sources {
+		source := d.c.Replicas.Serving()[id]
+		if source == nil || !source.Shape().HasShape() || source.Frozen() {
+			return ErrBusy
+		}
+		if _, have := source.Replica().Voters(); !slices.Equal(slices.Sorted(maps.Keys(have)), voters) {
+			return ErrMembers
+		}
+	}
+	return nil
+}
+
+func (d *Driver) start(state *system.State, p shardmap.Plan, nonce uint64) *reshardcmd.Change {
+	start := &reshardcmd.Start{
+		Epoch: state.Cluster.Epoch, Members: state.Cluster.Members, Worker: d.c.Cluster.MemberID(), Nonce: nonce,
+		Sources: p.Sources, Targets: uint64(len(p.Targets)),
+	}
+	for _, piece := range p.Map {
+		start.Map = append(start.Map, &reshardcmd.Piece{Start: piece.Start, Shard: piece.Shard})
+	}
+	return &reshardcmd.Change{Reshard: p.Targets[0], Change: &reshardcmd.Change_Start{Start: start}}
+}
