@@ -141,7 +141,7 @@ func TestKeysOfALeaseAreThereDuringReload(t *testing.T) {
 			for range 10_000 {
 				runtime.Gosched()
 			}
-			nd.data.attach()
+			nd.data.attach(nd.data.Stage())
 		})
 		<-asked
 		if mine {

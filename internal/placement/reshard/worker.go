@@ -70,6 +70,7 @@ func (w *worker) run(ctx context.Context) error {
 		log.Warn("aborted a reshard", slog.Any("error", failure))
 		return fmt.Errorf("%w: %v", ErrAborted, failure) //nolint:errorlint // the cause must not pass for an unknown outcome
 	}
+	w.d.c.Stall(ctx, "committed")
 	if err := w.d.await(ctx, func(*system.State) bool { return w.d.c.Replicas.Layout().State.Cluster.Epoch > w.epoch }); err != nil {
 		return err
 	}
