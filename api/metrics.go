@@ -170,7 +170,7 @@ func (s *Server) registerMetrics() error {
 		s.watches.streams, s.watches.watchers, s.watches.events,
 		s.upkeep.defragmenting, s.upkeep.defragment, s.upkeep.snapshot,
 		s.clients.requests, s.times.seconds)
-	all = append(all, s.config.LockMetrics.Collectors(func() int { return s.locks.Waiting() })...)
+	all = append(all, s.config.LockMetrics.Collectors(s.locks.Waiting)...)
 	for _, m := range all {
 		if err := s.config.Metrics.Register(m); err != nil {
 			return fmt.Errorf("register metrics: %w", err)

@@ -114,10 +114,10 @@ func NewServer(c Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	services := s.services() // before the metrics that read them, since the registry may already be served
 	if err := s.registerMetrics(); err != nil {
 		return nil, err
 	}
-	services := s.services()
 	steps := &interceptors{
 		cluster: c.Cluster, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
 		requests: newRequestLog(s.log, services.gate, c.SlowRequest),
