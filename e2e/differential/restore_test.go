@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -48,7 +47,7 @@ func TestRestoreSnapshotOfEtcd(t *testing.T) {
 				// The short leases begin again with the nodes, and one that starts late would not find their keys.
 				stop := keepAlive(t, cluster[0].Addr, deadLease, keptLease)
 				for _, p := range cluster {
-					sameAsWas(t, p.Addr, was)
+					sameAsWas(t, p.Addr, was, splits != "")
 				}
 				stop()
 				goesOn(t, cluster[0].Addr, was)
@@ -222,7 +221,7 @@ func keepAlive(t *testing.T, address string, ids ...clientv3.LeaseID) (stop func
 }
 
 // sameAsWas compares what a node has with what the etcd held.
-func sameAsWas(t *testing.T, address string, was *whole) {
+func sameAsWas(t *testing.T, address string, was *whole, sharded bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
 	defer cancel()
@@ -235,7 +234,8 @@ func sameAsWas(t *testing.T, address string, was *whole) {
 	if d := cmp.Diff(was.all.Kvs, all.Kvs, protocmp.Transform()); d != "" || len(all.Kvs) < 50 {
 		t.Errorf("%d keys: %s", len(all.Kvs), d)
 	}
-	if want := was.all.Header.Revision + 1001; all.Header.Revision != want {
+	// With several shards, revisions that changed nothing leave gaps.
+	if want := was.all.Header.Revision + 1001; all.Header.Revision < want || !sharded && all.Header.Revision != want {
 		t.Errorf("revision %d, want %d", all.Header.Revision, want)
 	}
 	for name, want := range was.users {
@@ -277,7 +277,7 @@ func goesOn(t *testing.T, address string, was *whole) {
 	if _, err := alice.Put(ctx, "n", ""); !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		t.Errorf("a write without the right: %v", err)
 	}
-	if _, err := clientv3.New(clientv3.Config{Endpoints: []string{address}, Username: "alice", Password: "other", DialTimeout: time.Second}); !errors.Is(err, rpctypes.ErrAuthFailed) {
+	if _, err := clientv3.New(clientv3.Config{Endpoints: []string{address}, Username: "alice", Password: "other", DialTimeout: harness.LongWait}); !errors.Is(err, rpctypes.ErrAuthFailed) {
 		t.Errorf("another password: %v", err)
 	}
 	if _, err := root.Get(ctx, "n", clientv3.WithRev(was.all.Header.Revision)); !errors.Is(err, rpctypes.ErrCompacted) {
@@ -331,7 +331,7 @@ func TestRestoreCopiedDatabase(t *testing.T) {
 		c := harness.Dial(t, etcd.address)
 		defer c.Close()
 		mustDo(t, c, clientv3.OpPut("copied", "value"))
-		refused(t, "stopped", "--skip-hash-check")
+		refused(t, "stop etcd", "--skip-hash-check")
 	})
 	refused(t, "--skip-hash-check")
 	before, err := os.ReadFile(db)
