@@ -33,6 +33,8 @@ type monitor struct {
 	mu sync.Mutex
 	// shards is protected by mu.
 	shards map[uint64]*watched
+	// retired are the shards whose members no longer change; protected by mu.
+	retired map[uint64]bool
 }
 
 // watched is what is known of the members of a shard.
@@ -51,7 +53,9 @@ type watched struct {
 	held      map[uint64]uint64
 }
 
-func newMonitor(c *cluster) *monitor { return &monitor{c: c, shards: make(map[uint64]*watched)} }
+func newMonitor(c *cluster) *monitor {
+	return &monitor{c: c, shards: make(map[uint64]*watched), retired: make(map[uint64]bool)}
+}
 
 // of returns what is known of a shard. m.mu must be held.
 func (m *monitor) of(shard uint64) *watched {
@@ -172,6 +176,9 @@ func (m *monitor) look() {
 		for id := range p.machine.State().Removed {
 			gone[id] = true
 		}
+		for id := range p.machine.State().Retired {
+			m.retired[id] = true
+		}
 		for _, r := range p.replicas() {
 			w, shard := m.of(r.ShardID()), r.ShardID()
 			if term := r.Serving(); term != 0 && !p.dead.Load() {
@@ -187,6 +194,9 @@ func (m *monitor) look() {
 		p.leave()
 	}
 	for shard, w := range m.shards {
+		if m.retired[shard] {
+			continue
+		}
 		w.committed = max(w.committed, committed[shard])
 		m.majority(shard, w)
 		m.order(shard, w, gone)

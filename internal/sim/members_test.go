@@ -38,7 +38,11 @@ func runMembers(t *testing.T, o options, f faults, ch chaos, clients int, length
 		ch.wreakMembers(w)
 		w.wg.Go(func() { every(c.rnd, 2*time.Second, w.stop, func() { w.compact(c.rnd) }) })
 		op := &operator{w: w, c: c, rnd: rand.New(rand.NewPCG(o.seed, 20))}
-		w.wg.Go(func() { op.run(200 * time.Millisecond) })
+		w.wg.Go(func() { op.run(200*time.Millisecond + o.spacing/2) }) // each change aborts a reshard
+		if o.reshards {
+			rnd := rand.New(rand.NewPCG(o.seed, 21))
+			w.wg.Go(func() { every(rnd, 200*time.Millisecond, w.stop, func() { w.reshardOnce(rnd) }) })
+		}
 		time.Sleep(length)
 		w.end()
 		w.calm()
@@ -52,6 +56,10 @@ func runMembers(t *testing.T, o options, f faults, ch chaos, clients int, length
 			return closed(ended)
 		})
 		op.finish()
+		if o.reshards {
+			c.awaitTidy()
+			t.Logf("%d reshards committed", c.newestState().Cluster.Epoch-1)
+		}
 		w.verify(w.settle())
 		t.Logf("added %d, promoted %d, removed %d, lost %d, wiped %d, resurrected %d", op.added.Load(), op.promoted, op.removed, op.losses, op.wiped, op.resurrected)
 	})

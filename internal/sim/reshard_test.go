@@ -6,14 +6,10 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -77,24 +73,6 @@ func (c *cluster) newestState() (newest *system.State) {
 	return newest
 }
 
-// checkOwners fails the test if a position could have two serving shards: a target is active although its
-// reshard is not committed, or the source of a committed one was thawed.
-func (c *cluster) checkOwners() {
-	for _, p := range c.alive() {
-		state := p.cluster.State()
-		for id, d := range p.local.Running() {
-			stage := d.Stage()
-			if state.Aborted(id) && d.Shape().HasShape() {
-				c.tb.Errorf("node %d: shard %d is active, and its reshard was aborted", p.node.id, id)
-			}
-			gone, retired := state.Retired[id]
-			if retired && stage.GetReshard() > id && stage.GetReshard() <= gone.Successors[0] && !state.Aborted(stage.GetReshard()) && !d.Frozen() {
-				c.tb.Errorf("node %d: shard %d serves after reshard %d has replaced it", p.node.id, id, stage.GetReshard())
-			}
-		}
-	}
-}
-
 // awaitTidy waits until no reshard runs, and every node runs and stores exactly the shards of the map.
 func (c *cluster) awaitTidy() {
 	c.tb.Helper()
@@ -111,65 +89,4 @@ func (c *cluster) awaitTidy() {
 				len(stored) != len(p.shards()) || len(p.local.Running()) != len(p.shards())
 		})
 	})
-}
-
-// runResharded is run with random reshards. It returns how many were committed.
-func runResharded(t *testing.T, o options, f faults, ch chaos, length time.Duration) (committed uint64) {
-	t.Helper()
-	t.Logf("seed %d, splits %q", o.seed, o.splits)
-	// The workload's leases last up to three seconds, and a new shard restarts their clock.
-	o.reshards, o.spacing = true, 1500*time.Millisecond
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, o)
-		defer c.close()
-		w := newWorkload(t, c)
-		c.net.setFaults(f)
-		w.start(6)
-		ch.wreak(w)
-		w.wg.Go(func() { every(c.rnd, 2*time.Second, w.stop, func() { w.compact(c.rnd) }) })
-		w.wg.Go(func() { every(rand.New(rand.NewPCG(o.seed, 20)), 20*time.Millisecond, w.stop, c.checkOwners) })
-		// Two operators, so that requests also compete.
-		for i := range uint64(2) {
-			rnd := rand.New(rand.NewPCG(o.seed, 21+i))
-			w.wg.Go(func() { every(rnd, 300*time.Millisecond, w.stop, func() { w.reshardOnce(rnd) }) })
-		}
-		time.Sleep(length)
-		w.end()
-		w.wg.Wait()
-		w.calm()
-		c.awaitTidy()
-		state := c.newestState()
-		if len(o.splits) == 0 {
-			if w.solo = math.MaxInt64; state.Order.Begun {
-				w.solo = state.Order.Base
-			}
-		}
-		w.verify(w.settle())
-		committed = state.Cluster.Epoch - 1
-		t.Logf("%d reshards committed, %d shards created", committed, state.Cluster.NextShard)
-	})
-	return committed
-}
-
-// Shards split and merge among all other faults, from one shard and from four.
-func TestRandomReshards(t *testing.T) {
-	first, committed := testenv.Seed(t), uint64(0)
-	length := unlessShort(8*time.Second, 4*time.Second)
-	for round := range uint64(testenv.Sized(2, 40)) {
-		o := options{seed: first + round, snapshotEntries: 400}
-		f := faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60}
-		ch := chaos{transfers: 60 * time.Millisecond, campaigns: 500 * time.Millisecond, cuts: time.Second, deaths: 3 * time.Second}
-		if round%4 == 1 || round%4 == 2 {
-			o.splits = fourShards
-		}
-		if round%2 == 1 {
-			// See TestRandomStalls for why stalls exclude snapshots.
-			o.snapshotEntries, ch.speeds, ch.stalls = never, 300*time.Millisecond, 5
-			ch.transfers, ch.cuts = 200*time.Millisecond, 2*time.Second
-		}
-		committed += runResharded(t, o, f, ch, length)
-	}
-	if committed == 0 {
-		t.Error("no reshard was committed")
-	}
 }

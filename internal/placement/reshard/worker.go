@@ -21,7 +21,7 @@ import (
 const (
 	// caughtUpBytes is the size of a round after which the sources are frozen. The rest is then about as small.
 	caughtUpBytes = 2 * maxChunkBytes
-	// maxThrottled bounds how long writes are throttled before the reshard is aborted.
+	// maxThrottled is how long writes may be throttled. After that, a round that does not shrink aborts the reshard.
 	maxThrottled = 30 * time.Second
 	// minThrottle is the lowest write rate that a source is throttled to, in bytes per second.
 	minThrottle = 16 << 10
@@ -138,10 +138,10 @@ func (w *worker) heartbeat(ctx context.Context) {
 }
 
 // catchUp copies rounds of changes until a round is small and the sources may be paused again. If rounds
-// do not shrink, it first stops pacing the copy and then throttles writes.
+// shrink too slowly, it stops pacing the copy. If that does not help, or they grow, it throttles writes.
 func (w *worker) catchUp(ctx context.Context, c *copier) error {
 	var throttled time.Time
-	for last := int64(0); ; {
+	for last := w.copied.Load(); ; {
 		began, before := time.Now(), w.copied.Load()
 		if err := c.copyChanges(ctx); err != nil {
 			return err
@@ -155,12 +155,13 @@ func (w *worker) catchUp(ctx context.Context, c *copier) error {
 			}
 		case bytes <= caughtUpBytes:
 			return nil
+		case last == 0 || bytes < last-last/4:
 		case !throttled.IsZero() && time.Since(throttled) > maxThrottled:
 			return errBacklog
-		case last == 0 || bytes < last-last/4:
-		case c.paced:
+		case c.paced && bytes < last:
 			c.paced = false
 		default:
+			c.paced = false
 			if throttled.IsZero() {
 				throttled = time.Now()
 			}
