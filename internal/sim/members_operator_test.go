@@ -284,15 +284,20 @@ func (o *operator) resurrect() {
 func (ch chaos) wreakMembers(w *workload) {
 	c := w.c
 	source := func(n uint64) *rand.Rand { return rand.New(rand.NewPCG(c.options.seed, 10+n)) }
-	ids := c.shards()
+	pick := func(rnd *rand.Rand) uint64 {
+		ids := c.shards()
+		return ids[rnd.IntN(len(ids))]
+	}
 	w.wg.Go(func() {
 		rnd := source(1)
 		every(rnd, ch.transfers, w.stop, func() {
-			id := ids[rnd.IntN(len(ids))]
+			id := pick(rnd)
 			if p := c.leads(id); p != nil {
 				to := p.cluster.State().SortedNodes()
 				// A refused transfer is one that does not happen.
-				_ = p.replica(id).Transfer(p.ReplicaOf(id, to[rnd.IntN(len(to))].ID))
+				if r := p.replica(id); r != nil {
+					_ = r.Transfer(p.ReplicaOf(id, to[rnd.IntN(len(to))].ID))
+				}
 			}
 		})
 	})
@@ -300,8 +305,9 @@ func (ch chaos) wreakMembers(w *workload) {
 		rnd := source(4)
 		every(rnd, ch.campaigns, w.stop, func() {
 			if p := c.any(rnd); p != nil {
-				r := p.replica(ids[rnd.IntN(len(ids))])
-				r.Campaign(r.Leader().ReplicaID)
+				if r := p.replica(pick(rnd)); r != nil {
+					r.Campaign(r.Leader().ReplicaID)
+				}
 			}
 		})
 	})

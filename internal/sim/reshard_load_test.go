@@ -80,10 +80,10 @@ func TestRandomReshards(t *testing.T) {
 		o := options{seed: first + round, snapshotEntries: 400}
 		f := faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60}
 		ch := chaos{transfers: 60 * time.Millisecond, campaigns: 500 * time.Millisecond, cuts: time.Second, deaths: 3 * time.Second}
-		if round%4 == 1 || round%4 == 2 {
+		if o.seed%4 >= 2 {
 			o.splits = fourShards
 		}
-		if round%2 == 1 {
+		if o.seed%2 == 0 {
 			// See TestRandomStalls for why stalls exclude snapshots.
 			o.snapshotEntries, ch.speeds, ch.stalls = never, 300*time.Millisecond, 5
 			ch.transfers, ch.cuts = 200*time.Millisecond, 2*time.Second
