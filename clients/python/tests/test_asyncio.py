@@ -29,6 +29,22 @@ def test_tasks_exclude_each_other(server, name):
     assert len(set(log)) == 20
 
 
+def test_waiters_do_not_starve_other_calls(server, name):
+    count = 150
+
+    async def wait(client):
+        async with client.lock(name, ttl=30, shared=True):
+            pass
+
+    async def scenario(client):
+        async with client.lock(name, ttl=30):
+            waiters = asyncio.gather(*(wait(client) for _ in range(count)))
+            await asyncio.to_thread(server.await_waiters, name, count)
+        await waiters
+
+    run(server, scenario)
+
+
 def test_loss_cancels_the_block(server, name):
     async def scenario(client):
         with pytest.raises(latchkey.LockLost, match="force-released"):

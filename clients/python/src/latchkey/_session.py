@@ -9,9 +9,9 @@ import math
 import threading
 from collections.abc import Callable
 
-from ._errors import Error, LockLost, Unavailable
+from ._errors import Error, LockLost
 from ._lifetime import Lifetime, clock
-from ._transport import HEDGE_DELAY, MAX_RETRY_PAUSE, Json, Response, Transport
+from ._transport import MAX_RETRY_PAUSE, Json, Response, Transport
 
 RENEWALS_PER_TTL = 3
 # Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare.
@@ -87,16 +87,16 @@ class Session:
 
     async def _renew(self, last_sent: float) -> None:
         interval = min(self.ttl / RENEWALS_PER_TTL, MAX_RENEWAL_INTERVAL)
-        hedge_delay = min(HEDGE_DELAY, self.ttl / 10)
         while True:
             await asyncio.sleep(last_sent + interval - clock())
             try:
                 # Renewing the lock renews its session, and also checks that the lock is still held.
                 if self.holder is not None:
-                    response = await self._transport.call("locks/renew", self.holder, hedge_delay)
+                    response = await self._transport.renew("locks/renew", self.holder, self.ttl)
                 else:
-                    body = {"session_id": self.id}
-                    response = await self._transport.call("sessions/renew", body, hedge_delay)
+                    response = await self._transport.renew(
+                        "sessions/renew", {"session_id": self.id}, self.ttl
+                    )
                 if response.status == 403 and not response.denied:
                     self._end("it was force-released, or its lease ended")
                     return
@@ -104,8 +104,7 @@ class Session:
                     raise response.error()
             except Error as error:
                 # The lease still runs, so only the lifetime decides when to give up.
-                if not isinstance(error, Unavailable):
-                    self._transport.last_failure = str(error)
+                self._transport.last_failure = str(error)
                 await asyncio.sleep(MAX_RETRY_PAUSE)
             else:
                 last_sent = response.sent

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import httpx
 
+from ._connections import Connections
 from ._errors import PermissionDenied, RequestError, Unavailable
 from ._lifetime import clock
 
@@ -21,6 +22,9 @@ MAX_HEDGE_DELAY = 2.0
 # Seconds between a failed attempt and the next: at first, and at most.
 RETRY_PAUSE = 0.02
 MAX_RETRY_PAUSE = 0.25
+# The calls in flight, and likewise the renewals. Without a limit, a burst would delay its own responses
+# and trigger hedging, which adds more load.
+MAX_CALLS = 16
 # The attempts that one request has in flight. A further one replaces the oldest.
 MAX_ATTEMPTS = 6
 # Seconds until a blocking request is repeated. The attempts overlap, so the waiter keeps its queue
@@ -77,18 +81,15 @@ class Transport:
         credentials: Json | None,
         timeout: float,
     ) -> None:
-        self._urls = [_base_url(endpoint, tls is not None) for endpoint in endpoints]
-        if not self._urls:
+        urls = [_base_url(endpoint, tls is not None) for endpoint in endpoints]
+        if not urls:
             raise ValueError("at least one endpoint is required")
-        if tls is None and any(url.lower().startswith("https:") for url in self._urls):
-            tls = ssl.create_default_context()
-        self._http = httpx.AsyncClient(
-            verify=tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
-            trust_env=False,
-            timeout=httpx.Timeout(None, connect=timeout),
-            # Each waiter occupies a connection, so a limit would let waiters block renewals.
-            limits=httpx.Limits(max_connections=None, max_keepalive_connections=64),
-        )
+        if tls is None:  # loading the system's certificates is slow, so do it only if they are needed
+            secure = any(url.lower().startswith("https:") for url in urls)
+            tls = ssl.create_default_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._endpoints = [Connections(url, tls, timeout) for url in urls]
+        self._calls = asyncio.Semaphore(MAX_CALLS)
+        self._renewals = asyncio.Semaphore(MAX_CALLS)
         self._credentials = credentials
         self.timeout = timeout
         self.last_failure = "no response"
@@ -116,25 +117,36 @@ class Transport:
             for task in self._tasks:
                 task.cancel()
             await asyncio.wait(self._tasks, timeout=0.1)
-        await self._http.aclose()
+        for endpoint in self._endpoints:
+            await endpoint.close()
 
-    async def call(self, path: str, body: Json, hedge_delay: float = HEDGE_DELAY) -> Response:
+    async def call(self, path: str, body: Json) -> Response:
         """Return the first definite response of any endpoint, or raise Unavailable after the timeout.
 
         A frozen node returns no error, so an unanswered request is repeated at the next endpoint.
         """
-        deadline = clock() + self.timeout
+        try:
+            async with asyncio.timeout(self.timeout), self._calls:
+                return await self._hedge(path, body, HEDGE_DELAY)
+        except TimeoutError:
+            raise self.unavailable(self.timeout) from None
+
+    async def renew(self, path: str, body: Json, ttl: float) -> Response:
+        """Like call, but without a timeout, and never queued behind other calls."""
+        async with self._renewals:
+            return await self._hedge(path, body, min(HEDGE_DELAY, ttl / 10))
+
+    async def _hedge(self, path: str, body: Json, hedge_delay: float) -> Response:
         endpoint = self._preferred
         with _Attempts(self, path) as attempts:
-            while clock() < deadline:
+            while True:
                 attempts.start(endpoint, body)
-                if won := await attempts.result(min(hedge_delay, deadline - clock())):
+                if won := await attempts.result(hedge_delay):
                     self._prefer(won[0])
                     return won[1]
                 if not attempts.failed:
                     hedge_delay = min(hedge_delay * 1.5, MAX_HEDGE_DELAY)
-                endpoint = (endpoint + 1) % len(self._urls)
-        raise self.unavailable(self.timeout)
+                endpoint = (endpoint + 1) % len(self._endpoints)
 
     async def wait(self, path: str, body: Callable[[], Json]) -> Response:
         """Send a request that blocks at the server, until it has a definite response.
@@ -155,7 +167,7 @@ class Transport:
                     if won := await attempts.result(refresh_at - clock()):
                         return won[1]
                     if self._preferred in attempts.failed and not attempts.in_flight(self._preferred):
-                        self._prefer((self._preferred + 1) % len(self._urls))
+                        self._prefer((self._preferred + 1) % len(self._endpoints))
             finally:
                 self._waiters.discard(attempts.wake)
 
@@ -201,7 +213,7 @@ class Transport:
         sent = clock()
         headers = {"Authorization": token} if token else {}
         try:
-            raw = await self._http.post(self._urls[endpoint] + path, json=body, headers=headers)
+            raw = await self._endpoints[endpoint].post(path, body, headers)
         except (httpx.RequestError, OSError) as error:
             raise self._transient(endpoint, f"{type(error).__name__}: {error}") from error
         try:
@@ -216,7 +228,7 @@ class Transport:
         return response
 
     def _transient(self, endpoint: int, text: str) -> _Transient:
-        self.last_failure = f"{self._urls[endpoint]}: {text}"
+        self.last_failure = f"{self._endpoints[endpoint].url}: {text}"
         return _Transient(self.last_failure)
 
 
