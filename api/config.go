@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/lockmetrics"
+	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -48,6 +49,8 @@ type Config struct {
 	Users       Users
 	// Peers are the other nodes, whose calls may wait for locks; nil where there are none.
 	Peers lock.Peers
+	// Mounts are further services, served by gRPC and under /api/v1.
+	Mounts []mount.Service
 
 	// Tokens issues and knows the tokens of users. Required.
 	Tokens auth.Tokens

@@ -61,7 +61,11 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 		if s.config.Tracing == nil { // only calls over a connection are traced
 			latchkeyv1.RegisterLocksServer(calls, locks)
 		}
-		control.next = withCaller(beside(mux, newLocksAPI(latchkeyv1.NewLocksClient(calls))))
+		v1 := newLocksAPI(latchkeyv1.NewLocksClient(calls))
+		for _, service := range s.config.Mounts {
+			v1.mount(service.Routes(s.gateway.conn))
+		}
+		control.next = withCaller(beside(mux, v1))
 	}
 	if s.gateway != nil && s.config.CertificateUsers {
 		control.users = s.config.Users

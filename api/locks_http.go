@@ -32,7 +32,7 @@ const (
 	maxLocksBody = 512 << 10
 )
 
-// locksAPI serves the Locks service by HTTP, as calls of the gRPC service.
+// locksAPI serves the Locks service and the mounted services by HTTP, as calls of the gRPC services.
 type locksAPI struct {
 	calls     latchkeyv1.LocksClient
 	endpoints []endpoint
@@ -48,6 +48,8 @@ type endpoint struct {
 	// serve serves a request; name is the lock's in the path. What it returns with an error is not
 	// sent. A status of 0 says that the answer is sent already.
 	serve func(w http.ResponseWriter, r *http.Request, name string) (status int, answer any, err error)
+	// code returns the HTTP status for an error. nil stands for httpCode.
+	code func(error) int
 }
 
 // newLocksAPI returns the API of a service.
@@ -74,17 +76,22 @@ func posted[Request any](path string, answer any, call func(context.Context, *Re
 	return endpoint{
 		method: http.MethodPost, path: locksPath + path, request: *new(Request), answer: answer,
 		serve: func(w http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
-			body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLocksBody))
-			if err != nil {
-				return 0, nil, err
-			}
 			request := new(Request)
-			if err := decodeRequest(body, request); err != nil {
+			if err := decodeBody(w, r, request); err != nil {
 				return 0, nil, err
 			}
 			return call(r.Context(), request)
 		},
 	}
+}
+
+// decodeBody reads a JSON body of bounded size.
+func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLocksBody))
+	if err != nil {
+		return err
+	}
+	return decodeRequest(body, into)
 }
 
 // ServeHTTP serves one request.
@@ -112,7 +119,7 @@ func (a *locksAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		code, answer, err = e.serve(w, r, name)
 	}
 	if err != nil {
-		answerError(w, err)
+		e.answerError(w, err)
 	} else if code != 0 {
 		answerJSON(w, code, answer)
 	}
@@ -174,7 +181,7 @@ func answerJSON(w http.ResponseWriter, code int, answer any) {
 }
 
 // answerError answers a request that has failed.
-func answerError(w http.ResponseWriter, err error) {
+func (e *endpoint) answerError(w http.ResponseWriter, err error) {
 	var tooLarge *http.MaxBytesError
 	if errors.As(err, &tooLarge) {
 		answerJSON(w, http.StatusRequestEntityTooLarge, errorJSON{Error: "latchkey: the body is too large"})
@@ -182,6 +189,9 @@ func answerError(w http.ResponseWriter, err error) {
 	}
 	err = lockStatus(err)
 	code := httpCode(err)
+	if e.code != nil {
+		code = e.code(err)
+	}
 	if code == http.StatusUnauthorized {
 		w.Header().Set("Www-Authenticate", "Bearer")
 	}

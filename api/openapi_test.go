@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/latchkey-db/latchkey/internal/admin"
 )
 
 // document is what the test reads of an OpenAPI file.
@@ -71,7 +73,9 @@ func TestOpenAPI(t *testing.T) {
 	}
 	used := map[string]bool{}
 	served := 0
-	for _, e := range newLocksAPI(nil).endpoints {
+	v1 := newLocksAPI(nil)
+	v1.mount(new(admin.Service).Routes(nil))
+	for _, e := range v1.endpoints {
 		item := d.Paths[e.path]
 		op := map[string]*operation{"GET": item.Get, "POST": item.Post}[e.method]
 		if op == nil {
@@ -165,6 +169,7 @@ func (d *document) match(t *testing.T, where string, s *schema, of reflect.Type,
 	want := map[reflect.Kind][2]string{
 		reflect.String: {"string", ""}, reflect.Bool: {"boolean", ""}, reflect.Int64: {"integer", "int64"},
 		reflect.Int32: {"integer", "int32"}, reflect.Slice: {"array", ""}, reflect.Struct: {"object", ""},
+		reflect.Uint64: {"integer", "int64"}, reflect.Float64: {"number", "double"},
 	}[of.Kind()]
 	if got := [2]string{s.Type, s.Format}; got != want {
 		t.Errorf("%s: %q, the handler has %q", where, got, want)

@@ -39,14 +39,11 @@ func newRequestLog(log *slog.Logger, g *gate, slow time.Duration) *requestLog {
 
 func (l *requestLog) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if target, details, ok := audited(req); ok {
-		user := l.user(ctx) // the change may invalidate the caller's token
-		began := time.Now()
-		resp, err := handler(ctx, req)
-		attrs := append([]slog.Attr{
-			slog.String("action", path.Base(info.FullMethod)), slog.String("user", user), slog.String("remote", remoteOf(ctx)),
-			slog.String("target", clip(target)),
-		}, details...)
-		l.log.LogAttrs(ctx, slog.LevelInfo, "audit", append(attrs, slog.Duration("duration", time.Since(began)), resultOf(err))...)
+		var resp any
+		err := l.audit(ctx, path.Base(info.FullMethod), target, details, func() (err error) {
+			resp, err = handler(ctx, req)
+			return err
+		})
 		return resp, err
 	}
 	began := time.Now()
@@ -55,6 +52,18 @@ func (l *requestLog) unary(ctx context.Context, req any, info *grpc.UnaryServerI
 		l.logSlow(ctx, req, info.FullMethod, took, err)
 	}
 	return resp, err
+}
+
+// audit runs a change and writes its audit record.
+func (l *requestLog) audit(ctx context.Context, action, target string, details []slog.Attr, change func() error) error {
+	user := l.user(ctx) // the change may invalidate the caller's token
+	began := time.Now()
+	err := change()
+	attrs := append([]slog.Attr{
+		slog.String("action", action), slog.String("user", user), slog.String("remote", remoteOf(ctx)), slog.String("target", clip(target)),
+	}, details...)
+	l.log.LogAttrs(ctx, slog.LevelInfo, "audit", append(attrs, slog.Duration("duration", time.Since(began)), resultOf(err))...)
+	return err
 }
 
 func (l *requestLog) logSlow(ctx context.Context, req any, method string, took time.Duration, err error) {

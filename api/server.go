@@ -123,12 +123,18 @@ func NewServer(c Config) (*Server, error) {
 		requests: newRequestLog(s.log, services.gate, c.SlowRequest),
 	}
 	s.grpc = grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams), grpc.NumStreamWorkers(streamWorkers))...)
-	services.register(s.grpc)
+	register := func(g *grpc.Server) {
+		services.register(g)
+		for _, service := range c.Mounts {
+			service.Register(g, host{gate: services.gate, requests: steps.requests})
+		}
+	}
+	register(s.grpc)
 	metrics.InitializeMetrics(s.grpc)
 	// All clients of the gateway share one connection, which no client's bound may
 	// hold up.
 	s.inner = grpc.NewServer(s.options(steps, codec, math.MaxUint32)...)
-	services.register(s.inner)
+	register(s.inner)
 	s.pipe = bufconn.Listen(pipeBytes)
 	if !c.DisableGateway {
 		if s.gateway, err = newGateway(s.pipe.DialContext, c.MaxRequestBytes+messageOverhead, c.Log); err != nil {

@@ -1,10 +1,11 @@
 openapi: 3.1.0
 info:
-  title: Latchkey's lock API
+  title: Latchkey's lock and shard API
   version: v1
   description: >-
-    Locks with fencing tokens, on the client port. docs/lock-api.md explains each call. If authentication is
-    enabled, send an auth token in the Authorization header.
+    Locks with fencing tokens and shard administration, on the client port. docs/lock-api.md and
+    docs/sharding.md explain each call. If authentication is enabled, send an auth token in the Authorization
+    header. The shard calls then require the root role.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -153,6 +154,47 @@ paths:
         '200':
           description: The session is closed.
           content: {application/json: {schema: {$ref: '#/components/schemas/Closed'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/shards:
+    get:
+      operationId: listShards
+      summary: List the active shards in key order, and the running split or merge.
+      responses:
+        '200':
+          description: The shards.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Shards'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/shards/split:
+    post:
+      operationId: splitShards
+      summary: Add split points. Returns when the new shards serve.
+      description: >-
+        The shards are unchanged after 400 (invalid key), 409 (already a split point, the cluster cannot
+        reshard now, or the reshard was aborted) and 507 (too little disk space).
+        After 503 the outcome is unknown. A reshard that has started continues if the client disconnects.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/Split'}}}
+      responses:
+        '200':
+          description: The shards after the change.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Shards'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/shards/merge:
+    post:
+      operationId: mergeShards
+      summary: Remove a split point. Returns when the new shard serves.
+      description: >-
+        The shards are unchanged after 400 (invalid key), 404 (not a split point), 409 (the cluster cannot
+        reshard now, or the reshard was aborted) and 507 (too little disk space).
+        After 503 the outcome is unknown. A reshard that has started continues if the client disconnects.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/Merge'}}}
+      responses:
+        '200':
+          description: The shards after the change.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Shards'}}}
         default: {$ref: '#/components/responses/Failed'}
 components:
   securitySchemes:
@@ -355,6 +397,59 @@ components:
       type: object
       properties:
         closed: {type: boolean}
+    Split:
+      type: object
+      additionalProperties: false
+      description: Give at least one key. Each becomes the first key of a new shard.
+      properties:
+        keys: {type: array, items: {type: string}}
+        keys_base64: {type: array, items: {type: string, contentEncoding: base64}}
+    Merge:
+      type: object
+      additionalProperties: false
+      description: Give the split point as either key or key_base64.
+      properties:
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64}
+    Shards:
+      type: object
+      properties:
+        shards: {type: array, items: {$ref: '#/components/schemas/Shard'}}
+        reshard: {$ref: '#/components/schemas/Reshard'}
+        stale: {type: boolean, description: The node could not confirm that its shard map is current.}
+    Shard:
+      type: object
+      description: >-
+        The shard owns the keys from start up to but excluding end. An empty bound is unbounded. The figures come
+        from the responding node's replica, and the rates cover the last ten seconds.
+      properties:
+        id: {type: integer, format: int64}
+        start: {type: string, description: Omitted if the key is not valid UTF-8.}
+        end: {type: string, description: Omitted if the key is not valid UTF-8.}
+        start_base64: {type: string, contentEncoding: base64}
+        end_base64: {type: string, contentEncoding: base64}
+        leader: {$ref: '#/components/schemas/Replica', description: Omitted while the node knows no leader.}
+        replicas: {type: array, items: {$ref: '#/components/schemas/Replica'}}
+        keys: {type: integer, format: int64}
+        bytes: {type: integer, format: int64, description: 'The logical size of keys, retained history and leases.'}
+        writes_per_second: {type: number, format: double, description: Puts and deletes from the clients of all nodes.}
+        reads_per_second: {type: number, format: double, description: Range reads that this node served or applied.}
+        requests_per_second: {type: number, format: double, description: The sum of writes and reads.}
+    Replica:
+      type: object
+      properties:
+        member_id: {type: string, description: 'In hexadecimal, as etcdctl prints it.'}
+        name: {type: string}
+        learner: {type: boolean}
+    Reshard:
+      type: object
+      description: A running split or merge, which copies source shards into new target shards.
+      properties:
+        sources: {type: array, items: {type: integer, format: int64}}
+        targets: {type: array, items: {type: integer, format: int64}}
+        copied_bytes: {type: integer, format: int64}
+        total_bytes: {type: integer, format: int64, description: An estimate.}
+        throttled: {type: boolean, description: Writes to the sources are slowed down so that the copy catches up.}
     Error:
       type: object
       properties:

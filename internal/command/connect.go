@@ -41,7 +41,7 @@ func (c *connection) register(cmd *cobra.Command, environ []string) {
 	set.StringVar(&c.tls.KeyFile, "key", "", "TLS client key `file`")
 	set.BoolVar(&c.tls.InsecureSkipVerify, "insecure-skip-tls-verify", false, "do not verify server certificates")
 	set.DurationVar(&c.dialTimeout, "dial-timeout", 2*time.Second, "timeout for one attempt to connect and log in")
-	set.DurationVar(&c.commandTimeout, "command-timeout", 5*time.Second, "timeout for each request, except waiting for a lock")
+	set.DurationVar(&c.commandTimeout, "command-timeout", 5*time.Second, "timeout for each request, except waiting for a lock or a reshard")
 	cmd.PersistentFlags().AddFlagSet(set)
 	cmd.PersistentPreRunE = func(*cobra.Command, []string) error {
 		if err := applyEnvironment(set, environ); err != nil {

@@ -26,7 +26,7 @@ var allowed = map[string][]string{
 	"bench":        {"api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
 	"bench/outage": {"e2e/faults"},
 	"bench/rounds": {"e2e/faults", "internal/freeport"},
-	"e2e/faults":   {"e2e/faults/syncfs", "internal/etcdlog", "internal/freeport"},
+	"e2e/faults":   {"api/latchkey/v1", "e2e/faults/syncfs", "internal/etcdlog", "internal/freeport"},
 	"e2e/soak":     {"e2e/faults"},
 	"e2e/harness":  {"internal/testenv", "internal/etcdlog", "internal/freeport"},
 
@@ -45,13 +45,13 @@ var allowed = map[string][]string{
 	"e2e/upgrade":        {},
 
 	"internal/node": {
-		"internal/placement/reshard", "internal/replicas",
+		"internal/admin", "internal/mount", "internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
 		"internal/lockmetrics", "internal/tracing",
 	},
 
-	"api":             {"internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
+	"api":             {"internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
 	"api/latchkey/v1": {},
 	"lock":            {"auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -74,8 +74,10 @@ var allowed = map[string][]string{
 	"fence/fencesql":            {"fence", "fence/internal/statements"},
 	"fence/internal/statements": {"fence"},
 
+	"internal/admin":                {"api/latchkey/v1", "internal/mount", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "mvcc", "system"},
+	"internal/mount":                {},
 	"internal/backup":               {},
-	"internal/command":              {"api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson", "internal/hedge", "internal/job"},
+	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson", "internal/hedge", "internal/job"},
 	"internal/commit":               {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},

@@ -23,8 +23,10 @@ import (
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/admin"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -93,6 +95,8 @@ type Node struct {
 	journal    *journal
 	// resharding is nil before the data shards run.
 	resharding *reshard.Driver
+	// admin is nil before the API is made.
+	admin *admin.Service
 	// members is nil before the node serves.
 	members *members.Driver
 	// leaving is set when the node begins to stop, and removed when it hears that it was removed.
@@ -354,8 +358,10 @@ func (n *Node) openServer(o *Options) error {
 	view := services{Router: n.router, node: n}
 	var err error
 	n.watchQuota(c)
+	n.admin = admin.Start(admin.Config{Cluster: n.cluster, Replicas: n.replicas, Driver: n.resharding, Election: c.ElectionTimeout})
 	n.server, err = api.NewServer(api.Config{
-		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
+		Mounts: []mount.Service{n.admin},
+		Store:  view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
 		Users: n.router, Peers: n.peers.waiting(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
 		Log: o.Log, Metrics: n.metrics.registry, SnapshotDir: n.spool(),
@@ -497,6 +503,9 @@ func (n *Node) close() error {
 	}
 	if n.members != nil {
 		n.members.Close()
+	}
+	if n.admin != nil {
+		n.admin.Close()
 	}
 	if n.resharding != nil {
 		n.resharding.Close()

@@ -1,4 +1,4 @@
-// Package latchkeyv1 is the lock service in gRPC: the messages and calls of locks.proto.
+// Package latchkeyv1 holds Latchkey's own gRPC services: Locks (locks.proto) and Placement (placement.proto).
 package latchkeyv1
 
-//go:generate go run -C ../../../tools ./protogen ../api latchkey/v1/locks.proto
+//go:generate go run -C ../../../tools ./protogen ../api latchkey/v1/locks.proto latchkey/v1/placement.proto

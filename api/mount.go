@@ -1,0 +1,58 @@
+package api
+
+import (
+	"context"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/internal/mount"
+)
+
+// host implements mount.Host.
+type host struct {
+	gate     *gate
+	requests *requestLog
+}
+
+// RequireRoot checks the caller against the newest users and roles.
+func (h host) RequireRoot(ctx context.Context) error { return h.gate.require(ctx, needRoot) }
+
+// Audit runs a change and writes its audit record.
+func (h host) Audit(ctx context.Context, action, target string, change func() error) error {
+	return h.requests.audit(ctx, action, target, nil, change)
+}
+
+// Status translates an error of a lower layer.
+func (host) Status(err error) error { return toStatus(err) }
+
+// mount adds the routes of a mounted service.
+func (a *locksAPI) mount(routes []mount.Route) {
+	for _, route := range routes {
+		a.endpoints = append(a.endpoints, endpoint{
+			method: route.Method, path: locksPath + route.Path, request: route.Request, answer: route.Response, code: mountedCode,
+			serve: func(w http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
+				response, err := route.Serve(r.Context(), func(into any) error { return decodeBody(w, r, into) })
+				return http.StatusOK, response, err
+			},
+		})
+	}
+}
+
+// mountedCode is httpCode for mounted services. Their failed preconditions are conflicts with the cluster's
+// state, whereas the lock API's mean that the caller does not own a lock.
+func mountedCode(err error) int {
+	code := httpCode(err)
+	if code == http.StatusUnauthorized {
+		return code
+	}
+	switch status.Code(err) {
+	case codes.NotFound:
+		return http.StatusNotFound
+	case codes.AlreadyExists, codes.FailedPrecondition:
+		return http.StatusConflict
+	default:
+		return code
+	}
+}

@@ -1,0 +1,100 @@
+package admin
+
+import (
+	"context"
+	"encoding/base64"
+	"net/http"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/mount"
+)
+
+type splitJSON struct {
+	Keys       []string `json:"keys"`
+	KeysBase64 []string `json:"keys_base64"`
+}
+
+type mergeJSON struct {
+	Key       string `json:"key"`
+	KeyBase64 string `json:"key_base64"`
+}
+
+// Routes returns the endpoints under /api/v1/shards.
+func (*Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
+	h := handlers{latchkeyv1.NewPlacementClient(conn)}
+	return []mount.Route{
+		{Method: http.MethodGet, Path: "shards", Response: List{}, Serve: h.list},
+		{Method: http.MethodPost, Path: "shards/split", Request: splitJSON{}, Response: List{}, Serve: h.split},
+		{Method: http.MethodPost, Path: "shards/merge", Request: mergeJSON{}, Response: List{}, Serve: h.merge},
+	}
+}
+
+type handlers struct{ calls latchkeyv1.PlacementClient }
+
+func (h handlers) list(ctx context.Context, _ func(any) error) (any, error) {
+	list, err := h.calls.ListShards(ctx, &latchkeyv1.ListShardsRequest{})
+	return ListOf(list), err
+}
+
+func (h handlers) split(ctx context.Context, decode func(any) error) (any, error) {
+	var r splitJSON
+	if err := decode(&r); err != nil {
+		return nil, err
+	}
+	keys, err := decodeKeys("keys", r.Keys, r.KeysBase64)
+	if err != nil {
+		return nil, err
+	}
+	return result(h.calls.Split(ctx, &latchkeyv1.SplitRequest{Keys: keys}))
+}
+
+func (h handlers) merge(ctx context.Context, decode func(any) error) (any, error) {
+	var r mergeJSON
+	if err := decode(&r); err != nil {
+		return nil, err
+	}
+	if (r.Key == "") == (r.KeyBase64 == "") {
+		return nil, status.Error(codes.InvalidArgument, "latchkey: give either key or key_base64")
+	}
+	keys, err := decodeKeys("key", []string{r.Key}, []string{r.KeyBase64})
+	if err != nil {
+		return nil, err
+	}
+	return result(h.calls.Merge(ctx, &latchkeyv1.MergeRequest{Key: append(keys[0], keys[1]...)})) // one of them is empty
+}
+
+// decodeKeys returns the keys of a field and of its base64 variant.
+func decodeKeys(field string, texts, encoded []string) (keys [][]byte, _ error) {
+	for _, text := range texts {
+		// Encoders and decoders put this character in place of bytes that JSON cannot carry.
+		if strings.ContainsRune(text, utf8.RuneError) {
+			return nil, status.Errorf(codes.InvalidArgument, "latchkey: %[1]s contains U+FFFD or an unpaired surrogate; send binary keys as %[1]s_base64", field)
+		}
+		keys = append(keys, []byte(text))
+	}
+	for _, text := range encoded {
+		key, err := base64.StdEncoding.DecodeString(text)
+		if err != nil {
+			return nil, status.Errorf(codes.InvalidArgument, "latchkey: %s_base64 is not valid base64: %v", field, err)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// result skips the progress of a reshard and returns its result.
+func result(stream grpc.ServerStreamingClient[latchkeyv1.ReshardProgress], err error) (any, error) {
+	for err == nil {
+		var p *latchkeyv1.ReshardProgress
+		if p, err = stream.Recv(); p.GetResult() != nil {
+			return ListOf(p.GetResult()), nil
+		}
+	}
+	return nil, err
+}

@@ -1,0 +1,153 @@
+// Package admin is the administrative API: the gRPC service latchkey.v1.Placement and its HTTP form under
+// /api/v1/shards. A node mounts it on package api.
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/mount"
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Config describes the node that a Service runs on.
+type Config struct {
+	Cluster *system.Cluster
+	// Replicas must have been started.
+	Replicas *replicas.Set
+	Driver   *reshard.Driver
+	// Election is Raft's election timeout.
+	Election time.Duration
+}
+
+// Service is the administrative API of one node.
+type Service struct {
+	c    Config
+	load load
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+}
+
+var _ mount.Service = (*Service)(nil)
+
+// Start returns a service and starts sampling the load of the shards.
+func Start(c Config) *Service {
+	ctx, stop := context.WithCancel(context.Background())
+	s := &Service{c: c, stop: stop}
+	s.wg.Go(func() { s.sampleLoad(ctx) })
+	return s
+}
+
+// Close stops the sampling.
+func (s *Service) Close() {
+	s.stop()
+	s.wg.Wait()
+}
+
+// Register adds the Placement service to a gRPC server.
+func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {
+	latchkeyv1.RegisterPlacementServer(g, &placement{s: s, host: host})
+}
+
+// placement implements latchkey.v1.Placement.
+type placement struct {
+	latchkeyv1.UnsafePlacementServer
+
+	s    *Service
+	host mount.Host
+}
+
+type progressStream = grpc.ServerStreamingServer[latchkeyv1.ReshardProgress]
+
+// ListShards returns the active shards. Without a quorum it returns the node's own view, marked as stale.
+func (p *placement) ListShards(ctx context.Context, _ *latchkeyv1.ListShardsRequest) (*latchkeyv1.ListShardsResponse, error) {
+	if err := p.host.RequireRoot(ctx); err != nil {
+		return nil, err
+	}
+	current := p.s.catchUp(ctx)
+	list := p.s.list()
+	list.Stale = !current
+	return list, nil
+}
+
+// Split adds split points.
+func (p *placement) Split(r *latchkeyv1.SplitRequest, stream progressStream) error {
+	return p.reshard(stream, "Split", r.GetKeys(), func(ctx context.Context, progress func(reshard.Progress)) error {
+		return p.s.c.Driver.Split(ctx, r.GetKeys(), progress)
+	})
+}
+
+// Merge removes a split point.
+func (p *placement) Merge(r *latchkeyv1.MergeRequest, stream progressStream) error {
+	return p.reshard(stream, "Merge", [][]byte{r.GetKey()}, func(ctx context.Context, progress func(reshard.Progress)) error {
+		if len(r.GetKey()) == 0 {
+			return fmt.Errorf("%w: it is empty", shardmap.ErrBadKey)
+		}
+		return p.s.c.Driver.Merge(ctx, r.GetKey(), progress)
+	})
+}
+
+func (p *placement) reshard(stream progressStream, action string, keys [][]byte, run func(context.Context, func(reshard.Progress)) error) error {
+	ctx := stream.Context()
+	// Quoting keeps binary keys, and the borders between keys, in a JSON log.
+	err := p.host.Audit(ctx, action, fmt.Sprintf("%q", keys), func() error {
+		if err := p.host.RequireRoot(ctx); err != nil {
+			return err
+		}
+		// A timeout here has a known outcome, unlike one inside the driver.
+		if err := p.s.c.Cluster.Sync(ctx); errors.Is(err, raft.ErrTimeout) {
+			return rpctypes.ErrGRPCNoLeader
+		}
+		return p.status(run(ctx, func(at reshard.Progress) {
+			_ = stream.Send(&latchkeyv1.ReshardProgress{Reshard: reshardOf(at)}) // a broken stream ends ctx
+		}))
+	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(&latchkeyv1.ReshardProgress{Result: p.s.list()})
+}
+
+// refusals are the errors after which the shards are unchanged.
+var refusals = []struct {
+	is   error
+	code codes.Code
+}{
+	{shardmap.ErrBadKey, codes.InvalidArgument},
+	{shardmap.ErrIsSplit, codes.AlreadyExists},
+	{shardmap.ErrNoSplit, codes.NotFound},
+	{shardmap.ErrTooMany, codes.FailedPrecondition},
+	{system.ErrReshardVersion, codes.FailedPrecondition},
+	{reshard.ErrBusy, codes.FailedPrecondition},
+	{reshard.ErrMembers, codes.FailedPrecondition},
+	{reshard.ErrAlarm, codes.FailedPrecondition},
+	{reshard.ErrNoRoom, codes.ResourceExhausted},
+	{reshard.ErrAborted, codes.Aborted},
+}
+
+// status translates an error of the driver.
+func (p *placement) status(err error) error {
+	for _, r := range refusals {
+		if errors.Is(err, r.is) {
+			return status.Error(r.code, "latchkey: "+err.Error())
+		}
+	}
+	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		// The server ended a stream that requires a leader. The reshard may have started.
+		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
+	}
+	return p.host.Status(err)
+}
