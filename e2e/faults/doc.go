@@ -11,6 +11,7 @@
 //	Registers what clients read and wrote has an order (porcupine)
 //	Leases    a lease that is renewed stays, one that is not ends in time
 //	LockSet   a lock with its token keeps a file whole
+//	Reshards  splits and merges take effect, and all nodes end with the same shards
 //	Transfers, MultiRegisters, Groups
 //	          transactions over several shards have one revision, all of it is seen or none
 //

@@ -36,17 +36,27 @@ type env struct {
 	seed    uint64
 }
 
+// layout describes a cluster.
+type layout struct {
+	nodes, shards int
+	// reshard has the shards split and merged continuously, also inside the locks' queues.
+	reshard bool
+}
+
 // newEnv starts a cluster with what some kinds of faults need.
-func newEnv(t *testing.T, nodes, shards int, kinds []string) *env {
+func newEnv(t *testing.T, l layout, kinds []string) *env {
 	t.Helper()
 	bin, err := harness.Server()
 	must(t, err)
-	o := faults.Options{Binary: bin, Nodes: nodes, Later: 1, Dir: t.TempDir()}
-	if splits := faults.Splits(shards); splits != "" {
+	o := faults.Options{Binary: bin, Nodes: l.nodes, Later: 1, Dir: t.TempDir()}
+	if splits := faults.Splits(l.shards); splits != "" {
 		o.Args = []string{"--initial-splits", splits}
 	}
+	if l.reshard { // disk use can level off only if the history does
+		o.Args = append(o.Args, "--auto-compaction-retention", "2m")
+	}
 	e := &env{}
-	e.gear, err = faults.NewGear(kinds, nodes+o.Later, o.Dir)
+	e.gear, err = faults.NewGear(kinds, l.nodes+o.Later, o.Dir)
 	must(t, err)
 	t.Cleanup(func() { must(t, e.gear.Close()) })
 	o.Network, o.Disks = e.gear.Network, e.gear.Disks
@@ -64,8 +74,8 @@ func newEnv(t *testing.T, nodes, shards int, kinds []string) *env {
 	defer cancel()
 	must(t, e.Start(start))
 	for _, n := range e.Nodes {
-		l := harness.NewLink(t, n.Client)
-		e.links, e.nodes = append(e.links, l), append(e.nodes, l.Addr)
+		link := harness.NewLink(t, n.Client)
+		e.links, e.nodes = append(e.links, link), append(e.nodes, link.Addr)
 	}
 	for i := range 4 { // one for each of four shards
 		e.locks = append(e.locks, string(rune('a'+i*26/4))+"/mixed")

@@ -19,8 +19,8 @@ const (
 	longRun     = 3 * time.Minute
 )
 
-// TestMixed for long, on one node and three, with one shard and four, and with whatever befalls
-// nodes.
+// TestMixed for long, on one node and three, with one shard, four and continuous resharding, and with
+// whatever befalls nodes.
 func TestMixedForLong(t *testing.T) {
 	length := longRun
 	if s := os.Getenv(forVariable); s != "" {
@@ -36,10 +36,12 @@ func TestMixedForLong(t *testing.T) {
 		if len(left) > 0 {
 			t.Logf("left out: %s", strings.Join(left, ", "))
 		}
-		for _, shards := range []int{1, 4} {
-			t.Run(fmt.Sprintf("%d nodes, %d shards", nodes, shards), func(t *testing.T) {
+		for name, l := range map[string]layout{
+			"1 shards": {nodes: nodes, shards: 1}, "4 shards": {nodes: nodes, shards: 4}, "resharding": {nodes: nodes, shards: 1, reshard: true},
+		} {
+			t.Run(fmt.Sprintf("%d nodes, %s", nodes, name), func(t *testing.T) {
 				n := &faults.Nemesis{Kinds: kinds, Longest: 8 * time.Second, Rest: 2 * time.Second}
-				mix(t, nodes, shards, n, func(n *faults.Nemesis, seed uint64) error {
+				mix(t, l, n, func(n *faults.Nemesis, seed uint64) error {
 					ctx, cancel := context.WithTimeout(t.Context(), length)
 					defer cancel()
 					return n.Run(ctx, seed)

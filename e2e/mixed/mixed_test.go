@@ -26,7 +26,7 @@ func TestMixed(t *testing.T) {
 	if len(left) > 0 {
 		t.Logf("left out: %s", strings.Join(left, ", "))
 	}
-	mix(t, 3, 4, &faults.Nemesis{Kinds: kinds, Longest: 3 * time.Second, Rest: 1500 * time.Millisecond},
+	mix(t, layout{nodes: 3, shards: 4}, &faults.Nemesis{Kinds: kinds, Longest: 3 * time.Second, Rest: 1500 * time.Millisecond},
 		func(n *faults.Nemesis, seed uint64) error { return n.Each(t.Context(), seed) })
 }
 
@@ -34,10 +34,10 @@ func TestMixed(t *testing.T) {
 const workersOf = 2
 
 // mix has workers take locks of a cluster while fail breaks it, and judges.
-func mix(t *testing.T, nodes, shards int, n *faults.Nemesis, fail func(n *faults.Nemesis, seed uint64) error) {
+func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis, seed uint64) error) {
 	t.Helper()
-	e := newEnv(t, nodes, shards, n.Kinds)
-	seed := testenv.Seed(t) + uint64(shards)
+	e := newEnv(t, l, n.Kinds)
+	seed := testenv.Seed(t) + uint64(l.shards)
 	e.seed = seed
 	n.Cluster, n.Gear, n.Report = e.Cluster, e.gear, &faults.Report{}
 	clients, done, err := faults.DialEach(e.Cluster)
@@ -58,6 +58,11 @@ func mix(t *testing.T, nodes, shards int, n *faults.Nemesis, fail func(n *faults
 		working.Go(func() { e.watch(work, lock, clients) })
 	}
 	working.Go(func() { e.cutLinks(work, rand.New(rand.NewPCG(seed, 99))) })
+	reshards := faults.NewReshards(n.Report, seed, clients)
+	if l.reshard {
+		working.Go(func() { reshards.Run(work) })
+		working.Go(func() { reshards.LogProgress(work, e.Nodes, time.Minute, func(line string) { t.Log(line) }) })
+	}
 	if err = fail(n, seed); err != nil {
 		t.Log(err)
 		// etcd's Mutex cleans up without a deadline, so workers finish only if their nodes run.
@@ -83,6 +88,18 @@ func mix(t *testing.T, nodes, shards int, n *faults.Nemesis, fail func(n *faults
 	defer cancel()
 	if err := harness.UntilDone(ending, func() error { return e.remains(ending, clients[0]) }); err != nil {
 		t.Error(err)
+	}
+	if l.reshard {
+		t.Log(reshards)
+		if reshards.Committed.Load() == 0 {
+			t.Error("no reshard was committed; the test did not reach its precondition")
+		}
+		reshards.Check(t.Context())
+		faults.CheckSettled(t.Context(), n.Report, e.Cluster)
+		must(t, faults.Compare(t.Context(), n.Report, clients))
+		for _, v := range n.Report.Violations() {
+			t.Error(v)
+		}
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -54,6 +55,7 @@ type options struct {
 	binary, dir   string
 	kinds         string
 	learner       bool
+	reshard       bool
 }
 
 func run(ctx context.Context, args []string, out io.Writer) (err error) {
@@ -64,6 +66,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	f.IntVar(&o.shards, "shards", 1, "`number` of data shards, up to 26")
 	f.IntVar(&o.nodes, "nodes", 3, "`number` of nodes")
 	f.BoolVar(&o.learner, "learner", false, "add a learner, and promote and compare it at the end")
+	f.BoolVar(&o.reshard, "reshard", false, "split and merge shards continuously, and print the counts and disk use every minute")
 	f.DurationVar(&o.longest, "longest", 15*time.Second, "how long a fault lasts at the most")
 	f.DurationVar(&o.rest, "rest", 3*time.Second, "pause between two faults")
 	f.StringVar(&o.binary, "binary", "", "server to break (default: the one of this module)")
@@ -183,13 +186,20 @@ func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err
 	}
 	defer func() { err = errors.Join(err, done()) }()
 	sets := faults.NewLockSet(n.Report, o.seed, clients)
-	err = faults.Run(ctx, n, o.seed, clients, o.duration, append(faults.Wide(n.Report, o.seed, clients),
+	workloads := append(faults.Wide(n.Report, o.seed, clients),
 		faults.NewChains(n.Report, 12, clients), faults.NewRegisters(n.Report, o.seed, clients),
-		faults.NewLeases(n.Report, 6, 10, o.leaseBound(), clients), faults.NewLargeValues(n.Report, clients), sets)...)
+		faults.NewLeases(n.Report, 6, 10, o.leaseBound(), clients), faults.NewLargeValues(n.Report, clients), sets)
+	finish := func() {}
+	if o.reshard {
+		reshards := faults.NewReshards(n.Report, o.seed, clients)
+		workloads, finish = append(workloads, reshards), follow(ctx, reshards, n, out)
+	}
+	err = faults.Run(ctx, n, o.seed, clients, o.duration, workloads...)
+	finish()
 	if err == nil && o.learner {
 		err = n.Cluster.CheckLearners(ctx, n.Report)
 	}
-	if err == nil && o.shards > 1 {
+	if err == nil && (o.shards > 1 || o.reshard) {
 		faults.CheckSettled(ctx, n.Report, n.Cluster)
 	}
 	var text strings.Builder
@@ -205,4 +215,21 @@ func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err
 		err = errBroken
 	}
 	return err
+}
+
+// follow prints the progress of resharding until finish is called.
+func follow(ctx context.Context, reshards *faults.Reshards, n *faults.Nemesis, out io.Writer) (finish func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	say := func(line string) { _, _ = fmt.Fprintln(out, line) } // the final report notices a broken output
+	nodes := slices.Clone(n.Cluster.Nodes)
+	var wg sync.WaitGroup
+	wg.Go(func() { reshards.LogProgress(ctx, nodes, time.Minute, say) })
+	return func() {
+		cancel()
+		wg.Wait()
+		say(reshards.String())
+		if reshards.Committed.Load() == 0 {
+			n.Report.Violation("no reshard was committed; the run did not reach its precondition")
+		}
+	}
 }
