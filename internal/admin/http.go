@@ -8,8 +8,6 @@ import (
 	"unicode/utf8"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/mount"
@@ -60,7 +58,7 @@ func (h handlers) merge(ctx context.Context, decode func(any) error) (any, error
 		return nil, err
 	}
 	if (r.Key == "") == (r.KeyBase64 == "") {
-		return nil, status.Error(codes.InvalidArgument, "latchkey: give either key or key_base64")
+		return nil, invalid("give either key or key_base64")
 	}
 	keys, err := decodeKeys("key", []string{r.Key}, []string{r.KeyBase64})
 	if err != nil {
@@ -74,14 +72,14 @@ func decodeKeys(field string, texts, encoded []string) (keys [][]byte, _ error) 
 	for _, text := range texts {
 		// Encoders and decoders put this character in place of bytes that JSON cannot carry.
 		if strings.ContainsRune(text, utf8.RuneError) {
-			return nil, status.Errorf(codes.InvalidArgument, "latchkey: %[1]s contains U+FFFD or an unpaired surrogate; send binary keys as %[1]s_base64", field)
+			return nil, invalid("%[1]s contains U+FFFD or an unpaired surrogate; send binary keys as %[1]s_base64", field)
 		}
 		keys = append(keys, []byte(text))
 	}
 	for _, text := range encoded {
 		key, err := base64.StdEncoding.DecodeString(text)
 		if err != nil {
-			return nil, status.Errorf(codes.InvalidArgument, "latchkey: %s_base64 is not valid base64: %v", field, err)
+			return nil, invalid("%s_base64 is not valid base64: %v", field, err)
 		}
 		keys = append(keys, key)
 	}

@@ -11,8 +11,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/mount"
@@ -119,35 +117,4 @@ func (p *placement) reshard(stream progressStream, action string, keys [][]byte,
 		return err
 	}
 	return stream.Send(&latchkeyv1.ReshardProgress{Result: p.s.list()})
-}
-
-// refusals are the errors after which the shards are unchanged.
-var refusals = []struct {
-	is   error
-	code codes.Code
-}{
-	{shardmap.ErrBadKey, codes.InvalidArgument},
-	{shardmap.ErrIsSplit, codes.AlreadyExists},
-	{shardmap.ErrNoSplit, codes.NotFound},
-	{shardmap.ErrTooMany, codes.FailedPrecondition},
-	{system.ErrReshardVersion, codes.FailedPrecondition},
-	{reshard.ErrBusy, codes.FailedPrecondition},
-	{reshard.ErrMembers, codes.FailedPrecondition},
-	{reshard.ErrAlarm, codes.FailedPrecondition},
-	{reshard.ErrNoRoom, codes.ResourceExhausted},
-	{reshard.ErrAborted, codes.Aborted},
-}
-
-// status translates an error of the driver.
-func (p *placement) status(err error) error {
-	for _, r := range refusals {
-		if errors.Is(err, r.is) {
-			return status.Error(r.code, "latchkey: "+err.Error())
-		}
-	}
-	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
-		// The server ended a stream that requires a leader. The reshard may have started.
-		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
-	}
-	return p.host.Status(err)
 }

@@ -232,10 +232,10 @@ var statusNames = map[string]bool{
 	"New": true, "Newf": true, "Error": true, "Errorf": true, "ErrorProto": true, "FromProto": true,
 }
 
-// statusErrors finds gRPC status errors made elsewhere than in statusFile. fencegrpc is for
+// statusErrors finds gRPC status errors made elsewhere than in statusFile or its counterpart in the admin API. fencegrpc is for
 // the servers of others.
 func statusErrors(s *source) []string {
-	if s.test() || s.name == statusFile || s.folder() == "fence/fencegrpc" {
+	if s.test() || s.name == statusFile || s.name == "internal/admin/errors.go" || s.folder() == "fence/fencegrpc" {
 		return nil
 	}
 	return uses(s, "google.golang.org/grpc/status", statusNames, "makes a gRPC status with status.")

@@ -1,0 +1,49 @@
+package admin
+
+import (
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// refusals are the errors after which the shards are unchanged.
+var refusals = []struct {
+	is   error
+	code codes.Code
+}{
+	{shardmap.ErrBadKey, codes.InvalidArgument},
+	{shardmap.ErrIsSplit, codes.AlreadyExists},
+	{shardmap.ErrNoSplit, codes.NotFound},
+	{shardmap.ErrTooMany, codes.FailedPrecondition},
+	{system.ErrReshardVersion, codes.FailedPrecondition},
+	{reshard.ErrBusy, codes.FailedPrecondition},
+	{reshard.ErrMembers, codes.FailedPrecondition},
+	{reshard.ErrAlarm, codes.FailedPrecondition},
+	{reshard.ErrNoRoom, codes.ResourceExhausted},
+	{reshard.ErrAborted, codes.Aborted},
+}
+
+// status translates an error of the driver.
+func (p *placement) status(err error) error {
+	for _, r := range refusals {
+		if errors.Is(err, r.is) {
+			return status.Error(r.code, "latchkey: "+err.Error())
+		}
+	}
+	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		// The server ended a stream that requires a leader. The reshard may have started.
+		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
+	}
+	return p.host.Status(err)
+}
+
+// invalid returns the error for a malformed request.
+func invalid(format string, args ...any) error {
+	return status.Errorf(codes.InvalidArgument, "latchkey: "+format, args...)
+}
