@@ -49,6 +49,9 @@ func (o *Offline) Add(db *pebble.DB, replica *raft.Offline) (*Data, error) {
 	return d, nil
 }
 
+// Remove drops a shard that was added and turns out not to be needed.
+func (o *Offline) Remove(shardID uint64) { delete(o.shards, shardID) }
+
 // each returns the shards by id.
 func (o *Offline) each() []*offlineShard {
 	shards := make([]*offlineShard, 0, len(o.shards))
@@ -128,7 +131,7 @@ func (o *Offline) Settle() (s Settled, err error) {
 func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, revs map[uint64]int64, s *Settled) error {
 	d := o.shards[share.ShardID]
 	if d == nil {
-		return fmt.Errorf("the transaction at revision %d refers to missing shard %d", c.Rev, share.ShardID)
+		return nil // it was retired, which it is only without key locks
 	}
 	_, held := d.transactions.Held(id)
 	_, ended := d.transactions.Outcome(id)
@@ -184,9 +187,9 @@ func (l *OfflineLeases) Ended(shardID uint64, id int64) bool { return l.ended[sh
 // has keys and that its home once granted and does not have any more.
 func (o *Offline) Leases() *OfflineLeases {
 	l := &OfflineLeases{TTLs: make(map[int64]int64), ended: make(map[uint64]map[int64]bool)}
-	for _, d := range o.shards {
+	for id, d := range o.shards {
 		for _, rec := range d.leases.All() {
-			if !rec.Ending {
+			if !rec.Ending && o.home(rec.ID) == id {
 				l.TTLs[rec.ID] = rec.TTL
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -89,7 +90,7 @@ func syncDir(path string) error {
 func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error {
 	p := newPrinter(out, false)
 	p.columns("SHARD", "DIRECTORY", "REPLICA", "TERM", "INDEX", "REPLAYED", "REVISION", "REPLICAS SEEN")
-	complete := true
+	complete := len(found.Superseded) == 0
 	for _, s := range found.Shards {
 		name, rev := fmt.Sprint(s.ID), fmt.Sprint(s.Revision)
 		if s.ID == placement.SystemShard {
@@ -108,9 +109,12 @@ func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error
 	say("")
 	if complete {
 		say("Found a majority of every shard's replicas: no acknowledged write is missing.")
-	} else {
+	} else if slices.ContainsFunc(found.Shards, func(s recovery.Shard) bool { return !s.Complete() }) {
 		say("Some shards lack a majority of their replicas: acknowledged writes may be missing, including changes to users")
 		say("and roles. Each shard may have lost different writes, so a later write may be present without an earlier one.")
+	}
+	for _, id := range found.Superseded {
+		say("Shard %d was split or merged, but not all of its successors survive: later writes to its keys may be missing.", id)
 	}
 	say("Writes that were in flight may have taken effect.")
 	if n := found.Settled.Finished; n > 0 {

@@ -147,7 +147,7 @@ func (c *cluster) leader(key string) (leader *Node) {
 				continue
 			}
 			for _, piece := range m.node.cluster.State().Map.Locate(keys.Position([]byte(key)), keys.Position([]byte(key+"\x00"))) {
-				if m.node.replicas.Serving()[piece.Shard].Replica().Serving() != 0 {
+				if d := m.node.replicas.Serving()[piece.Shard]; d != nil && d.Replica().Serving() != 0 {
 					leader = m.node
 				}
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -46,12 +47,17 @@ type Recovered struct {
 	Shards  []Shard
 	Settled shard.Settled
 	Leases  *shard.OfflineLeases
+	// Superseded are the retired shards that were used because no replica of a successor is active. Writes
+	// to their keys after the reshard are lost.
+	Superseded []uint64
 	// Revision is the newest of any shard.
 	Revision int64
 
 	directories []*opened
 	system      *system.State
 	data        map[uint64]*shard.Data
+	// owners says from which shard each position is recovered.
+	owners placement.Map
 }
 
 // Recover puts together what is left of a cluster in directories. Close gives them back.
@@ -75,14 +81,9 @@ func Recover(directories []Directory) (_ *Recovered, err error) {
 	if err := r.readSystem(); err != nil {
 		return nil, err
 	}
-	offline := shard.NewOffline(func(lease int64) uint64 {
-		at := keys.LeasePositions(lease)
-		return r.system.Map.Locate(at.Start, at.End)[0].Shard
-	})
-	for _, id := range slices.Sorted(maps.Keys(r.system.Shards)) {
-		if err := r.readShard(offline, id); err != nil {
-			return nil, err
-		}
+	offline := shard.NewOffline(func(lease int64) uint64 { return r.owners.Owner(keys.LeasePosition(lease)) })
+	if err := r.readShards(offline); err != nil {
+		return nil, err
 	}
 	if r.Settled, err = offline.Settle(); err != nil {
 		return nil, err
@@ -137,29 +138,6 @@ func (r *Recovered) readSystem() error {
 		}
 	}
 	return r.took(newest, systemHost, 0)
-}
-
-// readShard finds the newest state of a data shard.
-func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
-	var newest *replica
-	for _, o := range r.directories {
-		replica, err := o.replica(dataHost, id)
-		if err != nil {
-			return fmt.Errorf("%w; or %s", err, leaveOut)
-		}
-		if replica != nil && (newest == nil || newest.Last().Before(replica.Last())) {
-			newest = replica
-		}
-	}
-	if newest == nil {
-		return fmt.Errorf("%w: none has a replica of shard %d; pass more directories", ErrNotCovered, id)
-	}
-	d, err := offline.Add(newest.of.state, newest.Offline)
-	if err != nil {
-		return fmt.Errorf("%s: %w; or %s", newest.of.Path, err, leaveOut)
-	}
-	r.data[id] = d
-	return r.took(newest, dataHost, d.Store().Rev())
 }
 
 // took notes what is taken of a shard, whose replicas are on a host of this name.

@@ -32,7 +32,7 @@ func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 		}
 		b.Users(r.system.Auth.Messages())
 		positions := keys.Positions(keys.Span{})
-		pieces := r.system.Map.Locate(positions.Start, positions.End)
+		pieces := r.owners.Locate(positions.Start, positions.End)
 		for i, piece := range pieces {
 			span := keys.Span{Start: []byte{0}}
 			if i > 0 {

@@ -1,0 +1,101 @@
+package recovery
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// readShards chooses the shard from which each position is recovered: the newest that a surviving log shows
+// as active. The map is not trusted, because the system shard's surviving log may end before a reshard
+// whose targets have taken writes, or after one of which no target survives.
+func (r *Recovered) readShards(offline *shard.Offline) error {
+	ids := slices.Collect(maps.Keys(r.system.Shards))
+	for _, o := range r.directories {
+		ids = slices.AppendSeq(ids, maps.Keys(o.replicas[dataHost]))
+	}
+	slices.Sort(ids)
+	r.owners = placement.Map{{Start: []byte{}}} // shard 0 stands for no owner
+	for _, id := range slices.Backward(slices.Compact(ids)) {
+		if r.uncovered() < 0 {
+			break
+		}
+		// A node may have stopped while it wiped the target of an aborted reshard.
+		if err := r.readShard(offline, id); err != nil && !r.system.Aborted(id) {
+			return err
+		}
+	}
+	if i := r.uncovered(); i >= 0 {
+		return fmt.Errorf("%w: none has a replica of shard %d; pass more directories", ErrNotCovered, r.system.Map.Owner(r.owners[i].Start))
+	}
+	slices.Reverse(r.Shards[1:])
+	return nil
+}
+
+// uncovered returns the index of the first piece without an owner, or -1.
+func (r *Recovered) uncovered() int {
+	return slices.IndexFunc(r.owners, func(p placement.Piece) bool { return p.Shard == 0 })
+}
+
+// readShard replays the newest log of a data shard, and takes the shard if it owns something that no newer
+// one does.
+func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
+	var newest *replica
+	for _, o := range r.directories {
+		replica, err := o.replica(dataHost, id)
+		if err != nil {
+			return fmt.Errorf("%w; or %s", err, leaveOut)
+		}
+		if replica != nil && (newest == nil || newest.Last().Before(replica.Last())) {
+			newest = replica
+		}
+	}
+	if newest == nil {
+		return nil
+	}
+	d, err := offline.Add(newest.of.state, newest.Offline)
+	if err != nil {
+		return fmt.Errorf("%s: %w; or %s", newest.of.Path, err, leaveOut)
+	}
+	owned := d.Shape().Owned
+	if !d.Shape().HasShape() && r.system.Shards[id].Born == nil {
+		owned = r.system.Map.Owned(id) // one of the first shards, which had not served yet
+	}
+	if !r.claim(id, owned) {
+		offline.Remove(id)
+		return nil
+	}
+	if _, retired := r.system.Retired[id]; retired || r.partlyReplaced(owned, id) {
+		r.Superseded = append(r.Superseded, id)
+	}
+	r.data[id] = d
+	return r.took(newest, dataHost, d.Store().Rev())
+}
+
+// partlyReplaced reports whether a newer shard owns some of a shard's positions. Its reshard was then committed.
+func (r *Recovered) partlyReplaced(owned keys.Set, id uint64) bool {
+	return slices.ContainsFunc(owned, func(s keys.Span) bool { return !r.owners.Owned(id).Covers(s) })
+}
+
+// claim gives a shard those of its positions that have no owner yet, and reports whether there are any.
+func (r *Recovered) claim(id uint64, owned keys.Set) (claimed bool) {
+	for _, span := range owned {
+		for _, border := range [][]byte{span.Start, span.End} {
+			at, found := slices.BinarySearchFunc(r.owners, border, func(p placement.Piece, border []byte) int { return bytes.Compare(p.Start, border) })
+			if !found {
+				r.owners = slices.Insert(r.owners, at, placement.Piece{Start: border, Shard: r.owners[at-1].Shard})
+			}
+		}
+	}
+	for i, p := range r.owners {
+		if p.Shard == 0 && owned.Contains(p.Start) {
+			r.owners[i].Shard, claimed = id, true
+		}
+	}
+	return claimed
+}
