@@ -50,6 +50,8 @@ type env struct {
 	stuck atomic.Bool
 	// proving, if set, runs before a proof, and peeked after the queue was read.
 	proving, peeked func()
+	// peekTimeouts is how many of the next reads of a queue time out.
+	peekTimeouts atomic.Int64
 	// passing, if set, runs before what was asked ahead is proved, and unproved keeps it from being that.
 	passing  func()
 	unproved bool
@@ -295,6 +297,9 @@ func (e *env) Divided(key, end []byte) bool { return e.router.Divided(key, end) 
 
 func (e *env) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	e.peeks.Add(1)
+	if e.peekTimeouts.Add(-1) >= 0 {
+		return nil, raft.ErrTimeout
+	}
 	if e.stale != nil {
 		return e.stale, nil
 	}

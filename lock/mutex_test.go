@@ -325,3 +325,16 @@ func TestLeavingWithoutMajority(t *testing.T) {
 		e.stuck.Store(false)
 	})
 }
+
+// A waiter keeps its position if the tracker's read of the queue times out.
+func TestWaitersOutliveAReadTimeout(t *testing.T) {
+	runBoth(t, func(e *env) {
+		e.grant(0x1, 0x2)
+		held := e.wantHeld(e.lock("l", 0x1))
+		e.peekTimeouts.Store(2)
+		second := e.lock("l", 0x2)
+		e.wantWaiting(second)
+		e.unlock(held.Key)
+		e.wantHeld(second)
+	})
+}

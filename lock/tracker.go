@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -214,7 +215,8 @@ func (tr *tracker) track(ctx context.Context) error {
 	defer w.Close()
 	for {
 		err := tr.trackFrom(ctx, w)
-		if !errors.Is(err, errOvertaken) {
+		// A read that timed out, as during a slow reshard, must not cost the waiters their positions.
+		if !errors.Is(err, errOvertaken) && (!errors.Is(err, raft.ErrTimeout) || ctx.Err() != nil) {
 			return err
 		}
 	}

@@ -53,7 +53,7 @@ var allowed = map[string][]string{
 
 	"api":             {"internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
 	"api/latchkey/v1": {},
-	"lock":            {"auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
+	"lock":            {"internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
 	"lock/queue":      {},
 	"router":          {"internal/replicas", "internal/lockcmd", "auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
