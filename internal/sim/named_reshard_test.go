@@ -416,6 +416,7 @@ func TestReshardsAndMembers(t *testing.T) {
 		o.aborts()
 		learner := c.admit(1, urls, address("disks", 100))
 		c.revive(learner)
+		learner.running().splitting("b/m").ends(reshard.ErrLearner)
 		c.splitB().commits()
 		c.awaitTidy()
 		for id, d := range learner.running().shards() {

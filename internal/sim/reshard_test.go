@@ -52,7 +52,7 @@ func (w *workload) reshardOnce(rnd *rand.Rand) {
 		err = p.resharding.Split(p.ctx, at, nil)
 	}
 	expected := []error{
-		nil, reshard.ErrAborted, reshard.ErrBusy, reshard.ErrMembers, shardmap.ErrIsSplit, shardmap.ErrNoSplit, raft.ErrTimeout, raft.ErrStopped,
+		nil, reshard.ErrAborted, reshard.ErrBusy, reshard.ErrMembers, reshard.ErrLearner, shardmap.ErrIsSplit, shardmap.ErrNoSplit, raft.ErrTimeout, raft.ErrStopped,
 		system.ErrReshardVersion, context.Canceled,
 	}
 	if !slices.ContainsFunc(expected, func(e error) bool { return errors.Is(err, e) }) {

@@ -24,6 +24,8 @@ var (
 	ErrMembers = errors.New("a membership change is in progress; retry when it has finished")
 	// ErrAlarm is returned while an alarm is raised.
 	ErrAlarm = errors.New("cannot reshard while an alarm is raised; fix its cause and disarm it")
+	// ErrLearner is returned on a learner, which has no replicas of the new shards until they serve.
+	ErrLearner = errors.New("a learner cannot reshard; send the request to a voting member")
 	// ErrNoRoom is returned if the worker's disk has too little space for the copy.
 	ErrNoRoom = errors.New("not enough disk space for the copy")
 )
@@ -142,6 +144,8 @@ func (d *Driver) check(state *system.State, p shardmap.Plan) error {
 	switch {
 	case !state.Reshards():
 		return system.ErrReshardVersion
+	case state.Nodes[d.c.Cluster.MemberID()].Learner:
+		return ErrLearner
 	case state.Reshard.Running:
 		return ErrBusy
 	case len(state.Alarms) > 0:
