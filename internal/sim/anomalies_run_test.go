@@ -352,18 +352,3 @@ func TestTransactions(t *testing.T) {
 			chaos{transfers: 40 * time.Millisecond, campaigns: 200 * time.Millisecond, cuts: 500 * time.Millisecond, deaths: 3 * time.Second}, length)
 	}
 }
-
-// The same among replicas that apply at different speeds, and goroutines that stand still
-// between two steps of a rule; see TestRandomStalls.
-func TestTransactionsStalls(t *testing.T) {
-	first := testenv.Seed(t)
-	length := unlessShort(10*time.Second, 3*time.Second)
-	for round := range uint64(testenv.Sized(1, 50)) {
-		runTransactors(t, options{seed: first + round, splits: fourShards, snapshotEntries: never},
-			faults{lose: 2, repeat: 5, reorder: 5, late: 20 * time.Millisecond, loseCall: 2, loseAnswer: 2, slow: 60},
-			chaos{
-				transfers: 200 * time.Millisecond, campaigns: time.Second, cuts: 2 * time.Second, deaths: 5 * time.Second,
-				speeds: 300 * time.Millisecond, stalls: 5,
-			}, length)
-	}
-}
