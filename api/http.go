@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/console"
 )
 
 // http2Major is the major version of HTTP by which gRPC calls come.
@@ -41,6 +42,9 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 	mux := http.NewServeMux()
 	if s.gateway != nil {
 		mux.Handle("/v3/", s.gateway)
+		mux.HandleFunc(console.Path, console.Serve)
+	} else {
+		mux.HandleFunc(console.Path, console.ServeDisabled)
 	}
 	mux.Handle("/", metrics)
 	mux.Handle("/version", onlyGet(func(w http.ResponseWriter, _ *http.Request) {

@@ -51,7 +51,7 @@ var allowed = map[string][]string{
 		"internal/lockmetrics", "internal/tracing",
 	},
 
-	"api":             {"internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
+	"api":             {"internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -82,6 +82,7 @@ var allowed = map[string][]string{
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},
 	"internal/config":               {"internal/datadir", "internal/invariant"},
+	"internal/console":              {},
 	"internal/datadir":              {"internal/invariant"},
 	"internal/etcdlog":              {},
 	"internal/etcdsnapshot":         {"internal/backup"},

@@ -1,0 +1,241 @@
+// Calls the public HTTP APIs of the node that served the page.
+
+import { currentLogin, sessionEvents } from "./session.js";
+
+/**
+ * @typedef {object} Entry A holder or a waiter.
+ * @property {string} client_id
+ * @property {string} fencing_token
+ * @property {string} session_id
+ * @property {string} [mode]
+ * @property {number} [permits]
+ * @property {number} [of]
+ * @property {number} holds
+ * @property {number} since_epoch_ms 0 for entries of etcd's recipes
+ * @property {number} waited_ms
+ * @property {number} [remaining_ms]
+ * @property {string} [metadata]
+ */
+/** @typedef {{lock_key: string, holders: Entry[], waiters: number, delayed_token?: string}} Summary */
+/** @typedef {{locks: Summary[], cursor?: string}} Page */
+/** @typedef {{holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string}} Lock */
+/** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status */
+/** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} Member */
+/** @typedef {{memberID?: string, alarm: string}} Alarm */
+/** @typedef {{member_id: string, name: string, learner?: boolean}} Replica */
+/**
+ * @typedef {object} Shard
+ * @property {number} id
+ * @property {string} [start]
+ * @property {string} [end]
+ * @property {string} start_base64
+ * @property {string} end_base64
+ * @property {Replica} [leader]
+ * @property {Replica[] | null} replicas
+ * @property {number} keys
+ * @property {number} bytes
+ * @property {number} requests_per_second
+ */
+/** @typedef {{sources: number[], targets: number[], copied_bytes: number, total_bytes: number, throttled: boolean}} Reshard */
+/** @typedef {{shards: Shard[], reshard?: Reshard, stale?: boolean}} Shards */
+/** @typedef {"login" | "denied" | "unavailable" | "unreachable" | "other"} Failure */
+
+// This exceeds the server's default request timeout, so that the server's own error usually arrives first.
+const timeoutMs = 30_000;
+
+export class ApiError extends Error {
+  /**
+   * @param {Failure} kind
+   * @param {number} status 0 without a response
+   * @param {string} message
+   */
+  constructor(kind, status, message) {
+    super(message);
+    this.kind = kind;
+    this.status = status;
+  }
+
+  /**
+   * @param {unknown} error
+   * @returns {ApiError}
+   */
+  static from(error) {
+    return error instanceof ApiError ? error : new ApiError("other", 0, String(error));
+  }
+}
+
+/**
+ * @param {number} status
+ * @param {string} body
+ * @returns {ApiError}
+ */
+function errorOf(status, body) {
+  let message = body.trim().slice(0, 500) || `HTTP status ${status}`;
+  try {
+    const parsed = JSON.parse(body);
+    message = String(parsed.error ?? parsed.message ?? message);
+  } catch {
+    // Proxies and the access checks respond in plain text.
+  }
+  // etcd's gateway reports a missing or outdated token as 400.
+  if (status === 401 || /^etcdserver: (user name is empty|revision of auth store is old)$/.test(message)) {
+    return new ApiError("login", status, message);
+  }
+  if (message === "etcdserver: permission denied") return new ApiError("denied", status, message);
+  return new ApiError(status === 503 ? "unavailable" : "other", status, message);
+}
+
+/**
+ * Sends a GET, or a POST if there is a body, and returns the response's text.
+ * @param {string} path
+ * @param {AbortSignal | undefined} signal
+ * @param {object} [body]
+ * @returns {Promise<string>}
+ */
+async function send(path, signal, body) {
+  const login = currentLogin();
+  const timeout = AbortSignal.timeout(timeoutMs);
+  let response, text;
+  try {
+    // The URL is relative, so that a proxy can serve the node under a prefix.
+    response = await fetch(`../${path}`, {
+      method: body ? "POST" : "GET",
+      body: body ? JSON.stringify(body) : null,
+      headers: login ? { Authorization: login.token } : {},
+      cache: "no-store",
+      signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
+    });
+    text = await response.text();
+  } catch {
+    throw new ApiError("unreachable", 0, timeout.aborted ? "the request timed out" : "the connection failed");
+  }
+  if (response.ok) return text;
+  const error = errorOf(response.status, text);
+  if (error.kind === "login" && login === currentLogin()) sessionEvents.dispatchEvent(new Event("rejected"));
+  throw error;
+}
+
+/**
+ * @template T
+ * @param {string} path
+ * @param {AbortSignal | undefined} signal
+ * @param {object} [body]
+ * @returns {Promise<T>}
+ */
+async function call(path, signal, body) {
+  // Tokens become strings, because a rounded token would name another entry. The pattern cannot match
+  // inside a JSON string, whose quotes are escaped.
+  return JSON.parse((await send(path, signal, body)).replace(/("(?:fencing|delayed)_token":)(\d+)/g, '$1"$2"'));
+}
+
+/**
+ * @param {{prefix: string, limit: string, sort?: string, cursor?: string}} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<Page>}
+ */
+export function listLocks(query, signal) {
+  return call(`api/v1/locks?${new URLSearchParams(query)}`, signal);
+}
+
+/**
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<Lock>}
+ */
+export async function getLock(name, signal) {
+  if (name === "." || name === "..") {
+    // Browsers remove these path segments however they are escaped. The list only counts waiters.
+    const [first] = (await listLocks({ prefix: `${name}/`, limit: "1" }, signal)).locks;
+    return first?.lock_key === name ? { ...first, waiters: [], unlisted: first.waiters } : { holders: [], waiters: [] };
+  }
+  // Escaping the first letter distinguishes a lock named "acquire" from the call.
+  const escaped = encodeURIComponent(name).replace(/^[a-z]/, (c) => `%${c.charCodeAt(0).toString(16)}`);
+  return call(`api/v1/locks/${escaped}`, signal);
+}
+
+/**
+ * @param {string} name
+ * @param {string} token
+ * @param {string} reason
+ * @returns {Promise<void>}
+ */
+export async function forceRelease(name, token, reason) {
+  await call("api/v1/locks/force-release", undefined, { lock_key: name, fencing_token: token, reason });
+}
+
+/**
+ * @param {string} name
+ * @param {string} password
+ * @returns {Promise<{token: string}>}
+ */
+export function authenticate(name, password) {
+  return call("v3/auth/authenticate", undefined, { name, password });
+}
+
+/**
+ * Returns the key prefixes that a user's roles may read.
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<string[]>}
+ */
+export async function readablePrefixes(name, signal) {
+  /** @type {{roles?: string[]}} */
+  const user = await call("v3/auth/user/get", signal, { name });
+  /** @type {{perm?: {permType?: string, key?: string, range_end?: string}[]}[]} */
+  const roles = await Promise.all((user.roles ?? []).map((role) => call("v3/auth/role/get", signal, { role })));
+  const prefixes = roles.flatMap((role) => role.perm ?? []).flatMap(({ permType, key = "", range_end = "" }) => {
+    const start = atob(key);
+    const prefixEnd = start.slice(0, -1) + String.fromCharCode(start.charCodeAt(start.length - 1) + 1);
+    if (permType === "WRITE" || atob(range_end) < prefixEnd) return [];
+    return [new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)))];
+  });
+  return [...new Set(prefixes)].sort();
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<Status>}
+ */
+export function getStatus(signal) {
+  return call("v3/maintenance/status", signal, {});
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<{members: Member[]}>}
+ */
+export function listMembers(signal) {
+  return call("v3/cluster/member/list", signal, {});
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<{alarms?: Alarm[]}>}
+ */
+export function listAlarms(signal) {
+  return call("v3/maintenance/alarm", signal, { action: "GET" });
+}
+
+/**
+ * Returns the hexadecimal IDs of the members that this node reaches, or undefined if a proxy hides the metrics.
+ * @param {AbortSignal} signal
+ * @returns {Promise<Set<string> | undefined>}
+ */
+export async function reachablePeers(signal) {
+  try {
+    const response = await fetch("../metrics", { cache: "no-store", signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) });
+    if (!response.ok) return undefined;
+    const active = (await response.text()).matchAll(/^etcd_network_active_peers\{.*Remote="(\w+)".*\} 1$/gm);
+    return new Set([...active].map((match) => match[1] ?? ""));
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<Shards>}
+ */
+export function listShards(signal) {
+  return call("api/v1/shards", signal);
+}

@@ -1,0 +1,184 @@
+// The searchable list of locks.
+
+import { listLocks, readablePrefixes } from "./api.js";
+import { byId, h, render } from "./dom.js";
+import { count, duration, number } from "./format.js";
+import { badge, client, empty, resultView, table, userText } from "./parts.js";
+import { Poller } from "./poll.js";
+import { currentRoute, locksUrl } from "./route.js";
+import { currentLogin } from "./session.js";
+
+/** @import { Page, Summary } from "./api.js" */
+/** @import { Child } from "./dom.js" */
+/** @import { Result } from "./poll.js" */
+/** @import { Route } from "./route.js" */
+
+const pageSize = 50;
+const typingPauseMs = 250;
+
+const root = byId("list", HTMLElement);
+const prefixInput = byId("prefix", HTMLInputElement);
+const sortInput = byId("sort", HTMLSelectElement);
+
+/** @type {Route | undefined} */
+let shown;
+/** The cursors of the pages after the first, up to the current one. @type {string[]} */
+let cursors = [];
+/** Nonzero while typed text has not reached the URL. */
+let typingTimer = 0;
+
+const poller = new Poller({ load, show, intervalMs: 2000 });
+const permissions = new Poller({
+  load: (signal) => readablePrefixes(currentLogin()?.name ?? "", signal),
+  show: () => render(root, ...view(poller.result)),
+  intervalMs: 10_000,
+});
+let denied = false;
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<Page>}
+ */
+function load(signal) {
+  const { prefix, sort } = currentRoute();
+  return listLocks({ prefix, sort: sort === "name" ? "" : sort, limit: String(pageSize), cursor: cursors.at(-1) ?? "" }, signal);
+}
+
+/** @param {Result<Page>} result */
+function show(result) {
+  if (denied !== (result.error?.kind === "denied")) {
+    denied = !denied;
+    if (denied) permissions.start();
+    else permissions.stop();
+  }
+  render(root, ...view(result));
+}
+
+/**
+ * @param {Result<Page>} result
+ * @returns {Child[]}
+ */
+function view(result) {
+  if (denied) return [deniedView()];
+  return resultView(result, (page) => [page.locks.length ? locksTable(page.locks) : emptyView(), pager(page, result.at)]);
+}
+
+/** @returns {HTMLElement} */
+function deniedView() {
+  const prefixes = permissions.result.data ?? [];
+  const title = shown?.prefix ? "You may not list the locks with this prefix" : "You may not list all locks";
+  if (!prefixes.length) return empty(title, "Search for a prefix that your roles may read, or ask an administrator for read permission.");
+  return empty(title, "Your roles may read these prefixes:",
+    h("span", { class: "choices" }, ...prefixes.map((prefix) => h("a", { href: locksUrl({ prefix }) }, userText(prefix)))));
+}
+
+/** @returns {HTMLElement} */
+function emptyView() {
+  if (cursors.length) return empty("No more locks", "The locks on this page have been released.");
+  if (shown?.prefix) return empty("No matching locks", "No held lock has a name that starts with ", userText(shown.prefix), ".");
+  return empty("No locks are held", "A lock appears here while it has a holder or a waiter.");
+}
+
+/**
+ * @param {Summary[]} locks
+ * @returns {HTMLElement}
+ */
+function locksTable(locks) {
+  const columns = [{ title: "Lock" }, { title: "Holder" }, { title: "Requested", class: "number wide" }, { title: "Waiters", class: "number" }];
+  return table("Locks", columns, locks.map(({ lock_key: name, holders, waiters, delayed_token: delayed }) => {
+    const [first] = holders;
+    const current = name === shown?.lock;
+    return {
+      key: name,
+      current,
+      cells: [
+        h("a", { href: locksUrl({ lock: name }), "aria-current": current }, userText(name)),
+        first
+          ? h("span", { class: "clamp" }, client(first), holders.length > 1 && h("span", { class: "muted" }, ` +${number(holders.length - 1)}`))
+          : badge("plain", delayed ? "Lock delay" : "None"),
+        first?.since_epoch_ms ? `${duration(first.waited_ms)} ago` : "–",
+        waiters ? badge("warn", number(waiters)) : h("span", { class: "muted zero" }, "0"),
+      ],
+    };
+  }));
+}
+
+/**
+ * @param {Page} page
+ * @param {Date | undefined} at
+ * @returns {HTMLElement}
+ */
+function pager({ locks, cursor }, at) {
+  const paged = Boolean(cursor) || cursors.length > 0;
+  return h("div", { class: "footer", "data-key": "footer" },
+    h("span", { class: "muted" }, paged ? `Page ${cursors.length + 1}` : count(locks.length, "lock"), ` · updated ${at?.toLocaleTimeString()}`),
+    paged && h("button", { type: "button", disabled: !cursors.length, click: () => turnTo(cursors.slice(0, -1)) }, "Previous"),
+    paged && h("button", { type: "button", disabled: !cursor, click: () => turnTo([...cursors, cursor ?? ""]) }, "Next"));
+}
+
+/** @param {string[]} path */
+function turnTo(path) {
+  cursors = path;
+  poller.start();
+  byId("list-title", HTMLElement).focus(); // the button is gone while the page loads
+}
+
+function cancelTyping() {
+  clearTimeout(typingTimer);
+  typingTimer = 0;
+}
+
+function search() {
+  cancelTyping();
+  location.replace(locksUrl({ prefix: prefixInput.value, sort: sortInput.value === "name" ? "name" : "waiters" }));
+}
+
+/** @param {Route | undefined} route undefined hides the list */
+export function showList(route) {
+  const before = shown;
+  shown = route;
+  if (!route) {
+    cancelTyping();
+    poller.stop();
+  } else if (route.prefix !== before?.prefix || route.sort !== before.sort) {
+    if (!typingTimer) prefixInput.value = route.prefix;
+    sortInput.value = route.sort;
+    cursors = [];
+    poller.start();
+  } else {
+    show(poller.result);
+  }
+}
+
+export function refreshList() {
+  poller.refresh();
+}
+
+/** @param {string} name the lock whose link gets the focus, if it is listed */
+export function focusList(name) {
+  const row = [...root.querySelectorAll("tr")].find((tr) => tr.dataset.key === name);
+  (row?.querySelector("a") ?? prefixInput).focus();
+}
+
+export function focusSearch() {
+  prefixInput.focus();
+  prefixInput.select();
+}
+
+prefixInput.addEventListener("input", () => {
+  clearTimeout(typingTimer);
+  typingTimer = setTimeout(search, typingPauseMs);
+});
+sortInput.addEventListener("change", search);
+byId("search", HTMLFormElement).addEventListener("submit", (event) => {
+  event.preventDefault();
+  search();
+});
+byId("list-pane", HTMLElement).addEventListener("keydown", (event) => {
+  if (event.key !== "ArrowDown" && event.key !== "ArrowUp") return;
+  const stops = [prefixInput, ...root.querySelectorAll("a")];
+  const at = stops.findIndex((stop) => stop === event.target);
+  if (at < 0) return;
+  event.preventDefault();
+  stops[at + (event.key === "ArrowDown" ? 1 : -1)]?.focus();
+});

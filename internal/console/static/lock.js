@@ -1,0 +1,133 @@
+// The holders and the queue of one lock.
+
+import { getLock } from "./api.js";
+import { byId, h, render } from "./dom.js";
+import { count, duration, number, visible } from "./format.js";
+import { refreshList } from "./list.js";
+import { badge, client, empty, fact, notice, resultView, userText } from "./parts.js";
+import { Poller } from "./poll.js";
+import { confirmRelease } from "./release.js";
+
+/** @import { Entry, Lock } from "./api.js" */
+/** @import { Child } from "./dom.js" */
+/** @import { Result } from "./poll.js" */
+/** @import { Target } from "./release.js" */
+
+const batchSize = 50;
+
+const pane = byId("lock-pane", HTMLElement);
+const title = byId("lock-title", HTMLElement);
+const outcome = byId("lock-result", HTMLElement);
+const root = byId("lock", HTMLElement);
+
+let name = "";
+/** How many holders and how many waiters are shown. */
+let limit = batchSize;
+
+const poller = new Poller({ load: (signal) => getLock(name, signal), show, intervalMs: 1000 });
+
+/** @param {Result<Lock>} result */
+function show(result) {
+  if (result.error?.kind === "denied") {
+    render(root, empty("You may not read this lock", "It needs read permission for the prefix ", userText(`${name}/`), "."));
+  } else {
+    render(root, ...resultView(result, view));
+  }
+}
+
+/**
+ * @param {Lock} lock
+ * @returns {Child[]}
+ */
+function view({ holders, waiters, unlisted = 0, delayed_ms: delayMs, delayed_token: delayToken }) {
+  if (!holders.length && !waiters.length && !delayToken) {
+    return [name.includes("\uFFFD")
+      ? empty("No lock has exactly this name", "The console cannot open a lock whose name is not valid UTF-8. Use etcdctl.")
+      : empty("This lock is free", "It has no holder and no waiter.")];
+  }
+  return [
+    delayToken !== undefined && notice("warn", "Lock delay.",
+      `The lease of token ${delayToken} ended without a release, so the lock stays unavailable`,
+      delayMs ? ` for ${duration(delayMs)}. ` : ". ",
+      h("button", { type: "button", class: "danger", click: () => release({ kind: "delay", name, token: delayToken }) }, "Lift delay…")),
+    holders.length > 0 && group("holder", holders.length, holders),
+    group("waiter", waiters.length + unlisted, waiters),
+    unlisted > 0 && h("p", { class: "muted" }, "A browser cannot request the queue of a lock with this name. Use the latchkey locks command."),
+  ];
+}
+
+/**
+ * @param {"holder" | "waiter"} kind
+ * @param {number} total
+ * @param {Entry[]} entries
+ * @returns {HTMLElement}
+ */
+function group(kind, total, entries) {
+  const more = () => {
+    limit += batchSize;
+    show(poller.result);
+  };
+  return h("div", { "data-key": kind },
+    h("h3", {}, total ? count(total, kind) : "No waiters"),
+    entries.length > 0 && h("ol", { class: `entries ${kind}s`, "aria-label": `${kind}s` },
+      ...entries.slice(0, limit).map((entry, i) => entryView(kind, entry, i))),
+    entries.length > limit && h("div", { class: "footer" },
+      h("span", { class: "muted" }, `${number(entries.length - limit)} not shown`),
+      h("button", { type: "button", click: more }, "Show more")));
+}
+
+/**
+ * @param {"holder" | "waiter"} kind
+ * @param {Entry} entry
+ * @param {number} index
+ * @returns {HTMLElement}
+ */
+function entryView(kind, entry, index) {
+  const holds = kind === "holder";
+  const token = entry.fencing_token;
+  const action = holds ? "Force-release" : "Remove";
+  return h("li", { "data-key": token },
+    h("div", { class: "title" },
+      !holds && h("span", { class: "position" }, number(index + 1)),
+      h("span", { class: "client" }, client(entry), " ",
+        entry.of ? badge("plain", `${entry.permits} of ${count(entry.of, "permit")}`) : entry.mode === "shared" && badge("plain", "shared")),
+      h("button", {
+        type: "button", class: "danger", "aria-label": `${action} ${visible(entry.client_id) || `token ${token}`}`,
+        click: () => release({ kind, name, token, entry }),
+      }, `${action}…`)),
+    h("dl", { class: "facts inline" },
+      entry.since_epoch_ms > 0 && (holds ? fact("Requested", `${duration(entry.waited_ms)} ago`) : fact("Waiting", duration(entry.waited_ms))),
+      entry.remaining_ms !== undefined && fact("Lease left", duration(entry.remaining_ms)),
+      fact("Token", token),
+      entry.holds > 1 && fact("Holds", number(entry.holds)),
+      fact("Session", entry.session_id)),
+    entry.metadata !== undefined && h("p", { class: "metadata" }, h("bdi", {}, entry.metadata.split(/\r?\n/).map(visible).join("\n"))));
+}
+
+/** @param {Target} target */
+function release(target) {
+  confirmRelease(target, (message) => {
+    if (name === target.name) {
+      render(outcome, notice("plain", message));
+      title.focus(); // the entry's button is about to disappear
+    }
+    poller.refresh();
+    refreshList();
+  });
+}
+
+/** @param {string} next the lock to show, or "" for none */
+export function showLock(next) {
+  if (next === name) return;
+  name = next;
+  limit = batchSize;
+  pane.hidden = !name;
+  render(title, userText(name));
+  render(outcome);
+  if (name) {
+    poller.start();
+    title.focus();
+  } else {
+    poller.stop();
+  }
+}

@@ -1,0 +1,101 @@
+// Pieces of markup that several views share.
+
+import { h } from "./dom.js";
+import { visible } from "./format.js";
+
+/** @import { Entry, Failure } from "./api.js" */
+/** @import { Child } from "./dom.js" */
+/** @import { Result } from "./poll.js" */
+/** @typedef {"good" | "warn" | "bad" | "plain"} Tone */
+
+/**
+ * Shows a name that a user chose, isolated from the writing direction around it.
+ * @param {string} text
+ * @returns {HTMLElement}
+ */
+export function userText(text) {
+  return h("bdi", {}, visible(text));
+}
+
+/**
+ * @param {Entry} entry
+ * @returns {HTMLElement}
+ */
+export function client(entry) {
+  return entry.client_id ? userText(entry.client_id) : h("span", { class: "muted" }, `lease ${entry.session_id}`);
+}
+
+/**
+ * @param {Tone} tone
+ * @param {string} text
+ * @returns {HTMLElement}
+ */
+export function badge(tone, text) {
+  return h("span", { class: `badge ${tone}` }, text);
+}
+
+/**
+ * @param {Tone} tone
+ * @param {string} title
+ * @param {...Child} text
+ * @returns {HTMLElement}
+ */
+export function notice(tone, title, ...text) {
+  return h("div", { class: `notice ${tone}`, role: tone === "bad" && "alert", "data-key": title }, h("strong", {}, title), " ", ...text);
+}
+
+/**
+ * @param {string} title
+ * @param {...Child} text
+ * @returns {HTMLElement}
+ */
+export function empty(title, ...text) {
+  return h("div", { class: "empty", "data-key": "empty" }, h("strong", {}, title), h("p", {}, ...text));
+}
+
+/**
+ * @param {string} term
+ * @param {...Child} value
+ * @returns {HTMLElement}
+ */
+export function fact(term, ...value) {
+  return h("div", {}, h("dt", {}, term), h("dd", {}, ...value));
+}
+
+/**
+ * Builds a table. A column's class applies to all its cells.
+ * @param {string} label
+ * @param {{title: string, class?: string}[]} columns
+ * @param {{key: string, cells: Child[], current?: boolean}[]} rows
+ * @returns {HTMLElement}
+ */
+export function table(label, columns, rows) {
+  return h("table", { "aria-label": label },
+    h("thead", {}, h("tr", {}, ...columns.map((column) => h("th", { scope: "col", class: column.class }, column.title)))),
+    h("tbody", {}, ...rows.map((row) => h("tr", { "data-key": row.key, class: row.current && "current" },
+      ...row.cells.map((cell, i) => h("td", { class: columns[i]?.class, "data-title": columns[i]?.title }, cell))))));
+}
+
+/** @type {Record<Failure, string>} */
+const failureTitles = {
+  login: "Login required.",
+  denied: "Permission denied.",
+  unavailable: "The cluster is unavailable.",
+  unreachable: "The node does not respond.",
+  other: "The request failed.",
+};
+
+/**
+ * Shows a poller's data, with its loading and error states. Data that could not be refreshed stays, marked as outdated.
+ * @template T
+ * @param {Result<T>} result
+ * @param {(data: T) => Child[]} view
+ * @returns {Child[]}
+ */
+export function resultView({ data, at, error }, view) {
+  return [
+    error && notice("bad", failureTitles[error.kind], `Retrying after this error: ${error.message}.`,
+      at && ` The data below is from ${at.toLocaleTimeString()} and may be outdated.`),
+    data ? h("div", { "data-key": "data", class: error && "outdated" }, ...view(data)) : !error && h("p", { class: "empty" }, "Loading…"),
+  ];
+}

@@ -1,0 +1,29 @@
+// The state in the URL's fragment, which makes every view linkable.
+
+/** @typedef {{page: "locks" | "cluster", prefix: string, sort: "waiters" | "name", lock: string}} Route */
+
+/** @returns {Route} */
+export function currentRoute() {
+  const [path, ...query] = location.hash.split("?");
+  const params = new URLSearchParams(query.join("?"));
+  return {
+    page: path === "#/cluster" ? "cluster" : "locks",
+    prefix: params.get("prefix") ?? "",
+    sort: params.get("sort") === "name" ? "name" : "waiters",
+    lock: params.get("lock") ?? "",
+  };
+}
+
+/**
+ * Returns the URL of the locks page with some of its state changed.
+ * @param {Partial<Route>} change
+ * @returns {string}
+ */
+export function locksUrl(change) {
+  const { prefix, sort, lock } = { ...currentRoute(), ...change };
+  const params = new URLSearchParams();
+  if (prefix) params.set("prefix", prefix);
+  if (sort === "name") params.set("sort", sort);
+  if (lock) params.set("lock", lock);
+  return params.size ? `#/locks?${params}` : "#/locks";
+}

@@ -1,0 +1,71 @@
+// Drives Chromium.
+
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { after } from "node:test";
+import axe from "axe-core";
+import { chromium } from "playwright-core";
+import { longWaitMs } from "./server.js";
+
+const executablePath = process.env.CHROMIUM ?? process.env.PATH.split(delimiter).map((dir) => join(dir, "chromium")).find(existsSync);
+assert.ok(executablePath, "chromium is not on PATH; install it or set CHROMIUM");
+
+const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"], timeout: longWaitMs });
+after(() => browser.close());
+
+/**
+ * Opens the console. The test fails if the page throws, opens an alert, violates its policy or
+ * requests another origin, unless the test takes that out of page.faults.
+ */
+export async function open(t, node, fragment = "") {
+  const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
+  page.setDefaultTimeout(longWaitMs);
+  page.faults = [];
+  page.on("pageerror", (error) => page.faults.push(`exception: ${error.message}`));
+  page.on("dialog", (dialog) => page.faults.push(`dialog: ${dialog.message()}`) && dialog.dismiss());
+  page.on("request", (request) => request.url().startsWith(node.url) || page.faults.push(`request: ${request.url()}`));
+  await page.exposeFunction("reportViolation", (directive) => page.faults.push(`violation: ${directive}`));
+  await page.addInitScript(() => document.addEventListener("securitypolicyviolation", (event) => window.reportViolation(event.effectiveDirective)));
+  t.after(async () => {
+    await page.close();
+    assert.deepEqual(page.faults, []);
+  });
+  await page.goto(`${node.url}/ui${fragment}`);
+  return page;
+}
+
+/** Waits until a text is visible. */
+export function see(scope, text) {
+  return scope.getByText(text).filter({ visible: true }).first().waitFor();
+}
+
+export function button(page, name) {
+  return page.getByRole("button", { name, exact: true });
+}
+
+/** Returns a function that reads some columns of a table. */
+export function rows(page, label, ...columns) {
+  return () => page.locator(`table[aria-label="${label}"] tbody tr`).evaluateAll(
+    (trs, columns) => trs.map((tr) => columns.map((i) => tr.cells[i].textContent).join("|")), columns);
+}
+
+/** Returns a function that reads the client IDs of the open lock's holders or waiters. */
+export function clients(page, kind) {
+  return () => page.locator(`#lock .${kind} .client bdi`).allTextContents();
+}
+
+/** Checks the current view for accessibility in both color schemes, and for overflow on a phone. */
+export async function checkLooks(page) {
+  await page.evaluate(axe.source);
+  const violations = () => page.evaluate(async () => (await window.axe.run({ runOnly: ["wcag2a", "wcag2aa"], preload: false })).violations
+    .flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)));
+  assert.deepEqual(await violations(), []);
+  const viewport = page.viewportSize();
+  await page.emulateMedia({ colorScheme: "dark" });
+  await page.setViewportSize({ width: 360, height: 740 });
+  assert.deepEqual(await violations(), []);
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth), 0);
+  await page.emulateMedia({ colorScheme: "light" });
+  await page.setViewportSize(viewport);
+}
