@@ -79,14 +79,8 @@ func (r *Router) upTo(ctx context.Context, d dataShard, fn func(context.Context,
 	if err := d.caller().UpTo(ctx, fn); err != nil {
 		return err
 	}
-	return owning(d)
-}
-
-// owning completes a read barrier, after this node's replica has reached it. The leader of a frozen shard
-// still leads, but other shards may own its keys by now.
-func owning(d dataShard) error {
 	if d.Frozen() {
-		return shard.ErrFrozen
+		return shard.ErrFrozen // its leader still leads, but other shards may own its keys by now
 	}
 	return nil
 }

@@ -134,11 +134,8 @@ func (r *Router) newestOf(ctx context.Context, read reading) (raft.Block, error)
 		return n.now, err
 	}
 	// Nobody waits for what only others read.
-	switch _, err = n.begun.Of(ctx, read.spans); {
-	case errors.Is(err, raft.ErrNotLeader):
+	if _, err = n.begun.Of(ctx, read.spans); errors.Is(err, raft.ErrNotLeader) {
 		err = errMoved
-	case err == nil:
-		err = owning(read.d)
 	}
 	return n.now, err
 }

@@ -63,27 +63,29 @@ func TestRevocationWaitsForTheNewMap(t *testing.T) {
 
 // A target that is being filled runs no clock: the source renews the lease meanwhile. Activate starts it.
 func TestTargetExpiresNothingBeforeItServes(t *testing.T) {
-	resharding(t, func(c *cluster) {
-		t, p, id := c.tb, c.node(1), c.leaseAt(shardB)
-		p.grant(t, id, 1)
-		p.hang(t, id, "b/x")
-		o, resume := c.holdAt("caught up", c.splitB)
-		for _, target := range []uint64{firstTarget, firstTarget + 1} {
-			// A leader that is elected now has the lease on its clock.
-			c.place(target, c.nodes[c.leader(c.ctx, target).node.id%nodes])
-		}
-		for range 6 {
+	// Only a leader that is elected after the copy has the lease on its clock before Activate.
+	for _, reelected := range [][]uint64{nil, {firstTarget, firstTarget + 1}} {
+		resharding(t, func(c *cluster) {
+			t, p, id := c.tb, c.node(1), c.leaseAt(shardB)
+			p.grant(t, id, 1)
+			p.hang(t, id, "b/x")
+			o, resume := c.holdAt("caught up", c.splitB)
+			for _, target := range reelected {
+				c.place(target, c.nodes[c.leader(c.ctx, target).node.id%nodes])
+			}
+			for range 6 {
+				must(t, p.renewing(id))
+				time.Sleep(300 * time.Millisecond)
+			}
 			must(t, p.renewing(id))
-			time.Sleep(300 * time.Millisecond)
-		}
-		must(t, p.renewing(id))
-		resume()
-		o.commits()
-		time.Sleep(700 * time.Millisecond)
-		p.holdsKeys(t, 1)
-		time.Sleep(time.Second)
-		p.holdsKeys(t, 0)
-	})
+			resume()
+			o.commits()
+			time.Sleep(700 * time.Millisecond)
+			p.holdsKeys(t, 1)
+			time.Sleep(time.Second)
+			p.holdsKeys(t, 0)
+		})
+	}
 }
 
 // A target continues its source's grant counter. Otherwise a tombstone of the last grant would reject the next.

@@ -470,7 +470,7 @@ func TestQuietWatchSurvivesAReshard(t *testing.T) {
 	resharding(t, func(c *cluster) {
 		t, p := c.tb, c.node(1)
 		c.unswept.Store(true)
-		watchers := []*watcher{c.watchSpan(p, "b/x", ""), c.watchSpan(p, "b/x", "c/x")}
+		watchers := []*watcher{c.watchSpan(c.node(3), "b/x", ""), c.watchSpan(c.node(3), "b/x", "c/x")}
 		p.put(t, "b/a", "1")
 		rev := p.put(t, "b/a", "2")
 		p.compact(t, rev)
