@@ -106,8 +106,8 @@ type Data struct {
 	holding      holding
 	// line is the Prepares under way here, while this node leads.
 	line *line
-	// heldBack counts the commands that wait for transactions to let keys go.
-	heldBack atomic.Int64
+	// heldBack counts the commands that wait for transactions to let keys go, and heldBackBytes is their size.
+	heldBack, heldBackBytes atomic.Int64
 	// pending counts the commands under way that use a lease kept elsewhere.
 	pending pendingLeases
 	// others is how the shard reaches others, nil until Connect.
@@ -291,7 +291,7 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 		}
 		reads, writes, known := touches(request)
 		p.Writes = raft.Writes{Spans: writes, Unknown: !known}
-		n := need{reads: reads, writes: writes}
+		n := need{reads: reads, writes: writes, bytes: len(p.Payload)}
 		switch req := request.(type) {
 		case *pb.LeaseRevokeRequest:
 			n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here

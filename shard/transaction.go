@@ -17,8 +17,11 @@ import (
 // held for any: it gives them back and begins again.
 var ErrYounger = errors.New("shard: an older transaction holds keys of it")
 
-// maxHeldBack bounds the commands of a shard that wait for transactions to let keys go.
-const maxHeldBack = 5000
+// maxHeldBack and maxHeldBackBytes bound the commands of a shard that wait for transactions to let keys go.
+const (
+	maxHeldBack      = 5000
+	maxHeldBackBytes = 256 << 20
+)
 
 // Step is a step of a transaction over several shards that its coordinator has a shard take.
 type Step struct {
@@ -134,6 +137,8 @@ type need struct {
 	// leases are those that it may attach keys to, and end is the one that it ends, 0 for none.
 	leases []int64
 	end    int64
+	// bytes is the size of the command.
+	bytes int
 }
 
 // use notes that the command may attach keys to a lease, 0 for none.
@@ -185,7 +190,7 @@ func (d *Data) awaitTurn(ctx context.Context, s *Step, w *inLine) error {
 	}
 	var younger bool
 	next := func() bool { return d.line.next(w, func() bool { return d.free(n) }) }
-	err := d.awaitFree(ctx, next, func() bool {
+	err := d.awaitFree(ctx, spanBytes(s.Prepare.Reads)+spanBytes(s.Prepare.Writes), next, func() bool {
 		younger = !s.Patient && (d.line.behind(w) || slices.ContainsFunc(d.met(n), func(id commit.ID) bool {
 			h, ok := d.transactions.Held(id)
 			return ok && h.Age.Compare(s.Prepare.Age) < 0
@@ -196,6 +201,13 @@ func (d *Data) awaitTurn(ctx context.Context, s *Step, w *inLine) error {
 		return ErrYounger
 	}
 	return err
+}
+
+func spanBytes(spans []keys.Span) (n int) {
+	for _, s := range spans {
+		n += len(s.Start) + len(s.End)
+	}
+	return n
 }
 
 // points returns the spans of single keys.
@@ -209,21 +221,22 @@ func points(of [][]byte) []keys.Span {
 
 // awaitFree waits until free, which says that nothing keeps a command from being carried out, or
 // enough returns true.
-func (d *Data) awaitFree(ctx context.Context, free, enough func() bool) error {
+func (d *Data) awaitFree(ctx context.Context, bytes int, free, enough func() bool) error {
 	if free() {
 		return nil
 	}
-	if d.heldBack.Add(1) > maxHeldBack {
-		d.heldBack.Add(-1)
+	count, size := d.heldBack.Add(1), d.heldBackBytes.Add(int64(bytes))
+	defer d.heldBack.Add(-1)
+	defer d.heldBackBytes.Add(-int64(bytes))
+	if count > maxHeldBack || size > maxHeldBackBytes {
 		return raft.ErrTooManyRequests
 	}
-	defer d.heldBack.Add(-1)
 	return d.awaitSettled(ctx, func() bool { return free() || enough() })
 }
 
 // awaitNeed waits until nothing keeps a command from being carried out that needs n.
 func (d *Data) awaitNeed(ctx context.Context, n *need) error {
-	return d.awaitFree(ctx, func() bool { return d.free(n) }, func() bool { return false })
+	return d.awaitFree(ctx, n.bytes, func() bool { return d.free(n) }, func() bool { return false })
 }
 
 // awaitSettled is Store.AwaitSettled for a leader: it returns raft.ErrNotLeader when this node
