@@ -46,7 +46,7 @@ type copier struct {
 type source struct {
 	*shard.Data
 	export *mvcc.Export
-	// leases is nil until the first round of changes.
+	// leases is nil until the keys have been copied.
 	leases *lease.Changes
 }
 
@@ -108,17 +108,17 @@ func (c *copier) targetOf(key []byte) int {
 	return i - 1
 }
 
-// copyKeys copies the keys as of each source's compaction revision, and the history so far.
+// copyKeys copies the keys as of each source's compaction revision, the history so far and the leases.
 func (c *copier) copyKeys(ctx context.Context) error {
 	for _, s := range c.sources {
 		base, err := s.export.Keys(ctx, c.emit(ctx))
-		if err == nil {
-			err = s.export.History(ctx, c.emit(ctx))
-		}
 		if err != nil {
 			return err
 		}
 		c.base = max(c.base, base)
+	}
+	if err := c.collect(ctx); err != nil {
+		return err
 	}
 	// The first chunk also waits for the target's first election, which must not fall into the pause.
 	return c.flush(ctx, true)
@@ -152,6 +152,9 @@ func (c *copier) collect(ctx context.Context) error {
 			return err
 		}
 		for i, t := range c.targets {
+			if copies[i].GetIncarnation() == 0 && !t.LeaseTable().Holds(id) {
+				continue // the local replica has applied all earlier rounds
+			}
 			t.next.Leases = append(t.next.Leases, copies[i])
 			if err := c.added(ctx, t, 8*len(copies[i].GetRegistered())); err != nil {
 				return err
