@@ -24,6 +24,7 @@ var refusals = []struct {
 	{system.ErrReshardVersion, codes.FailedPrecondition},
 	{reshard.ErrBusy, codes.FailedPrecondition},
 	{reshard.ErrMembers, codes.FailedPrecondition},
+	{reshard.ErrLearner, codes.FailedPrecondition},
 	{reshard.ErrAlarm, codes.FailedPrecondition},
 	{reshard.ErrNoRoom, codes.ResourceExhausted},
 	{reshard.ErrAborted, codes.Aborted},
