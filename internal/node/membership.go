@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -214,33 +215,25 @@ func (r *membership) says(other uint64) peer.Membership {
 
 // admit judges another node. A node that was announced with another data directory is
 // turned away for good: it may have voted, and does not know it any more. So is one that was removed.
-//
-// All others may have been replaced while this node was down, and it hears of that from nodes that it does not know. One that knows more changes of
-// the members, and this node's directory, which only members know, is let in until this node knows as many.
-// It may have been removed by then: Raft's terms and logs judge what it says, as with any node that does not know yet.
 func (r *membership) admit(h peer.Hello) error {
-	state := r.system.State()
-	err := state.Admits(h.Node, h.Instance)
+	self := replicas.Node{ID: r.self, Instance: r.instance, Joined: r.joined}
+	for _, m := range r.first {
+		self.First = append(self.First, m.ID)
+	}
+	newer, err := self.Admit(r.system.State(), replicas.Peer{ID: h.Node, Instance: h.Instance, Members: h.Version, Other: h.Other})
 	switch {
 	case errors.Is(err, system.ErrRemoved):
 		return peer.ErrRemoved
 	case errors.Is(err, system.ErrInstance):
 		return fmt.Errorf("%w: %s", peer.ErrBarred, returned)
-	case err != nil && h.Version > state.Cluster.Members && h.Other != "" && h.Other == r.instance:
-		r.mu.Lock()
-		r.newer[h.Node] = h
-		r.mu.Unlock()
-	case err != nil && (state.Cluster.ID != 0 && !r.joining(state) || replicaOf(r.first, h.Node) == 0):
+	case err != nil:
 		return fmt.Errorf("node %x is not a member of the cluster; start a newly added member with an empty directory and --initial-cluster-state=existing", h.Node)
+	case newer:
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.newer[h.Node] = h
 	}
 	return nil
-}
-
-// joining reports whether a state is older than this node's membership: it may not know nodes that this one
-// was told of when it joined.
-func (r *membership) joining(state *system.State) bool {
-	_, ok := state.Nodes[r.self]
-	return r.joined && !ok
 }
 
 // refused notes that another node does not let this one in, and returns an error if there

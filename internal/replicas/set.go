@@ -57,15 +57,22 @@ type Set struct {
 	wg   sync.WaitGroup
 
 	// mu orders changes of running and layout, and protects the fields below.
-	mu     sync.Mutex
+	mu     slowMutex
 	others shard.OtherShards
 	// stopped sums the counters of the replicas that were stopped.
 	stopped mvcc.Stats
 }
 
+// slowMutex is a mutex that may be held while a replica starts. It is a channel because simulated time
+// stands still while a goroutine waits for a sync.Mutex.
+type slowMutex chan struct{}
+
+func (m slowMutex) Lock()   { m <- struct{}{} }
+func (m slowMutex) Unlock() { <-m }
+
 // New returns an empty set.
 func New(c Config) *Set {
-	s := &Set{c: c, stop: func() {}}
+	s := &Set{c: c, stop: func() {}, mu: make(slowMutex, 1)}
 	s.running.Store(&map[uint64]*shard.Data{})
 	s.changed.Store(new(make(chan struct{})))
 	return s

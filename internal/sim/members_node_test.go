@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
@@ -132,32 +133,31 @@ func letIn(a, b *process) bool {
 	return here && there
 }
 
-func (p *process) admits(other *process) bool {
-	err := p.machine.State().Admits(other.node.id, other.node.instance)
-	switch {
-	case err == nil:
-		return true
-	case errors.Is(err, system.ErrRemoved), errors.Is(err, system.ErrInstance):
-		other.sendAway(err)
-		return false
-	default:
-		return other.knowsMore(p) || slices.Contains(p.known(), other.node.id)
-	}
+// judge is the process's verdict on another that connects to it.
+func (p *process) judge(other *process) (newer bool, err error) {
+	n, says := p.node, other.machine.State()
+	self := replicas.Node{ID: n.id, Instance: n.instance, Joined: n.told != nil, First: slices.AppendSeq(slices.Clone(n.told), maps.Values(n.born()))}
+	return self.Admit(p.machine.State(), replicas.Peer{
+		ID: other.node.id, Instance: other.node.instance, Members: says.Cluster.Members, Other: says.Nodes[n.id].Instance,
+	})
 }
 
-// knowsMore reports whether the process knows more changes of the members than another, which it knows, as nodes say to each other
-// (membership.admit).
-func (p *process) knowsMore(than *process) bool {
-	mine, theirs := p.machine.State(), than.machine.State()
-	return mine.Cluster.Members > theirs.Cluster.Members && mine.Nodes[than.node.id].Instance == than.node.instance
+func (p *process) admits(other *process) bool {
+	_, err := p.judge(other)
+	if errors.Is(err, system.ErrRemoved) || errors.Is(err, system.ErrInstance) {
+		other.sendAway(err)
+	}
+	return err == nil
 }
 
 // reachable are the nodes that the process knows, and those that it lets in since they know more of the members.
 func (p *process) reachable() []uint64 {
 	ids := p.known()
 	for _, n := range p.node.c.all() {
-		if q := p.node.c.answering(n.id); q != nil && q != p && q.knowsMore(p) {
-			ids = append(ids, n.id)
+		if q := p.node.c.answering(n.id); q != nil && q != p {
+			if newer, _ := p.judge(q); newer {
+				ids = append(ids, n.id)
+			}
 		}
 	}
 	return ids

@@ -1,0 +1,48 @@
+package replicas
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Node is what a node knows about itself from its data directory.
+type Node struct {
+	ID       uint64
+	Instance string
+	// First are the cluster's first nodes, or if Joined the members when this node joined.
+	First  []uint64
+	Joined bool
+}
+
+// Peer is what another node says when it connects.
+type Peer struct {
+	ID       uint64
+	Instance string
+	// Members counts the membership changes that it knows.
+	Members uint64
+	// Other is the data directory ID that it has on record for the node that it connects to.
+	Other string
+}
+
+// Admit decides whether a peer may talk to the node's replicas. Its errors are those of system.State.Admits.
+//
+// All other members may have been replaced while the node was down. An unknown peer is therefore admitted,
+// with newer set, if it knows more membership changes and the node's directory ID, which only members know.
+// It may have been removed since; Raft's terms and logs judge what it says.
+func (n *Node) Admit(state *system.State, p Peer) (newer bool, err error) {
+	err = state.Admits(p.ID, p.Instance)
+	if !errors.Is(err, system.ErrNotMember) {
+		return false, err
+	}
+	if p.Members > state.Cluster.Members && p.Other != "" && p.Other == n.Instance {
+		return true, nil
+	}
+	// A state that is empty, or older than the node's own join, may lack nodes that the directory names.
+	_, member := state.Nodes[n.ID]
+	if (state.Cluster.ID == 0 || n.Joined && !member) && slices.Contains(n.First, p.ID) {
+		return false, nil
+	}
+	return false, err
+}
