@@ -33,6 +33,9 @@ func TestMixed(t *testing.T) {
 // workersOf is how many workers there are of each way.
 const workersOf = 2
 
+// fewestHolds is how many locks each way must have held for the run to count.
+const fewestHolds = 3
+
 // mix has workers take locks of a cluster while fail breaks it, and judges.
 func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis, seed uint64) error) {
 	t.Helper()
@@ -70,6 +73,7 @@ func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis,
 			must(t, node.Launch())
 		}
 	}
+	awaitHolds(t, holds)
 	stop()
 	working.Wait()
 	e.running.Wait()
@@ -77,7 +81,7 @@ func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis,
 	e.judge(t)
 	for i, way := range ways {
 		t.Logf("%s: certainly had locks %d times", way.name, holds[i].Load())
-		if holds[i].Load() < 3 {
+		if holds[i].Load() < fewestHolds {
 			t.Errorf("%s: the run shows nothing", way.name)
 		}
 	}
@@ -99,6 +103,26 @@ func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis,
 		must(t, faults.Compare(t.Context(), n.Report, clients))
 		for _, v := range n.Report.Violations() {
 			t.Error(v)
+		}
+	}
+}
+
+// awaitHolds extends a run after its faults until each way has held enough locks. On an overloaded
+// machine, the ways that start processes can miss most of a short run.
+func awaitHolds(t *testing.T, holds []atomic.Int64) {
+	t.Helper()
+	var total int64
+	for i := range holds {
+		total += holds[i].Load()
+	}
+	if total < fewestHolds*int64(len(holds)) {
+		t.Errorf("only %d locks were held during the faults", total)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
+	defer cancel()
+	for i := range holds {
+		for holds[i].Load() < fewestHolds && ctx.Err() == nil {
+			_ = pause(ctx, 100*time.Millisecond) // the loop checks ctx
 		}
 	}
 }
