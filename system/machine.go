@@ -195,14 +195,8 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 	case kindOrder:
 		return nil, nil, carried(r, c, r.order)
 	case kindUsers:
-		p := &pb.InternalRaftRequest{}
-		if err := raft.DecodeRequest(c.Payload, p); err != nil {
-			return nil, nil, err
-		}
-		if rejected = r.users(p); errors.Is(rejected, keys.ErrNewer) {
-			return nil, nil, rejected
-		}
-		return nil, rejected, r.out.err
+		rejected, failed = r.changeUsers(c.Payload)
+		return nil, rejected, failed
 	case kindLogin:
 		var p login
 		if err := decode(c.Payload, &p); err != nil {
@@ -283,6 +277,18 @@ func (r *run) alarm(p alarm) bool {
 		r.out.delete(alarmKey(p.AlarmRecord))
 	}
 	return found
+}
+
+// changeUsers applies a command of kindUsers.
+func (r *run) changeUsers(payload []byte) (rejected, failed error) {
+	p := &pb.InternalRaftRequest{}
+	if err := raft.DecodeRequest(payload, p); err != nil {
+		return nil, err
+	}
+	if rejected = r.users(p); errors.Is(rejected, keys.ErrNewer) {
+		return nil, rejected
+	}
+	return rejected, r.out.err
 }
 
 // users changes users and roles, or returns why not.

@@ -150,15 +150,9 @@ func (s *State) take(key, value []byte) error {
 	case clusterTag:
 		return decode(value, &s.Cluster)
 	case nodeTag:
-		var n NodeRecord
-		err := decode(value, &n)
-		s.Nodes[n.ID] = n
-		return err
+		return takeByID(s.Nodes, value, func(r NodeRecord) uint64 { return r.ID })
 	case shardTag:
-		var h ShardRecord
-		err := decode(value, &h)
-		s.Shards[h.ID] = h
-		return err
+		return takeByID(s.Shards, value, func(r ShardRecord) uint64 { return r.ID })
 	case pieceTag:
 		var p shardmap.Piece
 		err := decode(value, &p)
@@ -172,17 +166,11 @@ func (s *State) take(key, value []byte) error {
 	case systemTag:
 		return decode(value, &s.System)
 	case removedTag:
-		var gone RemovedRecord
-		err := decode(value, &gone)
-		s.Removed[gone.ID] = gone
-		return err
+		return takeByID(s.Removed, value, func(r RemovedRecord) uint64 { return r.ID })
 	case reshardTag:
 		return decode(value, &s.Reshard)
 	case retiredTag:
-		var gone RetiredRecord
-		err := decode(value, &gone)
-		s.Retired[gone.ID] = gone
-		return err
+		return takeByID(s.Retired, value, func(r RetiredRecord) uint64 { return r.ID })
 	case orderTag:
 		return decode(value, &s.Order)
 	case settingsTag:
@@ -200,4 +188,12 @@ func (s *State) take(key, value []byte) error {
 	default:
 		return keys.ErrNewer
 	}
+}
+
+// takeByID decodes a record into a map.
+func takeByID[Record any](into map[uint64]Record, value []byte, id func(Record) uint64) error {
+	var r Record
+	err := decode(value, &r)
+	into[id(r)] = r
+	return err
 }

@@ -88,14 +88,14 @@ func (s *State) Descendants(shardIDs ...uint64) (active []uint64, ok bool) {
 	return active, true
 }
 
-// ErrReshardVersion is returned for a reshard while some node cannot take part in one.
-var ErrReshardVersion = errors.New("cannot reshard: a node runs an older version or has never started; upgrade and start all nodes first")
+// ErrVersionForReshard is returned for a reshard while some node cannot take part in one.
+var ErrVersionForReshard = errors.New("cannot reshard: a node runs an older version or has never started; upgrade and start all nodes first")
 
 // ChangeReshard proposes a step of a reshard. A step that no longer fits changes nothing, so the caller
 // reads the outcome from State, which includes the step when the call returns.
 func (c *Cluster) ChangeReshard(ctx context.Context, change *reshardcmd.Change) error {
 	if !c.State().Reshards() {
-		return ErrReshardVersion
+		return ErrVersionForReshard
 	}
 	payload, err := raft.EncodeRequest(change)
 	if err != nil {

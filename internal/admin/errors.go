@@ -21,7 +21,7 @@ var refusals = []struct {
 	{shardmap.ErrIsSplit, codes.AlreadyExists},
 	{shardmap.ErrNoSplit, codes.NotFound},
 	{shardmap.ErrTooMany, codes.FailedPrecondition},
-	{system.ErrReshardVersion, codes.FailedPrecondition},
+	{system.ErrVersionForReshard, codes.FailedPrecondition},
 	{reshard.ErrBusy, codes.FailedPrecondition},
 	{reshard.ErrMembers, codes.FailedPrecondition},
 	{reshard.ErrLearner, codes.FailedPrecondition},

@@ -211,12 +211,10 @@ func (m *metrics) follow(cluster *system.Cluster, local *replicas.Set) error {
 			return sum
 		}
 	}
-	applied := groups(func(r *raft.Replica) float64 { return float64(r.Applied()) })
-	committed := groups(func(r *raft.Replica) float64 { return float64(r.Committed()) })
 	for _, c := range []prometheus.Collector{
 		// What is committed is applied by the time that anybody here hears of it.
-		gauge("server_proposals_committed_total", "Raft entries committed, summed over all shards.", committed),
-		gauge("server_proposals_applied_total", "Raft entries applied, summed over all shards.", applied),
+		gauge("server_proposals_committed_total", "Raft entries committed, summed over all shards.", groups(committed)),
+		gauge("server_proposals_applied_total", "Raft entries applied, summed over all shards.", groups(applied)),
 		gauge("server_proposals_pending", "Proposals that are queued or in flight.",
 			groups(func(r *raft.Replica) float64 { return float64(r.Pending()) })),
 		ownGauge("shards_led", "Data shards that this node leads.", func() float64 {
@@ -265,6 +263,9 @@ func (m *metrics) follow(cluster *system.Cluster, local *replicas.Set) error {
 	}
 	return nil
 }
+
+func applied(r *raft.Replica) float64   { return float64(r.Applied()) }
+func committed(r *raft.Replica) float64 { return float64(r.Committed()) }
 
 func newestCompaction(shards map[uint64]*shard.Data) float64 {
 	rev := int64(-1)

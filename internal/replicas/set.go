@@ -67,8 +67,8 @@ type Set struct {
 // stands still while a goroutine waits for a sync.Mutex.
 type slowMutex chan struct{}
 
-func (m slowMutex) Lock()   { m <- struct{}{} }
-func (m slowMutex) Unlock() { <-m }
+func (m slowMutex) lock()   { m <- struct{}{} }
+func (m slowMutex) unlock() { <-m }
 
 // New returns an empty set.
 func New(c Config) *Set {
@@ -118,8 +118,8 @@ func (s *Set) notify() { close(*s.changed.Swap(new(make(chan struct{})))) }
 
 // Connect tells present and future replicas how to reach other shards.
 func (s *Set) Connect(others shard.OtherShards) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.mu.lock()
+	defer s.mu.unlock()
 	s.others = others
 	for _, d := range s.Running() {
 		d.Connect(others)
@@ -136,8 +136,8 @@ func (s *Set) Get(shardID uint64) *shard.Data { return s.Running()[shardID] }
 // reconcile starts the replicas that are missing and updates the layout. It returns a channel that is
 // closed when the system state changes.
 func (s *Set) reconcile() (newState <-chan struct{}, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.mu.lock()
+	defer s.mu.unlock()
 	// The state is read under the lock, so that it is never older than the reason for which a replica was stopped.
 	state, newState := s.c.State()
 	for _, id := range slices.Sorted(maps.Keys(state.Shards)) {

@@ -85,7 +85,7 @@ func (s *Set) lingers(shardID uint64, replaced map[uint64]time.Time) bool {
 
 // stopReplica stops a replica, if it runs.
 func (s *Set) stopReplica(shardID uint64) error {
-	s.mu.Lock()
+	s.mu.lock()
 	d := s.Get(shardID)
 	if d != nil {
 		running := maps.Clone(s.Running())
@@ -93,7 +93,7 @@ func (s *Set) stopReplica(shardID uint64) error {
 		s.running.Store(&running)
 		addCounters(&s.stopped, d)
 	}
-	s.mu.Unlock()
+	s.mu.unlock()
 	if d == nil {
 		return nil
 	}
@@ -104,8 +104,8 @@ func (s *Set) stopReplica(shardID uint64) error {
 
 // Counters returns the statistics that only grow, summed over all replicas that have run.
 func (s *Set) Counters() mvcc.Stats {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.mu.lock()
+	defer s.mu.unlock()
 	sum := s.stopped
 	for _, d := range s.Running() {
 		addCounters(&sum, d)

@@ -126,8 +126,14 @@ func TestLateFreezesAndThaws(t *testing.T) {
 			reshard uint64
 			frozen  bool
 		}{
-			{shard.KindFreeze, 7, true}, {shard.KindFreeze, 9, true}, {shard.KindThaw, 9, true}, {shard.KindThaw, 7, false},
-			{shard.KindFreeze, 7, false}, {shard.KindFreeze, 9, true}, {shard.KindThaw, 7, true}, {shard.KindThaw, 9, false},
+			{shard.KindFreeze, 7, true},
+			{shard.KindFreeze, 9, true},
+			{shard.KindThaw, 9, true},
+			{shard.KindThaw, 7, false},
+			{shard.KindFreeze, 7, false},
+			{shard.KindFreeze, 9, true},
+			{shard.KindThaw, 7, true},
+			{shard.KindThaw, 9, false},
 			{shard.KindFreeze, 8, false},
 		} {
 			if frozen := c.step(shardB, s.kind, s.reshard); frozen != s.frozen {

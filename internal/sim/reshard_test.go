@@ -53,7 +53,7 @@ func (w *workload) reshardOnce(rnd *rand.Rand) {
 	}
 	expected := []error{
 		nil, reshard.ErrAborted, reshard.ErrBusy, reshard.ErrMembers, reshard.ErrLearner, shardmap.ErrIsSplit, shardmap.ErrNoSplit, raft.ErrTimeout, raft.ErrStopped,
-		system.ErrReshardVersion, context.Canceled,
+		system.ErrVersionForReshard, context.Canceled,
 	}
 	if !slices.ContainsFunc(expected, func(e error) bool { return errors.Is(err, e) }) {
 		w.tb.Errorf("reshard at node %d: %v", p.node.id, err)

@@ -16,7 +16,7 @@ import (
 )
 
 // The reasons for which a reshard does not start, beside those of package shardmap and
-// system.ErrReshardVersion. Nothing was changed.
+// system.ErrVersionForReshard. Nothing was changed.
 var (
 	// ErrBusy is returned while another reshard runs.
 	ErrBusy = errors.New("another split or merge is running; retry when it has finished")
@@ -143,7 +143,7 @@ func (d *Driver) begin(ctx context.Context, plan planner, nonce uint64) (*worker
 func (d *Driver) check(state *system.State, p shardmap.Plan) error {
 	switch {
 	case !state.Reshards():
-		return system.ErrReshardVersion
+		return system.ErrVersionForReshard
 	case state.Nodes[d.c.Cluster.MemberID()].Learner:
 		return ErrLearner
 	case state.Reshard.Running:
