@@ -31,12 +31,13 @@ type Config struct {
 	Election time.Duration
 }
 
-// Service is the administrative API of one node.
+// Service is the administrative API of one node. It also collects the per-shard metrics.
 type Service struct {
-	c    Config
-	load load
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	c        Config
+	load     load
+	outcomes outcomes
+	stop     context.CancelFunc
+	wg       sync.WaitGroup
 }
 
 var _ mount.Service = (*Service)(nil)
@@ -45,7 +46,9 @@ var _ mount.Service = (*Service)(nil)
 func Start(c Config) *Service {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Service{c: c, stop: stop}
+	state := c.Cluster.State()
 	s.wg.Go(func() { s.sampleLoad(ctx) })
+	s.wg.Go(func() { s.countOutcomes(ctx, state) })
 	return s
 }
 

@@ -359,6 +359,9 @@ func (n *Node) openServer(o *Options) error {
 	var err error
 	n.watchQuota(c)
 	n.admin = admin.Start(admin.Config{Cluster: n.cluster, Replicas: n.replicas, Driver: n.resharding, Election: c.ElectionTimeout})
+	if err := n.metrics.registry.Register(n.admin); err != nil {
+		return fmt.Errorf("register shard metrics: %w", err)
+	}
 	n.server, err = api.NewServer(api.Config{
 		Mounts: []mount.Service{n.admin},
 		Store:  view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
