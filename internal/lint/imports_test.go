@@ -25,6 +25,7 @@ var allowed = map[string][]string{
 	"cmd/latchkey": {"internal/command", "internal/config", "internal/datadir", "internal/node"},
 	"bench":        {"api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
 	"bench/outage": {"e2e/faults"},
+	"bench/split":  {"api/latchkey/v1", "e2e/faults"},
 	"bench/rounds": {"e2e/faults", "internal/freeport"},
 	"e2e/faults":   {"api/latchkey/v1", "e2e/faults/syncfs", "internal/etcdlog", "internal/freeport"},
 	"e2e/soak":     {"e2e/faults"},
