@@ -124,6 +124,7 @@ func startLatchkey(t *testing.T, flags ...string) *server {
 	}
 	n, err := node.Start(node.Options{
 		Config: c, Log: slog.New(slog.DiscardHandler), Listeners: []net.Listener{l}, RaftFS: vfs.Wrap(hasty{vfs.Default}, faultless{}),
+		ReshardSpacing: time.Millisecond,
 	})
 	if err != nil {
 		t.Fatalf("start latchkey: %v", err)

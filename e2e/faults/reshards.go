@@ -40,11 +40,13 @@ type Reshards struct {
 	rnd     *rand.Rand
 	// seen is when each shard was first listed.
 	seen map[uint64]time.Time
+	// Aborts counts the aborted reshards by message. Read it after Run has returned.
+	Aborts map[string]int
 }
 
 // NewReshards returns the workload. Each client is of another node.
 func NewReshards(r *Report, seed uint64, clients []*clientv3.Client) *Reshards {
-	return &Reshards{report: r, clients: clients, rnd: rand.New(rand.NewPCG(seed, 29)), seen: make(map[uint64]time.Time)}
+	return &Reshards{report: r, clients: clients, rnd: rand.New(rand.NewPCG(seed, 29)), seen: map[uint64]time.Time{}, Aborts: map[string]int{}}
 }
 
 // String returns the counts.
@@ -170,6 +172,7 @@ func (w *Reshards) reshard(ctx context.Context, c *clientv3.Client, keys [][]byt
 		}
 	case codes.Aborted:
 		w.Aborted.Add(1)
+		w.Aborts[status.Convert(err).Message()]++
 	case codes.AlreadyExists, codes.NotFound, codes.FailedPrecondition, codes.ResourceExhausted:
 		w.Refused.Add(1)
 	case codes.InvalidArgument, codes.Internal, codes.Unimplemented:
@@ -225,7 +228,7 @@ func (w *Reshards) LogProgress(ctx context.Context, nodes []*Node, interval time
 		line := fmt.Sprintf("%v %v; disk use in MiB:", time.Since(began).Round(time.Second), w)
 		for _, n := range nodes {
 			if size, err := n.Stored(); err == nil {
-				line += fmt.Sprintf(" %s=%d", n.Name, size>>20)
+				line += fmt.Sprintf(" %s=%.1f", n.Name, float64(size)/(1<<20))
 			}
 		}
 		log(line)

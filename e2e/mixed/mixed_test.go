@@ -94,7 +94,7 @@ func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis,
 		t.Error(err)
 	}
 	if l.reshard {
-		t.Log(reshards)
+		t.Log(reshards, reshards.Aborts)
 		if reshards.Committed.Load() == 0 {
 			t.Error("no reshard was committed; the test did not reach its precondition")
 		}

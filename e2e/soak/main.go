@@ -227,7 +227,7 @@ func follow(ctx context.Context, reshards *faults.Reshards, n *faults.Nemesis, o
 	return func() {
 		cancel()
 		wg.Wait()
-		say(reshards.String())
+		say(fmt.Sprint(reshards, reshards.Aborts))
 		if reshards.Committed.Load() == 0 {
 			n.Report.Violation("no reshard was committed; the run did not reach its precondition")
 		}
