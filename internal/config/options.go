@@ -153,7 +153,7 @@ func (c *Config) clusterOptions() []option {
 		{name: "initial-cluster", value: text(&c.initialCluster), help: "Initial members as name=peer-URL,...; must be the same on every node and is ignored after the first start (default: this node only)"},
 		{name: "initial-cluster-state", value: choice(&c.ClusterState, NewCluster, ExistingCluster), help: "Whether a node without data creates a cluster (new) or joins one after etcdctl member add (existing)"},
 		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},
-		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); fixed at the first start"},
+		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); latchkey shard changes them later"},
 		{name: "strict-reconfig-check", value: toggle(&c.StrictReconfigCheck), help: "Reject membership changes that would leave fewer than a quorum of members started and reachable"},
 		{name: "pre-vote", value: unreadToggle(true), idle: idleAlways},
 		{name: "max-learners", value: unreadNumber(1, math.MaxInt), idle: idleLearners},
