@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -14,6 +16,10 @@ import (
 
 // maxRetention bounds how long a backup or a streamed read keeps a retired replica.
 const maxRetention = 10 * time.Minute
+
+// maxWipes bounds the replicas that are wiped concurrently. They share flushes: one at a time, a slow disk
+// would delete replicas more slowly than reshards retire them.
+const maxWipes = 16
 
 // wipeLoop stops and wipes the replicas that are no longer needed, including those that a crash left behind.
 func (s *Set) wipeLoop(ctx context.Context) {
@@ -48,6 +54,8 @@ func (s *Set) wipeDue(ctx context.Context, state *system.State, replaced map[uin
 	}
 	layout := s.Layout()
 	complete := len(layout.lacking()) == 0
+	var g errgroup.Group
+	g.SetLimit(maxWipes)
 	for _, id := range slices.Sorted(maps.Keys(stored)) {
 		_, retired := layout.State.Retired[id]
 		switch {
@@ -58,16 +66,25 @@ func (s *Set) wipeDue(ctx context.Context, state *system.State, replaced map[uin
 			pending = true
 			continue
 		}
-		if err := s.stopReplica(id); err != nil {
-			return pending, err
-		}
-		if err := s.c.Host.Wipe(ctx, id, stored[id]); err != nil {
-			return pending, err
-		}
 		delete(replaced, id)
-		s.c.Log.Info("deleted an obsolete replica", slog.Uint64("shard", id))
+		g.Go(func() error { return s.wipe(ctx, id, stored[id]) })
 	}
-	return pending, nil
+	return pending, g.Wait()
+}
+
+// wipe stops and deletes a replica, unless the node is stopping.
+func (s *Set) wipe(ctx context.Context, shardID, replicaID uint64) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := s.stopReplica(shardID); err != nil {
+		return err
+	}
+	if err := s.c.Host.Wipe(ctx, shardID, replicaID); err != nil {
+		return err
+	}
+	s.c.Log.Info("deleted an obsolete replica", slog.Uint64("shard", shardID))
+	return nil
 }
 
 // lingers reports whether requests may still use the replica of a retired shard.
