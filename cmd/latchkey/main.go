@@ -140,7 +140,6 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 		case failed = <-n.Failed():
 		}
 	}
-	code := fail(stderr, failed)
 	select {
 	case err := <-stopped:
 		if err != nil {
@@ -148,7 +147,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 		}
 	case <-time.After(failedTimeout): // a broken disk may hold anything up
 	}
-	return code
+	return fail(stderr, failed) // after the shutdown's log records, where an operator looks first
 }
 
 // shutDown lets running calls finish, within bounds, and stops the node.

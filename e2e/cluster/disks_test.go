@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -243,7 +244,11 @@ func checkEnd(t *testing.T, n *faults.Node, text string) {
 		t.Errorf("%s ended with %v, 1 was expected", n.Name, how)
 	}
 	lines := strings.Split(n.Log(), "\n")
-	last := lines[len(lines)-1]
+	lines = slices.DeleteFunc(lines, func(l string) bool { return strings.HasPrefix(l, "time=") }) // other goroutines log until the exit
+	last := ""
+	if len(lines) > 0 {
+		last = lines[len(lines)-1]
+	}
 	if !strings.HasPrefix(last, "latchkey: ") || !strings.Contains(last, text) || !strings.Contains(last, "start the node again") {
 		t.Errorf("%s ended with the words %q; %q and what to do were expected", n.Name, last, text)
 	}
