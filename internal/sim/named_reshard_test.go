@@ -373,6 +373,24 @@ func TestSourceIsWipedAfterTheTargetsServe(t *testing.T) {
 	})
 }
 
+// Wipes do not wait for each other's flushes, or a slow disk would fall ever further behind.
+func TestWipesShareFlushes(t *testing.T) {
+	resharding(t, func(c *cluster) {
+		p := c.node(2)
+		p.merging("b").commits()
+		p.put(c.tb, "b/x", "1")
+		const flush = 10 * time.Second
+		c.nodes[1].slowFlush.Store(int64(flush))
+		c.eventually("a source stops", func() bool { return p.local.Get(shardA) == nil })
+		time.Sleep(flush / 2)
+		if p.local.Get(shardB) != nil {
+			c.tb.Error("the second source waits for the flush of the first")
+		}
+		c.nodes[1].slowFlush.Store(0)
+		c.awaitTidy()
+	})
+}
+
 // slowWriter blocks its first write until a channel is closed.
 type slowWriter struct {
 	strings.Builder

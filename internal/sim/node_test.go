@@ -48,6 +48,8 @@ type node struct {
 	told  []uint64
 	state *vfs.MemFS
 	raft  *raftvfs.MemFS
+	// slowFlush is how long the state store takes to create a table.
+	slowFlush atomic.Int64
 
 	mu sync.Mutex
 	// process is the one that runs, nil while there is none; protected by mu.
@@ -224,7 +226,7 @@ func (n *node) start() (*process, error) {
 		return nil, errRuns
 	}
 	var err error
-	options := raft.StateOptions(n.state, quiet{})
+	options := raft.StateOptions(slowTables{n.state, &n.slowFlush}, quiet{})
 	options.MemTableSize = stateMemtable
 	p.db, err = pebble.Open("state", options)
 	if err != nil {
@@ -415,4 +417,17 @@ func (quiet) Infof(string, ...any)  {}
 func (quiet) Errorf(string, ...any) {}
 func (quiet) Fatalf(format string, args ...any) {
 	panic(fmt.Sprintf(format, args...))
+}
+
+// slowTables delays the creation of tables, and so every flush.
+type slowTables struct {
+	vfs.FS
+	delay *atomic.Int64
+}
+
+func (s slowTables) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if strings.HasSuffix(name, ".sst") {
+		time.Sleep(time.Duration(s.delay.Load()))
+	}
+	return s.FS.Create(name, category)
 }
