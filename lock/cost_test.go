@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/placement"
 )
@@ -148,6 +150,46 @@ func TestListPagesByName(t *testing.T) {
 			if n := e.keysRead.Load(); n > 40 {
 				e.t.Errorf("the page from %q read %d keys", r.Cursor, n)
 			}
+			got = append(got, page.names()...)
+			if r.Cursor = page.Cursor; r.Cursor == "" {
+				break
+			}
+		}
+		if !slices.Equal(got, want) {
+			e.t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+// Pages by waiters rank every queue whole, although the keys of nested names lie between its keys.
+func TestListPagesByWaiters(t *testing.T) {
+	runBoth(t, func(e *env) {
+		random := rand.New(rand.NewPCG(testenv.Seed(e.t), 0))
+		leases := []int64{0x1, 0x3, 0x5, 0xa}
+		e.grant(leases...)
+		queues := map[string]map[int64]bool{}
+		for range 300 {
+			name := "l"
+			for range random.IntN(4) {
+				name += []string{"-", "/", "/4", "/z"}[random.IntN(4)]
+			}
+			lease := leases[random.IntN(len(leases))]
+			_, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%x", name, lease), Lease: lease})
+			check(e.t, err)
+			if queues[name] == nil {
+				queues[name] = map[int64]bool{}
+			}
+			queues[name][lease] = true
+		}
+		names := slices.Sorted(maps.Keys(queues))
+		slices.SortStableFunc(names, func(a, b string) int { return len(queues[b]) - len(queues[a]) })
+		var got, want []string
+		for _, name := range names {
+			want = append(want, fmt.Sprint(name, " 1+", len(queues[name])-1))
+		}
+		for r := (ListRequest{Limit: 3, ByWaiters: true}); ; {
+			page, err := e.List(e.ctx(), &r)
+			check(e.t, err)
 			got = append(got, page.names()...)
 			if r.Cursor = page.Cursor; r.Cursor == "" {
 				break

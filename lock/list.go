@@ -87,7 +87,11 @@ type listing struct {
 }
 
 func (l *listing) byName(ctx context.Context) (*Page, error) {
-	last, err := l.scan(ctx, l.limit+1)
+	last, err := l.scan(ctx, l.limit+1, func(dir string, kv *mvccpb.KeyValue) bool {
+		name := strings.TrimSuffix(dir, "/")
+		l.queues[name] = append(l.queues[name], kv)
+		return len(l.queues) <= l.limit
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -117,24 +121,22 @@ func (l *listing) byWaiters(ctx context.Context, cursor string) (*Page, error) {
 	if err != nil || skip < 0 {
 		return nil, &FieldError{"cursor", "must come from a previous page with the same sort order"}
 	}
-	if _, err := l.scan(ctx, math.MaxInt); err != nil {
+	skip = min(skip, math.MaxInt32/4) // no overflow below
+	top := ranking{keep: skip + l.limit + 1}
+	if _, err := l.scan(ctx, listChunk, top.add); err != nil {
 		return nil, err
 	}
-	waiters := make(map[string]int)
-	for name, kvs := range l.queues {
-		if len(kvs) > 1 {
-			waiters[name] = l.listed(name).Waiters
-		}
+	var names []string
+	for _, q := range top.finish() {
+		names = append(names, q.name())
+		l.queues[q.name()] = q.kvs
 	}
-	names := slices.SortedFunc(maps.Keys(l.queues), func(a, b string) int {
-		return cmp.Or(cmp.Compare(waiters[b], waiters[a]), strings.Compare(a, b))
-	})
 	return l.page(names[min(skip, len(names)):], func(next int) string { return strconv.Itoa(skip + next) }), nil
 }
 
-// scan collects entries in key order until it has seen want names. It returns the last key that it has
-// used, or "" if it has reached the end.
-func (l *listing) scan(ctx context.Context, want int) (last string, err error) {
+// scan passes entries to visit in key order, each with the directory of its key, until visit returns false.
+// It returns the last key that it has passed, or "" if it has reached the end. Its first read has want keys.
+func (l *listing) scan(ctx context.Context, want int, visit func(dir string, kv *mvccpb.KeyValue) bool) (last string, err error) {
 	r := under(l.prefix)
 	r.Key, r.Limit = []byte(max(l.prefix, l.from, "\x00")), int64(min(want, listChunk))
 	if len(r.RangeEnd) == 0 {
@@ -148,10 +150,8 @@ func (l *listing) scan(ctx context.Context, want int) (last string, err error) {
 		l.rev = cmp.Or(l.rev, resp.Header.Revision)
 		for _, kv := range resp.Kvs {
 			dir := string(keys.Directory(kv.Key))
-			if name := strings.TrimSuffix(dir, "/"); name != "" && name >= l.from && strings.HasPrefix(dir, l.prefix) && queue.IsEntry(dir, kv) {
-				l.queues[name] = append(l.queues[name], kv)
-			}
-			if len(l.queues) == want {
+			name := strings.TrimSuffix(dir, "/")
+			if name != "" && name >= l.from && strings.HasPrefix(dir, l.prefix) && queue.IsEntry(dir, kv) && !visit(dir, kv) {
 				return string(kv.Key), nil
 			}
 		}
