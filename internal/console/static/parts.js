@@ -18,11 +18,13 @@ export function userText(text) {
 }
 
 /**
+ * Names an entry's owner. The latchkey lock command has no client ID, but its host and PID are in the metadata.
  * @param {Entry} entry
  * @returns {HTMLElement}
  */
-export function client(entry) {
-  return entry.client_id ? userText(entry.client_id) : h("span", { class: "muted" }, `lease ${entry.session_id}`);
+export function client({ client_id: id, metadata, session_id: session }) {
+  if (id) return userText(id);
+  return h("span", { class: "muted" }, metadata ? userText(metadata.replace(/^(.{60}).+/su, "$1…")) : `session ${session}`);
 }
 
 /**

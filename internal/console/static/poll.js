@@ -10,7 +10,8 @@ import { ApiError } from "./api.js";
  * @property {ApiError} [error] set if the last request failed
  */
 
-// After a slow response the pause grows, so that one view keeps the node busy for about a tenth of the time.
+// After two slow responses the pause grows, so that one view keeps the node busy for about a tenth of the
+// time. A single one is more likely due to an election.
 const pausePerBusyTime = 9;
 const maxPauseMs = 15_000;
 
@@ -28,6 +29,7 @@ export class Poller {
   /** @type {AbortController | undefined} */
   #request;
   #timer = 0;
+  #lastBusyMs = 0;
   #options;
 
   /** @param {{load: (signal: AbortSignal) => Promise<T>, show: (result: Result<T>) => void, intervalMs: number, ignoresPause?: boolean}} options */
@@ -82,7 +84,9 @@ export class Poller {
     let result;
     try {
       result = { data: await this.#options.load(signal), at: new Date() };
-      pauseMs = Math.max(pauseMs, Math.min((performance.now() - begin) * pausePerBusyTime, maxPauseMs));
+      const busyMs = performance.now() - begin;
+      pauseMs = Math.max(pauseMs, Math.min(Math.min(busyMs, this.#lastBusyMs) * pausePerBusyTime, maxPauseMs));
+      this.#lastBusyMs = busyMs;
     } catch (thrown) {
       const error = ApiError.from(thrown);
       result = error.kind === "denied" ? { error } : { ...this.result, error };

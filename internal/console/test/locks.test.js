@@ -56,14 +56,19 @@ test("a lock shows its holders and its queue as they change", async (t) => {
   await eventually(clients(page, "waiters"), ["writer"]);
   assert.equal(await focused(page)(), "Remove writer");
 
-  await node.acquire("pool", "taker", { permits: 2, of: 5 });
+  await node.acquire("pool", "", { permits: 2, of: 60, metadata: "host=b pid=8" });
+  for (let i = 0; i < 51; i++) await node.acquire("pool", `taker ${i}`, { permits: 1, of: 60 });
+  await eventually(rows(page, "Locks", 0, 1), ["ledger|reader 1 +1", "pool|host=b pid=8 +51"]);
   await page.getByRole("link", { name: "pool" }).click();
-  await see(page, "2 of 5 permits");
+  await see(page, "2 of 60 permits");
+  await see(page, "2 not shown");
+  await button(page, "Show more").click();
+  await see(page, "taker 50");
 
   const { ID } = await node.call("/v3/lease/grant", { TTL: 3600 });
   await node.call("/v3/lock/lock", { name: base64("recipe"), lease: ID });
   await page.getByRole("link", { name: "recipe" }).click();
-  await see(page.locator("#lock"), `lease ${BigInt(ID).toString(16)}`);
+  await see(page.locator("#lock"), `session ${BigInt(ID).toString(16)}`);
   await node.call("/v3/lease/revoke", { ID });
   await see(page, "This lock is free");
 });
