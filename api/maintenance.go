@@ -61,7 +61,7 @@ func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*
 		Version: ServerVersion,
 		// etcd's file is never empty, and etcdctl divides by its size.
 		DbSize:           max(node.DBSize, 1),
-		DbSizeInUse:      node.DBSizeInUse,
+		DbSizeInUse:      max(node.DBSizeInUse, 1),
 		DbSizeQuota:      s.quota,
 		Leader:           s.cluster.Leader(),
 		RaftIndex:        node.RaftIndex,

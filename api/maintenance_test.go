@@ -19,6 +19,9 @@ func TestStatus(t *testing.T) {
 	if got.GetDbSize() < 1 {
 		t.Errorf("the size of an empty store is %d, by which etcdctl divides", got.GetDbSize())
 	}
+	if got.GetDbSizeInUse() != got.GetDbSize() {
+		t.Errorf("an empty store looks fragmented: %d of %d bytes are in use", got.GetDbSizeInUse(), got.GetDbSize())
+	}
 	r.put(t, "k", "v")
 	got, err = r.maintenance.Status(t.Context(), &pb.StatusRequest{})
 	check(t, err)
