@@ -24,7 +24,19 @@ func (h *Host) ReclaimLog(ctx context.Context) error {
 	return errors.Join(group.Wait(), h.logs.write(h.logs.log.Shrink))
 }
 
+// reclaimLog succeeds if the replica stops meanwhile, as one does that a reshard has made obsolete.
 func (r *Replica) reclaimLog(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.ctx, cancel)()
+	if err := r.cutApplied(ctx); r.ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
+
+// cutApplied drops the applied entries that no responsive follower needs.
+func (r *Replica) cutApplied(ctx context.Context) error {
 	if err := poll(ctx, func() bool { return r.cutting.CompareAndSwap(false, true) }); err != nil {
 		return err
 	}
