@@ -1,5 +1,7 @@
 package shard
 
+import "github.com/latchkey-db/latchkey/internal/reshardcmd"
+
 // keyObserver is an optional extension of Observer. Its methods are called while a command applies.
 type keyObserver interface {
 	// LeaseExpired is called before the lease's keys on this shard are detached.
@@ -15,8 +17,9 @@ func (r *dataRun) observeExpiry(id int64) {
 	}
 }
 
+// observeDetach ignores the history that a reshard replays into its target: the source has reported it.
 func (r *dataRun) observeDetach(id int64, key []byte) {
-	if o, ok := r.d.observer.(keyObserver); ok {
+	if o, ok := r.d.observer.(keyObserver); ok && r.stage.GetPhase() != reshardcmd.Stage_PHASE_FILLING {
 		o.KeyDetached(id, key, r.w.Rev())
 	}
 }

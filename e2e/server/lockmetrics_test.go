@@ -5,7 +5,9 @@ package server
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -121,4 +123,23 @@ func TestLockMetrics(t *testing.T) {
 	ok(held, err)
 	ok(rpc.Unlock(s.Bound(), &v3lockpb.UnlockRequest{Key: held.Key}))
 	moved("etcd's Lock and Unlock", granted+ended)
+}
+
+// A split replays the history of a queue entry into the new shard, which must not end the hold's timing.
+func TestSplitEndsNoHold(t *testing.T) {
+	s := harness.Serve(t)
+	for range 2 { // reentry rewrites the entry
+		_, err := latchkeyv1.NewLocksClient(s.Conn).Acquire(s.Bound(), &latchkeyv1.AcquireRequest{LockKey: "left", ClientId: "a", LeaseTimeMs: 600_000})
+		harness.Must(t, 0, err)
+	}
+	progress, err := latchkeyv1.NewPlacementClient(s.Conn).Split(s.Bound(), &latchkeyv1.SplitRequest{Keys: [][]byte{[]byte("m")}})
+	for err == nil {
+		_, err = progress.Recv()
+	}
+	if !errors.Is(err, io.EOF) {
+		t.Fatal(err)
+	}
+	if n := lockSeries(t, s.Addr)["hold_seconds_count"]; n != 0 {
+		t.Errorf("%v holds have ended", n)
+	}
 }
