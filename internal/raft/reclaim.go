@@ -28,7 +28,8 @@ func (h *Host) ReclaimLog(ctx context.Context) error {
 func (r *Replica) reclaimLog(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(r.ctx, cancel)()
+	unlink := context.AfterFunc(r.ctx, cancel)
+	defer unlink()
 	if err := r.cutApplied(ctx); r.ctx.Err() == nil {
 		return err
 	}
