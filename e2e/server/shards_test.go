@@ -117,7 +117,7 @@ func TestShardRequestsAreValidated(t *testing.T) {
 		a.want(tc.code, tc.text, tc.path, tc.body)
 	}
 	a.want(403, "--cors", splitPath, `{"keys":["a"]}`, "Origin", "http://other.invalid")
-	a.run(1, `^latchkey shard: "m" is already a split point`, "split", "m")
+	a.run(1, `^latchkey shard: "m" is already a split point; no shard was changed`, "split", "m")
 	a.run(1, "it is empty", "merge", "")
 	a.run(2, "wrong number of arguments", "merge", "a", "b")
 	a.run(2, "hexadecimal digits", "split", "--hex", "m")
@@ -190,7 +190,7 @@ func TestRunningReshard(t *testing.T) {
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
-		if !strings.HasPrefix(string(out), "copying shards [5 6] to [7]") {
+		if !strings.HasPrefix(string(out), "copying shards [5 6] to [7]") || !strings.Contains(string(out), "ten seconds old") {
 			t.Errorf("the merge shows no progress: %s", out)
 		}
 		return nil
@@ -214,7 +214,8 @@ func TestShardCallsNeedRoot(t *testing.T) {
 		a.want(401, "user name is empty", call[0], call[1])
 		a.want(403, "permission denied", call[0], call[1], "Authorization", login.Token)
 	}
-	a.run(1, "permission denied", "list", "--user", "app:secret")
+	a.run(1, "user name is empty; pass --user", "list")
+	a.run(1, "permission denied; .* root role", "list", "--user", "app:secret")
 	a.run(0, `"start":"m"`, "split", "m", "--json", "--user", "root:secret")
 
 	var got []string

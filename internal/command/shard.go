@@ -89,13 +89,25 @@ func (sh *sharder) connected(s Streams, run func(context.Context) (*latchkeyv1.L
 		defer func() { _ = etcd.Close() }()
 		sh.calls, sh.out = latchkeyv1.NewPlacementClient(etcd.ActiveConnection()), newPrinter(s.Out, sh.json)
 		list, err := run(cmd.Context())
-		if status.Code(err) == codes.Unimplemented {
-			return errors.New("the node runs an older version without the shard API; upgrade all nodes first")
-		} else if err != nil {
-			return errors.New(strings.TrimPrefix(withoutCode(err).Error(), "latchkey: "))
+		if err != nil {
+			return explainShardError(err)
 		}
 		return sh.print(list)
 	}
+}
+
+// explainShardError adds what the server's text leaves open.
+func explainShardError(err error) error {
+	text := strings.TrimPrefix(withoutCode(err).Error(), "latchkey: ")
+	switch code := status.Code(err); {
+	case code == codes.Unimplemented:
+		text = "the node runs an older version without the shard API; upgrade all nodes first"
+	case errors.Is(err, rpctypes.ErrGRPCUserEmpty), code == codes.PermissionDenied:
+		text += "; pass --user with a user that has the root role"
+	case code == codes.AlreadyExists, code == codes.NotFound:
+		text += "; no shard was changed"
+	}
+	return errors.New(text)
 }
 
 // list prefers a node that can confirm its shard map.
@@ -145,7 +157,7 @@ func (sh *sharder) reshard(ctx context.Context, start func() (progressStream, er
 	switch status.Code(err) {
 	case codes.Unavailable, codes.Canceled, codes.DeadlineExceeded, codes.Unknown, codes.Internal:
 		if !wrongNode(err) {
-			return nil, fmt.Errorf("the outcome is unknown and the reshard may still be running; check with latchkey shard list: %w", withoutCode(err))
+			return nil, fmt.Errorf("%w; the outcome is unknown and the reshard may still be running; check with latchkey shard list", withoutCode(err))
 		}
 	default:
 	}
@@ -175,6 +187,9 @@ func describeReshard(r *latchkeyv1.Reshard) string {
 	line := fmt.Sprintf("copying shards %v to %v", r.GetSources(), r.GetTargets())
 	if r.GetTotalBytes() > 0 {
 		line += fmt.Sprintf(": %s of about %s", byteSize(r.GetCopiedBytes()), byteSize(r.GetTotalBytes()))
+	}
+	if r.GetCopiedBytes() == 0 {
+		line += " (a new shard first waits until it is ten seconds old)"
 	}
 	if r.GetThrottled() {
 		line += " (writes are throttled)"
