@@ -118,7 +118,10 @@ func scheduled[R any](ctx context.Context, m *memory, label string, fn func() (*
 		}
 		return resp, err
 	case <-ctx.Done():
-		if c.delayed = true; !c.writes() {
+		s.mu.Lock() // a timer may have ended ctx, which orders nothing
+		c.delayed = true
+		s.mu.Unlock()
+		if !c.writes() {
 			s.remove(c)
 		}
 		return nil, ctx.Err()
@@ -154,6 +157,8 @@ type step struct {
 
 // steps lists what can happen next, in a reproducible order.
 func (s *schedule) steps() (all []step) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	slices.SortStableFunc(s.pending, func(a, b *storeCall) int {
 		return cmp.Or(strings.Compare(a.actor.name, b.actor.name), strings.Compare(a.label, b.label))
 	})
