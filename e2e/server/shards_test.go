@@ -178,6 +178,7 @@ func TestRunningReshard(t *testing.T) {
 	interrupted.Stderr = &out
 	harness.Must(t, 0, interrupted.Start())
 	a.await(`"reshard":{"sources":[4],"targets":[5,6]`, shardsPath)
+	a.await("latchkey_shard_reshard_running 1\n", "/metrics")
 	a.want(409, "another split or merge is running", mergePath, `{"key":"m"}`)
 	harness.Must(t, 0, interrupted.Process.Signal(os.Interrupt))
 	if err := interrupted.Wait(); err == nil || !strings.Contains(out.String(), "the outcome is unknown") {

@@ -207,11 +207,12 @@ func keyDeeds() []deed {
 			etcd_server_proposals_committed_total etcd_server_proposals_applied_total
 			etcd_server_client_requests_total etcd_server_request_duration_seconds etcd_server_apply_duration_seconds
 			etcd_mvcc_put_total etcd_debugging_mvcc_total_put_size_in_bytes etcd_debugging_mvcc_keys_total
-			etcd_debugging_mvcc_current_revision etcd_mvcc_db_total_size_in_bytes etcd_mvcc_db_total_size_in_use_in_bytes`},
+			etcd_debugging_mvcc_current_revision etcd_mvcc_db_total_size_in_bytes etcd_mvcc_db_total_size_in_use_in_bytes
+			latchkey_shard_keys latchkey_shard_bytes latchkey_shard_writes_total`},
 		{"range", func(ctx context.Context, n *measuredNode) error {
 			_, err := pb.NewKVClient(n.conn).Range(ctx, &pb.RangeRequest{Key: key})
 			return err
-		}, `etcd_mvcc_range_total etcd_server_request_duration_seconds`},
+		}, `etcd_mvcc_range_total etcd_server_request_duration_seconds latchkey_shard_reads_total`},
 		{"transaction", func(ctx context.Context, n *measuredNode) error {
 			op := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}
 			_, err := pb.NewKVClient(n.conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op}})
@@ -402,6 +403,8 @@ var fixed = map[string]float64{
 	// TestLockMetrics in e2e/server moves these.
 	"latchkey_lock_acquires_total": 0, "latchkey_lock_wait_seconds": 0, "latchkey_lock_hold_seconds": 0, "latchkey_lock_waiters": 0,
 	"latchkey_lock_expiries_total": 0, "latchkey_lock_deadlocks_total": 0, "latchkey_lock_force_releases_total": 0,
+	// TestShardListAndMetrics and TestRunningReshard in e2e/server move these.
+	"latchkey_shard_is_leader": 1, "latchkey_shard_reshards_total": 0, "latchkey_shard_reshard_running": 0,
 	// TestUnsettledTransactions moves these.
 	"latchkey_transactions_holding": 0, "latchkey_transactions_holding_oldest_seconds": 0, "latchkey_transactions_unfinished": 0,
 }
