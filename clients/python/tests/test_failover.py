@@ -70,15 +70,18 @@ def test_duplicate_after_the_release_is_rejected(server, proxy, name):
 
 
 def test_loss_is_announced_before_the_next_grant(proxy, client, name, caplog):
-    with (
-        latchkey.Client(proxy.address, request_timeout=3) as cut_off,
-        pytest.raises(latchkey.LockLost, match="not renewed"),
-        cut_off.lock(name, ttl=3) as grant,
-    ):
+    with latchkey.Client(proxy.address, request_timeout=3) as cut_off:
+        with pytest.raises(latchkey.LockLost, match="not renewed"), cut_off.lock(name, ttl=3) as grant:
+            proxy.flowing.clear()
+            client.acquire(name, timeout=PATIENCE)
+            assert not grant.held
+            assert grant.wait_lost(0)
+        assert "cannot release" not in caplog.text, "LockLost waited for the release"
+
+
+def test_failed_release_is_only_logged(proxy, name, caplog):
+    with latchkey.Client(proxy.address, request_timeout=3) as cut_off, cut_off.lock(name, ttl=600):
         proxy.flowing.clear()
-        client.acquire(name, timeout=PATIENCE)
-        assert not grant.held
-        assert grant.wait_lost(0)
     assert "cannot release" in caplog.text
 
 

@@ -73,7 +73,9 @@ class AsyncGrant(BaseGrant):
         """Release the lock. It is idempotent. After an error, the lock ends with its lease."""
         if self.held:
             self._session.released = True
-        await asyncio.shield(self._session.close("it was released"))
+        closing = self._session.close("it was released")
+        if self._session.released:  # after a loss, waiting for the cluster would delay LockLost
+            await asyncio.shield(closing)
 
 
 class AsyncClient:
