@@ -120,6 +120,8 @@ type Data struct {
 	staging staging
 	// retained counts the long reads of the replica.
 	retained atomic.Int64
+	// applyTime is ApplyTime in nanoseconds.
+	applyTime atomic.Int64
 }
 
 var _ raft.Machine = (*Data)(nil)

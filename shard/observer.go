@@ -61,10 +61,14 @@ var operations = map[Kind]string{
 
 // observe tells of a command that was applied.
 func (d *Data) observe(c raft.Command, rejected error, took time.Duration) {
+	d.applyTime.Add(int64(took))
 	if name := d.operation(c); name != "" {
 		d.observer.Applied(name, rejected != nil, took)
 	}
 }
+
+// ApplyTime returns how long this replica has spent applying commands since it started.
+func (d *Data) ApplyTime() time.Duration { return time.Duration(d.applyTime.Load()) }
 
 // operation returns the name of a command, or nothing for one that etcd has not.
 func (d *Data) operation(c raft.Command) string {

@@ -46,6 +46,7 @@ var allowed = map[string][]string{
 	"e2e/upgrade":        {},
 
 	"internal/node": {
+		"internal/placement/reports",
 		"internal/admin", "internal/mount", "internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
@@ -76,6 +77,7 @@ var allowed = map[string][]string{
 	"fence/internal/statements": {"fence"},
 
 	"internal/admin":                {"api/latchkey/v1", "internal/mount", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "mvcc", "system"},
+	"internal/placement/reports":    {"internal/raft", "shard", "system"},
 	"internal/mount":                {},
 	"internal/backup":               {},
 	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson", "internal/hedge", "internal/job"},

@@ -78,5 +78,6 @@ func (n *Node) openData(o *Options) error {
 	}
 	n.answerAll()
 	n.startResharding(o)
+	n.startReporting()
 	return nil
 }

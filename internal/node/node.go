@@ -28,6 +28,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/replicas"
@@ -95,6 +96,9 @@ type Node struct {
 	journal    *journal
 	// resharding is nil before the data shards run.
 	resharding *reshard.Driver
+	// board holds the reports of all nodes. reporter is nil before the data shards run.
+	board    reports.Board
+	reporter *reports.Reporter
 	// admin is nil before the API is made.
 	admin *admin.Service
 	// members is nil before the node serves.
@@ -512,6 +516,9 @@ func (n *Node) close() error {
 	}
 	if n.resharding != nil {
 		n.resharding.Close()
+	}
+	if n.reporter != nil {
+		n.reporter.Close()
 	}
 	n.giveUp(ErrStopped)
 	n.followers.Wait()

@@ -59,7 +59,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 // answerAll answers the calls of other nodes for all shards, and for the calls of clients if they are
 // served.
 func (n *Node) answerAll() {
-	s := remote.Server{System: n.cluster.Here(), SystemLog: n.cluster.Replica(), Shard: n.replicas.Get, Unfit: n.unfit}
+	s := remote.Server{System: n.cluster.Here(), SystemLog: n.cluster.Replica(), Shard: n.replicas.Get, Unfit: n.unfit, Report: n.board.Receive}
 	if n.server != nil {
 		s.Waits, s.Open = n.server.Waits, n.router.Coordinates
 	}

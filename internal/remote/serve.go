@@ -33,6 +33,10 @@ type Server struct {
 	Waits func(clients []string) []deadlock.Wait
 	// Open, if not nil, reports whether this node coordinates a transaction.
 	Open func(id commit.ID) bool
+	// Report, if not nil, takes the report of another node.
+	Report func(report []byte) error
+	// Placement, if not nil, serves a request to this node's placement driver.
+	Placement func(ctx context.Context, request []byte) ([]byte, error)
 }
 
 // Handle answers one call.
@@ -53,6 +57,10 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.promises
 	case request[0] == methodWaits:
 		serve = s.waits
+	case request[0] == methodReport:
+		serve = s.report
+	case request[0] == methodPlacement:
+		serve = s.placement
 	case request[0] < firstDataMethod:
 		serve = s.system
 	}

@@ -61,7 +61,7 @@ func (c *cluster) answering(id uint64) *process {
 
 // answer has the process answer calls for what runs of it.
 func (p *process) answer() {
-	s := &remote.Server{System: p.cluster.Here(), SystemLog: p.cluster.Replica()}
+	s := &remote.Server{System: p.cluster.Here(), SystemLog: p.cluster.Replica(), Report: p.board.Receive}
 	if p.router != nil {
 		s.Shard, s.Open = p.local.Get, p.router.Coordinates
 		s.Waits = func(clients []string) []deadlock.Wait {

@@ -19,6 +19,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
@@ -88,6 +89,9 @@ type process struct {
 	router  *router.Router
 	// server answers calls of other nodes.
 	server atomic.Pointer[remote.Server]
+	// board holds the reports of all nodes. reporter is nil until the data shards run.
+	board    reports.Board
+	reporter *reports.Reporter
 	// resharding is nil unless the cluster reshards.
 	resharding *reshard.Driver
 	// driver and leaving go on where the members change.
@@ -298,6 +302,7 @@ func (p *process) serve(ctx context.Context) error {
 	if err := p.local.Start(); err != nil {
 		return err
 	}
+	p.startReporting()
 	if delay := p.node.c.routerDelay; delay > 0 {
 		time.Sleep(delay)
 	}
@@ -368,6 +373,9 @@ func (p *process) close() error {
 	}
 	if p.resharding != nil {
 		p.resharding.Close()
+	}
+	if p.reporter != nil {
+		p.reporter.Close()
 	}
 	if p.router != nil {
 		p.router.Close()

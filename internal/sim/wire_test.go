@@ -47,7 +47,8 @@ func (p *process) carry(ctx context.Context, c call, fn func(context.Context, *p
 	s := p.node.c
 	c.from = p.node.id
 	var f interference
-	if d := s.interfere.Load(); d != nil {
+	// Reports are background traffic, which a test of some other call does not expect.
+	if d := s.interfere.Load(); d != nil && c.name != "Report" {
 		f = (*d)(c)
 	}
 	n := s.net
@@ -104,6 +105,7 @@ var _ remote.Mesh = mesh{}
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
 	1: "SystemPropose", 2: "SystemConfirm", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", promises: "Promises", waits: "Waits", open: "Open",
+	reportMethod: "Report", placementMethod: "Placement",
 }
 
 // promises is about several shards, and waits about none.
@@ -117,6 +119,8 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 	name := methodNames[request[0]]
 	shardID, n := binary.Uvarint(request[1:])
 	switch {
+	case request[0] == reportMethod, request[0] == placementMethod:
+		shardID = 0
 	case name != "" && request[0] < 16:
 		shardID = placement.SystemShard
 	case name == "" || n <= 0:

@@ -1,0 +1,150 @@
+package reports
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Config describes the node that a Reporter runs on.
+type Config struct {
+	Self  uint64
+	Board *Board
+	// State returns the node's latest system state.
+	State func() *system.State
+	// Replicas returns the node's running replicas by shard ID.
+	Replicas func() map[uint64]*shard.Data
+	// Send passes an encoded report to Board.Receive on another node.
+	Send func(ctx context.Context, node uint64, report []byte) error
+	// Advise, if not nil, is called for each report with the shards that the node leads. It returns
+	// advice by shard ID.
+	Advise func(state *system.State, led map[uint64]*shard.Data) map[uint64]Advice
+}
+
+// Reporter posts a node's reports on its own board and sends them to all other nodes.
+type Reporter struct {
+	c     Config
+	meter meter
+	// sending holds the nodes with a report in flight, so that a slow node delays no other and builds no queue.
+	sending sync.Map
+	stop    context.CancelFunc
+	wg      sync.WaitGroup
+}
+
+// Start starts a reporter.
+func Start(c Config) *Reporter {
+	ctx, stop := context.WithCancel(context.Background())
+	r := &Reporter{c: c, stop: stop}
+	r.wg.Go(func() {
+		ticker := time.NewTicker(Interval)
+		defer ticker.Stop()
+		for {
+			r.report(ctx)
+			select {
+			case <-ticker.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return r
+}
+
+// Close stops the reporter.
+func (r *Reporter) Close() {
+	r.stop()
+	r.wg.Wait()
+}
+
+// Rates returns the writes and reads per second of a local replica over the last ten seconds.
+func (r *Reporter) Rates(d *shard.Data) (writes, reads float64) {
+	rates := r.meter.rates(d.Replica().ShardID(), readingOf(d))
+	return rates.writes, rates.reads
+}
+
+func (r *Reporter) report(ctx context.Context) {
+	state := r.c.State()
+	report := r.collect(state)
+	r.c.Board.post(report)
+	r.c.Board.prune(state)
+	if state.Cluster.Version < 10 {
+		return // an older node would not know the call
+	}
+	encoded, err := proto.Marshal(report)
+	if err != nil {
+		return // only an obstacle that is not UTF-8 could cause this
+	}
+	for node := range state.Nodes {
+		if node == r.c.Self {
+			continue
+		}
+		if _, busy := r.sending.LoadOrStore(node, true); busy {
+			continue
+		}
+		r.wg.Go(func() {
+			defer r.sending.Delete(node)
+			ctx, cancel := context.WithTimeout(ctx, freshFor/2)
+			defer cancel()
+			_ = r.c.Send(ctx, node, encoded) // the next report replaces a lost one
+		})
+	}
+}
+
+// collect describes the shards that this node leads.
+func (r *Reporter) collect(state *system.State) *Report {
+	running := r.c.Replicas()
+	readings, led := make(map[uint64]reading, len(running)), make(map[uint64]*shard.Data)
+	for id, d := range running {
+		readings[id] = readingOf(d)
+		if _, live := state.Shards[id]; live && d.Replica().Serving() != 0 {
+			led[id] = d
+		}
+	}
+	r.meter.add(readings)
+	var advice map[uint64]Advice
+	if r.c.Advise != nil {
+		advice = r.c.Advise(state, led)
+	}
+	report := &Report{Node: r.c.Self, Cores: uint32(runtime.GOMAXPROCS(0))} //nolint:gosec // small and positive
+	room := maxAdviceBytes
+	for _, id := range slices.Sorted(maps.Keys(led)) {
+		s := describe(led[id], state.Shards[id], r.meter.rates(id, readings[id]))
+		if s.GetTerm() == 0 || len(report.GetShards()) == maxShards {
+			continue
+		}
+		if a, ok := advice[id]; ok {
+			if size := len(a.Key) + len(a.Hot) + len(a.Obstacle); size <= room {
+				room -= size
+				s.Advice = &AdviceReport{Key: a.Key, Hot: a.Hot, HotIsLock: a.HotIsLock, Obstacle: a.Obstacle}
+			}
+		}
+		report.Shards = append(report.Shards, s)
+	}
+	return report
+}
+
+func describe(d *shard.Data, record system.ShardRecord, load rates) *ShardReport {
+	replica, store := d.Replica(), d.Store()
+	s := &ShardReport{
+		Id: record.ID, Term: replica.Serving(), Applied: replica.Applied(), Revision: store.Rev(), Compacted: store.Compacted(),
+		Bytes: store.Size() + d.LeaseSize(), Keys: store.Stats().Keys, Leases: int64(d.LeaseTable().Len()),
+		WritesPerSecond: load.writes, ReadsPerSecond: load.reads, Busy: load.busy,
+	}
+	for replicaID, node := range record.Replicas {
+		if replicaID != replica.ReplicaID() {
+			match, responsive := replica.Follows(replicaID)
+			s.Followers = append(s.Followers, &FollowerReport{Node: node, Match: match, Responsive: responsive})
+		}
+	}
+	slices.SortFunc(s.Followers, func(a, b *FollowerReport) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
+	return s
+}

@@ -1,0 +1,97 @@
+package reports
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/system"
+)
+
+func receive(t *testing.T, b *Board, node uint64, shards ...*ShardReport) {
+	t.Helper()
+	encoded, err := proto.Marshal(&Report{Node: node, Shards: shards})
+	if err == nil {
+		err = b.Receive(encoded)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestTheNewestReportOfTheHighestTermWins(t *testing.T) {
+	var b Board
+	receive(t, &b, 1, &ShardReport{Id: 2, Term: 3, Applied: 50, Keys: 1})
+	receive(t, &b, 2, &ShardReport{Id: 2, Term: 4, Applied: 40, Keys: 2})
+	receive(t, &b, 1, &ShardReport{Id: 2, Term: 3, Applied: 60, Keys: 3}) // a deposed leader
+	receive(t, &b, 2, &ShardReport{Id: 2, Term: 4, Applied: 39, Keys: 4}) // a delayed report
+	if s, _ := b.Shard(2); s.Node != 2 || s.Keys != 2 || !s.Fresh() {
+		t.Errorf("got %+v, want the first report of node 2", s)
+	}
+	receive(t, &b, 2)
+	if s, ok := b.Shard(2); !ok || s.Keys != 2 || s.Fresh() {
+		t.Errorf("after the leader resigned: got %+v, want its figures, not fresh", s)
+	}
+}
+
+func TestReportsAge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Board
+		receive(t, &b, 1, &ShardReport{Id: 2, Term: 1}, &ShardReport{Id: 3, Term: 1})
+		if !b.Up(1) || b.Up(2) {
+			t.Error("only node 1 has reported")
+		}
+		state := &system.State{Shards: map[uint64]system.ShardRecord{3: {ID: 3}}}
+		time.Sleep(freshFor)
+		b.prune(state)
+		if s, ok := b.Shard(2); !ok || s.Fresh() || b.Up(1) {
+			t.Errorf("got %+v, want a stale report", s)
+		}
+		time.Sleep(keepRetired)
+		b.prune(state)
+		_, retired := b.Shard(2)
+		if _, active := b.Shard(3); retired || !active {
+			t.Errorf("kept the retired shard: %t; kept the active shard: %t", retired, active)
+		}
+	})
+}
+
+func TestMalformedReportsAreRejected(t *testing.T) {
+	tooMany, _ := proto.Marshal(&Report{Node: 1, Shards: make([]*ShardReport, maxShards+1)})
+	for _, encoded := range [][]byte{{0xff}, nil, tooMany, make([]byte, maxReportBytes+1)} {
+		if new(Board).Receive(encoded) == nil {
+			t.Errorf("accepted a report of %d bytes", len(encoded))
+		}
+	}
+}
+
+func TestHealthy(t *testing.T) {
+	s := Shard{Node: 1, Applied: 9000, Followers: []Follower{{2, 8990, true}, {3, 100, true}, {4, 9000, false}}}
+	for node, want := range map[uint64]bool{1: true, 2: true, 3: false, 4: false, 5: false} {
+		if s.Healthy(node) != want {
+			t.Errorf("node %d: want healthy = %t", node, want)
+		}
+	}
+}
+
+func TestRatesCoverTheLastTenSeconds(t *testing.T) {
+	var m meter
+	at := func(second int) reading { // writes stop after 20 seconds
+		return reading{time.Unix(int64(second), 0), 100 * int64(min(second, 20)), 3 * int64(second), time.Duration(second) * time.Second / 2}
+	}
+	for second := range 25 {
+		m.add(map[uint64]reading{2: at(second)})
+	}
+	if got, want := m.rates(2, at(25)), (rates{writes: 50, reads: 3, busy: 0.5}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	m.add(map[uint64]reading{3: {at: time.Unix(31, 0)}})
+	if got := m.rates(3, reading{at: time.Unix(31, 1000), writes: 2}); got.writes != 2 {
+		t.Errorf("two writes to a new shard count as %v per second", got.writes)
+	}
+	if _, kept := m.readings[2]; kept {
+		t.Error("the readings of a retired shard are kept")
+	}
+}
