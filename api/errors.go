@@ -161,6 +161,9 @@ func toStatus(err error) error {
 	if errors.As(err, &wide) {
 		return unimplemented(severalShards + ": " + wide.Where())
 	}
+	if errors.Is(err, system.ErrTooFewNodes) || errors.Is(err, system.ErrCannotDrain) {
+		return precondition("latchkey: " + err.Error())
+	}
 	for _, s := range sentinels {
 		if errors.Is(err, s.is) {
 			return s.wire

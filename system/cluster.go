@@ -33,6 +33,9 @@ type Cluster struct {
 	timeout time.Duration
 	// firstRevision is Config.FirstRevision.
 	firstRevision func() int64
+	// factor and restored are Config's.
+	factor   int
+	restored bool
 }
 
 // Config says who this node is.
@@ -55,6 +58,10 @@ type Config struct {
 	// FirstRevision, unless nil, returns ClusterRecord.FirstRevision for a cluster that this node
 	// proposes to create. The first proposal that applies decides for all nodes.
 	FirstRevision func() int64
+	// Factor is the replication factor of a cluster that this node proposes to create; 0 for every node.
+	Factor int
+	// Restored says that each first node has loaded all shards from a backup, so all start with a replica.
+	Restored bool
 }
 
 // Start starts the system shard's replica.
@@ -62,6 +69,7 @@ func Start(c Config) (*Cluster, error) {
 	cluster := &Cluster{
 		machine: c.Machine, counter: &counter{machine: c.Machine}, raising: make(chan struct{}, 1),
 		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
+		factor: c.Factor, restored: c.Restored,
 	}
 	_, err := c.Host.Start(raft.ReplicaConfig{
 		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Machine: c.Machine, Leads: cluster.counter,
@@ -86,6 +94,11 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 		if err != nil {
 			return nil, err
 		}
+		if c.factor != 0 {
+			if err := p.place(c.factor, c.restored); err != nil {
+				return nil, err
+			}
+		}
 		if restored := c.State().Order; restored.Begun {
 			p.Order = restored
 		}
@@ -98,7 +111,7 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 	}
 	// The node is announced before anything can send it away: it takes part in Raft
 	// already, and must not come back without its data directory.
-	if err := c.announce(ctx, self); err != nil {
+	if err := c.Announce(ctx, self); err != nil {
 		return nil, err
 	}
 	if made := c.State().Cluster.Splits; len(splits) > 0 && !slices.EqualFunc(made, splits, bytes.Equal) {
@@ -107,9 +120,13 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 	return c.State(), nil
 }
 
-// announce makes the system shard say of this node what self says.
-func (c *Cluster) announce(ctx context.Context, self NodeRecord) error {
+// Announce makes the system shard say of this node what self says. It omits the zone until all nodes can
+// decode one, so a node with a zone calls it again when State.Places holds.
+func (c *Cluster) Announce(ctx context.Context, self NodeRecord) error {
 	self.Version = Version
+	if !c.State().Places() {
+		self.Zone = ""
+	}
 	known, ok := c.State().Nodes[self.ID]
 	switch {
 	case !ok:
@@ -131,7 +148,7 @@ func (c *Cluster) announce(ctx context.Context, self NodeRecord) error {
 // sameNode reports whether a node says of itself what is known.
 func sameNode(known, self NodeRecord) bool {
 	return known.Name == self.Name && known.Instance == self.Instance && known.Version == self.Version &&
-		slices.Equal(known.ClientURLs, self.ClientURLs)
+		known.Zone == self.Zone && slices.Equal(known.ClientURLs, self.ClientURLs)
 }
 
 var (
@@ -159,9 +176,12 @@ func newBootstrap(nodes []NodeRecord, members map[uint64]uint64, splits [][]byte
 			Splits:    splits,
 			NextShard: shardmap.FirstDataShard + uint64(len(splits)) + 1,
 		},
-		Nodes: nodes,
+		Nodes: slices.Clone(nodes),
 		Map:   shardmap.FirstMap(splits),
 		Order: OrderRecord{Compacted: -1},
+	}
+	for i := range b.Nodes {
+		b.Nodes[i].Zone = "" // see Announce
 	}
 	for i := range len(splits) + 1 {
 		b.Shards = append(b.Shards, ShardRecord{

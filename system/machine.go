@@ -38,6 +38,8 @@ const (
 	kindMembers kind = 10
 	// kindReshard carries a reshardcmd.Change; it came with version reshards.
 	kindReshard kind = 11
+	// kindPlacement carries a placementCommand; it came with version places.
+	kindPlacement kind = 12
 )
 
 // bootstrap makes the cluster. The first that applies wins.
@@ -48,6 +50,9 @@ type bootstrap struct {
 	Map     shardmap.Map  `json:"map"`
 	// Order is the zero value for a cluster of one shard, which counts by itself.
 	Order OrderRecord `json:"order"`
+	// Placement and System, the system shard's members, are set only with a replication factor.
+	Placement PlacementRecord   `json:"placement,omitzero"`
+	System    map[uint64]uint64 `json:"system,omitempty"`
 }
 
 // alarm raises or clears one alarm.
@@ -182,6 +187,9 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		return r.alarm(p), nil, r.out.err
 	case kindReshard:
 		return nil, nil, r.reshard(c.Payload)
+	case kindPlacement:
+		reason, err := r.placement(c.Payload)
+		return reason, nil, err
 	case kindLimit:
 		return nil, nil, carried(r, c, r.limit)
 	case kindLower:
@@ -235,6 +243,10 @@ func (r *run) bootstrap(p bootstrap) bool {
 		s.Shards[h.ID] = h
 		r.out.set(shardKey(h.ID), h)
 	}
+	if p.System != nil {
+		s.System = ShardRecord{ID: shardmap.SystemShard, Replicas: p.System, NextReplica: uint64(len(p.System)) + 1}
+		r.setPlacement(p.Placement)
+	}
 	s.deriveSystem()
 	s.Order = p.Order
 	r.out.set(orderKey(), s.Order)
@@ -245,7 +257,7 @@ func (r *run) bootstrap(p bootstrap) bool {
 	return true
 }
 
-// node takes over what a node says of itself, its name, client URLs, version and instance; it reports whether
+// node takes over what a node says of itself, its name, client URLs, zone, version and instance; it reports whether
 // the node is known, and known with that data directory. Where it is reached, and whether it votes, others say:
 // it may have been started with an old view.
 func (r *run) node(p NodeRecord) (bool, error) {
@@ -255,7 +267,7 @@ func (r *run) node(p NodeRecord) (bool, error) {
 	}
 	s := r.change()
 	known.Name, known.ClientURLs, known.Version, known.Instance = p.Name, p.ClientURLs, p.Version, p.Instance
-	known.Migrated = p.Migrated
+	known.Migrated, known.Zone = p.Migrated, p.Zone
 	s.Nodes[p.ID] = known
 	r.out.set(nodeKey(p.ID), known)
 	return true, r.raiseVersion(s)

@@ -44,7 +44,7 @@ type memberCommand struct {
 }
 
 // The reasons for which a change of members changed nothing. Apply gives most of them; whoever judges a change before gives
-// ErrNotStarted, ErrUnhealthy and ErrLearnerBehind.
+// ErrNotStarted, ErrUnhealthy, ErrCannotDrain and ErrLearnerBehind.
 var (
 	// ErrMemberExists is returned for a member that is there, or was: ids are never used again.
 	ErrMemberExists = errors.New("system: member exists")
@@ -62,6 +62,8 @@ var (
 	ErrNotStarted = errors.New("too few members have started")
 	// ErrUnhealthy is returned where too few members are there and have caught up for the change.
 	ErrUnhealthy = errors.New("system: too few members are there")
+	// ErrCannotDrain is returned for the removal of a member whose data replicas cannot be moved away now.
+	ErrCannotDrain = errors.New("cannot move the member's replicas")
 	// ErrRemoved is returned for a node whose member was removed.
 	ErrRemoved = errors.New("system: the member has been removed")
 	// ErrLearnerBehind is returned for a learner that has not caught up.
@@ -74,7 +76,7 @@ var (
 // compare their texts, so the texts must not change.
 var memberReasons = []error{
 	ErrMemberExists, ErrPeerURLExists, ErrTooManyLearners, ErrNotLearner, ErrMembersChanged, ErrOldProgram, ErrNotMember, ErrInstance,
-	ErrFirstMember,
+	ErrFirstMember, ErrTooFewNodes,
 }
 
 // maxLearners is etcd's.
@@ -93,7 +95,9 @@ func (r *run) members(p memberCommand) (string, error) {
 	if reason := now.refuses(p, n, known); reason != nil {
 		return reason.Error(), nil //nolint:nilerr // a result, not a failure
 	}
-	r.abortReshard("the cluster's members changed")
+	if now.Placement.Factor == 0 || p.Op != opUpdate && now.holdsSource(n.ID) {
+		r.abortReshard("the cluster's members changed")
+	}
 	s := r.change()
 	s.Cluster.Members++
 	switch p.Op {
@@ -108,6 +112,7 @@ func (r *run) members(p memberCommand) (string, error) {
 		n.PeerURLs = p.PeerURLs
 	case opRemove:
 		n.Leaving = true
+		r.cancelMovesTo(n.ID)
 	case opGone:
 	}
 	if p.Op == opGone || p.Op == opRemove && now.System.replicaOn(n.ID) == 0 {
@@ -137,6 +142,8 @@ func (s *State) refuses(p memberCommand, n NodeRecord, known bool) error {
 		return ErrFirstMember
 	case p.Op == opJoin && p.Version < s.Cluster.Version:
 		return ErrOldProgram
+	case p.Op == opRemove:
+		return s.CheckWithout(n.ID)
 	}
 	if p.Op != opAdd && p.Op != opUpdate {
 		return nil
@@ -184,7 +191,7 @@ func (s *State) memberAt(urls []string) (NodeRecord, bool) {
 }
 
 // addReplicas gives a node a replica of each shard, unless it has them. They have the same id in all, which is
-// never used again.
+// never used again. With a replication factor it gets only a replica of the system shard.
 func (r *run) addReplicas(s *State, node uint64) {
 	if s.System.replicaOn(node) != 0 {
 		return
@@ -200,6 +207,9 @@ func (r *run) addReplicas(s *State, node uint64) {
 	}
 	s.System = add(s.System)
 	r.out.set(systemKey(), s.System)
+	if s.Placement.Factor != 0 {
+		return
+	}
 	for _, h := range s.Shards {
 		s.Shards[h.ID] = add(h)
 		r.out.set(shardKey(h.ID), s.Shards[h.ID])
@@ -209,8 +219,9 @@ func (r *run) addReplicas(s *State, node uint64) {
 // forget takes a member out for ever.
 func (r *run) forget(s *State, node uint64) {
 	drop := func(h ShardRecord) ShardRecord {
-		h.Replicas = maps.Clone(h.Replicas)
-		delete(h.Replicas, h.replicaOn(node))
+		if id := h.replicaOn(node); id != 0 {
+			return h.without(id)
+		}
 		return h
 	}
 	s.System = drop(s.System)

@@ -80,17 +80,5 @@ func (c *Cluster) changeMembers(ctx context.Context, p memberCommand) error {
 	if err != nil {
 		return err
 	}
-	reason, _ := result.(string)
-	for _, known := range memberReasons {
-		if reason == known.Error() {
-			return known
-		}
-	}
-	if reason != "" {
-		return fmt.Errorf("%w: %s", errReason, reason)
-	}
-	return nil
+	return reasonOf(result, memberReasons)
 }
-
-// errReason is returned for a reason that this version does not know.
-var errReason = errors.New("membership change failed")

@@ -31,6 +31,8 @@ const (
 	// reshardTag and retiredTag came with version reshards.
 	reshardTag byte = 'm'
 	retiredTag byte = 'd'
+	// placementTag came with version places.
+	placementTag byte = 'l'
 
 	settingsTag byte = 'e'
 	roleTag     byte = 'r'
@@ -54,6 +56,8 @@ func removedKey(node uint64) []byte {
 }
 
 func reshardKey() []byte { return []byte{stateTag, reshardTag} }
+
+func placementKey() []byte { return []byte{stateTag, placementTag} }
 
 func retiredKey(id uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{stateTag, retiredTag}, id)
@@ -115,7 +119,7 @@ func load(db *pebble.DB, prefix []byte) (s *State, err error) {
 	return s, errors.Join(s.checkVersion(), it.Error())
 }
 
-// deriveSystem fills in the record of the system shard, which is not written before the members change:
+// deriveSystem fills in the record of the system shard, which is not written before the members or the placement change:
 // until then it has the same members as any other shard.
 func (s *State) deriveSystem() {
 	for _, h := range s.Shards {
@@ -169,6 +173,8 @@ func (s *State) take(key, value []byte) error {
 		return takeByID(s.Removed, value, func(r RemovedRecord) uint64 { return r.ID })
 	case reshardTag:
 		return decode(value, &s.Reshard)
+	case placementTag:
+		return decode(value, &s.Placement)
 	case retiredTag:
 		return takeByID(s.Retired, value, func(r RetiredRecord) uint64 { return r.ID })
 	case orderTag:

@@ -1,6 +1,7 @@
 package system
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,11 @@ type RetiredRecord struct {
 // Resharded reports whether the map has changed since the cluster was created.
 func (s *State) Resharded() bool { return s.Cluster.Epoch > 1 }
 
+// Initial reports whether the cluster was created with a data shard.
+func (s *State) Initial(shardID uint64) bool {
+	return shardID >= shardmap.FirstDataShard && shardID <= shardmap.FirstDataShard+uint64(len(s.Cluster.Splits))
+}
+
 // Active reports whether a data shard is in the map.
 func (s *State) Active(shardID uint64) bool {
 	h, ok := s.Shards[shardID]
@@ -86,6 +92,24 @@ func (s *State) Descendants(shardIDs ...uint64) (active []uint64, ok bool) {
 	}
 	slices.Sort(active)
 	return active, true
+}
+
+// Colocated reports whether some shards have the same holders.
+func (s *State) Colocated(shardIDs []uint64) bool {
+	return !slices.ContainsFunc(shardIDs, func(id uint64) bool { return !slices.Equal(s.Holders(id), s.Holders(shardIDs[0])) })
+}
+
+// VersionOf sums the record versions of some shards. Versions only grow, so an equal sum means equal records.
+func (s *State) VersionOf(shardIDs []uint64) (sum uint64) {
+	for _, id := range shardIDs {
+		sum += s.Shards[id].Version
+	}
+	return sum
+}
+
+// holdsSource reports whether a node has a replica of a source of the latest reshard.
+func (s *State) holdsSource(node uint64) bool {
+	return slices.ContainsFunc(s.Reshard.Sources, func(id uint64) bool { return s.ReplicaOf(id, node) != 0 })
 }
 
 // ErrVersionForReshard is returned for a reshard while some node cannot take part in one.
@@ -147,21 +171,43 @@ func (r *run) startReshard(id uint64, p *reshardcmd.Start) {
 		id != now.Cluster.NextShard || p.GetEpoch() != now.Cluster.Epoch || p.GetMembers() != now.Cluster.Members {
 		return
 	}
+	sources := p.GetSources()
+	if len(sources) == 0 || p.GetVersions() != now.VersionOf(sources) || !now.Colocated(sources) ||
+		slices.ContainsFunc(sources, func(id uint64) bool { return now.Shards[id].Move.Running }) {
+		return
+	}
 	s := r.change()
 	rec := ReshardRecord{ID: id, Running: true, Worker: p.GetWorker(), Nonce: p.GetNonce(), Sources: p.GetSources(), Failures: s.Reshard.Failures}
 	for _, piece := range p.GetMap() {
 		rec.Map = append(rec.Map, shardmap.Piece{Start: append([]byte{}, piece.GetStart()...), Shard: piece.GetShard()})
 	}
-	born := maps.Clone(s.System.Replicas)
+	source := s.Shards[sources[0]]
+	born := maps.Clone(source.Replicas)
 	maps.DeleteFunc(born, func(_, node uint64) bool { return s.Nodes[node].Learner })
 	for i := range p.GetTargets() {
-		h := ShardRecord{ID: id + i, Replicas: s.System.Replicas, NextReplica: s.System.NextReplica, Born: born, Filling: true}
+		h := ShardRecord{ID: id + i, Replicas: source.Replicas, NextReplica: source.NextReplica, Born: born, Filling: true}
+		h.AutoSplit = s.autoSplit(rec.Map, h.ID, p.GetAutomatic())
 		s.Shards[h.ID], rec.Targets = h, append(rec.Targets, h.ID)
 		r.out.set(shardKey(h.ID), h)
 	}
 	s.Cluster.NextShard += p.GetTargets()
 	r.out.set(clusterKey(), s.Cluster)
 	r.setReshard(rec)
+}
+
+// autoSplit returns ShardRecord.AutoSplit for a target in the next map. An existing border keeps its origin.
+func (s *State) autoSplit(next shardmap.Map, target uint64, automatic bool) bool {
+	for _, r := range next.Ranges() {
+		if r.Shard != target {
+			continue
+		}
+		for _, old := range s.Map.Ranges() {
+			if bytes.Equal(old.Keys.Start, r.Keys.Start) {
+				return s.Shards[old.Shard].AutoSplit
+			}
+		}
+	}
+	return automatic
 }
 
 // commitReshard installs the new map and retires the sources.

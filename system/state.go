@@ -24,6 +24,8 @@ type State struct {
 	Retired map[uint64]RetiredRecord
 	// Reshard is the latest reshard.
 	Reshard ReshardRecord
+	// Placement holds the settings for the placement of replicas.
+	Placement PlacementRecord
 	// System is the system shard; the zero value until the cluster has been bootstrapped.
 	System ShardRecord
 	// Map says which shard owns which positions.
@@ -78,6 +80,10 @@ type NodeRecord struct {
 	// Leaving says that the node is being removed: it takes over nothing, and votes until its
 	// replicas have been removed one by one.
 	Leaving bool `json:"leaving,omitempty"`
+	// Zone is the node's failure domain, as it has announced it; empty for none.
+	Zone string `json:"zone,omitempty"`
+	// Draining says that the node receives no data replicas, and that those it has should be moved away.
+	Draining bool `json:"draining,omitempty"`
 }
 
 // Started reports whether the node has announced itself, as etcd's members do by their names.
@@ -95,11 +101,21 @@ type ShardRecord struct {
 	Replicas map[uint64]uint64 `json:"replicas"`
 	// NextReplica is the id of the next member. Ids are never used again.
 	NextReplica uint64 `json:"next_replica"`
-	// Born are the initial members of a shard that a reshard created. They never change. It is nil for
-	// the shards that the cluster was created with.
+	// Born are the shard's initial members. They never change. It is nil for a shard that the cluster was
+	// created with on all its first nodes.
 	Born map[uint64]uint64 `json:"born,omitempty"`
 	// Filling says that the shard is a target of the running reshard, and not in the map.
 	Filling bool `json:"filling,omitempty"`
+	// Version counts the changes that moves and the replication factor have made to this record.
+	Version uint64 `json:"version,omitempty"`
+	// Move is the latest move. While it runs, Joining is the ID of its replica that does not vote yet, and
+	// Leaving that of the replica that is being removed; 0 for none. At most one of them is set.
+	Move    MoveRecord `json:"move,omitzero"`
+	Joining uint64     `json:"joining,omitempty"`
+	Leaving uint64     `json:"leaving,omitempty"`
+	// AutoSplit says that an automatic split made the border at the shard's first key. Only such a border
+	// may be merged automatically.
+	AutoSplit bool `json:"auto_split,omitempty"`
 }
 
 // AlarmRecord is one raised alarm.
@@ -122,6 +138,8 @@ func (s *State) clone() *State {
 		Alarms:  slices.Clone(s.Alarms),
 		Order:   s.Order,
 		Auth:    s.Auth,
+
+		Placement: s.Placement,
 	}
 	for id, n := range s.Nodes {
 		c.Nodes[id] = n

@@ -55,6 +55,12 @@ func (s *system) result(k kind, command any) any {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	return s.command(k, payload)
+}
+
+// command is result for an encoded command.
+func (s *system) command(k kind, payload []byte) any {
+	s.t.Helper()
 	b := s.db.NewBatch()
 	r := s.m.Apply(b)
 	result, rejected, failed := r.Command(raft.Command{Kind: raft.Kind(k), Payload: payload}, true)

@@ -20,7 +20,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 9
+	Version = 10
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -45,6 +45,8 @@ const (
 	recordsCreation = 8
 	// reshards is the first version that can split and merge shards (internal/reshardcmd).
 	reshards = 9
+	// places is the first version with partial replication: kindPlacement, zones and remote shards.
+	places = 10
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -67,6 +69,9 @@ func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }
 
 // Reshards reports whether all nodes can split and merge shards.
 func (s *State) Reshards() bool { return s.allows(reshards) }
+
+// Places reports whether all nodes support partial replication.
+func (s *State) Places() bool { return s.allows(places) }
 
 // checkVersion returns an error if this program does not speak the cluster version.
 func (s *State) checkVersion() error {

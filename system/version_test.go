@@ -15,7 +15,7 @@ func TestLaterCommandsStopTheReplica(t *testing.T) {
 	for name, c := range map[string]raft.Command{
 		"kind":         {Kind: 200},
 		"field":        {Kind: raft.Kind(kindLimit), Payload: []byte(`{"limit":7,"until":9}`)},
-		"inner field":  {Kind: raft.Kind(kindBootstrap), Payload: []byte(`{"nodes":[{"id":1,"zone":"a"}]}`)},
+		"inner field":  {Kind: raft.Kind(kindBootstrap), Payload: []byte(`{"nodes":[{"id":1,"rack":"a"}]}`)},
 		"users":        {Kind: raft.Kind(kindUsers), Payload: []byte{0x98, 0x06, 7}},
 		"other change": {Kind: raft.Kind(kindUsers)},
 	} {
@@ -31,7 +31,7 @@ func TestLaterRecordsAreRefused(t *testing.T) {
 	for key, value := range map[string]string{
 		string(clusterKey()): `{"id":1,"version":1,"mood":"good"}`,
 		string(orderKey()):   `{"begun":true,"lower":4}`,
-		string(nodeKey(7)):   `{"id":7,"zone":"a"}`,
+		string(nodeKey(7)):   `{"id":7,"rack":"a"}`,
 		"sz":                 `{}`,
 	} {
 		s := newSystem(t)

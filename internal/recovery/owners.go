@@ -63,7 +63,7 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 		return fmt.Errorf("%s: %w; or %s", newest.of.Path, err, leaveOut)
 	}
 	owned := d.Shape().Owned
-	if !d.Shape().HasShape() && r.system.Shards[id].Born == nil {
+	if !d.Shape().HasShape() && r.system.Initial(id) {
 		owned = r.system.Map.Owned(id) // one of the first shards, which had not served yet
 	}
 	if !r.claim(id, owned) {

@@ -80,7 +80,7 @@ func (s *Set) giveShape(ctx context.Context, d *shard.Data, state *system.State)
 	if d.Shape().HasShape() {
 		return serving || leader != 0 && leader != r.ReplicaID(), nil
 	}
-	if !serving || state.Shards[r.ShardID()].Born != nil || !state.Active(r.ShardID()) {
+	if !serving || !state.Initial(r.ShardID()) || !state.Active(r.ShardID()) {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 4*s.c.Election, raft.ErrTimeout)

@@ -708,7 +708,11 @@ type Start struct {
 	// The number of targets. Their IDs follow each other.
 	Targets uint64 `protobuf:"varint,6,opt,name=targets,proto3" json:"targets,omitempty"`
 	// The map after the commit.
-	Map           []*Piece `protobuf:"bytes,7,rep,name=map,proto3" json:"map,omitempty"`
+	Map []*Piece `protobuf:"bytes,7,rep,name=map,proto3" json:"map,omitempty"`
+	// The sum of the versions of the sources' records. It came with cluster version 10, like automatic.
+	Versions uint64 `protobuf:"varint,8,opt,name=versions,proto3" json:"versions,omitempty"`
+	// Whether the placement driver asked for the reshard.
+	Automatic     bool `protobuf:"varint,9,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -790,6 +794,20 @@ func (x *Start) GetMap() []*Piece {
 		return x.Map
 	}
 	return nil
+}
+
+func (x *Start) GetVersions() uint64 {
+	if x != nil {
+		return x.Versions
+	}
+	return 0
+}
+
+func (x *Start) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
 }
 
 // Piece is a piece of the shard map.
@@ -1066,7 +1084,7 @@ const file_reshardcmd_reshard_proto_rawDesc = "" +
 	"\bprogress\x18\x03 \x01(\v2&.latchkey.internal.reshardcmd.ProgressH\x00R\bprogress\x12>\n" +
 	"\x06commit\x18\x04 \x01(\v2$.latchkey.internal.reshardcmd.CommitH\x00R\x06commit\x12;\n" +
 	"\x05abort\x18\x05 \x01(\v2#.latchkey.internal.reshardcmd.AbortH\x00R\x05abortB\b\n" +
-	"\x06change\"\xd0\x01\n" +
+	"\x06change\"\x8a\x02\n" +
 	"\x05Start\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\amembers\x18\x02 \x01(\x04R\amembers\x12\x16\n" +
@@ -1074,7 +1092,9 @@ const file_reshardcmd_reshard_proto_rawDesc = "" +
 	"\x05nonce\x18\x04 \x01(\x04R\x05nonce\x12\x18\n" +
 	"\asources\x18\x05 \x03(\x04R\asources\x12\x18\n" +
 	"\atargets\x18\x06 \x01(\x04R\atargets\x125\n" +
-	"\x03map\x18\a \x03(\v2#.latchkey.internal.reshardcmd.PieceR\x03map\"3\n" +
+	"\x03map\x18\a \x03(\v2#.latchkey.internal.reshardcmd.PieceR\x03map\x12\x1a\n" +
+	"\bversions\x18\b \x01(\x04R\bversions\x12\x1c\n" +
+	"\tautomatic\x18\t \x01(\bR\tautomatic\"3\n" +
 	"\x05Piece\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\x04R\x05shard\"j\n" +

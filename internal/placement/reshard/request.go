@@ -20,18 +20,34 @@ import (
 var (
 	// ErrBusy is returned while another reshard runs.
 	ErrBusy = errors.New("another split or merge is running; retry when it has finished")
-	// ErrMembers is returned while a node is joining or leaving.
+	// ErrMembers is returned while a replica of a source is joining or leaving.
 	ErrMembers = errors.New("a membership change is in progress; retry when it has finished")
 	// ErrAlarm is returned while an alarm is raised.
 	ErrAlarm = errors.New("cannot reshard while an alarm is raised; fix its cause and disarm it")
 	// ErrLearner is returned on a learner, which has no replicas of the new shards until they serve.
 	ErrLearner = errors.New("a learner cannot reshard; send the request to a voting member")
+	// ErrApart is returned if the shards that a reshard would replace are not on the same nodes.
+	ErrApart = errors.New("the shards are not on the same nodes")
+	// ErrManual is returned for an automatic merge at a split point that an operator chose.
+	ErrManual = errors.New("a manual split point cannot be merged automatically")
 	// ErrNoRoom is returned if the worker's disk has too little space for the copy.
 	ErrNoRoom = errors.New("not enough disk space for the copy")
 )
 
 // ErrAborted is returned for a reshard that started and was given up. The old shards serve.
 var ErrAborted = errors.New("the reshard was aborted, and the old shards serve")
+
+// ElsewhereError is returned by a node that does not hold the shards that a reshard would replace. Nothing
+// was changed.
+type ElsewhereError struct {
+	// Nodes hold these shards, so each of them accepts the request.
+	Nodes []uint64
+}
+
+// Error names the nodes.
+func (e *ElsewhereError) Error() string {
+	return fmt.Sprintf("this node does not hold the shards; send the request to one of the members %x", e.Nodes)
+}
 
 // diskReserve is the space that a reshard leaves free, in bytes.
 const diskReserve = 32 << 20
@@ -51,22 +67,51 @@ type Progress struct {
 // If ctx ends after the reshard has started, the reshard goes on. The outcome is then unknown, as it is
 // after raft.ErrTimeout and raft.ErrStopped.
 func (d *Driver) Split(ctx context.Context, at [][]byte, progress func(Progress)) error {
-	return d.reshard(ctx, progress, func(s *system.State) (shardmap.Plan, error) { return s.Map.Split(at, s.Cluster.NextShard) })
+	return d.reshard(ctx, progress, request{plan: split(at)})
 }
 
 // Merge removes a split point. It is like Split otherwise.
 func (d *Driver) Merge(ctx context.Context, at []byte, progress func(Progress)) error {
-	return d.reshard(ctx, progress, func(s *system.State) (shardmap.Plan, error) { return s.Map.Merge(at, s.Cluster.NextShard) })
+	return d.reshard(ctx, progress, request{plan: merge(at)})
+}
+
+// AutoSplit is Split for the placement driver. AutoMerge may remove its split points.
+func (d *Driver) AutoSplit(ctx context.Context, at [][]byte, progress func(Progress)) error {
+	return d.reshard(ctx, progress, request{plan: split(at), automatic: true})
+}
+
+// AutoMerge is Merge for the placement driver. It returns ErrManual unless AutoSplit made the split point.
+func (d *Driver) AutoMerge(ctx context.Context, at []byte, progress func(Progress)) error {
+	return d.reshard(ctx, progress, request{automatic: true, plan: func(s *system.State) (shardmap.Plan, error) {
+		p, err := merge(at)(s)
+		if err == nil && !s.Shards[p.Sources[1]].AutoSplit {
+			err = ErrManual
+		}
+		return p, err
+	}})
 }
 
 type planner func(*system.State) (shardmap.Plan, error)
 
-func (d *Driver) reshard(ctx context.Context, progress func(Progress), plan planner) error {
+func split(at [][]byte) planner {
+	return func(s *system.State) (shardmap.Plan, error) { return s.Map.Split(at, s.Cluster.NextShard) }
+}
+
+func merge(at []byte) planner {
+	return func(s *system.State) (shardmap.Plan, error) { return s.Map.Merge(at, s.Cluster.NextShard) }
+}
+
+type request struct {
+	plan      planner
+	automatic bool
+}
+
+func (d *Driver) reshard(ctx context.Context, progress func(Progress), req request) error {
 	nonce := max(rand.Uint64(), 1)
 	if !d.nonce.CompareAndSwap(0, nonce) {
 		return ErrBusy
 	}
-	w, err := d.begin(ctx, plan, nonce)
+	w, err := d.begin(ctx, req, nonce)
 	if err == nil {
 		err = d.launch(w)
 	}
@@ -108,13 +153,13 @@ func (d *Driver) launch(w *worker) error {
 
 // begin validates a request against the latest state and records its plan. For up to a request timeout,
 // it waits for this node to catch up and for membership changes to finish.
-func (d *Driver) begin(ctx context.Context, plan planner, nonce uint64) (*worker, error) {
+func (d *Driver) begin(ctx context.Context, req request, nonce uint64) (*worker, error) {
 	for deadline := time.Now().Add(d.c.Timeout); ; {
 		if err := d.c.Cluster.Sync(ctx); err != nil {
 			return nil, err
 		}
 		state := d.c.Cluster.State()
-		p, err := plan(state)
+		p, err := req.plan(state)
 		if err == nil {
 			err = d.check(state, p)
 		}
@@ -122,7 +167,7 @@ func (d *Driver) begin(ctx context.Context, plan planner, nonce uint64) (*worker
 			return nil, err
 		}
 		if err = d.ready(state, p); err == nil {
-			if err := d.c.Cluster.ChangeReshard(ctx, d.start(state, p, nonce)); err != nil {
+			if err := d.c.Cluster.ChangeReshard(ctx, d.start(state, p, nonce, req.automatic && state.Places())); err != nil {
 				return nil, err
 			}
 			if d.c.Cluster.State().Reshard.Nonce == nonce {
@@ -144,12 +189,15 @@ func (d *Driver) check(state *system.State, p shardmap.Plan) error {
 	switch {
 	case !state.Reshards():
 		return system.ErrVersionForReshard
-	case state.Nodes[d.c.Cluster.MemberID()].Learner:
+	case state.Nodes[d.c.Cluster.MemberID()].Learner && !state.Partial():
 		return ErrLearner
 	case state.Reshard.Running:
 		return ErrBusy
 	case len(state.Alarms) > 0:
 		return fmt.Errorf("%w: %s", ErrAlarm, state.Alarms[0].Type)
+	}
+	if err := d.checkNodes(state, p); err != nil {
+		return err
 	}
 	free, err := d.c.FreeDisk()
 	if err != nil {
@@ -162,6 +210,28 @@ func (d *Driver) check(state *system.State, p shardmap.Plan) error {
 	return nil
 }
 
+// checkNodes requires the sources to be on the same nodes, this one among them. While a source's replicas
+// change that is undecided, and ready waits.
+func (d *Driver) checkNodes(state *system.State, p shardmap.Plan) error {
+	holders := state.Holders(p.Sources[0])
+	switch {
+	case changing(state, p.Sources):
+	case !state.Colocated(p.Sources):
+		return fmt.Errorf("%w: move the replicas of shards %v together before a merge, or split one shard at a time", ErrApart, p.Sources)
+	case !slices.Contains(holders, d.c.Cluster.MemberID()):
+		return &ElsewhereError{Nodes: holders}
+	}
+	return nil
+}
+
+// changing reports whether one of some shards is moving, or has a replica on a leaving node.
+func changing(state *system.State, shardIDs []uint64) bool {
+	return slices.ContainsFunc(shardIDs, func(id uint64) bool {
+		h := state.Shards[id]
+		return h.Move.Running || slices.ContainsFunc(slices.Collect(maps.Values(h.Replicas)), func(node uint64) bool { return state.Nodes[node].Leaving })
+	})
+}
+
 // size returns the logical size of the local replicas of some shards.
 func (d *Driver) size(shardIDs []uint64) (bytes int64) {
 	for _, id := range shardIDs {
@@ -172,24 +242,22 @@ func (d *Driver) size(shardIDs []uint64) (bytes int64) {
 	return bytes
 }
 
-// ready returns what a plan has to wait for. The targets' initial members are all members but the
-// learners, so these must be exactly the sources' voters.
+// ready returns what a plan has to wait for. The targets' initial members are the sources' holders, so
+// these must be exactly the voters of each source's group.
 func (d *Driver) ready(state *system.State, p shardmap.Plan) error {
-	var voters []uint64
-	for replicaID, node := range state.System.Replicas {
-		if state.Nodes[node].Leaving {
-			return ErrMembers
-		}
-		if !state.Nodes[node].Learner {
-			voters = append(voters, replicaID)
-		}
+	if changing(state, p.Sources) {
+		return ErrMembers
 	}
-	slices.Sort(voters)
 	for _, id := range p.Sources {
 		source := d.c.Replicas.Serving()[id]
 		if source == nil || !source.Shape().HasShape() || source.Frozen() {
 			return ErrBusy
 		}
+		var voters []uint64
+		for _, node := range state.Holders(id) {
+			voters = append(voters, state.ReplicaOf(id, node))
+		}
+		slices.Sort(voters)
 		if _, have := source.Replica().Voters(); !slices.Equal(slices.Sorted(maps.Keys(have)), voters) {
 			return ErrMembers
 		}
@@ -197,10 +265,10 @@ func (d *Driver) ready(state *system.State, p shardmap.Plan) error {
 	return nil
 }
 
-func (d *Driver) start(state *system.State, p shardmap.Plan, nonce uint64) *reshardcmd.Change {
+func (d *Driver) start(state *system.State, p shardmap.Plan, nonce uint64, automatic bool) *reshardcmd.Change {
 	start := &reshardcmd.Start{
 		Epoch: state.Cluster.Epoch, Members: state.Cluster.Members, Worker: d.c.Cluster.MemberID(), Nonce: nonce,
-		Sources: p.Sources, Targets: uint64(len(p.Targets)),
+		Sources: p.Sources, Targets: uint64(len(p.Targets)), Versions: state.VersionOf(p.Sources), Automatic: automatic,
 	}
 	for _, piece := range p.Map {
 		start.Map = append(start.Map, &reshardcmd.Piece{Start: piece.Start, Shard: piece.Shard})
