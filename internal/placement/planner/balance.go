@@ -1,0 +1,103 @@
+package planner
+
+import (
+	"fmt"
+	"slices"
+)
+
+// The margins of a move for balance.
+const (
+	// minGap is the least difference between two sides, as a fraction of the heavier one.
+	minGap = 0.2
+	// minGain is how much lighter the heavier side must become, as a fraction of the weight that it gives up.
+	// It keeps noise from moving a shard back.
+	minGain = 0.25
+)
+
+// gain returns how much lighter the heavier of two sides becomes if one loses and the other gains some weight.
+// It returns 0 within the margins.
+func gain(from, to, lost, gained float64) float64 {
+	g := from - max(from-lost, to+gained)
+	if from-to <= minGap*from || g < minGain*lost {
+		return 0
+	}
+	return g
+}
+
+// balance changes the targets of shards to even out first the copysets and then the nodes of the large one.
+func (p *planning) balance() {
+	if slices.ContainsFunc(p.shards, func(s *placed) bool { return !s.Measured && s.Leader != 0 }) {
+		return
+	}
+	for moved := true; moved; {
+		moved = p.balanceCopysets()
+	}
+	for moved := true; moved; {
+		moved = p.balanceNodes()
+	}
+}
+
+// movable reports whether a shard rests on its target and may be moved for balance.
+func (s *placed) movable() bool {
+	return s.reason == "" && !s.merging && !s.pinned() && !s.Move.Running && !s.Move.Backoff && s.Leader != 0 && slices.Equal(s.Holders, s.target)
+}
+
+// balanceCopysets moves the shard to another copyset that gains most, and reports whether there is one.
+func (p *planning) balanceCopysets() bool {
+	shards, levels := make([]int, len(p.Copysets)), make([]float64, len(p.Copysets))
+	for _, s := range p.shards {
+		shards[s.home]++
+	}
+	for i := range levels {
+		levels[i] = p.level(i)
+	}
+	var best *placed
+	var home int
+	var most float64
+	for _, s := range p.shards {
+		if !s.movable() || shards[s.home] == 1 {
+			continue
+		}
+		total := s.weight * float64(p.Factor)
+		for i, set := range p.Copysets {
+			g := gain(levels[s.home], levels[i], total/float64(len(p.Copysets[s.home])), total/float64(len(set)))
+			if g > most && !slices.ContainsFunc(set, s.reverses) {
+				best, home, most = s, i, g
+			}
+		}
+	}
+	if best == nil {
+		return false
+	}
+	best.reason = fmt.Sprintf("the copyset %s carries %.0f%% less per node than %s",
+		p.names(p.Copysets[home]), 100*(1-levels[home]/levels[best.home]), p.names(p.Copysets[best.home]))
+	p.assign(best, home)
+	return true
+}
+
+// balanceNodes moves the replica within a copyset that gains most, and reports whether there is one. Only a
+// copyset with leftover nodes has a choice.
+func (p *planning) balanceNodes() bool {
+	var best *placed
+	var from, to uint64
+	var most float64
+	for _, s := range p.shards {
+		if !s.movable() {
+			continue
+		}
+		for _, b := range without(p.Copysets[s.home], s.target) {
+			for _, a := range s.target {
+				g := gain(p.weight[a], p.weight[b], s.weight, s.weight)
+				if g > most && !s.reverses(b) && p.crowding(replaced(s.target, a, b)) <= p.crowding(s.target) {
+					best, from, to, most = s, a, b, g
+				}
+			}
+		}
+	}
+	if best == nil {
+		return false
+	}
+	best.reason = fmt.Sprintf("%s carries %.0f%% less than %s", p.Name(to), 100*(1-p.weight[to]/p.weight[from]), p.Name(from))
+	p.retarget(best, replaced(best.target, from, to))
+	return true
+}

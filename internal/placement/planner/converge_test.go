@@ -1,0 +1,201 @@
+package planner
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// model carries out plans on a cluster, with moves that take a random number of rounds.
+type model struct {
+	*Cluster
+
+	t      *testing.T
+	rnd    *rand.Rand
+	nextID uint64
+	steps  []string
+}
+
+func randomModel(t *testing.T, seed uint64) *model {
+	t.Helper()
+	rnd := rand.New(rand.NewPCG(seed, 0))
+	nodes := 3 + rnd.IntN(10)
+	m := &model{Cluster: cluster(nodes), t: t, rnd: rnd, nextID: 100}
+	m.Factor, m.Auto = min([]int{1, 2, 3, 3, 3, 3, 5}[rnd.IntN(7)], nodes), rnd.IntN(2) == 0
+	if zones := rnd.IntN(5); zones > 1 {
+		for i := range m.Nodes {
+			m.Nodes[i].Zone = fmt.Sprint("z", rnd.IntN(zones))
+		}
+	}
+	old := 1 + rnd.IntN(nodes) // the other nodes are new
+	for i := range 1 + rnd.IntN(12) {
+		s := Shard{ID: uint64(i + 2), Start: []byte{byte(i)}, AutoSplit: rnd.IntN(2) == 0, Measured: true, Observed: true, LoadKey: []byte("k"), SizeKey: []byte("k")}
+		for _, n := range rnd.Perm(old)[:min(old, max(1, m.Factor-1+rnd.IntN(3)))] {
+			s.Holders = replaced(s.Holders, 0, uint64(n+1))
+		}
+		s.Load, s.Bytes = float64(rnd.IntN(2)*rnd.IntN(5000)), int64(rnd.IntN(2)*rnd.IntN(2<<20))
+		s.Peak = s.Load
+		m.Shards = append(m.Shards, s)
+	}
+	m.heal()
+	return m
+}
+
+// disturb drains or kills a node if the cluster can do without it.
+func (m *model) disturb() {
+	up := m.up()
+	node := up[m.rnd.IntN(len(up))]
+	switch {
+	case len(up) <= m.Factor:
+	case m.Factor > 2 && m.rnd.IntN(2) == 0:
+		m.down(node, true)
+	default:
+		m.drain(node)
+	}
+}
+
+// round plans once and reports whether anything is left to do.
+func (m *model) round() bool {
+	plan, busy := Make(m.Cluster), false
+	m.Previous = plan.Copysets
+	for _, step := range plan.Steps {
+		if step.Reason == "" {
+			m.t.Fatalf("%+v has no reason", step)
+		}
+		if step.Wait == "" {
+			m.steps, busy = append(m.steps, describe(Plan{Steps: []Step{step}})), true
+			m.take(step)
+		}
+	}
+	for i := range m.Shards {
+		if s := &m.Shards[i]; s.Move.Running {
+			if busy = true; m.rnd.IntN(2) == 0 {
+				s.Holders, s.Move.Running = s.after(), false
+			}
+		}
+	}
+	m.heal()
+	if i := slices.IndexFunc(m.Shards, func(s Shard) bool { return s.Leader == 0 }); i >= 0 {
+		m.t.Fatalf("shard %d has lost its quorum after %q", m.Shards[i].ID, m.steps)
+	}
+	return busy
+}
+
+func (m *model) take(step Step) {
+	i := slices.IndexFunc(m.Shards, func(s Shard) bool { return s.ID == step.Shard })
+	s := &m.Shards[i]
+	if s.Move.Running {
+		m.t.Fatalf("%+v is for a shard that is moving", step)
+	}
+	switch step.Action {
+	case MoveReplica:
+		valid := (step.From == 0 || slices.Contains(s.Holders, step.From)) && (step.To == 0 && len(s.Holders) > m.Factor ||
+			m.Node(step.To).usable() && !slices.Contains(s.Holders, step.To))
+		if !valid {
+			m.t.Fatalf("%+v is invalid for the holders %v", step, s.Holders)
+		}
+		s.Move = Move{From: step.From, To: step.To, Running: true, Recent: true}
+	case Split:
+		left, right, share := *s, *s, 0.25+m.rnd.Float64()/2
+		left.Load, left.Bytes = s.Load*share, int64(float64(s.Bytes)*share)
+		right.Load, right.Bytes, right.AutoSplit = s.Load-left.Load, s.Bytes-left.Bytes, true
+		m.Shards = slices.Replace(m.Shards, i, i+1, m.born(left), m.born(right))
+	case Merge:
+		merged := m.Shards[i-1]
+		if !s.AutoSplit || !slices.Equal(merged.Holders, s.Holders) {
+			m.t.Fatalf("%+v merges %+v and %+v", step, merged, s)
+		}
+		merged.Load, merged.Bytes = merged.Load+s.Load, merged.Bytes+s.Bytes
+		m.Shards = slices.Replace(m.Shards, i-1, i+1, m.born(merged))
+	case CancelMove:
+		m.t.Fatalf("%+v cancels a healthy move", step)
+	}
+}
+
+func (m *model) born(s Shard) Shard {
+	m.nextID++
+	s.ID, s.Move, s.Peak = m.nextID, Move{}, s.Load
+	return s
+}
+
+// converge runs until nothing is planned, even after the bars on reversals have ended.
+func (m *model) converge() {
+	start := len(m.steps)
+	for quiet := 0; quiet < 2; {
+		if quiet++; m.round() {
+			quiet = 0
+		} else {
+			for i := range m.Shards {
+				m.Shards[i].Move.Recent = false
+			}
+		}
+		if len(m.steps)-start > 6*m.Factor*(len(m.Shards)+12) {
+			m.t.Fatalf("no convergence; the last steps are %q", m.steps[len(m.steps)-12:])
+		}
+	}
+}
+
+func (m *model) check() {
+	plan := Make(m.Cluster)
+	if len(plan.Steps) > 0 {
+		m.t.Fatalf("still planned:\n%s", describe(plan))
+	}
+	p := planning{Cluster: m.Cluster}
+	for _, s := range m.Shards {
+		home := slices.IndexFunc(plan.Copysets, func(set []uint64) bool { return overlap(set, s.Holders) == m.Factor })
+		if home < 0 || len(s.Holders) != m.Factor || p.crowding(s.Holders) > p.crowding(plan.Copysets[home]) {
+			m.t.Fatalf("shard %d is on %v, and the copysets are %v", s.ID, s.Holders, plan.Copysets)
+		}
+	}
+}
+
+func TestPlansConverge(t *testing.T) {
+	for seed := range uint64(400) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			m := randomModel(t, seed)
+			for range 2 {
+				m.converge()
+				m.check()
+				if len(m.up()) == len(m.Nodes) {
+					m.disturb()
+				}
+			}
+			// Another node takes over as the system leader.
+			steps := len(m.steps)
+			m.Previous = nil
+			m.converge()
+			m.check()
+			if len(m.steps) > steps {
+				t.Errorf("a new driver took the steps %q", m.steps[steps:])
+			}
+		})
+	}
+}
+
+func TestALoadedShardSpreadsOverNewNodesAndThenRests(t *testing.T) {
+	for seed := range uint64(50) {
+		m := &model{Cluster: cluster(6, []uint64{1, 2, 3}), t: t, rnd: rand.New(rand.NewPCG(seed, 1)), nextID: 100}
+		m.loaded(40000)
+		m.converge()
+		m.check()
+		var first float64
+		for _, s := range m.Shards {
+			first += s.Load * float64(overlap(s.Holders, []uint64{1}))
+		}
+		if len(m.Shards) < 6 || len(m.Shards) > 8 || first < 14000 || first > 26000 {
+			t.Errorf("seed %d: %d shards, with %.0f of 40000 writes/s on the first copyset", seed, len(m.Shards), first)
+		}
+		// Noise of 10% may tip a step that was at its margin, but must not keep shards moving.
+		base, steps := slices.Clone(m.Shards), len(m.steps)
+		for i := 0; i < 200 && len(m.Shards) == len(base); i++ {
+			for j := range m.Shards {
+				m.Shards[j].Load, m.Shards[j].Move.Recent = base[j].Load*(0.9+m.rnd.Float64()/5), false
+			}
+			m.round()
+		}
+		if len(m.steps)-steps > 2*m.Factor {
+			t.Errorf("seed %d: noise caused the steps %q", seed, m.steps[steps:])
+		}
+	}
+}
