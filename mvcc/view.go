@@ -106,6 +106,18 @@ func (v *View) EachLease(fn func(lease int64, key []byte) bool) {
 	v.cur.Scan(func(it *item) bool { return it.lease == 0 || fn(it.lease, it.key) })
 }
 
+// Sample calls fn for up to count current keys at even distances, with the logical size of each. fn may
+// keep key and must not change it.
+func (v *View) Sample(count int, fn func(key []byte, size int64)) {
+	all := v.cur.Len()
+	count = min(count, all)
+	for i := range count {
+		if it, ok := v.cur.GetAt(i * all / count); ok {
+			fn(it.key, it.bytes())
+		}
+	}
+}
+
 // Range answers a range request. It returns ErrCompacted, ErrFutureRev,
 // ErrReplaced, the context's error, or a fault of storage.
 func (v *View) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {

@@ -122,6 +122,8 @@ type Data struct {
 	retained atomic.Int64
 	// applyTime is ApplyTime in nanoseconds.
 	applyTime atomic.Int64
+	// tap is nil unless requests are being sampled.
+	tap atomic.Pointer[func(proto.Message)]
 }
 
 var _ raft.Machine = (*Data)(nil)
@@ -266,6 +268,16 @@ func (d *Data) Write(ctx context.Context, g *Guard, kind Kind, request proto.Mes
 	return o.Result, o.Err
 }
 
+// Tap has fn called with each write request that this replica is about to propose; nil stops that. fn
+// must not block, and must not keep or change the request.
+func (d *Data) Tap(fn func(request proto.Message)) {
+	if fn == nil {
+		d.tap.Store(nil)
+	} else {
+		d.tap.Store(&fn)
+	}
+}
+
 // submit puts a request through the log, with a number if the shard is ordered and
 // not before it has its first shape.
 // Leases that are kept elsewhere are seen to first. g is nil for a command that is not
@@ -283,6 +295,9 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 	shape := d.Shape()
 	if !shape.HasShape() {
 		return o, raft.ErrNotLeader
+	}
+	if tap := d.tap.Load(); tap != nil {
+		(*tap)(request)
 	}
 	if d.standsBehind(request) {
 		p.Patience = raft.BehindOthers

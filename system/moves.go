@@ -26,6 +26,8 @@ type MoveRecord struct {
 	To   uint64 `json:"to,omitempty"`
 	// At is when the move was requested, in Unix seconds by the requester's clock.
 	At int64 `json:"at,omitempty"`
+	// Automatic says that the placement driver asked for the move.
+	Automatic bool `json:"automatic,omitempty"`
 	// Running is true until the move has finished, or has been undone after it was Cancelled.
 	Running   bool `json:"running,omitempty"`
 	Cancelled bool `json:"cancelled,omitempty"`
@@ -67,6 +69,13 @@ func (s *State) Dropped(shardID, replicaID uint64) bool {
 func (c *Cluster) MoveReplica(ctx context.Context, shardID, version, from, to uint64) error {
 	return c.changePlacement(ctx, placementCommand{
 		Op: opMove, Shard: shardID, Version: version, Move: MoveRecord{From: from, To: to, At: time.Now().Unix()},
+	})
+}
+
+// AutoMove is MoveReplica for the placement driver, which leaves a shard alone for a while after any other move.
+func (c *Cluster) AutoMove(ctx context.Context, shardID, version, from, to uint64) error {
+	return c.changePlacement(ctx, placementCommand{
+		Op: opMove, Shard: shardID, Version: version, Move: MoveRecord{From: from, To: to, At: time.Now().Unix(), Automatic: true},
 	})
 }
 
@@ -142,7 +151,7 @@ func (r *run) move(p placementCommand) error {
 		if slices.Contains(now.Reshard.Sources, h.ID) {
 			r.abortReshard(fmt.Sprintf("a replica of shard %d is moving", h.ID))
 		}
-		h.Move = MoveRecord{From: p.Move.From, To: p.Move.To, At: p.Move.At, Running: true}
+		h.Move = MoveRecord{From: p.Move.From, To: p.Move.To, At: p.Move.At, Automatic: p.Move.Automatic, Running: true}
 		if h.Move.To != 0 {
 			h.Joining = h.NextReplica
 			h = h.with(h.Move.To)

@@ -1,6 +1,7 @@
 package system
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ type PlacementRecord struct {
 	// Auto lets the placement driver split and merge shards.
 	Auto bool `json:"auto,omitempty"`
 	// DeadAfter is how long a node is silent before its replicas are replaced, and Window the period over
-	// which load is averaged, both in seconds. SplitLoad, in requests per second, and SplitBytes are the
+	// which load is averaged, both in seconds. SplitLoad, in writes per second, and SplitBytes are the
 	// thresholds of automatic splits. For each of them, 0 stands for the placement driver's default.
 	DeadAfter  int64 `json:"dead_after,omitempty"`
 	Window     int64 `json:"window,omitempty"`
@@ -31,6 +32,13 @@ type PlacementRecord struct {
 	HadFactor bool `json:"had_factor,omitempty"`
 	// Version counts the changes of these settings and of NodeRecord.Draining. SetPlacement maintains it.
 	Version uint64 `json:"version,omitempty"`
+}
+
+// WithDefaults returns the settings with a default in place of each 0 that stands for one.
+func (p PlacementRecord) WithDefaults() PlacementRecord {
+	p.DeadAfter, p.Window = cmp.Or(p.DeadAfter, 300), cmp.Or(p.Window, 60)
+	p.SplitLoad, p.SplitBytes = cmp.Or(p.SplitLoad, 500), cmp.Or(p.SplitBytes, 256<<20)
+	return p
 }
 
 // The reasons for which a change of the placement is rejected. Nothing was changed. The returned errors

@@ -39,6 +39,8 @@ type Shard struct {
 	Rev, Compacted int64
 	// Bytes is the logical size of the keys, their history and the leases.
 	Bytes, Keys, Leases int64
+	// LiveBytes is Bytes without the history.
+	LiveBytes int64
 	// Writes and Reads are the leader's operations per second over the last ten seconds.
 	Writes, Reads float64
 	// Busy is the fraction of that time which the leader spent applying commands.
@@ -60,8 +62,8 @@ type Follower struct {
 
 // Advice says where to split a shard, or why no split helps.
 type Advice struct {
-	// Key is the split key, or nil.
-	Key []byte
+	// Key divides the load and SizeKey the data. Each may be nil.
+	Key, SizeKey []byte
 	// Hot is the lock or key that takes too much of the load for any split to help, or nil.
 	Hot       []byte
 	HotIsLock bool
@@ -164,7 +166,8 @@ func shardOf(node uint64, r *ShardReport, at time.Time) Shard {
 	s := Shard{
 		ID: r.GetId(), Node: node, Term: r.GetTerm(), Applied: r.GetApplied(), At: at, Rev: r.GetRevision(), Compacted: r.GetCompacted(),
 		Bytes: r.GetBytes(), Keys: r.GetKeys(), Leases: r.GetLeases(), Writes: r.GetWritesPerSecond(), Reads: r.GetReadsPerSecond(),
-		Busy: r.GetBusy(), Advice: Advice{Key: a.GetKey(), Hot: a.GetHot(), HotIsLock: a.GetHotIsLock(), Obstacle: a.GetObstacle()},
+		LiveBytes: r.GetLiveBytes(), Busy: r.GetBusy(),
+		Advice: Advice{Key: a.GetKey(), SizeKey: a.GetSizeKey(), Hot: a.GetHot(), HotIsLock: a.GetHotIsLock(), Obstacle: a.GetObstacle()},
 	}
 	for _, f := range r.GetFollowers() {
 		s.Followers = append(s.Followers, Follower{Node: f.GetNode(), Match: f.GetMatch(), Responsive: f.GetResponsive()})

@@ -100,6 +100,7 @@ type ShardReport struct {
 	Busy            float64                `protobuf:"fixed64,11,opt,name=busy,proto3" json:"busy,omitempty"`
 	Followers       []*FollowerReport      `protobuf:"bytes,12,rep,name=followers,proto3" json:"followers,omitempty"`
 	Advice          *AdviceReport          `protobuf:"bytes,13,opt,name=advice,proto3" json:"advice,omitempty"`
+	LiveBytes       int64                  `protobuf:"varint,14,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -225,6 +226,13 @@ func (x *ShardReport) GetAdvice() *AdviceReport {
 	return nil
 }
 
+func (x *ShardReport) GetLiveBytes() int64 {
+	if x != nil {
+		return x.LiveBytes
+	}
+	return 0
+}
+
 // FollowerReport describes another replica of the shard.
 type FollowerReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -293,6 +301,7 @@ type AdviceReport struct {
 	Hot           []byte                 `protobuf:"bytes,2,opt,name=hot,proto3" json:"hot,omitempty"`
 	HotIsLock     bool                   `protobuf:"varint,3,opt,name=hot_is_lock,json=hotIsLock,proto3" json:"hot_is_lock,omitempty"`
 	Obstacle      string                 `protobuf:"bytes,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	SizeKey       []byte                 `protobuf:"bytes,5,opt,name=size_key,json=sizeKey,proto3" json:"size_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -355,6 +364,13 @@ func (x *AdviceReport) GetObstacle() string {
 	return ""
 }
 
+func (x *AdviceReport) GetSizeKey() []byte {
+	if x != nil {
+		return x.SizeKey
+	}
+	return nil
+}
+
 var File_placement_reports_report_proto protoreflect.FileDescriptor
 
 const file_placement_reports_report_proto_rawDesc = "" +
@@ -363,7 +379,7 @@ const file_placement_reports_report_proto_rawDesc = "" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
-	"\x05cores\x18\x03 \x01(\rR\x05cores\"\xbb\x03\n" +
+	"\x05cores\x18\x03 \x01(\rR\x05cores\"\xda\x03\n" +
 	"\vShardReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
@@ -378,18 +394,21 @@ const file_placement_reports_report_proto_rawDesc = "" +
 	" \x01(\x01R\x0ereadsPerSecond\x12\x12\n" +
 	"\x04busy\x18\v \x01(\x01R\x04busy\x12G\n" +
 	"\tfollowers\x18\f \x03(\v2).latchkey.internal.reports.FollowerReportR\tfollowers\x12?\n" +
-	"\x06advice\x18\r \x01(\v2'.latchkey.internal.reports.AdviceReportR\x06advice\"Z\n" +
+	"\x06advice\x18\r \x01(\v2'.latchkey.internal.reports.AdviceReportR\x06advice\x12\x1d\n" +
+	"\n" +
+	"live_bytes\x18\x0e \x01(\x03R\tliveBytes\"Z\n" +
 	"\x0eFollowerReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x14\n" +
 	"\x05match\x18\x02 \x01(\x04R\x05match\x12\x1e\n" +
 	"\n" +
 	"responsive\x18\x03 \x01(\bR\n" +
-	"responsive\"n\n" +
+	"responsive\"\x89\x01\n" +
 	"\fAdviceReport\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x10\n" +
 	"\x03hot\x18\x02 \x01(\fR\x03hot\x12\x1e\n" +
 	"\vhot_is_lock\x18\x03 \x01(\bR\thotIsLock\x12\x1a\n" +
-	"\bobstacle\x18\x04 \x01(\tR\bobstacleB<Z:github.com/latchkey-db/latchkey/internal/placement/reportsb\x06proto3"
+	"\bobstacle\x18\x04 \x01(\tR\bobstacle\x12\x19\n" +
+	"\bsize_key\x18\x05 \x01(\fR\asizeKeyB<Z:github.com/latchkey-db/latchkey/internal/placement/reportsb\x06proto3"
 
 var (
 	file_placement_reports_report_proto_rawDescOnce sync.Once

@@ -76,7 +76,7 @@ func (r *Reporter) report(ctx context.Context) {
 	report := r.collect(state)
 	r.c.Board.post(report)
 	r.c.Board.prune(state)
-	if state.Cluster.Version < 10 {
+	if !state.Places() {
 		return // an older node would not know the call
 	}
 	encoded, err := proto.Marshal(report)
@@ -122,9 +122,9 @@ func (r *Reporter) collect(state *system.State) *Report {
 			continue
 		}
 		if a, ok := advice[id]; ok {
-			if size := len(a.Key) + len(a.Hot) + len(a.Obstacle); size <= room {
+			if size := len(a.Key) + len(a.SizeKey) + len(a.Hot) + len(a.Obstacle); size <= room {
 				room -= size
-				s.Advice = &AdviceReport{Key: a.Key, Hot: a.Hot, HotIsLock: a.HotIsLock, Obstacle: a.Obstacle}
+				s.Advice = &AdviceReport{Key: a.Key, SizeKey: a.SizeKey, Hot: a.Hot, HotIsLock: a.HotIsLock, Obstacle: a.Obstacle}
 			}
 		}
 		report.Shards = append(report.Shards, s)
@@ -134,10 +134,12 @@ func (r *Reporter) collect(state *system.State) *Report {
 
 func describe(d *shard.Data, record system.ShardRecord, load rates) *ShardReport {
 	replica, store := d.Replica(), d.Store()
+	view := store.View()
+	defer view.Close()
 	s := &ShardReport{
 		Id: record.ID, Term: replica.Serving(), Applied: replica.Applied(), Revision: store.Rev(), Compacted: store.Compacted(),
 		Bytes: store.Size() + d.LeaseSize(), Keys: store.Stats().Keys, Leases: int64(d.LeaseTable().Len()),
-		WritesPerSecond: load.writes, ReadsPerSecond: load.reads, Busy: load.busy,
+		LiveBytes: view.LiveSize() + d.LeaseSize(), WritesPerSecond: load.writes, ReadsPerSecond: load.reads, Busy: load.busy,
 	}
 	for replicaID, node := range record.Replicas {
 		if replicaID != replica.ReplicaID() {
