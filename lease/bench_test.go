@@ -10,14 +10,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fill grants n leases, each with a key of 40 bytes, and starts a clock.
-func fill(tb testing.TB, db *pebble.DB, n int64) (*Table, *Clock) {
+// fill grants n leases, each with a key of 40 bytes if keys is set, and starts a clock.
+func fill(tb testing.TB, db *pebble.DB, n int64, keys bool) (*Table, *Clock) {
 	tb.Helper()
 	table := openTable(tb, db, "m/")
 	b := db.NewBatch()
 	for id := range n {
 		mustGrant(tb, table, b, id*0x9e3779b97f4a7c, 60)
-		table.Attach(id*0x9e3779b97f4a7c, fmt.Appendf(nil, "locks/some-resource/%020d", id))
+		if keys {
+			table.Attach(id*0x9e3779b97f4a7c, fmt.Appendf(nil, "locks/some-resource/%020d", id))
+		}
 	}
 	if err := b.Close(); err != nil {
 		tb.Fatal(err)
@@ -35,12 +37,12 @@ func liveHeap() uint64 {
 	return m.HeapAlloc
 }
 
-// bytesPerLease measures what a lease with one key takes in Table and Clock.
-func bytesPerLease(tb testing.TB, n int64) float64 {
+// bytesPerLease measures what a lease takes in Table and Clock.
+func bytesPerLease(tb testing.TB, n int64, keys bool) float64 {
 	tb.Helper()
 	db := openDB(tb, vfs.NewMem())
 	before := liveHeap()
-	table, c := fill(tb, db, n)
+	table, c := fill(tb, db, n, keys)
 	after := liveHeap()
 	runtime.KeepAlive(table)
 	runtime.KeepAlive(c)
@@ -48,16 +50,17 @@ func bytesPerLease(tb testing.TB, n int64) float64 {
 }
 
 func TestMemoryPerLease(t *testing.T) {
-	const bound = 400
-	if got := bytesPerLease(t, 100_000); got > bound {
-		t.Errorf("a lease with one key takes %.0f bytes, more than %d", got, bound)
+	for keys, bound := range map[bool]float64{false: 150, true: 260} {
+		if got := bytesPerLease(t, 100_000, keys); got > bound {
+			t.Errorf("a lease takes %.0f bytes, more than %.0f (with a key: %t)", got, bound, keys)
+		}
 	}
 }
 
 func BenchmarkMemory(b *testing.B) {
 	var got float64
 	for b.Loop() {
-		got = bytesPerLease(b, 100_000)
+		got = bytesPerLease(b, 100_000, true)
 	}
 	b.ReportMetric(got, "bytes/lease")
 }

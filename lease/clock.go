@@ -84,7 +84,7 @@ type Clock struct {
 	// quiet is the moment of the clock's own time before which nothing ends.
 	quiet time.Duration
 
-	timers map[int64]*timer
+	timers *idMap[timer]
 	ends   queue
 	ages   queue
 }
@@ -95,9 +95,9 @@ const (
 	slotCount
 )
 
-// timer is a lease on the clock. All moments are in the clock's own time.
+// timer is a lease on the clock. All moments are in the clock's own time. It has no pointers, and
+// takes 64 bytes with its ID.
 type timer struct {
-	id  int64
 	ttl time.Duration
 	// deadline is the moment after which the lease may end.
 	deadline time.Duration
@@ -105,10 +105,10 @@ type timer struct {
 	//
 	// Invariant: 0 <= ageAt <= ttl.
 	ageAt time.Duration
-	// at is the moment that the timer is filed under in each queue, and pos its index there,
+	// at is the moment that the timer is filed under in each queue, and index its place there,
 	// or absent.
-	at  [slotCount]time.Duration
-	pos [slotCount]int32
+	at    [slotCount]time.Duration
+	index [slotCount]int32
 	// mark counts the remainders handed out for the log; aged says that the last
 	// one may still stand there.
 	mark   uint32
@@ -121,11 +121,12 @@ type timer struct {
 // NewClock returns a clock without leases that expects to be advanced about
 // every tick, a positive duration.
 func NewClock(tick time.Duration) *Clock {
+	timers := new(idMap[timer])
 	return &Clock{
 		tick:   tick,
-		timers: make(map[int64]*timer),
-		ends:   queue{kind: slotEnd},
-		ages:   queue{kind: slotAge},
+		timers: timers,
+		ends:   queue{timers: timers, kind: slotEnd},
+		ages:   queue{timers: timers, kind: slotAge},
 	}
 }
 
@@ -135,10 +136,9 @@ func NewClock(tick time.Duration) *Clock {
 func (c *Clock) Start(now time.Duration, records []Record) {
 	*c = *NewClock(c.tick)
 	c.fired = now
-	c.timers = make(map[int64]*timer, len(records))
+	c.ends.heap, c.ages.heap = make([]uint32, 0, len(records)), make([]uint32, 0, len(records))
 	for _, r := range records {
-		t := newTimer(r.ID, r.TTL)
-		c.timers[r.ID] = t
+		pos, t := c.add(r.ID, r.TTL)
 		if r.Ending {
 			t.ending = true
 			continue
@@ -150,7 +150,7 @@ func (c *Clock) Start(now time.Duration, records []Record) {
 		}
 		t.inherited = true
 		t.ageAt = t.deadline - min(t.deadline/2, t.ttl/inheritedPart, inheritedSilence)
-		c.schedule(t)
+		c.schedule(pos)
 	}
 }
 
@@ -169,23 +169,21 @@ func (c *Clock) Advance(now time.Duration) {
 
 // Grant sets the clock for a new lease with a TTL of ttl seconds.
 func (c *Clock) Grant(now time.Duration, id, ttl int64) {
-	c.Remove(id)
-	t := newTimer(id, ttl)
-	c.timers[id] = t
-	c.renew(now, t)
+	pos, _ := c.add(id, ttl)
+	c.renew(now, pos)
 }
 
 // Renew gives lease id its full TTL from now, unless its end is under way. The
 // answer to a client must wait for what the Renewal says.
 func (c *Clock) Renew(now time.Duration, id int64) Renewal {
-	t, ok := c.timers[id]
+	pos, t := c.find(id)
 	switch {
-	case !ok:
+	case t == nil:
 		return Renewal{Status: Unknown}
 	case t.ending:
 		return Renewal{Status: Ending}
 	}
-	c.renew(now, t)
+	c.renew(now, pos)
 	if t.aged {
 		return Renewal{Status: Aged, Mark: t.mark}
 	}
@@ -196,7 +194,7 @@ func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 // before it was proposed: a remainder that was handed out since then stands
 // behind it, and the lease stays aged.
 func (c *Clock) Fresh(id int64, mark uint32) {
-	if t, ok := c.timers[id]; ok && t.mark == mark {
+	if t := c.timers.get(id); t != nil && t.mark == mark {
 		t.aged = false
 	}
 }
@@ -204,13 +202,17 @@ func (c *Clock) Fresh(id int64, mark uint32) {
 // Remove takes leases off the clock: they are gone. Unknown ids are ignored.
 func (c *Clock) Remove(ids ...int64) {
 	for _, id := range ids {
-		t, ok := c.timers[id]
-		if !ok {
+		pos, t := c.find(id)
+		if t == nil {
 			continue
 		}
 		c.ends.remove(t)
 		c.ages.remove(t)
-		delete(c.timers, id)
+		c.timers.remove(id)
+		if int(pos) < c.timers.len() {
+			c.ends.moved(pos)
+			c.ages.moved(pos)
+		}
 	}
 }
 
@@ -223,7 +225,7 @@ func (c *Clock) Due(limit int) []int64 {
 	}
 	var due []int64
 	for len(due) < limit {
-		t := c.ends.front(c.time)
+		id, t := c.ends.front(c.time)
 		if t == nil {
 			break
 		}
@@ -234,7 +236,7 @@ func (c *Clock) Due(limit int) []int64 {
 		t.ending = true
 		c.ends.remove(t)
 		c.ages.remove(t)
-		due = append(due, t.id)
+		due = append(due, id)
 	}
 	return due
 }
@@ -248,27 +250,27 @@ func (c *Clock) CountDue(limit int) int {
 }
 
 // MayBeDue reports whether Due may return something now. False is certain.
-func (c *Clock) MayBeDue() bool { return c.time >= c.quiet && c.ends.front(c.time) != nil }
+func (c *Clock) MayBeDue() bool { return c.time >= c.quiet && c.ends.reached(c.time) }
 
 // MayBeAging reports whether AgingDue may return something now. False is
 // certain.
-func (c *Clock) MayBeAging() bool { return c.time >= c.quiet && c.ages.front(c.time) != nil }
+func (c *Clock) MayBeAging() bool { return c.time >= c.quiet && c.ages.reached(c.time) }
 
 // Withdraw says that the end of lease id never applies. The lease is live again
 // and at once due, unless it is renewed first.
 func (c *Clock) Withdraw(id int64) {
-	t, ok := c.timers[id]
-	if !ok || !t.ending {
+	pos, t := c.find(id)
+	if t == nil || !t.ending {
 		return
 	}
 	t.ending = false
-	c.schedule(t)
+	c.schedule(pos)
 }
 
 // End says that the end of lease id is decided: it is never due any more.
 func (c *Clock) End(id int64) {
-	t, ok := c.timers[id]
-	if !ok {
+	t := c.timers.get(id)
+	if t == nil {
 		return
 	}
 	t.ending = true
@@ -278,8 +280,8 @@ func (c *Clock) End(id int64) {
 
 // Ending reports whether the end of lease id is under way.
 func (c *Clock) Ending(id int64) bool {
-	t, ok := c.timers[id]
-	return ok && t.ending
+	t := c.timers.get(id)
+	return t != nil && t.ending
 }
 
 // AgingDue returns up to limit leases that should be logged as aging: silent for
@@ -292,7 +294,7 @@ func (c *Clock) AgingDue(limit int) []Aging {
 	}
 	var aging []Aging
 	for len(aging) < limit {
-		t := c.ages.front(c.time)
+		id, t := c.ages.front(c.time)
 		if t == nil {
 			break
 		}
@@ -312,7 +314,7 @@ func (c *Clock) AgingDue(limit int) []Aging {
 		t.mark++
 		t.aged = true
 		c.ages.refile(t, t.deadline-t.ageAt)
-		aging = append(aging, Aging{ID: t.id, Remaining: remaining})
+		aging = append(aging, Aging{ID: id, Remaining: remaining})
 	}
 	return aging
 }
@@ -320,8 +322,8 @@ func (c *Clock) AgingDue(limit int) []Aging {
 // Remaining returns how long lease id still has, at least 0, and whether it is
 // there.
 func (c *Clock) Remaining(now time.Duration, id int64) (time.Duration, bool) {
-	t, ok := c.timers[id]
-	if !ok {
+	t := c.timers.get(id)
+	if t == nil {
 		return 0, false
 	}
 	return max(0, t.deadline-c.at(now)), true
@@ -329,7 +331,7 @@ func (c *Clock) Remaining(now time.Duration, id int64) (time.Duration, bool) {
 
 // Len returns the number of leases on the clock. While it is 0 nothing can
 // become due and the clock need not be advanced.
-func (c *Clock) Len() int { return len(c.timers) }
+func (c *Clock) Len() int { return c.timers.len() }
 
 // at returns the clock's own time at the reading now.
 func (c *Clock) at(now time.Duration) time.Duration {
@@ -338,20 +340,35 @@ func (c *Clock) at(now time.Duration) time.Duration {
 
 func (c *Clock) step() time.Duration { return maxTicks * c.tick }
 
-func (c *Clock) renew(now time.Duration, t *timer) {
+func (c *Clock) renew(now time.Duration, pos uint32) {
+	t := &c.timers.at(pos).value
 	t.deadline = addTime(c.at(now), t.ttl)
 	t.ageAt = t.ttl / 2
 	t.inherited = false
-	c.schedule(t)
+	c.schedule(pos)
 }
 
-func (c *Clock) schedule(t *timer) {
-	c.ends.schedule(t, t.deadline)
-	c.ages.schedule(t, t.deadline-t.ageAt)
+func (c *Clock) schedule(pos uint32) {
+	t := &c.timers.at(pos).value
+	c.ends.schedule(pos, t.deadline)
+	c.ages.schedule(pos, t.deadline-t.ageAt)
 }
 
-func newTimer(id, ttl int64) *timer {
-	return &timer{id: id, ttl: seconds(ttl), pos: [slotCount]int32{absent, absent}}
+// find returns the timer of a lease with its position, or nil.
+func (c *Clock) find(id int64) (pos uint32, t *timer) {
+	pos, ok := c.timers.find(id)
+	if !ok {
+		return 0, nil
+	}
+	return pos, &c.timers.at(pos).value
+}
+
+// add replaces the timer of a lease with a new one that is in no queue.
+func (c *Clock) add(id, ttl int64) (pos uint32, t *timer) {
+	c.Remove(id)
+	t = c.timers.put(id)
+	*t = timer{ttl: seconds(ttl), index: [slotCount]int32{absent, absent}}
+	return c.timers.n - 1, t
 }
 
 // seconds returns n seconds, 0 for a negative n, the longest duration for one

@@ -231,11 +231,12 @@ func compareClock(t *rapid.T, now time.Duration, c *Clock, m *clockModel) {
 
 // checkQueue checks that the queue is a heap whose timers know their places.
 func checkQueue(t *rapid.T, q *queue) {
-	for i, tm := range q.timers {
-		if int(tm.pos[q.kind]) != i {
-			t.Fatalf("timer %d at %d believes to be at %d", tm.id, i, tm.pos[q.kind])
+	for i := range q.heap {
+		tm := q.item(i)
+		if int(tm.value.index[q.kind]) != i {
+			t.Fatalf("timer %d at %d believes to be at %d", tm.id, i, tm.value.index[q.kind])
 		}
-		if i > 0 && (*timerHeap)(q).Less(i, (i-1)/2) {
+		if i > 0 && q.less(i, (i-1)/2) {
 			t.Fatalf("timer %d at %d orders before its parent", tm.id, i)
 		}
 	}

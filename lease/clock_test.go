@@ -291,13 +291,13 @@ func TestClockForgets(t *testing.T) {
 		c.Renew(0, id)
 		c.Remove(id)
 	}
-	if c.Len() != 0 || len(c.ends.timers) != 0 || len(c.ages.timers) != 0 {
-		t.Errorf("%d leases, %d and %d timers left", c.Len(), len(c.ends.timers), len(c.ages.timers))
+	if c.Len() != 0 || len(c.ends.heap) != 0 || len(c.ages.heap) != 0 {
+		t.Errorf("%d leases, %d and %d timers left", c.Len(), len(c.ends.heap), len(c.ages.heap))
 	}
 }
 
 // needsFresh reports whether a remainder of lease id may stand in the log.
 func (c *Clock) needsFresh(id int64) bool {
-	t, ok := c.timers[id]
-	return ok && t.aged
+	t := c.timers.get(id)
+	return t != nil && t.aged
 }

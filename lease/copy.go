@@ -25,8 +25,11 @@ type Changes struct {
 func (t *Table) Track() *Changes {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	all := make([]int64, 0, len(t.leases)+len(t.shadows))
-	all = slices.AppendSeq(slices.AppendSeq(all, maps.Keys(t.leases)), maps.Keys(t.shadows))
+	all := make([]int64, 0, t.leases.len()+len(t.shadows))
+	for id := range t.leases.all() {
+		all = append(all, id)
+	}
+	all = slices.AppendSeq(all, maps.Keys(t.shadows))
 	t.tracked = &Changes{t: t, all: all, changed: make(map[int64]struct{})}
 	return t.tracked
 }
@@ -78,10 +81,12 @@ func (t *Table) noteEndLocked(r Record) {
 func (t *Table) AttachCopied(id int64, key []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.keysLocked(id) == nil {
-		t.orphans[id] = &keySet{}
+	keys := t.keysToAddLocked(id)
+	if keys == nil {
+		keys = &keySet{}
+		t.orphans[id] = keys
 	}
-	t.keysLocked(id).add(key)
+	keys.add(key)
 }
 
 // Import replaces what a table that is being filled has of a lease. Attached keys stay attached.
@@ -104,16 +109,19 @@ func (t *Table) Import(b *pebble.Batch, l *reshardcmd.Lease) error {
 		t.shadows[id] = &shadow{incarnation: l.GetIncarnation(), keys: attached}
 		err = errors.Join(err, b.Set(t.idKey(kindShadow, id), encodeCounter(l.GetIncarnation()), nil))
 	default:
-		e := &entry{keys: attached, Record: Record{
+		r := Record{
 			ID: id, TTL: l.GetTtl(), Incarnation: l.GetIncarnation(), Aging: time.Duration(l.GetAgingNanos()),
 			Ending: l.GetExpired(), Intact: l.GetExpired(),
-		}}
-		if shards := l.GetRegistered(); len(shards) > 0 {
-			e.others = &shards
 		}
-		t.leases[id] = e
-		err = errors.Join(err, t.write(b, e.Record), t.raiseGrantedLocked(b, e.Incarnation))
-		for _, shard := range e.shards() {
+		*t.leases.put(id) = entryOf(r)
+		if attached.len() > 0 {
+			t.attachments.put(id).keys = attached
+		}
+		if shards := l.GetRegistered(); len(shards) > 0 {
+			t.attachments.put(id).others = &shards
+		}
+		err = errors.Join(err, t.write(b, r), t.raiseGrantedLocked(b, r.Incarnation))
+		for _, shard := range l.GetRegistered() {
 			err = errors.Join(err, b.Set(t.registrationKey(id, shard), nil, nil))
 		}
 	}
@@ -125,16 +133,17 @@ func (t *Table) Import(b *pebble.Batch, l *reshardcmd.Lease) error {
 
 // removeLocked removes the record or the shadow of a lease. t.mu must be held for writing.
 func (t *Table) removeLocked(b *pebble.Batch, id int64) (err error) {
-	if e, ok := t.leases[id]; ok {
+	if t.leases.get(id) != nil {
 		err = b.Delete(t.recordKey(id), nil)
-		for _, shard := range e.shards() {
+		for _, shard := range t.attachments.get(id).shards() {
 			err = errors.Join(err, b.Delete(t.registrationKey(id, shard), nil))
 		}
 	}
 	if _, ok := t.shadows[id]; ok {
 		err = errors.Join(err, b.Delete(t.idKey(kindShadow, id), nil))
 	}
-	delete(t.leases, id)
+	t.leases.remove(id)
+	t.attachments.remove(id)
 	delete(t.shadows, id)
 	delete(t.orphans, id)
 	delete(t.halfEnded, id)

@@ -11,8 +11,8 @@ type Standing = Status
 //
 // Deprecated: Use the result of Renew.
 func (c *Clock) NeedsFresh(id int64) bool {
-	t, ok := c.timers[id]
-	return ok && t.aged
+	t := c.timers.get(id)
+	return t != nil && t.aged
 }
 
 // Bury is the former name of DropTombstone.

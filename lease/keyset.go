@@ -53,9 +53,9 @@ func (s *keySet) remove(key []byte) {
 	}
 }
 
-// sorted returns copies of the keys in ascending order, nil for an empty set.
+// sorted returns copies of the keys in ascending order, nil for an empty or nil set.
 func (s *keySet) sorted() [][]byte {
-	if s.len() == 0 {
+	if s == nil || s.len() == 0 {
 		return nil
 	}
 	keys := make([][]byte, 0, s.len())

@@ -1,8 +1,7 @@
 package lease
 
 import (
-	"cmp"
-	"container/heap"
+	"slices"
 	"time"
 )
 
@@ -10,20 +9,30 @@ import (
 // id. The moment a timer is filed under may lie before the one it waits for: a
 // renewal moves only the timer's deadline, and the queue catches up when the
 // timer comes to its front. So a renewal costs no heap operation.
+//
+// Timers are named by their positions in the clock's map, so the queue has no pointers.
 type queue struct {
-	timers []*timer
-	kind   int // slotEnd or slotAge
+	timers *idMap[timer]
+	// heap is a binary min-heap. container/heap would allocate for each push and pop.
+	heap []uint32
+	kind int // slotEnd or slotAge
 }
 
-// absent is the index of a timer that is not in the queue.
-const absent = -1
+const (
+	// absent is the index of a timer that is not in the queue.
+	absent = -1
+	// minHeap is the capacity up to which a heap is never shrunk.
+	minHeap = 1024
+)
 
-// schedule files t under at, unless it is filed under an earlier moment.
-func (q *queue) schedule(t *timer, at time.Duration) {
+// schedule files a timer under at, unless it is filed under an earlier moment.
+func (q *queue) schedule(pos uint32, at time.Duration) {
+	t := &q.timers.at(pos).value
 	switch {
-	case t.pos[q.kind] == absent:
-		t.at[q.kind] = at
-		heap.Push((*timerHeap)(q), t)
+	case t.index[q.kind] == absent:
+		t.index[q.kind] = int32(len(q.heap))
+		q.heap = append(q.heap, pos)
+		q.refile(t, at)
 	case at < t.at[q.kind]:
 		q.refile(t, at)
 	}
@@ -32,22 +41,43 @@ func (q *queue) schedule(t *timer, at time.Duration) {
 // refile files t, which is in the queue, under the moment at.
 func (q *queue) refile(t *timer, at time.Duration) {
 	t.at[q.kind] = at
-	heap.Fix((*timerHeap)(q), int(t.pos[q.kind]))
+	q.fix(int(t.index[q.kind]))
 }
 
 // remove takes t out of the queue if it is there.
 func (q *queue) remove(t *timer) {
-	if pos := t.pos[q.kind]; pos != absent {
-		heap.Remove((*timerHeap)(q), int(pos))
+	i, last := int(t.index[q.kind]), len(q.heap)-1
+	if i == absent {
+		return
+	}
+	q.swap(i, last)
+	t.index[q.kind], q.heap = absent, q.heap[:last]
+	if i < last {
+		q.fix(i)
+	}
+	if cap(q.heap) > max(minHeap, 4*len(q.heap)) {
+		q.heap = slices.Clone(q.heap)
 	}
 }
 
-// front returns the first timer if it is filed under now or earlier, else nil.
-func (q *queue) front(now time.Duration) *timer {
-	if len(q.timers) == 0 || q.timers[0].at[q.kind] > now {
-		return nil
+// moved records that the map has moved a timer to pos.
+func (q *queue) moved(pos uint32) {
+	if i := q.timers.at(pos).value.index[q.kind]; i != absent {
+		q.heap[i] = pos
 	}
-	return q.timers[0]
+}
+
+// reached reports whether a timer is filed under now or earlier.
+func (q *queue) reached(now time.Duration) bool {
+	return len(q.heap) > 0 && q.item(0).value.at[q.kind] <= now
+}
+
+// front returns the first timer if it is filed under now or earlier, else nil.
+func (q *queue) front(now time.Duration) (id int64, t *timer) {
+	if !q.reached(now) {
+		return 0, nil
+	}
+	return q.item(0).id, &q.item(0).value
 }
 
 // countUpTo returns the number of timers that are filed under now or earlier, limit at the
@@ -57,7 +87,7 @@ func (q *queue) countUpTo(now time.Duration, limit int) int {
 	for next := []int{0}; len(next) > 0 && n < limit; {
 		i := next[len(next)-1]
 		next = next[:len(next)-1]
-		if i < len(q.timers) && q.timers[i].at[q.kind] <= now {
+		if i < len(q.heap) && q.item(i).value.at[q.kind] <= now {
 			n++
 			next = append(next, 2*i+1, 2*i+2)
 		}
@@ -65,41 +95,36 @@ func (q *queue) countUpTo(now time.Duration, limit int) int {
 	return n
 }
 
-// timerHeap is a queue as container/heap wants it.
-type timerHeap queue
+// item returns the timer at an index of the heap.
+func (q *queue) item(i int) *item[timer] { return q.timers.at(q.heap[i]) }
 
-// Len returns the number of timers.
-func (h *timerHeap) Len() int { return len(h.timers) }
-
-// Less orders by moment, then id.
-func (h *timerHeap) Less(i, j int) bool {
-	a, b := h.timers[i], h.timers[j]
-	return cmp.Or(cmp.Compare(a.at[h.kind], b.at[h.kind]), cmp.Compare(a.id, b.id)) < 0
-}
-
-// Swap exchanges two timers.
-func (h *timerHeap) Swap(i, j int) {
-	h.timers[i], h.timers[j] = h.timers[j], h.timers[i]
-	h.timers[i].pos[h.kind] = int32(i)
-	h.timers[j].pos[h.kind] = int32(j)
-}
-
-// Push adds a timer at the end.
-func (h *timerHeap) Push(x any) {
-	t, ok := x.(*timer)
-	if !ok {
-		return
+// less orders by moment, then id.
+func (q *queue) less(i, j int) bool {
+	a, b := q.item(i), q.item(j)
+	if x, y := a.value.at[q.kind], b.value.at[q.kind]; x != y {
+		return x < y
 	}
-	t.pos[h.kind] = int32(len(h.timers))
-	h.timers = append(h.timers, t)
+	return a.id < b.id
 }
 
-// Pop takes the last timer off.
-func (h *timerHeap) Pop() any {
-	last := len(h.timers) - 1
-	t := h.timers[last]
-	h.timers[last] = nil
-	h.timers = h.timers[:last]
-	t.pos[h.kind] = absent
-	return t
+func (q *queue) swap(i, j int) {
+	q.heap[i], q.heap[j] = q.heap[j], q.heap[i]
+	q.item(i).value.index[q.kind] = int32(i)
+	q.item(j).value.index[q.kind] = int32(j)
+}
+
+// fix restores the heap order after the timer at index i has changed.
+func (q *queue) fix(i int) {
+	for ; i > 0 && q.less(i, (i-1)/2); i = (i - 1) / 2 {
+		q.swap(i, (i-1)/2)
+	}
+	for child := 2*i + 1; child < len(q.heap); i, child = child, 2*child+1 {
+		if child+1 < len(q.heap) && q.less(child+1, child) {
+			child++
+		}
+		if !q.less(child, i) {
+			return
+		}
+		q.swap(i, child)
+	}
 }

@@ -48,26 +48,26 @@ type shadow struct {
 func (t *Table) Register(b *pebble.Batch, id int64, shard uint64) (incarnation uint64, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e, ok := t.leases[id]
+	e := t.leases.get(id)
 	switch {
-	case !ok:
+	case e == nil:
 		return 0, ErrNotFound
-	case e.Ending:
+	case e.ending:
 		return 0, ErrEnding
 	}
-	shards := e.shards()
+	shards := t.attachments.get(id).shards()
 	at, known := slices.BinarySearch(shards, shard)
 	if known {
-		return e.Incarnation, nil
+		return e.incarnation, nil
 	}
 	if err := b.Set(t.registrationKey(id, shard), nil, nil); err != nil {
 		return 0, fmt.Errorf("write registration of lease %x: %w", id, err)
 	}
 	// Readers may hold the old list.
 	shards = slices.Insert(slices.Clone(shards), at, shard)
-	e.others = &shards
+	t.attachments.put(id).others = &shards
 	t.touchLocked(id)
-	return e.Incarnation, nil
+	return e.incarnation, nil
 }
 
 // Registered returns the shards that may have keys of lease id, in order, other than
@@ -75,10 +75,7 @@ func (t *Table) Register(b *pebble.Batch, id int64, shard uint64) (incarnation u
 func (t *Table) Registered(id int64) []uint64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if e, ok := t.leases[id]; ok {
-		return e.shards()
-	}
-	return nil
+	return t.attachments.get(id).shards()
 }
 
 func compareRefs(a, b Ref) int { return cmp.Compare(a.ID, b.ID) }
@@ -121,7 +118,7 @@ func (t *Table) MayMakeShadow(r Ref) bool {
 func (t *Table) Holds(id int64) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.keysLocked(id) != nil
+	return t.leases.get(id) != nil || t.keysLocked(id) != nil
 }
 
 // RefOf returns the grant of lease id that keys hang on here: that of the lease, ending or not, or of
@@ -129,8 +126,8 @@ func (t *Table) Holds(id int64) bool {
 func (t *Table) RefOf(id int64) (Ref, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if e, ok := t.leases[id]; ok {
-		return e.Ref(), true
+	if e := t.leases.get(id); e != nil {
+		return Ref{ID: id, Incarnation: e.incarnation}, true
 	}
 	if s, ok := t.shadows[id]; ok {
 		return Ref{ID: id, Incarnation: s.incarnation}, true
@@ -211,8 +208,8 @@ func (t *Table) dropTombstoneLocked(b *pebble.Batch, r Ref) error {
 	return nil
 }
 
-// loadShadows adds to the leases what lies beside their records.
-func (t *Table) loadShadows(leases map[int64]*entry) (shadows map[int64]*shadow, tombstones map[int64]uint64, err error) {
+// loadShadows reads the shadows and tombstones.
+func (t *Table) loadShadows() (shadows map[int64]*shadow, tombstones map[int64]uint64, err error) {
 	shadows, tombstones = make(map[int64]*shadow), make(map[int64]uint64)
 	err = t.each(kindShadow, func(id int64, _, value []byte) error {
 		incarnation, err := decodeCounter(value)
@@ -227,22 +224,25 @@ func (t *Table) loadShadows(leases map[int64]*entry) (shadows map[int64]*shadow,
 		tombstones[id] = incarnation
 		return err
 	})
-	if err != nil {
-		return nil, nil, err
-	}
-	err = t.each(kindRegistration, func(id int64, rest, value []byte) error {
-		e, ok := leases[id]
-		if !ok || len(rest) != 8 {
+	return shadows, tombstones, err
+}
+
+// loadRegistrations reads the registrations of the leases.
+func (t *Table) loadRegistrations(leases *idMap[entry]) (idMap[attachment], error) {
+	var attachments idMap[attachment]
+	err := t.each(kindRegistration, func(id int64, rest, value []byte) error {
+		if leases.get(id) == nil || len(rest) != 8 {
 			return errCorrupt
 		}
 		if len(value) > 0 {
 			return keys.ErrNewer
 		}
-		shards := append(e.shards(), binary.BigEndian.Uint64(rest))
-		e.others = &shards
+		a := attachments.put(id)
+		shards := append(a.shards(), binary.BigEndian.Uint64(rest))
+		a.others = &shards
 		return nil
 	})
-	return shadows, tombstones, err
+	return attachments, err
 }
 
 // each calls fn for every stored record of a kind, in key order, with what follows the

@@ -36,7 +36,11 @@ type Table struct {
 
 	mu sync.RWMutex
 	// leases and granted are protected by mu.
-	leases map[int64]*entry
+	leases idMap[entry]
+	// attachments are those of the leases that have, or had, keys or registrations; protected by mu.
+	//
+	// Invariant: each ID in it is in leases.
+	attachments idMap[attachment]
 	// shadows and tombstones are those of leases whose home is elsewhere; protected by mu.
 	// A tomb is the highest incarnation that has ended.
 	shadows    map[int64]*shadow
@@ -57,25 +61,41 @@ type Table struct {
 	size atomic.Int64
 }
 
-// Bytes is what a lease counts for beside its keys. It takes about as much: its record on the
-// disk, and its entries in the memory of the table and of the leader's clock.
+// Bytes is what a lease counts for beside its keys. It covers the record on disk, and the
+// entries in the memory of the table and of the leader's clock.
 const Bytes = 256
 
-// entry is a lease in memory.
+// entry is a Record without its ID. It has no pointers.
 type entry struct {
-	Record
+	ttl            int64
+	incarnation    uint64
+	aging          time.Duration
+	ending, intact bool
+}
+
+func entryOf(r Record) entry {
+	return entry{ttl: r.TTL, incarnation: r.Incarnation, aging: r.Aging, ending: r.Ending, intact: r.Intact}
+}
+
+func (e *entry) record(id int64) Record {
+	return Record{ID: id, TTL: e.ttl, Incarnation: e.incarnation, Aging: e.aging, Ending: e.ending, Intact: e.intact}
+}
+
+// attachment is the part of a lease that has pointers. It is separate so that a lease without keys costs
+// the garbage collector nothing.
+type attachment struct {
 	keys keySet
 	// others are the shards that may have keys of the lease beside its home, in order; nil for
 	// none, as of most leases. What it points to is replaced, never changed.
 	others *[]uint64
 }
 
-// shards returns the shards that may have keys of the lease beside its home.
-func (e *entry) shards() []uint64 {
-	if e.others == nil {
+// shards returns the shards that may have keys of the lease beside its home. a may be nil.
+func (a *attachment) shards() []uint64 {
+	if a == nil || a.others == nil {
 		return nil
 	}
-	return *e.others
+	return *a.others
 }
 
 // tableByte leads every key of a table below the prefix of its replica.
@@ -106,22 +126,26 @@ func (t *Table) Reload() error {
 	if err != nil {
 		return err
 	}
-	for id, e := range leases {
-		if e.Incarnation > granted {
-			return fmt.Errorf("load lease %x: incarnation %d above the grant counter %d", id, e.Incarnation, granted)
+	for id, e := range leases.all() {
+		if e.incarnation > granted {
+			return fmt.Errorf("load lease %x: incarnation %d above the grant counter %d", id, e.incarnation, granted)
 		}
 	}
-	shadows, tombstones, err := t.loadShadows(leases)
+	attachments, err := t.loadRegistrations(&leases)
+	if err != nil {
+		return err
+	}
+	shadows, tombstones, err := t.loadShadows()
 	if err != nil {
 		return err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.leases, t.granted = leases, granted
+	t.leases, t.attachments, t.granted = leases, attachments, granted
 	t.shadows, t.tombstones = shadows, tombstones
 	t.halfEnded, t.orphans = make(map[int64]struct{}), make(map[int64]*keySet)
-	for _, e := range leases {
-		t.noteEndLocked(e.Record)
+	for id, e := range leases.all() {
+		t.noteEndLocked(e.record(id))
 	}
 	t.countLocked()
 	return nil
@@ -129,7 +153,7 @@ func (t *Table) Reload() error {
 
 // countLocked takes note of how many records there are. t.mu must be held.
 func (t *Table) countLocked() {
-	t.size.Store(Bytes * int64(len(t.leases)+len(t.shadows)+len(t.tombstones)))
+	t.size.Store(Bytes * int64(t.leases.len()+len(t.shadows)+len(t.tombstones)))
 }
 
 // Size returns what the table counts for, in bytes. A lease counts once at its home, and once
@@ -152,14 +176,14 @@ func (t *Table) loadCounter() (uint64, error) {
 	return n, nil
 }
 
-func (t *Table) loadRecords() (map[int64]*entry, error) {
-	leases := make(map[int64]*entry)
+func (t *Table) loadRecords() (idMap[entry], error) {
+	var leases idMap[entry]
 	err := t.each(kindRecord, func(id int64, rest, value []byte) error {
 		if len(rest) != 0 {
 			return errCorrupt
 		}
 		r, err := decodeRecord(id, value)
-		leases[id] = &entry{Record: r}
+		*leases.put(id) = entryOf(r)
 		return err
 	})
 	return leases, err
@@ -170,13 +194,13 @@ func (t *Table) loadRecords() (map[int64]*entry, error) {
 func (t *Table) Grant(b *pebble.Batch, id, ttl int64) (Record, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e, ok := t.leases[id]; ok {
-		if e.Ending {
+	if e := t.leases.get(id); e != nil {
+		if e.ending {
 			return Record{}, ErrEnding
 		}
 		return Record{}, ErrExists
 	}
-	return t.grantLocked(b, id, ttl, &entry{})
+	return t.grantLocked(b, id, ttl)
 }
 
 // Resize grants a lease again with a new TTL and keeps its keys. The new incarnation turns expiries and
@@ -185,15 +209,14 @@ func (t *Table) Grant(b *pebble.Batch, id, ttl int64) (Record, error) {
 func (t *Table) Resize(b *pebble.Batch, id, ttl int64) (Record, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e, ok := t.leases[id]
-	if !ok {
+	if t.leases.get(id) == nil {
 		return Record{}, ErrNotFound
 	}
-	return t.grantLocked(b, id, ttl, e)
+	return t.grantLocked(b, id, ttl)
 }
 
-// grantLocked stores a new incarnation of a lease in e. t.mu must be held.
-func (t *Table) grantLocked(b *pebble.Batch, id, ttl int64, e *entry) (Record, error) {
+// grantLocked stores a new incarnation of a lease. t.mu must be held.
+func (t *Table) grantLocked(b *pebble.Batch, id, ttl int64) (Record, error) {
 	r := Record{ID: id, TTL: ttl, Incarnation: t.granted + 1}
 	if err := b.Set(t.counterKey(), encodeCounter(r.Incarnation), nil); err != nil {
 		return Record{}, fmt.Errorf("write grant counter: %w", err)
@@ -202,7 +225,7 @@ func (t *Table) grantLocked(b *pebble.Batch, id, ttl int64, e *entry) (Record, e
 		return Record{}, err
 	}
 	t.granted = r.Incarnation
-	e.Record, t.leases[id] = r, e
+	*t.leases.put(id) = entryOf(r)
 	t.touchLocked(id)
 	t.countLocked()
 	return r, nil
@@ -214,16 +237,16 @@ func (t *Table) grantLocked(b *pebble.Batch, id, ttl int64, e *entry) (Record, e
 func (t *Table) Revoke(b *pebble.Batch, id int64) ([][]byte, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e, ok := t.leases[id]
-	if !ok {
+	if t.leases.get(id) == nil {
 		return nil, ErrNotFound
 	}
+	keys := t.keysLocked(id).sorted()
 	if err := t.removeLocked(b, id); err != nil {
 		return nil, fmt.Errorf("delete lease %x: %w", id, err)
 	}
 	t.touchLocked(id)
 	t.countLocked()
-	return e.keys.sorted(), nil
+	return keys, nil
 }
 
 // SetAging logs what remained of a lease that has been silent. The remainder
@@ -251,19 +274,19 @@ func (t *Table) SetEnding(b *pebble.Batch, id int64, intact bool) error {
 func (t *Table) change(b *pebble.Batch, id int64, f func(*Record)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e, ok := t.leases[id]
-	if !ok {
+	e := t.leases.get(id)
+	if e == nil {
 		return ErrNotFound
 	}
-	r := e.Record
+	r := e.record(id)
 	f(&r)
-	if r == e.Record {
+	if r == e.record(id) {
 		return nil
 	}
 	if err := t.write(b, r); err != nil {
 		return err
 	}
-	e.Record = r
+	*e = entryOf(r)
 	t.noteEndLocked(r)
 	t.touchLocked(id)
 	return nil
@@ -274,7 +297,7 @@ func (t *Table) change(b *pebble.Batch, id int64, f func(*Record)) error {
 func (t *Table) Attach(id int64, key []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	keys := t.keysLocked(id)
+	keys := t.keysToAddLocked(id)
 	if keys == nil {
 		invariant.Violated("key %q attached to lease %x, which is not there", key, id)
 	}
@@ -296,11 +319,23 @@ func (t *Table) Detach(id int64, key []byte) {
 	}
 }
 
-// keysLocked returns the keys of a lease or of its shadow, nil if there is neither.
-// t.mu must be held.
+// keysToAddLocked is keysLocked, but creates the set of a lease that never had a key. t.mu must be held
+// for writing.
+func (t *Table) keysToAddLocked(id int64) *keySet {
+	if t.leases.get(id) != nil {
+		return &t.attachments.put(id).keys
+	}
+	return t.keysLocked(id)
+}
+
+// keysLocked returns the keys of a lease or of its shadow. It returns nil if there is neither, and may do
+// so for a lease without keys. The set is valid until the table changes. t.mu must be held.
 func (t *Table) keysLocked(id int64) *keySet {
-	if e, ok := t.leases[id]; ok {
-		return &e.keys
+	if a := t.attachments.get(id); a != nil {
+		return &a.keys
+	}
+	if t.leases.get(id) != nil {
+		return nil
 	}
 	if s, ok := t.shadows[id]; ok {
 		return &s.keys
@@ -313,8 +348,8 @@ func (t *Table) keysLocked(id int64) *keySet {
 func (t *Table) Exists(id int64) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if e, ok := t.leases[id]; ok {
-		return !e.Ending
+	if e := t.leases.get(id); e != nil {
+		return !e.ending
 	}
 	_, ok := t.shadows[id]
 	return ok
@@ -324,11 +359,11 @@ func (t *Table) Exists(id int64) bool {
 func (t *Table) Get(id int64) (Record, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	e, ok := t.leases[id]
-	if !ok {
+	e := t.leases.get(id)
+	if e == nil {
 		return Record{}, false
 	}
-	return e.Record, true
+	return e.record(id), true
 }
 
 // OfGrant returns the record of one grant of a lease.
@@ -341,9 +376,9 @@ func (t *Table) OfGrant(r Ref) (Record, bool) {
 // caller's.
 func (t *Table) All() []Record {
 	t.mu.RLock()
-	all := make([]Record, 0, len(t.leases))
-	for _, e := range t.leases {
-		all = append(all, e.Record)
+	all := make([]Record, 0, t.leases.len())
+	for id, e := range t.leases.all() {
+		all = append(all, e.record(id))
 	}
 	t.mu.RUnlock()
 	slices.SortFunc(all, func(a, b Record) int { return cmp.Compare(a.ID, b.ID) })
@@ -355,10 +390,7 @@ func (t *Table) All() []Record {
 func (t *Table) Keys(id int64) [][]byte {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if keys := t.keysLocked(id); keys != nil {
-		return keys.sorted()
-	}
-	return nil
+	return t.keysLocked(id).sorted()
 }
 
 // KeysOf returns the keys that hang here on one grant of a lease, in ascending order, nil when
@@ -366,8 +398,8 @@ func (t *Table) Keys(id int64) [][]byte {
 func (t *Table) KeysOf(r Ref) [][]byte {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if e, ok := t.leases[r.ID]; ok && e.Incarnation == r.Incarnation {
-		return e.keys.sorted()
+	if e := t.leases.get(r.ID); e != nil && e.incarnation == r.Incarnation {
+		return t.keysLocked(r.ID).sorted()
 	}
 	if s, ok := t.shadows[r.ID]; ok && s.incarnation == r.Incarnation {
 		return s.keys.sorted()
@@ -389,7 +421,7 @@ func (t *Table) Every(id int64, ok func(key []byte) bool) bool {
 func (t *Table) Len() int {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return len(t.leases)
+	return t.leases.len()
 }
 
 // Granted returns the number of grants that the table ever made.
