@@ -14,9 +14,10 @@ import (
 const (
 	// room is by how many bytes the heap may grow between two collections.
 	room = 64 << 20
-	// Percents by which the heap may grow, of what lives: Go's own, and the most.
-	leastPercent = 100
-	mostPercent  = 400
+	// Percents of the live heap by which it may grow: the least, Go's default, and the most.
+	leastPercent   = 25
+	defaultPercent = 100
+	mostPercent    = 400
 )
 
 // paceHeap sets how often the memory of the process is collected: each collection sets when
@@ -25,7 +26,8 @@ const (
 // Go collects when the heap has doubled since the last collection. A node has little that
 // lives, and makes garbage with each call, so that under load it would collect many times
 // a second, and spend more time on that than on its log. So a small heap may grow by
-// room, whatever lives in it, and only a large one has to double.
+// room, whatever lives in it, and only a large one has to double. A collection costs little
+// for memory without pointers, such as leases, so a heap that is mostly of that kind grows less.
 func paceHeap() { pace(0) }
 
 // cycle is garbage from the start, so that the next collection finds it. It is larger than
@@ -42,20 +44,20 @@ func pace(before int) {
 	runtime.AddCleanup(new(cycle), pace, p)
 }
 
-// live returns how many bytes the last collection left.
-func live() uint64 {
-	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+// live returns how many bytes the last collection left, and about how many of them it had to scan.
+func live() (all, scanned uint64) {
+	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
 	metrics.Read(sample)
-	return sample[0].Value.Uint64()
+	return sample[0].Value.Uint64(), sample[1].Value.Uint64()
 }
 
 // percent returns by how much a heap may grow of which so many bytes live, in hundredths
 // of them. Steps keep it from changing each time.
-func percent(live uint64) int {
+func percent(live, scanned uint64) int {
 	const step = 25
 	p := mostPercent
 	if live > 0 {
-		p = min(p, int(room*100/live))
+		p = int(min(mostPercent, max(room*100/live, min(defaultPercent, 2*scanned*100/live))))
 	}
 	return max(p-p%step, leastPercent)
 }

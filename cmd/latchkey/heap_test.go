@@ -19,8 +19,18 @@ func TestPercent(t *testing.T) {
 	}{
 		{0, 400}, {1, 400}, {10 << 20, 400}, {16 << 20, 400}, {20 << 20, 300}, {32 << 20, 200}, {40 << 20, 150}, {60 << 20, 100}, {64 << 20, 100}, {10 << 30, 100},
 	} {
-		if got := percent(tc.live); got != tc.want {
+		if got := percent(tc.live, tc.live/2); got != tc.want {
 			t.Errorf("percent(%d) = %d, want %d", tc.live, got, tc.want)
+		}
+	}
+	for _, tc := range []struct {
+		live, scanned uint64
+		want          int
+	}{
+		{32 << 20, 0, 200}, {128 << 20, 4 << 20, 50}, {1 << 30, 0, 25}, {1 << 30, 256 << 20, 50}, {1 << 30, 1 << 30, 100},
+	} {
+		if got := percent(tc.live, tc.scanned); got != tc.want {
+			t.Errorf("percent(%d, %d) = %d, want %d", tc.live, tc.scanned, got, tc.want)
 		}
 	}
 }
@@ -40,14 +50,18 @@ func TestPace(t *testing.T) {
 				return
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("the percent is %d with %d live bytes, want %d", got, live(), want)
+				all, scanned := live()
+				t.Fatalf("the percent is %d with %d live and %d scanned bytes, want %d", got, all, scanned, want)
 			}
 		}
 	}
 	settle(mostPercent)
-	large := make([]byte, 2*room)
+	pointers := make([]*byte, 2*room/8)
+	settle(defaultPercent)
+	runtime.KeepAlive(pointers)
+	plain := make([]byte, 3*room)
 	settle(leastPercent)
-	runtime.KeepAlive(large)
+	runtime.KeepAlive(plain)
 	settle(mostPercent)
 }
 
