@@ -34,8 +34,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
-	"os/signal"
 	"slices"
 	"strings"
 	"sync"
@@ -45,6 +43,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/internal/etcdlog"
 )
 
@@ -68,16 +67,7 @@ type options struct {
 	warmup    time.Duration
 }
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	if err := run(ctx, os.Args[1:], os.Stdout); err != nil {
-		if !errors.Is(err, flag.ErrHelp) {
-			fmt.Fprintf(os.Stderr, "bench: %v\n", err)
-		}
-		os.Exit(2)
-	}
-}
+func main() { rig.Main("bench", run) }
 
 func parse(args []string, out io.Writer) (options, error) {
 	var o options

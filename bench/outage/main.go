@@ -20,13 +20,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 )
 
@@ -47,16 +47,7 @@ type server struct {
 	shards int
 }
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	if err := run(ctx, os.Args[1:], os.Stdout); err != nil {
-		if !errors.Is(err, flag.ErrHelp) {
-			fmt.Fprintf(os.Stderr, "outage: %v\n", err)
-		}
-		os.Exit(2)
-	}
-}
+func main() { rig.Main("outage", run) }
 
 func parse(args []string, out io.Writer) (options, error) {
 	var o options

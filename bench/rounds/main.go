@@ -21,11 +21,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 // options are the command line.
@@ -39,14 +40,9 @@ type options struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	if err := run(ctx, os.Args[1:], os.Stdout, os.Stderr); err != nil {
-		if !errors.Is(err, flag.ErrHelp) {
-			fmt.Fprintf(os.Stderr, "rounds: %v\n", err)
-		}
-		os.Exit(2)
-	}
+	rig.Main("rounds", func(ctx context.Context, args []string, out io.Writer) error {
+		return run(ctx, args, out, os.Stderr)
+	})
 }
 
 func parse(args []string, out io.Writer) (options, error) {
@@ -116,7 +112,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	driver, err := build(ctx, dir, "bench", ".", "./bench")
+	driver, err := rig.Build(ctx, dir, "bench", ".", "./bench")
 	if err != nil {
 		return err
 	}

@@ -20,18 +20,6 @@ func TestParseReport(t *testing.T) {
 	}
 }
 
-func TestParseStat(t *testing.T) {
-	got, err := parseStat("42 (a ) b) S 1 42 42 0 -1 4194560 5 0 0 0 150 25 7 8 20 0 9 0 100 1000 200")
-	if err != nil || got != 1750*time.Millisecond {
-		t.Errorf("parseStat = %v, %v", got, err)
-	}
-	for _, text := range []string{"", "42 (a) S 1 2", "42 (a) S 1 42 42 0 -1 4194560 5 0 0 0 x 25 7"} {
-		if _, err := parseStat(text); err == nil {
-			t.Errorf("parsed %q", text)
-		}
-	}
-}
-
 func TestUsageOfAnOperation(t *testing.T) {
 	r := nodes(2)
 	values := make(map[string]float64)

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 // page prints a report.
@@ -40,7 +42,7 @@ func (p page) write(folder string) error {
 	}
 	for _, g := range p.groups {
 		for _, f := range g.figures {
-			files[filepath.Join(charts, f.key+".svg")] = []byte(p.chart(f).svg())
+			files[filepath.Join(charts, f.key+".svg")] = []byte(p.chart(f).SVG())
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -111,12 +113,12 @@ func (p page) cell(f figure, v variant, metric string) string {
 	}
 	var ratios []string
 	if first := p.first(f); v.name() != first.name() {
-		ratios = append(ratios, ratioText(ratio(values, p.report.values(f.key, first.name(), metric))))
+		ratios = append(ratios, ratioText(rig.Ratio(values, p.report.values(f.key, first.name(), metric))))
 	}
 	if undivided := v.undivided(); v.shards > 1 && f.measuredWith(undivided) {
-		ratios = append(ratios, ratioText(ratio(values, p.report.values(f.key, undivided.name(), metric))))
+		ratios = append(ratios, ratioText(rig.Ratio(values, p.report.values(f.key, undivided.name(), metric))))
 	}
-	text := number(median(slices.Collect(maps.Values(values))))
+	text := rig.Number(rig.Median(slices.Collect(maps.Values(values))))
 	if len(ratios) > 0 {
 		text += " (" + strings.Join(ratios, "; ") + ")"
 	}
@@ -135,7 +137,7 @@ func (p page) comparisons(b *strings.Builder) {
 				continue
 			}
 			for _, v := range f.variants(p.servers) {
-				got := ratio(p.report.values(f.key, v.name(), f.metric), p.report.values(f.baseline, v.name(), f.metric))
+				got := rig.Ratio(p.report.values(f.key, v.name(), f.metric), p.report.values(f.baseline, v.name(), f.metric))
 				fmt.Fprintf(b, "%s| %s | %s | %s | %s | %s |\n", header, f.title, v.name(), f.metric, p.title(f.baseline), ratioText(got))
 				header = ""
 			}
@@ -156,27 +158,20 @@ func (p page) title(key string) string {
 }
 
 // chart returns the chart of a figure's metric.
-func (p page) chart(f figure) chart {
-	c := chart{title: f.title, unit: f.metric + ", less is better"}
+func (p page) chart(f figure) rig.Chart {
+	c := rig.Chart{Title: f.title, Unit: f.metric + ", less is better"}
 	if f.metric == rate {
-		c.unit = f.metric + ", more is better"
+		c.Unit = f.metric + ", more is better"
 	}
 	for _, v := range f.variants(p.servers) {
 		values := slices.Collect(maps.Values(p.report.values(f.key, v.name(), f.metric)))
 		if len(values) > 0 {
-			c.bars = append(c.bars, bar{label: v.name(), middle: median(values), least: slices.Min(values), most: slices.Max(values)})
+			c.Bars = append(c.Bars, rig.Bar{
+				Label: v.name(), Middle: rig.Median(values), Least: slices.Min(values), Most: slices.Max(values), Baseline: len(c.Bars) == 0,
+			})
 		}
 	}
 	return c
-}
-
-// number prints a value with four digits, or all before the point.
-func number(v float64) string {
-	places := 3
-	for limit := 10.0; places > 0 && math.Abs(v) >= limit; limit *= 10 {
-		places--
-	}
-	return strconv.FormatFloat(v, 'f', places, 64)
 }
 
 // ratioText prints a ratio, or a question mark if there is none.

@@ -2,9 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"encoding/xml"
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -53,35 +50,6 @@ func TestMarkdownOfAFailure(t *testing.T) {
 	for _, want := range []string{"| put & get | etcd |  |  |  |", "**1.000 (?)**", "## Failed", "put-1 of etcd in round 1: no leader"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
-		}
-	}
-}
-
-func TestChart(t *testing.T) {
-	c := chart{title: "put <1> & more", unit: "ms", bars: []bar{{"etcd", 2, 1, 4}, {"latchkey", 4, 3, 8}}}
-	text := c.svg()
-	wellFormed(t, text)
-	// The longest line, to 8, takes the 480 pixels that there are.
-	for _, want := range []string{"put &lt;1&gt; &amp; more", `width="120.0"`, `width="240.0"`, "M220.0 65H400.0", "M340.0 93H640.0", ">2.000<", ">4.000<"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("no %q in\n%s", want, text)
-		}
-	}
-	wellFormed(t, chart{title: "nothing"}.svg())
-	zero := chart{bars: []bar{{label: "none"}}}.svg()
-	wellFormed(t, zero)
-	if strings.Contains(zero, "NaN") || strings.Contains(zero, "Inf") {
-		t.Errorf("zeros are drawn as\n%s", zero)
-	}
-}
-
-func wellFormed(t *testing.T, text string) {
-	t.Helper()
-	for d := xml.NewDecoder(strings.NewReader(text)); ; {
-		if _, err := d.Token(); errors.Is(err, io.EOF) {
-			return
-		} else if err != nil {
-			t.Fatalf("%v in\n%s", err, text)
 		}
 	}
 }

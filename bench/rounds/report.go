@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
 )
@@ -71,25 +69,4 @@ func (r *report) values(figure, server, metric string) map[int]float64 {
 		}
 	}
 	return values
-}
-
-// median returns the middle of values, the lower one of two, and NaN if there are none.
-func median(values []float64) float64 {
-	if len(values) == 0 {
-		return math.NaN()
-	}
-	sorted := slices.Sorted(slices.Values(values))
-	return sorted[(len(sorted)-1)/2]
-}
-
-// ratio returns the median of the ratios of two metrics in the same round, and NaN if
-// there is no round with both.
-func ratio(of, to map[int]float64) float64 {
-	var ratios []float64
-	for round, v := range of {
-		if base, ok := to[round]; ok && base > 0 {
-			ratios = append(ratios, v/base)
-		}
-	}
-	return median(ratios)
 }

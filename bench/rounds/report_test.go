@@ -1,41 +1,9 @@
 package main
 
 import (
-	"math"
 	"strings"
 	"testing"
 )
-
-func TestMedian(t *testing.T) {
-	for _, c := range []struct {
-		values []float64
-		want   float64
-	}{
-		{[]float64{3}, 3},
-		{[]float64{9, 1, 5}, 5},
-		{[]float64{4, 1, 3, 2}, 2},
-	} {
-		if got := median(c.values); got != c.want {
-			t.Errorf("median(%v) = %v, want %v", c.values, got, c.want)
-		}
-	}
-	if got := median(nil); !math.IsNaN(got) {
-		t.Errorf("median of nothing = %v", got)
-	}
-}
-
-// TestRatioIsOfTheSameRound has a machine that is twice as slow in each round as before:
-// the ratio of the medians would say 2, that of each round says 0.5 or 1.
-func TestRatioIsOfTheSameRound(t *testing.T) {
-	of := map[int]float64{0: 1, 1: 2, 2: 4, 3: 100}
-	to := map[int]float64{0: 2, 1: 4, 2: 4, 4: 1}
-	if got := ratio(of, to); got != 0.5 {
-		t.Errorf("ratio = %v, want 0.5", got)
-	}
-	if got := ratio(of, map[int]float64{0: 0, 7: 1}); !math.IsNaN(got) {
-		t.Errorf("ratio without a base = %v", got)
-	}
-}
 
 func TestValuesLeaveOutWhatFailed(t *testing.T) {
 	r := report{Samples: []sample{
@@ -55,13 +23,5 @@ func TestValuesLeaveOutWhatFailed(t *testing.T) {
 	r.Samples = r.Samples[3:]
 	if err := r.failures(); err != nil {
 		t.Errorf("failures of a good run = %v", err)
-	}
-}
-
-func TestNumber(t *testing.T) {
-	for v, want := range map[float64]string{0: "0.000", 0.9876: "0.988", 9.9: "9.900", 12.346: "12.35", 999.99: "1000.0", 12345.6: "12346"} {
-		if got := number(v); got != want {
-			t.Errorf("number(%v) = %s, want %s", v, got, want)
-		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 func TestZooConfigs(t *testing.T) {
@@ -41,13 +43,13 @@ func TestNodesAreEnded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := cpu(r.nodes[0].pid); err != nil {
+	if _, err := rig.CPU(r.nodes[0].pid); err != nil {
 		t.Errorf("a node that runs uses nothing: %v", err)
 	}
 	if _, err := r.launch("n2", []string{"/none"}, t.TempDir()); err == nil {
 		t.Fatal("what is not there was started")
 	}
-	if _, err := cpu(r.nodes[0].pid); err == nil {
+	if _, err := rig.CPU(r.nodes[0].pid); err == nil {
 		t.Error("the node outlived the start of the cluster that failed")
 	}
 }

@@ -3,11 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 // server is one command to measure.
@@ -100,30 +100,13 @@ func (f figure) measuredWith(v variant) bool {
 	return slices.Contains(f.shards, v.shards)
 }
 
-// build builds a package of the module in a folder, which lies below the root of this
-// one, and returns the binary's path in dir.
-func build(ctx context.Context, dir, name, module, pkg string) (binary string, err error) {
-	find := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/latchkey-db/latchkey")
-	root, err := find.Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	binary = filepath.Join(dir, name)
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", binary, pkg)
-	cmd.Dir = filepath.Join(strings.TrimSpace(string(root)), module)
-	if text, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w: %s", name, err, text)
-	}
-	return binary, nil
-}
-
 // buildServers builds what is measured unless something else is named.
 func buildServers(ctx context.Context, dir string) ([]server, error) {
-	etcd, err := build(ctx, dir, "etcd", "bench/peers", "go.etcd.io/etcd/server/v3")
+	etcd, err := rig.BuildEtcd(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	latchkey, err := build(ctx, dir, "latchkey", ".", "./cmd/latchkey")
+	latchkey, err := rig.BuildLatchkey(ctx, dir)
 	if err != nil {
 		return nil, err
 	}

@@ -2,12 +2,9 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"strconv"
-	"strings"
-	"syscall"
 	"time"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 // usage is what has been used up to a moment.
@@ -21,21 +18,21 @@ type usage struct {
 // used returns what the servers have used, and the given clients.
 func (r running) used(ctx context.Context, clients ...int) (u usage, err error) {
 	for _, n := range r.nodes {
-		used, err := cpu(n.pid)
+		used, err := rig.CPU(n.pid)
 		if err != nil {
 			return u, err
 		}
 		u.servers += used
 	}
 	for _, pid := range clients {
-		used, err := cpu(pid)
+		used, err := rig.CPU(pid)
 		if err != nil {
 			return u, err
 		}
 		u.clients += used
 	}
 	for _, n := range r.nodes {
-		held, err := rss(n.pid)
+		held, err := rig.RSS(n.pid)
 		if err != nil {
 			return u, err
 		}
@@ -72,43 +69,4 @@ func grown(began, ended usage) (mib float64) {
 		mib += (ended.rss[i] - began.rss[i]) / float64(len(ended.rss))
 	}
 	return mib
-}
-
-// cpu returns the CPU time that a process has used.
-func cpu(pid int) (time.Duration, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	return parseStat(string(text))
-}
-
-// parseStat returns the time in user and in kernel mode that Linux tells of a process.
-func parseStat(text string) (sum time.Duration, err error) {
-	// Linux counts in hundredths of a second.
-	const tick = 10 * time.Millisecond
-	// The fields behind the name, which is in parentheses, begin with the third.
-	fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
-	const user, kernel = 14 - 3, 15 - 3
-	if len(fields) <= kernel {
-		return 0, fmt.Errorf("no CPU time in %q", text)
-	}
-	for _, i := range []int{user, kernel} {
-		n, err := strconv.ParseInt(fields[i], 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		sum += time.Duration(n) * tick
-	}
-	return sum, nil
-}
-
-// rss returns the memory that a process holds, in MiB.
-func rss(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
-	if err != nil {
-		return 0, err
-	}
-	pages, err := strconv.ParseFloat(strings.Fields(string(text))[1], 64)
-	return pages * float64(syscall.Getpagesize()) / (1 << 20), err
 }

@@ -20,11 +20,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"os"
-	"os/signal"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 // options are the command line.
@@ -36,16 +36,7 @@ type options struct {
 	steady time.Duration
 }
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	if err := run(ctx, os.Args[1:], os.Stdout); err != nil {
-		if !errors.Is(err, flag.ErrHelp) {
-			fmt.Fprintf(os.Stderr, "split: %v\n", err)
-		}
-		os.Exit(2)
-	}
-}
+func main() { rig.Main("split", run) }
 
 func parse(args []string, out io.Writer) (options, error) {
 	var o options

@@ -23,14 +23,15 @@ const module = "github.com/latchkey-db/latchkey"
 // fails.
 var allowed = map[string][]string{
 	"cmd/latchkey": {"internal/command", "internal/config", "internal/datadir", "internal/node"},
-	"bench":        {"api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
-	"bench/outage": {"e2e/faults"},
-	"bench/split":  {"api/latchkey/v1", "e2e/faults"},
-	"bench/rounds": {"e2e/faults", "internal/freeport"},
+	"bench":        {"bench/internal/rig", "api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
+	"bench/outage": {"bench/internal/rig", "e2e/faults"},
+	"bench/split":  {"bench/internal/rig", "api/latchkey/v1", "e2e/faults"},
+	"bench/rounds": {"bench/internal/rig", "e2e/faults", "internal/freeport"},
 	"e2e/faults":   {"api/latchkey/v1", "e2e/faults/syncfs", "internal/etcdlog", "internal/freeport"},
 	"e2e/soak":     {"e2e/faults"},
 	"e2e/harness":  {"internal/testenv", "internal/etcdlog", "internal/freeport"},
 
+	"bench/internal/rig": {},
 	"e2e/cases":          {},
 	"e2e/clients":        {},
 	"e2e/cluster":        {},

@@ -1,0 +1,91 @@
+package rig
+
+import (
+	"encoding/xml"
+	"errors"
+	"io"
+	"math"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestMedian(t *testing.T) {
+	for _, c := range []struct {
+		values []float64
+		want   float64
+	}{
+		{[]float64{3}, 3},
+		{[]float64{9, 1, 5}, 5},
+		{[]float64{4, 1, 3, 2}, 2},
+	} {
+		if got := Median(c.values); got != c.want {
+			t.Errorf("Median(%v) = %v, want %v", c.values, got, c.want)
+		}
+	}
+	if got := Median(nil); !math.IsNaN(got) {
+		t.Errorf("median of nothing = %v", got)
+	}
+}
+
+// TestRatioIsOfTheSameRound has a machine that is twice as slow in each round as before:
+// the ratio of the medians would say 2, that of each round says 0.5 or 1.
+func TestRatioIsOfTheSameRound(t *testing.T) {
+	of := map[int]float64{0: 1, 1: 2, 2: 4, 3: 100}
+	to := map[int]float64{0: 2, 1: 4, 2: 4, 4: 1}
+	if got := Ratio(of, to); got != 0.5 {
+		t.Errorf("ratio = %v, want 0.5", got)
+	}
+	if got := Ratio(of, map[int]float64{0: 0, 7: 1}); !math.IsNaN(got) {
+		t.Errorf("ratio without a base = %v", got)
+	}
+}
+
+func TestNumber(t *testing.T) {
+	for v, want := range map[float64]string{0: "0.000", 0.9876: "0.988", 9.9: "9.900", 12.346: "12.35", 999.99: "1000.0", 12345.6: "12346"} {
+		if got := Number(v); got != want {
+			t.Errorf("Number(%v) = %s, want %s", v, got, want)
+		}
+	}
+}
+
+func TestParseStat(t *testing.T) {
+	got, err := parseStat("42 (a ) b) S 1 42 42 0 -1 4194560 5 0 0 0 150 25 7 8 20 0 9 0 100 1000 200")
+	if err != nil || got != 1750*time.Millisecond {
+		t.Errorf("parseStat = %v, %v", got, err)
+	}
+	for _, text := range []string{"", "42 (a) S 1 2", "42 (a) S 1 42 42 0 -1 4194560 5 0 0 0 x 25 7"} {
+		if _, err := parseStat(text); err == nil {
+			t.Errorf("parsed %q", text)
+		}
+	}
+}
+
+func TestChart(t *testing.T) {
+	c := Chart{Title: "put <1> & more", Unit: "ms", Bars: []Bar{{"etcd", 2, 1, 4, true}, {"latchkey", 4, 3, 8, false}}}
+	text := c.SVG()
+	wellFormed(t, text)
+	// The longest line, to 8, takes the 480 pixels that there are.
+	for _, want := range []string{"put &lt;1&gt; &amp; more", `width="120.0"`, `width="240.0"`, "M220.0 65H400.0", "M340.0 93H640.0", ">2.000<", ">4.000<"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("no %q in\n%s", want, text)
+		}
+	}
+	wellFormed(t, Chart{Title: "nothing"}.SVG())
+	zero := Chart{Bars: []Bar{{Label: "none"}}}.SVG()
+	wellFormed(t, zero)
+	if strings.Contains(zero, "NaN") || strings.Contains(zero, "Inf") {
+		t.Errorf("zeros are drawn as\n%s", zero)
+	}
+}
+
+func wellFormed(t *testing.T, text string) {
+	t.Helper()
+	for d := xml.NewDecoder(strings.NewReader(text)); ; {
+		if _, err := d.Token(); errors.Is(err, io.EOF) {
+			return
+		} else if err != nil {
+			t.Fatalf("%v in\n%s", err, text)
+		}
+	}
+}
