@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -117,6 +118,8 @@ type testNode struct {
 	host   *raft.Host
 	r      *raft.Replica
 	data   *Data
+	// slowProposals delays each proposal, in nanoseconds.
+	slowProposals atomic.Int64
 
 	mu sync.Mutex
 	// recoveries counts the states that came by snapshot. Protected by mu.
@@ -130,8 +133,11 @@ func (nd *testNode) recovered() int {
 	return nd.recoveries
 }
 
-// stall counts, and stalls nothing.
+// stall counts recoveries and delays proposals.
 func (nd *testNode) stall(_ uint64, at string) {
+	if at == "propose" {
+		time.Sleep(time.Duration(nd.slowProposals.Load()))
+	}
 	nd.mu.Lock()
 	defer nd.mu.Unlock()
 	if at == "recover" {
