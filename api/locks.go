@@ -265,7 +265,7 @@ func (s *locksService) OpenSession(ctx context.Context, r *latchkeyv1.OpenSessio
 		if len(r.GetClientId()) > lock.MaxClient {
 			return nil, &lock.FieldError{Field: "client_id", Reason: "is too long"}
 		}
-		return sessionMessage(s.locks.OpenSession(ctx, millis(r.GetTtlMs())))
+		return sessionMessage(s.locks.OpenSessionFor(ctx, millis(r.GetTtlMs()), r.GetLockKey()))
 	})
 }
 

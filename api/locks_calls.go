@@ -71,7 +71,7 @@ func (a *locksAPI) forceRelease(ctx context.Context, r *forceReleaseJSON) (int, 
 }
 
 func (a *locksAPI) openSession(ctx context.Context, r *openSessionJSON) (int, any, error) {
-	resp, err := a.calls.OpenSession(ctx, &latchkeyv1.OpenSessionRequest{ClientId: r.ClientID, TtlMs: r.TTLMS})
+	resp, err := a.calls.OpenSession(ctx, &latchkeyv1.OpenSessionRequest{ClientId: r.ClientID, TtlMs: r.TTLMS, LockKey: r.LockKey})
 	answer := sessionJSONOf(resp)
 	answer.ClientID = r.ClientID
 	return http.StatusOK, answer, err

@@ -72,6 +72,7 @@ func TestLockFields(t *testing.T) {
 		{"sessions", `{"client_id":"a","ttl_ms":-1}`, "ttl_ms"},
 		{"sessions", `{"client_id":"a","ttl_ms":9223372036854775807}`, "ttl_ms"},
 		{"sessions", `{"client_id":"` + long + `","ttl_ms":10000}`, "client_id"},
+		{"sessions", `{"lock_key":"` + strings.Repeat("k", lock.MaxName+1) + `","ttl_ms":10000}`, "lock_key"},
 		{"sessions/renew", `{}`, "session_id"},
 		{"sessions/close", `{"session_id":5}`, "session_id"},
 		{"locks/acquire", ``, ""},

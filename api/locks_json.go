@@ -113,6 +113,7 @@ type listJSON struct {
 type openSessionJSON struct {
 	ClientID string `json:"client_id"`
 	TTLMS    int64  `json:"ttl_ms"`
+	LockKey  string `json:"lock_key"`
 }
 
 type sessionIDJSON struct {

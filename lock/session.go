@@ -6,6 +6,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 // Session is a lease that locks share: with its end they end.
@@ -20,15 +21,33 @@ var ErrNoSession = errors.New("lock: there is no such session")
 
 // OpenSession grants a session.
 func (s *Service) OpenSession(ctx context.Context, ttl time.Duration) (*Session, error) {
+	return s.OpenSessionFor(ctx, ttl, "")
+}
+
+// OpenSessionFor grants a session on the shard of the named lock, so that acquiring that lock involves no
+// other shard. An empty name leaves the shard to the store.
+func (s *Service) OpenSessionFor(ctx context.Context, ttl time.Duration, name string) (*Session, error) {
+	if len(name) > MaxName {
+		return nil, tooLong("lock_key", MaxName)
+	}
 	if ttl <= 0 || ttl > MaxTTL {
 		return nil, &FieldError{"ttl_ms", "must be above 0 and at most ten years"}
 	}
 	began := s.now()
-	resp, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds(ttl)})
-	if err != nil {
-		return nil, err
+	for {
+		r := &pb.LeaseGrantRequest{TTL: seconds(ttl)}
+		if name != "" {
+			r.ID = s.commands.LeaseNear([]byte(prefixOf([]byte(name))))
+		}
+		resp, err := s.store.LeaseGrant(ctx, r)
+		if r.ID != 0 && errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		return &Session{life(began, resp.TTL), resp.ID}, nil
 	}
-	return &Session{life(began, resp.TTL), resp.ID}, nil
 }
 
 // RenewSession renews a session with all its locks.

@@ -381,6 +381,7 @@ components:
       properties:
         client_id: {type: string}
         ttl_ms: {type: integer, format: int64, minimum: 1}
+        lock_key: {type: string, description: Places the session on the shard of this lock. It can still hold any lock.}
     SessionID:
       type: object
       additionalProperties: false

@@ -1857,8 +1857,11 @@ func (*ForceReleaseResponse) Descriptor() ([]byte, []int) {
 type OpenSessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// client_id is not stored. Each acquire names its own client.
-	ClientId      string `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	TtlMs         int64  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	ClientId string `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	TtlMs    int64  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	// lock_key, if set, places the session on the shard of that lock, which makes acquiring it cheaper.
+	// The session can still hold any lock.
+	LockKey       string `protobuf:"bytes,3,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1905,6 +1908,13 @@ func (x *OpenSessionRequest) GetTtlMs() int64 {
 		return x.TtlMs
 	}
 	return 0
+}
+
+func (x *OpenSessionRequest) GetLockKey() string {
+	if x != nil {
+		return x.LockKey
+	}
+	return ""
 }
 
 type Session struct {
@@ -2237,10 +2247,11 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x16\n" +
-	"\x14ForceReleaseResponse\"H\n" +
+	"\x14ForceReleaseResponse\"c\n" +
 	"\x12OpenSessionRequest\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12\x15\n" +
-	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\"n\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12\x19\n" +
+	"\block_key\x18\x03 \x01(\tR\alockKey\"n\n" +
 	"\aSession\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\x03R\tsessionId\x12\x15\n" +
