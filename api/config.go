@@ -37,7 +37,7 @@ const (
 	messageOverhead = 512 << 10
 )
 
-// Config is what a Server is made of. Every layer below is required but Peers; of the rest
+// Config is what a Server is made of. Every layer below is required but Peers and Leaders; of the rest
 // zero means etcd's default.
 type Config struct {
 	// The layers below.
@@ -49,6 +49,8 @@ type Config struct {
 	Users       Users
 	// Peers are the other nodes, whose calls may wait for locks; nil where there are none.
 	Peers lock.Peers
+	// Leaders provides the hints for routing clients; nil sends none.
+	Leaders Leaders
 	// Mounts are further services, served by gRPC and under /api/v1.
 	Mounts []mount.Service
 

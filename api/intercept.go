@@ -22,6 +22,7 @@ type interceptors struct {
 	clients  *clientMetrics
 	log      *slog.Logger
 	requests *requestLog
+	hints    hints
 }
 
 // unary returns the steps of a call that is no stream. Recovery comes after metrics and log, so that these see
@@ -33,6 +34,7 @@ func (i *interceptors) unary() []grpc.UnaryServerInterceptor {
 		i.requests.unary,
 		recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(i.recovered)),
 		i.admitUnary,
+		i.hints.unary,
 	}
 }
 

@@ -108,8 +108,9 @@ func (s *Session) askService(ctx context.Context, l line, wait bool, o *options)
 		r.BlockTimeMs, overdue = maxBlock.Milliseconds(), l.awaitDecision
 	}
 	for {
+		locks := s.c.lockService(nil)
 		resp, err := enqueue(ctx, l.slot, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) {
-			return s.c.locks.Acquire(ctx, r)
+			return locks.Acquire(ctx, r)
 		}, overdue)
 		switch {
 		case err != nil:

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/hedge"
@@ -16,6 +18,8 @@ type Client struct {
 	etcd  *clientv3.Client
 	locks latchkeyv1.LocksClient
 	clock clock
+	// routes is nil unless the client comes from NewRouting.
+	routes *routes
 	// plain is set when the servers have turned out to have no lock service.
 	plain atomic.Bool
 	// literal is the result of probeWrapper, or nil.
@@ -37,6 +41,13 @@ const MinTTL = time.Second
 // seconds, and the server may raise it to its minimum. A TTL below MinTTL returns ErrOption. While the
 // cluster is unavailable, Open retries until ctx ends.
 func (c *Client) Open(ctx context.Context, ttl time.Duration) (*Session, error) {
+	return c.OpenFor(ctx, ttl, "")
+}
+
+// OpenFor is like Open, but places the session on the shard of the named lock. Acquiring that lock, or
+// another of its shard, then involves no other shard. The session can still hold any lock. The name has no
+// effect on etcd or in a clientv3 namespace.
+func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*Session, error) {
 	if ttl < MinTTL {
 		return nil, ErrOption
 	}
@@ -45,9 +56,10 @@ func (c *Client) Open(ctx context.Context, ttl time.Duration) (*Session, error) 
 		sent time.Duration
 	}
 	// A lease granted to a duplicate attempt has no keys and expires by itself.
+	locks := c.lockService(nil)
 	resp, err := hedge.Do(ctx, func(ctx context.Context) (granted, error) {
 		sent := c.clock()
-		resp, err := c.etcd.Grant(ctx, int64((ttl-1)/time.Second)+1)
+		resp, err := c.grant(ctx, locks, int64((ttl-1)/time.Second)+1, name)
 		if err == nil && c.clock()-sent >= safe(time.Duration(resp.TTL)*time.Second) {
 			err = context.DeadlineExceeded // the response came too late to use the lease
 		}
@@ -63,4 +75,19 @@ func (c *Client) Open(ctx context.Context, ttl time.Duration) (*Session, error) 
 	s.life = newLifetime(c.clock, resp.sent, s.ttl)
 	s.start(s.renew)
 	return s, nil
+}
+
+// grant grants a lease with a TTL in seconds, on the shard of the named lock if possible.
+func (c *Client) grant(ctx context.Context, locks latchkeyv1.LocksClient, ttl int64, name string) (*clientv3.LeaseGrantResponse, error) {
+	if name != "" && !c.plain.Load() && c.keysAreLiteral() {
+		resp, err := locks.OpenSession(ctx, &latchkeyv1.OpenSessionRequest{TtlMs: ttl * 1000, LockKey: name})
+		if err == nil {
+			return &clientv3.LeaseGrantResponse{ID: clientv3.LeaseID(resp.SessionId), TTL: resp.TtlMs / 1000}, nil
+		}
+		if status.Code(err) != codes.Unimplemented {
+			return nil, clientv3.ContextError(ctx, err)
+		}
+		c.plain.Store(true)
+	}
+	return c.etcd.Grant(ctx, ttl)
 }

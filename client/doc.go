@@ -12,7 +12,7 @@
 // still arrive late, so send the fencing token with it and check that at the resource with package fence.
 //
 // List every node in the clientv3 endpoints. If a node stops responding, the client repeats its requests
-// at the other nodes.
+// at the other nodes. On a cluster with several shards, NewRouting and OpenFor save hops between nodes.
 //
 // This package, concurrency.Mutex, etcdctl lock and the lock API share one FIFO queue per lock name.
 package client

@@ -19,7 +19,8 @@ const (
 
 // read is a hedged, linearizable range request.
 func (c *Client) read(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
-	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return c.etcd.Get(ctx, key, opts...) })
+	kv := c.kv()
+	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, key, opts...) })
 }
 
 // get returns a key, or nil if it does not exist.
@@ -36,8 +37,9 @@ func (c *Client) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, err 
 
 // remove deletes a key if it still has the given create revision, so a delayed duplicate does nothing.
 func (c *Client) remove(ctx context.Context, key string, created int64) error {
+	kv := c.kv()
 	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		return c.etcd.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", created)).Then(clientv3.OpDelete(key)).Commit()
+		return kv.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", created)).Then(clientv3.OpDelete(key)).Commit()
 	})
 	return err
 }
@@ -70,7 +72,7 @@ func (c *Client) onDelete(ctx context.Context, key string, rev int64, deleted fu
 	// Session.Close does not wait for this goroutine, because clientv3 closes the channel asynchronously.
 	go func() {
 		for {
-			for resp := range c.etcd.Watch(ctx, key, append(opts, clientv3.WithRev(rev+1))...) {
+			for resp := range c.watcher(key).Watch(ctx, key, append(opts, clientv3.WithRev(rev+1))...) {
 				if len(resp.Events) > 0 {
 					deleted()
 					return

@@ -46,11 +46,14 @@ func (s *Session) renew() {
 			}
 			continue
 		}
-		var hedging atomic.Bool
+		// A stream stays with one node, so a routing client starts with the unary call.
+		var unary atomic.Bool
+		unary.Store(s.c.routing())
+		locks := s.c.lockService(&s.leader)
 		// Each attempt records its own result. After an error, the renewal is still due.
 		_, _ = hedge.Every(s.life, interval, func(ctx context.Context) (struct{}, error) {
-			if hedging.Swap(true) && !s.c.plain.Load() {
-				if err := r.byService(ctx); err == nil || outcomeUnknown(err) {
+			if unary.Swap(true) && !s.c.plain.Load() {
+				if err := r.byService(ctx, locks); err == nil || outcomeUnknown(err) {
 					return struct{}{}, err
 				}
 			}
@@ -61,9 +64,9 @@ func (s *Session) renew() {
 }
 
 // byService renews with a unary call, which needs no login. etcd has no such call.
-func (r renewer) byService(ctx context.Context) error {
+func (r renewer) byService(ctx context.Context, locks latchkeyv1.LocksClient) error {
 	sent := r.c.clock()
-	resp, err := r.c.locks.RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: int64(r.id)})
+	resp, err := locks.RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: int64(r.id)})
 	if err == nil {
 		r.life.renewed(sent, time.Duration(resp.TtlMs)*time.Millisecond)
 	} else if status.Code(err) == codes.Unimplemented {

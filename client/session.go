@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -21,6 +22,8 @@ type Session struct {
 	ttl time.Duration
 	// life ends before the lease can have ended.
 	life *lifetime
+	// leader is the member that leads the lease's shard, if a routing client knows it.
+	leader atomic.Uint64
 	// running counts the session's goroutines, which end with life.
 	running sync.WaitGroup
 

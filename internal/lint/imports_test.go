@@ -24,6 +24,7 @@ const module = "github.com/latchkey-db/latchkey"
 var allowed = map[string][]string{
 	"cmd/latchkey": {"internal/command", "internal/config", "internal/datadir", "internal/node"},
 	"bench":        {"bench/internal/rig", "api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
+	"bench/leases": {"bench/internal/rig", "e2e/faults"},
 	"bench/outage": {"bench/internal/rig", "e2e/faults"},
 	"bench/split":  {"bench/internal/rig", "api/latchkey/v1", "e2e/faults"},
 	"bench/rounds": {"bench/internal/rig", "e2e/faults", "internal/freeport"},
@@ -54,7 +55,7 @@ var allowed = map[string][]string{
 		"internal/lockmetrics", "internal/tracing",
 	},
 
-	"api":             {"internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
+	"api":             {"internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -70,7 +71,7 @@ var allowed = map[string][]string{
 	"latchkeytest": {"internal/config", "internal/etcdlog", "internal/node"},
 
 	// What clients and resources import knows nothing of the server.
-	"client":                    {"api/latchkey/v1", "fence", "lock/queue", "internal/hedge"},
+	"client":                    {"api/latchkey/v1", "fence", "lock/queue", "internal/hedge", "internal/leaderhint"},
 	"fence":                     {},
 	"fence/fencegrpc":           {"fence"},
 	"fence/fencepgx":            {"fence", "fence/internal/statements"},
@@ -100,6 +101,7 @@ var allowed = map[string][]string{
 	"internal/lockcmd":              {"internal/keys", "lock/queue"},
 	"internal/placement/members":    {"placement", "system", "internal/raft"},
 	"internal/placement/leadership": {"placement", "internal/invariant", "internal/raft"},
+	"internal/leaderhint":           {"api/latchkey/v1"},
 	"internal/lint":                 {},
 	"internal/lockjson":             {"api/latchkey/v1"},
 	"internal/lockmetrics":          {},

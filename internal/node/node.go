@@ -367,8 +367,8 @@ func (n *Node) openServer(o *Options) error {
 		return fmt.Errorf("register shard metrics: %w", err)
 	}
 	n.server, err = api.NewServer(api.Config{
-		Mounts: []mount.Service{n.admin},
-		Store:  view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
+		Mounts: []mount.Service{n.admin}, Leaders: n.router,
+		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
 		Users: n.router, Peers: n.peers.waiting(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
 		Log: o.Log, Metrics: n.metrics.registry, SnapshotDir: n.spool(),

@@ -1,0 +1,82 @@
+package api
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/leaderhint"
+)
+
+// Leaders names the leaders of shards for routing clients. The router implements it. A node of 0 means
+// this node or an unknown one.
+type Leaders interface {
+	// LeaderOfKey also returns the surrounding keys [start, end) of the same shard. An empty end means no
+	// upper bound.
+	LeaderOfKey(key []byte) (node uint64, start, end []byte)
+	LeaderOfLease(id int64) (node uint64)
+}
+
+// hints tells clients that ask for it which node leads the shard of their request.
+type hints struct {
+	// leaders may be nil.
+	leaders Leaders
+	gate    *gate
+}
+
+// unary adds a hint to the trailer of a successful response if another node leads. A failed request gets
+// none, because its caller may not be authenticated.
+func (h hints) unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	resp, err := handler(ctx, req)
+	if err != nil || h.leaders == nil || !leaderhint.Asked(ctx) {
+		return resp, err
+	}
+	if hint := h.of(ctx, req); hint.Leader != 0 {
+		_ = grpc.SetTrailer(ctx, hint.Trailer()) // fails only for a call that is not gRPC
+	}
+	return resp, nil
+}
+
+func (h hints) of(ctx context.Context, req any) leaderhint.Hint {
+	key, lease := leaderhint.Subject(req)
+	if lease != 0 {
+		return leaderhint.Hint{Leader: h.leaders.LeaderOfLease(lease)}
+	}
+	if key == "" {
+		return leaderhint.Hint{}
+	}
+	node, start, end := h.leaders.LeaderOfKey([]byte(key))
+	if node == 0 {
+		return leaderhint.Hint{}
+	}
+	hint := leaderhint.Hint{Leader: node}
+	if users, id, err := h.gate.identify(ctx); err == nil {
+		hint.Span = visible(users, id, []byte(key), keys.Span{Start: start, End: end})
+	}
+	return hint
+}
+
+// visible returns the part of a shard around key that the caller may read, or nil. Shard borders are
+// often other users' keys.
+func visible(users *auth.State, id auth.Identity, key []byte, shard keys.Span) *leaderhint.Span {
+	candidates := []keys.Span{shard}
+	// A lock's user may write its queue, so its writable ranges are the likely readable ones.
+	writable, _ := users.Writable(id)
+	for _, s := range writable {
+		if s.Contains(key) {
+			candidates = append(candidates, s.Intersect(shard))
+		}
+	}
+	for _, s := range candidates {
+		first := s.Start
+		if len(first) == 0 {
+			first = []byte{0} // the empty key does not exist
+		}
+		if users.Read(id, first, s.RangeEnd()) == nil {
+			return &leaderhint.Span{Start: string(s.Start), End: string(s.End)}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,233 @@
+package client
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+const (
+	// probeTimeout bounds each request of a probe.
+	probeTimeout = 5 * time.Second
+	// The pause after a failed probe doubles from minProbePause to maxProbePause.
+	minProbePause = 250 * time.Millisecond
+	maxProbePause = 10 * time.Second
+)
+
+// members keeps direct connections to the members that hints have named. A member is used only after it
+// has passed a probe. Probes run in the background, so no request waits for one.
+type members struct {
+	etcd *clientv3.Client
+
+	mu sync.Mutex
+	// byID is nil after etcd was closed. Protected by mu, with the mutable fields of its members.
+	byID map[uint64]*member
+}
+
+type member struct {
+	id uint64
+	// link is nil until a probe has succeeded. It stays open while the member is suspected, because closing
+	// it would remove its waiters from their queues.
+	link *link
+	// trusted is set by a successful probe and cleared by suspect.
+	trusted, probing bool
+	pause            time.Duration
+	nextProbe        time.Time
+}
+
+// link is a connection to one member.
+type link struct {
+	endpoint string
+	conn     *grpc.ClientConn
+	watcher  clientv3.Watcher
+}
+
+func (l *link) close() {
+	if l != nil {
+		_ = l.conn.Close() // fails only if it is closed; holders reopen their watches elsewhere
+	}
+}
+
+func newMembers(etcd *clientv3.Client) *members {
+	ms := &members{etcd: etcd, byID: make(map[uint64]*member)}
+	context.AfterFunc(etcd.Ctx(), func() {
+		ms.mu.Lock()
+		defer ms.mu.Unlock()
+		for _, m := range ms.byID {
+			m.link.close()
+		}
+		ms.byID = nil
+	})
+	return ms
+}
+
+// usable returns the link to a trusted, connected member. Otherwise it returns nil and starts a probe if
+// one is due.
+func (ms *members) usable(id uint64) *link {
+	if id == 0 {
+		return nil
+	}
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if ms.byID == nil {
+		return nil
+	}
+	m := ms.byID[id]
+	if m == nil {
+		m = &member{id: id}
+		ms.byID[id] = m
+	}
+	if m.trusted = m.trusted && m.link.conn.GetState() == connectivity.Ready; m.trusted {
+		return m.link
+	}
+	if !m.probing && !time.Now().Before(m.nextProbe) {
+		m.probing = true
+		go ms.probe(m, m.link) // ends within its timeouts, or when etcd is closed
+	}
+	return nil
+}
+
+// suspect stops the use of a member until it passes another probe.
+func (ms *members) suspect(id uint64) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if m := ms.byID[id]; m != nil {
+		m.trusted = false
+	}
+}
+
+// probe connects to a member, preferably by its old link, and records the result.
+func (ms *members) probe(m *member, old *link) {
+	var found *link
+	list, err := ms.list()
+	if err == nil {
+		found = ms.connect(list, m.id, old)
+	}
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if err == nil {
+		ms.dropRemovedLocked(list, m)
+	}
+	m.probing, m.trusted = false, found != nil
+	switch {
+	case ms.byID[m.id] != m:
+		found.close()
+	case found == nil:
+		m.pause = min(max(2*m.pause, minProbePause), maxProbePause)
+		m.nextProbe = time.Now().Add(hedge.Jitter(m.pause))
+	default:
+		if found != old {
+			old.close()
+		}
+		m.link, m.pause = found, 0
+	}
+}
+
+// dropRemovedLocked forgets the members that have left the cluster, except one whose backoff must last.
+// ms.mu must be held.
+func (ms *members) dropRemovedLocked(list *clientv3.MemberListResponse, except *member) {
+	for id, m := range ms.byID {
+		if m != except && !slices.ContainsFunc(list.Members, func(listed *pb.Member) bool { return listed.ID == id }) {
+			m.link.close()
+			delete(ms.byID, id)
+		}
+	}
+}
+
+func (ms *members) list() (*clientv3.MemberListResponse, error) {
+	ctx, cancel := context.WithTimeout(ms.etcd.Ctx(), probeTimeout)
+	defer cancel()
+	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.MemberListResponse, error) { return ms.etcd.MemberList(ctx) })
+}
+
+// connect returns a verified link to one of a member's client URLs, or nil.
+func (ms *members) connect(list *clientv3.MemberListResponse, id uint64, old *link) *link {
+	i := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == id && !m.IsLearner })
+	own := ms.etcd.Endpoints()
+	if i < 0 || len(own) == 0 {
+		return nil
+	}
+	for _, advertised := range list.Members[i].ClientURLs {
+		endpoint, ok := endpointLike(own[0], advertised)
+		if !ok {
+			continue
+		}
+		l := old
+		if l == nil || l.endpoint != endpoint {
+			if l = ms.dial(id, endpoint); l == nil {
+				continue
+			}
+		}
+		if ms.verify(l, list.Header.GetClusterId(), id) {
+			return l
+		}
+		if l != old {
+			l.close()
+		}
+	}
+	return nil
+}
+
+func (ms *members) dial(id uint64, endpoint string) *link {
+	conn, err := ms.etcd.Dial(endpoint)
+	if err != nil {
+		return nil
+	}
+	watcher := clientv3.NewWatchFromWatchClient(pb.NewWatchClient(watchConn{ms.etcd.ActiveConnection(), ms, id}), ms.etcd)
+	return &link{endpoint: endpoint, conn: conn, watcher: watcher}
+}
+
+// verify reports whether a link leads to the expected member, and whether that reaches a quorum. An
+// advertised URL such as localhost may lead to another cluster, whose locks would exclude nobody.
+func (ms *members) verify(l *link, cluster, id uint64) bool {
+	ctx, cancel := context.WithTimeout(ms.etcd.Ctx(), probeTimeout)
+	defer cancel()
+	resp, err := pb.NewClusterClient(l.conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
+	return err == nil && resp.GetHeader().GetClusterId() == cluster && resp.GetHeader().GetMemberId() == id
+}
+
+// endpointLike returns the address of an advertised URL with the scheme of the client's own endpoint. The
+// scheme selects TLS, so a member cannot make the client send its credentials in plain text.
+func endpointLike(own, advertised string) (endpoint string, ok bool) {
+	u, err := url.Parse(advertised)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return "", false
+	}
+	switch own = strings.ToLower(own); {
+	case strings.HasPrefix(own, "https://"), strings.HasPrefix(own, "unixs:"):
+		return "https://" + u.Host, true
+	case strings.HasPrefix(own, "http://"):
+		return "http://" + u.Host, true
+	default:
+		return u.Host, true
+	}
+}
+
+// watchConn opens streams at a member while that is usable, and otherwise on the client's own connection.
+// A watch therefore resumes elsewhere if the member dies.
+type watchConn struct {
+	grpc.ClientConnInterface
+
+	members *members
+	id      uint64
+}
+
+// NewStream opens a stream.
+func (c watchConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	if l := c.members.usable(c.id); l != nil {
+		if stream, err := l.conn.NewStream(ctx, desc, method, append(slices.Clip(opts), grpc.WaitForReady(false))...); err == nil {
+			return stream, nil
+		}
+	}
+	return c.ClientConnInterface.NewStream(ctx, desc, method, opts...)
+}

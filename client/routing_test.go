@@ -1,0 +1,302 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/namespace"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/leaderhint"
+	"github.com/latchkey-db/latchkey/placement"
+)
+
+// longTTL outlasts a test on a slow machine.
+const longTTL = 10 * time.Minute
+
+func open(t *testing.T, c *Client, ttl time.Duration, name string) *Session {
+	t.Helper()
+	s, err := c.OpenFor(t.Context(), ttl, name)
+	check(t, err)
+	t.Cleanup(func() { _ = s.Close(t.Context()) }) // the context has ended, so this only stops the session
+	return s
+}
+
+// cycle acquires and releases a lock, and returns the calls for that.
+func cycle(t *testing.T, etcd *observed, s *Session, name string) []call {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	etcd.take()
+	g, err := s.Acquire(ctx, name)
+	check(t, err)
+	check(t, g.Release(ctx))
+	return slices.DeleteFunc(etcd.take("Acquire", "Txn"), func(c call) bool { return c.key != name+"/" && c.key != g.Key() })
+}
+
+func allAt(calls []call, n *testNode) bool {
+	return len(calls) > 0 && !slices.ContainsFunc(calls, func(c call) bool { return c.addr != n.addr })
+}
+
+// awaitDirect cycles until a whole cycle goes directly to the leader, which it returns.
+func awaitDirect(t *testing.T, etcd *observed, nodes []*testNode, s *Session, name string) (leader *testNode) {
+	t.Helper()
+	eventually(t, "direct calls for "+name, func() bool {
+		leader, _ = leaderOf(t, etcd, nodes, name)
+		calls := cycle(t, etcd, s, name)
+		return allAt(calls, leader) && calls[0].direct
+	})
+	return leader
+}
+
+func TestRouting(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3)
+
+	t.Run("finds leaders from one endpoint", func(t *testing.T) {
+		etcd := dial(t, clientv3.Config{}, nodes[0])
+		s := open(t, NewRouting(etcd.Client), longTTL, "")
+		for _, shard := range []string{"a", "h", "x"} {
+			names := 0
+			eventually(t, "a new lock to go to the leader of "+shard, func() bool {
+				names++
+				leader, _ := leaderOf(t, etcd, nodes, shard)
+				return allAt(cycle(t, etcd, s, fmt.Sprint(shard, names)), leader)
+			})
+		}
+	})
+
+	t.Run("corrects a stale hint", func(t *testing.T) {
+		etcd := dial(t, clientv3.Config{}, nodes...)
+		c := NewRouting(etcd.Client)
+		s := open(t, c, longTTL, "")
+		members, err := etcd.MemberList(t.Context())
+		check(t, err)
+		eventually(t, "one detour", func() bool {
+			leader, id := leaderOf(t, etcd, nodes, "a")
+			wrong := members.Members[slices.IndexFunc(members.Members, func(m *pb.Member) bool { return m.ID != id })].ID
+			c.routes.leaders.learn("a/", leaderhint.Hint{Leader: wrong, Span: &leaderhint.Span{}})
+			calls := cycle(t, etcd, s, "a")
+			return len(calls) == 2 && calls[0].direct && calls[0].addr != leader.addr && calls[1].direct && calls[1].addr == leader.addr
+		})
+	})
+
+	t.Run("places and renews a session at its lock", func(t *testing.T) {
+		etcd := dial(t, clientv3.Config{}, nodes...)
+		c := NewRouting(etcd.Client)
+		shards := placement.FirstMap([][]byte{[]byte("g"), []byte("n")})
+		for i := range 30 {
+			name := []string{"a", "h", "x"}[i%3]
+			lease, lock := keys.LeasePosition(int64(open(t, c, longTTL, name).ID())), keys.Position([]byte(name+"/"))
+			if got, want := shards.Locate(lease, nil)[0].Shard, shards.Locate(lock, nil)[0].Shard; got != want {
+				t.Fatalf("the session for %s is on shard %d, want %d", name, got, want)
+			}
+		}
+		s := open(t, c, 3*time.Second, "h")
+		eventually(t, "a direct renewal", func() bool {
+			if s.Context().Err() != nil { // the machine has stalled
+				s = open(t, c, 3*time.Second, "h")
+			}
+			leader, _ := leaderOf(t, etcd, nodes, "h")
+			<-time.After(100 * time.Millisecond)
+			return slices.ContainsFunc(etcd.take("RenewSession"), func(c call) bool { return c.direct && c.addr == leader.addr })
+		})
+	})
+
+	t.Run("reports a force-release", func(t *testing.T) {
+		etcd := dial(t, clientv3.Config{}, nodes...)
+		s := open(t, NewRouting(etcd.Client), longTTL, "x")
+		awaitDirect(t, etcd, nodes, s, "x")
+		s.c.pollers.Add(1_000_000) // leaves the watch alone to notice
+		g, err := s.Acquire(t.Context(), "x")
+		check(t, err)
+		_, err = etcd.Delete(t.Context(), g.Key())
+		check(t, err)
+		eventually(t, "ErrTaken", func() bool { return errors.Is(g.Lost(), ErrTaken) })
+	})
+
+	t.Run("keeps a namespace", func(t *testing.T) {
+		etcd := dial(t, clientv3.Config{}, nodes...)
+		etcd.KV, etcd.Watcher = namespace.NewKV(etcd.KV, "ns/"), namespace.NewWatcher(etcd.Watcher, "ns/")
+		g, err := open(t, NewRouting(etcd.Client), longTTL, "a").Acquire(t.Context(), "a")
+		check(t, err)
+		count := func() int64 {
+			resp, err := clientv3.NewKV(etcd.Client).Get(t.Context(), "ns/"+g.Key())
+			check(t, err)
+			return resp.Count
+		}
+		held := count()
+		check(t, g.Release(t.Context()))
+		if released := count(); held != 1 || released != 0 {
+			t.Errorf("the namespace has %d entries while the lock is held and %d afterwards", held, released)
+		}
+	})
+
+	t.Run("closes its connections with etcd", func(t *testing.T) {
+		etcd := dial(t, clientv3.Config{}, nodes...)
+		c := NewRouting(etcd.Client)
+		var l *link
+		eventually(t, "a link", func() bool {
+			_, id := leaderOf(t, etcd, nodes, "a")
+			l = c.routes.members.usable(id)
+			return l != nil
+		})
+		_ = etcd.Close()
+		eventually(t, "the link to close", func() bool { return l.conn.GetState() == connectivity.Shutdown })
+	})
+}
+
+func TestRoutingFallsBack(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3)
+	etcd := dial(t, clientv3.Config{}, nodes...)
+	s := open(t, NewRouting(etcd.Client), longTTL, "a")
+
+	// Other nodes still name a leader that only this client cannot reach.
+	leader := awaitDirect(t, etcd, nodes, s, "a")
+	leader.deaf.Store(true)
+	eventually(t, "the client to avoid the unreachable leader", func() bool {
+		return !slices.ContainsFunc(cycle(t, etcd, s, "a"), func(c call) bool { return c.direct && c.addr == "" })
+	})
+	leader.deaf.Store(false)
+
+	leader = awaitDirect(t, etcd, nodes, s, "a")
+	held, err := s.Acquire(t.Context(), "b")
+	check(t, err)
+	leader.stop()
+	rest := slices.DeleteFunc(slices.Clone(nodes), func(n *testNode) bool { return n == leader })
+	cycle(t, etcd, s, "a")
+	awaitDirect(t, etcd, rest, s, "a")
+	check(t, held.Lost())
+	check(t, held.Release(t.Context()))
+}
+
+func TestRoutingIgnoresAnotherCluster(t *testing.T) {
+	t.Parallel()
+	other := startCluster(t, 1)[0]
+	nodes := startCluster(t, 3, "--advertise-client-urls", "http://"+other.addr)
+	etcd := dial(t, clientv3.Config{}, nodes...)
+	c := NewRouting(etcd.Client)
+	s := open(t, c, longTTL, "a")
+	eventually(t, "a failed probe", func() bool {
+		if calls := cycle(t, etcd, s, "a"); slices.ContainsFunc(calls, func(c call) bool { return c.direct }) {
+			t.Fatalf("calls went to the other cluster: %+v", calls)
+		}
+		c.routes.members.mu.Lock()
+		defer c.routes.members.mu.Unlock()
+		for _, m := range c.routes.members.byID {
+			if m.pause > minProbePause {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func TestHintsShowOnlyReadableSpans(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3)
+	admin := dial(t, clientv3.Config{}, nodes...)
+	ctx := t.Context()
+	must := func(_ any, err error) { t.Helper(); check(t, err) }
+	for _, user := range []string{"root", "app", "reader"} {
+		must(admin.UserAdd(ctx, user, "secret"))
+		must(admin.RoleAdd(ctx, user))
+		must(admin.UserGrantRole(ctx, user, user))
+	}
+	must(admin.RoleGrantPermission(ctx, "app", "h", "p", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(admin.RoleGrantPermission(ctx, "reader", "h", "i", clientv3.PermissionType(clientv3.PermRead)))
+	must(admin.AuthEnable(ctx))
+	root := dial(t, clientv3.Config{Username: "root", Password: "secret"}, nodes...)
+
+	hintAt := func(ctx context.Context, etcd *observed) leaderhint.Hint {
+		var trailer metadata.MD
+		must(pb.NewKVClient(etcd.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte("h")}, grpc.Trailer(&trailer), grpc.WaitForReady(true)))
+		return leaderhint.Parse(trailer)
+	}
+	for user, want := range map[string]*leaderhint.Span{"root": {Start: "g", End: "n"}, "app": {Start: "h", End: "n"}, "reader": nil} {
+		for _, n := range nodes {
+			etcd := dial(t, clientv3.Config{Username: user, Password: "secret"}, n)
+			if got := hintAt(ctx, etcd); got.Leader != 0 {
+				t.Errorf("%s got a hint without asking", user)
+			}
+			eventually(t, "a hint from a follower and none from the leader", func() bool {
+				leader, id := leaderOf(t, root, nodes, "h")
+				got := hintAt(leaderhint.Ask(ctx), etcd)
+				if got.Leader != 0 && fmt.Sprint(got.Span) != fmt.Sprint(want) {
+					t.Fatalf("%s got the span %v, want %v", user, got.Span, want)
+				}
+				return n == leader && got.Leader == 0 || n != leader && got.Leader == id
+			})
+		}
+	}
+
+	// Direct connections carry the user's credentials.
+	app := dial(t, clientv3.Config{Username: "app", Password: "secret"}, nodes...)
+	s := open(t, NewRouting(app.Client), longTTL, "h")
+	eventually(t, "direct calls", func() bool {
+		leader, _ := leaderOf(t, root, nodes, "h")
+		calls := cycle(t, app, s, "h")
+		return allAt(calls, leader) && calls[0].direct
+	})
+}
+
+func TestLeadersCache(t *testing.T) {
+	var l leaders
+	span := func(leader uint64, start, end string) leaderhint.Hint {
+		return leaderhint.Hint{Leader: leader, Span: &leaderhint.Span{Start: start, End: end}}
+	}
+	for i, step := range []struct {
+		key  string
+		hint leaderhint.Hint
+		// want are the leaders of "a", "g", "h" and "x".
+		want []uint64
+	}{
+		{"h", span(1, "", ""), []uint64{1, 1, 1, 1}},
+		{"h", span(2, "g", "n"), []uint64{0, 2, 2, 0}},
+		{"x", span(3, "n", ""), []uint64{0, 2, 2, 3}},
+		{"a", span(1, "", "g"), []uint64{1, 2, 2, 3}},
+		{"h", leaderhint.Hint{}, []uint64{1, 0, 0, 3}},
+		{"h", leaderhint.Hint{Leader: 4}, []uint64{1, 0, 4, 3}},
+		{"g", span(5, "z", "a"), []uint64{1, 5, 4, 3}},
+		{"a", span(6, "", "n"), []uint64{6, 6, 6, 3}},
+	} {
+		l.learn(step.key, step.hint)
+		if got := []uint64{l.of("a"), l.of("g"), l.of("h"), l.of("x")}; !slices.Equal(got, step.want) {
+			t.Fatalf("after step %d the leaders are %v, want %v", i, got, step.want)
+		}
+	}
+	for _, length := range []int{8, 4096} {
+		for i := range 2 * maxLeaders {
+			key := fmt.Sprintf("%0*d", length, i)
+			l.learn(key, leaderhint.Hint{Leader: 7})
+			if l.of(key) != 7 || len(l.spans) > maxLeaders || l.bytes > maxLeaderBytes+2*length+1 {
+				t.Fatalf("the cache has leader %d, %d spans and %d bytes", l.of(key), len(l.spans), l.bytes)
+			}
+		}
+	}
+}
+
+func TestEndpointKeepsTheClientsScheme(t *testing.T) {
+	for _, c := range [][3]string{
+		{"https://a:1", "http://b:2", "https://b:2"},
+		{"http://a:1", "http://b:2", "http://b:2"},
+		{"a:1", "http://b:2", "b:2"},
+		{"unixs:///a", "http://b:2", "https://b:2"},
+		{"a:1", "unix://b:2", ""},
+		{"a:1", "::", ""},
+	} {
+		if got, ok := endpointLike(c[0], c[1]); got != c[2] || ok != (got != "") {
+			t.Errorf("endpointLike(%q, %q) = %q, %t, want %q", c[0], c[1], got, ok, c[2])
+		}
+	}
+}
