@@ -49,7 +49,7 @@ var allowed = map[string][]string{
 
 	"internal/node": {
 		"internal/placement/reports",
-		"internal/admin", "internal/mount", "internal/placement/reshard", "internal/replicas",
+		"internal/admin", "internal/mount", "internal/periodic", "internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
 		"internal/lockmetrics", "internal/tracing",
@@ -99,8 +99,8 @@ var allowed = map[string][]string{
 	"internal/job":                  {},
 	"internal/keys":                 {"internal/invariant"},
 	"internal/lockcmd":              {"internal/keys", "lock/queue"},
-	"internal/placement/members":    {"placement", "system", "internal/raft"},
-	"internal/placement/leadership": {"placement", "internal/invariant", "internal/raft"},
+	"internal/placement/members":    {"placement", "system", "internal/periodic", "internal/raft"},
+	"internal/placement/leadership": {"placement", "system", "internal/invariant", "internal/periodic", "internal/raft"},
 	"internal/leaderhint":           {"api/latchkey/v1"},
 	"internal/lint":                 {},
 	"internal/lockjson":             {"api/latchkey/v1"},
@@ -115,6 +115,7 @@ var allowed = map[string][]string{
 	"internal/replicas":             {"internal/raft", "mvcc", "shard", "system"},
 	"internal/reshardcmd":           {},
 	"internal/placement/reshard":    {"internal/keys", "internal/placement/shardmap", "internal/raft", "internal/replicas", "internal/reshardcmd", "lease", "mvcc", "router", "shard", "system"},
+	"internal/periodic":             {},
 	"internal/share":                {},
 	"internal/sim":                  {},
 	"internal/testenv":              {},

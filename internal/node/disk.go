@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/periodic"
 )
 
 // A node stops writes while there is still room for the log: once the log can't
@@ -43,7 +45,7 @@ func (w *diskWatch) start() {
 	ctx, stop := context.WithCancel(context.Background())
 	w.stop = stop
 	w.wg.Go(func() {
-		every(ctx, reclaimInterval, func() {
+		periodic.Run(ctx, reclaimInterval, func() {
 			_, low := w.low()
 			if err := w.reclaim(ctx, low); err != nil && ctx.Err() == nil {
 				w.log.Warn("cannot compact the Raft log to free space; retrying", slog.Any("error", err))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/replicas"
@@ -113,7 +114,7 @@ func sayWaiting(ctx context.Context, say func()) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		every(ctx, waitLogInterval, say)
+		periodic.Run(ctx, waitLogInterval, say)
 	}()
 	return func() {
 		cancel()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -88,7 +89,7 @@ func (v *verifier) start(c *config.Config) {
 // whileLeading calls fn over and over, while this node leads.
 func (v *verifier) whileLeading(ctx context.Context, interval time.Duration, fn func()) {
 	v.wg.Go(func() {
-		every(ctx, interval, func() {
+		periodic.Run(ctx, interval, func() {
 			if v.leads() {
 				fn()
 			}

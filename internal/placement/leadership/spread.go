@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
 )
@@ -99,7 +100,7 @@ func NewSpreader(c Config) *Spreader { return &Spreader{c: c, stop: func() {}} }
 func (s *Spreader) Start() {
 	var ctx context.Context
 	ctx, s.stop = context.WithCancel(context.Background())
-	s.wg.Go(func() { every(ctx, spreadInterval, func() { s.spread(ctx) }) })
+	s.wg.Go(func() { periodic.Run(ctx, spreadInterval, func() { s.spread(ctx) }) })
 }
 
 // Close ends that.

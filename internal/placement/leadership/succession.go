@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -104,7 +105,7 @@ func (s *Succession) Heard(node uint64) {
 func (s *Succession) Start(replicas []Candidate) {
 	var ctx context.Context
 	ctx, s.stop = context.WithCancel(context.Background())
-	s.wg.Go(func() { every(ctx, s.heartbeat, func() { s.count(ctx) }) })
+	s.wg.Go(func() { periodic.Run(ctx, s.heartbeat, func() { s.count(ctx) }) })
 	s.mu.Lock()
 	s.replicas = []Candidate{}
 	s.mu.Unlock()

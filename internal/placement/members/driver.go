@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
@@ -80,7 +81,7 @@ func Start(c Config) *Driver {
 	d := &Driver{c: c, settled: make(map[uint64]settled)}
 	var ctx context.Context
 	ctx, d.stop = context.WithCancel(context.Background())
-	d.wg.Go(func() { d.run(ctx) })
+	d.wg.Go(func() { periodic.Run(ctx, interval, func() { d.driveAll(ctx) }) })
 	return d
 }
 
@@ -90,23 +91,15 @@ func (d *Driver) Close() {
 	d.wg.Wait()
 }
 
-func (d *Driver) run(ctx context.Context) {
-	t := time.NewTicker(interval)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
+// driveAll takes one step in each shard that this node leads.
+func (d *Driver) driveAll(ctx context.Context) {
+	var shards sync.WaitGroup
+	for _, g := range d.c.Groups() {
+		if term := g.Serving(); term != 0 {
+			shards.Go(func() { d.drive(ctx, g, term) })
 		}
-		var shards sync.WaitGroup
-		for _, g := range d.c.Groups() {
-			if term := g.Serving(); term != 0 {
-				shards.Go(func() { d.drive(ctx, g, term) })
-			}
-		}
-		shards.Wait()
 	}
+	shards.Wait()
 }
 
 // drive makes the next step of a shard, if there is one.
