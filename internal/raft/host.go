@@ -110,7 +110,7 @@ type Host struct {
 	replicas map[uint64]*Replica
 	// early holds leader reports of shards that are being started, protected by
 	// mu.
-	early map[uint64]Leader
+	early map[member]Leader
 }
 
 // errNoHost is returned for the case that dragonboat fails to start without
@@ -136,7 +136,7 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 		gatherer: gatherer{yield: runtime.Gosched},
 		stop:     make(chan struct{}),
 		replicas: make(map[uint64]*Replica),
-		early:    make(map[uint64]Leader),
+		early:    make(map[member]Leader),
 	}
 	if err := prepareLog(cfg); err != nil {
 		return nil, fmt.Errorf("open %s log: %w", cfg.Name, err)
@@ -334,7 +334,8 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.replicas[c.ShardID] = r
-	if early, ok := h.early[c.ShardID]; ok {
+	if early, ok := h.early[member{c.ShardID, c.ReplicaID}]; ok {
+		delete(h.early, member{c.ShardID, c.ReplicaID})
 		r.leaderUpdated(early)
 	}
 	r.wg.Go(r.leadAlone)
@@ -366,13 +367,15 @@ func (h *Host) birthOf(c ReplicaConfig) (birth, error) {
 	return birth{members: maps.Clone(c.Members)}, nil
 }
 
-// replica returns the shard's replica, or keeps the report for its start.
-func (h *Host) replica(shardID uint64, l Leader) *Replica {
+// replica returns a replica, or keeps the report for its start. A late report of a shard's former replica
+// does not reach the next one.
+func (h *Host) replica(m member, l Leader) *Replica {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	r := h.replicas[shardID]
-	if r == nil {
-		h.early[shardID] = l
+	r := h.replicas[m.shardID]
+	if r == nil || r.replicaID != m.replicaID {
+		h.early[m] = l
+		return nil
 	}
 	return r
 }
@@ -388,7 +391,7 @@ func (h *Host) dispatch() {
 		}
 		for _, i := range h.events.take() {
 			l := Leader{ReplicaID: i.LeaderID, Term: i.Term}
-			if r := h.replica(i.ShardID, l); r != nil {
+			if r := h.replica(member{i.ShardID, i.ReplicaID}, l); r != nil {
 				r.leaderUpdated(l)
 			}
 		}
