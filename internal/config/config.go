@@ -55,6 +55,11 @@ type Config struct {
 	// InitialSplits are the keys at which a new cluster divides its keyspace among
 	// data shards, in rising order: one shard more than there are keys.
 	InitialSplits [][]byte
+	// ReplicationFactor is the number of replicas that a new cluster keeps of each data shard; 0 stands
+	// for every node.
+	ReplicationFactor int
+	// Zone is the node's failure domain; empty for none.
+	Zone string
 	// LogShards is the number of workers that write the data shards' Raft log, fixed at the
 	// first start; 0 leaves it to the number of cores.
 	LogShards uint

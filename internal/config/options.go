@@ -154,6 +154,8 @@ func (c *Config) clusterOptions() []option {
 		{name: "initial-cluster-state", value: choice(&c.ClusterState, NewCluster, ExistingCluster), help: "Whether a node without data creates a cluster (new) or joins one after etcdctl member add (existing)"},
 		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},
 		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); latchkey shard changes them later"},
+		{name: "replication-factor", value: number(&c.ReplicationFactor, 0, maxReplicationFactor), help: "Number of nodes that hold each shard of a new cluster (0: every node); latchkey placement changes it later"},
+		{name: "zone", value: text(&c.Zone), help: "Failure domain of this node, such as a rack or an availability zone; the replicas of a shard are spread over zones"},
 		{name: "strict-reconfig-check", value: toggle(&c.StrictReconfigCheck), help: "Reject membership changes that would leave fewer than a quorum of members started and reachable"},
 		{name: "pre-vote", value: unreadToggle(true), idle: idleAlways},
 		{name: "max-learners", value: unreadNumber(1, math.MaxInt), idle: idleLearners},
