@@ -20,6 +20,8 @@ type Handover struct {
 // them. ok is false when they are, or when it is for others to act: a node acts only if
 // it leads at least two shards more than the one that leads the fewest, so that nodes
 // that act side by side don't pass leaderships back and forth.
+//
+// Deprecated: It assumes that every node holds every shard, and nodes no longer use it.
 func NextHandover(self uint64, leads []Lead, nodes []uint64) (h Handover, ok bool) {
 	count := make(map[uint64]int, len(nodes))
 	for _, n := range nodes {

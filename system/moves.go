@@ -46,6 +46,11 @@ func (s *State) Holders(shardID uint64) (nodes []uint64) {
 	return nodes
 }
 
+// VotersOf returns the holders of a shard that may lead it: those that have started and are not leaving.
+func (s *State) VotersOf(shardID uint64) []uint64 {
+	return slices.DeleteFunc(s.Holders(shardID), func(node uint64) bool { return s.Nodes[node].Leaving || s.Nodes[node].Instance == "" })
+}
+
 // Leaves reports whether a replica is to be removed from its group. With a factor, the data replicas of a
 // leaving node stay until moves have replaced them.
 func (s *State) Leaves(shardID, replicaID uint64) bool {

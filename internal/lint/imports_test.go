@@ -112,7 +112,7 @@ var allowed = map[string][]string{
 	"internal/remote":               {"auth", "internal/commit", "internal/invariant", "internal/keys", "internal/peer", "internal/raft", "lease", "lock/deadlock", "mvcc", "placement", "router", "shard", "system"},
 	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/keys", "internal/raft", "placement", "shard", "system"},
 	"internal/restore":              {"auth", "internal/backup", "internal/keys", "internal/raft", "lease", "mvcc", "placement", "system"},
-	"internal/replicas":             {"internal/raft", "mvcc", "shard", "system"},
+	"internal/replicas":             {"internal/placement/shardmap", "internal/raft", "mvcc", "shard", "system"},
 	"internal/reshardcmd":           {},
 	"internal/placement/reshard":    {"internal/keys", "internal/placement/shardmap", "internal/raft", "internal/replicas", "internal/reshardcmd", "lease", "mvcc", "router", "shard", "system"},
 	"internal/periodic":             {},

@@ -1,6 +1,12 @@
 package node
 
-import "github.com/latchkey-db/latchkey/system"
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/system"
+)
 
 // memberRules judge changes of the members as etcd does, by who has started, who is reached and who has caught up.
 type memberRules struct {
@@ -70,6 +76,9 @@ func (r *memberRules) mayVote() error {
 // mayGo judges whether a member may be removed. If it votes a majority of the others must have started, and be
 // there and have caught up: for long if it is there, too, and so may be one that they need.
 func (r *memberRules) mayGo(gone system.NodeRecord) error {
+	if err := r.mayDrain(gone.ID); err != nil {
+		return err
+	}
 	if gone.Learner {
 		return nil
 	}
@@ -92,6 +101,32 @@ func (r *memberRules) mayGo(gone system.NodeRecord) error {
 		return system.ErrNotStarted
 	case live < majority(all):
 		return system.ErrUnhealthy
+	}
+	return nil
+}
+
+// mayDrain checks that a member's data replicas can be moved away, if the cluster has a replication factor. A move adds a replica
+// before it removes one, so it succeeds if the shard has a quorum now.
+func (r *memberRules) mayDrain(id uint64) error {
+	if r.state.Placement.Factor == 0 {
+		return nil
+	}
+	if err := r.state.CheckWithout(id); err != nil {
+		return err
+	}
+	for _, shardID := range slices.Sorted(maps.Keys(r.state.Shards)) {
+		if r.state.ReplicaOf(shardID, id) == 0 {
+			continue
+		}
+		if r.state.Placement.Paused {
+			return fmt.Errorf("%w: placement is paused; resume it, or move the replica of shard %d first", system.ErrCannotDrain, shardID)
+		}
+		holders := r.state.Holders(shardID)
+		reached := slices.DeleteFunc(slices.Clone(holders), func(node uint64) bool { return !r.reached(node, false) })
+		if len(reached) < majority(len(holders)) {
+			return fmt.Errorf("%w: shard %d has no quorum, with %d of %d replicas reachable; start its nodes first",
+				system.ErrCannotDrain, shardID, len(reached), len(holders))
+		}
 	}
 	return nil
 }

@@ -3,9 +3,11 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
@@ -54,7 +56,7 @@ func (s clusterService) PromoteMember(ctx context.Context, id uint64) error {
 			return system.ErrNotMember
 		case !m.Learner:
 			return system.ErrNotLearner
-		case !s.caughtUp(ctx, id):
+		case !s.caughtUp(ctx, id, s.shared(id)):
 			return system.ErrLearnerBehind
 		}
 		if err := s.rules(ctx, state).mayVote(); err != nil {
@@ -132,16 +134,30 @@ func (s clusterService) rules(ctx context.Context, state *system.State) *memberR
 			since, ok := s.node.peers.mesh.ReachedFor(id)
 			return id == s.MemberID() || ok && (!long || since >= silentElections*s.node.electionTimeout)
 		},
-		caughtUp: func(id uint64) bool { return s.caughtUp(ctx, id) },
+		caughtUp: func(id uint64) bool {
+			if state.Placement.Factor != 0 {
+				return s.caughtUp(ctx, id, []members.Group{s.Replica()}) // the data shards have their own majorities
+			}
+			return s.caughtUp(ctx, id, s.shared(id))
+		},
 	}
 }
 
-// caughtUp reports whether a node has applied about as much as this one in each shard.
-func (s clusterService) caughtUp(ctx context.Context, id uint64) bool {
+// shared returns this node's replicas of the shards that another node is to have, too.
+func (s clusterService) shared(id uint64) []members.Group {
+	state := s.State()
+	return slices.DeleteFunc(s.node.groups(), func(g members.Group) bool {
+		replica := state.ReplicaOf(g.ShardID(), id)
+		return state.Partial() && g.ShardID() != placement.SystemShard && (replica == 0 || state.Leaves(g.ShardID(), replica))
+	})
+}
+
+// caughtUp reports whether a node has applied about as much as some replicas of this one.
+func (s clusterService) caughtUp(ctx context.Context, id uint64, groups []members.Group) bool {
 	if id == s.MemberID() {
 		return true
 	}
-	for _, g := range s.node.groups() {
+	for _, g := range groups {
 		index, err := s.node.peers.applied(ctx, id, g.ShardID())
 		if err != nil || !raft.CaughtUp(index, g.Applied()) {
 			return false
@@ -150,9 +166,9 @@ func (s clusterService) caughtUp(ctx context.Context, id uint64) bool {
 	return true
 }
 
-// votes reports whether a node has a voter in each shard.
+// votes reports whether a node has a voter in each shard that both nodes hold.
 func (s clusterService) votes(ctx context.Context, id uint64) bool {
-	for _, g := range s.node.groups() {
+	for _, g := range s.shared(id) {
 		have, err := g.Members(ctx)
 		if err != nil {
 			return false
@@ -167,16 +183,17 @@ func (s clusterService) votes(ctx context.Context, id uint64) bool {
 // groups returns this node's replicas.
 func (n *Node) groups() []members.Group {
 	all := []members.Group{n.cluster.Replica()}
-	for _, d := range n.replicas.Serving() {
-		all = append(all, d.Replica())
+	for _, r := range n.replicas.Groups() {
+		all = append(all, r)
 	}
 	return all
 }
 
 // driveMembers starts what makes the replicas of the shards that this node leads those of the record.
-func (n *Node) driveMembers() *members.Driver {
+func (n *Node) driveMembers(c *config.Config) *members.Driver {
 	return members.Start(members.Config{
 		Record: n.cluster, Groups: n.groups, Applied: n.peers.applied, Log: n.log,
+		Yield: n.peers.spreader.Yield, Linger: requestTimeout(c),
 		Host: func(shardID, node uint64) string {
 			if shardID == placement.SystemShard {
 				return nodeHostID("system", node)

@@ -157,6 +157,15 @@ func (r *membership) Voters() []uint64 {
 	return nodes
 }
 
+// VotersOf returns the nodes that may lead a shard, in rising order.
+func (r *membership) VotersOf(shardID uint64) []uint64 {
+	state := r.system.State()
+	if state.Cluster.ID == 0 {
+		return r.nodesOf(state)
+	}
+	return state.VotersOf(shardID)
+}
+
 // NodeOf returns the node that a shard's replica is on, 0 for none.
 func (r *membership) NodeOf(shardID, replicaID uint64) uint64 {
 	if state := r.system.State(); state.Cluster.ID != 0 {

@@ -200,7 +200,8 @@ func Start(o Options) (n *Node, err error) {
 func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	n.resume(ctx)
 	n.peers.start(o.Config)
-	n.members = n.driveMembers()
+	n.members = n.driveMembers(o.Config)
+	n.followers.Go(func() { n.announceZone(ctx, n.record(o)) })
 	n.followers.Go(func() { n.followLayout(ctx) })
 	n.followers.Go(func() { n.handOverWhenLeaving(ctx) })
 	return n.awaitShapes(ctx)

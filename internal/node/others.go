@@ -73,6 +73,10 @@ func (p *peers) leaders() router.Leaders {
 	found := &remote.Leaders{Mesh: p.mesh, Shard: n.replicas.Get, NodeOf: n.membership.NodeOf}
 	p.spreader = leadership.NewSpreader(leadership.Config{
 		Self: n.membership.self, Members: n.membership, System: n.cluster.Replica(), Data: n.replicas.Groups,
+		State: n.cluster.State, Reported: func(shardID uint64) uint64 {
+			report, _ := n.board.Shard(shardID)
+			return report.Node
+		},
 		Applied: p.applied, Release: n.cluster.Release, Election: n.electionTimeout, Log: n.log,
 	})
 	return found

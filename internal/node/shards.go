@@ -49,6 +49,9 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	if err != nil {
 		return err
 	}
+	if factor := n.cluster.State().Placement.Factor; o.Config.ReplicationFactor != 0 && o.Config.ReplicationFactor != factor {
+		n.log.Warn("ignoring --replication-factor: the cluster has another factor, which latchkey placement changes", slog.Int("factor", factor))
+	}
 	// Not before: the log that was there at the start would tell of tokens of earlier processes.
 	n.cluster.Follow(n.tokens)
 	if err := n.openData(o); err != nil {
@@ -78,6 +81,7 @@ func (n *Node) openSystem(ctx context.Context, o *Options) error {
 	c := system.Config{
 		Host: n.system, Machine: n.membership.system, Self: id.NodeID, ReplicaID: n.membership.replica,
 		Members: members, Targets: targets("system", members), Timeout: requestTimeout(o.Config), FirstRevision: n.firstRevision(),
+		Factor: o.Config.ReplicationFactor, Restored: id.Restore != nil,
 	}
 	n.peers.connectSystem(&c)
 	var err error
@@ -152,7 +156,24 @@ func (n *Node) record(o *Options) system.NodeRecord {
 	id := n.dir.Identity()
 	return system.NodeRecord{
 		ID: id.NodeID, Name: o.Config.Name, PeerURLs: n.membership.urls(id.NodeID),
-		ClientURLs: sortedURLs(o.Config.AdvertiseClientURLs), Instance: id.Instance, Migrated: id.Migrated,
+		ClientURLs: sortedURLs(o.Config.AdvertiseClientURLs), Instance: id.Instance, Migrated: id.Migrated, Zone: o.Config.Zone,
+	}
+}
+
+// announceZone keeps this node's zone in its record until ctx ends. The announcement at startup omits the
+// zone while some node cannot decode it.
+func (n *Node) announceZone(ctx context.Context, self system.NodeRecord) {
+	for ctx.Err() == nil {
+		state, changed := n.cluster.Changes()
+		var again <-chan time.Time
+		if state.Places() && state.Nodes[self.ID].Zone != self.Zone && n.cluster.Announce(ctx, self) != nil {
+			again = time.After(n.electionTimeout)
+		}
+		select {
+		case <-changed:
+		case <-again:
+		case <-ctx.Done():
+		}
 	}
 }
 

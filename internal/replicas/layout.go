@@ -2,7 +2,11 @@ package replicas
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"time"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -13,7 +17,8 @@ import (
 type Layout struct {
 	// State is a system state of the layout's epoch. Only its map and shard records belong to the layout.
 	State *system.State
-	// Shards are the local replicas of the shards in the map, by ID.
+	// Shards are the local replicas that the node serves from, by ID. With partial replication, the other
+	// shards of the map are served by other nodes.
 	Shards map[uint64]*shard.Data
 	// Current ends when the node has a newer layout.
 	Current context.Context //nolint:containedctx // its lifetime is the layout's
@@ -47,6 +52,10 @@ func (s *Set) Serving() map[uint64]*shard.Data {
 // no request reads one that is incomplete. A node whose layout is incomplete serves nobody yet, and
 // switches at once. s.mu must be held.
 func (s *Set) publishLocked(state *system.State) {
+	if state.Partial() {
+		s.publishPartialLocked(state)
+		return
+	}
 	old := s.Layout()
 	if old != nil && old.State.Cluster.Epoch == state.Cluster.Epoch {
 		return
@@ -56,18 +65,70 @@ func (s *Set) publishLocked(state *system.State) {
 		next.replace()
 		return
 	}
-	s.layout.Store(next)
-	if old != nil {
+	s.switchLocked(next)
+}
+
+// publishPartialLocked publishes the local replicas that are active and neither joining nor leaving. s.mu
+// must be held.
+func (s *Set) publishPartialLocked(state *system.State) {
+	usable := maps.Clone(s.Running())
+	maps.DeleteFunc(usable, func(id uint64, d *shard.Data) bool {
+		replicaID := d.Replica().ReplicaID()
+		return !d.Shape().HasShape() || replicaID == state.Shards[id].Joining || state.Leaves(id, replicaID) || state.Dropped(id, replicaID)
+	})
+	old := s.Layout()
+	if old != nil && s.awaitsTargetsLocked(old.State, state) {
+		state = old.State
+	}
+	next := NewLayout(state, usable)
+	if old != nil && old.State.Cluster.Epoch == state.Cluster.Epoch && maps.Equal(old.Shards, next.Shards) {
+		next.replace()
+		return
+	}
+	s.switchLocked(next)
+}
+
+// awaitsTargetsLocked reports whether the node keeps an old map because its own replicas of new shards are
+// about to be activated. It waits for one election timeout at most, and then reaches them on other nodes.
+// s.mu must be held.
+func (s *Set) awaitsTargetsLocked(old, state *system.State) bool {
+	awaited := slices.ContainsFunc(state.Map, func(p shardmap.Piece) bool {
+		d := s.Get(p.Shard)
+		return !old.Active(p.Shard) && d != nil && !d.Shape().HasShape() && state.Shards[p.Shard].Born[d.Replica().ReplicaID()] != 0
+	})
+	if !awaited {
+		return false
+	}
+	if s.awaitedEpoch != state.Cluster.Epoch {
+		s.awaitedEpoch, s.awaitedUntil = state.Cluster.Epoch, time.Now().Add(s.c.Election)
+		time.AfterFunc(s.c.Election, s.notify)
+	}
+	return time.Now().Before(s.awaitedUntil)
+}
+
+// switchLocked makes a layout the current one. s.mu must be held.
+func (s *Set) switchLocked(next *Layout) {
+	if old := s.layout.Swap(next); old != nil {
 		old.replace()
 	}
 	s.notify()
 }
 
-// Groups returns the Raft side of the replicas that Serving returns.
+// Groups returns the Raft side of the replicas that Serving returns. With partial replication it includes
+// the joining and leaving replicas of active shards, because these may vote and lead.
 func (s *Set) Groups() map[uint64]*raft.Replica {
+	state, _ := s.c.State()
 	groups := make(map[uint64]*raft.Replica)
-	for id, d := range s.Serving() {
-		groups[id] = d.Replica()
+	if !state.Partial() {
+		for id, d := range s.Serving() {
+			groups[id] = d.Replica()
+		}
+		return groups
+	}
+	for id, d := range s.Running() {
+		if state.Active(id) && d.Shape().HasShape() && !state.Dropped(id, d.Replica().ReplicaID()) {
+			groups[id] = d.Replica()
+		}
 	}
 	return groups
 }

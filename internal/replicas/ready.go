@@ -15,17 +15,26 @@ import (
 // readyPoll is the interval at which a starting node checks its replicas.
 const readyPoll = 5 * time.Millisecond
 
+// partialElections is how many election timeouts a starting node of a partially replicated cluster waits
+// for its own shards.
+const partialElections = 5
+
 // AwaitLeaders waits until every shard has a leader and a descriptor, and until the local replicas hold
 // all that they showed before a restart. A shard's leader gives it its first descriptor; all shards are
 // handled in each pass, because nodes that waited for each other's shards one by one would deadlock.
 //
 // A node that is being removed does not wait: it hears no leader of the shards that have removed it,
-// and it must still transfer the leaderships that it wins.
+// and it must still transfer the leaderships that it wins. With partial replication the wait is bounded,
+// because a shard without a quorum must not keep the node from serving the others.
 func (s *Set) AwaitLeaders(ctx context.Context) error {
+	deadline := time.Now().Add(partialElections * s.c.Election)
 	return poll(ctx, func() (bool, error) {
 		state, _ := s.c.State()
 		if state.Nodes[s.c.Self].Leaving {
 			return true, nil
+		}
+		if state.Partial() {
+			return s.led(state) || time.Now().After(deadline), nil
 		}
 		ready := true
 		for id, d := range s.Serving() {
@@ -39,7 +48,57 @@ func (s *Set) AwaitLeaders(ctx context.Context) error {
 	})
 }
 
+// led reports whether the node serves from its replicas of all shards that it holds, and these have leaders.
+func (s *Set) led(state *system.State) bool {
+	for id := range state.Shards {
+		if !state.Active(id) || !slices.Contains(state.Holders(id), s.c.Self) {
+			continue
+		}
+		if d := s.Serving()[id]; d == nil || !hasLeader(d.Replica()) || !d.Replica().Recovered() {
+			return false
+		}
+	}
+	return true
+}
+
+// hasLeader reports whether a replica serves as leader or knows another that leads.
+func hasLeader(r *raft.Replica) bool {
+	leader := r.Leader().ReplicaID
+	return r.Serving() != 0 || leader != 0 && leader != r.ReplicaID()
+}
+
+// shapeLoop runs until the node's first replicas have their descriptors, and updates the layout as these
+// arrive. With partial replication it also proposes them, because AwaitLeaders does not wait for that.
+func (s *Set) shapeLoop(ctx context.Context) {
+	last := -1
+	err := poll(ctx, func() (bool, error) {
+		state, _ := s.c.State()
+		lacking := 0
+		for id, d := range s.Running() {
+			if !state.Initial(id) || s.c.First[d.Replica().ReplicaID()] == 0 || d.Shape().HasShape() {
+				continue
+			}
+			lacking++
+			if !state.Partial() {
+				continue
+			}
+			if _, err := s.giveShape(ctx, d, state); err != nil && !errors.Is(err, raft.ErrStopped) {
+				return false, fmt.Errorf("give shard %d its shape: %w", id, err)
+			}
+		}
+		if lacking != last {
+			last = lacking
+			s.notify()
+		}
+		return lacking == 0, nil
+	})
+	if err != nil && ctx.Err() == nil {
+		s.c.Fail(err)
+	}
+}
+
 // Lacking returns the shards of which this node holds no state yet. It must serve no client meanwhile.
+// With partial replication there are none, because other nodes serve them.
 func (s *Set) Lacking() []uint64 { return s.Layout().lacking() }
 
 func (l *Layout) lacking() (shards []uint64) {
@@ -76,11 +135,10 @@ func poll(ctx context.Context, done func() (bool, error)) error {
 // that for the others. It reports whether the shard has one, and a leader.
 func (s *Set) giveShape(ctx context.Context, d *shard.Data, state *system.State) (ready bool, err error) {
 	r := d.Replica()
-	leader, serving := r.Leader().ReplicaID, r.Serving() != 0
 	if d.Shape().HasShape() {
-		return serving || leader != 0 && leader != r.ReplicaID(), nil
+		return hasLeader(r), nil
 	}
-	if !serving || !state.Initial(r.ShardID()) || !state.Active(r.ShardID()) {
+	if r.Serving() == 0 || !state.Initial(r.ShardID()) || !state.Active(r.ShardID()) {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 4*s.c.Election, raft.ErrTimeout)

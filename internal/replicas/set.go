@@ -34,7 +34,7 @@ type Config struct {
 	Observer shard.Observer
 	// Election is Raft's election timeout.
 	Election time.Duration
-	// Linger is how long the replica of a retired shard keeps running, so that requests in flight
+	// Linger is how long a removed replica, or that of a retired shard, keeps running, so that requests in flight
 	// learn their outcome.
 	Linger time.Duration
 	// Fail is told of an error after which the node must stop.
@@ -61,6 +61,9 @@ type Set struct {
 	others shard.OtherShards
 	// stopped sums the counters of the replicas that were stopped.
 	stopped mvcc.Stats
+	// awaitedEpoch is the latest map whose targets the node has waited for, at most until awaitedUntil.
+	awaitedEpoch uint64
+	awaitedUntil time.Time
 }
 
 // slowMutex is a mutex that may be held while a replica starts. It is a channel because simulated time
@@ -91,6 +94,7 @@ func (s *Set) Start() error {
 	ctx, s.stop = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.follow(ctx) })
 	s.wg.Go(func() { s.wipeLoop(ctx) })
+	s.wg.Go(func() { s.shapeLoop(ctx) })
 	return nil
 }
 
@@ -164,6 +168,11 @@ func (s *Set) startLocked(state *system.State, h system.ShardRecord) error {
 	}
 	if replicaID == 0 || born == nil && h.Filling {
 		return nil
+	}
+	// A former replica of the shard is wiped first. A later one shows that a crash has rolled this state back.
+	stored, err := s.c.Host.Stored()
+	if other, ok := stored[h.ID]; err != nil || ok && other != replicaID {
+		return err
 	}
 	members := make(map[uint64]string)
 	for id, node := range born {

@@ -14,7 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// maxRetention bounds how long a backup or a streamed read keeps a retired replica.
+// maxRetention bounds how long a backup or a streamed read keeps an obsolete replica.
 const maxRetention = 10 * time.Minute
 
 // maxWipes bounds the replicas that are wiped concurrently. They share flushes: one at a time, a slow disk
@@ -23,11 +23,11 @@ const maxWipes = 16
 
 // wipeLoop stops and wipes the replicas that are no longer needed, including those that a crash left behind.
 func (s *Set) wipeLoop(ctx context.Context) {
-	replaced := make(map[uint64]time.Time)
+	obsoleteSince := make(map[uint64]time.Time)
 	for ctx.Err() == nil {
 		changed := s.Changes()
 		state, newState := s.c.State()
-		pending, err := s.wipeDue(ctx, state, replaced)
+		pending, err := s.wipeDue(ctx, state, obsoleteSince)
 		if err != nil && ctx.Err() == nil {
 			s.c.Log.Warn("cannot delete an obsolete replica; retrying", slog.Any("error", err))
 		}
@@ -44,32 +44,47 @@ func (s *Set) wipeLoop(ctx context.Context) {
 	}
 }
 
-// wipeDue wipes a replica only on a final fact: its shard was aborted, or it was retired and this node's
-// replicas of all its descendants are active. Until then the source may be the only copy that recovery
-// can use. replaced holds since when that is so for the replicas that linger; pending says that some do.
-func (s *Set) wipeDue(ctx context.Context, state *system.State, replaced map[uint64]time.Time) (pending bool, err error) {
+// wipeDue wipes the stored replicas that are obsolete and no longer in use. obsoleteSince holds, by shard,
+// when a replica that is still in use became obsolete. pending reports whether there is such a replica.
+func (s *Set) wipeDue(ctx context.Context, state *system.State, obsoleteSince map[uint64]time.Time) (pending bool, err error) {
 	stored, err := s.c.Host.Stored()
 	if err != nil {
 		return false, err
 	}
-	layout := s.Layout()
-	complete := len(layout.lacking()) == 0
 	var g errgroup.Group
 	g.SetLimit(maxWipes)
 	for _, id := range slices.Sorted(maps.Keys(stored)) {
-		_, retired := layout.State.Retired[id]
 		switch {
-		case state.Aborted(id):
-		case !retired || !complete:
+		case state.Aborted(id): // it never served
+		case !s.obsolete(state, id, stored[id]):
 			continue
-		case s.lingers(id, replaced):
+		case s.lingers(id, obsoleteSince):
 			pending = true
 			continue
 		}
-		delete(replaced, id)
+		delete(obsoleteSince, id)
 		g.Go(func() error { return s.wipe(ctx, id, stored[id]) })
 	}
 	return pending, g.Wait()
+}
+
+// obsolete reports whether a replica will never be needed again: its group has removed it, or its shard is
+// retired and this node's own replicas of the descendants are active. Until they are, the retired shard may
+// be the only copy that recovery can use.
+func (s *Set) obsolete(state *system.State, shardID, replicaID uint64) bool {
+	layout := s.Layout()
+	if layout.Shards[shardID] != nil {
+		return false
+	}
+	if state.Dropped(shardID, replicaID) {
+		return true
+	}
+	_, retired := layout.State.Retired[shardID]
+	descendants, known := state.Descendants(shardID)
+	return retired && known && !slices.ContainsFunc(descendants, func(id uint64) bool {
+		d := s.Get(id)
+		return state.ReplicaOf(id, s.c.Self) != 0 && (d == nil || !d.Shape().HasShape())
+	})
 }
 
 // wipe stops and deletes a replica, unless the node is stopping.
@@ -83,20 +98,21 @@ func (s *Set) wipe(ctx context.Context, shardID, replicaID uint64) error {
 	if err := s.c.Host.Wipe(ctx, shardID, replicaID); err != nil {
 		return err
 	}
-	s.c.Log.Info("deleted an obsolete replica", slog.Uint64("shard", shardID))
+	s.c.Log.Info("deleted an obsolete replica", slog.Uint64("shard", shardID), slog.Uint64("replica", replicaID))
+	s.notify() // the shard's next replica may be waiting
 	return nil
 }
 
-// lingers reports whether requests may still use the replica of a retired shard.
-func (s *Set) lingers(shardID uint64, replaced map[uint64]time.Time) bool {
+// lingers reports whether requests may still use an obsolete replica.
+func (s *Set) lingers(shardID uint64, obsoleteSince map[uint64]time.Time) bool {
 	d := s.Get(shardID)
 	if d == nil {
 		return false
 	}
-	if replaced[shardID].IsZero() {
-		replaced[shardID] = time.Now()
+	if obsoleteSince[shardID].IsZero() {
+		obsoleteSince[shardID] = time.Now()
 	}
-	age := time.Since(replaced[shardID])
+	age := time.Since(obsoleteSince[shardID])
 	return age < s.c.Linger || d.Retained() && age < maxRetention
 }
 

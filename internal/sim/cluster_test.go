@@ -44,6 +44,8 @@ type options struct {
 	// members has the cluster change its members: it begins with so many nodes, which drive the steps
 	// of membership, and a monitor watches those. 0 is for a cluster of nodes that stays as it is.
 	members int
+	// factor is the replication factor that the cluster is created with. It needs members.
+	factor int
 }
 
 // size is how many nodes the cluster begins with.
@@ -168,6 +170,18 @@ func (c *cluster) bootstrap(ctx context.Context, processes []*process) {
 func (c *cluster) shape(ctx context.Context) {
 	c.tb.Helper()
 	state := c.nodes[0].running().cluster.State()
+	if state.Partial() {
+		for _, n := range c.nodes {
+			for id := range state.Shards {
+				for state.ReplicaOf(id, n.id) != 0 && n.running().shards()[id] == nil {
+					if !pause(ctx, time.Millisecond) {
+						c.tb.Fatal("a shard has no shape")
+					}
+				}
+			}
+		}
+		return
+	}
 	for id := range state.Shards {
 		shape := shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(id)}
 		for {
@@ -240,7 +254,7 @@ func (c *cluster) place(id uint64, to *node) *process {
 		}
 		if p != nil {
 			// A refused request is made again.
-			_ = p.replica(id).Transfer(to.replica)
+			_ = p.replica(id).Transfer(p.ReplicaOf(id, to.id))
 		}
 		time.Sleep(5 * time.Millisecond)
 	}

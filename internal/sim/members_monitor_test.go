@@ -207,9 +207,9 @@ func (m *monitor) look() {
 // must be held.
 func (m *monitor) order(shard uint64, w *watched, gone map[uint64]bool) {
 	for _, n := range m.c.all() {
-		_, votes := w.voters[w.newest][n.replica]
+		votes := slices.Contains(slices.Collect(maps.Values(w.voters[w.newest])), hostOf(shard, n))
 		if votes && gone[n.id] {
-			m.c.tb.Errorf("shard %d: replica %d votes, and node %d is gone by the record", shard, n.replica, n.id)
+			m.c.tb.Errorf("shard %d: node %d votes, and is gone by the record", shard, n.id)
 		}
 		if votes && m.of(placement.SystemShard).removed[n.replica] {
 			m.c.tb.Errorf("shard %d: replica %d votes, and is none of the system shard any more", shard, n.replica)
@@ -244,8 +244,8 @@ func (m *monitor) majority(shard uint64, w *watched) {
 		return
 	}
 	there, hold := 0, 0
-	for id := range voters {
-		if !m.c.lasts(id) {
+	for id, host := range voters {
+		if !m.c.lasts(shard, host) {
 			continue
 		}
 		there++
@@ -261,12 +261,20 @@ func (m *monitor) majority(shard uint64, w *watched) {
 	}
 }
 
-// lasts reports whether the disks of the replicas of an id are there.
-func (c *cluster) lasts(replica uint64) bool {
+// hostOf returns the host that runs a node's replica of a shard.
+func hostOf(shard uint64, n *node) string {
+	if shard == placement.SystemShard {
+		return hostID("system", n.id)
+	}
+	return hostID("data", n.id)
+}
+
+// lasts reports whether the disks of a shard's replica on a host are there.
+func (c *cluster) lasts(shard uint64, host string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, n := range c.nodes {
-		if n.replica == replica {
+		if hostOf(shard, n) == host {
 			return !n.lost
 		}
 	}

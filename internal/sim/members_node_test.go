@@ -227,6 +227,9 @@ func (p *process) Voters() []uint64 {
 	return ids
 }
 
+// VotersOf returns the nodes that may lead a shard.
+func (p *process) VotersOf(shardID uint64) []uint64 { return p.cluster.State().VotersOf(shardID) }
+
 // NodeOf returns the node that a shard's replica is on, 0 for none.
 func (p *process) NodeOf(shardID, replicaID uint64) uint64 {
 	return p.cluster.State().Shard(shardID).Replicas[replicaID]
@@ -284,8 +287,12 @@ func (g watchedGroup) RemoveMember(ctx context.Context, replicaID, version uint6
 // it leads while it is being removed.
 func (p *process) changeMembers() {
 	log := slog.New(slog.DiscardHandler)
+	spreader := leadership.NewSpreader(leadership.Config{
+		Self: p.node.id, Members: p, System: p.cluster.Replica(), Data: p.local.Groups, Applied: p.applied, Release: p.cluster.Release,
+		Election: p.election(), Log: log,
+	})
 	p.driver = members.Start(members.Config{
-		Record: p.cluster, Applied: p.applied, Log: log,
+		Record: p.cluster, Applied: p.applied, Log: log, Yield: spreader.Yield, Linger: p.node.c.options.timeout(),
 		Groups: func() []members.Group {
 			var all []members.Group
 			for _, r := range p.replicas() {
@@ -299,10 +306,6 @@ func (p *process) changeMembers() {
 			}
 			return hostID("data", node)
 		},
-	})
-	spreader := leadership.NewSpreader(leadership.Config{
-		Self: p.node.id, Members: p, System: p.cluster.Replica(), Data: p.local.Groups, Applied: p.applied, Release: p.cluster.Release,
-		Election: p.election(), Log: log,
 	})
 	p.wg.Go(func() {
 		for p.ctx.Err() == nil {

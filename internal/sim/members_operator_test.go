@@ -110,6 +110,9 @@ func (p *process) caughtUp(ctx context.Context, node uint64) bool {
 		return true
 	}
 	for _, r := range p.replicas() {
+		if p.cluster.State().Partial() && p.ReplicaOf(r.ShardID(), node) == 0 {
+			continue
+		}
 		index, err := p.applied(ctx, node, r.ShardID())
 		if err != nil || !raft.CaughtUp(index, r.Applied()) {
 			return false

@@ -247,7 +247,7 @@ func (n *node) start() (*process, error) {
 	}
 	c := system.Config{
 		Host: p.system, Machine: p.machine, Self: n.id, ReplicaID: n.replica, Members: n.born(), Targets: n.targets("system"),
-		Timeout: n.c.options.timeout(),
+		Timeout: n.c.options.timeout(), Factor: n.c.options.factor,
 	}
 	if n.c.monitor != nil || n.c.options.reshards {
 		c.Remote = func() system.Leader { return remote.SystemLeader(mesh{p}, p.cluster) }

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -73,6 +74,10 @@ type Config struct {
 	Data   func() map[uint64]*raft.Replica
 	// Members are the cluster's.
 	Members Members
+	// State returns the system shard's state, and Reported the node that last reported that it leads a
+	// shard, 0 for none. Only Start needs them.
+	State    func() *system.State
+	Reported func(shardID uint64) (node uint64)
 	// Applied asks another node how far its replica of a shard has applied. It returns soon, whatever becomes of that node.
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
 	// Release has the system shard's leader give its numbers back before it goes; resume is
@@ -128,18 +133,31 @@ func (s *Spreader) spread(ctx context.Context) {
 	if len(leads) < len(data) {
 		return // somebody is being elected
 	}
+	state := s.c.State()
+	b := balance{self: s.c.Self, count: countLeads(leads), targets: make(map[uint64][]uint64)}
+	if state.Partial() {
+		b.oracle = s.leader(s.c.System)
+		for id := range state.Shards {
+			if data[id] == nil && state.Active(id) {
+				b.count[s.c.Reported(id)]++
+			}
+		}
+	}
+	for _, lead := range leads {
+		// A transfer would restart the snapshot that a move is sending.
+		if lead.Node == s.c.Self && !state.Shards[lead.Shard].Move.Running {
+			b.targets[lead.Shard] = slices.DeleteFunc(s.c.Members.VotersOf(lead.Shard), func(n uint64) bool {
+				return s.backoff.active(n) || state.Nodes[n].Draining
+			})
+		}
+	}
 	// Whether a node is fit is asked only of the one that would get the leadership.
-	fit := slices.DeleteFunc(s.c.Members.Voters(), s.backoff.active)
-	for {
-		h, ok := placement.NextHandover(s.c.Self, leads, fit)
-		if !ok {
-			return
-		}
+	for h, ok := b.next(); ok; h, ok = b.next() {
 		if r := data[h.Shard]; r.Steady(s.c.Members.ReplicaOf(h.Shard, h.To)) && s.caughtUp(ctx, h.To, r) {
-			s.offer(ctx, data[h.Shard], h.To)
+			s.offer(ctx, r, h.To)
 			return
 		}
-		fit = slices.DeleteFunc(fit, func(n uint64) bool { return n == h.To })
+		b.exclude(h.To)
 	}
 }
 
@@ -178,7 +196,7 @@ func (s *Spreader) Drain(ctx context.Context) {
 	var mu sync.Mutex
 	var left []uint64 // protected by mu
 	handOver := func(r *raft.Replica, to []uint64) {
-		if !s.handOver(ctx, r, to) {
+		if len(to) > 0 && !s.handOver(ctx, r, to) {
 			mu.Lock()
 			defer mu.Unlock()
 			left = append(left, r.ShardID())
@@ -186,15 +204,12 @@ func (s *Spreader) Drain(ctx context.Context) {
 	}
 	data := s.c.Data()
 	leads := s.leads(data)
-	count := make(map[uint64]int)
-	for _, lead := range leads {
-		count[lead.Node]++
-	}
+	count := countLeads(leads)
 	var under errgroup.Group
 	under.SetLimit(handoversAtOnce)
 	for _, lead := range leads {
 		if lead.Node == s.c.Self {
-			to := s.others(count)
+			to := s.others(lead.Shard, count)
 			under.Go(func() error {
 				handOver(data[lead.Shard], to)
 				return nil // told below
@@ -203,10 +218,18 @@ func (s *Spreader) Drain(ctx context.Context) {
 	}
 	_ = under.Wait()
 	if s.leader(s.c.System) == s.c.Self {
-		handOver(s.c.System, s.others(count))
+		handOver(s.c.System, s.others(placement.SystemShard, count))
 	}
 	if len(left) > 0 && len(s.c.Members.Voters()) > 1 {
 		s.c.Log.Warn("cannot transfer leadership before shutdown; the remaining nodes will hold elections", slog.Any("shards", left))
+	}
+}
+
+// Yield transfers this node's leadership of a data shard to another of its voters, if one can take it.
+func (s *Spreader) Yield(ctx context.Context, shardID uint64) {
+	data := s.c.Data()
+	if r := data[shardID]; r != nil {
+		s.handOver(ctx, r, s.others(shardID, countLeads(s.leads(data))))
 	}
 }
 
@@ -215,10 +238,10 @@ func (s *Spreader) leader(r *raft.Replica) uint64 {
 	return s.c.Members.NodeOf(r.ShardID(), r.Leader().ReplicaID)
 }
 
-// others returns the other nodes, the one that leads the fewest first, and counts one more
+// others returns the other voters of a shard, the one that leads the fewest first, and counts one more
 // for that.
-func (s *Spreader) others(count map[uint64]int) []uint64 {
-	others := slices.DeleteFunc(s.c.Members.Voters(), func(n uint64) bool { return n == s.c.Self })
+func (s *Spreader) others(shardID uint64, count map[uint64]int) []uint64 {
+	others := slices.DeleteFunc(s.c.Members.VotersOf(shardID), func(n uint64) bool { return n == s.c.Self })
 	slices.SortStableFunc(others, func(a, b uint64) int { return count[a] - count[b] })
 	if len(others) > 0 {
 		count[others[0]]++
@@ -254,12 +277,12 @@ func rank(holds bool) int {
 	return 0
 }
 
-// Move has a node lead the system shard, and the data shards that this node leads, and
-// reports whether it leads the system shard.
+// Move has a node lead the system shard, and those data shards that this node leads and it holds,
+// and reports whether it leads the system shard.
 func (s *Spreader) Move(ctx context.Context, node uint64) bool {
 	data := s.c.Data()
 	for _, lead := range s.leads(data) {
-		if lead.Node == s.c.Self && s.caughtUp(ctx, node, data[lead.Shard]) {
+		if lead.Node == s.c.Self && slices.Contains(s.c.Members.VotersOf(lead.Shard), node) && s.caughtUp(ctx, node, data[lead.Shard]) {
 			s.offer(ctx, data[lead.Shard], node)
 		}
 	}

@@ -71,6 +71,8 @@ type Candidate interface {
 type Members interface {
 	// Voters returns the nodes that vote and stay, in rising order.
 	Voters() []uint64
+	// VotersOf returns those of them whose replica of a shard votes and stays, in rising order.
+	VotersOf(shardID uint64) []uint64
 	// NodeOf and ReplicaOf map the replicas of a shard to nodes, 0 for none.
 	NodeOf(shardID, replicaID uint64) uint64
 	ReplicaOf(shardID, node uint64) uint64
@@ -189,33 +191,52 @@ func (s *Succession) ledByLocked(node uint64) func(Candidate) bool {
 	}
 }
 
-// inquire gives a node up if those who miss it are a majority of all, this one among them.
-// The others have an election timeout to answer, since they may be far away; count asks
-// again meanwhile.
+// inquire gives a node up if a majority of the voters of a shard that it leads miss it, this one among
+// them. Nodes without a replica of that shard cannot tell. The others have an election timeout to answer,
+// since they may be far away; count asks again meanwhile.
 func (s *Succession) inquire(ctx context.Context, node uint64) {
 	ctx, cancel := context.WithTimeout(ctx, s.election)
 	defer cancel()
-	voters := s.members.Voters()
-	others := slices.DeleteFunc(slices.Clone(voters), func(n uint64) bool { return n == s.self || n == node })
-	answers := make(chan bool, len(others))
+	groups := s.groupsLedBy(node)
+	others := slices.Compact(slices.Sorted(slices.Values(slices.Concat(groups...))))
+	others = slices.DeleteFunc(others, func(n uint64) bool { return n == s.self || n == node })
+	answers := make(chan uint64, len(others))
 	for _, n := range others {
 		go func() {
-			missed, err := s.ask(ctx, n, node)
-			answers <- missed && err == nil
+			if missed, err := s.ask(ctx, n, node); !missed || err != nil {
+				n = 0
+			}
+			answers <- n
 		}()
 	}
-	missing := 1
+	missing := make([]int, len(groups))
 	for range others {
-		if <-answers {
-			missing++
-		}
-		if missing > len(voters)/2 {
-			if s.Misses(node) { // still
-				s.Lost(node)
+		n := <-answers
+		for i, voters := range groups {
+			if slices.Contains(voters, n) {
+				missing[i]++
 			}
-			return
+			if 1+missing[i] > len(voters)/2 {
+				if s.Misses(node) { // still
+					s.Lost(node)
+				}
+				return
+			}
 		}
 	}
+}
+
+// groupsLedBy returns the voters of each local shard that a node leads.
+func (s *Succession) groupsLedBy(node uint64) (groups [][]uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	led := s.ledByLocked(node)
+	for _, r := range s.replicas {
+		if led(r) {
+			groups = append(groups, s.members.VotersOf(r.ShardID()))
+		}
+	}
+	return groups
 }
 
 // silent reports whether nothing has been heard of a node for a time.
@@ -280,7 +301,7 @@ func (s *Succession) campaign(r Candidate, gone uint64, known raft.Leader) {
 // turns is how long this node waits before it stands for election in a shard whose leader
 // was on the node that is gone, and before it stands once more; none for one that does not vote.
 func (s *Succession) turns(shardID, gone uint64) []time.Duration {
-	left := slices.DeleteFunc(slices.Clone(s.members.Voters()), func(n uint64) bool { return n == gone })
+	left := slices.DeleteFunc(slices.Clone(s.members.VotersOf(shardID)), func(n uint64) bool { return n == gone })
 	at := slices.Index(left, s.self)
 	if at < 0 {
 		return nil

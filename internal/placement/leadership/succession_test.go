@@ -74,6 +74,8 @@ type threeNodes [3]uint64
 
 func (n threeNodes) Voters() []uint64 { return n[:] }
 
+func (n threeNodes) VotersOf(uint64) []uint64 { return n[:] }
+
 func (n threeNodes) NodeOf(_, replicaID uint64) uint64 {
 	if replicaID == 0 || replicaID > 3 {
 		return 0

@@ -41,6 +41,7 @@ type Steps interface {
 type Record interface {
 	State() *system.State
 	MemberGone(ctx context.Context, node uint64) error
+	AdvanceMove(ctx context.Context, shardID, version uint64) error
 }
 
 // Config says what a Driver drives.
@@ -53,6 +54,11 @@ type Config struct {
 	Host func(shardID, node uint64) string
 	// Applied asks another node how far its replica of a shard has applied. It returns soon, whatever becomes of that node.
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
+	// Yield transfers this node's leadership of a shard to another voter. It may fail.
+	Yield func(ctx context.Context, shardID uint64)
+	// Linger is how long a moved replica stays in its group after it is marked as leaving, so that the
+	// requests in flight on its node learn their outcome.
+	Linger time.Duration
 	// Log receives what operators should see.
 	Log *slog.Logger
 }
@@ -66,19 +72,23 @@ type Driver struct {
 	mu sync.Mutex
 	// settled says of shards when nothing was left to do; protected by mu.
 	settled map[uint64]settled
+	// leaving holds, by shard, the latest leaving replica that this node has seen; protected by mu.
+	leaving map[uint64]departure
+	// busy holds the shards that have a step in flight; protected by mu.
+	busy map[uint64]bool
 }
 
 // settled is a moment at which nothing was left to do for a shard.
 type settled struct {
-	// term is that of this node's leadership, and version that of the members.
-	term, version uint64
+	// term is that of this node's leadership, version that of the members, and record that of the shard's record.
+	term, version, record uint64
 	// followers are the replicas that have no vote.
 	followers []uint64
 }
 
 // Start drives until Close.
 func Start(c Config) *Driver {
-	d := &Driver{c: c, settled: make(map[uint64]settled)}
+	d := &Driver{c: c, settled: make(map[uint64]settled), leaving: make(map[uint64]departure), busy: make(map[uint64]bool)}
 	var ctx context.Context
 	ctx, d.stop = context.WithCancel(context.Background())
 	d.wg.Go(func() { periodic.Run(ctx, interval, func() { d.driveAll(ctx) }) })
@@ -91,15 +101,29 @@ func (d *Driver) Close() {
 	d.wg.Wait()
 }
 
-// driveAll takes one step in each shard that this node leads.
+// driveAll starts one step in each shard that this node leads and that has none in flight, so that a slow
+// shard holds up no other.
 func (d *Driver) driveAll(ctx context.Context) {
-	var shards sync.WaitGroup
-	for _, g := range d.c.Groups() {
-		if term := g.Serving(); term != 0 {
-			shards.Go(func() { d.drive(ctx, g, term) })
+	state, groups := d.c.Record.State(), d.c.Groups()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.leaving, func(id uint64, l departure) bool { return state.Shards[id].Leaving != l.replica })
+	for _, g := range groups {
+		id, term := g.ShardID(), g.Serving()
+		if replica := state.Shards[id].Leaving; replica != d.leaving[id].replica {
+			d.leaving[id] = departure{replica, time.Now()}
 		}
+		if term == 0 || d.busy[id] {
+			continue
+		}
+		d.busy[id] = true
+		d.wg.Go(func() {
+			d.drive(ctx, g, term)
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			delete(d.busy, id)
+		})
 	}
-	shards.Wait()
 }
 
 // drive makes the next step of a shard, if there is one.
@@ -108,10 +132,11 @@ func (d *Driver) drive(ctx context.Context, g Group, term uint64) {
 	if _, retired := state.Retired[g.ShardID()]; retired {
 		return
 	}
+	h := state.Shard(g.ShardID())
 	d.mu.Lock()
 	last := d.settled[g.ShardID()]
 	d.mu.Unlock()
-	if last.term == term && last.version == state.Cluster.Members {
+	if last.term == term && last.version == state.Cluster.Members && last.record == h.Version {
 		resend(g, last.followers)
 		return
 	}
@@ -128,18 +153,22 @@ func (d *Driver) drive(ctx context.Context, g Group, term uint64) {
 		wanted: d.wanted(state, g.ShardID()), have: have, self: g.ReplicaID(),
 		live: func(replica uint64) bool { return d.live(ctx, state, g, replica) },
 	}
+	if h.Move.Running && d.move(ctx, g, p, h, state.Placement.Factor) {
+		return
+	}
 	s, done := p.next()
 	system := g.ShardID() == placement.SystemShard
 	switch {
 	case system && s.do == remove && !d.hasNoData(ctx, state, state.System.Replicas[s.replica]):
 		// The system shard comes last: a node hears from it what becomes of itself.
+	case s.do == remove && s.replica == h.Leaving && !h.Move.Cancelled && d.lingers(h):
 	case s.do != nothing:
 		d.make(ctx, g, s, p.wanted[s.replica].host, have.Version)
 	case len(have.NonVoting) > 0 && g.CutLog(ctx) != nil:
 		// Tried again: this leader may have to send its log to one that joined, which must not get it from the beginning.
-	case done && (!system || d.tellGone(ctx, state)):
+	case done && !h.Move.Running && (!system || d.tellGone(ctx, state)):
 		d.mu.Lock()
-		d.settled[g.ShardID()] = settled{term, state.Cluster.Members, followers}
+		d.settled[g.ShardID()] = settled{term, state.Cluster.Members, h.Version, followers}
 		d.mu.Unlock()
 	}
 }
@@ -157,23 +186,35 @@ func resend(g Group, followers []uint64) {
 func (d *Driver) wanted(state *system.State, shardID uint64) map[uint64]want {
 	wanted := make(map[uint64]want)
 	for id, node := range state.Shard(shardID).Replicas {
-		n := state.Nodes[node]
-		wanted[id] = want{host: d.c.Host(shardID, node), votes: !n.Learner, leaving: n.Leaving}
+		wanted[id] = want{host: d.c.Host(shardID, node), votes: !state.Nodes[node].Learner, leaving: state.Leaves(shardID, id)}
 	}
 	return wanted
 }
 
 // live reports whether a replica has caught up, over Raft and by what its node says.
 func (d *Driver) live(ctx context.Context, state *system.State, g Group, replica uint64) bool {
+	node := state.Shard(g.ShardID()).Replicas[replica]
 	return raft.Live(ctx, g, replica, func(ctx context.Context) (uint64, error) {
-		return d.c.Applied(ctx, state.Shard(g.ShardID()).Replicas[replica], g.ShardID())
+		if state.Nodes[node].Leaving && state.Placement.Factor != 0 {
+			// The node declines to respond, so that it gets no leadership. Its replicas vote until they have moved.
+			match, _ := g.Follows(replica)
+			return match, nil
+		}
+		return d.c.Applied(ctx, node, g.ShardID())
 	})
 }
 
-// hasNoData reports whether each data shard has let go of its replica on a node, and so none will have one again.
+// hasNoData reports whether each data shard has let go of its replica on a node, and so none will have one again. With a
+// replication factor the records tell, because a replica leaves them only after its removal. Without one, this node has every shard.
 func (d *Driver) hasNoData(ctx context.Context, state *system.State, node uint64) bool {
 	groups := d.c.Groups()
 	for id := range state.Shards {
+		if state.ReplicaOf(id, node) == 0 {
+			continue
+		}
+		if state.Placement.Factor != 0 {
+			return false
+		}
 		at := slices.IndexFunc(groups, func(g Group) bool { return g.ShardID() == id })
 		if at < 0 {
 			return false // this node has not caught up with a reshard

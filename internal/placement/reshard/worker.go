@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -71,11 +72,19 @@ func (w *worker) run(ctx context.Context) error {
 		return fmt.Errorf("%w: %v", ErrAborted, failure) //nolint:errorlint // the cause must not pass for an unknown outcome
 	}
 	w.d.c.Stall(ctx, "committed")
-	if err := w.d.await(ctx, func(*system.State) bool { return w.d.c.Replicas.Layout().State.Cluster.Epoch > w.epoch }); err != nil {
+	if err := w.d.await(ctx, w.serves); err != nil {
 		return err
 	}
 	log.Info("resharded", slog.Int64("bytes", w.copied.Load()), slog.Duration("took", time.Since(began)), slog.Duration("pause", time.Since(frozenAt)))
 	return nil
+}
+
+// serves reports whether this node routes by the new map, and its replicas of the targets are active.
+func (w *worker) serves(state *system.State) bool {
+	return w.d.c.Replicas.Layout().State.Cluster.Epoch > w.epoch && !slices.ContainsFunc(w.plan.Targets, func(id uint64) bool {
+		d := w.d.c.Replicas.Get(id)
+		return state.Active(id) && d != nil && !d.Shape().HasShape()
+	})
 }
 
 func (w *worker) running(state *system.State) bool {
