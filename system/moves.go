@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
@@ -24,8 +23,6 @@ type MoveRecord struct {
 	// From and To are nodes. From is 0 if the move only adds a replica, and To if it only drops one.
 	From uint64 `json:"from,omitempty"`
 	To   uint64 `json:"to,omitempty"`
-	// At is when the move was requested, in Unix seconds by the requester's clock.
-	At int64 `json:"at,omitempty"`
 	// Automatic says that the placement driver asked for the move.
 	Automatic bool `json:"automatic,omitempty"`
 	// Running is true until the move has finished, or has been undone after it was Cancelled.
@@ -73,14 +70,14 @@ func (s *State) Dropped(shardID, replicaID uint64) bool {
 // leader carries the move out; it has ended when Move.Running is false.
 func (c *Cluster) MoveReplica(ctx context.Context, shardID, version, from, to uint64) error {
 	return c.changePlacement(ctx, placementCommand{
-		Op: opMove, Shard: shardID, Version: version, Move: MoveRecord{From: from, To: to, At: time.Now().Unix()},
+		Op: opMove, Shard: shardID, Version: version, Move: MoveRecord{From: from, To: to},
 	})
 }
 
 // AutoMove is MoveReplica for the placement driver, which leaves a shard alone for a while after any other move.
 func (c *Cluster) AutoMove(ctx context.Context, shardID, version, from, to uint64) error {
 	return c.changePlacement(ctx, placementCommand{
-		Op: opMove, Shard: shardID, Version: version, Move: MoveRecord{From: from, To: to, At: time.Now().Unix(), Automatic: true},
+		Op: opMove, Shard: shardID, Version: version, Move: MoveRecord{From: from, To: to, Automatic: true},
 	})
 }
 
@@ -156,7 +153,7 @@ func (r *run) move(p placementCommand) error {
 		if slices.Contains(now.Reshard.Sources, h.ID) {
 			r.abortReshard(fmt.Sprintf("a replica of shard %d is moving", h.ID))
 		}
-		h.Move = MoveRecord{From: p.Move.From, To: p.Move.To, At: p.Move.At, Automatic: p.Move.Automatic, Running: true}
+		h.Move = MoveRecord{From: p.Move.From, To: p.Move.To, Automatic: p.Move.Automatic, Running: true}
 		if h.Move.To != 0 {
 			h.Joining = h.NextReplica
 			h = h.with(h.Move.To)

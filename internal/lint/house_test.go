@@ -245,7 +245,7 @@ func statusErrors(s *source) []string {
 // starting or tell of a backup: the operator reads them as they are.
 var forOperators = map[string]string{
 	"internal/datadir": "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/raft": "ErrDisagree",
-	"internal/keys": "ErrNewer", "system": "Err[SINFOV]*", "internal/peer": "ErrRemoved", "internal/backup": "*",
+	"internal/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
 	"internal/recovery": "*", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
 }
 
@@ -271,7 +271,7 @@ func sentinels(s *source) []string {
 				continue
 			}
 			name := v.Names[0].Name
-			plain := !ast.IsExported(name) || matchesAny([]string{forOperators[s.folder()]}, name)
+			plain := !ast.IsExported(name) || matchesAny(strings.Fields(forOperators[s.folder()]), name)
 			if prefix := s.prefix(); strings.HasPrefix(text, prefix) == plain {
 				faults = append(faults, fmt.Sprintf("%s: %s begins with %q: %t", s.at(v), name, prefix, plain))
 			}
