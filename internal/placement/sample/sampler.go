@@ -1,0 +1,126 @@
+// Package sample finds split keys. A shard's leader samples its write requests in rounds, chooses a key from
+// one round and confirms it in the next. Nothing is sampled while automatic sharding is off.
+package sample
+
+import (
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+const (
+	// sampleSize is the most requests that a round keeps, and minSample the fewest that it needs.
+	sampleSize = 1024
+	minSample  = 128
+	// maxRoundWindows is how many windows a round waits for minSample requests.
+	maxRoundWindows = 4
+)
+
+// Sampler samples the shards that one node leads. The zero value is ready to use. It is not safe for
+// concurrent use.
+type Sampler struct{ shards map[uint64]*tapped }
+
+// tapped is a shard that is being sampled.
+type tapped struct {
+	data  *shard.Data
+	round atomic.Pointer[round]
+	// candidate is the key to confirm in the current round, and advice the result of the last one.
+	candidate []byte
+	advice    reports.Advice
+	// sizeKey was chosen at sizedAt.
+	sizeKey []byte
+	sizedAt time.Time
+}
+
+// round is a uniform sample of the requests since it began.
+type round struct {
+	began time.Time
+	seen  atomic.Int64
+
+	mu sync.Mutex
+	// kept has at most sampleSize elements. mu protects it.
+	kept []interval
+}
+
+// offer keeps a request with the probability that reservoir sampling requires.
+func (r *round) offer(request proto.Message, get lookup) {
+	slot := rand.Int64N(r.seen.Add(1))
+	if slot >= sampleSize {
+		return
+	}
+	s := intervalOf(request, get)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.kept) < sampleSize {
+		r.kept = append(r.kept, s)
+	} else {
+		r.kept[slot] = s
+	}
+}
+
+// Advise starts and stops the sampling of shards, and returns the latest advice on those that the node leads.
+// It is reports.Config.Advise.
+func (s *Sampler) Advise(state *system.State, led map[uint64]*shard.Data) map[uint64]reports.Advice {
+	for id, t := range s.shards {
+		if !state.Placement.Auto || led[id] != t.data {
+			t.data.Tap(nil)
+			delete(s.shards, id)
+		}
+	}
+	if !state.Placement.Auto {
+		return nil
+	}
+	if s.shards == nil {
+		s.shards = make(map[uint64]*tapped)
+	}
+	advice := make(map[uint64]reports.Advice, len(led))
+	for id, d := range led {
+		if !state.Active(id) {
+			continue
+		}
+		if s.shards[id] == nil {
+			s.shards[id] = tap(d)
+		}
+		advice[id] = s.shards[id].advise(state.Placement.WithDefaults())
+	}
+	return advice
+}
+
+func tap(d *shard.Data) *tapped {
+	t, get := &tapped{data: d}, lookupIn(d.Store())
+	t.round.Store(&round{began: time.Now()})
+	d.Tap(func(request proto.Message) { t.round.Load().offer(request, get) })
+	return t
+}
+
+// advise ends the round after half a window, so that a key is confirmed when the shard's load is known.
+func (t *tapped) advise(settings system.PlacementRecord) reports.Advice {
+	window, r := time.Duration(settings.Window)*time.Second, t.round.Load()
+	switch age := time.Since(r.began); {
+	case age >= window/2 && r.seen.Load() >= minSample:
+		t.round.Store(&round{began: time.Now()})
+		r.mu.Lock()
+		if len(r.kept) > 0 {
+			t.advice, t.candidate = advise(r.kept, t.candidate)
+		}
+		r.mu.Unlock()
+	case age >= maxRoundWindows*window:
+		t.round.Store(&round{began: time.Now()})
+		t.advice, t.candidate = reports.Advice{Obstacle: "it has too few requests to sample"}, nil
+	}
+	if t.data.Store().Size()+t.data.LeaseSize() <= settings.SplitBytes {
+		t.sizeKey, t.sizedAt = nil, time.Time{}
+	} else if time.Since(t.sizedAt) >= window {
+		t.sizeKey, t.sizedAt = sizeKey(t.data.Store()), time.Now()
+	}
+	advice := t.advice
+	advice.SizeKey = t.sizeKey
+	return advice
+}
