@@ -196,6 +196,58 @@ paths:
           description: The shards after the change.
           content: {application/json: {schema: {$ref: '#/components/schemas/Shards'}}}
         default: {$ref: '#/components/responses/Failed'}
+  /api/v1/shards/move:
+    post:
+      operationId: moveReplica
+      summary: Move a shard's replica to another node. Returns when the move has finished.
+      description: >-
+        The shard keeps its replicas after 400, 404 (no such shard or node) and 409 (the move is invalid or unsafe,
+        or was cancelled). After 503 the outcome is unknown. A move continues if the client disconnects.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/MoveRequest'}}}
+      responses:
+        '200':
+          description: The shards after the move.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Shards'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/placement:
+    get:
+      operationId: getPlacement
+      summary: Get the placement settings, the state of the nodes and the driver's plan.
+      responses:
+        '200':
+          description: The status.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Placement'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/placement/set:
+    post:
+      operationId: setPlacement
+      summary: Change the settings that the request has.
+      description: >-
+        Nothing is changed after 400 (a value is out of range) and 409 (too few nodes, or a node runs an older version).
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/PlacementSettings'}}}
+      responses:
+        '200':
+          description: The status after the change.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Placement'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/placement/drain:
+    post:
+      operationId: drainNode
+      summary: Start or cancel the drain of a node. Does not wait for the replicas to move.
+      description: >-
+        Nothing is changed after 400, 404 (no such node) and 409 (the other nodes cannot take over its replicas).
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/DrainRequest'}}}
+      responses:
+        '200':
+          description: The status after the change.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Placement'}}}
+        default: {$ref: '#/components/responses/Failed'}
 components:
   securitySchemes:
     token: {type: apiKey, in: header, name: Authorization}
@@ -422,7 +474,7 @@ components:
       type: object
       description: >-
         The shard owns the keys from start up to but excluding end. An empty bound is unbounded. The figures come
-        from the responding node's replica, and the rates cover the last ten seconds.
+        from the responding node's replica, or from the leader's report if it has none. The rates cover the last ten seconds.
       properties:
         id: {type: integer, format: int64}
         start: {type: string, description: Omitted if the key is not valid UTF-8.}
@@ -442,6 +494,8 @@ components:
         member_id: {type: string, description: 'In hexadecimal, as etcdctl prints it.'}
         name: {type: string}
         learner: {type: boolean}
+        joining: {type: boolean, description: A move is adding the replica.}
+        leaving: {type: boolean, description: A move is removing the replica.}
     Reshard:
       type: object
       description: A running split or merge, which copies source shards into new target shards.
@@ -451,6 +505,79 @@ components:
         copied_bytes: {type: integer, format: int64}
         total_bytes: {type: integer, format: int64, description: An estimate.}
         throttled: {type: boolean, description: Writes to the sources are slowed down so that the copy catches up.}
+    MoveRequest:
+      type: object
+      additionalProperties: false
+      required: [shard, from, to]
+      properties:
+        shard: {type: integer, format: int64}
+        from: {type: string, description: A node's name or hexadecimal member ID.}
+        to: {type: string, description: A node's name or hexadecimal member ID.}
+    DrainRequest:
+      type: object
+      additionalProperties: false
+      required: [node]
+      properties:
+        node: {type: string, description: A name or a hexadecimal member ID.}
+        cancel: {type: boolean, description: Let the node hold replicas again.}
+    PlacementSettings:
+      type: object
+      description: In a request, omitted settings keep their values, and 0 restores the default of a time or a threshold.
+      additionalProperties: false
+      properties:
+        replication_factor: {type: integer, format: int32, description: 0 means that every node holds every shard.}
+        paused: {type: boolean, description: 'The driver starts no move, split or merge.'}
+        auto_shard: {type: boolean, description: The driver splits and merges shards.}
+        dead_after_seconds: {type: integer, format: int64, description: The silence after which a node's replicas are replaced.}
+        window_seconds: {type: integer, format: int64, description: The period over which load is averaged.}
+        split_writes_per_second: {type: integer, format: int64, description: The load from which a shard is split to use more nodes.}
+        split_bytes: {type: integer, format: int64, description: The size of current data above which a shard is split.}
+    Placement:
+      type: object
+      properties:
+        settings: {$ref: '#/components/schemas/PlacementSettings'}
+        driver: {type: string, description: The node whose view this is.}
+        stale: {type: boolean, description: 'The responding node could not reach the driver, and gives its own view.'}
+        nodes: {type: array, items: {$ref: '#/components/schemas/PlacementNode'}}
+        shards: {type: integer, format: int32, description: The number of active shards.}
+        under_replicated: {type: array, items: {type: integer, format: int64}, description: Shards with too few replicas on nodes that are up.}
+        running: {type: array, items: {$ref: '#/components/schemas/PlacementStep'}}
+        plan: {type: array, items: {$ref: '#/components/schemas/PlacementStep'}, description: 'The next steps, at most one per shard.'}
+        hot: {type: array, items: {$ref: '#/components/schemas/HotSpot'}}
+        warnings: {type: array, items: {type: string}, description: Problems that no step solves.}
+    PlacementNode:
+      type: object
+      properties:
+        member_id: {type: string, description: In hexadecimal.}
+        name: {type: string}
+        zone: {type: string}
+        state: {type: string, description: 'One of up, down and dead.'}
+        role: {type: string, description: 'One of voter, learner, draining and leaving.'}
+        copyset: {type: integer, format: int32, description: Nodes with the same number hold the same shards.}
+        replicas: {type: integer, format: int32}
+        leaders: {type: integer, format: int32}
+        bytes: {type: integer, format: int64}
+        writes_per_second: {type: number, format: double}
+    PlacementStep:
+      type: object
+      properties:
+        action: {type: string, description: 'One of move, add, drop, cancel, split and merge.'}
+        shard: {type: integer, format: int64}
+        from: {type: string, description: The node that loses a replica.}
+        to: {type: string, description: The node that gains a replica.}
+        key: {type: string, description: The key of a planned split or merge. Omitted if it is not valid UTF-8.}
+        key_base64: {type: string, contentEncoding: base64}
+        reason: {type: string}
+        wait: {type: string, description: What the step waits for. Omitted if the driver takes it now.}
+    HotSpot:
+      type: object
+      description: A lock or key that takes so much of a loaded shard's writes that no split can help.
+      properties:
+        shard: {type: integer, format: int64}
+        name: {type: string, description: Omitted if it is not valid UTF-8.}
+        name_base64: {type: string, contentEncoding: base64}
+        is_lock: {type: boolean}
+        writes_per_second: {type: number, format: double, description: The load of the whole shard.}
     Error:
       type: object
       properties:

@@ -7,6 +7,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/internal/placement/driver"
+	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
@@ -28,6 +30,18 @@ var refusals = []struct {
 	{reshard.ErrAlarm, codes.FailedPrecondition},
 	{reshard.ErrNoRoom, codes.ResourceExhausted},
 	{reshard.ErrAborted, codes.Aborted},
+	{reshard.ErrApart, codes.FailedPrecondition},
+	{planner.ErrUnsafe, codes.FailedPrecondition},
+	{driver.ErrCancelled, codes.Aborted},
+	{system.ErrVersionForPlacement, codes.FailedPrecondition},
+	{system.ErrStale, codes.Aborted},
+	{system.ErrBadFactor, codes.FailedPrecondition},
+	{system.ErrTooFewNodes, codes.FailedPrecondition},
+	{system.ErrNoFactor, codes.FailedPrecondition},
+	{system.ErrNoShard, codes.NotFound},
+	{system.ErrNotMember, codes.NotFound},
+	{system.ErrMoving, codes.FailedPrecondition},
+	{system.ErrBadMove, codes.FailedPrecondition},
 }
 
 // status translates an error of the driver.
@@ -47,4 +61,9 @@ func (p *placement) status(err error) error {
 // invalid returns the error for a malformed request.
 func invalid(format string, args ...any) error {
 	return status.Errorf(codes.InvalidArgument, "latchkey: "+format, args...)
+}
+
+// notFound returns the error for a request that names something unknown.
+func notFound(format string, args ...any) error {
+	return status.Errorf(codes.NotFound, "latchkey: "+format, args...)
 }

@@ -23,13 +23,28 @@ type mergeJSON struct {
 	KeyBase64 string `json:"key_base64"`
 }
 
-// Routes returns the endpoints under /api/v1/shards.
+type moveJSON struct {
+	Shard uint64 `json:"shard"`
+	From  string `json:"from"`
+	To    string `json:"to"`
+}
+
+type drainJSON struct {
+	Node   string `json:"node"`
+	Cancel bool   `json:"cancel"`
+}
+
+// Routes returns the endpoints under /api/v1/shards and /api/v1/placement.
 func (*Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
 	h := handlers{latchkeyv1.NewPlacementClient(conn)}
 	return []mount.Route{
 		{Method: http.MethodGet, Path: "shards", Response: List{}, Serve: h.list},
 		{Method: http.MethodPost, Path: "shards/split", Request: splitJSON{}, Response: List{}, Serve: h.split},
 		{Method: http.MethodPost, Path: "shards/merge", Request: mergeJSON{}, Response: List{}, Serve: h.merge},
+		{Method: http.MethodPost, Path: "shards/move", Request: moveJSON{}, Response: List{}, Serve: h.move},
+		{Method: http.MethodGet, Path: "placement", Response: Status{}, Serve: h.status},
+		{Method: http.MethodPost, Path: "placement/set", Request: settingsJSON{}, Response: Status{}, Serve: h.set},
+		{Method: http.MethodPost, Path: "placement/drain", Request: drainJSON{}, Response: Status{}, Serve: h.drain},
 	}
 }
 
@@ -65,6 +80,47 @@ func (h handlers) merge(ctx context.Context, decode func(any) error) (any, error
 		return nil, err
 	}
 	return result(h.calls.Merge(ctx, &latchkeyv1.MergeRequest{Key: append(keys[0], keys[1]...)})) // one of them is empty
+}
+
+func (h handlers) move(ctx context.Context, decode func(any) error) (any, error) {
+	var r moveJSON
+	if err := decode(&r); err != nil {
+		return nil, err
+	}
+	stream, err := h.calls.MoveReplica(ctx, &latchkeyv1.MoveReplicaRequest{Shard: r.Shard, From: r.From, To: r.To})
+	for err == nil {
+		var p *latchkeyv1.MoveProgress
+		if p, err = stream.Recv(); p.GetResult() != nil {
+			return ListOf(p.GetResult()), nil
+		}
+	}
+	return nil, err
+}
+
+func (h handlers) status(ctx context.Context, _ func(any) error) (any, error) {
+	status, err := h.calls.GetPlacement(ctx, &latchkeyv1.GetPlacementRequest{})
+	return StatusOf(status), err
+}
+
+func (h handlers) set(ctx context.Context, decode func(any) error) (any, error) {
+	var r settingsJSON
+	if err := decode(&r); err != nil {
+		return nil, err
+	}
+	status, err := h.calls.SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{
+		ReplicationFactor: r.ReplicationFactor, Paused: r.Paused, AutoShard: r.AutoShard, DeadAfterSeconds: r.DeadAfterSeconds,
+		WindowSeconds: r.WindowSeconds, SplitWritesPerSecond: r.SplitWritesPerSecond, SplitBytes: r.SplitBytes,
+	})
+	return StatusOf(status), err
+}
+
+func (h handlers) drain(ctx context.Context, decode func(any) error) (any, error) {
+	var r drainJSON
+	if err := decode(&r); err != nil {
+		return nil, err
+	}
+	status, err := h.calls.Drain(ctx, &latchkeyv1.DrainRequest{Node: r.Node, Cancel: r.Cancel})
+	return StatusOf(status), err
 }
 
 // decodeKeys returns the keys of a field and of its base64 variant.

@@ -37,6 +37,8 @@ type replicaJSON struct {
 	MemberID string `json:"member_id"`
 	Name     string `json:"name"`
 	Learner  bool   `json:"learner,omitempty"`
+	Joining  bool   `json:"joining,omitempty"`
+	Leaving  bool   `json:"leaving,omitempty"`
 }
 
 type reshardJSON struct {
@@ -73,7 +75,9 @@ func ListOf(r *latchkeyv1.ListShardsResponse) List {
 }
 
 func replicaJSONOf(r *latchkeyv1.Replica) replicaJSON {
-	return replicaJSON{MemberID: strconv.FormatUint(r.GetMemberId(), 16), Name: r.GetName(), Learner: r.GetLearner()}
+	return replicaJSON{
+		MemberID: strconv.FormatUint(r.GetMemberId(), 16), Name: r.GetName(), Learner: r.GetLearner(), Joining: r.GetJoining(), Leaving: r.GetLeaving(),
+	}
 }
 
 // readable returns a key as text, or nil if JSON cannot carry it.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -34,9 +35,27 @@ func (s *Service) catchUp(ctx context.Context) bool {
 	}
 }
 
+// listChanged lists the shards after a change. It waits briefly for the first reports on new shards elsewhere.
+func (s *Service) listChanged(ctx context.Context) *latchkeyv1.ListShardsResponse {
+	ctx, cancel := context.WithTimeout(ctx, 2*reports.Interval)
+	defer cancel()
+	s.catchUp(ctx)
+	for {
+		list := s.list()
+		if !slices.ContainsFunc(list.GetShards(), func(shard *latchkeyv1.Shard) bool { return shard.GetLeader() == nil }) {
+			return list
+		}
+		select {
+		case <-time.After(reports.Interval / 10):
+		case <-ctx.Done():
+			return list
+		}
+	}
+}
+
 // list describes the shards by which this node routes requests.
 func (s *Service) list() *latchkeyv1.ListShardsResponse {
-	layout, state, now := s.c.Replicas.Layout(), s.c.Cluster.State(), time.Now()
+	layout, state := s.c.Replicas.Layout(), s.c.Cluster.State()
 	list := new(latchkeyv1.ListShardsResponse)
 	for _, r := range layout.State.Map.Ranges() {
 		shard := &latchkeyv1.Shard{Id: r.Shard, Start: r.Keys.Start, End: r.Keys.End}
@@ -45,8 +64,10 @@ func (s *Service) list() *latchkeyv1.ListShardsResponse {
 		if !ok {
 			record = layout.State.Shards[r.Shard]
 		}
-		for _, node := range record.Replicas {
-			shard.Replicas = append(shard.Replicas, replicaOf(state, node))
+		for id, node := range record.Replicas {
+			replica := replicaOf(state, node)
+			replica.Joining, replica.Leaving = id == record.Joining, id == record.Leaving
+			shard.Replicas = append(shard.Replicas, replica)
 		}
 		slices.SortFunc(shard.Replicas, func(a, b *latchkeyv1.Replica) int {
 			return cmp.Or(cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetMemberId(), b.GetMemberId()))
@@ -55,11 +76,15 @@ func (s *Service) list() *latchkeyv1.ListShardsResponse {
 			if node, ok := record.Replicas[local.Replica().Leader().ReplicaID]; ok {
 				shard.Leader = replicaOf(state, node)
 			}
-			stats := local.Store().Stats()
-			shard.Keys, shard.Bytes = stats.Keys, local.Store().Size()+local.LeaseSize()
-			shard.WritesPerSecond, shard.ReadsPerSecond = s.load.rates(r.Shard, sampleOf(stats, now))
-			shard.RequestsPerSecond = shard.GetWritesPerSecond() + shard.GetReadsPerSecond()
+			shard.Keys, shard.Bytes = local.Store().Stats().Keys, local.Store().Size()+local.LeaseSize()
+			shard.WritesPerSecond, shard.ReadsPerSecond = s.c.Reporter.Rates(local)
+		} else if report, ok := s.c.Board.Shard(r.Shard); ok {
+			shard.Keys, shard.Bytes = report.Keys, report.Bytes
+			if report.Fresh() {
+				shard.Leader, shard.WritesPerSecond, shard.ReadsPerSecond = replicaOf(state, report.Node), report.Writes, report.Reads
+			}
 		}
+		shard.RequestsPerSecond = shard.GetWritesPerSecond() + shard.GetReadsPerSecond()
 		list.Shards = append(list.Shards, shard)
 	}
 	if rec := state.Reshard; rec.Running {

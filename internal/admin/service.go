@@ -1,22 +1,21 @@
 // Package admin is the administrative API: the gRPC service latchkey.v1.Placement and its HTTP form under
-// /api/v1/shards. A node mounts it on package api.
+// /api/v1/shards and /api/v1/placement. A node mounts it on package api.
 package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/mount"
+	"github.com/latchkey-db/latchkey/internal/placement/driver"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
-	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -26,7 +25,10 @@ type Config struct {
 	Cluster *system.Cluster
 	// Replicas must have been started.
 	Replicas *replicas.Set
-	Driver   *reshard.Driver
+	Driver   *driver.Driver
+	// Board and Reporter give the figures of remote and local shards.
+	Board    *reports.Board
+	Reporter *reports.Reporter
 	// Election is Raft's election timeout.
 	Election time.Duration
 }
@@ -34,7 +36,6 @@ type Config struct {
 // Service is the administrative API of one node. It also collects the per-shard metrics.
 type Service struct {
 	c        Config
-	load     load
 	outcomes outcomes
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
@@ -42,17 +43,16 @@ type Service struct {
 
 var _ mount.Service = (*Service)(nil)
 
-// Start returns a service and starts sampling the load of the shards.
+// Start returns a service and starts counting reshards and moves.
 func Start(c Config) *Service {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Service{c: c, stop: stop}
 	state := c.Cluster.State()
-	s.wg.Go(func() { s.sampleLoad(ctx) })
 	s.wg.Go(func() { s.countOutcomes(ctx, state) })
 	return s
 }
 
-// Close stops the sampling.
+// Close stops the counting.
 func (s *Service) Close() {
 	s.stop()
 	s.wg.Wait()
@@ -104,20 +104,13 @@ func (p *placement) Merge(r *latchkeyv1.MergeRequest, stream progressStream) err
 func (p *placement) reshard(stream progressStream, action string, keys [][]byte, run func(context.Context, func(reshard.Progress)) error) error {
 	ctx := stream.Context()
 	// Quoting keeps binary keys, and the borders between keys, in a JSON log.
-	err := p.host.Audit(ctx, action, fmt.Sprintf("%q", keys), func() error {
-		if err := p.host.RequireRoot(ctx); err != nil {
-			return err
-		}
-		// A timeout here has a known outcome, unlike one inside the driver.
-		if err := p.s.c.Cluster.Sync(ctx); errors.Is(err, raft.ErrTimeout) {
-			return rpctypes.ErrGRPCNoLeader
-		}
-		return p.status(run(ctx, func(at reshard.Progress) {
+	err := p.change(ctx, action, fmt.Sprintf("%q", keys), func() error {
+		return run(ctx, func(at reshard.Progress) {
 			_ = stream.Send(&latchkeyv1.ReshardProgress{Reshard: reshardOf(at)}) // a broken stream ends ctx
-		}))
+		})
 	})
 	if err != nil {
 		return err
 	}
-	return stream.Send(&latchkeyv1.ReshardProgress{Result: p.s.list()})
+	return stream.Send(&latchkeyv1.ReshardProgress{Result: p.s.listChanged(ctx)})
 }

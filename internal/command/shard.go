@@ -27,6 +27,8 @@ type sharder struct {
 	json, hex bool
 	// keys are the decoded arguments.
 	keys [][]byte
+	// moved is the decoded request of shard move.
+	moved latchkeyv1.MoveReplicaRequest
 
 	calls latchkeyv1.PlacementClient
 	out   *printer
@@ -43,10 +45,22 @@ ones serve. The copy has no time limit, and continues if the command is
 interrupted. A shard that is less than ten seconds old is not replaced until
 it reaches that age.`
 
+const mergeHelp = `
+
+If the two shards are on different nodes, the second is first moved to the nodes
+of the first.`
+
+const moveHelp = `
+
+FROM and TO are names or hexadecimal member IDs. The cluster must have a
+replication factor. The command lists the shards when the move has finished, and
+the move continues if the command is interrupted. For the next 30 windows, the
+placement driver moves the shard only for a repair.`
+
 func shardCommand(s Streams) *cobra.Command {
 	sh := &sharder{notes: s.Err}
 	sh.keepAlive = watchKeepAlive // a reshard has no deadline, so only pings detect a dead node
-	shard := &cobra.Command{Use: "shard", Short: "List, split and merge shards"}
+	shard := &cobra.Command{Use: "shard", Short: "List, split, merge and move shards"}
 	sh.register(shard, s.Environ)
 	shard.PersistentFlags().BoolVar(&sh.json, "json", false, "print the HTTP API's JSON")
 	shard.PersistentFlags().BoolVar(&sh.hex, "hex", false, "read and print keys in hexadecimal")
@@ -62,8 +76,12 @@ func shardCommand(s Streams) *cobra.Command {
 		Use: "merge KEY", Short: "Merge the shard that starts at KEY with the shard before it",
 		Args: cobra.MatchAll(arguments(1, 1), sh.parseKeys), RunE: sh.connected(s, sh.merge), ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	split.Long, merge.Long = split.Short+"."+reshardHelp, merge.Short+"."+reshardHelp
-	return group(shard, list, split, merge)
+	move := &cobra.Command{
+		Use: "move SHARD FROM TO", Short: "Move a shard's replica from one node to another",
+		Args: cobra.MatchAll(arguments(3, 3), sh.parseMove), RunE: sh.connected(s, sh.move), ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	split.Long, merge.Long, move.Long = split.Short+"."+reshardHelp, merge.Short+"."+mergeHelp+reshardHelp, move.Short+"."+moveHelp
+	return group(shard, list, split, merge, move)
 }
 
 func (sh *sharder) parseKeys(_ *cobra.Command, args []string) (err error) {
@@ -79,20 +97,35 @@ func (sh *sharder) parseKeys(_ *cobra.Command, args []string) (err error) {
 	return nil
 }
 
+func (sh *sharder) parseMove(_ *cobra.Command, args []string) (err error) {
+	if sh.moved.Shard, err = strconv.ParseUint(args[0], 10, 64); err != nil {
+		return fmt.Errorf("invalid shard %q: give an ID from latchkey shard list; %w", args[0], errUsage)
+	}
+	sh.moved.From, sh.moved.To = args[1], args[2]
+	return nil
+}
+
+// withClient sets up the client and the printer for a subcommand.
+func (sh *sharder) withClient(ctx context.Context, s Streams, run func(context.Context) error) error {
+	etcd, err := sh.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = etcd.Close() }()
+	sh.calls, sh.out = latchkeyv1.NewPlacementClient(etcd.ActiveConnection()), newPrinter(s.Out, sh.json)
+	return run(ctx)
+}
+
 // connected wraps a subcommand with the setup of its client, and prints the list that it returns.
 func (sh *sharder) connected(s Streams, run func(context.Context) (*latchkeyv1.ListShardsResponse, error)) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {
-		etcd, err := sh.open(cmd.Context())
-		if err != nil {
-			return err
-		}
-		defer func() { _ = etcd.Close() }()
-		sh.calls, sh.out = latchkeyv1.NewPlacementClient(etcd.ActiveConnection()), newPrinter(s.Out, sh.json)
-		list, err := run(cmd.Context())
-		if err != nil {
-			return explainShardError(err)
-		}
-		return sh.print(list)
+		return sh.withClient(cmd.Context(), s, func(ctx context.Context) error {
+			list, err := run(ctx)
+			if err != nil {
+				return explainShardError(err)
+			}
+			return sh.print(list)
+		})
 	}
 }
 
@@ -101,7 +134,7 @@ func explainShardError(err error) error {
 	text := strings.TrimPrefix(withoutCode(err).Error(), "latchkey: ")
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented:
-		text = "the node runs an older version without the shard API; upgrade all nodes first"
+		text = "the node runs an older version without this call; upgrade all nodes first"
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty), code == codes.PermissionDenied:
 		text += "; pass --user with a user that has the root role"
 	case code == codes.AlreadyExists, code == codes.NotFound:
@@ -110,20 +143,24 @@ func explainShardError(err error) error {
 	return errors.New(text)
 }
 
-// list prefers a node that can confirm its shard map.
-func (sh *sharder) list(ctx context.Context) (list *latchkeyv1.ListShardsResponse, err error) {
-	for range sh.addresses() {
-		next, failed := request(ctx, &sh.connection, func(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
-			return sh.calls.ListShards(ctx, &latchkeyv1.ListShardsRequest{}, anySize)
-		})
-		if failed == nil || list == nil {
-			list, err = next, failed
+func (sh *sharder) list(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
+	return current(ctx, &sh.connection, func(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
+		return sh.calls.ListShards(ctx, &latchkeyv1.ListShardsRequest{}, anySize)
+	})
+}
+
+// current sends a read, and prefers a node whose response is not stale.
+func current[T interface{ GetStale() bool }](ctx context.Context, c *connection, send func(context.Context) (T, error)) (best T, err error) {
+	for i := range c.addresses() {
+		next, failed := request(ctx, c, send)
+		if failed == nil || err != nil || i == 0 {
+			best, err = next, failed
 		}
 		if !next.GetStale() && !wrongNode(failed) {
 			break
 		}
 	}
-	return list, err
+	return best, err
 }
 
 // wrongNode reports whether a node refused a request before it started, for a reason that another node may not have.
@@ -143,25 +180,46 @@ func (sh *sharder) merge(ctx context.Context) (*latchkeyv1.ListShardsResponse, e
 	})
 }
 
-// reshard lists the shards first, which waits for a working node. It never repeats a request that may have
-// started: the duplicate would report a conflict with the first.
-func (sh *sharder) reshard(ctx context.Context, start func() (progressStream, error)) (list *latchkeyv1.ListShardsResponse, err error) {
+func (sh *sharder) reshard(ctx context.Context, start func() (progressStream, error)) (*latchkeyv1.ListShardsResponse, error) {
+	return once(ctx, sh, "the reshard may still be running; check with latchkey shard list", func() (*latchkeyv1.ListShardsResponse, error) {
+		return sh.follow(start())
+	})
+}
+
+func (sh *sharder) move(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
+	return once(ctx, sh, "the move may still be running; check with latchkey shard list", func() (*latchkeyv1.ListShardsResponse, error) {
+		stream, err := sh.calls.MoveReplica(ctx, &sh.moved, anySize)
+		for err == nil {
+			var p *latchkeyv1.MoveProgress
+			if p, err = stream.Recv(); p.GetResult() != nil {
+				return p.GetResult(), nil
+			} else if err == nil {
+				sh.note(escape(fmt.Sprintf("moving shard %d from %s to %s", sh.moved.GetShard(), sh.moved.GetFrom(), sh.moved.GetTo())))
+			}
+		}
+		return nil, err
+	})
+}
+
+// once lists the shards first, which waits for a working node, and then sends a change. It never repeats a
+// request that may have started: the duplicate would conflict with the first. advice is for an unknown outcome.
+func once[T any](ctx context.Context, sh *sharder, advice string, send func() (*T, error)) (result *T, err error) {
 	if _, err := sh.list(ctx); err != nil {
 		return nil, err
 	}
 	for range sh.addresses() {
-		if list, err = sh.follow(start()); !wrongNode(err) {
+		if result, err = send(); !wrongNode(err) {
 			break
 		}
 	}
 	switch status.Code(err) {
 	case codes.Unavailable, codes.Canceled, codes.DeadlineExceeded, codes.Unknown, codes.Internal:
 		if !wrongNode(err) {
-			return nil, fmt.Errorf("%w; the outcome is unknown and the reshard may still be running; check with latchkey shard list", withoutCode(err))
+			return nil, fmt.Errorf("%w; the outcome is unknown and %s", withoutCode(err), advice)
 		}
 	default:
 	}
-	return list, err
+	return result, err
 }
 
 // follow prints the progress of a reshard and returns its result.
@@ -245,7 +303,12 @@ func replicaName(r *latchkeyv1.Replica) string {
 	if r != nil && name == "" {
 		name = strconv.FormatUint(r.GetMemberId(), 16)
 	}
-	if r.GetLearner() {
+	switch {
+	case r.GetJoining():
+		name += "(joining)"
+	case r.GetLeaving():
+		name += "(leaving)"
+	case r.GetLearner():
 		name += "(learner)"
 	}
 	return name

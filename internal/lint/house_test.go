@@ -244,7 +244,9 @@ func statusErrors(s *source) []string {
 // forOperators lists, by package, the exported errors that end a node, keep it from
 // starting or tell of a backup: the operator reads them as they are.
 var forOperators = map[string]string{
-	"internal/datadir": "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/raft": "ErrDisagree",
+	"internal/placement/driver":  "ErrCancelled",
+	"internal/placement/planner": "ErrUnsafe",
+	"internal/datadir":           "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/raft": "ErrDisagree",
 	"internal/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
 	"internal/recovery": "*", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
 }

@@ -48,7 +48,7 @@ var allowed = map[string][]string{
 	"e2e/upgrade":        {},
 
 	"internal/node": {
-		"internal/placement/reports",
+		"internal/placement/driver", "internal/placement/reports", "internal/placement/sample",
 		"internal/admin", "internal/mount", "internal/periodic", "internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
@@ -78,7 +78,10 @@ var allowed = map[string][]string{
 	"fence/fencesql":            {"fence", "fence/internal/statements"},
 	"fence/internal/statements": {"fence"},
 
-	"internal/admin":                {"api/latchkey/v1", "internal/mount", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "mvcc", "system"},
+	"internal/admin":                {"api/latchkey/v1", "internal/mount", "internal/placement/driver", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "system"},
+	"internal/placement/driver":     {"api/latchkey/v1", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "system"},
+	"internal/placement/sample":     {"internal/keys", "internal/lockcmd", "internal/placement/reports", "internal/placement/shardmap", "lock/queue", "mvcc", "shard", "system"},
+	"internal/placement/planner":    {"internal/placement/shardmap"},
 	"internal/placement/reports":    {"internal/raft", "shard", "system"},
 	"internal/mount":                {},
 	"internal/backup":               {},

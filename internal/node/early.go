@@ -78,6 +78,6 @@ func (n *Node) openData(o *Options) error {
 	}
 	n.answerAll()
 	n.startResharding(o)
-	n.startReporting()
+	n.startPlacement(o)
 	return nil
 }

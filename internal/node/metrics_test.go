@@ -405,6 +405,9 @@ var fixed = map[string]float64{
 	"latchkey_lock_expiries_total": 0, "latchkey_lock_deadlocks_total": 0, "latchkey_lock_force_releases_total": 0,
 	// TestShardListAndMetrics and TestRunningReshard in e2e/server move these.
 	"latchkey_shard_is_leader": 1, "latchkey_shard_reshards_total": 0, "latchkey_shard_reshard_running": 0,
+	// TestScaleOut in e2e/cluster moves these.
+	"latchkey_placement_replicas": 1, "latchkey_placement_under_replicated_shards": 0,
+	"latchkey_placement_moves_running": 0, "latchkey_placement_moves_total": 0,
 	// TestUnsettledTransactions moves these.
 	"latchkey_transactions_holding": 0, "latchkey_transactions_holding_oldest_seconds": 0, "latchkey_transactions_unfinished": 0,
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/mount"
+	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
@@ -99,6 +100,8 @@ type Node struct {
 	// board holds the reports of all nodes. reporter is nil before the data shards run.
 	board    reports.Board
 	reporter *reports.Reporter
+	// placing is nil before the data shards run.
+	placing *driver.Driver
 	// admin is nil before the API is made.
 	admin *admin.Service
 	// members is nil before the node serves.
@@ -363,7 +366,9 @@ func (n *Node) openServer(o *Options) error {
 	view := services{Router: n.router, node: n}
 	var err error
 	n.watchQuota(c)
-	n.admin = admin.Start(admin.Config{Cluster: n.cluster, Replicas: n.replicas, Driver: n.resharding, Election: c.ElectionTimeout})
+	n.admin = admin.Start(admin.Config{
+		Cluster: n.cluster, Replicas: n.replicas, Driver: n.placing, Board: &n.board, Reporter: n.reporter, Election: c.ElectionTimeout,
+	})
 	if err := n.metrics.registry.Register(n.admin); err != nil {
 		return fmt.Errorf("register shard metrics: %w", err)
 	}
@@ -515,12 +520,7 @@ func (n *Node) close() error {
 	if n.admin != nil {
 		n.admin.Close()
 	}
-	if n.resharding != nil {
-		n.resharding.Close()
-	}
-	if n.reporter != nil {
-		n.reporter.Close()
-	}
+	n.stopPlacement()
 	n.giveUp(ErrStopped)
 	n.followers.Wait()
 	if n.peers != nil {

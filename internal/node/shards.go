@@ -65,6 +65,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 func (n *Node) answerAll() {
 	s := remote.Server{System: n.cluster.Here(), SystemLog: n.cluster.Replica(), Shard: n.replicas.Get, Unfit: n.unfit, Report: n.board.Receive}
 	if n.server != nil {
+		s.Placement = n.placing.Serve
 		s.Waits, s.Open = n.server.Waits, n.router.Coordinates
 	}
 	n.peers.answer(s)

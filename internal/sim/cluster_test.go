@@ -29,7 +29,9 @@ func TestMain(m *testing.M) {
 
 // options say what a cluster is made of.
 type options struct {
-	seed uint64
+	// driver runs the placement driver on every node.
+	driver bool
+	seed   uint64
 	// splits are the keys at which the users' keys are divided among shards.
 	splits []string
 	// snapshotEntries is how many entries lie between two snapshots.

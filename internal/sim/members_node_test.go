@@ -71,6 +71,9 @@ func (p *process) answer() {
 			return p.waits(clients)
 		}
 	}
+	if p.placing != nil {
+		s.Placement = p.placing.Serve
+	}
 	p.server.Store(s)
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
 
+	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
@@ -92,6 +93,8 @@ type process struct {
 	// board holds the reports of all nodes. reporter is nil until the data shards run.
 	board    reports.Board
 	reporter *reports.Reporter
+	// placing is nil without options.driver.
+	placing *driver.Driver
 	// resharding is nil unless the cluster reshards.
 	resharding *reshard.Driver
 	// driver and leaving go on where the members change.
@@ -316,6 +319,9 @@ func (p *process) serve(ctx context.Context) error {
 	if p.node.c.options.reshards {
 		p.startResharding()
 	}
+	if p.node.c.options.driver {
+		p.startPlacing()
+	}
 	if p.node.c.monitor != nil {
 		if err := p.local.AwaitLeaders(ctx); err != nil {
 			return err
@@ -368,6 +374,9 @@ func (p *process) close() error {
 	p.ending = true
 	p.mu.Unlock()
 	p.begun.Wait()
+	if p.placing != nil {
+		p.placing.Close()
+	}
 	if p.driver != nil {
 		p.driver.Close()
 	}

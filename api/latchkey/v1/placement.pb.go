@@ -119,7 +119,8 @@ func (x *ListShardsResponse) GetStale() bool {
 	return false
 }
 
-// Shard is an active data shard. Its figures come from the responding node's replica.
+// Shard is an active data shard. Its figures come from the responding node's replica if it has one,
+// and otherwise from the latest report of the shard's leader.
 type Shard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -136,7 +137,7 @@ type Shard struct {
 	// Puts and deletes per second over the last ten seconds, from the clients of all nodes. Each
 	// operation of a transaction or a lock call counts. Lease grants and renewals do not.
 	WritesPerSecond float64 `protobuf:"fixed64,8,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
-	// Range reads per second over the last ten seconds: those that the responding node served, and
+	// Range reads per second over the last ten seconds: those that the replica served, and
 	// those inside any node's writes.
 	ReadsPerSecond float64 `protobuf:"fixed64,9,opt,name=reads_per_second,json=readsPerSecond,proto3" json:"reads_per_second,omitempty"`
 	// The sum of writes_per_second and reads_per_second.
@@ -250,8 +251,11 @@ type Replica struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	// Empty if the member has never started.
-	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Learner       bool   `protobuf:"varint,3,opt,name=learner,proto3" json:"learner,omitempty"`
+	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Learner bool   `protobuf:"varint,3,opt,name=learner,proto3" json:"learner,omitempty"`
+	// The replica is being added, or removed, by a move.
+	Joining       bool `protobuf:"varint,4,opt,name=joining,proto3" json:"joining,omitempty"`
+	Leaving       bool `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -303,6 +307,20 @@ func (x *Replica) GetName() string {
 func (x *Replica) GetLearner() bool {
 	if x != nil {
 		return x.Learner
+	}
+	return false
+}
+
+func (x *Replica) GetJoining() bool {
+	if x != nil {
+		return x.Joining
+	}
+	return false
+}
+
+func (x *Replica) GetLeaving() bool {
+	if x != nil {
+		return x.Leaving
 	}
 	return false
 }
@@ -531,6 +549,810 @@ func (x *ReshardProgress) GetResult() *ListShardsResponse {
 	return nil
 }
 
+type MoveReplicaRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// Nodes are given by name or by hexadecimal member ID.
+	From          string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	To            string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveReplicaRequest) Reset() {
+	*x = MoveReplicaRequest{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveReplicaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveReplicaRequest) ProtoMessage() {}
+
+func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveReplicaRequest.ProtoReflect.Descriptor instead.
+func (*MoveReplicaRequest) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *MoveReplicaRequest) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *MoveReplicaRequest) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *MoveReplicaRequest) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+type MoveProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set in the last message: the shards after the move.
+	Result        *ListShardsResponse `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveProgress) Reset() {
+	*x = MoveProgress{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveProgress) ProtoMessage() {}
+
+func (x *MoveProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveProgress.ProtoReflect.Descriptor instead.
+func (*MoveProgress) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *MoveProgress) GetResult() *ListShardsResponse {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+type GetPlacementRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPlacementRequest) Reset() {
+	*x = GetPlacementRequest{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPlacementRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPlacementRequest) ProtoMessage() {}
+
+func (x *GetPlacementRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPlacementRequest.ProtoReflect.Descriptor instead.
+func (*GetPlacementRequest) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{10}
+}
+
+// SetPlacementRequest has the fields of PlacementSettings. Unset fields keep their values. For the last
+// four, 0 restores the default.
+type SetPlacementRequest struct {
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	ReplicationFactor    *int32                 `protobuf:"varint,1,opt,name=replication_factor,json=replicationFactor,proto3,oneof" json:"replication_factor,omitempty"`
+	Paused               *bool                  `protobuf:"varint,2,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	AutoShard            *bool                  `protobuf:"varint,3,opt,name=auto_shard,json=autoShard,proto3,oneof" json:"auto_shard,omitempty"`
+	DeadAfterSeconds     *int64                 `protobuf:"varint,4,opt,name=dead_after_seconds,json=deadAfterSeconds,proto3,oneof" json:"dead_after_seconds,omitempty"`
+	WindowSeconds        *int64                 `protobuf:"varint,5,opt,name=window_seconds,json=windowSeconds,proto3,oneof" json:"window_seconds,omitempty"`
+	SplitWritesPerSecond *int64                 `protobuf:"varint,6,opt,name=split_writes_per_second,json=splitWritesPerSecond,proto3,oneof" json:"split_writes_per_second,omitempty"`
+	SplitBytes           *int64                 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3,oneof" json:"split_bytes,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *SetPlacementRequest) Reset() {
+	*x = SetPlacementRequest{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPlacementRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPlacementRequest) ProtoMessage() {}
+
+func (x *SetPlacementRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPlacementRequest.ProtoReflect.Descriptor instead.
+func (*SetPlacementRequest) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *SetPlacementRequest) GetReplicationFactor() int32 {
+	if x != nil && x.ReplicationFactor != nil {
+		return *x.ReplicationFactor
+	}
+	return 0
+}
+
+func (x *SetPlacementRequest) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+func (x *SetPlacementRequest) GetAutoShard() bool {
+	if x != nil && x.AutoShard != nil {
+		return *x.AutoShard
+	}
+	return false
+}
+
+func (x *SetPlacementRequest) GetDeadAfterSeconds() int64 {
+	if x != nil && x.DeadAfterSeconds != nil {
+		return *x.DeadAfterSeconds
+	}
+	return 0
+}
+
+func (x *SetPlacementRequest) GetWindowSeconds() int64 {
+	if x != nil && x.WindowSeconds != nil {
+		return *x.WindowSeconds
+	}
+	return 0
+}
+
+func (x *SetPlacementRequest) GetSplitWritesPerSecond() int64 {
+	if x != nil && x.SplitWritesPerSecond != nil {
+		return *x.SplitWritesPerSecond
+	}
+	return 0
+}
+
+func (x *SetPlacementRequest) GetSplitBytes() int64 {
+	if x != nil && x.SplitBytes != nil {
+		return *x.SplitBytes
+	}
+	return 0
+}
+
+type DrainRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A name or a hexadecimal member ID.
+	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// Let the node hold replicas again.
+	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainRequest) Reset() {
+	*x = DrainRequest{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainRequest) ProtoMessage() {}
+
+func (x *DrainRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
+func (*DrainRequest) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DrainRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *DrainRequest) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+// PlacementSettings are the cluster's settings for the placement driver.
+type PlacementSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of replicas of each data shard. 0 means that every node holds every shard.
+	ReplicationFactor int32 `protobuf:"varint,1,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
+	// The driver starts no move, split or merge.
+	Paused bool `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
+	// The driver splits and merges shards.
+	AutoShard bool `protobuf:"varint,3,opt,name=auto_shard,json=autoShard,proto3" json:"auto_shard,omitempty"`
+	// How long a node is silent before its replicas are replaced.
+	DeadAfterSeconds int64 `protobuf:"varint,4,opt,name=dead_after_seconds,json=deadAfterSeconds,proto3" json:"dead_after_seconds,omitempty"`
+	// The period over which load is averaged. The driver's other delays are multiples of it.
+	WindowSeconds int64 `protobuf:"varint,5,opt,name=window_seconds,json=windowSeconds,proto3" json:"window_seconds,omitempty"`
+	// The load below which a shard is not split to use more nodes.
+	SplitWritesPerSecond int64 `protobuf:"varint,6,opt,name=split_writes_per_second,json=splitWritesPerSecond,proto3" json:"split_writes_per_second,omitempty"`
+	// The size of its current keys and leases above which a shard is split.
+	SplitBytes    int64 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlacementSettings) Reset() {
+	*x = PlacementSettings{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlacementSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlacementSettings) ProtoMessage() {}
+
+func (x *PlacementSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlacementSettings.ProtoReflect.Descriptor instead.
+func (*PlacementSettings) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *PlacementSettings) GetReplicationFactor() int32 {
+	if x != nil {
+		return x.ReplicationFactor
+	}
+	return 0
+}
+
+func (x *PlacementSettings) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *PlacementSettings) GetAutoShard() bool {
+	if x != nil {
+		return x.AutoShard
+	}
+	return false
+}
+
+func (x *PlacementSettings) GetDeadAfterSeconds() int64 {
+	if x != nil {
+		return x.DeadAfterSeconds
+	}
+	return 0
+}
+
+func (x *PlacementSettings) GetWindowSeconds() int64 {
+	if x != nil {
+		return x.WindowSeconds
+	}
+	return 0
+}
+
+func (x *PlacementSettings) GetSplitWritesPerSecond() int64 {
+	if x != nil {
+		return x.SplitWritesPerSecond
+	}
+	return 0
+}
+
+func (x *PlacementSettings) GetSplitBytes() int64 {
+	if x != nil {
+		return x.SplitBytes
+	}
+	return 0
+}
+
+// PlacementStatus is the placement driver's view of the cluster. Nodes appear by name, or by hexadecimal
+// member ID if they have never started.
+type PlacementStatus struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Settings *PlacementSettings     `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The node whose view this is. Unless stale is set, it runs the driver.
+	Driver string `protobuf:"bytes,2,opt,name=driver,proto3" json:"driver,omitempty"`
+	// The responding node could not reach the driver, and gives its own view.
+	Stale bool             `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	Nodes []*PlacementNode `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The number of active shards.
+	Shards int32 `protobuf:"varint,5,opt,name=shards,proto3" json:"shards,omitempty"`
+	// The shards with fewer replicas on nodes that are up than they should have.
+	UnderReplicated []uint64 `protobuf:"varint,6,rep,packed,name=under_replicated,json=underReplicated,proto3" json:"under_replicated,omitempty"`
+	// The moves, split or merge in progress.
+	Running []*PlacementStep `protobuf:"bytes,7,rep,name=running,proto3" json:"running,omitempty"`
+	// The next steps, at most one per shard. Later steps appear when these are done.
+	Plan []*PlacementStep `protobuf:"bytes,8,rep,name=plan,proto3" json:"plan,omitempty"`
+	Hot  []*HotSpot       `protobuf:"bytes,9,rep,name=hot,proto3" json:"hot,omitempty"`
+	// Problems that no step solves.
+	Warnings      []string `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlacementStatus) Reset() {
+	*x = PlacementStatus{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlacementStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlacementStatus) ProtoMessage() {}
+
+func (x *PlacementStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlacementStatus.ProtoReflect.Descriptor instead.
+func (*PlacementStatus) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *PlacementStatus) GetSettings() *PlacementSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *PlacementStatus) GetDriver() string {
+	if x != nil {
+		return x.Driver
+	}
+	return ""
+}
+
+func (x *PlacementStatus) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *PlacementStatus) GetNodes() []*PlacementNode {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *PlacementStatus) GetShards() int32 {
+	if x != nil {
+		return x.Shards
+	}
+	return 0
+}
+
+func (x *PlacementStatus) GetUnderReplicated() []uint64 {
+	if x != nil {
+		return x.UnderReplicated
+	}
+	return nil
+}
+
+func (x *PlacementStatus) GetRunning() []*PlacementStep {
+	if x != nil {
+		return x.Running
+	}
+	return nil
+}
+
+func (x *PlacementStatus) GetPlan() []*PlacementStep {
+	if x != nil {
+		return x.Plan
+	}
+	return nil
+}
+
+func (x *PlacementStatus) GetHot() []*HotSpot {
+	if x != nil {
+		return x.Hot
+	}
+	return nil
+}
+
+func (x *PlacementStatus) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// PlacementNode is a member as the placement driver sees it.
+type PlacementNode struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Zone     string                 `protobuf:"bytes,3,opt,name=zone,proto3" json:"zone,omitempty"`
+	// "up", "down", or "dead" once it has been down for dead_after_seconds.
+	State string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
+	// "voter", "learner", "draining" or "leaving".
+	Role string `protobuf:"bytes,5,opt,name=role,proto3" json:"role,omitempty"`
+	// Nodes with the same number, counted from 1, hold the same shards. 0 stands for none.
+	Copyset int32 `protobuf:"varint,6,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	// The data shards that it has a replica of, and that it leads.
+	Replicas int32 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Leaders  int32 `protobuf:"varint,8,opt,name=leaders,proto3" json:"leaders,omitempty"`
+	// The sums over its replicas.
+	Bytes           int64   `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	WritesPerSecond float64 `protobuf:"fixed64,10,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *PlacementNode) Reset() {
+	*x = PlacementNode{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlacementNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlacementNode) ProtoMessage() {}
+
+func (x *PlacementNode) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlacementNode.ProtoReflect.Descriptor instead.
+func (*PlacementNode) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *PlacementNode) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *PlacementNode) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PlacementNode) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *PlacementNode) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *PlacementNode) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *PlacementNode) GetCopyset() int32 {
+	if x != nil {
+		return x.Copyset
+	}
+	return 0
+}
+
+func (x *PlacementNode) GetReplicas() int32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *PlacementNode) GetLeaders() int32 {
+	if x != nil {
+		return x.Leaders
+	}
+	return 0
+}
+
+func (x *PlacementNode) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *PlacementNode) GetWritesPerSecond() float64 {
+	if x != nil {
+		return x.WritesPerSecond
+	}
+	return 0
+}
+
+// PlacementStep is one change of the placement.
+type PlacementStep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "move", "add" or "drop" a replica, "cancel" a move, "split" or "merge".
+	Action string `protobuf:"bytes,1,opt,name=action,proto3" json:"action,omitempty"`
+	Shard  uint64 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	// The nodes that lose and gain a replica.
+	From string `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	To   string `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
+	// The key of a planned split or merge.
+	Key    []byte `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
+	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	// What the step waits for. It is empty if the driver takes the step now.
+	Wait          string `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlacementStep) Reset() {
+	*x = PlacementStep{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlacementStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlacementStep) ProtoMessage() {}
+
+func (x *PlacementStep) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlacementStep.ProtoReflect.Descriptor instead.
+func (*PlacementStep) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PlacementStep) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *PlacementStep) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *PlacementStep) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *PlacementStep) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *PlacementStep) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *PlacementStep) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *PlacementStep) GetWait() string {
+	if x != nil {
+		return x.Wait
+	}
+	return ""
+}
+
+// HotSpot is a lock or key that takes so much of a loaded shard's writes that no split can help.
+type HotSpot struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Shard  uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Name   []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	IsLock bool                   `protobuf:"varint,3,opt,name=is_lock,json=isLock,proto3" json:"is_lock,omitempty"`
+	// The load of the whole shard.
+	WritesPerSecond float64 `protobuf:"fixed64,4,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *HotSpot) Reset() {
+	*x = HotSpot{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HotSpot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HotSpot) ProtoMessage() {}
+
+func (x *HotSpot) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
+func (*HotSpot) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *HotSpot) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *HotSpot) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *HotSpot) GetIsLock() bool {
+	if x != nil {
+		return x.IsLock
+	}
+	return false
+}
+
+func (x *HotSpot) GetWritesPerSecond() float64 {
+	if x != nil {
+		return x.WritesPerSecond
+	}
+	return 0
+}
+
 var File_latchkey_v1_placement_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_placement_proto_rawDesc = "" +
@@ -552,11 +1374,13 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x11writes_per_second\x18\b \x01(\x01R\x0fwritesPerSecond\x12(\n" +
 	"\x10reads_per_second\x18\t \x01(\x01R\x0ereadsPerSecond\x12.\n" +
 	"\x13requests_per_second\x18\n" +
-	" \x01(\x01R\x11requestsPerSecond\"T\n" +
+	" \x01(\x01R\x11requestsPerSecond\"\x88\x01\n" +
 	"\aReplica\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\x9f\x01\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\x12\x18\n" +
+	"\ajoining\x18\x04 \x01(\bR\ajoining\x12\x18\n" +
+	"\aleaving\x18\x05 \x01(\bR\aleaving\"\x9f\x01\n" +
 	"\aReshard\x12\x18\n" +
 	"\asources\x18\x01 \x03(\x04R\asources\x12\x18\n" +
 	"\atargets\x18\x02 \x03(\x04R\atargets\x12!\n" +
@@ -570,12 +1394,90 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"z\n" +
 	"\x0fReshardProgress\x12.\n" +
 	"\areshard\x18\x01 \x01(\v2\x14.latchkey.v1.ReshardR\areshard\x127\n" +
-	"\x06result\x18\x02 \x01(\v2\x1f.latchkey.v1.ListShardsResponseR\x06result2\xe2\x01\n" +
+	"\x06result\x18\x02 \x01(\v2\x1f.latchkey.v1.ListShardsResponseR\x06result\"N\n" +
+	"\x12MoveReplicaRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\"G\n" +
+	"\fMoveProgress\x127\n" +
+	"\x06result\x18\x01 \x01(\v2\x1f.latchkey.v1.ListShardsResponseR\x06result\"\x15\n" +
+	"\x13GetPlacementRequest\"\xd2\x03\n" +
+	"\x13SetPlacementRequest\x122\n" +
+	"\x12replication_factor\x18\x01 \x01(\x05H\x00R\x11replicationFactor\x88\x01\x01\x12\x1b\n" +
+	"\x06paused\x18\x02 \x01(\bH\x01R\x06paused\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"auto_shard\x18\x03 \x01(\bH\x02R\tautoShard\x88\x01\x01\x121\n" +
+	"\x12dead_after_seconds\x18\x04 \x01(\x03H\x03R\x10deadAfterSeconds\x88\x01\x01\x12*\n" +
+	"\x0ewindow_seconds\x18\x05 \x01(\x03H\x04R\rwindowSeconds\x88\x01\x01\x12:\n" +
+	"\x17split_writes_per_second\x18\x06 \x01(\x03H\x05R\x14splitWritesPerSecond\x88\x01\x01\x12$\n" +
+	"\vsplit_bytes\x18\a \x01(\x03H\x06R\n" +
+	"splitBytes\x88\x01\x01B\x15\n" +
+	"\x13_replication_factorB\t\n" +
+	"\a_pausedB\r\n" +
+	"\v_auto_shardB\x15\n" +
+	"\x13_dead_after_secondsB\x11\n" +
+	"\x0f_window_secondsB\x1a\n" +
+	"\x18_split_writes_per_secondB\x0e\n" +
+	"\f_split_bytes\":\n" +
+	"\fDrainRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
+	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"\xa6\x02\n" +
+	"\x11PlacementSettings\x12-\n" +
+	"\x12replication_factor\x18\x01 \x01(\x05R\x11replicationFactor\x12\x16\n" +
+	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x1d\n" +
+	"\n" +
+	"auto_shard\x18\x03 \x01(\bR\tautoShard\x12,\n" +
+	"\x12dead_after_seconds\x18\x04 \x01(\x03R\x10deadAfterSeconds\x12%\n" +
+	"\x0ewindow_seconds\x18\x05 \x01(\x03R\rwindowSeconds\x125\n" +
+	"\x17split_writes_per_second\x18\x06 \x01(\x03R\x14splitWritesPerSecond\x12\x1f\n" +
+	"\vsplit_bytes\x18\a \x01(\x03R\n" +
+	"splitBytes\"\x9a\x03\n" +
+	"\x0fPlacementStatus\x12:\n" +
+	"\bsettings\x18\x01 \x01(\v2\x1e.latchkey.v1.PlacementSettingsR\bsettings\x12\x16\n" +
+	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x120\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x1a.latchkey.v1.PlacementNodeR\x05nodes\x12\x16\n" +
+	"\x06shards\x18\x05 \x01(\x05R\x06shards\x12)\n" +
+	"\x10under_replicated\x18\x06 \x03(\x04R\x0funderReplicated\x124\n" +
+	"\arunning\x18\a \x03(\v2\x1a.latchkey.v1.PlacementStepR\arunning\x12.\n" +
+	"\x04plan\x18\b \x03(\v2\x1a.latchkey.v1.PlacementStepR\x04plan\x12&\n" +
+	"\x03hot\x18\t \x03(\v2\x14.latchkey.v1.HotSpotR\x03hot\x12\x1a\n" +
+	"\bwarnings\x18\n" +
+	" \x03(\tR\bwarnings\"\x90\x02\n" +
+	"\rPlacementNode\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04zone\x18\x03 \x01(\tR\x04zone\x12\x14\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state\x12\x12\n" +
+	"\x04role\x18\x05 \x01(\tR\x04role\x12\x18\n" +
+	"\acopyset\x18\x06 \x01(\x05R\acopyset\x12\x1a\n" +
+	"\breplicas\x18\a \x01(\x05R\breplicas\x12\x18\n" +
+	"\aleaders\x18\b \x01(\x05R\aleaders\x12\x14\n" +
+	"\x05bytes\x18\t \x01(\x03R\x05bytes\x12*\n" +
+	"\x11writes_per_second\x18\n" +
+	" \x01(\x01R\x0fwritesPerSecond\"\x9f\x01\n" +
+	"\rPlacementStep\x12\x16\n" +
+	"\x06action\x18\x01 \x01(\tR\x06action\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\x04R\x05shard\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x04 \x01(\tR\x02to\x12\x10\n" +
+	"\x03key\x18\x05 \x01(\fR\x03key\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04wait\x18\a \x01(\tR\x04wait\"x\n" +
+	"\aHotSpot\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
+	"\ais_lock\x18\x03 \x01(\bR\x06isLock\x12*\n" +
+	"\x11writes_per_second\x18\x04 \x01(\x01R\x0fwritesPerSecond2\x91\x04\n" +
 	"\tPlacement\x12M\n" +
 	"\n" +
 	"ListShards\x12\x1e.latchkey.v1.ListShardsRequest\x1a\x1f.latchkey.v1.ListShardsResponse\x12B\n" +
 	"\x05Split\x12\x19.latchkey.v1.SplitRequest\x1a\x1c.latchkey.v1.ReshardProgress0\x01\x12B\n" +
-	"\x05Merge\x12\x19.latchkey.v1.MergeRequest\x1a\x1c.latchkey.v1.ReshardProgress0\x01B<Z:github.com/latchkey-db/latchkey/api/latchkey/v1;latchkeyv1b\x06proto3"
+	"\x05Merge\x12\x19.latchkey.v1.MergeRequest\x1a\x1c.latchkey.v1.ReshardProgress0\x01\x12K\n" +
+	"\vMoveReplica\x12\x1f.latchkey.v1.MoveReplicaRequest\x1a\x19.latchkey.v1.MoveProgress0\x01\x12N\n" +
+	"\fGetPlacement\x12 .latchkey.v1.GetPlacementRequest\x1a\x1c.latchkey.v1.PlacementStatus\x12N\n" +
+	"\fSetPlacement\x12 .latchkey.v1.SetPlacementRequest\x1a\x1c.latchkey.v1.PlacementStatus\x12@\n" +
+	"\x05Drain\x12\x19.latchkey.v1.DrainRequest\x1a\x1c.latchkey.v1.PlacementStatusB<Z:github.com/latchkey-db/latchkey/api/latchkey/v1;latchkeyv1b\x06proto3"
 
 var (
 	file_latchkey_v1_placement_proto_rawDescOnce sync.Once
@@ -589,35 +1491,59 @@ func file_latchkey_v1_placement_proto_rawDescGZIP() []byte {
 	return file_latchkey_v1_placement_proto_rawDescData
 }
 
-var file_latchkey_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_latchkey_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_latchkey_v1_placement_proto_goTypes = []any{
-	(*ListShardsRequest)(nil),  // 0: latchkey.v1.ListShardsRequest
-	(*ListShardsResponse)(nil), // 1: latchkey.v1.ListShardsResponse
-	(*Shard)(nil),              // 2: latchkey.v1.Shard
-	(*Replica)(nil),            // 3: latchkey.v1.Replica
-	(*Reshard)(nil),            // 4: latchkey.v1.Reshard
-	(*SplitRequest)(nil),       // 5: latchkey.v1.SplitRequest
-	(*MergeRequest)(nil),       // 6: latchkey.v1.MergeRequest
-	(*ReshardProgress)(nil),    // 7: latchkey.v1.ReshardProgress
+	(*ListShardsRequest)(nil),   // 0: latchkey.v1.ListShardsRequest
+	(*ListShardsResponse)(nil),  // 1: latchkey.v1.ListShardsResponse
+	(*Shard)(nil),               // 2: latchkey.v1.Shard
+	(*Replica)(nil),             // 3: latchkey.v1.Replica
+	(*Reshard)(nil),             // 4: latchkey.v1.Reshard
+	(*SplitRequest)(nil),        // 5: latchkey.v1.SplitRequest
+	(*MergeRequest)(nil),        // 6: latchkey.v1.MergeRequest
+	(*ReshardProgress)(nil),     // 7: latchkey.v1.ReshardProgress
+	(*MoveReplicaRequest)(nil),  // 8: latchkey.v1.MoveReplicaRequest
+	(*MoveProgress)(nil),        // 9: latchkey.v1.MoveProgress
+	(*GetPlacementRequest)(nil), // 10: latchkey.v1.GetPlacementRequest
+	(*SetPlacementRequest)(nil), // 11: latchkey.v1.SetPlacementRequest
+	(*DrainRequest)(nil),        // 12: latchkey.v1.DrainRequest
+	(*PlacementSettings)(nil),   // 13: latchkey.v1.PlacementSettings
+	(*PlacementStatus)(nil),     // 14: latchkey.v1.PlacementStatus
+	(*PlacementNode)(nil),       // 15: latchkey.v1.PlacementNode
+	(*PlacementStep)(nil),       // 16: latchkey.v1.PlacementStep
+	(*HotSpot)(nil),             // 17: latchkey.v1.HotSpot
 }
 var file_latchkey_v1_placement_proto_depIdxs = []int32{
-	2, // 0: latchkey.v1.ListShardsResponse.shards:type_name -> latchkey.v1.Shard
-	4, // 1: latchkey.v1.ListShardsResponse.reshard:type_name -> latchkey.v1.Reshard
-	3, // 2: latchkey.v1.Shard.leader:type_name -> latchkey.v1.Replica
-	3, // 3: latchkey.v1.Shard.replicas:type_name -> latchkey.v1.Replica
-	4, // 4: latchkey.v1.ReshardProgress.reshard:type_name -> latchkey.v1.Reshard
-	1, // 5: latchkey.v1.ReshardProgress.result:type_name -> latchkey.v1.ListShardsResponse
-	0, // 6: latchkey.v1.Placement.ListShards:input_type -> latchkey.v1.ListShardsRequest
-	5, // 7: latchkey.v1.Placement.Split:input_type -> latchkey.v1.SplitRequest
-	6, // 8: latchkey.v1.Placement.Merge:input_type -> latchkey.v1.MergeRequest
-	1, // 9: latchkey.v1.Placement.ListShards:output_type -> latchkey.v1.ListShardsResponse
-	7, // 10: latchkey.v1.Placement.Split:output_type -> latchkey.v1.ReshardProgress
-	7, // 11: latchkey.v1.Placement.Merge:output_type -> latchkey.v1.ReshardProgress
-	9, // [9:12] is the sub-list for method output_type
-	6, // [6:9] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	2,  // 0: latchkey.v1.ListShardsResponse.shards:type_name -> latchkey.v1.Shard
+	4,  // 1: latchkey.v1.ListShardsResponse.reshard:type_name -> latchkey.v1.Reshard
+	3,  // 2: latchkey.v1.Shard.leader:type_name -> latchkey.v1.Replica
+	3,  // 3: latchkey.v1.Shard.replicas:type_name -> latchkey.v1.Replica
+	4,  // 4: latchkey.v1.ReshardProgress.reshard:type_name -> latchkey.v1.Reshard
+	1,  // 5: latchkey.v1.ReshardProgress.result:type_name -> latchkey.v1.ListShardsResponse
+	1,  // 6: latchkey.v1.MoveProgress.result:type_name -> latchkey.v1.ListShardsResponse
+	13, // 7: latchkey.v1.PlacementStatus.settings:type_name -> latchkey.v1.PlacementSettings
+	15, // 8: latchkey.v1.PlacementStatus.nodes:type_name -> latchkey.v1.PlacementNode
+	16, // 9: latchkey.v1.PlacementStatus.running:type_name -> latchkey.v1.PlacementStep
+	16, // 10: latchkey.v1.PlacementStatus.plan:type_name -> latchkey.v1.PlacementStep
+	17, // 11: latchkey.v1.PlacementStatus.hot:type_name -> latchkey.v1.HotSpot
+	0,  // 12: latchkey.v1.Placement.ListShards:input_type -> latchkey.v1.ListShardsRequest
+	5,  // 13: latchkey.v1.Placement.Split:input_type -> latchkey.v1.SplitRequest
+	6,  // 14: latchkey.v1.Placement.Merge:input_type -> latchkey.v1.MergeRequest
+	8,  // 15: latchkey.v1.Placement.MoveReplica:input_type -> latchkey.v1.MoveReplicaRequest
+	10, // 16: latchkey.v1.Placement.GetPlacement:input_type -> latchkey.v1.GetPlacementRequest
+	11, // 17: latchkey.v1.Placement.SetPlacement:input_type -> latchkey.v1.SetPlacementRequest
+	12, // 18: latchkey.v1.Placement.Drain:input_type -> latchkey.v1.DrainRequest
+	1,  // 19: latchkey.v1.Placement.ListShards:output_type -> latchkey.v1.ListShardsResponse
+	7,  // 20: latchkey.v1.Placement.Split:output_type -> latchkey.v1.ReshardProgress
+	7,  // 21: latchkey.v1.Placement.Merge:output_type -> latchkey.v1.ReshardProgress
+	9,  // 22: latchkey.v1.Placement.MoveReplica:output_type -> latchkey.v1.MoveProgress
+	14, // 23: latchkey.v1.Placement.GetPlacement:output_type -> latchkey.v1.PlacementStatus
+	14, // 24: latchkey.v1.Placement.SetPlacement:output_type -> latchkey.v1.PlacementStatus
+	14, // 25: latchkey.v1.Placement.Drain:output_type -> latchkey.v1.PlacementStatus
+	19, // [19:26] is the sub-list for method output_type
+	12, // [12:19] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_placement_proto_init() }
@@ -625,13 +1551,14 @@ func file_latchkey_v1_placement_proto_init() {
 	if File_latchkey_v1_placement_proto != nil {
 		return
 	}
+	file_latchkey_v1_placement_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_latchkey_v1_placement_proto_rawDesc), len(file_latchkey_v1_placement_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,17 +19,21 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Placement_ListShards_FullMethodName = "/latchkey.v1.Placement/ListShards"
-	Placement_Split_FullMethodName      = "/latchkey.v1.Placement/Split"
-	Placement_Merge_FullMethodName      = "/latchkey.v1.Placement/Merge"
+	Placement_ListShards_FullMethodName   = "/latchkey.v1.Placement/ListShards"
+	Placement_Split_FullMethodName        = "/latchkey.v1.Placement/Split"
+	Placement_Merge_FullMethodName        = "/latchkey.v1.Placement/Merge"
+	Placement_MoveReplica_FullMethodName  = "/latchkey.v1.Placement/MoveReplica"
+	Placement_GetPlacement_FullMethodName = "/latchkey.v1.Placement/GetPlacement"
+	Placement_SetPlacement_FullMethodName = "/latchkey.v1.Placement/SetPlacement"
+	Placement_Drain_FullMethodName        = "/latchkey.v1.Placement/Drain"
 )
 
 // PlacementClient is the client API for Placement service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Placement lists, splits and merges the data shards. If authentication is enabled, every call
-// requires the root role.
+// Placement lists, splits, merges and moves the data shards, and configures the placement driver. If
+// authentication is enabled, every call requires the root role.
 //
 // These errors of Split and Merge mean that the shards are unchanged:
 //
@@ -50,7 +54,20 @@ type PlacementClient interface {
 	// Split adds split points. It streams progress, and ends when the new shards serve.
 	Split(ctx context.Context, in *SplitRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReshardProgress], error)
 	// Merge removes a split point. It streams progress, and ends when the new shard serves.
+	// If the two shards are on different nodes, it first moves the second to the nodes of the first.
 	Merge(ctx context.Context, in *MergeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReshardProgress], error)
+	// MoveReplica moves one replica of a shard to another node. It sends one message when the move has
+	// started, and ends when it has finished. NotFound, InvalidArgument and FailedPrecondition mean that
+	// nothing was changed, and Aborted that the move was cancelled.
+	MoveReplica(ctx context.Context, in *MoveReplicaRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MoveProgress], error)
+	// GetPlacement returns the settings, the state of the nodes and the placement driver's plan.
+	GetPlacement(ctx context.Context, in *GetPlacementRequest, opts ...grpc.CallOption) (*PlacementStatus, error)
+	// SetPlacement changes the settings that the request has. InvalidArgument and FailedPrecondition mean
+	// that nothing was changed.
+	SetPlacement(ctx context.Context, in *SetPlacementRequest, opts ...grpc.CallOption) (*PlacementStatus, error)
+	// Drain has the placement driver move all replicas away from a node, or cancels that. It does not
+	// wait. NotFound, InvalidArgument and FailedPrecondition mean that nothing was changed.
+	Drain(ctx context.Context, in *DrainRequest, opts ...grpc.CallOption) (*PlacementStatus, error)
 }
 
 type placementClient struct {
@@ -109,12 +126,61 @@ func (c *placementClient) Merge(ctx context.Context, in *MergeRequest, opts ...g
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Placement_MergeClient = grpc.ServerStreamingClient[ReshardProgress]
 
+func (c *placementClient) MoveReplica(ctx context.Context, in *MoveReplicaRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MoveProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Placement_ServiceDesc.Streams[2], Placement_MoveReplica_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[MoveReplicaRequest, MoveProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Placement_MoveReplicaClient = grpc.ServerStreamingClient[MoveProgress]
+
+func (c *placementClient) GetPlacement(ctx context.Context, in *GetPlacementRequest, opts ...grpc.CallOption) (*PlacementStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PlacementStatus)
+	err := c.cc.Invoke(ctx, Placement_GetPlacement_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *placementClient) SetPlacement(ctx context.Context, in *SetPlacementRequest, opts ...grpc.CallOption) (*PlacementStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PlacementStatus)
+	err := c.cc.Invoke(ctx, Placement_SetPlacement_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *placementClient) Drain(ctx context.Context, in *DrainRequest, opts ...grpc.CallOption) (*PlacementStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PlacementStatus)
+	err := c.cc.Invoke(ctx, Placement_Drain_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PlacementServer is the server API for Placement service.
 // All implementations must embed UnimplementedPlacementServer
 // for forward compatibility.
 //
-// Placement lists, splits and merges the data shards. If authentication is enabled, every call
-// requires the root role.
+// Placement lists, splits, merges and moves the data shards, and configures the placement driver. If
+// authentication is enabled, every call requires the root role.
 //
 // These errors of Split and Merge mean that the shards are unchanged:
 //
@@ -135,7 +201,20 @@ type PlacementServer interface {
 	// Split adds split points. It streams progress, and ends when the new shards serve.
 	Split(*SplitRequest, grpc.ServerStreamingServer[ReshardProgress]) error
 	// Merge removes a split point. It streams progress, and ends when the new shard serves.
+	// If the two shards are on different nodes, it first moves the second to the nodes of the first.
 	Merge(*MergeRequest, grpc.ServerStreamingServer[ReshardProgress]) error
+	// MoveReplica moves one replica of a shard to another node. It sends one message when the move has
+	// started, and ends when it has finished. NotFound, InvalidArgument and FailedPrecondition mean that
+	// nothing was changed, and Aborted that the move was cancelled.
+	MoveReplica(*MoveReplicaRequest, grpc.ServerStreamingServer[MoveProgress]) error
+	// GetPlacement returns the settings, the state of the nodes and the placement driver's plan.
+	GetPlacement(context.Context, *GetPlacementRequest) (*PlacementStatus, error)
+	// SetPlacement changes the settings that the request has. InvalidArgument and FailedPrecondition mean
+	// that nothing was changed.
+	SetPlacement(context.Context, *SetPlacementRequest) (*PlacementStatus, error)
+	// Drain has the placement driver move all replicas away from a node, or cancels that. It does not
+	// wait. NotFound, InvalidArgument and FailedPrecondition mean that nothing was changed.
+	Drain(context.Context, *DrainRequest) (*PlacementStatus, error)
 	mustEmbedUnimplementedPlacementServer()
 }
 
@@ -154,6 +233,18 @@ func (UnimplementedPlacementServer) Split(*SplitRequest, grpc.ServerStreamingSer
 }
 func (UnimplementedPlacementServer) Merge(*MergeRequest, grpc.ServerStreamingServer[ReshardProgress]) error {
 	return status.Error(codes.Unimplemented, "method Merge not implemented")
+}
+func (UnimplementedPlacementServer) MoveReplica(*MoveReplicaRequest, grpc.ServerStreamingServer[MoveProgress]) error {
+	return status.Error(codes.Unimplemented, "method MoveReplica not implemented")
+}
+func (UnimplementedPlacementServer) GetPlacement(context.Context, *GetPlacementRequest) (*PlacementStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetPlacement not implemented")
+}
+func (UnimplementedPlacementServer) SetPlacement(context.Context, *SetPlacementRequest) (*PlacementStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetPlacement not implemented")
+}
+func (UnimplementedPlacementServer) Drain(context.Context, *DrainRequest) (*PlacementStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method Drain not implemented")
 }
 func (UnimplementedPlacementServer) mustEmbedUnimplementedPlacementServer() {}
 func (UnimplementedPlacementServer) testEmbeddedByValue()                   {}
@@ -216,6 +307,71 @@ func _Placement_Merge_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Placement_MergeServer = grpc.ServerStreamingServer[ReshardProgress]
 
+func _Placement_MoveReplica_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(MoveReplicaRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(PlacementServer).MoveReplica(m, &grpc.GenericServerStream[MoveReplicaRequest, MoveProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Placement_MoveReplicaServer = grpc.ServerStreamingServer[MoveProgress]
+
+func _Placement_GetPlacement_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetPlacementRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServer).GetPlacement(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Placement_GetPlacement_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServer).GetPlacement(ctx, req.(*GetPlacementRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Placement_SetPlacement_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetPlacementRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServer).SetPlacement(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Placement_SetPlacement_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServer).SetPlacement(ctx, req.(*SetPlacementRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Placement_Drain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DrainRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServer).Drain(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Placement_Drain_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServer).Drain(ctx, req.(*DrainRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Placement_ServiceDesc is the grpc.ServiceDesc for Placement service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -227,6 +383,18 @@ var Placement_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "ListShards",
 			Handler:    _Placement_ListShards_Handler,
 		},
+		{
+			MethodName: "GetPlacement",
+			Handler:    _Placement_GetPlacement_Handler,
+		},
+		{
+			MethodName: "SetPlacement",
+			Handler:    _Placement_SetPlacement_Handler,
+		},
+		{
+			MethodName: "Drain",
+			Handler:    _Placement_Drain_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -237,6 +405,11 @@ var Placement_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Merge",
 			Handler:       _Placement_Merge_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "MoveReplica",
+			Handler:       _Placement_MoveReplica_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -22,7 +22,7 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status */
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} Member */
 /** @typedef {{memberID?: string, alarm: string}} Alarm */
-/** @typedef {{member_id: string, name: string, learner?: boolean}} Replica */
+/** @typedef {{member_id: string, name: string, learner?: boolean, joining?: boolean, leaving?: boolean}} Replica */
 /**
  * @typedef {object} Shard
  * @property {number} id

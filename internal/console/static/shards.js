@@ -69,7 +69,8 @@ function boundary(text, base64, unbounded) {
  * @returns {string}
  */
 function replicaName(replica) {
-  return visible(replica.name || replica.member_id) + (replica.learner ? " (learner)" : "");
+  const role = replica.joining ? "joining" : replica.leaving ? "leaving" : replica.learner && "learner";
+  return visible(replica.name || replica.member_id) + (role ? ` (${role})` : "");
 }
 
 /**

@@ -1,0 +1,114 @@
+package command
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+)
+
+// section ends a table, so that the next one has columns of its own.
+func (p *placer) section() {
+	p.out.row()
+}
+
+func (p *placer) showSettings(status *placementStatus) {
+	s := status.GetSettings()
+	factor, auto, driver := "every node", "off", "running on "+status.GetDriver()
+	if s.GetReplicationFactor() != 0 {
+		factor = fmt.Sprint(s.GetReplicationFactor())
+	}
+	if s.GetAutoShard() {
+		auto = "on"
+	}
+	if s.GetPaused() {
+		driver = "paused"
+	} else if status.GetStale() {
+		driver = "unreachable"
+	}
+	p.out.row("Driver:", driver)
+	p.out.row("Replication factor:", factor)
+	p.out.row("Automatic sharding:", fmt.Sprintf("%s (split at %d writes/s or %s)", auto, s.GetSplitWritesPerSecond(), byteSize(s.GetSplitBytes())))
+	p.out.row("Dead after:", time.Duration(s.GetDeadAfterSeconds())*time.Second)
+	p.out.row("Window:", time.Duration(s.GetWindowSeconds())*time.Second)
+}
+
+func (p *placer) showNodes(status *placementStatus) {
+	p.out.columns("NODE", "ZONE", "STATE", "ROLE", "COPYSET", "REPLICAS", "LEADERS", "BYTES", "WRITES/S")
+	for _, n := range status.GetNodes() {
+		var copyset string
+		if n.GetCopyset() != 0 {
+			copyset = fmt.Sprint(n.GetCopyset())
+		}
+		p.out.row(n.GetName(), n.GetZone(), n.GetState(), n.GetRole(), copyset, n.GetReplicas(), n.GetLeaders(),
+			byteSize(n.GetBytes()), fmt.Sprintf("%.1f", n.GetWritesPerSecond()))
+	}
+}
+
+func (p *placer) showStatus(status *placementStatus) {
+	p.showSettings(status)
+	p.out.row("Shards:", fmt.Sprintf("%d, of which %d under-replicated", status.GetShards(), len(status.GetUnderReplicated())))
+	p.out.row("Steps:", fmt.Sprintf("%d running, %d planned", len(status.GetRunning()), len(status.GetPlan())))
+	p.section()
+	p.showNodes(status)
+	if len(status.GetRunning()) > 0 {
+		p.section()
+		p.showSteps(status.GetRunning(), nil)
+	}
+	p.showProblems(status)
+}
+
+func (p *placer) showPlan(status *placementStatus) {
+	if len(status.GetRunning())+len(status.GetPlan()) == 0 {
+		p.out.row("No steps are planned.")
+	} else {
+		p.showSteps(status.GetRunning(), status.GetPlan())
+	}
+	p.showProblems(status)
+}
+
+func (p *placer) showSteps(running, planned []*latchkeyv1.PlacementStep) {
+	p.out.columns("SHARD", "STEP", "REASON", "STATE")
+	for _, s := range running {
+		p.out.row(s.GetShard(), describeStep(s), s.GetReason(), "running")
+	}
+	for _, s := range planned {
+		state := "next"
+		if s.GetWait() != "" {
+			state = "waiting: " + s.GetWait()
+		}
+		p.out.row(s.GetShard(), describeStep(s), s.GetReason(), state)
+	}
+}
+
+func describeStep(s *latchkeyv1.PlacementStep) string {
+	words := []string{s.GetAction()}
+	if s.GetFrom() != "" {
+		words = append(words, "from", s.GetFrom())
+	}
+	if s.GetTo() != "" {
+		words = append(words, "to", s.GetTo())
+	}
+	if len(s.GetKey()) > 0 {
+		words = append(words, "at", strconv.Quote(string(s.GetKey())))
+	}
+	return strings.Join(words, " ")
+}
+
+func (p *placer) showProblems(status *placementStatus) {
+	if len(status.GetHot())+len(status.GetWarnings()) > 0 {
+		p.section()
+	}
+	for _, h := range status.GetHot() {
+		kind := "key"
+		if h.GetIsLock() {
+			kind = "lock"
+		}
+		p.out.row(fmt.Sprintf("Hot %s: %q takes most of the %.0f writes/s of shard %d, and no split can divide it", kind, h.GetName(), h.GetWritesPerSecond(), h.GetShard()))
+	}
+	for _, warning := range status.GetWarnings() {
+		p.out.row("Warning: " + warning)
+	}
+}

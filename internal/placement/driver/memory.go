@@ -1,0 +1,259 @@
+package driver
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/placement/planner"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+const (
+	// longWindows is how many windows a move is not reversed, and two shards must be idle before a merge.
+	longWindows = 30
+	// maxPause is the longest gap between two observations after which a node's silence still counts. This
+	// process may have been suspended.
+	maxPause = 5 * reports.Interval
+	// A move is stalled after minStall without progress, plus the time to copy the shard at slowestCopy
+	// bytes per second. A snapshot shows no progress until it has arrived.
+	minStall    = 30 * time.Second
+	slowestCopy = 1 << 20
+	// maxDoublings bounds the growth of a backoff.
+	maxDoublings = 5
+)
+
+// memory is what a node has observed over time. Losing it only delays steps.
+type memory struct {
+	// at is the time of the latest observation, and term that in which this node led the system shard then.
+	at   time.Time
+	term uint64
+	// alive is when each member was last known to run. It restarts when this node begins to listen or to lead.
+	alive map[uint64]time.Time
+	// members describes the members and the operator's changes, which have been the same since changedAt.
+	members   string
+	changedAt time.Time
+	shards    map[uint64]*history
+	// copysets are those of the latest plan.
+	copysets [][]uint64
+	// reshardReason is set while this node's split or merge runs.
+	reshardReason string
+	reshards      backoff
+}
+
+// backoff counts consecutive failures.
+type backoff struct {
+	failures int
+	at       time.Time
+}
+
+func (b *backoff) fail() { b.failures, b.at = b.failures+1, time.Now() }
+
+// active reports whether the wait after the last failure, which doubles from first, has not passed.
+func (b *backoff) active(first time.Duration) bool {
+	return b.failures > 0 && time.Since(b.at) < first<<min(b.failures-1, maxDoublings)
+}
+
+// history is what was observed of one shard.
+type history struct {
+	// since is the first observation, and ledSince the first since the shard last had no leader.
+	since, ledSince time.Time
+	// loads cover the last window. peaks has the highest load of each of the last longWindows windows.
+	loads, peaks []load
+	// version is that of the shard's record. lag is the least by which its joining replica has been behind.
+	// progressAt is when either last improved.
+	version, lag uint64
+	progressAt   time.Time
+	// cancelled counts the cancelled moves, and failed is the record's version after the latest.
+	cancelled backoff
+	failed    uint64
+	// reason is why this node started the running move.
+	reason string
+}
+
+type load struct {
+	at           time.Time
+	writes, busy float64
+}
+
+func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
+
+// observe takes note of the latest state and reports. term is 0 unless this node leads the system shard.
+func (m *memory) observe(state *system.State, board *reports.Board, term uint64) {
+	now := time.Now()
+	if term != m.term {
+		m.copysets = nil
+	}
+	if !enabled(state) || term != m.term && term != 0 || now.Sub(m.at) > maxPause {
+		m.alive = nil
+	}
+	m.at, m.term = now, term
+	if !enabled(state) {
+		m.members, m.shards = "", nil
+		return
+	}
+	m.observeNodes(state, board)
+	window := seconds(state.Placement.WithDefaults().Window)
+	shards := make(map[uint64]*history, len(state.Shards))
+	for id, record := range state.Shards {
+		if record.Filling {
+			continue
+		}
+		h := m.shards[id]
+		if h == nil {
+			h = &history{since: now, ledSince: now, progressAt: now}
+		}
+		report, _ := board.Shard(id)
+		h.observeLoad(&report, window)
+		h.observeMove(record, &report)
+		if record.Move.Running && !record.Move.Automatic {
+			m.changedAt = now
+		}
+		shards[id] = h
+	}
+	m.shards = shards
+}
+
+func (m *memory) observeNodes(state *system.State, board *reports.Board) {
+	alive := make(map[uint64]time.Time, len(state.Nodes))
+	for id := range state.Nodes {
+		last, known := m.alive[id]
+		if !known {
+			last = m.at
+		}
+		alive[id] = later(last, board.Heard(id))
+	}
+	// A node that follows some leader is alive, even if its link to this node is broken.
+	for id := range state.Shards {
+		report, _ := board.Shard(id)
+		for _, f := range report.Followers {
+			if last, member := alive[f.Node]; member && f.Responsive {
+				alive[f.Node] = later(last, report.At)
+			}
+		}
+	}
+	m.alive = alive
+	members := fmt.Sprint(state.Placement.Factor)
+	for _, n := range m.nodes(state, board) {
+		members += fmt.Sprint(" ", n.ID, n.Eligible, n.Dead, n.Zone)
+	}
+	if members != m.members {
+		m.members, m.changedAt = members, m.at
+	}
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+func (h *history) observeLoad(report *reports.Shard, window time.Duration) {
+	now := time.Now()
+	if !report.Fresh() {
+		h.ledSince = now
+		return
+	}
+	latest := load{now, report.Writes, report.Busy}
+	h.loads = append(slices.DeleteFunc(h.loads, func(l load) bool { return now.Sub(l.at) >= window }), latest)
+	h.peaks = slices.DeleteFunc(h.peaks, func(l load) bool { return now.Sub(l.at) >= (longWindows+1)*window })
+	if last := len(h.peaks) - 1; last >= 0 && now.Sub(h.peaks[last].at) < window {
+		h.peaks[last].writes = max(h.peaks[last].writes, latest.writes)
+	} else {
+		h.peaks = append(h.peaks, latest)
+	}
+}
+
+func (h *history) observeMove(record system.ShardRecord, report *reports.Shard) {
+	if record.Version != h.version {
+		h.version, h.lag, h.progressAt = record.Version, math.MaxUint64, time.Now()
+	}
+	for _, f := range report.Followers {
+		if lag := report.Applied - min(f.Match, report.Applied); record.Joining != 0 && f.Node == record.Move.To && f.Match > 0 && lag < h.lag {
+			h.lag, h.progressAt = lag, time.Now()
+		}
+	}
+	switch move := record.Move; {
+	case move.Running:
+		return
+	case !move.Cancelled:
+		h.cancelled = backoff{}
+	case record.Version != h.failed:
+		h.failed = record.Version
+		h.cancelled.fail()
+	}
+	h.reason = ""
+}
+
+// view returns the planner's input.
+func (m *memory) view(state *system.State, board *reports.Board) *planner.Cluster {
+	settings := state.Placement.WithDefaults()
+	window := seconds(settings.Window)
+	c := &planner.Cluster{
+		Factor: settings.Factor, Paused: settings.Paused, Auto: settings.Auto, SplitLoad: float64(settings.SplitLoad), SplitBytes: settings.SplitBytes,
+		Nodes: m.nodes(state, board), Previous: m.copysets, Settled: m.members != "" && time.Since(m.changedAt) >= window,
+		Resharding: state.Reshard.Running || m.reshardReason != "", ReshardBackoff: m.reshards.active(window),
+	}
+	for _, r := range state.Map.Ranges() {
+		record := state.Shards[r.Shard]
+		report, _ := board.Shard(r.Shard)
+		move, advice := record.Move, report.Advice
+		s := planner.Shard{
+			ID: r.Shard, Start: r.Keys.Start, AutoSplit: record.AutoSplit, Holders: state.Holders(r.Shard), Bytes: report.LiveBytes,
+			LoadKey: advice.Key, SizeKey: advice.SizeKey, Hot: advice.Hot, HotIsLock: advice.HotIsLock, Obstacle: advice.Obstacle,
+			Move: planner.Move{
+				From: move.From, To: move.To, Running: move.Running, Cancellable: move.Running && record.Joining != 0, Cancelled: move.Cancelled,
+				Manual: move.From|move.To != 0 && !move.Automatic,
+			},
+		}
+		for _, node := range slices.Sorted(maps.Values(record.Replicas)) {
+			if state.Nodes[node].Learner {
+				s.Learners = append(s.Learners, node)
+			}
+		}
+		if report.Fresh() {
+			s.Leader, s.Healthy = report.Node, slices.DeleteFunc(slices.Clone(s.Holders), func(n uint64) bool { return !report.Healthy(n) })
+		}
+		if h := m.shards[r.Shard]; h != nil {
+			h.describe(&s, record, &report, window)
+		}
+		c.Shards = append(c.Shards, s)
+	}
+	return c
+}
+
+func (m *memory) nodes(state *system.State, board *reports.Board) (nodes []planner.Node) {
+	eligible, deadAfter := state.Eligible(), seconds(state.Placement.WithDefaults().DeadAfter)
+	for _, n := range state.SortedNodes() {
+		node := planner.Node{
+			ID: n.ID, Name: n.Name, Zone: n.Zone, Cores: board.Cores(n.ID), Draining: n.Draining, Leaving: n.Leaving,
+			Eligible: n.Instance != "" && slices.Contains(eligible, n.ID),
+			Up:       board.Up(n.ID) || !state.Places(), // older nodes do not report
+		}
+		if alive, known := m.alive[n.ID]; known && !node.Up {
+			node.Dead = m.at.Sub(alive) >= deadAfter
+		}
+		nodes = append(nodes, node)
+	}
+	return nodes
+}
+
+// describe adds what needs observation over time to the description of a shard.
+func (h *history) describe(s *planner.Shard, record system.ShardRecord, report *reports.Shard, window time.Duration) {
+	for _, l := range h.loads {
+		s.Load, s.Busy = s.Load+l.writes/float64(len(h.loads)), s.Busy+l.busy/float64(len(h.loads))
+	}
+	for _, l := range h.peaks {
+		s.Peak = max(s.Peak, l.writes)
+	}
+	s.Measured, s.Observed = len(h.loads) > 0 && time.Since(h.since) >= window, time.Since(h.ledSince) >= longWindows*window
+	stall := (max(minStall, window) + seconds(report.Bytes/slowestCopy)) << min(h.cancelled.failures, maxDoublings)
+	s.Move.Recent = record.Version != h.version || time.Since(h.progressAt) < longWindows*window
+	s.Move.Stalled = record.Version == h.version && time.Since(h.progressAt) >= stall
+	// A cancellation that was not observed yet backs off, too.
+	s.Move.Backoff = record.Move.Cancelled && (record.Version != h.failed || h.cancelled.active(window))
+}

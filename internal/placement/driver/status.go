@@ -1,0 +1,168 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/placement/planner"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Status returns the view and the plan of the node that runs the driver. If that node cannot be reached
+// within wait, it returns this node's, marked as stale.
+func (d *Driver) Status(ctx context.Context, wait time.Duration) *latchkeyv1.PlacementStatus {
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for ctx.Err() == nil {
+		switch leader := d.c.Cluster.Leader(); {
+		case leader == 0:
+		case leader == d.c.Cluster.MemberID() || !d.c.Cluster.State().Places():
+			if d.c.Cluster.Sync(ctx) == nil {
+				return d.status()
+			}
+		default:
+			status := new(latchkeyv1.PlacementStatus)
+			if reply, err := d.call(ctx, leader, &Call{Call: &Call_Status{Status: true}}); err == nil && proto.Unmarshal(reply.GetStatus(), status) == nil {
+				return status
+			}
+		}
+		select {
+		case <-time.After(confirmPoll):
+		case <-ctx.Done():
+		}
+	}
+	status := d.status()
+	status.Stale = true
+	return status
+}
+
+// status returns this node's view and plan.
+func (d *Driver) status() *latchkeyv1.PlacementStatus {
+	state := d.c.Cluster.State()
+	view, settings := d.View(state), state.Placement.WithDefaults()
+	plan := planner.Make(view)
+	status := &latchkeyv1.PlacementStatus{
+		Settings: &latchkeyv1.PlacementSettings{
+			ReplicationFactor: small(settings.Factor), Paused: settings.Paused, AutoShard: settings.Auto, DeadAfterSeconds: settings.DeadAfter,
+			WindowSeconds: settings.Window, SplitWritesPerSecond: settings.SplitLoad, SplitBytes: settings.SplitBytes,
+		},
+		Driver: view.Name(d.c.Cluster.MemberID()), Shards: small(len(view.Shards)), Running: d.running(state, view), Warnings: plan.Warnings,
+	}
+	if !state.Places() {
+		status.Warnings = append(status.Warnings, "a node runs an older version or has never started, so the states of the nodes are unknown")
+	}
+	for i := range view.Nodes {
+		node := d.nodeOf(state, view, &view.Nodes[i])
+		node.Copyset = small(1 + slices.IndexFunc(plan.Copysets, func(set []uint64) bool { return slices.Contains(set, node.GetMemberId()) }))
+		status.Nodes = append(status.Nodes, node)
+	}
+	slices.SortStableFunc(status.Nodes, func(a, b *latchkeyv1.PlacementNode) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	for i := range view.Shards {
+		s := &view.Shards[i]
+		if view.UnderReplicated(s) {
+			status.UnderReplicated = append(status.UnderReplicated, s.ID)
+		}
+		if slices.Contains(plan.Hot, s.ID) {
+			status.Hot = append(status.Hot, &latchkeyv1.HotSpot{Shard: s.ID, Name: s.Hot, IsLock: s.HotIsLock, WritesPerSecond: s.Load})
+		}
+	}
+	for _, step := range plan.Steps {
+		status.Plan = append(status.Plan, stepOf(view, step))
+	}
+	return status
+}
+
+func (d *Driver) nodeOf(state *system.State, view *planner.Cluster, n *planner.Node) *latchkeyv1.PlacementNode {
+	node := &latchkeyv1.PlacementNode{MemberId: n.ID, Name: view.Name(n.ID), Zone: n.Zone, State: "up", Role: "voter"}
+	switch {
+	case n.Dead:
+		node.State = "dead"
+	case !n.Up:
+		node.State = "down"
+	}
+	switch {
+	case n.Leaving:
+		node.Role = "leaving"
+	case n.Draining:
+		node.Role = "draining"
+	case state.Nodes[n.ID].Learner:
+		node.Role = "learner"
+	}
+	for i := range view.Shards {
+		s := &view.Shards[i]
+		if report, _ := d.c.Board.Shard(s.ID); state.ReplicaOf(s.ID, n.ID) != 0 {
+			node.Replicas++
+			node.Bytes += report.Bytes
+			node.WritesPerSecond += report.Writes
+		}
+		if s.Leader == n.ID {
+			node.Leaders++
+		}
+	}
+	return node
+}
+
+// running describes the moves and the reshard in progress.
+func (d *Driver) running(state *system.State, view *planner.Cluster) (steps []*latchkeyv1.PlacementStep) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for i := range view.Shards {
+		s := &view.Shards[i]
+		if !s.Move.Running {
+			continue
+		}
+		step := planner.Step{Action: planner.MoveReplica, Shard: s.ID, From: s.Move.From, To: s.Move.To}
+		switch h := d.memory.shards[s.ID]; {
+		case s.Move.Cancelled:
+			step.Action = planner.CancelMove
+		case s.Move.Manual:
+			step.Reason = "an operator requested it"
+		case h != nil:
+			step.Reason = h.reason
+		}
+		steps = append(steps, stepOf(view, step))
+	}
+	if rec := state.Reshard; rec.Running {
+		step := planner.Step{Action: planner.Split, Shard: rec.Sources[len(rec.Sources)-1], Reason: d.memory.reshardReason}
+		if len(rec.Targets) < len(rec.Sources) {
+			step.Action = planner.Merge
+		}
+		steps = append(steps, stepOf(view, step))
+	}
+	return steps
+}
+
+func stepOf(view *planner.Cluster, step planner.Step) *latchkeyv1.PlacementStep {
+	s := &latchkeyv1.PlacementStep{Action: "move", Shard: step.Shard, Key: step.Key, Reason: step.Reason, Wait: step.Wait}
+	if step.From != 0 {
+		s.From = view.Name(step.From)
+	}
+	if step.To != 0 {
+		s.To = view.Name(step.To)
+	}
+	switch {
+	case step.Action == planner.Split:
+		s.Action = "split"
+	case step.Action == planner.Merge:
+		s.Action = "merge"
+	case step.Action == planner.CancelMove:
+		s.Action = "cancel"
+	case step.From == 0:
+		s.Action = "add"
+	case step.To == 0:
+		s.Action = "drop"
+	}
+	return s
+}
+
+// small converts a count of nodes or shards.
+func small(n int) int32 { return int32(n) } //nolint:gosec // both are bounded
+
+// quote keeps a binary key readable in a log.
+func quote(key []byte) string { return strconv.Quote(string(key)) }
