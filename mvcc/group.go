@@ -245,15 +245,22 @@ func (g *Group) Cursor(id int64) (rev int64, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	switch w := g.watchers[id]; {
-	case w == nil, w.state == watcherEnded:
+	w := g.watchers[id]
+	if w == nil || w.state == watcherEnded {
 		return 0, false
+	}
+	return w.cursorLocked(), true
+}
+
+// cursorLocked is Group.Cursor. hub.mu must be held.
+func (w *watcher) cursorLocked() int64 {
+	switch {
 	case len(w.queue) > 0:
-		return w.queue[0].rev, true
+		return w.queue[0].rev
 	case w.state == watcherSynced:
-		return max(w.min, g.s.state.Load().resolved+1), true
+		return max(w.min, w.group.s.state.Load().resolved+1)
 	default:
-		return w.next, true
+		return w.next
 	}
 }
 
