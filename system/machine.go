@@ -190,6 +190,8 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 	case kindPlacement:
 		reason, err := r.placement(c.Payload)
 		return reason, nil, err
+	case kindFenced:
+		return nil, nil, carried(r, c, r.fenced)
 	case kindLimit:
 		return nil, nil, carried(r, c, r.limit)
 	case kindLower:

@@ -36,6 +36,8 @@ type State struct {
 	Order OrderRecord
 	// Auth is the users and roles; never nil in a state that was loaded.
 	Auth *auth.State
+	// Fenced is an epoch of Auth for which every data shard is known to have the barrier. It may lag.
+	Fenced uint64
 }
 
 // ClusterRecord is what concerns the cluster as a whole.
@@ -138,6 +140,7 @@ func (s *State) clone() *State {
 		Alarms:  slices.Clone(s.Alarms),
 		Order:   s.Order,
 		Auth:    s.Auth,
+		Fenced:  s.Fenced,
 
 		Placement: s.Placement,
 	}

@@ -1,0 +1,38 @@
+package system
+
+import "context"
+
+// kindFenced carries a fencedRecord, and fencedTag stores it. Both came with version places.
+const (
+	kindFenced kind = 20
+	fencedTag  byte = 'f'
+)
+
+// fencedRecord is the stored form of State.Fenced.
+type fencedRecord struct {
+	Epoch uint64 `json:"epoch"`
+}
+
+// RecordFenced records that every data shard has an auth epoch barrier of at least epoch. It does nothing
+// while some node would not understand that.
+func (c *Cluster) RecordFenced(ctx context.Context, epoch uint64) error {
+	if !c.State().Places() {
+		return nil
+	}
+	_, err := c.propose(ctx, kindFenced, fencedRecord{epoch})
+	return err
+}
+
+func (r *run) fenced(p fencedRecord) {
+	if p.Epoch > r.current().Fenced {
+		r.change().Fenced = p.Epoch
+		r.out.set([]byte{stateTag, fencedTag}, p)
+	}
+}
+
+func (s *State) takeFenced(value []byte) error {
+	var p fencedRecord
+	err := decode(value, &p)
+	s.Fenced = p.Epoch
+	return err
+}
