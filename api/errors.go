@@ -113,6 +113,10 @@ var sentinels = []struct{ is, wire error }{
 	{auth.ErrOldRevision, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrOutdated, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrSeveralShards, errSeveralShards},
+	{router.ErrShardDown, status.Error(codes.Unavailable,
+		"latchkey: users and roles cannot change while a shard has no leader; nothing was changed; see 'latchkey placement status'")},
+	{router.ErrIncompleteBackup, status.Error(codes.Unavailable,
+		"latchkey: cannot take a backup: a shard has no leader, and this node does not store every shard; see 'latchkey placement status'")},
 
 	{system.ErrMemberExists, rpctypes.ErrGRPCMemberExist},
 	{system.ErrPeerURLExists, rpctypes.ErrGRPCPeerURLExist},

@@ -14,10 +14,14 @@ import (
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // backupChunk is about how many bytes of keys are read at a time.
 const backupChunk = 1 << 20
+
+// ErrIncompleteBackup is returned for a backup while a shard has no leader, on a node that lacks a shard.
+var ErrIncompleteBackup = errors.New("router: cannot take a backup: a shard has no leader, and this node does not store every shard")
 
 // WriteSnapshot writes a backup: all leases, users and roles and all current keys of one
 // revision.
@@ -66,16 +70,19 @@ func (r *routing) backupState(ctx context.Context) (*backupState, error) {
 		s, err = r.newestBackup(ctx)
 	}
 	// Where each shard has a leader, or seems to, it is no backup that could not be proved.
-	if errors.Is(err, errNoLeader) || errors.Is(err, raft.ErrTimeout) && r.leaderless() {
-		return r.heldBackup(), nil
+	switch {
+	case !errors.Is(err, errNoLeader) && (!errors.Is(err, raft.ErrTimeout) || !r.leaderless()):
+		return s, err
+	case r.partial():
+		return nil, ErrIncompleteBackup
 	}
-	return s, err
+	return r.heldBackup(), nil
 }
 
 // leaderless reports whether a shard has no leader that this node knows.
 func (r *routing) leaderless() bool {
 	for _, d := range r.shards {
-		if d.Leader().ReplicaID == 0 {
+		if !d.led() {
 			return true
 		}
 	}
@@ -85,7 +92,7 @@ func (r *routing) leaderless() bool {
 // heldBackup is all that this node holds of each shard, which need not be of one revision.
 func (r *routing) heldBackup() *backupState {
 	s := &backupState{leases: make(map[int64]lease.Record), view: &view{r: r, compacted: -1}, users: r.knownUsers()}
-	for _, d := range r.shards {
+	for _, d := range r.local {
 		d.Between(func() {
 			v := d.View()
 			s.rev = max(s.rev, v.Rev())
@@ -118,32 +125,62 @@ func (r *routing) newestBackup(ctx context.Context) (*backupState, error) {
 
 // openBackup takes the leases before the view and with it, so that those are there which
 // end meanwhile.
-func (r *routing) openBackup(ctx context.Context) (_ *backupState, err error) {
+func (r *routing) openBackup(ctx context.Context) (*backupState, error) {
 	s := &backupState{leases: make(map[int64]lease.Record)}
-	take := func() {
-		for _, d := range r.shards {
-			for _, rec := range d.Leases() {
-				s.leases[rec.ID] = rec
+	if len(r.local) == 1 && !r.partial() && !r.local[0].Shape().Ordered {
+		d := r.local[0]
+		err := r.confirm(ctx, d)
+		if err == nil {
+			d.Between(func() { s.view, err = r.viewOfNewest(d), s.takeLeases(ctx, r) })
+		}
+		return s, err
+	}
+	if err := s.takeLeases(ctx, r); err != nil {
+		return nil, err
+	}
+	err := mvcc.ErrReplaced
+	for errors.Is(err, mvcc.ErrReplaced) {
+		s.view, err = r.openPinned(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := s.takeLeases(ctx, r); err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// openPinned opens a view of all keys that stays readable until it is closed.
+func (r *routing) openPinned(ctx context.Context) (*view, error) {
+	l, err := r.openView(ctx, []keys.Span{{}}, fresh{})
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range l.views {
+		if remote, ok := v.shardView.(*remoteView); ok {
+			if err := remote.openPin(ctx); err != nil {
+				l.close()
+				return nil, err
 			}
 		}
 	}
-	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
-		if err := r.confirm(ctx, d); err != nil {
-			return s, err
+	return l, nil
+}
+
+// takeLeases adds the leases of all shards.
+func (s *backupState) takeLeases(ctx context.Context, r *routing) error {
+	for _, d := range r.shards {
+		records, err := d.allLeases(ctx)
+		if err != nil {
+			return err
 		}
-		d.Between(func() {
-			v := d.View()
-			s.view = &view{rev: v.Rev(), views: []opened{{d, v}}, r: r}
-			take()
-		})
-		return s, nil
+		for _, rec := range records {
+			s.leases[rec.ID] = rec
+		}
 	}
-	take()
-	if s.view, err = r.openView(ctx, []keys.Span{{}}, fresh{}); err != nil {
-		return s, err
-	}
-	take()
-	return s, nil
+	return nil
 }
 
 // writeKeys writes the keys. A lease that came and went while the view was opened is

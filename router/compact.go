@@ -34,11 +34,11 @@ func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*p
 	return r.compactAll(ctx, req.Revision)
 }
 
-// AwaitCompacted waits until this node has freed the space of the newest compaction that it knows, and
+// AwaitCompacted waits until the space of the newest compaction that this node knows is free, and
 // returns that compaction's revision, or 0.
 func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	rev := r.system.State().Order.Compacted
-	for _, d := range r.routes().local {
+	for _, d := range r.routes().shards {
 		rev = max(rev, d.Compacted())
 	}
 	if rev <= 0 {
@@ -49,22 +49,27 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 
 func (r *Router) awaitSwept(ctx context.Context, rev int64) error {
 	return r.reroute(ctx, func(rt *routing) error {
-		for _, d := range rt.local {
-			// A shard that is retired meanwhile may never reach the compaction.
-			swept, cancel := context.WithCancel(ctx)
-			stop := context.AfterFunc(rt.layout.Current, cancel)
-			err := d.AwaitSwept(swept, rev)
-			stop()
-			cancel()
-			if rt.outdated() {
-				return shard.ErrFrozen
-			}
-			if err != nil {
+		for _, d := range rt.shards {
+			if err := rt.awaitSweptOf(ctx, d, rev); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
+}
+
+// awaitSweptOf gives up with shard.ErrFrozen under a newer routing: a shard that is retired or moved may
+// never reach the compaction here.
+func (r *routing) awaitSweptOf(ctx context.Context, d dataShard, rev int64) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stop := context.AfterFunc(r.layout.Current, cancel)
+	defer stop()
+	err := d.AwaitSwept(ctx, rev)
+	if r.outdated() {
+		return shard.ErrFrozen
+	}
+	return err
 }
 
 // compactAlone compacts the one shard of a cluster that counts by itself. The shard may
@@ -103,15 +108,15 @@ func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionRespo
 	return resp, nil
 }
 
-// SweepTo makes all shards take over the compaction revision of the cluster, whichever
-// nodes lead them.
+// SweepTo makes this node's shards take over the compaction revision of the cluster, whichever
+// nodes lead them. The other shards' holders do that for them.
 func (r *Router) SweepTo(ctx context.Context, rev int64) error {
 	return r.reroute(ctx, func(rt *routing) error { return rt.trySweepTo(ctx, rev) })
 }
 
 func (r *routing) trySweepTo(ctx context.Context, rev int64) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, d := range r.shards {
+	for _, d := range r.local {
 		if d.Compacted() >= rev {
 			continue
 		}

@@ -32,13 +32,14 @@ func (r *Router) LeaderOfLease(id int64) (node uint64) {
 
 // leaderAt returns the remote leader of a position's shard, and the positions of its piece of the map.
 func (r *Router) leaderAt(position []byte) (node uint64, piece keys.Span) {
-	from := r.routes().pieces.Locate(position, nil)
-	if r.leaders == nil || len(from) == 0 {
+	rt := r.routes()
+	from := rt.pieces.Locate(position, nil)
+	if len(from) == 0 || rt.shards[from[0].Shard] == nil {
 		return 0, piece
 	}
 	piece.Start = from[0].Start
 	if len(from) > 1 {
 		piece.End = from[1].Start
 	}
-	return r.leaders.At(from[0].Shard), piece
+	return rt.shards[from[0].Shard].leaderNode(), piece
 }

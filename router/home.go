@@ -6,7 +6,7 @@ package router
 func (t *wide) chooseHome() {
 	leads := make(map[uint64]int)
 	for _, p := range t.participants {
-		leads[t.leaderNode(&p)]++
+		leads[p.d.leaderNode()]++
 	}
 	fewest := 0
 	for _, p := range t.participants {
@@ -19,16 +19,8 @@ func (t *wide) chooseHome() {
 		if !t.r.PreparesLess() || len(p.reads) > 0 || p.puts != len(p.writes) {
 			continue
 		}
-		if n := leads[t.leaderNode(&p)]; !t.unprepared || n < fewest {
+		if n := leads[p.d.leaderNode()]; !t.unprepared || n < fewest {
 			t.home, t.unprepared, fewest = p.d, true, n
 		}
 	}
-}
-
-// leaderNode returns the node that leads a participant, 0 if that is this one or is not known.
-func (t *wide) leaderNode(p *participant) uint64 {
-	if t.r.leaders == nil {
-		return 0
-	}
-	return t.r.leaders.At(p.d.ShardID())
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -20,25 +21,34 @@ func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResp
 }
 
 func (r *routing) tryRange(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.rangeWith(ctx, req, func(l *view) (*pb.RangeResponse, error) { return l.rangeKeys(ctx, req) })
+	return r.readRange(ctx, readRequest{keys: req})
 }
 
-// rangeWith opens the view that a range request needs, checks permissions and calls read.
-func (r *routing) rangeWith(
-	ctx context.Context, req *pb.RangeRequest, read func(*view) (*pb.RangeResponse, error),
-) (resp *pb.RangeResponse, err error) {
-	span := keys.FromRange(req.Key, req.RangeEnd)
-	f := fresh{serializable: req.Serializable, rev: req.Revision}
-	err = r.readAt(ctx, []keys.Span{span}, f, func(a access) error {
-		return a.users.Read(a.id, req.Key, req.RangeEnd)
-	}, func(l *view) error {
-		resp, err = read(l)
-		return err
-	})
+// readRange answers a range request, if the sender may read its keys.
+func (r *routing) readRange(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
+	check := func(a access) error { return a.users.Read(a.id, q.keys.Key, q.keys.RangeEnd) }
+	return as[*pb.RangeResponse](r.read(ctx, q, fresh{serializable: q.keys.Serializable, rev: q.keys.Revision}, check))
+}
+
+// read answers a request that only reads, if it passes check.
+func (r *routing) read(ctx context.Context, q readRequest, f fresh, check func(access) error) (resp response, err error) {
+	spans := q.spans()
+	if s := r.onlyRemote(spans); s != nil {
+		freshness := holder.Read_FRESHNESS_LINEARIZABLE
+		if f.serializable {
+			freshness = holder.Read_FRESHNESS_SERIALIZABLE
+		}
+		resp, err = s.readChecked(ctx, q, freshness, check)
+	} else {
+		err = r.readAt(ctx, spans, f, check, func(l *view) error {
+			resp, err = q.answer(ctx, l)
+			return err
+		})
+	}
 	if err != nil {
 		return nil, err
 	}
-	r.noteShown(resp.Header)
+	r.noteShown(resp.GetHeader())
 	return resp, nil
 }
 
@@ -78,7 +88,7 @@ func (r *routing) refusal(ctx context.Context, check func(access) error, err err
 	return err
 }
 
-func (r *routing) readIn(ctx context.Context, l *view, check func(access) error, read func(*view) error) error {
+func (r *Router) readIn(ctx context.Context, l *view, check func(access) error, read func(*view) error) error {
 	a, err := r.access(ctx)
 	if err != nil {
 		return err
@@ -115,10 +125,16 @@ func (r *routing) tryRangeStream(ctx context.Context, req *pb.RangeRequest, maxB
 	if err := r.readIn(ctx, l, check, func(*view) error { return nil }); err != nil {
 		return err
 	}
-	return l.stream(ctx, req, maxBytes, func(chunk *pb.RangeResponse) error {
+	sent := false
+	err = l.stream(ctx, req, maxBytes, func(chunk *pb.RangeResponse) error {
+		sent = true
 		r.noteShown(chunk.Header)
 		return emit(chunk)
 	})
+	if sent && errors.Is(err, shard.ErrFrozen) {
+		return mvcc.ErrReplaced // a remote shard has been retired, and a retry would repeat keys
+	}
+	return err
 }
 
 // Put writes one key.
@@ -213,27 +229,8 @@ func (r *routing) tryTxn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnR
 }
 
 // readTxn answers a transaction that names no key to write.
-func (r *routing) readTxn(
-	ctx context.Context, req *pb.TxnRequest, f fresh, check func(access) error,
-) (resp *pb.TxnResponse, err error) {
-	answer := (*view).txn
-	if reads, _ := readOnly(req); !reads {
-		answer = (*view).lookOnly
-	}
-	var spans []keys.Span
-	mvcc.EachSpan(req, func(s keys.Span, _ bool) bool {
-		spans = append(spans, s)
-		return true
-	})
-	err = r.readAt(ctx, spans, f, check, func(l *view) error {
-		resp, err = answer(l, ctx, req)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	r.noteShown(resp.Header)
-	return resp, nil
+func (r *routing) readTxn(ctx context.Context, req *pb.TxnRequest, f fresh, check func(access) error) (*pb.TxnResponse, error) {
+	return as[*pb.TxnResponse](r.read(ctx, readRequest{txn: req}, f, check))
 }
 
 // txnShard returns the shard that owns every key that the transaction names.

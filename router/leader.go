@@ -64,23 +64,11 @@ type Leaders interface {
 // the time that a call may take.
 func (r *Router) atLeader(ctx context.Context, d dataShard, fn func(context.Context, Leader) error) error {
 	first := true
-	return d.caller().Call(ctx, func(ctx context.Context, l Leader) error {
-		if !first && r.routes().retired(d.ShardID()) {
-			return shard.ErrFrozen // its other replicas may be gone
+	return d.call(ctx, func(ctx context.Context, l Leader) error {
+		if !first && r.replaced(d) {
+			return shard.ErrFrozen // its replicas may be gone
 		}
 		first = false
 		return fn(ctx, l)
 	})
-}
-
-// upTo calls fn with the leader of d and returns when this node's replica has applied
-// the entry at the index that fn returns, if the shard is not frozen then.
-func (r *Router) upTo(ctx context.Context, d dataShard, fn func(context.Context, Leader) (uint64, error)) error {
-	if err := d.caller().UpTo(ctx, fn); err != nil {
-		return err
-	}
-	if d.Frozen() {
-		return shard.ErrFrozen // its leader still leads, but other shards may own its keys by now
-	}
-	return nil
 }

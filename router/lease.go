@@ -203,7 +203,8 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 	if err != nil {
 		return 0, nil, err
 	}
-	if owner, err := r.span(keys.Point(key)); err != nil || owner != d {
+	local, ok := d.(*localShard)
+	if owner, err := r.span(keys.Point(key)); err != nil || owner != d || !ok {
 		return 0, nil, err
 	}
 	a, err := r.access(ctx)
@@ -219,7 +220,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 		return err
 	})
 	passed := func(_ context.Context, at dataShard) error {
-		if at != d || !d.Passed(ahead.Mark) || d.Frozen() {
+		if at != d || !local.Passed(ahead.Mark) || local.Frozen() {
 			return errNotPassed
 		}
 		return nil
@@ -380,10 +381,18 @@ func (r *routing) everyKey(ctx context.Context, a access, home dataShard, id int
 // everyKeyOf is everyKey behind a proof that this node's replica of the home is the newest:
 // so are the shards that it names.
 func (r *routing) everyKeyOf(ctx context.Context, a access, home dataShard, id int64, right func(auth.Identity, []byte, []byte) error) error {
-	holders, err := r.withHolders(home, home.Holders(id))
+	if id == 0 {
+		return nil // no lease has this ID, which would ask for the keys of all
+	}
+	owned, err := home.ownedLease(ctx, id)
 	if err != nil {
 		return err
 	}
+	holders, err := r.withHolders(home, owned.registered)
+	if err != nil {
+		return err
+	}
+	holders = slices.DeleteFunc(holders, func(d dataShard) bool { return a.covers(d, right) })
 	g, confirming := errgroup.WithContext(ctx)
 	for _, d := range holders {
 		if d != home {
@@ -394,7 +403,7 @@ func (r *routing) everyKeyOf(ctx context.Context, a access, home dataShard, id i
 		return err
 	}
 	for _, d := range holders {
-		if err := a.everyKey(d, id, right); err != nil {
+		if err := a.everyKey(ctx, d, id, right); err != nil {
 			return err
 		}
 	}
@@ -493,11 +502,7 @@ func (r *Router) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesRequest) (*
 
 func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	resp := &pb.LeaseLeasesResponse{Header: r.header()}
-	g, confirming := errgroup.WithContext(ctx)
-	for _, d := range r.shards {
-		g.Go(func() error { return r.confirm(confirming, d) })
-	}
-	if err := g.Wait(); err != nil {
+	if err := r.confirmAll(ctx); err != nil {
 		return nil, err
 	}
 	a, err := r.access(ctx)
@@ -505,20 +510,17 @@ func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) 
 		return nil, err
 	}
 	for _, d := range r.shards {
-		for _, rec := range d.Leases() {
-			if rec.Ending {
-				continue
+		records, err := d.allLeases(ctx)
+		if err == nil && !a.covers(d, a.users.Read) {
+			err = a.everyKey(ctx, d, 0, a.users.Read)
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, rec := range records {
+			if !rec.Ending {
+				resp.Leases = append(resp.Leases, &pb.LeaseStatus{ID: rec.ID})
 			}
-			holders, err := r.withHolders(d, d.Holders(rec.ID))
-			if err != nil {
-				return nil, err
-			}
-			for _, holder := range holders {
-				if err := a.everyKey(holder, rec.ID, a.users.Read); err != nil {
-					return nil, err
-				}
-			}
-			resp.Leases = append(resp.Leases, &pb.LeaseStatus{ID: rec.ID})
 		}
 	}
 	if err := r.holdsOnAll(a); err != nil {

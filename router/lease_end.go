@@ -17,19 +17,26 @@ import (
 // revokeTogether revokes a lease that may have keys on several shards.
 func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id int64) (*pb.LeaseRevokeResponse, error) {
 	for {
-		if len(d.Holders(id)) == 0 {
+		if local, ok := d.(*localShard); !ok || len(local.Holders(id)) == 0 {
 			resp, err := write[shard.Revoked](ctx, r, d, a.command(shard.KindLeaseRevokeHere, &pb.LeaseRevokeRequest{ID: id}, id))
 			if err != nil || !resp.Elsewhere {
 				return resp.LeaseRevokeResponse, err
 			}
 		}
-		ref, ok := d.LeaseRef(id)
-		if !ok {
+		owned, err := d.ownedLease(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		if !owned.exists {
 			continue // this replica has just heard of its end
 		}
-		rev, err := r.endTogether(ctx, a, d, commit.End{Lease: ref})
+		rev, err := r.endTogether(ctx, a, d, commit.End{Lease: owned.ref})
 		if errors.Is(err, lease.ErrNotFound) {
-			if now, ok := d.LeaseRef(id); ok && now != ref {
+			now, failed := d.ownedLease(ctx, id)
+			if failed != nil {
+				return nil, failed
+			}
+			if now.exists && now.ref != owned.ref {
 				continue // it has been granted anew, and this replica had not heard of it
 			}
 		}
@@ -67,7 +74,11 @@ func (r *routing) endTogether(ctx context.Context, a access, home dataShard, end
 
 // endLease makes one attempt at the end of a lease.
 func (t *coordinated) endLease(ctx context.Context, id commit.ID, open uint64) (int64, error) {
-	t.end.Shards = t.home.Holders(t.end.Lease.ID)
+	owned, err := t.home.ownedLease(ctx, t.end.Lease.ID)
+	if err != nil {
+		return 0, err
+	}
+	t.end.Shards = owned.registered
 	shards, err := t.r.withHolders(t.home, t.end.Shards)
 	if err != nil {
 		return 0, err

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/shard"
@@ -98,21 +99,19 @@ func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.Rang
 }
 
 func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.rangeWith(ctx, req, func(l *view) (*pb.RangeResponse, error) {
-		for _, v := range l.views {
-			v.OnlyLeasedChildren(req.Key)
-		}
-		return l.rangeKeys(ctx, req)
-	})
+	return r.readRange(ctx, readRequest{keys: req, queue: true})
 }
 
-// RangeLocal reads the local replica of one shard, however stale it is. It checks no permissions.
+// RangeLocal reads the nearest replica of one shard, however stale it is. It checks no permissions.
 func (r *Router) RangeLocal(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	d, err := r.routes().span(keys.FromRange(req.Key, req.RangeEnd))
 	if err != nil {
 		return nil, err
 	}
-	v := d.View()
+	if s, remote := d.(*remoteShard); remote {
+		return s.readRange(ctx, req, holder.Read_FRESHNESS_STALE)
+	}
+	v := d.newestView()
 	defer v.Close()
 	return v.Range(ctx, req)
 }

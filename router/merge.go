@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"slices"
 
@@ -133,7 +134,7 @@ func (m *merger) strip() {
 
 // txn answers a transaction that only reads.
 func (l *view) txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if v := l.only(); v != nil && !v.Past() {
+	if v, local := l.only().(*mvcc.View); local && !v.Past() {
 		return v.Txn(ctx, req)
 	}
 	resp, err := l.branch(ctx, req)
@@ -235,12 +236,14 @@ func (m *merger) stream(maxBytes int, emit func(*pb.RangeResponse) error) error 
 			sub.Limit = m.req.Limit - sent
 			sub.CountOnly = sub.Limit == 0
 		}
-		v := p.d.View()
-		if err := v.At(m.l.rev); err != nil {
-			v.Close()
+		v, err := p.d.viewAt(m.ctx, []keys.Span{p.span}, m.l.rev, false)
+		if errors.Is(err, errMoved) {
+			err = mvcc.ErrCompacted
+		}
+		if err != nil {
 			return err
 		}
-		err := v.RangeStream(m.ctx, sub, maxBytes, func(chunk *pb.RangeResponse) error {
+		err = v.RangeStream(m.ctx, sub, maxBytes, func(chunk *pb.RangeResponse) error {
 			sent += int64(len(chunk.Kvs))
 			if len(chunk.Kvs) > 0 && len(last.Kvs) > 0 {
 				if err := emit(&pb.RangeResponse{Kvs: last.Kvs}); err != nil {

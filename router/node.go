@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -15,7 +16,7 @@ import (
 // Revision returns the newest revision that this node knows, and none below what
 // clients have seen from it. It counts as seen.
 func (r *Router) Revision() int64 {
-	for _, d := range r.routes().local {
+	for _, d := range r.routes().shards {
 		raiseTo(&r.shown, d.Rev())
 	}
 	return r.shown.Load()
@@ -34,44 +35,39 @@ func (r *Router) ReadOwn(ctx context.Context) error {
 	return nil
 }
 
-// DBSize returns the logical size in bytes of all retained versions and leases on this
-// node.
+// DBSize returns the logical size in bytes of all retained versions and leases, counting each shard once.
+// The sizes of remote shards lag by about a second.
 func (r *Router) DBSize() int64 {
 	var size int64
-	for _, d := range r.routes().local {
-		size += d.Size() + d.LeaseSize()
+	for _, d := range r.routes().shards {
+		size += d.size()
 	}
 	return size
 }
 
-// Sizes returns the logical sizes in bytes of all retained versions, and of the current ones, on
-// this node, each with the leases. They are of one state of each shard: the first is not below
+// Sizes returns the logical sizes in bytes of all retained versions, and of the current ones, as
+// DBSize does, each with the leases. They are of one state of each shard: the first is not below
 // the second.
 func (r *Router) Sizes() (retained, current int64) {
-	for _, d := range r.routes().local {
-		leases := d.LeaseSize()
-		v := d.View()
-		retained, current = retained+v.Size()+leases, current+v.LiveSize()+leases
-		v.Close()
+	for _, d := range r.routes().shards {
+		all, live := d.sizes()
+		retained, current = retained+all, current+live
 	}
 	return retained, current
 }
 
 // HashKV hashes the keys as they were at rev, 0 for the newest revision, as this node
-// holds them. A compaction up to rev changes nothing about it.
+// holds them, or another for a remote shard. A compaction up to rev changes nothing about it.
 func (r *Router) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {
 	return routed(ctx, r, rev, (*routing).tryHashKV)
 }
 
 func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResponse, err error) {
 	err = r.hash(ctx, max(rev, 0), func(l *view) error {
-		resp = &pb.HashKVResponse{Header: &pb.ResponseHeader{Revision: l.rev}}
-		var sum uint32
-		sum, err = l.sum(func(v *mvcc.View) (part uint32, err error) {
-			part, resp.CompactRevision, resp.HashRevision, err = v.HashKV(rev)
-			return part, err
-		})
-		resp.Hash = sum
+		h, err := l.sum(ctx, &holder.Hash{Revision: rev})
+		resp = &pb.HashKVResponse{
+			Header: &pb.ResponseHeader{Revision: l.rev}, Hash: h.GetSum(), CompactRevision: h.GetCompactRevision(), HashRevision: h.GetRevision(),
+		}
 		return err
 	})
 	if err != nil {
@@ -81,11 +77,12 @@ func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResp
 	return resp, nil
 }
 
-// Hash hashes everything that this node's replicas retain.
+// Hash hashes everything that the shards retain.
 func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 	err = r.reroute(ctx, func(rt *routing) error {
 		return rt.hash(ctx, 0, func(l *view) error {
-			sum, err = l.sum((*mvcc.View).Hash)
+			h, err := l.sum(ctx, &holder.Hash{Whole: true})
+			sum = h.GetSum()
 			return err
 		})
 	})
@@ -109,25 +106,24 @@ func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) err
 }
 
 // sum puts the hashes of the shards together, in the order of their keys.
-func (l *view) sum(one func(*mvcc.View) (uint32, error)) (uint32, error) {
+func (l *view) sum(ctx context.Context, q *holder.Hash) (last *holder.Hashed, err error) {
 	if v := l.only(); v != nil {
-		return one(v)
+		return hashOf(ctx, v, q)
 	}
 	parts, err := l.r.parts(keys.Span{})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	h := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	for _, p := range parts {
-		sum, err := one(l.ofShard(p.d))
-		if err != nil {
-			return 0, err
+		if last, err = hashOf(ctx, l.ofShard(p.d), q); err != nil {
+			return nil, err
 		}
-		if err := binary.Write(h, binary.BigEndian, sum); err != nil {
-			return 0, err
+		if err := binary.Write(h, binary.BigEndian, last.GetSum()); err != nil {
+			return nil, err
 		}
 	}
-	return h.Sum32(), nil
+	return &holder.Hashed{Sum: h.Sum32(), CompactRevision: last.GetCompactRevision(), Revision: last.GetRevision()}, nil
 }
 
 // Defragment gives the space of removed records back to the disk. Requests are

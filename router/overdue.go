@@ -45,13 +45,12 @@ func (t *coordinated) allowFor(took time.Duration) {
 func (r *Router) answerTime(ctx context.Context, d dataShard) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, 2*d.AnswerTimeout())
 	defer cancel()
-	known, over := d.LeaderUntil()
-	stop := context.AfterFunc(over, cancel)
-	defer stop()
-	l, ok := d.caller().Leader()
-	if !ok || known.ReplicaID == 0 {
+	l, over, ok := d.knownLeader()
+	if !ok {
 		return 0
 	}
+	stop := context.AfterFunc(over, cancel)
+	defer stop()
 	began := time.Now()
 	if _, err := l.Confirm(ctx); err != nil {
 		return 0
@@ -59,16 +58,13 @@ func (r *Router) answerTime(ctx context.Context, d dataShard) time.Duration {
 	return time.Since(began)
 }
 
-// leaderless reports whether this node knows no leader of d.
-func leaderless(d dataShard) bool { return d.Leader().ReplicaID == 0 }
-
 // takeFirst returns the participant that this attempt prepares before the others, nil if all go side by
 // side: one without a leader, or else the one at which the attempt before gave up. That one is prepared
 // also if it is the home.
 func (t *coordinated) takeFirst() (first dataShard) {
 	first, t.first = t.first, nil
 	for _, p := range t.participants {
-		if leaderless(p.d) {
+		if !p.d.led() {
 			first = p.d
 			break
 		}
@@ -80,7 +76,7 @@ func (t *coordinated) takeFirst() (first dataShard) {
 // homeIsLed waits until this node knows a leader of the home, to send the decision to. It returns false
 // where that takes too long for the keys that are held, or ctx ends.
 func (t *coordinated) homeIsLed(ctx context.Context) bool {
-	if !leaderless(t.home) {
+	if t.home.led() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxLeaderless)

@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -39,27 +40,48 @@ func (r *routing) rangeInShard(
 	if err != nil {
 		return nil, r.refusal(ctx, check, err)
 	}
+	if s, remote := d.(*remoteShard); remote {
+		resp, err = as[*pb.RangeResponse](s.readChecked(ctx, readRequest{keys: req}, holder.Read_FRESHNESS_CONFIRMED, check))
+	} else {
+		resp, err = r.rangeInReplica(ctx, reading{d, []keys.Span{span}}, req, prove, check)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.noteShown(resp.Header)
+	return resp, nil
+}
+
+func (r *routing) rangeInReplica(
+	ctx context.Context, read reading, req *pb.RangeRequest, prove func(context.Context, dataShard) error, check func(access) error,
+) (resp *pb.RangeResponse, err error) {
 	for {
-		if err := prove(ctx, d); err != nil {
+		l, err := r.openInShard(ctx, read, prove)
+		if err != nil {
 			return nil, err
 		}
-		// What a transaction holds by now it has perhaps been acknowledged for.
-		l, err := r.open(ctx, []reading{{d, []keys.Span{span}}}, d.Rev(), r.system.State().Order.Compacted)
-		if err == nil {
-			err = r.readIn(ctx, l, check, func(l *view) error {
-				resp, err = l.rangeKeys(ctx, req)
-				return err
-			})
-			l.close()
+		err = r.readIn(ctx, l, check, func(l *view) error {
+			resp, err = l.rangeKeys(ctx, req)
+			return err
+		})
+		l.close()
+		if !errors.Is(err, mvcc.ErrReplaced) {
+			return resp, err
 		}
-		switch {
-		case errors.Is(err, mvcc.ErrReplaced), errors.Is(err, errMoved):
-			continue
-		case err != nil:
+	}
+}
+
+// openInShard opens a local replica at its own revision, after a read barrier.
+func (r *routing) openInShard(ctx context.Context, read reading, prove func(context.Context, dataShard) error) (*view, error) {
+	for {
+		if err := prove(ctx, read.d); err != nil {
 			return nil, err
 		}
-		r.noteShown(resp.Header)
-		return resp, nil
+		// A transaction that holds keys by now may have been acknowledged.
+		l, err := r.open(ctx, []reading{read}, read.d.Rev(), r.system.State().Order.Compacted)
+		if !errors.Is(err, errMoved) {
+			return l, err
+		}
 	}
 }
 
@@ -79,6 +101,13 @@ func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*
 
 func (r *routing) peekOnce(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	span := keys.FromRange(req.Key, req.RangeEnd)
+	if s := r.onlyRemote([]keys.Span{span}); s != nil {
+		resp, err := s.readRange(ctx, req, holder.Read_FRESHNESS_SERIALIZABLE)
+		if err == nil && resp.GetHeader().GetRevision() < least {
+			return nil, raft.ErrTimeout
+		}
+		return resp, err
+	}
 	l, err := r.openView(ctx, []keys.Span{span}, fresh{serializable: true})
 	if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // closeInterval is the shortest time between two promises of a shard. All who need one in
@@ -25,10 +26,10 @@ type promiser struct {
 	mu sync.Mutex
 	// wants are what is asked for by shard, and running says that a goroutine sees to them;
 	// protected by mu.
-	wants   map[dataShard]*want
+	wants   map[*localShard]*want
 	running bool
 	// merged counts the pieces that watchers of several shards have in each; protected by mu.
-	merged map[dataShard]int
+	merged map[*localShard]int
 }
 
 // want is what is asked of one shard. It is protected by the promiser's mu.
@@ -43,15 +44,19 @@ type want struct {
 // promise.
 type asked struct {
 	rev    int64
-	shards []dataShard
+	shards []*localShard
 }
 
 func newPromiser(r *Router) *promiser {
-	return &promiser{r: r, work: make(chan struct{}, 1), wants: make(map[dataShard]*want), merged: make(map[dataShard]int)}
+	return &promiser{r: r, work: make(chan struct{}, 1), wants: make(map[*localShard]*want), merged: make(map[*localShard]int)}
 }
 
 // watch adds to the pieces in a shard, or takes from them.
-func (c *promiser) watch(d dataShard, pieces int) {
+func (c *promiser) watch(s dataShard, pieces int) {
+	d, local := s.(*localShard)
+	if !local {
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.merged[d] += pieces; c.merged[d] == 0 {
@@ -62,10 +67,12 @@ func (c *promiser) watch(d dataShard, pieces int) {
 // Numbered has the shards of which there are pieces promise a revision that another one with
 // pieces is about to write, so that they do so while it is being written.
 func (r *Router) Numbered(shardID uint64, rev int64) {
-	r.promiser.ahead(r.routes().shards[shardID], rev)
+	if d, local := r.routes().shards[shardID].(*localShard); local {
+		r.promiser.ahead(d, rev)
+	}
 }
 
-func (c *promiser) ahead(writes dataShard, rev int64) {
+func (c *promiser) ahead(writes *localShard, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.merged[writes] == 0 {
@@ -80,14 +87,14 @@ func (c *promiser) ahead(writes dataShard, rev int64) {
 
 // want asks for a promise of all keys of d up to rev, a revision that was issued. The
 // store of d tells when it has it.
-func (c *promiser) want(d dataShard, rev int64) {
+func (c *promiser) want(d *localShard, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wantLocked(d, rev)
 }
 
 // wantLocked is want; c.mu must be held.
-func (c *promiser) wantLocked(d dataShard, rev int64) {
+func (c *promiser) wantLocked(d *localShard, rev int64) {
 	if !c.running && c.r.running.run(c.run) != nil {
 		return // nobody waits any more
 	}
@@ -144,7 +151,7 @@ func (c *promiser) due(ctx context.Context) (calls map[uint64]*asked, done bool)
 	for d, w := range c.wants {
 		switch {
 		case w.asking:
-		case d.Resolved() >= w.rev, rt.retired(d.ShardID()):
+		case d.Resolved() >= w.rev, rt.shards[d.ShardID()] != d:
 			delete(c.wants, d)
 		case now.Sub(w.asked) >= closeInterval:
 			w.asking, w.asked = true, now
@@ -165,7 +172,7 @@ func (c *promiser) due(ctx context.Context) (calls map[uint64]*asked, done bool)
 }
 
 // at returns the other node that leads a shard, 0 where there is none.
-func (r *Router) at(d dataShard) uint64 {
+func (r *Router) at(d *localShard) uint64 {
 	if r.elsewhere(d) == nil {
 		return 0
 	}
@@ -210,7 +217,13 @@ func (c *promiser) ask(ctx context.Context, node uint64, a *asked) {
 func (c *promiser) here(ctx context.Context, a *asked) {
 	ctx, cancel := c.r.bounded(ctx)
 	defer cancel()
-	promiseHere(ctx, a.rev, a.shards, func(d dataShard, err error) {
+	of := make(map[*shard.Data]*localShard, len(a.shards))
+	replicas := make([]*shard.Data, len(a.shards))
+	for i, d := range a.shards {
+		of[d.Data], replicas[i] = d, d.Data
+	}
+	shard.PromiseEach(ctx, a.rev, replicas, func(replica *shard.Data, _ uint64, err error) {
+		d := of[replica]
 		if err == nil {
 			d.Resolve(a.rev) // the store was not told if the shard was frozen when it first closed the revision
 			c.answered(d, nil)
@@ -248,7 +261,7 @@ func (c *promiser) call(ctx context.Context, node uint64, a *asked) map[uint64]u
 }
 
 // answered notes that a shard may be asked again, unless it has stopped.
-func (c *promiser) answered(d dataShard, err error) {
+func (c *promiser) answered(d *localShard, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w := c.wants[d]; w != nil {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/share"
@@ -88,17 +90,31 @@ func (r *Router) confirm(ctx context.Context, d dataShard) error {
 	return err
 }
 
+// confirmAll is confirm for every shard.
+func (r *routing) confirmAll(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, d := range r.shards {
+		g.Go(func() error { return r.confirm(ctx, d) })
+	}
+	return g.Wait()
+}
+
 func (r *Router) confirmOnce(ctx context.Context, d dataShard) error {
-	return r.upTo(ctx, d, func(ctx context.Context, l Leader) (uint64, error) { return l.Confirm(ctx) })
+	return d.upTo(ctx, func(ctx context.Context, l Leader) (uint64, error) { return l.Confirm(ctx) })
 }
 
 // promised returns when this node's replica of d holds every change to the given keys
 // up to revision rev, an issued one, that there will ever be; of all keys where reads
 // is nil, which the store hears of.
-func (r *Router) promised(ctx context.Context, d dataShard, rev int64, reads []keys.Span) (err error) {
+func (r *Router) promised(ctx context.Context, d dataShard, rev int64, reads []keys.Span) error {
 	if reads == nil && d.Resolved() >= rev {
 		return nil
 	}
+	return r.confirmPromise(ctx, d, rev, reads)
+}
+
+// confirmPromise is promised, and asks the leader even if the revision is known to be closed.
+func (r *Router) confirmPromise(ctx context.Context, d dataShard, rev int64, reads []keys.Span) (err error) {
 	q := promise{rev, spans{of: reads}}
 	if p := r.elsewhere(d); p == nil {
 		err = r.promisedOnce(ctx, d, q)
@@ -114,7 +130,7 @@ func (r *Router) promised(ctx context.Context, d dataShard, rev int64, reads []k
 }
 
 func (r *Router) promisedOnce(ctx context.Context, d dataShard, q promise) error {
-	return r.upTo(ctx, d, func(ctx context.Context, l Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
+	return d.upTo(ctx, func(ctx context.Context, l Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
 }
 
 // newestNumber asks the oracle for the newest number, together with other calls where it
@@ -146,7 +162,7 @@ func (r *Router) newestOnce(ctx context.Context, d dataShard, reads []keys.Span)
 	if n.now, err = r.newestNumber(ctx); err != nil {
 		return n, err
 	}
-	err = r.upTo(ctx, d, func(ctx context.Context, l Leader) (index uint64, err error) {
+	err = d.upTo(ctx, func(ctx context.Context, l Leader) (index uint64, err error) {
 		if here, ok := l.(*shard.Data); ok {
 			n.begun, err = here.BeginPromise(ctx, n.now.Newest)
 			return 0, err

@@ -39,20 +39,11 @@ func newestChanges(ctx context.Context, d dataShard, newest []int64, n int) ([]i
 	if len(newest) == n {
 		lowest = newest[n-1]
 	}
-	v := d.View()
-	defer v.Close()
-	added := 0
-	err := v.ChangesBack(ctx, func(rev int64) bool {
-		if added == n || rev <= lowest {
-			return false
-		}
-		newest = append(newest, rev)
-		added++
-		return true
-	})
+	changes, err := d.changesAbove(ctx, lowest, n)
 	if err != nil {
 		return nil, err
 	}
+	newest = append(newest, changes...)
 	slices.SortFunc(newest, func(a, b int64) int { return cmp.Compare(b, a) })
 	newest = slices.Compact(newest)
 	return newest[:min(len(newest), n)], nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/share"
 	"github.com/latchkey-db/latchkey/shard"
@@ -40,6 +41,13 @@ type Config struct {
 	UserStore UserStore
 	// Leaders finds leaders on other nodes; nil where there are none.
 	Leaders Leaders
+	// Holders reaches the shards of which this node has no replica; nil if it has them all. Reports has
+	// their sizes and revisions, and Election is Raft's election timeout.
+	Holders  Holders
+	Reports  *reports.Board
+	Election time.Duration
+	// Suspect, if not nil, reports whether this node's replicas may be corrupt. It then serves no gateway.
+	Suspect func() bool
 	// Self is this node's member id.
 	Self uint64
 	// Replicas provides this node's replicas of the data shards, which may change.
@@ -72,6 +80,14 @@ type Router struct {
 	order   Order
 	leaders Leaders
 	self    uint64
+	// holders to suspect are those of Config. holding serves other nodes' calls of holders.
+	holders  Holders
+	reports  *reports.Board
+	election time.Duration
+	suspect  func() bool
+	holding  Holding
+	// recording is set while this node records that all shards have an auth epoch barrier.
+	recording atomic.Bool
 	// wideWrites is Config.WideWrites.
 	wideWrites bool
 	userStore  UserStore
@@ -100,6 +116,10 @@ func New(c Config) *Router {
 	r := &Router{
 		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: c.Leaders, self: c.Self, wideWrites: c.WideWrites, userStore: cmp.Or(c.UserStore, c.Directory), nobody: auth.New(), replicas: c.Replicas, timeout: c.Timeout, compact: c.Compactor,
 	}
+	r.holders, r.reports, r.election, r.suspect = c.Holders, cmp.Or(c.Reports, new(reports.Board)), c.Election, c.Suspect
+	if r.holding.r = r; r.suspect == nil {
+		r.suspect = func() bool { return false }
+	}
 	r.promiser, r.running = newPromiser(r), newLifetime()
 	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]
 	r.newest.Ask = func(ctx context.Context, _ struct{}) (raft.Block, error) {
@@ -119,15 +139,16 @@ func New(c Config) *Router {
 // Resume has the node show no revision below one that it showed before its process was
 // started anew: with several shards it may have shown one that no shard of its own holds.
 func (r *Router) Resume(ctx context.Context) error {
-	ordered := false
-	for _, d := range r.routes().local {
-		ordered = ordered || d.Shape().Ordered
-	}
-	if !ordered {
-		return nil
-	}
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
+	if d, err := r.routes().whole(); err == nil && !d.Shape().Ordered {
+		if _, remote := d.(*remoteShard); !remote {
+			return nil
+		}
+		err := r.confirm(ctx, d)
+		r.Revision()
+		return err
+	}
 	now, err := r.newestNumber(ctx)
 	if err != nil {
 		return err
@@ -139,6 +160,7 @@ func (r *Router) Resume(ctx context.Context) error {
 // Close ends what the router does of its own. The shards are still there.
 func (r *Router) Close() {
 	r.running.end()
+	r.holding.close()
 }
 
 // bounded gives a call the time that it may take. When it is over the outcome is

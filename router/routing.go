@@ -42,7 +42,7 @@ type routing struct {
 	// shards are all shards of the map, by ID. Whatever must cover the keyspace uses these.
 	shards map[uint64]dataShard
 	// local are those with a replica on this node, for questions about the node itself.
-	local []dataShard
+	local []*localShard
 }
 
 // routes returns the current routing.
@@ -57,17 +57,39 @@ func (r *Router) routes() *routing {
 		return old
 	}
 	next := &routing{Router: r, layout: layout, pieces: layout.State.Map, shards: make(map[uint64]dataShard, len(layout.Shards))}
+	var known map[uint64]dataShard
+	if old != nil {
+		known = old.shards
+	}
 	for id, d := range layout.Shards {
-		if old != nil && old.shards[id] != nil {
-			next.shards[id] = old.shards[id]
-		} else {
-			next.shards[id] = r.newLocalShard(d)
+		s, ok := known[id].(*localShard)
+		if !ok || s.Data != d {
+			s = r.newLocalShard(d)
 		}
-		next.local = append(next.local, next.shards[id])
+		next.shards[id], next.local = s, append(next.local, s)
+	}
+	for _, p := range next.pieces {
+		if next.shards[p.Shard] != nil || r.holders == nil {
+			continue
+		}
+		s, ok := known[p.Shard].(*remoteShard)
+		if !ok {
+			s = r.newRemoteShard(layout.State, p.Shard)
+		}
+		next.shards[p.Shard] = s
 	}
 	r.current.Store(next)
 	return next
 }
+
+// partial reports whether this node reaches some shard remotely.
+func (r *routing) partial() bool { return len(r.local) < len(r.shards) }
+
+// partialCluster reports whether some node does.
+func (r *routing) partialCluster() bool { return r.partial() || r.system.State().Partial() }
+
+// replaced reports whether a shard has been retired, or has come to or left this node, since d was made.
+func (r *Router) replaced(d dataShard) bool { return r.routes().shards[d.ShardID()] != d }
 
 // span returns the shard that owns all keys of s. One without keys is anybody's: that is
 // whoever owns its start.

@@ -4,18 +4,20 @@ import (
 	"context"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// dataShard is all that the router uses of a data shard. Values are comparable, and equal for one shard.
+// dataShard is all that the router uses of a data shard: a localShard or a remoteShard. Values are comparable,
+// and equal for one shard within a routing.
 type dataShard interface {
 	shardStatus
+	shardLeadership
 	shardWriter
-	shardProgress
 	shardReader
 	shardLeases
 	shardWatcher
@@ -26,108 +28,111 @@ type shardStatus interface {
 	ShardID() uint64
 	Shape() *shard.Shape
 	Fence() shard.Fence
-	Frozen() bool
 	Rev() int64
+	Resolved() int64
+	ResolvedOf(spans ...keys.Span) int64
 	Compacted() int64
-	Size() int64
-	LeaseSize() int64
+	// size is the logical size in bytes of the retained versions and the leases. sizes also returns that of
+	// the current versions and the leases, which is not above it.
+	size() int64
+	sizes() (retained, current int64)
 }
 
-// shardWriter finds a shard's leader, which takes writes and read barriers.
-type shardWriter interface {
-	caller() *raft.Caller[Leader]
-	// proofs returns the read barriers that concurrent requests share.
-	proofs() *proofs
+// shardLeadership is what this node knows about a shard's leader.
+type shardLeadership interface {
+	// Serving returns the term in which this node leads, or 0.
 	Serving() uint64
-	Leader() raft.Leader
-	LeaderUntil() (raft.Leader, context.Context)
-	LeaderOfTerm() (raft.Leader, context.Context)
+	led() bool
+	// leaderNode returns the leader's node, or 0 if that is unknown or this one.
+	leaderNode() uint64
+	// knownLeader returns the leader without waiting, and a context that ends when that may have changed.
+	knownLeader() (l Leader, over context.Context, ok bool)
 	AwaitLeader(ctx context.Context) error
 	AnswerTimeout() time.Duration
 }
 
-// shardProgress tells how far the state that reads see has come.
-type shardProgress interface {
-	Applied() uint64
-	AwaitApplied(ctx context.Context, index uint64) error
-	Passed(m raft.Mark) bool
-	Recovered() bool
-	AwaitRecovered(ctx context.Context) error
-	AwaitSwept(ctx context.Context, rev int64) error
+// shardWriter calls a shard's leader, which takes writes and read barriers.
+type shardWriter interface {
+	// call calls fn with the leader, and retries within the request timeout while nothing was applied.
+	call(ctx context.Context, fn func(context.Context, Leader) error) error
+	// upTo is call, after which reads see the entry at the index that fn returns. It returns shard.ErrFrozen if
+	// the shard is frozen by then: its leader still leads, but other shards may own its keys.
+	upTo(ctx context.Context, fn func(context.Context, Leader) (index uint64, err error)) error
+	// proofs returns the read barriers that concurrent requests share.
+	proofs() *proofs
+	// Resolve takes a revision that the leader has closed.
+	Resolve(rev int64)
 }
 
 // shardReader reads a shard's keys.
 type shardReader interface {
-	View() *mvcc.View
+	// recovered waits until reads show no less than they did before this node's restart.
+	recovered(ctx context.Context) error
+	// viewAt opens a view of spans at a closed revision, once no key lock hides a change up to it. With newest
+	// set, the view may be of a later revision. It returns errMoved if a compaction has passed rev.
+	viewAt(ctx context.Context, spans []keys.Span, rev int64, newest bool) (shardView, error)
+	// newestView opens the newest state as it is, without waiting for key locks.
+	newestView() shardView
+	// Retain keeps a local replica for a long read.
 	Retain() (release func())
-	// Between runs fn while the state does not change.
-	Between(fn func())
-	ResolvedOf(spans ...keys.Span) int64
-	HeldFrom(spans ...keys.Span) int64
-	AwaitSettled(ctx context.Context, ready func() bool) error
+	AwaitSwept(ctx context.Context, rev int64) error
+	// changesAbove returns the newest revisions above rev that changed a key, at most n, in falling order.
+	changesAbove(ctx context.Context, rev int64, n int) ([]int64, error)
 }
 
-// shardLeases reads a shard's leases.
+// shardView reads one shard at one revision. The methods are those of mvcc.View.
+type shardView interface {
+	Rev() int64
+	At(rev int64) error
+	Forget(rev int64)
+	OnlyLeasedChildren(dir []byte)
+	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
+	RangeChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
+	RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
+	Close()
+}
+
+// shardLeases reads a shard's leases, in a state that includes this node's earlier writes and read barriers.
 type shardLeases interface {
-	Leases() []lease.Record
-	LeaseRef(id int64) (lease.Ref, bool)
-	Holders(id int64) []uint64
-	EveryKey(id int64, ok func(key []byte) bool) bool
+	allLeases(ctx context.Context) ([]lease.Record, error)
+	ownedLease(ctx context.Context, id int64) (ownedLease, error)
+	// everyKey calls check for the keys of a lease, or of all leases for 0, until it fails. check must not call the shard.
+	everyKey(ctx context.Context, id int64, check func(key []byte) error) error
 	AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error)
+}
+
+// ownedLease is a lease on the shard that owns it.
+type ownedLease struct {
+	ref    lease.Ref
+	exists bool
+	// registered are the other shards that may have keys of it.
+	registered []uint64
 }
 
 // shardWatcher watches a shard's keys.
 type shardWatcher interface {
-	NewNotifyingGroup(notify func()) *mvcc.Group
-	Resolved() int64
-	Resolve(rev int64)
+	newWatchers(notify func()) shardWatchers
+	// present returns the revision after which a new watcher without a start begins.
+	present() int64
+	// want asks, without waiting, for watchers to progress to an issued revision.
+	want(rev int64)
 }
 
-// localShard is a shard with a replica on this node.
-type localShard struct {
-	*shard.Data
-	*mvcc.Store
-	*raft.Replica
-	calls  raft.Caller[Leader]
-	shared *proofs
+// shardWatchers is a group of watchers of one shard. The methods are those of mvcc.Group.
+type shardWatchers interface {
+	Add(id int64, o mvcc.WatchOptions) (rev int64)
+	Remove(id int64) bool
+	Close()
+	Empty() bool
+	Poll() (mvcc.WatchBatch, bool, error)
+	Cursor(id int64) (rev int64, ok bool)
+	shardWatchProgress
 }
 
-var _ dataShard = (*localShard)(nil)
-
-func (r *Router) newLocalShard(d *shard.Data) *localShard {
-	s := &localShard{Data: d, Store: d.Store(), Replica: d.Replica()}
-	s.calls = raft.Caller[Leader]{Replica: s.Replica, Here: d, Timeout: r.timeout}
-	if r.leaders != nil {
-		s.calls.Elsewhere = func() (Leader, bool) {
-			l := r.leaders.Leader(s.ShardID())
-			return l, l != nil
-		}
-	}
-	s.shared = newProofs(r, s)
-	return s
-}
-
-func (s *localShard) caller() *raft.Caller[Leader] { return &s.calls }
-func (s *localShard) proofs() *proofs              { return s.shared }
-
-// AwaitSettled waits until ready holds, which it checks whenever key locks change.
-func (s *localShard) AwaitSettled(ctx context.Context, ready func() bool) error {
-	return s.Data.AwaitSettled(ctx, ready)
-}
-
-// Resolve takes a revision that the leader has closed.
-func (s *localShard) Resolve(rev int64) { s.Data.Resolve(rev) }
-
-// promiseHere is shard.PromiseEach, for those of the shards that have a replica on this node.
-func promiseHere(ctx context.Context, rev int64, shards []dataShard, answer func(dataShard, error)) {
-	of := make(map[*shard.Data]dataShard, len(shards))
-	local := make([]*shard.Data, 0, len(shards))
-	for _, d := range shards {
-		if s, ok := d.(*localShard); ok {
-			of[s.Data], local = d, append(local, s.Data)
-		} else {
-			answer(d, raft.ErrNotLeader)
-		}
-	}
-	shard.PromiseEach(ctx, rev, local, func(d *shard.Data, _ uint64, err error) { answer(of[d], err) })
+// shardWatchProgress tells how far a group of watchers has come.
+type shardWatchProgress interface {
+	Await(rev int64) bool
+	Held() bool
+	Progress() (rev int64, ok bool)
+	ProgressOf(id int64) (rev int64, ok bool)
 }

@@ -22,7 +22,7 @@ import (
 // A write over several shards is a transaction that this node coordinates (internal/commit):
 //
 //  1. All shards that it names hold its keys, side by side; but for the home if that has puts alone.
-//  2. What it does is found out on the state that is held, which this node's replicas have.
+//  2. What it does is found out on the state that is held, which replicas have after the Prepare.
 //  3. Its home commits it, at the number of that command: then it is answered.
 //
 // The home sees to the rest. What fails before the third step is taken back and made anew, under a
@@ -302,6 +302,9 @@ func (t *wide) attempt(ctx context.Context, id commit.ID, open uint64) (*pb.TxnR
 	l := t.open()
 	defer l.close()
 	o, err := l.look(ctx, t.req, missing)
+	if err == nil && t.remote() {
+		err = l.fetchAnswer(o)
+	}
 	if errors.Is(err, mvcc.ErrLeaseNotFound) && t.missesMore(missing) || errors.Is(err, mvcc.ErrReplaced) {
 		err = errAgain // homes of leases are to be asked after this attempt was turned away for them
 	}
@@ -357,11 +360,32 @@ func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *s
 	return result, err
 }
 
+// remote reports whether a participant has no replica on this node.
+func (t *coordinated) remote() bool {
+	return slices.ContainsFunc(t.participants, func(p participant) bool {
+		_, remote := p.d.(*remoteShard)
+		return remote
+	})
+}
+
+// fetchAnswer reads what the response will need from remote participants, while their keys are still locked.
+func (l *view) fetchAnswer(o outcome) error {
+	if _, err := o.answer(unknownRev - 1); err != nil {
+		return err
+	}
+	for _, v := range l.views {
+		if remote, ok := v.shardView.(*remoteView); ok {
+			remote.sealed = true
+		}
+	}
+	return nil
+}
+
 // open returns a view of the state that is held.
 func (t *coordinated) open() *view {
 	l := &view{r: t.r, compacted: t.r.system.State().Order.Compacted, views: make([]opened, 0, len(t.participants))}
 	for _, p := range t.participants {
-		v := p.d.View()
+		v := p.d.newestView()
 		v.Forget(l.compacted)
 		l.views = append(l.views, opened{p.d, v})
 	}

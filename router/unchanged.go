@@ -11,7 +11,8 @@ import (
 // Where several shards share the order of revisions each command takes a number of it,
 // whether or not it changes anything. A request that may write, and that as far as this node
 // knows does not, is made as a read first. What it answers is proved like any read's, and it
-// took place as one; if it would write after all it goes through the log.
+// took place as one; if it would write after all it goes through the log. Nothing is predicted
+// for a remote shard, which would cost a round trip.
 
 // unchangedTxn answers a transaction that takes a path without writes. compares evaluates what
 // it compares on what this node has, if that can be read. done is false if it has to go through
@@ -43,10 +44,11 @@ func (r *routing) unchangedTxn(
 // comparesIn returns what evaluates compares on what this node has of d, which owns all keys.
 func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, known bool) {
 	return func(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
-		if !d.Shape().Ordered {
+		local, ok := d.(*localShard)
+		if !ok || !d.Shape().Ordered {
 			return false, false
 		}
-		v := d.View()
+		v := local.View()
 		defer v.Close()
 		resp, err := v.Txn(ctx, &pb.TxnRequest{Compare: req.Compare})
 		return resp.GetSucceeded(), err == nil
@@ -58,6 +60,9 @@ func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, kn
 func (t *wide) compares(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
 	if len(req.Compare) == 0 {
 		return true, true
+	}
+	if t.remote() {
+		return false, false
 	}
 	l := t.open()
 	defer l.close()
@@ -109,7 +114,11 @@ func (r *routing) absent(ctx context.Context, span keys.Span) bool {
 
 // absentIn reports whether this node knows no key of a part.
 func absentIn(ctx context.Context, p part) bool {
-	v := p.d.View()
+	local, ok := p.d.(*localShard)
+	if !ok {
+		return false
+	}
+	v := local.View()
 	defer v.Close()
 	found, err := v.Range(ctx, &pb.RangeRequest{Key: p.span.Start, RangeEnd: p.span.RangeEnd(), CountOnly: true})
 	return err == nil && found.Count == 0

@@ -1,12 +1,16 @@
 package router
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -38,19 +42,38 @@ func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 
 // fence raises the auth epoch barrier of every shard. A frozen shard refuses, so the caller goes on to its
 // successors. They inherit a barrier that was raised before the freeze.
+//
+// Under partial replication the completed epoch is recorded, so that a node that restarts, or that has not
+// used a shard since, need not reach them all.
 func (r *routing) fence(ctx context.Context, s *auth.State) error {
+	if s.Epoch <= r.system.State().Fenced {
+		return nil
+	}
 	for _, d := range r.shards {
-		if d.Fence().Epoch >= s.Epoch {
-			continue
-		}
-		err := r.upTo(ctx, d, func(ctx context.Context, l Leader) (uint64, error) {
-			return l.Raise(ctx, shard.Fence{Epoch: s.Epoch, Closed: s.Enabled})
-		})
-		if err != nil {
+		if err := raise(ctx, d, shard.Fence{Epoch: s.Epoch, Closed: s.Enabled}); err != nil {
 			return err
 		}
 	}
+	if store, ok := r.userStore.(fenceRecorder); ok && r.partialCluster() && r.recording.CompareAndSwap(false, true) {
+		_ = r.running.run(func(ctx context.Context) {
+			defer r.recording.Store(false)
+			_ = store.RecordFenced(ctx, s.Epoch) // the next request retries
+		})
+	}
 	return nil
+}
+
+// fenceRecorder is an extension of UserStore, which system.Cluster implements.
+type fenceRecorder interface {
+	RecordFenced(ctx context.Context, epoch uint64) error
+}
+
+// raise returns when a shard has an auth epoch barrier of at least f's.
+func raise(ctx context.Context, d dataShard, f shard.Fence) error {
+	if d.Fence().Epoch >= f.Epoch {
+		return nil
+	}
+	return d.upTo(ctx, func(ctx context.Context, l Leader) (uint64, error) { return l.Raise(ctx, f) })
 }
 
 // knownUsers returns the users and roles that this node knows. What was checked against
@@ -70,7 +93,7 @@ func (r *Router) knownUsers() *auth.State {
 func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
 	var unproved error
 	if users.Enabled {
-		unproved = r.reroute(ctx, func(rt *routing) error { return r.confirm(ctx, rt.ledShard()) })
+		unproved = r.reroute(ctx, func(rt *routing) error { return rt.confirmEpoch(ctx, users) })
 	}
 	if err := r.routes().holdsOnAll(access{users: users}); err != nil {
 		return err
@@ -78,14 +101,19 @@ func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
 	return unproved
 }
 
-// ledShard returns a shard that this node knows to have a leader, any if there is none.
-func (r *routing) ledShard() (led dataShard) {
-	for _, d := range r.shards {
-		if led = d; d.Leader().ReplicaID != 0 {
-			break
-		}
+// confirmEpoch confirms a local shard, preferably one with a leader. Under partial replication the others
+// may have one when these have none, so it then asks the system shard.
+func (r *routing) confirmEpoch(ctx context.Context, users *auth.State) error {
+	if led := slices.IndexFunc(r.local, (*localShard).led); led >= 0 || !r.partial() {
+		return r.confirm(ctx, r.local[max(led, 0)])
 	}
-	return led
+	if err := r.userStore.ConfirmUsers(ctx); err != nil {
+		return err
+	}
+	if r.knownUsers().Epoch > users.Epoch {
+		return ErrOutdated
+	}
+	return nil
 }
 
 // ConfirmUsers returns the newest users and roles.
@@ -99,10 +127,29 @@ func (r *Router) ConfirmUsers(ctx context.Context) (*auth.State, error) {
 // ChangeUsers changes users and roles, as the sender in req's header. When it
 // returns, no request passes any more that the change forbids.
 func (r *Router) ChangeUsers(ctx context.Context, req *pb.InternalRaftRequest) error {
+	if err := r.reroute(ctx, func(rt *routing) error { return rt.mayChangeUsers(ctx) }); err != nil {
+		return err
+	}
 	if err := r.userStore.ChangeUsers(ctx, req); err != nil {
 		return err
 	}
 	_, err := r.Users(ctx)
+	return err
+}
+
+// ErrShardDown is returned for a change of users or roles while a shard has no leader. Nothing was changed.
+var ErrShardDown = errors.New("router: users and roles cannot change while a shard has no leader")
+
+// mayChangeUsers confirms the leader of every shard, if they can fail independently of the system shard.
+// No node serves under new users until all shards are fenced, so one that is down would stop the others.
+func (r *routing) mayChangeUsers(ctx context.Context) error {
+	if !r.partialCluster() {
+		return nil
+	}
+	err := r.confirmAll(ctx)
+	if errors.Is(err, raft.ErrTimeout) {
+		return ErrShardDown
+	}
 	return err
 }
 
@@ -181,15 +228,28 @@ func (a access) current() error {
 	return nil
 }
 
-// everyKey checks the sender's right to every key of a lease.
-func (a access) everyKey(d dataShard, lease int64, right func(auth.Identity, []byte, []byte) error) error {
+// everyKey checks the sender's right to every key that a shard has of a lease, or of all leases for 0.
+func (a access) everyKey(ctx context.Context, d dataShard, lease int64, right func(auth.Identity, []byte, []byte) error) error {
+	return d.everyKey(ctx, lease, func(key []byte) error { return right(a.id, key, nil) })
+}
+
+// covers reports whether the sender has a right to all keys that a shard can have, so that none needs a check.
+func (a access) covers(d dataShard, right func(auth.Identity, []byte, []byte) error) bool {
 	if a.users.Admin(a.id) == nil {
-		return nil
+		return true
 	}
-	var err error
-	d.EveryKey(lease, func(key []byte) bool {
-		err = right(a.id, key, nil)
-		return err == nil
-	})
-	return err
+	owned := d.Shape().Owned
+	if len(owned) == 0 {
+		return false
+	}
+	// The users' keys come after all other positions.
+	last := owned[len(owned)-1]
+	span := keys.Span{Start: []byte{0}}
+	if bytes.Compare(last.Start, keys.Position(span.Start)) > 0 {
+		span.Start = keys.AtPosition(last.Start)
+	}
+	if len(last.End) > 0 {
+		span.End = keys.AtPosition(last.End)
+	}
+	return right(a.id, span.Start, span.RangeEnd()) == nil
 }

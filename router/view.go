@@ -49,7 +49,7 @@ type view struct {
 // opened is the view of one shard.
 type opened struct {
 	d dataShard
-	*mvcc.View
+	shardView
 }
 
 // reading is what is to be read of one shard.
@@ -185,7 +185,7 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f fresh) (*
 // behind what clients have seen from this node is no help to serializable views either.
 func (r *routing) openAlone(ctx context.Context, d dataShard, f fresh) (*view, error) {
 	if f.serializable {
-		if err := r.recovered(ctx, d); err != nil {
+		if err := d.recovered(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -194,30 +194,29 @@ func (r *routing) openAlone(ctx context.Context, d dataShard, f fresh) (*view, e
 			return nil, err
 		}
 	}
-	v := d.View()
+	local, ok := d.(*localShard)
+	if !ok {
+		return r.open(ctx, []reading{{d: d}}, d.Rev(), -1)
+	}
+	l := r.viewOfNewest(local)
 	if d.Shape().Ordered {
-		v.Close()
+		l.close()
 		return nil, errMoved
 	}
-	return &view{rev: v.Rev(), compacted: v.Compacted(), views: []opened{{d, v}}, r: r}, nil
+	return l, nil
 }
 
-// recovered waits until this node's replica of d shows no less than it did before its process
-// was started anew.
-func (r *Router) recovered(ctx context.Context, d dataShard) error {
-	if d.Recovered() {
-		return nil
-	}
-	ctx, cancel := r.bounded(ctx)
-	defer cancel()
-	return d.AwaitRecovered(ctx)
+// viewOfNewest opens a local replica as it is.
+func (r *routing) viewOfNewest(d *localShard) *view {
+	v := d.View()
+	return &view{rev: v.Rev(), compacted: v.Compacted(), views: []opened{{d, v}}, r: r}
 }
 
 // openResolved opens the shards at a revision that this node knows to be resolved in all
 // of them, or nothing if it knows of none that would do.
 func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
 	for _, read := range reads {
-		if err := r.recovered(ctx, read.d); err != nil {
+		if err := read.d.recovered(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -296,45 +295,19 @@ func (r *Router) promise(ctx context.Context, reads []reading, rev int64) error 
 	return g.Wait()
 }
 
-// open opens views at rev, which has been promised. A single shard is opened at the
-// newest that it has: all that is below is there, since numbers apply in order. What
-// transactions hold that may have a lower revision is waited for; those that come to hold
-// something behind the promise have a higher one.
+// open opens views at rev, which has been promised. A single shard may be opened at a later revision.
 func (r *routing) open(ctx context.Context, reads []reading, rev, compacted int64) (*view, error) {
-	l := &view{rev: rev, compacted: compacted, views: make([]opened, 0, len(reads)), r: r}
+	l := &view{compacted: compacted, views: make([]opened, 0, len(reads)), r: r}
 	for _, read := range reads {
-		v, err := viewOf(ctx, read, rev)
+		v, err := read.d.viewAt(ctx, read.spans, rev, len(reads) == 1)
 		if err != nil {
 			l.close()
 			return nil, err
-		}
-		l.views = append(l.views, opened{read.d, v})
-		if len(reads) == 1 {
-			l.rev = max(rev, min(v.Rev(), v.HeldFrom(read.spans...)))
-		}
-		if err := v.At(l.rev); err != nil {
-			l.close()
-			return nil, errMoved
 		}
 		v.Forget(compacted)
+		l.rev, l.views = v.Rev(), append(l.views, opened{read.d, v})
 	}
 	return l, nil
-}
-
-// viewOf opens the newest state of a shard that lacks nothing of what is read up to rev because
-// a transaction holds it.
-func viewOf(ctx context.Context, read reading, rev int64) (*mvcc.View, error) {
-	for {
-		v := read.d.View()
-		if v.HeldFrom(read.spans...) >= rev {
-			return v, nil
-		}
-		v.Close()
-		err := read.d.AwaitSettled(ctx, func() bool { return read.d.HeldFrom(read.spans...) >= rev })
-		if err != nil {
-			return nil, err
-		}
-	}
 }
 
 // close ends the view.
@@ -345,17 +318,17 @@ func (l *view) close() {
 }
 
 // only returns the only shard of a view, nil if there are more.
-func (l *view) only() *mvcc.View {
+func (l *view) only() shardView {
 	if len(l.views) == 1 {
-		return l.views[0].View
+		return l.views[0].shardView
 	}
 	return nil
 }
 
 // ofShard returns the view of d, which is one of the view's shards.
-func (l *view) ofShard(d dataShard) *mvcc.View {
+func (l *view) ofShard(d dataShard) shardView {
 	at := slices.IndexFunc(l.views, func(v opened) bool { return v.d == d })
-	return l.views[at].View
+	return l.views[at].shardView
 }
 
 // noteShown takes note of a revision that clients have seen.

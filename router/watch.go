@@ -48,7 +48,7 @@ type watching struct {
 type feed struct {
 	g     *WatchGroup
 	d     dataShard
-	group *mvcc.Group
+	group shardWatchers
 	// merged is the watcher that the feed is a piece of, nil for a shared one.
 	merged *merged
 	// listed says that the feed is in the group's ready list; protected by the group's
@@ -66,7 +66,7 @@ func (r *Router) NewWatchGroup() *WatchGroup {
 
 func (g *WatchGroup) newFeed(d dataShard, m *merged) *feed {
 	f := &feed{g: g, d: d, merged: m}
-	f.group = d.NewNotifyingGroup(f.notify)
+	f.group = d.newWatchers(f.notify)
 	return f
 }
 
@@ -114,7 +114,7 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	parts := g.partsOf(o)
 	now := g.r.shown.Load()
 	for _, p := range parts {
-		now = max(now, p.d.Resolved())
+		now = max(now, p.d.present())
 	}
 	// The stores may be further by the time that they have the watcher.
 	o.After = now
@@ -333,13 +333,13 @@ func (f *feed) await(rev int64) bool {
 	if f.group.Await(rev) {
 		return true
 	}
-	f.g.r.promiser.want(f.d, rev)
+	f.d.want(rev)
 	return false
 }
 
 // want asks for rev to be resolved, unless it is.
 func (f *feed) want(rev int64) {
 	if f.d.Resolved() < rev {
-		f.g.r.promiser.want(f.d, rev)
+		f.d.want(rev)
 	}
 }

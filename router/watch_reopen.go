@@ -32,7 +32,7 @@ func (c cursors) of(span keys.Span) int64 {
 	return rev
 }
 
-// follow moves the group to the current routing. A watcher with a piece on a retired shard discards its
+// follow moves the group to the current routing. A watcher with a piece on a retired or moved shard discards its
 // undelivered events and reopens at its cursors. The local replica of that shard need not have seen the
 // freeze: the successors have its history.
 func (g *WatchGroup) follow() {

@@ -143,6 +143,33 @@ func (d *Data) ForwardStep(ctx context.Context, send func(context.Context, Sent)
 	})
 }
 
+// Sent returns the step as a command without an ID, for a node that has no replica to learn its outcome from.
+func (s *Step) Sent(g *Guard) Sent {
+	return Sent{Guard: g, Kind: s.kind(), Request: appendStep(nil, s)}
+}
+
+// Writer takes commands, as the leader of a data shard does.
+type Writer interface {
+	Write(ctx context.Context, g *Guard, kind Kind, request proto.Message) (result any, err error)
+	Take(ctx context.Context, g *Guard, s *Step) (result any, err error)
+}
+
+// Deliver hands a command without an ID to a leader as a new one, and returns its result.
+func (s *Sent) Deliver(ctx context.Context, to Writer) (any, error) {
+	if s.Kind == kindPrepare || s.Kind == kindDecide {
+		step, err := cutStep(s.Kind, s.Request)
+		if err != nil {
+			return nil, err
+		}
+		return to.Take(ctx, s.Guard, &step)
+	}
+	request, err := s.request()
+	if err != nil {
+		return nil, err
+	}
+	return to.Write(ctx, s.Guard, s.Kind, request)
+}
+
 // appendStep writes a step as it is sent.
 func appendStep(dst []byte, s *Step) []byte {
 	patient := byte(0)

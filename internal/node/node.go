@@ -32,6 +32,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/internal/tracing"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -353,6 +354,7 @@ func (n *Node) openServer(o *Options) error {
 	c := o.Config
 	n.router = router.New(router.Config{
 		System: n.cluster, Order: n.cluster, UserStore: n.cluster, Leaders: n.peers.leaders(), Self: n.membership.self, Replicas: n.replicas,
+		Holders: remote.Holders{Mesh: n.peers.mesh}, Reports: &n.board, Election: c.ElectionTimeout, Suspect: n.peers.suspect,
 		WideWrites: c.WritesOverShards, Timeout: requestTimeout(c), Compactor: n.defragment,
 	})
 	n.replicas.Connect(n.router)

@@ -121,9 +121,8 @@ func (s services) ReadOwn(ctx context.Context) error {
 	return s.Router.ReadOwn(ctx)
 }
 
-// Status tells the node's sizes and its places in the data shards' logs, added up: every
-// node has them all, so that the sums of two nodes can be compared, and one that lags in any
-// log has the lower one.
+// Status tells the cluster's sizes and the node's places in the data shards' logs, added up. The sums of two nodes
+// with the same shards can be compared: one that lags in any log has the lower one.
 func (s services) Status() api.NodeStatus {
 	var status api.NodeStatus
 	status.DBSize, status.DBSizeInUse = s.Sizes()

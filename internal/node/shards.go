@@ -67,6 +67,7 @@ func (n *Node) answerAll() {
 	if n.server != nil {
 		s.Placement = n.placing.Serve
 		s.Waits, s.Open = n.server.Waits, n.router.Coordinates
+		s.Holder = remote.NewHolderServer(n.router.Holding())
 	}
 	n.peers.answer(s)
 }

@@ -115,7 +115,7 @@ func (l *Leaders) Leader(shardID uint64) router.Leader {
 	if node == 0 {
 		return nil
 	}
-	return &leader{client: client{mesh: l.Mesh, node: node, over: over}, data: d}
+	return &leader{shardCalls: shardCalls{client: client{mesh: l.Mesh, node: node, over: over}, shardID: shardID}, data: d}
 }
 
 // At returns the node that leads a shard, 0 if it is not known or is this one.
@@ -150,16 +150,22 @@ func (l *Leaders) Promise(ctx context.Context, node uint64, rev int64, shards []
 	return indexes, r.done()
 }
 
-// leader is one shard's leader on another node.
-type leader struct {
+// shardCalls makes the calls of a data shard whose responses carry their results.
+type shardCalls struct {
 	client
+	shardID uint64
+}
+
+// leader is one shard's leader on another node, for a node with a replica.
+type leader struct {
+	shardCalls
 	// data is this node's replica.
 	data *shard.Data
 }
 
 // call makes one call of a method of the shard.
-func (l *leader) call(ctx context.Context, repeatable bool, method byte, args func(dst []byte) []byte) (reader, error) {
-	request := binary.AppendUvarint([]byte{method}, l.data.Replica().ShardID())
+func (l *shardCalls) call(ctx context.Context, repeatable bool, method byte, args func(dst []byte) []byte) (reader, error) {
+	request := binary.AppendUvarint([]byte{method}, l.shardID)
 	if args != nil {
 		request = args(request)
 	}
@@ -177,23 +183,23 @@ func (l *leader) Take(ctx context.Context, g *shard.Guard, s *shard.Step) (any, 
 }
 
 // Finish is the leader's.
-func (l *leader) Finish(ctx context.Context, list []commit.Finish) error {
+func (l *shardCalls) Finish(ctx context.Context, list []commit.Finish) error {
 	_, err := l.call(ctx, true, methodFinish, func(dst []byte) []byte { return commit.AppendFinishes(dst, list) })
 	return err
 }
 
 // Abort is the leader's.
-func (l *leader) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {
+func (l *shardCalls) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	return l.outcome(ctx, methodAbort, id)
 }
 
 // Settled is the leader's.
-func (l *leader) Settled(ctx context.Context, id commit.ID) (commit.Outcome, error) {
+func (l *shardCalls) Settled(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	return l.outcome(ctx, methodSettled, id)
 }
 
 // outcome asks what became of a transaction.
-func (l *leader) outcome(ctx context.Context, method byte, id commit.ID) (out commit.Outcome, err error) {
+func (l *shardCalls) outcome(ctx context.Context, method byte, id commit.ID) (out commit.Outcome, err error) {
 	r, err := l.call(ctx, true, method, func(dst []byte) []byte { return commit.AppendIDs(dst, id) })
 	if err != nil {
 		return out, err
@@ -215,7 +221,7 @@ func (l *leader) forward(ctx context.Context, s shard.Sent) error {
 }
 
 // index makes a call that may be repeated and whose result is an index of the log.
-func (l *leader) index(ctx context.Context, method byte, args func([]byte) []byte) (uint64, error) {
+func (l *shardCalls) index(ctx context.Context, method byte, args func([]byte) []byte) (uint64, error) {
 	r, err := l.call(ctx, true, method, args)
 	if err != nil {
 		return 0, err
@@ -225,32 +231,32 @@ func (l *leader) index(ctx context.Context, method byte, args func([]byte) []byt
 }
 
 // Confirm proves that the leader leads.
-func (l *leader) Confirm(ctx context.Context) (index uint64, err error) {
+func (l *shardCalls) Confirm(ctx context.Context) (index uint64, err error) {
 	return l.index(ctx, methodConfirm, nil)
 }
 
 // Promise is the leader's.
-func (l *leader) Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
+func (l *shardCalls) Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
 	return l.index(ctx, methodPromise, func(dst []byte) []byte {
 		return appendSpans(binary.AppendVarint(dst, rev), reads)
 	})
 }
 
 // Raise raises the shard's fence.
-func (l *leader) Raise(ctx context.Context, f shard.Fence) (index uint64, err error) {
+func (l *shardCalls) Raise(ctx context.Context, f shard.Fence) (index uint64, err error) {
 	return l.index(ctx, methodRaise, func(dst []byte) []byte {
 		return appendBool(binary.AppendUvarint(dst, f.Epoch), f.Closed)
 	})
 }
 
 // SweepTo makes the shard take over a compaction.
-func (l *leader) SweepTo(ctx context.Context, rev int64) error {
+func (l *shardCalls) SweepTo(ctx context.Context, rev int64) error {
 	_, err := l.call(ctx, true, methodSweepTo, func(dst []byte) []byte { return binary.AppendVarint(dst, rev) })
 	return err
 }
 
 // Renew renews a lease.
-func (l *leader) Renew(ctx context.Context, id int64) (ttl int64, err error) {
+func (l *shardCalls) Renew(ctx context.Context, id int64) (ttl int64, err error) {
 	r, err := l.call(ctx, true, methodRenew, func(dst []byte) []byte { return binary.AppendVarint(dst, id) })
 	if err != nil {
 		return 0, err
@@ -260,7 +266,7 @@ func (l *leader) Renew(ctx context.Context, id int64) (ttl int64, err error) {
 }
 
 // RenewAhead renews a lease, without a proof. A node of an earlier version does not know the call.
-func (l *leader) RenewAhead(ctx context.Context, id int64) (a shard.Ahead, err error) {
+func (l *shardCalls) RenewAhead(ctx context.Context, id int64) (a shard.Ahead, err error) {
 	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return binary.AppendVarint(dst, id) })
 	if err != nil {
 		return a, err
@@ -271,7 +277,7 @@ func (l *leader) RenewAhead(ctx context.Context, id int64) (a shard.Ahead, err e
 }
 
 // TimeToLive asks for a lease's life.
-func (l *leader) TimeToLive(ctx context.Context, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
+func (l *shardCalls) TimeToLive(ctx context.Context, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
 	r, err := l.call(ctx, true, methodTimeToLive, func(dst []byte) []byte {
 		return appendBool(binary.AppendVarint(dst, id), attached)
 	})
@@ -283,13 +289,13 @@ func (l *leader) TimeToLive(ctx context.Context, id int64, attached bool) (life 
 }
 
 // AwaitEnded waits for the end of a lease.
-func (l *leader) AwaitEnded(ctx context.Context, id int64) error {
+func (l *shardCalls) AwaitEnded(ctx context.Context, id int64) error {
 	_, err := l.call(ctx, true, methodAwaitEnded, func(dst []byte) []byte { return binary.AppendVarint(dst, id) })
 	return err
 }
 
 // Register has the home of a lease note that a shard may have keys of it.
-func (l *leader) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
+func (l *shardCalls) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
 	r, err := l.call(ctx, true, methodRegister, func(dst []byte) []byte {
 		return binary.AppendUvarint(binary.AppendVarint(dst, id), shardID)
 	})
@@ -302,7 +308,7 @@ func (l *leader) Register(ctx context.Context, id int64, shardID uint64) (incarn
 
 // Drop deletes the keys of leases whose end is decided. What was deleted twice was deleted
 // once, so that the call may be repeated.
-func (l *leader) Drop(ctx context.Context, ended []lease.Ref) error {
+func (l *shardCalls) Drop(ctx context.Context, ended []lease.Ref) error {
 	_, err := l.call(ctx, true, methodDrop, func(dst []byte) []byte {
 		dst = binary.AppendUvarint(dst, uint64(len(ended)))
 		for _, e := range ended {

@@ -106,7 +106,7 @@ func TestCountsAreNotBelieved(t *testing.T) {
 		},
 		"leases": func() {
 			r := reader{rest: lie}
-			_ = dataCalls[methodDrop](new(shard.Data), &r)
+			_ = leaderCalls[methodDrop](new(shard.Data), &r)
 			if r.done() == nil {
 				t.Error("leases were read")
 			}
@@ -142,6 +142,14 @@ func FuzzHandle(f *testing.F) {
 			r := reader{rest: request}
 			_ = call(new(shard.Data), &r)
 		}
+		for _, call := range leaderCalls {
+			r := reader{rest: request}
+			_ = call(new(shard.Data), &r)
+		}
+		r = reader{rest: request}
+		_ = cutStatus(&r)
+		r = reader{rest: request}
+		_, _ = cutWriteResult(&r)
 		answer, err := open((&Server{}).Handle(t.Context(), request))
 		// Promises are those of the shards that are there: none.
 		if none := len(request) > 0 && request[0] == methodPromises && bytes.Equal(answer, []byte{0}); err == nil && !none {

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -24,6 +25,8 @@ type Server struct {
 	SystemLog *raft.Replica
 	// Shard, if not nil, returns this node's replica of a data shard, or nil.
 	Shard func(id uint64) *shard.Data
+	// Holder serves gateways without a replica; nil until the node has a router.
+	Holder *HolderServer
 	// Unfit, if not nil, reports that the node takes over no leadership: it is about to stop
 	// or can't write.
 	Unfit func() bool
@@ -55,6 +58,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.open
 	case request[0] == methodPromises:
 		serve = s.promises
+	case request[0] == methodHolder, request[0] == methodPiece:
+		serve = s.Holder.serve
 	case request[0] == methodWaits:
 		serve = s.waits
 	case request[0] == methodReport:
@@ -193,6 +198,9 @@ const (
 // for that: the caller would only ask again.
 func (s *Server) data(ctx context.Context, method byte, r *reader) ([]byte, error) {
 	call, ok := dataCalls[method]
+	if shared, found := leaderCalls[method]; found {
+		ok, call = true, func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) { return shared(d, r) }
+	}
 	if !ok {
 		return nil, fmt.Errorf("%w: method %d", errMalformed, method)
 	}
@@ -225,36 +233,48 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 			return dst, d.WriteForwarded(ctx, sent)
 		}
 	},
-	methodConfirm: func(d *shard.Data, _ *reader) func(context.Context, []byte) ([]byte, error) {
+	methodFingerprint: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+		rev, floor := r.varint(), r.varint()
+		return func(ctx context.Context, dst []byte) ([]byte, error) {
+			f, err := d.Fingerprint(ctx, rev, floor)
+			dst = binary.AppendVarint(binary.AppendVarint(dst, f.Rev), f.Floor)
+			return binary.AppendUvarint(dst, uint64(f.Sum)), err
+		}
+	},
+}
+
+// leaderCalls are like dataCalls, for the methods that a holder also takes and forwards.
+var leaderCalls = map[byte]func(d router.Leader, r *reader) func(ctx context.Context, dst []byte) ([]byte, error){
+	methodConfirm: func(d router.Leader, _ *reader) func(context.Context, []byte) ([]byte, error) {
 		return indexed(d.Confirm)
 	},
-	methodPromise: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodPromise: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		rev, reads := r.varint(), r.spans()
 		return indexed(func(ctx context.Context) (uint64, error) { return d.Promise(ctx, rev, reads) })
 	},
-	methodRaise: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodRaise: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		f := shard.Fence{Epoch: r.uvarint(), Closed: r.bool()}
 		return indexed(func(ctx context.Context) (uint64, error) { return d.Raise(ctx, f) })
 	},
-	methodSweepTo: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodSweepTo: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		rev := r.varint()
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.SweepTo(ctx, rev) }
 	},
-	methodRenew: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodRenew: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		id := r.varint()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
 			ttl, err := d.Renew(ctx, id)
 			return binary.AppendVarint(dst, ttl), err
 		}
 	},
-	methodRenewAhead: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodRenewAhead: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		id := r.varint()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
 			a, err := d.RenewAhead(ctx, id)
 			return binary.AppendUvarint(binary.AppendUvarint(binary.AppendVarint(dst, a.TTL), a.Term), a.Number), err
 		}
 	},
-	methodTimeToLive: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodTimeToLive: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		id, attached := r.varint(), r.bool()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
 			life, found, err := d.TimeToLive(ctx, id, attached)
@@ -264,23 +284,15 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 			return appendLife(dst, &life), nil
 		}
 	},
-	methodAwaitEnded: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodAwaitEnded: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		id := r.varint()
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.AwaitEnded(ctx, id) }
 	},
-	methodRegister: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodRegister: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		id, shardID := r.varint(), r.uvarint()
 		return indexed(func(ctx context.Context) (uint64, error) { return d.Register(ctx, id, shardID) })
 	},
-	methodFingerprint: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
-		rev, floor := r.varint(), r.varint()
-		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			f, err := d.Fingerprint(ctx, rev, floor)
-			dst = binary.AppendVarint(binary.AppendVarint(dst, f.Rev), f.Floor)
-			return binary.AppendUvarint(dst, uint64(f.Sum)), err
-		}
-	},
-	methodFinish: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodFinish: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		list, err := commit.DecodeFinishes(r.rest)
 		r.rest = nil
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
@@ -290,13 +302,13 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 			return dst, d.Finish(ctx, list)
 		}
 	},
-	methodAbort: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodAbort: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		return outcome(r, d.Abort)
 	},
-	methodSettled: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodSettled: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		return outcome(r, d.Settled)
 	},
-	methodDrop: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodDrop: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		ended := list(r, r.count(2), func() lease.Ref { return lease.Ref{ID: r.varint(), Incarnation: r.uvarint()} })
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.Drop(ctx, ended) }
 	},

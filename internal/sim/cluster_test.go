@@ -41,6 +41,8 @@ type options struct {
 	// reshards runs the drivers of reshards, with spacing as their reshard.Config.Spacing.
 	reshards bool
 	spacing  time.Duration
+	// hides, if not nil, says which replicas a node's router must not use.
+	hides func(node, shardID uint64) bool
 	// tick is Raft's, 0 for the short one of most tests.
 	tick time.Duration
 	// members has the cluster change its members: it begins with so many nodes, which drive the steps

@@ -64,6 +64,7 @@ func (p *process) answer() {
 	s := &remote.Server{System: p.cluster.Here(), SystemLog: p.cluster.Replica(), Report: p.board.Receive}
 	if p.router != nil {
 		s.Shard, s.Open = p.local.Get, p.router.Coordinates
+		s.Holder = remote.NewHolderServer(p.router.Holding())
 		s.Waits = func(clients []string) []deadlock.Wait {
 			if p.waits == nil {
 				return nil

@@ -310,7 +310,8 @@ func (p *process) serve(ctx context.Context) error {
 		time.Sleep(delay)
 	}
 	p.router = router.New(router.Config{
-		System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: p.leaders(), Replicas: p.local, Timeout: p.node.c.options.timeout(),
+		System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: p.leaders(), Replicas: p.routerReplicas(), Timeout: p.node.c.options.timeout(),
+		Holders: remote.Holders{Mesh: mesh{p}}, Reports: &p.board, Election: p.election(),
 		Self: p.node.id, WideWrites: !p.node.c.options.narrow,
 	})
 	p.local.Connect(p.router)

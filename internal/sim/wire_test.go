@@ -105,11 +105,15 @@ var _ remote.Mesh = mesh{}
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
 	1: "SystemPropose", 2: "SystemConfirm", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", promises: "Promises", waits: "Waits", open: "Open",
+	49: "Write", 50: "Query", 51: "Piece",
 	reportMethod: "Report", placementMethod: "Placement",
 }
 
 // promises is about several shards, and waits about none.
 const promises, waits = 40, 41
+
+// holderMethod wraps a call from a node without a replica. Tests know it as "Holder" and the wrapped name.
+const holderMethod = 48
 
 // open is about a transaction, which the node coordinates.
 const open = 42
@@ -118,6 +122,9 @@ const open = 42
 func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []byte, err error) {
 	name := methodNames[request[0]]
 	shardID, n := binary.Uvarint(request[1:])
+	if request[0] == holderMethod {
+		name = "Holder" + methodNames[request[1+n]]
+	}
 	switch {
 	case request[0] == reportMethod, request[0] == placementMethod:
 		shardID = 0

@@ -1,0 +1,226 @@
+package feed
+
+import (
+	"math"
+
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// maxQueuedBytes bounds the events that wait at the gateway for one watcher, apart from the last batch. A
+// watcher above it is closed at the source, so that a slow client delays no other, and is reopened at its
+// cursor once the queue is empty.
+const maxQueuedBytes = 2 * maxFrameBytes
+
+// Group is a feed's counterpart of mvcc.Group, whose methods describe its own.
+type Group struct {
+	f *Feed
+	// notify is called, with the feed's mutex held, when Poll or Await may have something new.
+	notify   func()
+	watchers map[int64]*watcher
+	// ready are the watchers with queued batches, in turn.
+	ready []*watcher
+}
+
+// watcher is one watch. The feed's mutex protects it.
+type watcher struct {
+	g       *Group
+	id      int64
+	options mvcc.WatchOptions
+	// feedID is its ID at the source, or 0 while it is not open there.
+	feedID int64
+	// next is the first revision that has not been received. It may lie in the future.
+	next int64
+	// received is an issued revision up to which all events have been received.
+	received int64
+	queue    []mvcc.WatchBatch
+	bytes    int
+	// paused says that the queue has overflowed, and ended that a compaction has ended the watcher.
+	paused, ended bool
+}
+
+// NewGroup returns a group without watchers. notify must neither block nor call the feed.
+func (f *Feed) NewGroup(notify func()) *Group {
+	return &Group{f: f, notify: notify, watchers: make(map[int64]*watcher)}
+}
+
+// progress returns an issued revision up to which all events have been received.
+func (w *watcher) progress() int64 {
+	last := w.g.f.last
+	if w.feedID == 0 || w.feedID > last.GetLastWatcher() {
+		return w.received
+	}
+	if at, behind := last.GetBehind()[w.feedID]; behind {
+		return max(w.received, at)
+	}
+	return max(w.received, last.GetProgress())
+}
+
+// advance notes that all events up to an issued revision have been received.
+func (w *watcher) advance(rev int64) {
+	w.received, w.next = max(w.received, rev), max(w.next, rev+1)
+}
+
+func (w *watcher) receive(b mvcc.WatchBatch) {
+	b.ID = w.id
+	if w.queue = append(w.queue, b); len(w.queue) == 1 {
+		w.g.ready = append(w.g.ready, w)
+		w.g.notify()
+	}
+	for _, e := range b.Events {
+		w.bytes += eventBytes(e)
+		w.advance(e.GetKv().GetModRevision())
+	}
+	w.ended = b.CompactRev != 0
+	w.paused = !w.ended && w.bytes > maxQueuedBytes
+	if w.ended || w.paused {
+		w.g.f.closeLocked(w)
+	}
+}
+
+// Add starts a watcher. Without a start, it begins after o.After, which Add returns.
+func (g *Group) Add(id int64, o mvcc.WatchOptions) (rev int64) {
+	w := &watcher{g: g, id: id, options: o}
+	switch {
+	case o.Resume > 0:
+		w.next = o.Resume
+	case o.Start != 0:
+		w.next = max(o.Start, 1)
+	default:
+		w.advance(o.After)
+	}
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	g.watchers[id] = w
+	g.f.openLocked(w)
+	return o.After
+}
+
+// Remove ends a watcher and reports whether there was one.
+func (g *Group) Remove(id int64) bool {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	w := g.watchers[id]
+	if w != nil {
+		g.removeLocked(w)
+	}
+	return w != nil
+}
+
+func (g *Group) removeLocked(w *watcher) {
+	g.f.closeLocked(w)
+	w.queue = nil
+	delete(g.watchers, w.id)
+}
+
+// Close ends all watchers.
+func (g *Group) Close() {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	for _, w := range g.watchers {
+		g.removeLocked(w)
+	}
+	g.ready = nil
+	delete(g.f.awaiting, g)
+}
+
+// Empty reports whether the group has no watchers.
+func (g *Group) Empty() bool {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	return len(g.watchers) == 0
+}
+
+// Poll returns the next batch of one of the watchers, or false if there is none now. It never fails.
+func (g *Group) Poll() (mvcc.WatchBatch, bool, error) {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	for len(g.ready) > 0 {
+		w := g.ready[0]
+		g.ready[0], g.ready = nil, g.ready[1:]
+		if len(w.queue) == 0 {
+			continue // it was removed
+		}
+		b := w.queue[0]
+		w.queue[0], w.queue = mvcc.WatchBatch{}, w.queue[1:]
+		for _, e := range b.Events {
+			w.bytes -= eventBytes(e)
+		}
+		if len(w.queue) > 0 {
+			g.ready = append(g.ready, w)
+		} else if w.paused {
+			w.paused = false
+			g.f.openLocked(w)
+		}
+		return b, true, nil
+	}
+	return mvcc.WatchBatch{}, false, nil
+}
+
+// Await reports whether all watchers have received their events up to an issued revision. If not, it asks
+// for that, and the group is woken when it is worth asking again.
+func (g *Group) Await(rev int64) bool {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	for _, w := range g.watchers {
+		if !w.ended && w.progress() < rev {
+			if lowest, ok := g.f.awaiting[g]; !ok || rev < lowest {
+				g.f.awaiting[g] = rev
+			}
+			g.f.wantLocked(rev)
+			return false
+		}
+	}
+	return true
+}
+
+// Held returns false: Await already waits for the key locks that matter.
+func (g *Group) Held() bool { return false }
+
+// delivered reports whether Poll has returned all events up to a revision at which the watcher has started.
+func (w *watcher) delivered(rev int64) bool {
+	return !w.ended && len(w.queue) == 0 && w.options.Start <= rev
+}
+
+// Progress returns a revision up to which Poll has returned all events of all watchers. It returns false if
+// one of them has more, has ended or starts later, and if there are none.
+func (g *Group) Progress() (rev int64, ok bool) {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	rev = math.MaxInt64
+	for _, w := range g.watchers {
+		rev = min(rev, w.progress())
+	}
+	for _, w := range g.watchers {
+		if !w.delivered(rev) {
+			return 0, false
+		}
+	}
+	return rev, len(g.watchers) > 0
+}
+
+// ProgressOf is Progress for one watcher.
+func (g *Group) ProgressOf(id int64) (rev int64, ok bool) {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	w := g.watchers[id]
+	if w == nil {
+		return 0, false
+	}
+	rev = w.progress()
+	return rev, w.delivered(rev)
+}
+
+// Cursor returns the first revision of which Poll may not have returned every event. It returns false if
+// there is no such watcher, or Poll has reported its end.
+func (g *Group) Cursor(id int64) (rev int64, ok bool) {
+	g.f.mu.Lock()
+	defer g.f.mu.Unlock()
+	switch w := g.watchers[id]; {
+	case w == nil, w.ended && len(w.queue) == 0:
+		return 0, false
+	case len(w.queue) > 0 && len(w.queue[0].Events) > 0:
+		return w.queue[0].Events[0].GetKv().GetModRevision(), true
+	default:
+		return max(w.next, w.progress()+1), true
+	}
+}

@@ -1,0 +1,239 @@
+package holder
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// Status is what a holder reports with every response, also with an error.
+type Status struct {
+	// Serves is false if the node has no replica that it may serve from. The other fields are then zero.
+	Serves bool
+	// Leader is the node that leads the shard in Term, or 0 if the holder knows none.
+	Leader, Term uint64
+	// Applied is the replica's log index after the call.
+	Applied uint64
+	// Revision and Resolved are those of its store.
+	Revision, Resolved int64
+	// AuthEpoch is the shard's auth epoch barrier. It is read after the call's keys.
+	AuthEpoch uint64
+}
+
+// Target is a holder to send calls to.
+type Target struct {
+	Node uint64
+	// Over ends when the node is unresponsive or another has taken its place. Idempotent calls should then
+	// be abandoned and retried.
+	Over context.Context //nolint:containedctx // its lifetime is the target's
+}
+
+// LocatorConfig describes the shard that a Locator searches for.
+type LocatorConfig struct {
+	// Nodes returns the other nodes that the shard's record names.
+	Nodes func() []uint64
+	// Probe asks a node for its status, and passes it to Note.
+	Probe func(ctx context.Context, node uint64) error
+	// Go runs a probe in the background, unless the node is stopping.
+	Go func(func(context.Context)) error
+	// Election is Raft's election timeout.
+	Election time.Duration
+}
+
+// firstProbeGap is the shortest time between two rounds of probes. The gap doubles while they find nothing,
+// up to a tenth of an election timeout.
+const firstProbeGap = 2 * time.Millisecond
+
+// Locator chooses the holder to which a gateway sends its calls: the leader if it can, and otherwise a
+// follower, which forwards. Any holder is correct, so a wrong choice costs only time. A Locator sends
+// nothing while nobody uses the shard. It is safe for concurrent use.
+type Locator struct {
+	c LocatorConfig
+
+	// mu protects the fields below.
+	mu sync.Mutex
+	// target is the chosen holder, and retire ends its context. heard is when it last named a leader, or
+	// zero if it has been unable to since.
+	target Target
+	retire context.CancelFunc
+	heard  time.Time
+	// leader leads in term, the highest in which a holder has named one.
+	leader, term uint64
+	// standby is a holder that knows no leader, or 0.
+	standby uint64
+	// found is closed, and replaced, when a target becomes usable.
+	found chan struct{}
+	// probing holds the nodes with a probe in flight. The last round began at probed.
+	probing map[uint64]bool
+	probed  time.Time
+	gap     time.Duration
+	// calls counts the calls in flight; watching says that a timer looks after them.
+	calls    int
+	watching bool
+}
+
+// NewLocator returns a locator that knows no holder yet.
+func NewLocator(c LocatorConfig) *Locator {
+	return &Locator{c: c, retire: func() {}, found: make(chan struct{}), probing: make(map[uint64]bool)}
+}
+
+// usableLocked reports whether calls may go to the target. After a long silence it is probed first: a write
+// to a node that has stalled meanwhile would end with an unknown outcome.
+func (l *Locator) usableLocked() bool {
+	return !l.heard.IsZero() && time.Since(l.heard) < 2*l.c.Election
+}
+
+// Target returns the chosen holder and the shard's leader, without waiting. ok is false if there is none.
+func (l *Locator) Target() (t Target, leader uint64, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.usableLocked() {
+		return Target{}, 0, false
+	}
+	return l.target, l.leader, true
+}
+
+// Await returns a holder that knows a leader. With leaderless set, it settles for any holder after an
+// election timeout. It gives up with the error of obsolete, which it calls before each round of probes.
+func (l *Locator) Await(ctx context.Context, leaderless bool, obsolete func() error) (Target, error) {
+	var began time.Time
+	for {
+		l.mu.Lock()
+		target, usable, standby, found := l.target, l.usableLocked(), l.standby, l.found
+		l.mu.Unlock()
+		switch {
+		case usable:
+			return target, nil
+		case began.IsZero():
+			began = time.Now()
+		case leaderless && standby != 0 && time.Since(began) >= l.c.Election:
+			return Target{Node: standby, Over: context.WithoutCancel(ctx)}, nil
+		}
+		if err := obsolete(); err != nil {
+			return Target{}, err
+		}
+		l.mu.Lock()
+		wait := l.probeLocked()
+		l.mu.Unlock()
+		select {
+		case <-found:
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return Target{}, context.Cause(ctx)
+		}
+	}
+}
+
+// probeLocked starts a round of probes if one is due, and returns the time until the next.
+func (l *Locator) probeLocked() time.Duration {
+	if wait := l.gap - time.Since(l.probed); wait > 0 {
+		return wait
+	}
+	l.probed, l.gap = time.Now(), max(min(2*l.gap, l.c.Election/10), firstProbeGap)
+	for _, node := range l.c.Nodes() {
+		if !l.probing[node] {
+			l.probing[node] = l.c.Go(func(ctx context.Context) { l.probe(ctx, node) }) == nil
+		}
+	}
+	return l.gap
+}
+
+func (l *Locator) probe(ctx context.Context, node uint64) {
+	ctx, cancel := context.WithTimeout(ctx, l.AnswerTimeout())
+	defer cancel()
+	if err := l.c.Probe(ctx, node); err != nil {
+		l.Lost(node)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.probing, node)
+}
+
+// AnswerTimeout is how long a working node may take to respond.
+func (l *Locator) AnswerTimeout() time.Duration { return l.c.Election * 5 / 4 }
+
+// Note takes the status that a node has sent.
+func (l *Locator) Note(node uint64, s Status) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !s.Serves || s.Leader == 0 || s.Term < l.term {
+		l.dropLocked(node)
+		if s.Serves {
+			l.standby = node
+		}
+		return
+	}
+	newer, usable := s.Term > l.term, l.usableLocked()
+	l.leader, l.term = s.Leader, s.Term
+	if node != l.target.Node {
+		if !newer && node != s.Leader && !l.heard.IsZero() {
+			return
+		}
+		l.retire()
+		l.target.Node = node
+		l.target.Over, l.retire = context.WithCancel(context.Background())
+	}
+	l.heard = time.Now()
+	if !usable {
+		close(l.found)
+		l.found = make(chan struct{})
+	}
+	// A follower adds a hop, so keep looking for the leader.
+	if node == s.Leader || newer {
+		l.gap = 0
+	}
+	if node != s.Leader && (newer || time.Since(l.probed) > l.c.Election/2) {
+		l.probeLocked()
+	}
+}
+
+// Lost notes that a node is unreachable or unresponsive.
+func (l *Locator) Lost(node uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.dropLocked(node)
+	if node == l.target.Node {
+		l.retire()
+		l.target = Target{}
+	}
+}
+
+// dropLocked sends no new calls to a node.
+func (l *Locator) dropLocked(node uint64) {
+	if node == l.target.Node {
+		l.heard = time.Time{}
+	}
+	if node == l.standby {
+		l.standby = 0
+	}
+}
+
+// Begin announces a call, and End its end. While calls are in flight and the target is silent, all holders
+// are probed, because a stalled node reports no error.
+func (l *Locator) Begin() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.calls++; !l.watching {
+		l.watching = true
+		time.AfterFunc(l.c.Election/4, l.watch)
+	}
+}
+
+// End ends a call that Begin has announced.
+func (l *Locator) End() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.calls--
+}
+
+func (l *Locator) watch() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.watching = l.calls > 0; !l.watching {
+		return
+	}
+	if time.Since(l.heard) >= l.c.Election/4 {
+		l.probeLocked()
+	}
+	time.AfterFunc(l.c.Election/4, l.watch)
+}

@@ -1,0 +1,157 @@
+package remote
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// The methods by which a gateway without a replica calls a holder.
+const (
+	// methodHolder wraps a call of a data shard. Its response has the holder's status, the ID of the response's
+	// remaining pieces or 0, and the wrapped call's response or the first piece of it.
+	methodHolder byte = 48
+	// methodWrite and methodQuery are sent only inside methodHolder.
+	methodWrite byte = 49
+	methodQuery byte = 50
+	// methodPiece fetches the next piece of a large response.
+	methodPiece byte = 51
+)
+
+// Holders reaches the replicas on other nodes.
+type Holders struct{ Mesh Mesh }
+
+var _ router.Holders = Holders{}
+
+// Holder returns a node's replica of a shard.
+func (h Holders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) router.Holder {
+	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note}
+	return &remoteHolder{shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
+}
+
+// remoteHolder is a replica on another node.
+type remoteHolder struct{ shardCalls }
+
+// Write has the holder put a request through the log, and returns the result.
+func (h *remoteHolder) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+	payload, err := raft.EncodeRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	return h.write(ctx, shard.Sent{Guard: g, Kind: kind, Request: payload})
+}
+
+// Take has the holder take a step of a transaction, and returns the result.
+func (h *remoteHolder) Take(ctx context.Context, g *shard.Guard, s *shard.Step) (any, error) {
+	return h.write(ctx, s.Sent(g))
+}
+
+func (h *remoteHolder) write(ctx context.Context, s shard.Sent) (any, error) {
+	r, err := h.call(ctx, false, methodWrite, s.Append)
+	if err != nil {
+		return nil, err
+	}
+	result, err := cutWriteResult(&r)
+	if err != nil {
+		return nil, openOutcome(err)
+	}
+	return result, nil
+}
+
+// Query reads the replica.
+func (h *remoteHolder) Query(ctx context.Context, q *holder.Query) (*holder.Answer, error) {
+	encoded, err := proto.Marshal(q)
+	if err != nil {
+		return nil, fmt.Errorf("encode query: %w", err)
+	}
+	r, err := h.call(ctx, true, methodQuery, func(dst []byte) []byte { return append(dst, encoded...) })
+	if err != nil {
+		return nil, err
+	}
+	a := new(holder.Answer)
+	if err := proto.Unmarshal(r.rest, a); err != nil {
+		return nil, fmt.Errorf("%w: %w", errMalformed, err)
+	}
+	return a, nil
+}
+
+// envelope is a Mesh that wraps each request in methodHolder.
+type envelope struct {
+	mesh    Mesh
+	shardID uint64
+	note    func(*holder.Status)
+}
+
+// Call returns the wrapped call's response, after it has passed on the status.
+func (e *envelope) Call(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+	head := binary.AppendUvarint([]byte{methodHolder}, e.shardID)
+	answer, err := e.mesh.Call(ctx, node, slices.Concat(head, request))
+	if errors.Is(err, peer.ErrUnsent) || errors.Is(err, peer.ErrLost) {
+		e.note(nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	body, err := open(answer)
+	if err != nil {
+		e.note(nil)
+		return nil, peer.ErrUnsent // the node is starting, and has not looked at the wrapped call
+	}
+	r := reader{rest: body}
+	status, pieces := cutStatus(&r), r.uvarint()
+	if r.done() != nil {
+		return nil, peer.ErrLost
+	}
+	if pieces != 0 {
+		if r.rest, err = e.fetch(ctx, node, pieces, r.rest); err != nil {
+			return nil, err
+		}
+	}
+	e.note(&status)
+	return r.rest, nil
+}
+
+// fetch appends the remaining pieces of a response to its first.
+func (e *envelope) fetch(ctx context.Context, node, pieces uint64, first []byte) ([]byte, error) {
+	whole := slices.Clone(first)
+	for more := true; more; {
+		request := binary.AppendUvarint(binary.AppendUvarint([]byte{methodPiece}, e.shardID), pieces)
+		r, err := ask(ctx, e.mesh, node, binary.AppendUvarint(request, uint64(len(whole))))
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		if more = r.bool(); err != nil || r.done() != nil {
+			return nil, peer.ErrLost // the wrapped call has been carried out
+		}
+		whole = append(whole, r.rest...)
+	}
+	return whole, nil
+}
+
+// appendStatus writes a status as a message of its own, which a later version may extend.
+func appendStatus(dst []byte, s holder.Status) []byte {
+	var room [7 * binary.MaxVarintLen64]byte
+	b := binary.AppendUvarint(binary.AppendUvarint(appendBool(room[:0], s.Serves), s.Leader), s.Term)
+	b = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(b, s.Applied), s.Revision), s.Resolved)
+	return appendBytes(dst, binary.AppendUvarint(b, s.AuthEpoch))
+}
+
+func cutStatus(r *reader) holder.Status {
+	part := reader{rest: r.bytes()}
+	s := holder.Status{
+		Serves: part.bool(), Leader: part.uvarint(), Term: part.uvarint(),
+		Applied: part.uvarint(), Revision: part.varint(), Resolved: part.varint(), AuthEpoch: part.uvarint(),
+	}
+	r.bad = r.bad || part.bad
+	return s
+}

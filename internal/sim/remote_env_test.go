@@ -1,0 +1,48 @@
+package sim
+
+import (
+	"maps"
+	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// hiding keeps some of a node's replicas from its router, which must then reach those shards remotely. The
+// replicas still vote and may lead, as a leaving replica does.
+type hiding struct {
+	set   *replicas.Set
+	hides func(shardID uint64) bool
+
+	mu          sync.Mutex
+	real, shown *replicas.Layout
+}
+
+func (h *hiding) Layout() *replicas.Layout {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if layout := h.set.Layout(); layout != h.real {
+		shown := *layout
+		shown.Shards = maps.Clone(layout.Shards)
+		maps.DeleteFunc(shown.Shards, func(id uint64, _ *shard.Data) bool { return h.hides(id) })
+		h.real, h.shown = layout, &shown
+	}
+	return h.shown
+}
+
+// routerReplicas returns the replicas that the process's router may use.
+func (p *process) routerReplicas() router.Replicas {
+	hides := p.node.c.options.hides
+	if hides == nil {
+		return p.local
+	}
+	return &hiding{set: p.local, hides: func(shardID uint64) bool { return hides(p.node.id, shardID) }}
+}
+
+// hideOnOne hides each shard on one of three nodes, and hideOnTwo on two.
+func hideOnOne(node, shardID uint64) bool { return (node+shardID)%3 == 0 }
+func hideOnTwo(node, shardID uint64) bool { return !hideOnOne(node, shardID) }
+
+// hideAllOnFirst makes node 1 a pure gateway.
+func hideAllOnFirst(node, _ uint64) bool { return node == 1 }

@@ -1,0 +1,216 @@
+package router
+
+import (
+	"context"
+	"errors"
+
+	watchfeed "github.com/latchkey-db/latchkey/internal/feed"
+	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// Holding serves this node's replicas to gateways that have none. It checks no permissions.
+type Holding struct {
+	r     *Router
+	feeds holder.Sessions[source]
+	pins  holder.Sessions[*pinnedView]
+}
+
+// Holding returns the holder's side of the calls that Config.Holders sends.
+func (r *Router) Holding() *Holding { return &r.holding }
+
+func (h *Holding) close() {
+	h.feeds.Close()
+	h.pins.Close()
+}
+
+// held is a serving replica under the routing of one call.
+type held struct {
+	*routing
+	d *localShard
+}
+
+// held returns the replica of a shard. Its errors are definite refusals.
+func (h *Holding) held(shardID uint64) (held, error) {
+	rt := h.r.routes()
+	d, ok := rt.shards[shardID].(*localShard)
+	switch {
+	case rt.retired(shardID):
+		return held{}, shard.ErrFrozen
+	case !ok || !d.Shape().HasShape() || h.r.suspect():
+		return held{}, raft.ErrNotLeader
+	}
+	return held{rt, d}, nil
+}
+
+// Status describes the replica of a shard. It must be taken after the call that it is sent with.
+func (h *Holding) Status(shardID uint64) holder.Status {
+	at, err := h.held(shardID)
+	if err != nil {
+		return holder.Status{}
+	}
+	return at.status()
+}
+
+func (h held) status() holder.Status {
+	known := h.d.Leader()
+	s := holder.Status{
+		Serves: true, Leader: h.d.leaderNode(), Term: known.Term,
+		Applied: h.d.Applied(), Revision: h.d.Rev(), Resolved: h.d.Resolved(), AuthEpoch: h.d.Fence().Epoch,
+	}
+	if known.ReplicaID == h.d.ReplicaID() {
+		s.Leader = h.self
+	}
+	return s
+}
+
+// AtLeader calls fn once with the leader of a shard. It refuses at once if the replica knows none, so that
+// the gateway can try another holder. The status is that of the replica that served the call.
+func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.Context, Leader) error) (holder.Status, error) {
+	at, err := h.held(shardID)
+	if err != nil {
+		return holder.Status{}, err
+	}
+	ctx, cancel := h.r.bounded(ctx)
+	defer cancel()
+	err = raft.ErrNotLeader
+	if at.d.AwaitBegun(ctx) == nil {
+		if l, ok := at.d.calls.Leader(); ok {
+			err = fn(ctx, heldLeader{l, at})
+		}
+	}
+	return at.status(), err
+}
+
+// heldLeader completes read barriers on the holder's replica, which is what the gateway will read.
+type heldLeader struct {
+	Leader
+	at held
+}
+
+// Confirm returns when the replica has every acknowledged write.
+func (l heldLeader) Confirm(ctx context.Context) (index uint64, err error) {
+	err = l.at.confirm(ctx, l.at.d)
+	return l.at.d.Applied(), err
+}
+
+// Promise closes rev for all keys, which spares the gateway's reads another round. It always confirms the
+// leadership, so that the status has the current auth epoch barrier.
+func (l heldLeader) Promise(ctx context.Context, rev int64, _ []keys.Span) (index uint64, err error) {
+	err = l.at.confirmPromise(ctx, l.at.d, rev, nil)
+	return l.at.d.Applied(), err
+}
+
+// Raise returns when the replica has an auth epoch barrier of at least f's.
+func (l heldLeader) Raise(ctx context.Context, f shard.Fence) (index uint64, err error) {
+	err = raise(ctx, l.at.d, f)
+	return l.at.d.Applied(), err
+}
+
+var errBadQuery = errors.New("unsupported query; the gateway may run a newer version")
+
+// Query answers a query about a shard. The status is that of the replica that served it.
+func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*holder.Answer, holder.Status, error) {
+	if v := q.GetView(); v.GetPin() != 0 {
+		a, err := h.readPinned(ctx, v)
+		return a, h.Status(shardID), err
+	}
+	at, err := h.held(shardID)
+	if err != nil {
+		return nil, holder.Status{}, err
+	}
+	if q.GetQuery() == nil {
+		return &holder.Answer{}, at.status(), nil
+	}
+	raiseTo(&h.r.shown, q.GetShown())
+	var a *holder.Answer
+	if err = at.reach(ctx, q.GetApplied()); err == nil {
+		for again := true; again; again = errors.Is(err, mvcc.ErrReplaced) && ctx.Err() == nil {
+			a, err = at.answer(ctx, q)
+		}
+	}
+	if errors.Is(err, errMoved) {
+		err = mvcc.ErrReplaced // the gateway must choose a later revision
+	}
+	return a, at.status(), err
+}
+
+// reach waits until the replica has applied an index.
+func (h held) reach(ctx context.Context, index uint64) error {
+	if h.d.Applied() >= index {
+		return nil
+	}
+	ctx, cancel := h.bounded(ctx)
+	defer cancel()
+	return h.d.AwaitApplied(ctx, index)
+}
+
+func (h held) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, err error) {
+	a = new(holder.Answer)
+	switch q := q.GetQuery().(type) {
+	case *holder.Query_Read:
+		return h.read(ctx, q.Read)
+	case *holder.Query_View:
+		return h.view(ctx, q.View)
+	case *holder.Query_Lease:
+		return h.lease(ctx, q.Lease)
+	case *holder.Query_AllLeases:
+		return h.allLeases(), nil
+	case *holder.Query_LeaseKeys:
+		return h.leaseKeys(ctx, q.LeaseKeys)
+	case *holder.Query_Changes:
+		a.Revisions, err = h.d.changesAbove(ctx, q.Changes.GetAbove(), int(q.Changes.GetLimit()))
+	case *holder.Query_Swept:
+		err = h.awaitSweptOf(ctx, h.d, q.Swept)
+		a.RetainedBytes, a.CurrentBytes = h.d.sizes()
+	case *holder.Query_FeedChange:
+		a.Session, err = h.changeFeed(q.FeedChange)
+	case *holder.Query_FeedPoll:
+		a.Frame, err = h.pollFeed(ctx, q.FeedPoll)
+	default:
+		err = errBadQuery
+	}
+	return a, err
+}
+
+// errNoSession is returned for a feed or a pin that has timed out, or that an earlier process had.
+var errNoSession = errors.New("the holder of the shard has restarted or closed the session")
+
+// source ties a feed's source to the replica that it watches. A shard can leave a node and return.
+type source struct {
+	*watchfeed.Source
+	d *localShard
+}
+
+func (h held) changeFeed(c *holder.FeedChange) (id uint64, err error) {
+	if id = c.GetFeed(); id == 0 {
+		id = h.holding.feeds.Add(source{watchfeed.NewSource(h.d.Store, h.d.want), h.d}, h.timeout)
+	}
+	return id, h.useFeed(id, func(s source) error {
+		s.Change(c)
+		return nil
+	})
+}
+
+func (h held) pollFeed(ctx context.Context, id uint64) (frame *holder.Frame, err error) {
+	err = h.useFeed(id, func(s source) error {
+		frame, err = s.Next(ctx, h.election)
+		return err
+	})
+	return frame, err
+}
+
+func (h held) useFeed(id uint64, use func(source) error) error {
+	s, release, ok := h.holding.feeds.Use(id)
+	if !ok {
+		return errNoSession
+	}
+	defer release()
+	if s.d != h.d {
+		return errNoSession
+	}
+	return use(s)
+}

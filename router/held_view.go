@@ -1,0 +1,147 @@
+package router
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// view is the holder's side of remoteView.query.
+func (h held) view(ctx context.Context, q *holder.View) (*holder.Answer, error) {
+	req, err := rangeOf(q)
+	if err != nil {
+		return nil, err
+	}
+	var spans []keys.Span
+	if req != nil {
+		spans = []keys.Span{keys.FromRange(req.Key, req.RangeEnd)}
+	}
+	v, err := h.openAt(ctx, q, spans)
+	if err != nil {
+		return nil, err
+	}
+	v.Forget(q.GetCompacted())
+	if q.GetOpenPin() {
+		pinned := &pinnedView{view: v, release: h.d.Retain(), reading: make(chan struct{}, 1)}
+		return &holder.Answer{Session: h.holding.pins.Add(pinned, pinIdleTimeouts*h.timeout)}, nil
+	}
+	defer v.Close()
+	if len(q.GetChildrenOf()) > 0 {
+		v.OnlyLeasedChildren(q.GetChildrenOf())
+	}
+	if q.GetHash() != nil {
+		hashed, err := hashOf(ctx, v, q.GetHash())
+		return &holder.Answer{Hashed: hashed}, err
+	}
+	return answerRange(ctx, v, req, int(q.GetChunkBytes()))
+}
+
+// rangeOf returns a query's range request, or nil.
+func rangeOf(q *holder.View) (*pb.RangeRequest, error) {
+	op, ok := q.GetOperation().(*holder.View_RangeRequest)
+	if !ok {
+		return nil, nil
+	}
+	req := new(pb.RangeRequest)
+	return req, raft.DecodeRequest(op.RangeRequest, req)
+}
+
+// openAt opens the replica at the query's revision. Another holder may have closed that revision, so this one
+// makes sure that it has everything up to it.
+func (h held) openAt(ctx context.Context, q *holder.View, spans []keys.Span) (shardView, error) {
+	rev := q.GetRevision()
+	if q.GetLocked() {
+		v := h.d.View()
+		return v, v.At(rev)
+	}
+	ctx, cancel := h.bounded(ctx)
+	defer cancel()
+	if h.d.Shape().Ordered {
+		if err := h.promised(ctx, h.d, rev, nil); err != nil {
+			return nil, err
+		}
+	} else if h.d.Rev() < rev {
+		if err := h.confirm(ctx, h.d); err != nil {
+			return nil, err
+		}
+		if h.d.Rev() < rev {
+			return nil, raft.ErrNotLeader
+		}
+	}
+	return h.d.viewAt(ctx, spans, rev, false)
+}
+
+// errEnough ends a stream after its first chunks.
+var errEnough = errors.New("the answer is full")
+
+// answerRange answers a range request as a whole, or unless chunkBytes is 0 with its first chunks.
+func answerRange(ctx context.Context, v shardView, req *pb.RangeRequest, chunkBytes int) (*holder.Answer, error) {
+	a := new(holder.Answer)
+	switch {
+	case req == nil:
+		return nil, errBadQuery
+	case chunkBytes == 0:
+		resp, err := v.Range(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		return a, addResponse(a, resp)
+	}
+	size := 0
+	err := v.RangeChunks(ctx, req, chunkBytes, func(chunk *pb.RangeResponse) error {
+		if err := addResponse(a, chunk); err != nil {
+			return err
+		}
+		if size += proto.Size(chunk); size >= chunkBytes {
+			return errEnough
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	return a, err
+}
+
+// pinnedView is a view that a gateway reads in several queries.
+type pinnedView struct {
+	view    shardView
+	release func()
+	// reading has room for the one query that uses the view.
+	reading chan struct{}
+}
+
+// Close lets compactions and wipes go on.
+func (p *pinnedView) Close() {
+	p.view.Close()
+	p.release()
+}
+
+// readPinned serves a pinned view, also after its replica has stopped serving.
+func (h *Holding) readPinned(ctx context.Context, q *holder.View) (*holder.Answer, error) {
+	p, release, ok := h.pins.Use(q.GetPin())
+	if !ok {
+		return nil, errNoSession
+	}
+	defer release()
+	if q.GetClosePin() {
+		h.pins.Remove(q.GetPin())
+	}
+	req, err := rangeOf(q)
+	if req == nil || err != nil {
+		return &holder.Answer{}, err
+	}
+	select {
+	case p.reading <- struct{}{}:
+		defer func() { <-p.reading }()
+		return answerRange(ctx, p.view, req, int(q.GetChunkBytes()))
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}

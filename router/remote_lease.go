@@ -1,0 +1,76 @@
+package router
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/lease"
+)
+
+func (s *remoteShard) allLeases(ctx context.Context) ([]lease.Record, error) {
+	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_AllLeases{AllLeases: true}})
+	records := make([]lease.Record, len(a.GetLeases()))
+	for i, l := range a.GetLeases() {
+		records[i] = lease.Record{ID: l.GetId(), Incarnation: l.GetIncarnation(), TTL: l.GetTtl(), Ending: l.GetEnding()}
+	}
+	return records, err
+}
+
+func (s *remoteShard) ownedLease(ctx context.Context, id int64) (ownedLease, error) {
+	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_Lease{Lease: id}})
+	if err != nil || len(a.GetLeases()) == 0 {
+		return ownedLease{}, err
+	}
+	l := a.GetLeases()[0]
+	return ownedLease{lease.Ref{ID: id, Incarnation: l.GetIncarnation()}, true, l.GetRegistered()}, nil
+}
+
+func (s *remoteShard) everyKey(ctx context.Context, id int64, check func(key []byte) error) error {
+	attached, err := s.AttachedAt(ctx, id, 0)
+	for _, key := range attached {
+		if err := check(key); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// AttachedAt returns the keys of a lease at a closed revision, or the current ones for 0.
+func (s *remoteShard) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) {
+	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_LeaseKeys{LeaseKeys: &holder.LeaseKeys{Lease: id, Revision: rev}}})
+	return a.GetKeys(), err
+}
+
+// lease is the holder's side of ownedLease.
+func (h held) lease(ctx context.Context, id int64) (*holder.Answer, error) {
+	l, err := h.d.ownedLease(ctx, id)
+	if !l.exists {
+		return &holder.Answer{}, err
+	}
+	return &holder.Answer{Leases: []*holder.Lease{{Id: id, Incarnation: l.ref.Incarnation, Registered: l.registered}}}, err
+}
+
+// allLeases is the holder's side of remoteShard.allLeases.
+func (h held) allLeases() *holder.Answer {
+	a := new(holder.Answer)
+	for _, rec := range h.d.Leases() {
+		a.Leases = append(a.Leases, &holder.Lease{Id: rec.ID, Incarnation: rec.Incarnation, Ttl: rec.TTL, Ending: rec.Ending})
+	}
+	return a
+}
+
+// leaseKeys is the holder's side of AttachedAt.
+func (h held) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
+	a = new(holder.Answer)
+	if q.GetRevision() == 0 {
+		return a, h.d.everyKey(ctx, q.GetLease(), func(key []byte) error {
+			a.Keys = append(a.Keys, key)
+			return nil
+		})
+	}
+	if err := h.promised(ctx, h.d, q.GetRevision(), nil); err != nil {
+		return nil, err
+	}
+	a.Keys, err = h.d.AttachedAt(ctx, q.GetLease(), q.GetRevision())
+	return a, err
+}

@@ -1,0 +1,191 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// A read whose keys all lie on one remote shard goes to a holder as a whole, which confirms and reads in one
+// round trip. The gateway checks the permissions.
+
+// readRequest is a request that only reads: keys or txn.
+type readRequest struct {
+	keys *pb.RangeRequest
+	// queue limits keys to the leased keys directly under its key.
+	queue bool
+	txn   *pb.TxnRequest
+}
+
+// response is a pb.RangeResponse or a pb.TxnResponse.
+type response interface {
+	proto.Message
+	GetHeader() *pb.ResponseHeader
+}
+
+func (q readRequest) spans() (spans []keys.Span) {
+	if q.txn == nil {
+		return []keys.Span{keys.FromRange(q.keys.Key, q.keys.RangeEnd)}
+	}
+	mvcc.EachSpan(q.txn, func(s keys.Span, _ bool) bool {
+		spans = append(spans, s)
+		return true
+	})
+	return spans
+}
+
+// answer answers the request from a view.
+func (q readRequest) answer(ctx context.Context, l *view) (response, error) {
+	if q.txn == nil {
+		for _, v := range l.views {
+			if q.queue {
+				v.OnlyLeasedChildren(q.keys.Key)
+			}
+		}
+		return l.rangeKeys(ctx, q.keys)
+	}
+	if reads, _ := readOnly(q.txn); !reads {
+		return l.lookOnly(ctx, q.txn)
+	}
+	return l.txn(ctx, q.txn)
+}
+
+// onlyRemote returns the remote shard that owns all keys in spans, or nil.
+func (r *routing) onlyRemote(spans []keys.Span) *remoteShard {
+	if !r.partial() {
+		return nil
+	}
+	reads, err := r.readings(spans)
+	if err != nil || len(reads) != 1 {
+		return nil
+	}
+	s, _ := reads[0].d.(*remoteShard)
+	return s
+}
+
+// readChecked is read for a client, whose permissions check tests.
+func (s *remoteShard) readChecked(ctx context.Context, q readRequest, f holder.Read_Freshness, check func(access) error) (resp response, err error) {
+	err = s.r.readIn(ctx, &view{views: []opened{{d: s}}}, check, func(*view) error {
+		resp, err = s.read(ctx, q, f)
+		return err
+	})
+	return resp, err
+}
+
+// read has a holder answer a request.
+func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Freshness) (response, error) {
+	var request proto.Message = q.keys
+	var resp response = new(pb.RangeResponse)
+	if q.txn != nil {
+		request, resp = q.txn, new(pb.TxnResponse)
+	}
+	encoded, err := raft.EncodeRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	read := &holder.Read{Freshness: f, Request: &holder.Read_RangeRequest{RangeRequest: encoded}}
+	switch {
+	case q.txn != nil:
+		read.Request = &holder.Read_TxnRequest{TxnRequest: encoded}
+	case q.queue:
+		read.Request = &holder.Read_QueueRequest{QueueRequest: encoded}
+	}
+	leaderless := f == holder.Read_FRESHNESS_SERIALIZABLE
+	a, err := s.query(ctx, leaderless, &holder.Query{Query: &holder.Query_Read{Read: read}})
+	if err != nil {
+		return nil, err
+	}
+	return resp, decodeOnly(a, resp)
+}
+
+// readRange is read for a range request.
+func (s *remoteShard) readRange(ctx context.Context, req *pb.RangeRequest, f holder.Read_Freshness) (*pb.RangeResponse, error) {
+	return as[*pb.RangeResponse](s.read(ctx, readRequest{keys: req}, f))
+}
+
+// as narrows a response to the type that its request implies.
+func as[R response](resp response, err error) (narrowed R, _ error) {
+	if err == nil {
+		narrowed, _ = resp.(R)
+	}
+	return narrowed, err
+}
+
+var errBadAnswer = errors.New("malformed answer from the holder of a shard")
+
+func decodeOnly(a *holder.Answer, resp proto.Message) error {
+	if len(a.GetResponses()) != 1 {
+		return errBadAnswer
+	}
+	return decodeResponse(a.GetResponses()[0], resp)
+}
+
+func decodeResponse(encoded []byte, resp proto.Message) error {
+	if err := proto.Unmarshal(encoded, resp); err != nil {
+		return fmt.Errorf("%w: %w", errBadAnswer, err)
+	}
+	return nil
+}
+
+func addResponse(a *holder.Answer, resp proto.Message) error {
+	encoded, err := proto.Marshal(resp)
+	if err != nil {
+		return fmt.Errorf("encode response: %w", err)
+	}
+	a.Responses = append(a.Responses, encoded)
+	return nil
+}
+
+func decodeRead(read *holder.Read) (q readRequest, err error) {
+	switch request := read.GetRequest().(type) {
+	case *holder.Read_RangeRequest:
+		q.keys = new(pb.RangeRequest)
+		return q, raft.DecodeRequest(request.RangeRequest, q.keys)
+	case *holder.Read_QueueRequest:
+		q.keys, q.queue = new(pb.RangeRequest), true
+		return q, raft.DecodeRequest(request.QueueRequest, q.keys)
+	case *holder.Read_TxnRequest:
+		q.txn = new(pb.TxnRequest)
+		return q, raft.DecodeRequest(request.TxnRequest, q.txn)
+	}
+	return q, errBadQuery
+}
+
+// read is the holder's side of remoteShard.read.
+func (h held) read(ctx context.Context, read *holder.Read) (*holder.Answer, error) {
+	q, err := decodeRead(read)
+	if err != nil {
+		return nil, err
+	}
+	l, err := h.openFresh(ctx, q, read.GetFreshness())
+	if err != nil {
+		return nil, err
+	}
+	defer l.close()
+	resp, err := q.answer(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	a := new(holder.Answer)
+	return a, addResponse(a, resp)
+}
+
+func (h held) openFresh(ctx context.Context, q readRequest, f holder.Read_Freshness) (*view, error) {
+	switch f {
+	case holder.Read_FRESHNESS_LINEARIZABLE, holder.Read_FRESHNESS_SERIALIZABLE:
+		return h.openView(ctx, q.spans(), fresh{serializable: f == holder.Read_FRESHNESS_SERIALIZABLE, rev: q.keys.GetRevision()})
+	case holder.Read_FRESHNESS_CONFIRMED:
+		return h.openInShard(ctx, reading{h.d, q.spans()}, h.confirm)
+	case holder.Read_FRESHNESS_STALE:
+		return h.viewOfNewest(h.d), nil
+	}
+	return nil, errBadQuery
+}

@@ -1,0 +1,214 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// remoteView reads a remote shard at a revision. Each read is a query of its own, which any holder can
+// answer, unless the view is pinned.
+type remoteView struct {
+	s              *remoteShard
+	rev, compacted int64
+	childrenOf     []byte
+
+	// locked is nil unless a transaction holds the keys. It has the answers so far, by request, because the
+	// keys may change once the transaction is decided. sealed forbids further queries.
+	locked map[string]*holder.Answer
+	sealed bool
+
+	// pin, unless 0, is the pinned view on the node pinnedAt. unpin releases it.
+	pin, pinnedAt uint64
+	unpin         context.CancelFunc
+}
+
+func (s *remoteShard) viewAt(_ context.Context, _ []keys.Span, rev int64, _ bool) (shardView, error) {
+	return &remoteView{s: s, rev: rev, compacted: -1}, nil
+}
+
+func (s *remoteShard) newestView() shardView {
+	return &remoteView{s: s, rev: unknownRev - 1, compacted: -1, locked: make(map[string]*holder.Answer)}
+}
+
+func (s *remoteShard) changesAbove(ctx context.Context, rev int64, n int) ([]int64, error) {
+	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_Changes{Changes: &holder.Changes{Above: rev, Limit: int64(n)}}})
+	return a.GetRevisions(), err
+}
+
+// Rev returns the view's revision.
+func (v *remoteView) Rev() int64 { return v.rev }
+
+// At sets the revision. If a compaction has passed it, reads return mvcc.ErrReplaced.
+func (v *remoteView) At(rev int64) error {
+	v.rev = rev
+	return nil
+}
+
+// Forget makes requests for revisions below rev fail as compacted.
+func (v *remoteView) Forget(rev int64) { v.compacted = max(v.compacted, rev) }
+
+// OnlyLeasedChildren limits ranges to the leased keys directly under dir.
+func (v *remoteView) OnlyLeasedChildren(dir []byte) { v.childrenOf = dir }
+
+// Close releases the pin, if there is one.
+func (v *remoteView) Close() {
+	if v.unpin != nil {
+		v.unpin()
+	}
+}
+
+// query completes q with the view's settings and sends it.
+func (v *remoteView) query(ctx context.Context, q *holder.View) (*holder.Answer, error) {
+	q.Revision, q.Compacted, q.ChildrenOf, q.Locked, q.Pin = v.rev, v.compacted, v.childrenOf, v.locked != nil, v.pin
+	if v.pin == 0 {
+		return v.s.query(ctx, true, &holder.Query{Query: &holder.Query_View{View: q}})
+	}
+	return v.s.queryNode(ctx, v.pinnedAt, q)
+}
+
+func (s *remoteShard) queryNode(ctx context.Context, node uint64, q *holder.View) (*holder.Answer, error) {
+	ctx, cancel := s.r.bounded(ctx)
+	defer cancel()
+	return s.at(holder.Target{Node: node, Over: ctx}).Query(ctx, &holder.Query{Query: &holder.Query_View{View: q}})
+}
+
+var errNotFetched = errors.New("the transaction's response needs keys that it did not read before its commit")
+
+// Range answers a range request.
+func (v *remoteView) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	encoded, err := raft.EncodeRequest(req)
+	if err != nil {
+		return nil, err
+	}
+	a := v.locked[string(encoded)]
+	if a == nil {
+		if v.sealed {
+			return nil, errNotFetched
+		}
+		if a, err = v.query(ctx, &holder.View{Operation: &holder.View_RangeRequest{RangeRequest: encoded}}); err != nil {
+			return nil, err
+		}
+		if v.locked != nil {
+			v.locked[string(encoded)] = a
+		}
+	}
+	resp := new(pb.RangeResponse)
+	return resp, decodeOnly(a, resp)
+}
+
+// RangeStream is RangeChunks: an unpinned view holds nothing back.
+func (v *remoteView) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	return v.RangeChunks(ctx, req, maxBytes, emit)
+}
+
+// RangeChunks answers a range request in chunks. Each query continues after the last key of the one before.
+func (v *remoteView) RangeChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	rest, sent := proto.CloneOf(req), int64(0)
+	for {
+		chunks, err := v.nextChunks(ctx, rest, maxBytes)
+		if err != nil {
+			return err
+		}
+		before := sent
+		for _, chunk := range chunks {
+			if chunk.Header != nil {
+				chunk.Count += before
+				return emit(chunk)
+			}
+			sent, rest.Key = sent+int64(len(chunk.Kvs)), keys.Next(chunk.Kvs[len(chunk.Kvs)-1].Key)
+			if err := emit(chunk); err != nil {
+				return err
+			}
+		}
+		if req.Limit > 0 {
+			rest.Limit = req.Limit - sent
+		}
+	}
+}
+
+// nextChunks returns the first chunks of a range, at least one. All but the range's last have keys.
+func (v *remoteView) nextChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int) (chunks []*pb.RangeResponse, err error) {
+	encoded, err := raft.EncodeRequest(req)
+	if err != nil {
+		return nil, err
+	}
+	a, err := v.query(ctx, &holder.View{ChunkBytes: int64(max(maxBytes, 1)), Operation: &holder.View_RangeRequest{RangeRequest: encoded}})
+	switch {
+	case errors.Is(err, mvcc.ErrReplaced) && v.pin == 0:
+		return nil, mvcc.ErrCompacted // a stream cannot start again at a later revision
+	case err != nil:
+		return nil, err
+	case len(a.GetResponses()) == 0:
+		return nil, errBadAnswer
+	}
+	for _, encoded := range a.GetResponses() {
+		chunk := new(pb.RangeResponse)
+		if err := decodeResponse(encoded, chunk); err != nil {
+			return nil, err
+		}
+		if chunk.Header == nil && len(chunk.Kvs) == 0 {
+			return nil, errBadAnswer
+		}
+		chunks = append(chunks, chunk)
+	}
+	return chunks, nil
+}
+
+// pinIdleTimeouts is after how many request timeouts a holder releases a pinned view that nobody asks for.
+const pinIdleTimeouts = 4
+
+// openPin pins the view on one holder until Close, so that neither a compaction nor a reshard ends it.
+func (v *remoteView) openPin(ctx context.Context) error {
+	s := v.s
+	err := s.retry(ctx, false, func(ctx context.Context, to holder.Target) error {
+		a, err := s.queryNode(ctx, to.Node, &holder.View{Revision: v.rev, Compacted: v.compacted, Operation: &holder.View_OpenPin{OpenPin: true}})
+		v.pin, v.pinnedAt = a.GetSession(), to.Node
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	pinned, unpin := context.WithCancel(context.WithoutCancel(ctx))
+	v.unpin = unpin
+	return s.r.running.run(func(ctx context.Context) {
+		// A failure here shows in the next read, or leaves the pin to the holder's timeout.
+		for {
+			select {
+			case <-time.After(s.r.timeout):
+				_, _ = s.queryNode(ctx, v.pinnedAt, &holder.View{Pin: v.pin})
+			case <-pinned.Done():
+				_, _ = s.queryNode(ctx, v.pinnedAt, &holder.View{Pin: v.pin, Operation: &holder.View_ClosePin{ClosePin: true}})
+				return
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
+// hashOf hashes a view.
+func hashOf(ctx context.Context, v shardView, q *holder.Hash) (h *holder.Hashed, err error) {
+	switch v := v.(type) {
+	case *remoteView:
+		a, err := v.query(ctx, &holder.View{Operation: &holder.View_Hash{Hash: q}})
+		return a.GetHashed(), err
+	case *mvcc.View:
+		if h = new(holder.Hashed); q.GetWhole() {
+			h.Sum, err = v.Hash()
+		} else {
+			h.Sum, h.CompactRevision, h.Revision, err = v.HashKV(q.GetRevision())
+		}
+		return h, err
+	}
+	return nil, fmt.Errorf("hash: unexpected view type %T", v)
+}

@@ -1,0 +1,153 @@
+package router
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// localShard is a shard with a replica on this node.
+type localShard struct {
+	*shard.Data
+	*mvcc.Store
+	*raft.Replica
+	r      *Router
+	calls  raft.Caller[Leader]
+	shared *proofs
+}
+
+var _ dataShard = (*localShard)(nil)
+
+func (r *Router) newLocalShard(d *shard.Data) *localShard {
+	s := &localShard{Data: d, Store: d.Store(), Replica: d.Replica(), r: r}
+	s.calls = raft.Caller[Leader]{Replica: s.Replica, Here: d, Timeout: r.timeout}
+	if r.leaders != nil {
+		s.calls.Elsewhere = func() (Leader, bool) {
+			l := r.leaders.Leader(s.ShardID())
+			return l, l != nil
+		}
+	}
+	s.shared = newProofs(r, s)
+	return s
+}
+
+func (s *localShard) size() int64 { return s.Size() + s.LeaseSize() }
+
+func (s *localShard) sizes() (retained, current int64) {
+	leases := s.LeaseSize()
+	v := s.View()
+	defer v.Close()
+	return v.Size() + leases, v.LiveSize() + leases
+}
+
+func (s *localShard) led() bool { return s.Leader().ReplicaID != 0 }
+
+func (s *localShard) leaderNode() uint64 {
+	if s.r.leaders == nil {
+		return 0
+	}
+	return s.r.leaders.At(s.ShardID())
+}
+
+func (s *localShard) knownLeader() (l Leader, over context.Context, ok bool) {
+	known, over := s.LeaderUntil()
+	l, ok = s.calls.Leader()
+	return l, over, ok && known.ReplicaID != 0
+}
+
+func (s *localShard) call(ctx context.Context, fn func(context.Context, Leader) error) error {
+	return s.calls.Call(ctx, fn)
+}
+
+func (s *localShard) upTo(ctx context.Context, fn func(context.Context, Leader) (uint64, error)) error {
+	if err := s.calls.UpTo(ctx, fn); err != nil {
+		return err
+	}
+	if s.Frozen() {
+		return shard.ErrFrozen
+	}
+	return nil
+}
+
+func (s *localShard) proofs() *proofs { return s.shared }
+
+// Resolve takes a revision that the leader has closed.
+func (s *localShard) Resolve(rev int64) { s.Data.Resolve(rev) }
+
+func (s *localShard) recovered(ctx context.Context) error {
+	if s.Recovered() {
+		return nil
+	}
+	ctx, cancel := s.r.bounded(ctx)
+	defer cancel()
+	return s.AwaitRecovered(ctx)
+}
+
+// viewAt waits for the transactions that hold keys and may have a revision up to rev. Those that lock keys
+// after rev was closed get a higher one. The newest state lacks nothing below its own revision, since
+// revisions apply in order.
+func (s *localShard) viewAt(ctx context.Context, spans []keys.Span, rev int64, newest bool) (shardView, error) {
+	v := s.View()
+	for ; v.HeldFrom(spans...) < rev; v = s.View() {
+		v.Close()
+		if err := s.Data.AwaitSettled(ctx, func() bool { return s.HeldFrom(spans...) >= rev }); err != nil {
+			return nil, err
+		}
+	}
+	at := rev
+	if newest {
+		at = max(rev, min(v.Rev(), v.HeldFrom(spans...)))
+	}
+	if v.At(at) != nil {
+		v.Close()
+		return nil, errMoved
+	}
+	return v, nil
+}
+
+func (s *localShard) newestView() shardView { return s.View() }
+
+func (s *localShard) changesAbove(ctx context.Context, rev int64, n int) (changes []int64, err error) {
+	v := s.View()
+	defer v.Close()
+	err = v.ChangesBack(ctx, func(change int64) bool {
+		if len(changes) == n || change <= rev {
+			return false
+		}
+		changes = append(changes, change)
+		return true
+	})
+	return changes, err
+}
+
+func (s *localShard) allLeases(context.Context) ([]lease.Record, error) { return s.Leases(), nil }
+
+func (s *localShard) ownedLease(_ context.Context, id int64) (ownedLease, error) {
+	ref, exists := s.LeaseRef(id)
+	return ownedLease{ref, exists, s.Holders(id)}, nil
+}
+
+func (s *localShard) everyKey(_ context.Context, id int64, check func(key []byte) error) (err error) {
+	passes := func(key []byte) bool {
+		err = check(key)
+		return err == nil
+	}
+	if id != 0 {
+		s.EveryKey(id, passes)
+		return err
+	}
+	v := s.View()
+	defer v.Close()
+	v.EachLease(func(_ int64, key []byte) bool { return passes(key) })
+	return err
+}
+
+func (s *localShard) newWatchers(notify func()) shardWatchers { return s.NewNotifyingGroup(notify) }
+
+func (s *localShard) present() int64 { return s.Resolved() }
+
+func (s *localShard) want(rev int64) { s.r.promiser.want(s, rev) }

@@ -1,0 +1,306 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	watchfeed "github.com/latchkey-db/latchkey/internal/feed"
+	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Holders reaches the replicas on other nodes, for the shards of which this node has none.
+type Holders interface {
+	// Holder returns a node's replica of a shard. Its calls pass each status that the node sends to note,
+	// before they return, and nil if the node was unreachable.
+	Holder(to holder.Target, shardID uint64, note func(*holder.Status)) Holder
+}
+
+// Holder is a replica on another node. It takes the calls of a Leader, forwards them if it does not lead,
+// and returns a write's result. A read barrier returns shard.ErrFrozen if the shard is frozen.
+type Holder interface {
+	Leader
+	// Query reads the replica. Its errors are those of an idempotent call of a Leader.
+	Query(ctx context.Context, q *holder.Query) (*holder.Answer, error)
+}
+
+// remoteShard is a shard without a serving replica on this node. It acts like a replica that has applied
+// the highest log index that any holder has reported: each query makes its holder reach that index first.
+type remoteShard struct {
+	r       *Router
+	id      uint64
+	shape   shard.Shape
+	locator *holder.Locator
+	feed    *watchfeed.Feed
+	shared  *proofs
+	// rev, resolved, applied and authEpoch are the highest that holders have reported.
+	rev, resolved, applied, authEpoch atomic.Int64
+
+	// mu protects the fields below.
+	mu sync.Mutex
+	// swept has the sizes after the last sweep that this node has waited for.
+	swept reports.Shard
+	// nextRefresh is when present asks a holder again.
+	nextRefresh time.Time
+}
+
+var _ dataShard = (*remoteShard)(nil)
+
+func (r *Router) newRemoteShard(state *system.State, id uint64) *remoteShard {
+	s := &remoteShard{r: r, id: id, shape: shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(id)}}
+	s.locator = holder.NewLocator(holder.LocatorConfig{
+		Nodes: func() []uint64 {
+			nodes := slices.Sorted(maps.Values(r.system.State().Shard(id).Replicas))
+			return slices.DeleteFunc(nodes, func(node uint64) bool { return node == r.self })
+		},
+		Probe: func(ctx context.Context, node uint64) error {
+			_, err := s.at(holder.Target{Node: node, Over: ctx}).Query(ctx, &holder.Query{})
+			return err
+		},
+		Go: r.running.run, Election: r.election,
+	})
+	s.feed = watchfeed.New(watchfeed.Config{Connect: s.connectFeed, Go: r.running.run, Heartbeat: r.election})
+	s.shared = newProofs(r, s)
+	return s
+}
+
+// at returns a node's replica.
+func (s *remoteShard) at(to holder.Target) Holder {
+	return s.r.holders.Holder(to, s.id, func(status *holder.Status) { s.note(to.Node, status) })
+}
+
+func (s *remoteShard) note(node uint64, status *holder.Status) {
+	if status == nil {
+		s.locator.Lost(node)
+		return
+	}
+	raiseTo(&s.applied, int64(status.Applied))
+	raiseTo(&s.authEpoch, int64(status.AuthEpoch))
+	raiseTo(&s.rev, status.Revision)
+	raiseTo(&s.resolved, status.Resolved)
+	s.locator.Note(node, *status)
+}
+
+// await returns a holder that knows a leader, or with leaderless set any that there is. It returns
+// shard.ErrFrozen once the routing has replaced s.
+func (s *remoteShard) await(ctx context.Context, leaderless bool) (holder.Target, error) {
+	return s.locator.Await(ctx, leaderless, func() error {
+		switch {
+		case s.r.running.ctx.Err() != nil:
+			return raft.ErrStopped
+		case s.r.replaced(s):
+			return shard.ErrFrozen
+		}
+		return nil
+	})
+}
+
+// retry calls fn with a holder, and again while nothing was applied. No attempt starts after the request
+// timeout, but one that has started may take longer.
+func (s *remoteShard) retry(ctx context.Context, leaderless bool, fn func(context.Context, holder.Target) error) error {
+	s.locator.Begin()
+	defer s.locator.End()
+	searching, cancel := s.r.bounded(ctx)
+	defer cancel()
+	return raft.Retry(searching, func(searching context.Context) error {
+		to, err := s.await(searching, leaderless)
+		if err != nil {
+			return err
+		}
+		return fn(ctx, to)
+	})
+}
+
+func (s *remoteShard) call(ctx context.Context, fn func(context.Context, Leader) error) error {
+	ctx, cancel := s.r.bounded(ctx)
+	defer cancel()
+	return s.retry(ctx, false, func(ctx context.Context, to holder.Target) error { return fn(ctx, s.at(to)) })
+}
+
+// upTo has nothing to wait for: the holder has reported the index, and has checked for a freeze.
+func (s *remoteShard) upTo(ctx context.Context, fn func(context.Context, Leader) (uint64, error)) error {
+	return s.call(ctx, func(ctx context.Context, l Leader) error {
+		_, err := fn(ctx, l)
+		return err
+	})
+}
+
+// query sends a query to a holder. With leaderless set, that may be one that knows no leader.
+func (s *remoteShard) query(ctx context.Context, leaderless bool, q *holder.Query) (a *holder.Answer, err error) {
+	q.Applied, q.Shown = uint64(s.applied.Load()), s.r.shown.Load()
+	err = s.retry(ctx, leaderless, func(ctx context.Context, to holder.Target) error {
+		a, err = s.at(to).Query(ctx, q)
+		return err
+	})
+	return a, err
+}
+
+// ShardID returns the shard's ID.
+func (s *remoteShard) ShardID() uint64 { return s.id }
+
+// Shape returns the shard's descriptor, as the map defines it.
+func (s *remoteShard) Shape() *shard.Shape { return &s.shape }
+
+// Fence returns the highest auth epoch barrier that a holder has reported. It is at least that of every
+// state that this node has read.
+func (s *remoteShard) Fence() shard.Fence { return shard.Fence{Epoch: uint64(s.authEpoch.Load())} }
+
+// Rev returns the highest revision that the shard is known to have reached.
+func (s *remoteShard) Rev() int64 { return max(s.rev.Load(), s.report().Rev) }
+
+// Resolved returns a revision up to which no change will come, apart from those to locked keys.
+func (s *remoteShard) Resolved() int64 { return s.resolved.Load() }
+
+// ResolvedOf is Resolved. The holder of a view waits for key locks.
+func (s *remoteShard) ResolvedOf(...keys.Span) int64 { return s.Resolved() }
+
+// Resolve takes a revision that the leader has closed.
+func (s *remoteShard) Resolve(rev int64) { raiseTo(&s.resolved, rev) }
+
+// Compacted returns the compaction revision that the leader has reported last.
+func (s *remoteShard) Compacted() int64 { return s.report().Compacted }
+
+func (s *remoteShard) report() reports.Shard {
+	report, ok := s.r.reports.Shard(s.id)
+	if !ok {
+		report.Compacted = -1
+	}
+	return report
+}
+
+func (s *remoteShard) size() int64 {
+	retained, _ := s.sizes()
+	return retained
+}
+
+// sizes lags by a report interval, except after a sweep, so that the quota does not compact twice for one excess.
+func (s *remoteShard) sizes() (retained, current int64) {
+	report := s.report()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if report.At.Before(s.swept.At.Add(reports.Interval)) {
+		report = s.swept
+	}
+	return report.Bytes, report.LiveBytes
+}
+
+// AwaitSwept waits until a holder has freed the space of the compaction at rev.
+func (s *remoteShard) AwaitSwept(ctx context.Context, rev int64) error {
+	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_Swept{Swept: rev}})
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.swept = reports.Shard{At: time.Now(), Bytes: a.GetRetainedBytes(), LiveBytes: a.GetCurrentBytes()}
+	return nil
+}
+
+// Serving returns 0: this node does not lead.
+func (s *remoteShard) Serving() uint64 { return 0 }
+
+func (s *remoteShard) led() bool {
+	_, _, ok := s.locator.Target()
+	return ok
+}
+
+func (s *remoteShard) leaderNode() uint64 {
+	_, leader, ok := s.locator.Target()
+	if report := s.report(); !ok && report.Fresh() {
+		leader = report.Node
+	}
+	if leader == s.r.self {
+		return 0
+	}
+	return leader
+}
+
+func (s *remoteShard) knownLeader() (l Leader, over context.Context, ok bool) {
+	to, _, ok := s.locator.Target()
+	if !ok {
+		return nil, nil, false
+	}
+	return s.at(to), to.Over, true
+}
+
+// AwaitLeader waits for a holder that knows a leader.
+func (s *remoteShard) AwaitLeader(ctx context.Context) error {
+	_, err := s.await(ctx, false)
+	return err
+}
+
+// AnswerTimeout is how long a working node may take to respond.
+func (s *remoteShard) AnswerTimeout() time.Duration { return s.locator.AnswerTimeout() }
+
+func (s *remoteShard) proofs() *proofs { return s.shared }
+
+// recovered waits for any holder, whose status says how far the shard has come.
+func (s *remoteShard) recovered(ctx context.Context) error {
+	return s.retry(ctx, true, func(context.Context, holder.Target) error { return nil })
+}
+
+// Retain does nothing. A read that must outlast the shard pins its view.
+func (s *remoteShard) Retain() (release func()) { return func() {} }
+
+func (s *remoteShard) newWatchers(notify func()) shardWatchers { return s.feed.NewGroup(notify) }
+
+func (s *remoteShard) want(rev int64) { s.feed.Want(rev) }
+
+// maxPresentAge is how old the revision may be after which a new watcher begins: about the lag of a follower.
+const maxPresentAge = time.Millisecond
+
+// present asks a holder, or else a watcher would be sent the changes of the last second before its creation.
+// If none responds, the watchers that follow at once do not wait again.
+func (s *remoteShard) present() int64 {
+	s.mu.Lock()
+	fresh := time.Now().Before(s.nextRefresh)
+	s.mu.Unlock()
+	if !fresh {
+		ctx, cancel := context.WithTimeout(s.r.running.ctx, s.AnswerTimeout())
+		defer cancel()
+		validFor := maxPresentAge
+		if _, err := s.query(ctx, false, &holder.Query{}); err != nil {
+			validFor = s.r.timeout
+		}
+		s.mu.Lock()
+		s.nextRefresh = time.Now().Add(validFor)
+		s.mu.Unlock()
+	}
+	return max(s.Resolved(), s.Rev(), s.r.system.State().Order.Compacted)
+}
+
+// errHolderLeaderless ends a feed whose holder knows no leader.
+var errHolderLeaderless = errors.New("the holder knows no leader")
+
+// connectFeed chooses the holder of a feed. The feed stays there when the leader changes.
+func (s *remoteShard) connectFeed(ctx context.Context) (watchfeed.Conn, error) {
+	searching, cancel := s.r.bounded(ctx)
+	defer cancel()
+	to, err := s.await(searching, false)
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, q *holder.Query) (*holder.Answer, error) {
+		led := false
+		a, err := s.r.holders.Holder(holder.Target{Node: to.Node, Over: ctx}, s.id, func(status *holder.Status) {
+			led = status != nil && status.Leader != 0
+			s.note(to.Node, status)
+		}).Query(ctx, q)
+		switch {
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case err == nil && !led:
+			return nil, errHolderLeaderless
+		}
+		return a, err
+	}, nil
+}
