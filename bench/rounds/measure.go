@@ -1,20 +1,18 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 const (
@@ -133,20 +131,11 @@ func (r running) drive(ctx context.Context, driver string, args []string, f figu
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, driver, args...)
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	var complaint bytes.Buffer
-	cmd.Stderr = &complaint
-	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-	text, began, err := r.follow(ctx, cmd.Process.Pid, out)
-	if failed := cmd.Wait(); failed != nil {
-		return nil, fmt.Errorf("bench: %w: %s", failed, bytes.TrimSpace(complaint.Bytes()))
-	}
+	var began usage
+	result, err := rig.Drive(ctx, driver, args, func() (err error) {
+		began, err = r.used(ctx)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -154,10 +143,8 @@ func (r running) drive(ctx context.Context, driver string, args []string, f figu
 	if err != nil {
 		return nil, err
 	}
-	ops, values, err := parseReport(text)
-	if err != nil {
-		return nil, err
-	}
+	ops := result.Ops
+	values := map[string]float64{rate: result.Rate, p50: result.P50.Seconds() * 1000, p99: result.P99.Seconds() * 1000}
 	r.add(values, began, ended, ops)
 	if f.counted {
 		with := ended
@@ -166,45 +153,6 @@ func (r running) drive(ctx context.Context, driver string, args []string, f figu
 		}
 		values[ofEach] = grown(before, with) / ops * 1024
 	}
-	clients := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime() - began.clients
-	values[clientCPU] = float64(clients.Microseconds()) / ops
+	values[clientCPU] = float64(result.CPU.Microseconds()) / ops
 	return values, nil
-}
-
-// line is what bench prints at its end.
-var line = regexp.MustCompile(`ops=(\d+) ops/s=(\d+) p50=(\S+) p99=(\S+) `)
-
-// parseReport returns how many operations bench did and what it says of them.
-func parseReport(text string) (ops float64, values map[string]float64, err error) {
-	m := line.FindStringSubmatch(text)
-	if m == nil {
-		return 0, nil, fmt.Errorf("bench printed %q", text)
-	}
-	values = make(map[string]float64)
-	if ops, err = strconv.ParseFloat(m[1], 64); err != nil {
-		return 0, nil, err
-	}
-	if values[rate], err = strconv.ParseFloat(m[2], 64); err != nil {
-		return 0, nil, err
-	}
-	for i, metric := range []string{p50, p99} {
-		d, err := time.ParseDuration(m[3+i])
-		if err != nil {
-			return 0, nil, err
-		}
-		values[metric] = d.Seconds() * 1000
-	}
-	return ops, values, nil
-}
-
-// follow reads what bench, which is process pid, prints, and returns its last line with
-// what was used up to when it began to measure.
-func (r running) follow(ctx context.Context, pid int, out io.Reader) (text string, began usage, err error) {
-	lines := bufio.NewScanner(out)
-	for lines.Scan() {
-		if text = lines.Text(); text == "measuring" && err == nil {
-			began, err = r.used(ctx, pid)
-		}
-	}
-	return text, began, errors.Join(err, lines.Err())
 }

@@ -5,21 +5,6 @@ import (
 	"time"
 )
 
-func TestParseReport(t *testing.T) {
-	ops, values, err := parseReport("work=put clients=8 ops=4500 ops/s=1500 p50=980µs p99=1.25s max=2s\n")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if ops != 4500 || values[rate] != 1500 || values[p50] != 0.98 || values[p99] != 1250 {
-		t.Errorf("ops %v, %v", ops, values)
-	}
-	for _, text := range []string{"", "measuring", "ops=1 ops/s=1 p50=soon p99=1s max=1s"} {
-		if _, _, err := parseReport(text); err == nil {
-			t.Errorf("parsed %q", text)
-		}
-	}
-}
-
 func TestUsageOfAnOperation(t *testing.T) {
 	r := nodes(2)
 	values := make(map[string]float64)

@@ -42,21 +42,12 @@ func (v variant) command() []string {
 	command := slices.Clone(v.server.command)
 	for i, word := range command {
 		if word == "{}" {
-			command[i] = splits(v.shards)
+			command[i] = rig.Splits(v.shards)
 		} else if n, err := strconv.Atoi(strings.Trim(word, "{}")); err == nil && word[0] == '{' {
-			command[i] = splits(n)
+			command[i] = rig.Splits(n)
 		}
 	}
 	return command
-}
-
-// splits lays the keys of bench on so many shards evenly.
-func splits(shards int) string {
-	var keys []string
-	for i := 1; i < shards; i++ {
-		keys = append(keys, fmt.Sprintf("bench/%02x/", i*256/shards))
-	}
-	return strings.Join(keys, ",")
 }
 
 // variants returns those of servers that a figure is measured with.

@@ -9,27 +9,20 @@ import (
 
 // usage is what has been used up to a moment.
 type usage struct {
-	servers, clients time.Duration
+	servers time.Duration
 	// syncs is how often each node has made its logs durable, of nodes that tell, rss what
 	// each holds in memory, in MiB.
 	syncs, rss []float64
 }
 
-// used returns what the servers have used, and the given clients.
-func (r running) used(ctx context.Context, clients ...int) (u usage, err error) {
+// used returns what the servers have used.
+func (r running) used(ctx context.Context) (u usage, err error) {
 	for _, n := range r.nodes {
 		used, err := rig.CPU(n.pid)
 		if err != nil {
 			return u, err
 		}
 		u.servers += used
-	}
-	for _, pid := range clients {
-		used, err := rig.CPU(pid)
-		if err != nil {
-			return u, err
-		}
-		u.clients += used
 	}
 	for _, n := range r.nodes {
 		held, err := rig.RSS(n.pid)

@@ -23,23 +23,25 @@ type Bar struct {
 // The sizes of a chart in pixels.
 const (
 	chartWidth = 720
-	labelWidth = 160
-	valueWidth = 80
-	headHeight = 56
-	barHeight  = 18
-	rowHeight  = 28
+	// minLabelWidth is widened for long labels, by about charWidth per character.
+	minLabelWidth = 160
+	charWidth     = 7
+	valueWidth    = 80
+	headHeight    = 56
+	barHeight     = 18
+	rowHeight     = 28
 )
 
 // SVG draws the bars from zero, and across the end of each a line from the least to the
 // most of the rounds.
 func (c Chart) SVG() string {
-	longest := 0.0
+	longest, labelWidth := 0.0, minLabelWidth
 	for _, b := range c.Bars {
-		longest = max(longest, b.Most)
+		longest, labelWidth = max(longest, b.Most), max(labelWidth, charWidth*len(b.Label)+8)
 	}
 	scale := 0.0
 	if longest > 0 {
-		scale = (chartWidth - labelWidth - valueWidth) / longest
+		scale = float64(chartWidth-labelWidth-valueWidth) / longest
 	}
 	height := headHeight + rowHeight*len(c.Bars)
 	var s strings.Builder
@@ -56,8 +58,8 @@ func (c Chart) SVG() string {
 		middle := top + barHeight/2
 		fmt.Fprintf(&s, `<text x="%d" y="%d" text-anchor="end">%s</text>`+"\n", labelWidth-8, middle+5, html.EscapeString(b.Label))
 		fmt.Fprintf(&s, `<rect x="%d" y="%d" width="%.1f" height="%d" fill="%s"/>`+"\n", labelWidth, top, b.Middle*scale, barHeight, color)
-		fmt.Fprintf(&s, `<path d="M%.1f %dH%.1f" stroke="#000"/>`+"\n", labelWidth+b.Least*scale, middle, labelWidth+b.Most*scale)
-		fmt.Fprintf(&s, `<text x="%.1f" y="%d">%s</text>`+"\n", labelWidth+b.Most*scale+8, middle+5, Number(b.Middle))
+		fmt.Fprintf(&s, `<path d="M%.1f %dH%.1f" stroke="#000"/>`+"\n", float64(labelWidth)+b.Least*scale, middle, float64(labelWidth)+b.Most*scale)
+		fmt.Fprintf(&s, `<text x="%.1f" y="%d">%s</text>`+"\n", float64(labelWidth)+b.Most*scale+8, middle+5, Number(b.Middle))
 	}
 	s.WriteString("</svg>\n")
 	return s.String()

@@ -89,3 +89,18 @@ func wellFormed(t *testing.T, text string) {
 		}
 	}
 }
+
+func TestParseResult(t *testing.T) {
+	r, err := parseResult("work=put clients=8 ops=4500 ops/s=1500 p50=980µs p99=1.25s max=2s\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r != (Result{Ops: 4500, Rate: 1500, P50: 980 * time.Microsecond, P99: 1250 * time.Millisecond}) {
+		t.Errorf("parsed %+v", r)
+	}
+	for _, text := range []string{"", "measuring", "ops=1 ops/s=1 p50=soon p99=1s max=1s"} {
+		if _, err := parseResult(text); err == nil {
+			t.Errorf("parsed %q", text)
+		}
+	}
+}

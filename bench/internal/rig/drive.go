@@ -1,0 +1,80 @@
+package rig
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Result is the outcome of one run of command bench.
+type Result struct {
+	// Ops counts the operations after the warm-up, and Rate is their number per second.
+	Ops, Rate float64
+	P50, P99  time.Duration
+	// CPU is the CPU time of the command after the warm-up.
+	CPU time.Duration
+}
+
+// Drive runs driver, a binary of command bench. It calls measuring when the warm-up ends.
+func Drive(ctx context.Context, driver string, args []string, measuring func() error) (Result, error) {
+	cmd := exec.CommandContext(ctx, driver, args...)
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return Result{}, err
+	}
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	if err := cmd.Start(); err != nil {
+		return Result{}, err
+	}
+	var last string
+	var warmup time.Duration
+	lines := bufio.NewScanner(out)
+	for lines.Scan() {
+		if last = lines.Text(); last == "measuring" {
+			warmup, err = CPU(cmd.Process.Pid)
+			err = errors.Join(err, measuring())
+		}
+	}
+	if failed := cmd.Wait(); failed != nil {
+		return Result{}, fmt.Errorf("bench: %w: %s", failed, bytes.TrimSpace(stderr.Bytes()))
+	}
+	if err = errors.Join(err, lines.Err()); err != nil {
+		return Result{}, err
+	}
+	r, err := parseResult(last)
+	r.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime() - warmup
+	return r, err
+}
+
+// resultLine is the last line that bench prints.
+var resultLine = regexp.MustCompile(`ops=(\d+) ops/s=(\d+) p50=(\S+) p99=(\S+) `)
+
+func parseResult(text string) (r Result, _ error) {
+	m := resultLine.FindStringSubmatch(text)
+	if m == nil {
+		return r, fmt.Errorf("bench printed %q", text)
+	}
+	var errs [4]error
+	r.Ops, errs[0] = strconv.ParseFloat(m[1], 64)
+	r.Rate, errs[1] = strconv.ParseFloat(m[2], 64)
+	r.P50, errs[2] = time.ParseDuration(m[3])
+	r.P99, errs[3] = time.ParseDuration(m[4])
+	return r, errors.Join(errs[:]...)
+}
+
+// Splits returns the value of --initial-splits that divides the keys of command bench evenly.
+func Splits(shards int) string {
+	var keys []string
+	for i := 1; i < shards; i++ {
+		keys = append(keys, fmt.Sprintf("bench/%02x/", i*256/shards))
+	}
+	return strings.Join(keys, ",")
+}
