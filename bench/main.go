@@ -44,6 +44,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
+	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/internal/etcdlog"
 )
 
@@ -65,6 +66,8 @@ type options struct {
 	every     time.Duration
 	duration  time.Duration
 	warmup    time.Duration
+	// routing has a client for each connection if the store is "routing".
+	routing map[*clientv3.Client]*client.Client
 }
 
 func main() { rig.Main("bench", run) }
@@ -149,6 +152,12 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	defer hangUp()
 	if err != nil {
 		return err
+	}
+	if o.store == "routing" {
+		o.routing = make(map[*clientv3.Client]*client.Client)
+		for _, c := range conns {
+			o.routing[c] = client.NewRouting(c)
+		}
 	}
 	do, err := works[o.work](ctx, o, conns)
 	if err != nil {

@@ -151,6 +151,9 @@ func (c *Cluster) Close() error {
 	return errors.Join(errs...)
 }
 
+// Flags returns the node's command-line flags.
+func (n *Node) Flags() []string { return slices.Concat(n.args, n.cluster) }
+
 // Launch starts the node's process, unless it runs.
 func (n *Node) Launch() error {
 	n.mu.Lock()
@@ -165,7 +168,7 @@ func (n *Node) Launch() error {
 	if err != nil {
 		return err
 	}
-	args := slices.Concat(n.args, n.cluster)
+	args := n.Flags()
 	cmd := exec.Command(n.binary, args...)
 	if n.ns != "" {
 		// ip would give it a copy of all mounts, and keep those of other clusters in use.
