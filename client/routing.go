@@ -93,9 +93,10 @@ func (r *request) Invoke(ctx context.Context, method string, req, resp any, opts
 	var trailer metadata.MD
 	conn, opts := r.ClientConnInterface, append(slices.Clip(opts), grpc.Trailer(&trailer))
 	var direct *link
-	if r.started.Swap(true) {
-		r.routes.members.suspect(r.awaited.Swap(0))
-	} else if direct = r.routes.members.usable(leader); direct != nil {
+	if !r.started.Swap(true) {
+		direct = r.routes.members.usable(leader)
+	}
+	if direct != nil {
 		conn, opts = direct.conn, append(opts, grpc.WaitForReady(false))
 		r.awaited.Store(leader)
 	}
@@ -106,6 +107,10 @@ func (r *request) Invoke(ctx context.Context, method string, req, resp any, opts
 	}
 	if err != nil {
 		return err
+	}
+	// A leader that is merely overloaded responds before a detour does, and stays in use.
+	if overtaken := r.awaited.Swap(0); overtaken != 0 {
+		r.routes.members.suspect(overtaken)
 	}
 	// Without a hint, the node that responded leads. If that was a direct attempt, the cache is right.
 	// Otherwise it is unknown which node that was, and the cached leader may be another.
