@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -39,12 +40,19 @@ func (h held) Done() <-chan struct{} {
 	return h.Context.Done()
 }
 
+// watchDelay is how long a grant lasts before its key is watched. A shorter hold costs the servers no
+// watch. The watch starts at the grant's revision, so it misses nothing.
+const watchDelay = 10 * time.Millisecond
+
 // newGrant returns the grant of a key, which is watched from then on.
 func (s *Session) newGrant(sl *slot, p place, free func(orphan bool)) *Grant {
 	ctx, cancel := context.WithCancelCause(s.life)
 	g := &Grant{s: s, name: sl.name, key: sl.key, token: fence.Token(p.token), held: held{ctx, cancel, s.life}, free: free}
-	s.c.onDelete(ctx, g.key, p.rev, g.taken)
 	s.start(func() {
+		if sleep(ctx, watchDelay) != nil {
+			return
+		}
+		s.c.onDelete(ctx, g.key, p.rev, g.taken)
 		if s.c.pollDeleted(ctx, &mvccpb.KeyValue{Key: []byte(g.key), CreateRevision: p.token}) == nil {
 			g.taken()
 		}
