@@ -34,12 +34,12 @@ const (
 // ErrCorrupt is returned for a node whose data differs from that of the others.
 var ErrCorrupt = errors.New("this node's data differs from that of the other nodes")
 
-// verifier compares the data of the nodes. What most of all nodes hold is right: an alarm
+// verifier compares the data of the nodes. What most of a shard's replicas hold is right: an alarm
 // names those that hold something else, or the whole cluster if there is no such majority.
 type verifier struct {
 	self uint64
-	// nodes returns the members that have replicas.
-	nodes func() []uint64
+	// nodes returns the members that have a replica of a shard.
+	nodes func(shardID uint64) []uint64
 	// shards returns the local replicas of the shards that serve.
 	shards func() map[uint64]*shard.Data
 	// ask hashes a shard as another node holds it.
@@ -47,9 +47,9 @@ type verifier struct {
 	// alarms are those that are on, raise turns one of a corrupt member on.
 	alarms func() []*pb.AlarmMember
 	raise  func(ctx context.Context, member uint64) error
-	// leads reports whether this node is the one that compares.
-	leads func() bool
-	log   *slog.Logger
+	// compares reports whether this node is the one that compares the replicas of a shard.
+	compares func(*shard.Data) bool
+	log      *slog.Logger
 
 	stop context.CancelFunc
 	wg   sync.WaitGroup
@@ -59,13 +59,24 @@ type verifier struct {
 func newVerifier(p *peers) *verifier {
 	n := p.node
 	return &verifier{
-		self: n.membership.self, nodes: n.membership.started, shards: n.replicas.Serving, ask: (&remote.Leaders{Mesh: p.mesh}).Fingerprint, alarms: n.cluster.Alarms,
+		self: n.membership.self, shards: n.replicas.Serving, ask: (&remote.Leaders{Mesh: p.mesh}).Fingerprint, alarms: n.cluster.Alarms,
 		raise: func(ctx context.Context, member uint64) error {
 			_, err := n.cluster.RaiseAlarm(ctx, member, pb.AlarmType_CORRUPT)
 			return err
 		},
-		leads: func() bool { return n.cluster.Leader() == n.membership.self },
-		log:   n.log, stop: func() {},
+		nodes: func(shardID uint64) []uint64 {
+			if state := n.cluster.State(); state.Partial() {
+				return state.Holders(shardID)
+			}
+			return n.membership.started()
+		},
+		compares: func(d *shard.Data) bool {
+			if n.cluster.State().Partial() {
+				return d.Replica().Serving() != 0
+			}
+			return n.cluster.Leader() == n.membership.self
+		},
+		log: n.log, stop: func() {},
 	}
 }
 
@@ -74,24 +85,28 @@ func (v *verifier) start(c *config.Config) {
 	var ctx context.Context
 	ctx, v.stop = context.WithCancel(context.Background())
 	if c.CorruptCheckTime > 0 {
-		v.whileLeading(ctx, c.CorruptCheckTime, func() { v.check(ctx) })
+		v.eachShard(ctx, c.CorruptCheckTime, func(id uint64, _ *shard.Data) { v.check(ctx, id) })
 	}
 	if c.CompactHashCheck && c.CompactHashCheckTime > 0 {
-		checked := int64(0)
-		v.whileLeading(ctx, c.CompactHashCheckTime, func() {
-			if compacted := v.compacted(); compacted > checked && v.check(ctx) {
-				checked = compacted
+		checked := make(map[uint64]int64)
+		v.eachShard(ctx, c.CompactHashCheckTime, func(id uint64, d *shard.Data) {
+			maps.DeleteFunc(checked, func(id uint64, _ int64) bool { return v.shards()[id] == nil })
+			if compacted := d.Store().Compacted(); compacted > checked[id] && v.check(ctx, id) {
+				checked[id] = compacted
 			}
 		})
 	}
 }
 
-// whileLeading calls fn over and over, while this node leads.
-func (v *verifier) whileLeading(ctx context.Context, interval time.Duration, fn func()) {
+// eachShard calls fn at an interval for the shards that this node compares.
+func (v *verifier) eachShard(ctx context.Context, interval time.Duration, fn func(uint64, *shard.Data)) {
 	v.wg.Go(func() {
 		periodic.Run(ctx, interval, func() {
-			if v.leads() {
-				fn()
+			shards := v.shards()
+			for _, id := range slices.Sorted(maps.Keys(shards)) {
+				if v.compares(shards[id]) {
+					fn(id, shards[id])
+				}
 			}
 		})
 	})
@@ -102,29 +117,15 @@ func (v *verifier) close() {
 	v.wg.Wait()
 }
 
-// compacted returns the newest compaction of the shards.
-func (v *verifier) compacted() int64 {
-	rev := int64(0)
-	for _, d := range v.shards() {
-		rev = max(rev, d.Store().Compacted())
+// check compares the replicas of a shard, and reports whether all took part.
+func (v *verifier) check(ctx context.Context, id uint64) (all bool) {
+	sums, at, err := v.compare(ctx, id)
+	if err != nil {
+		v.log.Warn("replicas could not be compared", slog.Uint64("shard", id), slog.Any("error", err))
+		return false
 	}
-	return rev
-}
-
-// check compares all shards, and reports whether all nodes took part.
-func (v *verifier) check(ctx context.Context) (all bool) {
-	all = true
-	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
-		sums, at, err := v.compare(ctx, id)
-		if err != nil {
-			v.log.Warn("replicas could not be compared", slog.Uint64("shard", id), slog.Any("error", err))
-			all = false
-			continue
-		}
-		all = all && len(sums) == len(v.nodes())
-		v.accuse(ctx, id, at, sums)
-	}
-	return all
+	v.accuse(ctx, id, at, sums)
+	return len(sums) >= len(v.nodes(id))
 }
 
 // compare hashes a shard at one revision as each node holds it. Nodes that do not answer
@@ -162,7 +163,7 @@ func (v *verifier) others(ctx context.Context, shardID uint64, at shard.Fingerpr
 	answers := make(map[uint64]shard.Fingerprint)
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, node := range v.nodes() {
+	for _, node := range v.nodes(shardID) {
 		if node == v.self {
 			continue
 		}
@@ -207,7 +208,7 @@ func judge(nodes int, sums map[uint64]uint32) []uint64 {
 
 // accuse raises an alarm for each node whose hash is not that of a majority.
 func (v *verifier) accuse(ctx context.Context, shardID uint64, at shard.Fingerprint, sums map[uint64]uint32) {
-	for _, member := range judge(len(v.nodes()), sums) {
+	for _, member := range judge(len(v.nodes(shardID)), sums) {
 		if slices.ContainsFunc(v.alarms(), func(a *pb.AlarmMember) bool {
 			return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == member
 		}) {
@@ -241,7 +242,7 @@ func (v *verifier) atStart(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("compare shard %d with other nodes: %w", id, err)
 		}
-		odd := judge(len(v.nodes()), sums)
+		odd := judge(len(v.nodes(id)), sums)
 		if slices.Contains(odd, v.self) || slices.Contains(odd, wholeCluster) {
 			return fmt.Errorf("%w: shard %d at revision %d; don't start it with this data directory again, "+datadir.Lost,
 				ErrCorrupt, id, at.Rev)
@@ -259,7 +260,7 @@ func (v *verifier) compareAll(ctx context.Context, id uint64) (sums map[uint64]u
 		if len(more) > len(sums) || sums == nil {
 			sums, at, err = more, moreAt, moreErr
 		}
-		if len(sums) == len(v.nodes()) || v.shards()[id] == nil {
+		if len(sums) >= len(v.nodes(id)) || v.shards()[id] == nil {
 			return sums, at, nil
 		}
 		t := time.NewTimer(verifyAgain)

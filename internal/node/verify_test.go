@@ -210,7 +210,9 @@ func TestCompactHashCheck(t *testing.T) {
 			odd.falsify(t, "right-u", "wrong-u")
 			c.start(odd)
 			for _, m := range c.machines {
-				m.node.peers.verifier.check(t.Context())
+				for id := range m.node.replicas.Serving() {
+					m.node.peers.verifier.check(t.Context(), id)
+				}
 			}
 			c.named(odd)
 			member := odd.corrupt()[0]
