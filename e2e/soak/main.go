@@ -19,6 +19,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -51,6 +52,7 @@ type options struct {
 	duration      time.Duration
 	seed          uint64
 	shards, nodes int
+	factor        int
 	longest, rest time.Duration
 	binary, dir   string
 	kinds         string
@@ -65,6 +67,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	f.Uint64Var(&o.seed, "seed", 1, "what the faults are drawn from")
 	f.IntVar(&o.shards, "shards", 1, "`number` of data shards, up to 26")
 	f.IntVar(&o.nodes, "nodes", 3, "`number` of nodes")
+	f.IntVar(&o.factor, "factor", 0, "replication factor; with one, replicas are also moved continuously (default: every node)")
 	f.BoolVar(&o.learner, "learner", false, "add a learner, and promote and compare it at the end")
 	f.BoolVar(&o.reshard, "reshard", false, "split and merge shards continuously, and print the counts and disk use every minute")
 	f.DurationVar(&o.longest, "longest", 15*time.Second, "how long a fault lasts at the most")
@@ -145,6 +148,9 @@ func soak(ctx context.Context, o options, out io.Writer) (err error) {
 	if splits := faults.Splits(o.shards); splits != "" {
 		layout.Args = []string{"--initial-splits", splits}
 	}
+	if o.factor > 0 {
+		layout.Args = append(layout.Args, "--replication-factor", strconv.Itoa(o.factor))
+	}
 	if n.Gear, err = faults.NewGear(kinds, layout.Nodes+layout.Later, o.dir); err != nil {
 		return err
 	}
@@ -194,6 +200,10 @@ func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err
 		reshards := faults.NewReshards(n.Report, o.seed, clients)
 		workloads, finish = append(workloads, reshards), follow(ctx, reshards, n, out)
 	}
+	moves := faults.NewMoves(n.Report, o.seed, clients)
+	if o.factor > 0 {
+		workloads = append(workloads, moves)
+	}
 	err = faults.Run(ctx, n, o.seed, clients, o.duration, workloads...)
 	finish()
 	if err == nil && o.learner {
@@ -205,6 +215,9 @@ func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err
 	var text strings.Builder
 	for _, v := range n.Report.Violations() {
 		fmt.Fprintln(&text, "violation:", v)
+	}
+	if o.factor > 0 {
+		fmt.Fprintln(&text, moves)
 	}
 	fmt.Fprintf(&text, "lost behind unchecked tokens: %d\n", sets.Lost)
 	fmt.Fprintf(&text, "operations=%d faults=%v violations=%d\n", n.Report.Operations.Load(), n.Report.Faults(), len(n.Report.Violations()))
