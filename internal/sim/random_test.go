@@ -151,9 +151,10 @@ func (c *cluster) agree(ctx context.Context, id uint64) error {
 	for {
 		indexes, swept := make(map[uint64]bool), make(map[int64]bool)
 		for _, p := range c.alive() {
-			d := p.shards()[id]
-			indexes[d.Replica().Applied()] = true
-			swept[d.Store().Compacted()] = true
+			if d := p.shards()[id]; d != nil {
+				indexes[d.Replica().Applied()] = true
+				swept[d.Store().Compacted()] = true
+			}
 		}
 		if len(indexes) == 1 && len(swept) == 1 {
 			return nil
