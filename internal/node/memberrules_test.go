@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/latchkey-db/latchkey/system"
@@ -77,6 +78,36 @@ func TestMemberRules(t *testing.T) {
 		}
 		if err := may(tc.members, false, tc.change); !errors.Is(err, tc.lax) {
 			t.Errorf("%s, without the strict check: %v, want %v", tc.what, err, tc.lax)
+		}
+	}
+}
+
+// Of seven nodes with a factor of 3, the first three hold a shard. The cluster has a majority in each case.
+func TestRemovalCountsEachShardsQuorum(t *testing.T) {
+	for _, tc := range []struct {
+		gone uint64
+		down []uint64
+		want error
+	}{
+		{1, nil, nil},
+		{1, []uint64{1}, nil},
+		{1, []uint64{2}, nil},
+		{1, []uint64{1, 2}, system.ErrCannotDrain},
+		{1, []uint64{2, 3}, system.ErrCannotDrain},
+		{4, []uint64{2, 3}, nil},
+	} {
+		state := &system.State{
+			Nodes: make(map[uint64]system.NodeRecord), Placement: system.PlacementRecord{Factor: 3},
+			System: system.ShardRecord{Replicas: make(map[uint64]uint64)},
+			Shards: map[uint64]system.ShardRecord{2: {ID: 2, Replicas: map[uint64]uint64{1: 1, 2: 2, 3: 3}}},
+		}
+		for id := uint64(1); id <= 7; id++ {
+			state.Nodes[id], state.System.Replicas[id] = system.NodeRecord{ID: id, Name: "name"}, id
+		}
+		up := func(id uint64) bool { return !slices.Contains(tc.down, id) }
+		r := &memberRules{state: state, strict: true, reached: func(id uint64, _ bool) bool { return up(id) }, caughtUp: up}
+		if err := r.mayGo(state.Nodes[tc.gone]); !errors.Is(err, tc.want) {
+			t.Errorf("node %d goes while %v are down: %v, want %v", tc.gone, tc.down, err, tc.want)
 		}
 	}
 }
