@@ -293,7 +293,7 @@ func (p *process) changeMembers() {
 	log := slog.New(slog.DiscardHandler)
 	spreader := leadership.NewSpreader(leadership.Config{
 		Self: p.node.id, Members: p, System: p.cluster.Replica(), Data: p.local.Groups, Applied: p.applied, Release: p.cluster.Release,
-		Election: p.election(), Log: log,
+		State: p.cluster.State, Election: p.election(), Log: log,
 	})
 	p.driver = members.Start(members.Config{
 		Record: p.cluster, Applied: p.applied, Log: log, Yield: spreader.Yield, Linger: p.node.c.options.timeout(),

@@ -8,6 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -160,6 +161,27 @@ func TestRemovedMembersAreDrainedFirst(t *testing.T) {
 		c.eventually("the members are removed", func() bool { return len(c.node(6).cluster.State().Removed) == 2 })
 		c.heldBy(shardA, 3, 4, 5)
 		c.awaitKeys(5, shardA, 1)
+	})
+}
+
+// The only replica moves to a node that is then removed itself. That node must take over all the same, or
+// neither the move nor the removal could ever finish.
+func TestLeavingReplicaYieldsToALeavingNode(t *testing.T) {
+	untilShown(t, options{seed: testenv.Seed(t), snapshotEntries: never, tick: 50 * time.Millisecond, members: 3, factor: 1}, func(c *cluster) {
+		c.place(1, c.nodes[2])
+		c.putAtLeader(shardA, "a/1")
+		heal := c.drop(shardA, func(_ link, m *raftpb.Message) bool { return m.Type == raftpb.TimeoutNow })
+		c.startMove(shardA, 1, 2)
+		c.awaitRecord(shardA, "the old replica is leaving", func(h system.ShardRecord) bool { return h.Leaving != 0 })
+		if err := c.node(3).cluster.RemoveMember(c.ctx, 2, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(c.options.timeout())
+		heal()
+		c.awaitMove(shardA)
+		c.moveReplica(shardA, 2, 3)
+		c.eventually("the member is removed", func() bool { return len(c.node(3).cluster.State().Removed) == 1 })
+		c.awaitKeys(3, shardA, 1)
 	})
 }
 

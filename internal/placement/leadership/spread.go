@@ -75,7 +75,7 @@ type Config struct {
 	// Members are the cluster's.
 	Members Members
 	// State returns the system shard's state, and Reported the node that last reported that it leads a
-	// shard, 0 for none. Only Start needs them.
+	// shard, 0 for none. Only Start needs Reported.
 	State    func() *system.State
 	Reported func(shardID uint64) (node uint64)
 	// Applied asks another node how far its replica of a shard has applied. It returns soon, whatever becomes of that node.
@@ -228,8 +228,20 @@ func (s *Spreader) Drain(ctx context.Context) {
 // Yield transfers this node's leadership of a data shard to another of its voters, if one can take it.
 func (s *Spreader) Yield(ctx context.Context, shardID uint64) {
 	data := s.c.Data()
-	if r := data[shardID]; r != nil {
-		s.handOver(ctx, r, s.others(shardID, countLeads(s.leads(data))))
+	r := data[shardID]
+	if r == nil {
+		return
+	}
+	if to := s.others(shardID, countLeads(s.leads(data))); len(to) > 0 {
+		s.handOver(ctx, r, to)
+		return
+	}
+	// All other voters are on leaving nodes, which decline offers. One must lead until it has been moved itself.
+	for _, node := range s.c.State().Holders(shardID) {
+		replica := s.c.Members.ReplicaOf(shardID, node)
+		if _, ok := r.Follows(replica); ok && r.Transfer(replica) == nil {
+			return
+		}
 	}
 }
 
