@@ -131,7 +131,7 @@ func (o *Offline) Settle() (s Settled, err error) {
 func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, revs map[uint64]int64, s *Settled) error {
 	d := o.shards[share.ShardID]
 	if d == nil {
-		return nil // it was retired, which it is only without key locks
+		return nil // it was retired, which it is only without key locks, or all its keys are lost
 	}
 	_, held := d.transactions.Held(id)
 	_, ended := d.transactions.Outcome(id)
@@ -221,6 +221,9 @@ func (o *Offline) leaseOf(d *offlineShard, id int64) (ended, lost bool) {
 		return true, false
 	}
 	home := o.shards[o.home(id)]
+	if home == nil {
+		return false, true // no replica of the owning shard survives
+	}
 	rec, ok := home.leases.Get(id)
 	switch {
 	case ref.Incarnation > home.leases.Granted():

@@ -17,6 +17,7 @@ import (
 
 func recoverCommand(s Streams) *cobra.Command {
 	var output string
+	var drop bool
 	cmd := &cobra.Command{
 		Use:   "recover DIRECTORY... --output FILE",
 		Short: "Build a backup from data directories after a permanent loss of quorum",
@@ -24,14 +25,18 @@ func recoverCommand(s Streams) *cobra.Command {
 
 Stop the surviving nodes and list each of their data directories once. The
 directories are not modified. Then run "latchkey snapshot restore" to create a
-new cluster, whose revisions start far above those of the old one.`,
-		RunE: func(cmd *cobra.Command, paths []string) error { return runRecover(cmd.Context(), paths, output, s) },
+new cluster, whose revisions start far above those of the old one.
+
+With a replication factor, each directory has only some shards, and together
+they must cover all of them.`,
+		RunE: func(cmd *cobra.Command, paths []string) error { return runRecover(cmd.Context(), paths, output, drop, s) },
 	}
 	cmd.Flags().StringVar(&output, "output", "", "backup `file` to create; a temporary directory is created next to it")
+	cmd.Flags().BoolVar(&drop, "drop-missing", false, "omit the keys of shards that no directory has, instead of failing; their locks become free")
 	return cmd
 }
 
-func runRecover(ctx context.Context, paths []string, output string, s Streams) (err error) {
+func runRecover(ctx context.Context, paths []string, output string, drop bool, s Streams) (err error) {
 	switch {
 	case len(paths) == 0:
 		return fmt.Errorf("no data directory; %w", errUsage)
@@ -50,7 +55,11 @@ func runRecover(ctx context.Context, paths []string, output string, s Streams) (
 	for i, path := range paths {
 		directories[i] = recovery.Directory{Path: path, Work: filepath.Join(work, fmt.Sprint(i))}
 	}
-	found, err := recovery.Recover(directories)
+	build := recovery.Recover
+	if drop {
+		build = recovery.Salvage
+	}
+	found, err := build(directories)
 	if err != nil {
 		return err
 	}
@@ -90,7 +99,7 @@ func syncDir(path string) error {
 func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error {
 	p := newPrinter(out, false)
 	p.columns("SHARD", "DIRECTORY", "REPLICA", "TERM", "INDEX", "REPLAYED", "REVISION", "REPLICAS SEEN")
-	complete := len(found.Superseded) == 0
+	complete := len(found.Superseded) == 0 && len(found.Lost) == 0
 	for _, s := range found.Shards {
 		name, rev := fmt.Sprint(s.ID), fmt.Sprint(s.Revision)
 		if s.ID == placement.SystemShard {
@@ -115,6 +124,13 @@ func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error
 	}
 	for _, id := range found.Superseded {
 		say("Shard %d was split or merged, but not all of its successors survive: later writes to its keys may be missing.", id)
+	}
+	for _, l := range found.Lost {
+		end := "the end"
+		if len(l.Keys.End) > 0 {
+			end = fmt.Sprintf("%q", l.Keys.End)
+		}
+		say("DROPPED: no replica of shard %d survives; keys from %q up to %s are missing, and their locks are free.", l.ID, l.Keys.Start, end)
 	}
 	say("Writes that were in flight may have taken effect.")
 	if n := found.Settled.Finished; n > 0 {

@@ -48,11 +48,16 @@ func directories(machines ...*machine) (dirs []recovery.Directory) {
 // recovered puts together what machines have, and returns it with its backup.
 func recovered(t *testing.T, machines ...*machine) (*recovery.Recovered, []byte) {
 	t.Helper()
+	return recoveredBy(t, recovery.Recover, machines...)
+}
+
+func recoveredBy(t *testing.T, build func([]recovery.Directory) (*recovery.Recovered, error), machines ...*machine) (*recovery.Recovered, []byte) {
+	t.Helper()
 	before := make([]map[string]string, len(machines))
 	for i, m := range machines {
 		before[i] = m.files(t)
 	}
-	r, err := recovery.Recover(directories(machines...))
+	r, err := build(directories(machines...))
 	check(t, err)
 	var out bytes.Buffer
 	check(t, errors.Join(r.Save(t.Context(), &out), r.Close()))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/placement"
@@ -13,8 +14,9 @@ import (
 
 // readShards chooses the shard from which each position is recovered: the newest that a surviving log shows
 // as active. The map is not trusted, because the system shard's surviving log may end before a reshard
-// whose targets have taken writes, or after one of which no target survives.
-func (r *Recovered) readShards(offline *shard.Offline) error {
+// whose targets have taken writes, or after one of which no target survives. With drop,
+// positions without such a shard stay without an owner.
+func (r *Recovered) readShards(offline *shard.Offline, drop bool) error {
 	ids := slices.Collect(maps.Keys(r.system.Shards))
 	for _, o := range r.directories {
 		ids = slices.AppendSeq(ids, maps.Keys(o.replicas[dataHost]))
@@ -30,11 +32,34 @@ func (r *Recovered) readShards(offline *shard.Offline) error {
 			return err
 		}
 	}
-	if i := r.uncovered(); i >= 0 {
-		return fmt.Errorf("%w: none has a replica of shard %d; pass more directories", ErrNotCovered, r.system.Map.Owner(r.owners[i].Start))
-	}
 	slices.Reverse(r.Shards[1:])
-	return nil
+	r.Lost = r.lost()
+	if len(r.Lost) == 0 || drop {
+		return nil
+	}
+	var missing []string
+	for _, l := range r.Lost {
+		missing = append(missing, fmt.Sprintf("shard %d, which was on %q", l.ID, l.Nodes))
+	}
+	return fmt.Errorf("%w: none has a replica of %s; pass more directories, or --drop-missing to give up these keys",
+		ErrNotCovered, strings.Join(missing, ", or of "))
+}
+
+// lost returns the shards of the map that have positions without an owner, in key order.
+func (r *Recovered) lost() (lost []Lost) {
+	uncovered := r.owners.Owned(0)
+	for _, s := range r.system.Map.Ranges() {
+		if !slices.ContainsFunc(r.system.Map.Owned(s.Shard), uncovered.Overlaps) {
+			continue
+		}
+		l := Lost{ID: s.Shard, Keys: s.Keys}
+		for _, node := range r.system.Holders(s.Shard) {
+			l.Nodes = append(l.Nodes, r.system.Nodes[node].Name)
+		}
+		slices.Sort(l.Nodes)
+		lost = append(lost, l)
+	}
+	return lost
 }
 
 // uncovered returns the index of the first piece without an owner, or -1.
@@ -48,7 +73,8 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 	var newest *replica
 	for _, o := range r.directories {
 		replica, err := o.replica(dataHost, id)
-		if err != nil {
+		// A node may have stopped while it wiped a removed replica, or loaded the first snapshot of a new one.
+		if stored := o.replicas[dataHost][id]; err != nil && !r.system.Dropped(id, stored) && stored != r.system.Shards[id].Joining {
 			return fmt.Errorf("%w; or %s", err, leaveOut)
 		}
 		if replica != nil && (newest == nil || newest.Last().Before(replica.Last())) {
@@ -63,8 +89,9 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 		return fmt.Errorf("%s: %w; or %s", newest.of.Path, err, leaveOut)
 	}
 	owned := d.Shape().Owned
-	if !d.Shape().HasShape() && r.system.Initial(id) {
-		owned = r.system.Map.Owned(id) // one of the first shards, which had not served yet
+	if !d.Shape().HasShape() && r.system.Initial(id) && newest.Last().Index > 0 {
+		// One of the first shards, which had not served yet. A replica that joins has no log before its snapshot.
+		owned = r.system.Map.Owned(id)
 	}
 	if !r.claim(id, owned) {
 		offline.Remove(id)

@@ -41,6 +41,14 @@ type Shard struct {
 // Complete reports whether nothing is missing that was acknowledged: a majority was looked at.
 func (s *Shard) Complete() bool { return 2*s.Seen > s.Replicas }
 
+// Lost is a shard of which no directory has all keys and leases.
+type Lost struct {
+	ID   uint64
+	Keys keys.Span
+	// Nodes are the names of the nodes that held it.
+	Nodes []string
+}
+
 // Recovered is what was left of a cluster.
 type Recovered struct {
 	// Shards are the system shard and the data shards, by id.
@@ -50,7 +58,9 @@ type Recovered struct {
 	// Superseded are the retired shards that were used because no replica of a successor is active. Writes
 	// to their keys after the reshard are lost.
 	Superseded []uint64
-	// Revision is the newest of any shard.
+	// Lost are the shards that Salvage has given up, in key order.
+	Lost []Lost
+	// Revision is the newest of any shard, the lost ones included as far as the oracle's limit tells.
 	Revision int64
 
 	directories []*opened
@@ -61,7 +71,13 @@ type Recovered struct {
 }
 
 // Recover puts together what is left of a cluster in directories. Close gives them back.
-func Recover(directories []Directory) (_ *Recovered, err error) {
+func Recover(directories []Directory) (*Recovered, error) { return build(directories, false) }
+
+// Salvage is Recover, but drops the keys that no directory has instead of returning ErrNotCovered. Surviving
+// keys of a lost shard's leases get LostTTL.
+func Salvage(directories []Directory) (*Recovered, error) { return build(directories, true) }
+
+func build(directories []Directory, drop bool) (_ *Recovered, err error) {
 	r := &Recovered{data: make(map[uint64]*shard.Data)}
 	defer func() {
 		if err != nil {
@@ -82,13 +98,17 @@ func Recover(directories []Directory) (_ *Recovered, err error) {
 		return nil, err
 	}
 	offline := shard.NewOffline(func(lease int64) uint64 { return r.owners.Owner(keys.LeasePosition(lease)) })
-	if err := r.readShards(offline); err != nil {
+	if err := r.readShards(offline, drop); err != nil {
 		return nil, err
 	}
 	if r.Settled, err = offline.Settle(); err != nil {
 		return nil, err
 	}
 	r.Leases = offline.Leases()
+	if len(r.Lost) > 0 {
+		// A lost shard may have issued far higher fencing tokens than any surviving one.
+		r.Revision = max(r.system.Order.Limit, r.system.Cluster.FirstRevision, 1)
+	}
 	for _, d := range r.data {
 		r.Revision = max(r.Revision, d.Store().Rev())
 	}
@@ -151,8 +171,12 @@ func (r *Recovered) took(from *replica, host string, rev int64) error {
 		return fmt.Errorf("%s: %w; or %s", s.Path, err, leaveOut)
 	}
 	s.Replicas = len(voters)
+	if r.system.Placement.Factor != 0 && host == dataHost {
+		s.Replicas = max(s.Replicas, len(r.system.Holders(s.ID))) // the log may end before replicas were added
+	}
 	for _, o := range r.directories {
-		if voters[o.replicas[host][s.ID]] {
+		// A replica that was replaced while its node was down still takes itself for a voter.
+		if id := o.replicas[host][s.ID]; voters[id] && !r.system.Dropped(s.ID, id) {
 			s.Seen++
 		}
 	}

@@ -34,6 +34,9 @@ func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 		positions := keys.Positions(keys.Span{})
 		pieces := r.owners.Locate(positions.Start, positions.End)
 		for i, piece := range pieces {
+			if piece.Shard == 0 {
+				continue // lost
+			}
 			span := keys.Span{Start: []byte{0}}
 			if i > 0 {
 				span.Start = keys.AtPosition(piece.Start)
