@@ -22,7 +22,7 @@ func Deafen(h *Host, r *Replica) (hear func()) {
 	return func() {
 		h.mu.Lock()
 		h.replicas[r.shardID] = r
-		early, ok := h.early[r.shardID]
+		early, ok := h.early[member{r.shardID, r.replicaID}]
 		h.mu.Unlock()
 		if ok {
 			r.leaderUpdated(early)
