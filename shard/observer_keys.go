@@ -4,8 +4,9 @@ import "github.com/latchkey-db/latchkey/internal/reshardcmd"
 
 // keyObserver is an optional extension of Observer. Its methods are called while a command applies.
 type keyObserver interface {
-	// LeaseExpired is called before the lease's keys on this shard are detached.
-	LeaseExpired(id int64)
+	// LeaseExpired is called before the lease's keys on this shard are detached. shared says that it
+	// is registered on other shards.
+	LeaseExpired(id int64, shared bool)
 	// KeyDetached is called when a key is deleted or moves to another lease. rev is at least the key's
 	// create revision, and below that of any later key with the same name.
 	KeyDetached(id int64, key []byte, rev int64)
@@ -13,7 +14,7 @@ type keyObserver interface {
 
 func (r *dataRun) observeExpiry(id int64) {
 	if o, ok := r.d.observer.(keyObserver); ok {
-		o.LeaseExpired(id)
+		o.LeaseExpired(id, len(r.d.leases.Registered(id)) > 0)
 	}
 }
 

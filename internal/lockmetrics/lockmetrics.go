@@ -1,7 +1,8 @@
 // Package lockmetrics measures the locks that a node grants.
 //
 // A hold can end at any node and in many ways: a release, a deleted key, a closed session or an
-// expiry. So the granting node remembers each hold, and learns of its end from its own replicas.
+// expiry. So the granting node remembers each hold, and learns of its end from its own replicas. If it
+// has no replica of the lock's shard, it passes the hold to a node that has one.
 package lockmetrics
 
 import (
@@ -46,6 +47,8 @@ type Metrics struct {
 	// Protected by mu.
 	holds    map[entry]hold
 	perLease map[int64]int
+	// partial is nil until Flush is called. Protected by mu.
+	partial *partial
 }
 
 // entry identifies a queue entry by its lease and the hash of its key.
@@ -77,8 +80,8 @@ func New() *Metrics {
 		m.acquires[o] = acquires.WithLabelValues(label)
 	}
 	m.wait = histogram("latchkey_lock_wait_seconds", "Time from an acquire request to its grant.")
-	m.held = histogram("latchkey_lock_hold_seconds", "Time from a grant at this node to the end of the lock.")
-	m.expiries = counter("latchkey_lock_expiries_total", "Locks granted at this node whose lease expired while they were held.")
+	m.held = histogram("latchkey_lock_hold_seconds", "Time from a grant to the end of the lock.")
+	m.expiries = counter("latchkey_lock_expiries_total", "Locks whose lease expired while they were held.")
 	m.deadlocks = counter("latchkey_lock_deadlocks_total", "Acquire requests that were aborted to break a deadlock.")
 	m.forceReleases = counter("latchkey_lock_force_releases_total", "Successful force-releases.")
 	m.collectors = []prometheus.Collector{acquires, m.wait, m.held, m.expiries, m.deadlocks, m.forceReleases}
@@ -108,16 +111,22 @@ func (m *Metrics) ForceReleased() { m.forceReleases.Inc() }
 
 // Held starts the hold of a queue entry. A retry or a reentrant grant of the same token changes nothing.
 func (m *Metrics) Held(lease int64, key string, token int64) {
-	e := entry{lease, maphash.String(m.seed, key)}
-	now := time.Now()
+	e, h := entry{lease, maphash.String(m.seed, key)}, hold{token, time.Now()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if !m.partial.passOn(lease, key, h) {
+		m.startLocked(e, h)
+	}
+}
+
+// startLocked remembers a hold, and reports whether it is new.
+func (m *Metrics) startLocked(e entry, h hold) bool {
 	if old, ok := m.holds[e]; ok {
-		if old.token >= token {
-			return
+		if old.token >= h.token {
+			return false
 		}
 		// The session has the lock again, and the local replica has yet to apply the release.
-		m.held.Observe(now.Sub(old.since).Seconds())
+		m.measureLocked(e.lease, old, h.since)
 		m.forgetLocked(e)
 	}
 	if len(m.holds) >= maxHolds {
@@ -126,8 +135,17 @@ func (m *Metrics) Held(lease int64, key string, token int64) {
 			break
 		}
 	}
-	m.holds[e] = hold{token, now}
-	m.perLease[lease]++
+	m.holds[e] = h
+	m.perLease[e.lease]++
+	return true
+}
+
+// measureLocked observes a hold that has ended.
+func (m *Metrics) measureLocked(lease int64, h hold, ended time.Time) {
+	m.held.Observe(max(ended.Sub(h.since), 0).Seconds())
+	if r := m.partial.room(); r != nil {
+		r.measured[lease] = append(r.measured[lease], ended)
+	}
 }
 
 // KeyDetached is called when a replica at revision rev removes any key from a lease.
@@ -135,18 +153,26 @@ func (m *Metrics) KeyDetached(lease int64, key []byte, rev int64) {
 	e := entry{lease, maphash.Bytes(m.seed, key)}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	var token int64
 	// A lagging replica may be deleting an earlier entry with the same key.
 	if h, ok := m.holds[e]; ok && h.token <= rev {
-		m.held.Observe(time.Since(h.since).Seconds())
+		token = h.token
+		m.measureLocked(lease, h, time.Now())
 		m.forgetLocked(e)
+	}
+	if r := m.partial.room(); r != nil {
+		r.ends[e] = append(r.ends[e], end{rev, time.Now(), token})
 	}
 }
 
-// LeaseExpired is called when a replica applies the expiry of any lease, before it detaches the keys.
-func (m *Metrics) LeaseExpired(lease int64) {
+// LeaseExpired is called when a replica applies the expiry of any lease, before it detaches the keys. shared
+// says that the lease may have keys on other shards.
+func (m *Metrics) LeaseExpired(lease int64, shared bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.expiries.Add(float64(m.perLease[lease]))
+	if m.expireLocked(lease, time.Now()) && shared {
+		m.partial.expiries = append(m.partial.expiries, lease)
+	}
 }
 
 func (m *Metrics) forgetLocked(e entry) {

@@ -57,8 +57,8 @@ func TestExpiryCountsOnlyCurrentHolds(t *testing.T) {
 			m.Held(1, key, 10)
 		}
 		m.KeyDetached(1, []byte("a/1"), 11)
-		m.LeaseExpired(1)
-		m.LeaseExpired(2)
+		m.LeaseExpired(1, false)
+		m.LeaseExpired(2, false)
 		want(t, m, 1, 0, 2)
 	})
 }

@@ -207,6 +207,7 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	n.members = n.driveMembers(o.Config)
 	n.followers.Go(func() { n.announceZone(ctx, n.record(o)) })
 	n.followers.Go(func() { n.followLayout(ctx) })
+	n.followers.Go(func() { n.shareLockMetrics(ctx) })
 	n.followers.Go(func() { n.handOverWhenLeaving(ctx) })
 	return n.awaitShapes(ctx)
 }

@@ -3,11 +3,18 @@ package node
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/stats"
 
 	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/tracing"
 )
 
@@ -15,10 +22,38 @@ import (
 const traceFlushTimeout = time.Second
 
 // LeaseExpired passes a shard's lease expiry to the lock metrics.
-func (m *metrics) LeaseExpired(id int64) { m.locks.LeaseExpired(id) }
+func (m *metrics) LeaseExpired(id int64, shared bool) { m.locks.LeaseExpired(id, shared) }
 
 // KeyDetached passes the removal of a leased key to the lock metrics.
 func (m *metrics) KeyDetached(id int64, key []byte, rev int64) { m.locks.KeyDetached(id, key, rev) }
+
+// shareLockMetrics passes holds and expiries to other nodes while nodes may lack replicas, until ctx ends.
+func (n *Node) shareLockMetrics(ctx context.Context) {
+	periodic.Run(ctx, reports.Interval, func() {
+		state := n.cluster.State()
+		if !state.Partial() {
+			return
+		}
+		ctx, cancel := context.WithTimeout(ctx, reports.Interval)
+		defer cancel()
+		others := slices.DeleteFunc(slices.Collect(maps.Keys(state.Nodes)), func(node uint64) bool { return node == n.membership.self })
+		var sending sync.WaitGroup
+		for node, batch := range n.metrics.locks.Flush(others, n.lockMeasurer) {
+			sending.Go(func() { _ = remote.SendLockMetrics(ctx, n.peers.mesh, node, batch) }) // a lost batch only lowers the counts
+		}
+		sending.Wait()
+	})
+}
+
+// lockMeasurer returns the node that leads a key's shard, or 0 if this node has a replica of it.
+func (n *Node) lockMeasurer(key string) uint64 {
+	layout := n.replicas.Layout()
+	id := layout.State.Map.Owner(keys.Position([]byte(key)))
+	if report, _ := n.board.Shard(id); layout.Shards[id] == nil && report.Node != n.membership.self {
+		return report.Node
+	}
+	return 0
+}
 
 func (n *Node) openTracing(o *Options) (err error) {
 	if c := o.Config.Tracing; c.Enabled {

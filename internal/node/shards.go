@@ -65,7 +65,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 func (n *Node) answerAll() {
 	s := remote.Server{System: n.cluster.Here(), SystemLog: n.cluster.Replica(), Shard: n.replicas.Get, Unfit: n.unfit, Report: n.board.Receive}
 	if n.server != nil {
-		s.Placement = n.placing.Serve
+		s.Placement, s.LockMetrics = n.placing.Serve, n.metrics.locks.Receive
 		s.Waits, s.Open = n.server.Waits, n.router.Coordinates
 		s.Holder = remote.NewHolderServer(n.router.Holding())
 	}

@@ -12,6 +12,8 @@ const (
 	methodReport byte = 43
 	// methodPlacement carries a request to the placement driver of another node.
 	methodPlacement byte = 46
+	// methodLockMetrics carries lock holds to a node that sees their ends.
+	methodLockMetrics byte = 47
 )
 
 // SendReport passes a report to Server.Report on another node.
@@ -39,4 +41,17 @@ func (s *Server) placement(ctx context.Context, _ byte, r *reader) ([]byte, erro
 	}
 	response, err := s.Placement(ctx, r.rest)
 	return append([]byte{codeOK}, response...), err
+}
+
+// SendLockMetrics passes a batch to Server.LockMetrics on another node.
+func SendLockMetrics(ctx context.Context, mesh Mesh, node uint64, batch []byte) error {
+	_, err := ask(ctx, mesh, node, append([]byte{methodLockMetrics}, batch...))
+	return err
+}
+
+func (s *Server) lockMetrics(_ context.Context, _ byte, r *reader) ([]byte, error) {
+	if s.LockMetrics == nil {
+		return nil, raft.ErrStopped
+	}
+	return []byte{codeOK}, s.LockMetrics(r.rest)
 }

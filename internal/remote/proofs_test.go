@@ -40,6 +40,7 @@ var proofs = map[byte]string{
 	methodPiece:         "the call whose response it continues",
 	methodReport:        "the sender's belief: it guides placement and the quota, and no client's read",
 	methodPlacement:     "the system shard's log",
+	methodLockMetrics:   "the sender alone: it only feeds metrics",
 	methodWaits:         "the asked node, which alone knows its calls: who asks proves the places that it tells of, and asks again",
 }
 

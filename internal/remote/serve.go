@@ -38,6 +38,8 @@ type Server struct {
 	Open func(id commit.ID) bool
 	// Report, if not nil, takes the report of another node.
 	Report func(report []byte) error
+	// LockMetrics, if not nil, takes a batch from the lock metrics of another node.
+	LockMetrics func(batch []byte) error
 	// Placement, if not nil, serves a request to this node's placement driver.
 	Placement func(ctx context.Context, request []byte) ([]byte, error)
 }
@@ -64,6 +66,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.waits
 	case request[0] == methodReport:
 		serve = s.report
+	case request[0] == methodLockMetrics:
+		serve = s.lockMetrics
 	case request[0] == methodPlacement:
 		serve = s.placement
 	case request[0] < firstDataMethod:
