@@ -98,8 +98,11 @@ func (d *Driver) Move(ctx context.Context, shardID, from, to uint64, started fun
 // Drain starts or cancels the drain of a node. It rejects a drain that the nodes which are up cannot finish.
 func (d *Driver) Drain(ctx context.Context, node uint64, on bool) error {
 	if _, err := d.confirm(ctx, func(state *system.State, view *planner.Cluster) error {
-		if !on || state.Placement.Factor == 0 || state.Nodes[node].Draining || state.CheckWithout(node) != nil {
+		if !on || state.Placement.Factor == 0 || state.Nodes[node].Draining {
 			return nil // the system shard decides these cases
+		}
+		if err := state.CheckWithout(node); err != nil {
+			return err
 		}
 		return view.CheckDrain(node)
 	}); err != nil {

@@ -97,8 +97,10 @@ func TestPlans(t *testing.T) {
 		{"a higher factor", cluster(4, a), func(c *Cluster) { c.Factor = 4 }, []string{"move 2 0>4: the shard has 3 of 4 replicas$"}},
 		{"a lower factor", cluster(4, []uint64{1, 2, 3, 4}), nil, []string{"move 2 4>0: the shard has 4 replicas"}},
 		{"paused", cluster(4, a), func(c *Cluster) { c.drain(1); c.Paused = true }, []string{"move 2 1>4*| placement is paused"}},
-		{"a node receives two replicas at a time", cluster(4, a, a, a), func(c *Cluster) { c.drain(1) },
-			[]string{"move 2 1>4: n1 is draining$", "move 3 1>4: n1 is draining$", "move 4 1>4*| n4 is receiving"}},
+		{
+			"a node receives two replicas at a time", cluster(4, a, a, a), func(c *Cluster) { c.drain(1) },
+			[]string{"move 2 1>4: n1 is draining$", "move 3 1>4: n1 is draining$", "move 4 1>4*| n4 is receiving"},
+		},
 		{"zones", cluster(4, a), func(c *Cluster) { c.zones("aabc") }, []string{"move 2 2>4: the replicas can be spread over more zones$"}},
 		{"too few zones", cluster(3, a), func(c *Cluster) { c.zones("aab") }, []string{"the shards on n1,n2,n3 lose their quorum"}},
 		{"alignment", cluster(6, a, b, []uint64{1, 2, 4}), nil, []string{"move 4 4>3: the shard belongs on the copyset n1,n2,n3$"}},
@@ -116,8 +118,10 @@ func TestPlans(t *testing.T) {
 		{"no reversal", cluster(6, a, a), func(c *Cluster) {
 			c.Shards[0].Move, c.Shards[1].Move = Move{From: 4, To: 1, Recent: true}, Move{From: 5, To: 1, Recent: true}
 		}, nil},
-		{"a repair may reverse", cluster(4, a), func(c *Cluster) { c.Shards[0].Move = Move{From: 4, To: 1, Recent: true}; c.down(1, true) },
-			[]string{"move 2 1>4: n1 is dead$"}},
+		{
+			"a repair may reverse", cluster(4, a), func(c *Cluster) { c.Shards[0].Move = Move{From: 4, To: 1, Recent: true}; c.down(1, true) },
+			[]string{"move 2 1>4: n1 is dead$"},
+		},
 		{"a manual move stays", cluster(6, a, b, []uint64{1, 2, 4}), func(c *Cluster) { c.Shards[2].Move = Move{From: 3, To: 4, Manual: true, Recent: true} }, nil},
 		{"a stuck move is cancelled and blocks no other", cluster(5, a, a), func(c *Cluster) {
 			c.drain(1)
@@ -136,17 +140,25 @@ func TestPlans(t *testing.T) {
 		{"no split without the setting", cluster(6, a), func(c *Cluster) { c.loaded(9000); c.Auto = false }, nil},
 		{"no split below the threshold", cluster(6, a), func(c *Cluster) { c.loaded(999) }, nil},
 		{"a split for new nodes", cluster(6, a), func(c *Cluster) { c.loaded(9000) }, []string{"split 2 at m: the shard takes 9000 of 9000*them$"}},
-		{"a split comes after moves", cluster(6, a, a), func(c *Cluster) { c.loaded(4000, 4000); c.Shards[1].Load++ },
-			[]string{"move 2", "split 3*| replicas are moving"}},
+		{
+			"a split comes after moves", cluster(6, a, a), func(c *Cluster) { c.loaded(4000, 4000); c.Shards[1].Load++ },
+			[]string{"move 2", "split 3*| replicas are moving"},
+		},
 		{"enough shards", cluster(6, a, a, a, b, b, b), func(c *Cluster) { c.loaded(4000, 2000, 2000, 4000, 2000, 2000) }, nil},
-		{"busy with idle cores", cluster(3, a), func(c *Cluster) { c.loaded(9000); c.Shards[0].Busy, c.Nodes[0].Cores = 0.8, 8 },
-			[]string{"split 2 at m: the shard is applying commands 80%"}},
+		{
+			"busy with idle cores", cluster(3, a), func(c *Cluster) { c.loaded(9000); c.Shards[0].Busy, c.Nodes[0].Cores = 0.8, 8 },
+			[]string{"split 2 at m: the shard is applying commands 80%"},
+		},
 		{"busy without idle cores", cluster(3, a), func(c *Cluster) { c.loaded(9000); c.Shards[0].Busy = 0.8 }, nil},
-		{"too large", cluster(3, a), func(c *Cluster) { c.loaded(0); c.Shards[0].Bytes, c.Shards[0].SizeKey = 2<<20, []byte("s") },
-			[]string{"split 2 at s: the shard holds"}},
+		{
+			"too large", cluster(3, a), func(c *Cluster) { c.loaded(0); c.Shards[0].Bytes, c.Shards[0].SizeKey = 2<<20, []byte("s") },
+			[]string{"split 2 at s: the shard holds"},
+		},
 		{"a hot lock", cluster(6, a), func(c *Cluster) { c.loaded(9000); c.Shards[0].LoadKey, c.Shards[0].Hot = nil, []byte("/l") }, []string{"hot 2"}},
-		{"an obstacle", cluster(6, a), func(c *Cluster) { c.loaded(9000); c.Shards[0].LoadKey, c.Shards[0].Obstacle = nil, "why" },
-			[]string{"shard 2 is loaded but is not split: why"}},
+		{
+			"an obstacle", cluster(6, a), func(c *Cluster) { c.loaded(9000); c.Shards[0].LoadKey, c.Shards[0].Obstacle = nil, "why" },
+			[]string{"shard 2 is loaded but is not split: why"},
+		},
 		{"a merge", cluster(3, a, a), func(c *Cluster) { c.loaded(100, 100) }, []string{"merge 3 at b*together$"}},
 		{"a merge first moves", cluster(6, a, b), func(c *Cluster) { c.loaded(100, 100) }, []string{"move 3 5>1: the shard is idle and will be merged with shard 2$"}},
 		{"hysteresis", cluster(3, a, a), func(c *Cluster) { c.loaded(100, 100); c.Shards[0].Peak = 150 }, nil},
