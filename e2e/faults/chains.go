@@ -17,6 +17,8 @@ import (
 type Chains struct {
 	report *Report
 	chains []*chain
+	// Pause is the time between two writes of a chain.
+	Pause time.Duration
 }
 
 type chain struct {
@@ -43,14 +45,14 @@ func NewChains(r *Report, n int, clients []*clientv3.Client) *Chains {
 func (c *Chains) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, w := range c.chains {
-		wg.Go(func() { w.write(ctx, c.report) })
+		wg.Go(func() { w.write(ctx, c.report, c.Pause) })
 		wg.Go(func() { w.watch(ctx, c.report) })
 	}
 	wg.Wait()
 }
 
-func (w *chain) write(ctx context.Context, r *Report) {
-	for ctx.Err() == nil {
+func (w *chain) write(ctx context.Context, r *Report, pause time.Duration) {
+	for ; ctx.Err() == nil; sleep(ctx, pause) {
 		next := w.acked.Load() + 1
 		until(ctx, func(ctx context.Context) bool {
 			cond := clientv3.Compare(clientv3.Value(w.key), "=", strconv.FormatInt(next-1, 10))

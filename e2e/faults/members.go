@@ -74,6 +74,9 @@ func (c *Cluster) Add(ctx context.Context, through *clientv3.Client, n *Node, le
 	return nil
 }
 
+// Peer returns the node's peer URL.
+func (n *Node) Peer() string { return n.peer }
+
 // is reports whether a member is this node.
 func (n *Node) is(m *pb.Member) bool { return m.PeerURLs[0] == n.peer }
 

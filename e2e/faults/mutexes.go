@@ -23,6 +23,8 @@ type Mutexes struct {
 	report  *Report
 	clients []*clientv3.Client
 	locks   []*mutexLock
+	// Hold is how long a client keeps a lock.
+	Hold time.Duration
 
 	mu sync.Mutex
 	// errs counts the errors seen, by code and text; protected by mu.
@@ -41,7 +43,7 @@ const mutexTTL = 20
 
 // NewMutexes returns a workload of some locks, for each of which all clients contend.
 func NewMutexes(r *Report, locks int, clients []*clientv3.Client) *Mutexes {
-	m := &Mutexes{report: r, clients: clients, errs: make(map[string]int)}
+	m := &Mutexes{report: r, clients: clients, Hold: time.Millisecond, errs: make(map[string]int)}
 	for i := range locks {
 		m.locks = append(m.locks, &mutexLock{name: chainKey(i) + "/mutex"})
 	}
@@ -138,7 +140,7 @@ func (m *Mutexes) turn(ctx context.Context, s *concurrency.Session, lock *mutexL
 			m.report.Violation("%s: token %d after %d", lock.name, token, last)
 		}
 	}
-	sleep(ctx, time.Millisecond)
+	sleep(ctx, m.Hold)
 	lock.inside.Add(-1)
 	// A lock that was not given back stays with the session.
 	until(ctx, func(try context.Context) bool {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -57,6 +59,11 @@ func (p *Page) Include(name string) {
 	}
 }
 
+// Only forgets the blocks that keep rejects, because another test runs them.
+func (p *Page) Only(keep func(block string) bool) {
+	maps.DeleteFunc(p.blocks, func(name, _ string) bool { return !keep(name) })
+}
+
 // command is a block's, with further pairs to replace.
 func (p *Page) command(ctx context.Context, block string, replace []string) (*exec.Cmd, *bytes.Buffer) {
 	p.tb.Helper()
@@ -92,13 +99,23 @@ func (p *Page) command(ctx context.Context, block string, replace []string) (*ex
 // print. Of each of replace's pairs the first text must be in the block, and the second takes its place.
 func (p *Page) Run(block string, replace ...string) string {
 	p.tb.Helper()
+	out, err := p.Try(block, replace...)
+	if err != nil {
+		p.tb.Fatal(err)
+	}
+	return out
+}
+
+// Try is Run that returns a failure, which includes the output.
+func (p *Page) Try(block string, replace ...string) (string, error) {
+	p.tb.Helper()
 	ctx, cancel := context.WithTimeout(p.tb.Context(), 2*LongWait)
 	defer cancel()
 	cmd, out := p.command(ctx, block, replace)
 	if err := cmd.Run(); err != nil {
-		p.tb.Fatalf("commands %q: %v: %s", block, err, out)
+		return "", fmt.Errorf("commands %q: %w: %s", block, err, out)
 	}
-	return out.String()
+	return out.String(), nil
 }
 
 // RunAgain is Run that tries again what fails, as the page says to do.

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -63,10 +64,14 @@ func (a shardAdmin) await(text, path string) {
 	}))
 }
 
+// command returns a subcommand of latchkey shard, or latchkey placement if that is the first argument.
 func (a shardAdmin) command(args ...string) *exec.Cmd {
 	a.t.Helper()
 	bin, err := harness.Server()
-	cmd := exec.CommandContext(a.Bound(), harness.Must(a.t, bin, err), append([]string{"shard"}, args...)...)
+	if args[0] != "placement" {
+		args = append([]string{"shard"}, args...)
+	}
+	cmd := exec.CommandContext(a.Bound(), harness.Must(a.t, bin, err), args...)
 	cmd.Env = []string{"ETCDCTL_ENDPOINTS=" + a.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s"}
 	return cmd
 }
@@ -211,24 +216,37 @@ func TestShardCallsNeedRoot(t *testing.T) {
 	must(a.C.AuthEnable(a.Bound()))
 	login, err := a.C.Authenticate(a.Bound(), "app", "secret")
 	must(login, err)
-	for _, call := range [][2]string{{shardsPath, ""}, {splitPath, `{"keys":["m"]}`}, {mergePath, `{"key":"m"}`}} {
+	for _, call := range [][2]string{
+		{shardsPath, ""},
+		{splitPath, `{"keys":["m"]}`},
+		{mergePath, `{"key":"m"}`},
+		{placementPath, ""},
+		{setPath, `{"paused":true}`},
+		{drainPath, `{"node":"n"}`},
+		{movePath, `{"shard":2,"from":"a","to":"b"}`},
+	} {
 		a.want(401, "user name is empty", call[0], call[1])
 		a.want(403, "permission denied", call[0], call[1], "Authorization", login.Token)
 	}
 	a.run(1, "user name is empty; pass --user", "list")
 	a.run(1, "permission denied; .* root role", "list", "--user", "app:secret")
 	a.run(0, `"start":"m"`, "split", "m", "--json", "--user", "root:secret")
+	a.run(0, `Driver: +paused`, "placement", "pause", "--user", "root:secret")
 
 	var got []string
 	for _, r := range records(t, a.Process, "audit") {
-		if r["action"] == "Split" || r["action"] == "Merge" {
+		if slices.Contains([]any{"Split", "Merge", "SetPlacement", "Drain", "MoveReplica"}, r["action"]) {
 			got = append(got, fmt.Sprintf("%v %v@%v %v: %v", r["action"], r["user"], r["remote"], r["target"], r["result"]))
 		}
 	}
 	want := []string{
 		`Split @127.0.0.1 ["m"]: etcdserver: user name is empty`, `Split app@127.0.0.1 ["m"]: etcdserver: permission denied`,
 		`Merge @127.0.0.1 ["m"]: etcdserver: user name is empty`, `Merge app@127.0.0.1 ["m"]: etcdserver: permission denied`,
-		`Split root@127.0.0.1 ["m"]: ok`,
+		`SetPlacement @127.0.0.1 paused=true: etcdserver: user name is empty`, `SetPlacement app@127.0.0.1 paused=true: etcdserver: permission denied`,
+		`Drain @127.0.0.1 n: etcdserver: user name is empty`, `Drain app@127.0.0.1 n: etcdserver: permission denied`,
+		`MoveReplica @127.0.0.1 shard 2 from "a" to "b": etcdserver: user name is empty`,
+		`MoveReplica app@127.0.0.1 shard 2 from "a" to "b": etcdserver: permission denied`,
+		`Split root@127.0.0.1 ["m"]: ok`, `SetPlacement root@127.0.0.1 paused=true: ok`,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("audit records (-want +got):\n%s", diff)
@@ -240,12 +258,14 @@ func TestShardingGuide(t *testing.T) {
 	t.Parallel()
 	s := harness.Serve(t, patient)
 	page := harness.OpenPage(t, "sharding.md", "localhost:2379", s.Addr)
+	page.Only(func(block string) bool { return !strings.HasPrefix(block, "scale-") }) // TestScaleOut runs those
 	page.Env = append(page.Env, "ETCDCTL_ENDPOINTS="+s.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s")
 	for _, step := range []struct{ block, pattern string }{
 		{"split", `\n4 +"/jobs/" +"/users/" `},
 		{"list", `^SHARD +START +END +LEADER +REPLICAS +KEYS +BYTES +REQUESTS/S\n3 .*\n4 .*\n5 .*\n$`},
 		{"merge", `\n6 +"/jobs/" +- `},
 		{"http", `(?s)"start":"/config/".*\n.*"start":"/config/".*\n.*"start":"","end":"/jobs/"`},
+		{"http-placement", `(?s)"auto_shard":true.*\n.*"nodes":\[.*"name":"default"`},
 	} {
 		if out := page.Run(step.block); !regexp.MustCompile(step.pattern).MatchString(out) {
 			t.Errorf("%s printed %s; want %s", step.block, out, step.pattern)
