@@ -29,7 +29,9 @@ new cluster, whose revisions start far above those of the old one.
 
 With a replication factor, each directory has only some shards, and together
 they must cover all of them.`,
-		RunE: func(cmd *cobra.Command, paths []string) error { return runRecover(cmd.Context(), paths, output, drop, s) },
+		RunE: func(cmd *cobra.Command, paths []string) error {
+			return runRecover(cmd.Context(), paths, output, drop, s)
+		},
 	}
 	cmd.Flags().StringVar(&output, "output", "", "backup `file` to create; a temporary directory is created next to it")
 	cmd.Flags().BoolVar(&drop, "drop-missing", false, "omit the keys of shards that no directory has, instead of failing; their locks become free")
