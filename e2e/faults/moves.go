@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -71,10 +72,14 @@ func (w *Moves) move(ctx context.Context, p latchkeyv1.PlacementClient) error {
 		return err
 	}
 	shard := list.GetShards()[w.rnd.IntN(len(list.GetShards()))]
-	stream, err := p.MoveReplica(ctx, &latchkeyv1.MoveReplicaRequest{
-		Shard: shard.GetId(), From: shard.GetReplicas()[w.rnd.IntN(len(shard.GetReplicas()))].GetName(),
-		To: fmt.Sprintf("n%d", 1+w.rnd.IntN(len(w.clients))),
-	})
+	move := &latchkeyv1.MoveReplicaRequest{Shard: shard.GetId(), From: shard.GetReplicas()[w.rnd.IntN(len(shard.GetReplicas()))].GetName()}
+	for _, i := range w.rnd.Perm(len(w.clients)) {
+		move.To = fmt.Sprintf("n%d", i+1)
+		if !slices.ContainsFunc(shard.GetReplicas(), func(r *latchkeyv1.Replica) bool { return r.GetName() == move.GetTo() }) {
+			break
+		}
+	}
+	stream, err := p.MoveReplica(ctx, move)
 	for err == nil {
 		_, err = stream.Recv()
 	}
