@@ -21,9 +21,10 @@ import (
 // Cluster is this node's place in the cluster, and the calls that change the
 // system shard's state.
 type Cluster struct {
-	machine *Machine
-	replica *raft.Replica
-	counter *counter
+	machine   *Machine
+	replica   *raft.Replica
+	counter   *counter
+	witnesses *witnesses
 	// raising has room for the one who raises the oracle's limit.
 	raising chan struct{}
 	self    uint64
@@ -53,6 +54,8 @@ type Config struct {
 	// Remote returns the leader on another node as far as this one knows, nil if it is
 	// unknown or here; may itself be nil where there are no others.
 	Remote func() Leader
+	// Witness, if not nil, returns the term of another node's replica of the system shard.
+	Witness func(ctx context.Context, node uint64) (raft.Voted, error)
 	// Timeout bounds calls that go through the system shard.
 	Timeout time.Duration
 	// FirstRevision, unless nil, returns ClusterRecord.FirstRevision for a cluster that this node
@@ -71,6 +74,7 @@ func Start(c Config) (*Cluster, error) {
 		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
 		factor: c.Factor, restored: c.Restored,
 	}
+	cluster.witnesses = newWitnesses(cluster, c.Witness)
 	_, err := c.Host.Start(raft.ReplicaConfig{
 		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Machine: c.Machine, Leads: cluster.counter,
 		Bind: func(r *raft.Replica) { cluster.replica = r },

@@ -62,7 +62,7 @@ var allowed = map[string][]string{
 	"lock/deadlock":   {},
 	"lock/queue":      {},
 	"router":          {"internal/feed", "internal/holder", "internal/placement/reports", "internal/replicas", "internal/lockcmd", "auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
-	"system":          {"internal/reshardcmd", "auth", "internal/placement/shardmap", "internal/invariant", "internal/keys", "internal/raft"},
+	"system":          {"internal/share", "internal/reshardcmd", "auth", "internal/placement/shardmap", "internal/invariant", "internal/keys", "internal/raft"},
 	"placement":       {"system", "internal/placement/shardmap", "internal/invariant", "internal/keys"},
 	"shard":           {"internal/reshardcmd", "internal/lockcmd", "mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft"},
 	"auth":            {"internal/invariant", "internal/keys"},

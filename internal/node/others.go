@@ -35,6 +35,7 @@ func (p *peers) connectHost(h *raft.HostConfig, c *config.Config) {
 // connectSystem tells the system shard how its leader on another node is found.
 func (p *peers) connectSystem(c *system.Config) {
 	c.Remote = func() system.Leader { return remote.SystemLeader(p.mesh, p.node.cluster) }
+	c.Witness = func(ctx context.Context, node uint64) (raft.Voted, error) { return remote.Witness(ctx, p.mesh, node) }
 }
 
 // answer has a server answer the calls of other nodes.

@@ -52,8 +52,8 @@ func (r *Replica) confirmOnce(context.Context, struct{}) (none struct{}, err err
 	return none, err
 }
 
-// goUntilClosed runs fn, unless the replica is closed.
-func (r *Replica) goUntilClosed(fn func(ctx context.Context)) error {
+// Go runs fn in the background, unless the replica is closed. Closing ends its context and waits for it.
+func (r *Replica) Go(fn func(ctx context.Context)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {

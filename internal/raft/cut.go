@@ -44,7 +44,7 @@ func (r *Replica) keepLogShort(retained uint64) {
 	if !r.cutting.CompareAndSwap(false, true) {
 		return
 	}
-	err := r.goUntilClosed(func(ctx context.Context) {
+	err := r.Go(func(ctx context.Context) {
 		defer r.cutting.Store(false)
 		ctx, cancel := context.WithTimeoutCause(ctx, cutTimeout, ErrTimeout)
 		defer cancel()

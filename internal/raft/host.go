@@ -295,9 +295,9 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.over.renew(r.ctx)
 	r.later.renew(r.ctx)
-	r.confirmations.Join, r.confirmations.Ask, r.confirmations.Go = share.Same[struct{}], r.confirmOnce, r.goUntilClosed
+	r.confirmations.Join, r.confirmations.Ask, r.confirmations.Go = share.Same[struct{}], r.confirmOnce, r.Go
 	r.resolving.share.Join = func(a, b int64) int64 { return max(a, b) }
-	r.resolving.share.Ask, r.resolving.share.Go = r.resolveOnce, r.goUntilClosed
+	r.resolving.share.Ask, r.resolving.share.Go = r.resolveOnce, r.Go
 	if c.Bind != nil {
 		c.Bind(r)
 	}

@@ -95,7 +95,7 @@ func (r *Replica) claim(rev int64) *claimed {
 // no command.
 func finishLater(begun []*claimed) <-chan struct{} {
 	looked := make(chan struct{})
-	err := begun[0].r.goUntilClosed(func(ctx context.Context) {
+	err := begun[0].r.Go(func(ctx context.Context) {
 		defer close(looked)
 		finish(ctx, begun)
 	})
@@ -122,7 +122,7 @@ func finish(ctx context.Context, begun []*claimed) {
 			c.r.resolve(c.attempt, index, err)
 			continue
 		}
-		err = c.r.goUntilClosed(func(ctx context.Context) {
+		err = c.r.Go(func(ctx context.Context) {
 			index, err := c.Of(ctx, nil)
 			c.r.resolve(c.attempt, index, err)
 		})

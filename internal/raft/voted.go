@@ -1,6 +1,9 @@
 package raft
 
-import "context"
+import (
+	"context"
+	"slices"
+)
 
 // Voted comes with a question to a leader: the replica on the node that asks had voted in no term above Term when it
 // began to ask.
@@ -9,7 +12,17 @@ import "context"
 // majority of the voters: whoever had been elected in a later term before the question began would have had the
 // vote of one of them. So nobody had led in a later term when the question began. Confirm proves that by a round of
 // messages.
-type Voted struct{ ReplicaID, Term uint64 }
+//
+// With more voters, the node that asks can name witnesses: replicas whose terms it has read after the request began.
+// Term is then the highest of all, and the same argument holds if together they are a majority.
+type Voted struct {
+	ReplicaID, Term uint64
+	// Witnesses are replica IDs, and 0 in the unused places.
+	Witnesses [MaxWitnesses]uint64
+}
+
+// MaxWitnesses bounds the witnesses of a request. That is enough for 17 voters.
+const MaxWitnesses = 8
 
 // Voted returns the newest term in which this replica can have voted. The log has a term before anything is said in it.
 func (r *Replica) Voted() Voted {
@@ -25,19 +38,23 @@ func (r *Replica) ConfirmFor(ctx context.Context, voted Voted) error {
 	return r.Confirm(ctx)
 }
 
-// maxProvedByTwo is how many voters there may be so that two are a majority.
-const maxProvedByTwo = 3
-
 // provedBy reports whether a question that has come proves that this replica leads in the term that it serves. One
-// change of the members may be under way of which this replica has not heard: any majority behind it has one of
-// the two as well.
+// change of the members may be under way of which this replica has not heard: any majority after it overlaps
+// this one as well.
 func (r *Replica) provedBy(voted Voted) bool {
 	term := r.Serving()
-	if term == 0 || voted.ReplicaID == r.replicaID || voted.Term > term {
+	if term == 0 || voted.Term > term {
 		return false
 	}
 	_, voters := r.Voters()
-	_, here := voters[r.replicaID]
-	_, there := voters[voted.ReplicaID]
-	return here && there && len(voters) <= maxProvedByTwo && r.Voted().Term == term
+	if _, here := voters[r.replicaID]; !here {
+		return false
+	}
+	others := 0
+	for id := range voters {
+		if id != r.replicaID && (id == voted.ReplicaID || slices.Contains(voted.Witnesses[:], id)) {
+			others++
+		}
+	}
+	return others > 0 && 1+others > len(voters)/2 && r.Voted().Term == term
 }

@@ -18,7 +18,7 @@ func TestQuestionsProveLeaders(t *testing.T) {
 		}
 		b := c.other(a)
 		before := b.r.Voted()
-		if before != (Voted{b.id, term}) {
+		if before != (Voted{ReplicaID: b.id, Term: term}) {
 			t.Fatalf("a follower in term %d says %+v", term, before)
 		}
 		for _, tc := range []struct {
@@ -27,11 +27,11 @@ func TestQuestionsProveLeaders(t *testing.T) {
 			want  bool
 		}{
 			{"a follower", before, true},
-			{"one that has not heard of the term", Voted{b.id, term - 1}, true},
-			{"one that has voted in a later term", Voted{b.id, term + 1}, false},
+			{"one that has not heard of the term", Voted{ReplicaID: b.id, Term: term - 1}, true},
+			{"one that has voted in a later term", Voted{ReplicaID: b.id, Term: term + 1}, false},
 			{"the leader itself", a.r.Voted(), false},
 			{"nobody", Voted{}, false},
-			{"no member", Voted{9, term}, false},
+			{"no member", Voted{ReplicaID: 9, Term: term}, false},
 		} {
 			if got := a.r.provedBy(tc.voted); got != tc.want {
 				t.Errorf("asked by %s: proved %t", tc.name, got)
@@ -81,6 +81,35 @@ func TestQuestionsProveNoLeaderOfFive(t *testing.T) {
 		a, _ := c.leader(0)
 		if b := c.other(a); a.r.provedBy(b.r.Voted()) {
 			t.Error("proved by two of five")
+		}
+	})
+}
+
+func TestWitnessesCompleteAMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		a, term := c.leader(0)
+		var others []uint64
+		for _, nd := range c.nodes {
+			if nd != a {
+				others = append(others, nd.id)
+			}
+		}
+		for name, tc := range map[string]struct {
+			voted Voted
+			want  bool
+		}{
+			"one witness":              {Voted{others[0], term, [MaxWitnesses]uint64{others[1]}}, true},
+			"the leader asks with two": {Voted{a.id, term, [MaxWitnesses]uint64{others[0], 0, others[1]}}, true},
+			"the leader asks with one": {Voted{a.id, term, [MaxWitnesses]uint64{others[0]}}, false},
+			"the same replica twice":   {Voted{others[0], term, [MaxWitnesses]uint64{others[0], a.id}}, false},
+			"a witness that is gone":   {Voted{others[0], term, [MaxWitnesses]uint64{9}}, false},
+			"a later term":             {Voted{others[0], term + 1, [MaxWitnesses]uint64{others[1], others[2]}}, false},
+		} {
+			if got := a.r.provedBy(tc.voted); got != tc.want {
+				t.Errorf("%s: proved %t", name, got)
+			}
 		}
 	})
 }

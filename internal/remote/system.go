@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
@@ -16,6 +17,9 @@ const (
 	methodSystemConfirm byte = 2
 	methodAsk           byte = 3
 	methodProve         byte = 4
+
+	// methodWitness is answered by every replica.
+	methodWitness byte = 5
 
 	firstDataMethod byte = 16
 )
@@ -77,6 +81,11 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 	}
 	if voted != (raft.Voted{}) {
 		request = binary.AppendUvarint(binary.AppendUvarint(request, voted.ReplicaID), voted.Term)
+		witnesses := slices.DeleteFunc(voted.Witnesses[:], func(id uint64) bool { return id == 0 })
+		request = binary.AppendUvarint(request, uint64(len(witnesses)))
+		for _, id := range witnesses {
+			request = binary.AppendUvarint(request, id)
+		}
 	}
 	r, err := l.roundTrip(ctx, true, request)
 	if err != nil {
@@ -84,6 +93,16 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 	}
 	b.First, b.Newest, b.Compacted = r.varint(), r.varint(), r.varint()
 	return b, r.done()
+}
+
+// Witness returns the term of a node's replica of the system shard.
+func Witness(ctx context.Context, mesh Mesh, node uint64) (raft.Voted, error) {
+	r, err := ask(ctx, mesh, node, []byte{methodWitness})
+	if err != nil {
+		return raft.Voted{}, err
+	}
+	voted := raft.Voted{ReplicaID: r.uvarint(), Term: r.uvarint()}
+	return voted, r.done()
 }
 
 // Prove asks the oracle about claims.
@@ -151,6 +170,9 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 		if len(r.rest) > 0 {
 			voted = raft.Voted{ReplicaID: r.uvarint(), Term: r.uvarint()}
 		}
+		if len(r.rest) > 0 {
+			copy(voted.Witnesses[:], list(r, r.count(1), r.uvarint))
+		}
 		if err := r.done(); err != nil || count > maxAsked {
 			return nil, errMalformed
 		}
@@ -159,6 +181,12 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 			return nil, err
 		}
 		return binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(dst, b.First), b.Newest), b.Compacted), nil
+	case methodWitness:
+		if s.SystemLog == nil {
+			return nil, raft.ErrNotLeader
+		}
+		voted := s.SystemLog.Voted()
+		return binary.AppendUvarint(binary.AppendUvarint(dst, voted.ReplicaID), voted.Term), nil
 	case methodProve:
 		claims := list(r, r.count(4), func() raft.Claim { return raft.Claim{Leading: r.leading(), Since: r.since()} })
 		if err := r.done(); err != nil {

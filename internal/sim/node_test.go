@@ -252,6 +252,7 @@ func (n *node) start() (*process, error) {
 		Host: p.system, Machine: p.machine, Self: n.id, ReplicaID: n.replica, Members: n.born(), Targets: n.targets("system"),
 		Timeout: n.c.options.timeout(), Factor: n.c.options.factor,
 	}
+	c.Witness = func(ctx context.Context, node uint64) (raft.Voted, error) { return remote.Witness(ctx, mesh{p}, node) }
 	if n.c.monitor != nil || n.c.options.reshards {
 		c.Remote = func() system.Leader { return remote.SystemLeader(mesh{p}, p.cluster) }
 	}

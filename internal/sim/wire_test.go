@@ -104,7 +104,7 @@ var _ remote.Mesh = mesh{}
 // methodNames are the names by which tests know the methods (remote/system.go, remote/data.go).
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
-	1: "SystemPropose", 2: "SystemConfirm", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", promises: "Promises", waits: "Waits", open: "Open",
+	1: "SystemPropose", 2: "SystemConfirm", 5: "Witness", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", promises: "Promises", waits: "Waits", open: "Open",
 	49: "Write", 50: "Query", 51: "Piece",
 	reportMethod: "Report", placementMethod: "Placement",
 }
@@ -192,7 +192,7 @@ func (o oracle) Ask(ctx context.Context, count int, by raft.Leading) (b raft.Blo
 	if o.p.unnamed.Load() {
 		by = raft.Leading{}
 	}
-	voted := o.p.cluster.Replica().Voted()
+	voted := o.p.cluster.Voted(ctx)
 	err = o.at(ctx, call{name: "Ask", count: count}, func(ctx context.Context, c *system.Cluster) error {
 		b, err = c.Here().Ask(ctx, count, by, voted)
 		return err
