@@ -151,9 +151,11 @@ func (h *healthChecks) read(ctx context.Context, serializable bool) error {
 		}
 		return nil
 	}
-	_, err := h.store.Range(auth.With(ctx, auth.Server), &pb.RangeRequest{
-		Key: []byte{0}, KeysOnly: true, Limit: 1,
-	})
+	key := []byte{0}
+	if own, ok := h.own.(interface{ OwnKey() []byte }); ok {
+		key = own.OwnKey()
+	}
+	_, err := h.store.Range(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, KeysOnly: true, Limit: 1})
 	if err != nil {
 		return errors.New(text(toStatus(err)))
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -119,6 +120,20 @@ func (s services) ReadOwn(ctx context.Context) error {
 		return mvcc.ErrCorrupt
 	}
 	return s.Router.ReadOwn(ctx)
+}
+
+// OwnKey returns the key that health checks read: the lowest of a shard that this node holds. If all nodes
+// read the same shard, its failure would take all of them out of a load balancer.
+func (s services) OwnKey() []byte {
+	layout := s.node.replicas.Layout()
+	if len(layout.Shards) < len(layout.State.Shards) {
+		for _, r := range layout.State.Map.Ranges() {
+			if layout.Shards[r.Shard] != nil {
+				return slices.MaxFunc([][]byte{r.Keys.Start, {0}}, bytes.Compare)
+			}
+		}
+	}
+	return []byte{0}
 }
 
 // Status tells the cluster's sizes and the node's places in the data shards' logs, added up. The sums of two nodes
