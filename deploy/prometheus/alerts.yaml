@@ -44,6 +44,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A cross-shard transaction blocks keys on {{ $labels.instance }}. A shard may have no leader."
+      - alert: LatchkeyShardsUnderReplicated
+        expr: max by (job) (latchkey_placement_under_replicated_shards{job=~".*latchkey.*"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shards of {{ $labels.job }} lack replicas. See latchkey placement status."
 
   - name: latchkey-locks
     rules:

@@ -132,3 +132,16 @@ tests:
             exp_annotations:
               summary: Clients of latchkey deadlock. Make them acquire their locks in one order.
       - {alertname: LatchkeyDeadlocks, eval_time: 30m, exp_alerts: []}
+
+  # The placement driver has time to replace a dead node's replicas.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_placement_under_replicated_shards{job="latchkey", instance="a"}', values: 2x20}
+    alert_rule_test:
+      - {alertname: LatchkeyShardsUnderReplicated, eval_time: 10m, exp_alerts: []}
+      - alertname: LatchkeyShardsUnderReplicated
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: warning}
+            exp_annotations:
+              summary: Shards of latchkey lack replicas. See latchkey placement status.
