@@ -197,11 +197,8 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 	case kindLower:
 		return nil, nil, carried(r, c, r.lower)
 	case kindCompact:
-		var p compactCommand
-		if err := decode(c.Payload, &p); err != nil {
-			return nil, nil, fmt.Errorf("decode compaction: %w", err)
-		}
-		return nil, r.compact(p), r.out.err
+		failed = carried(r, c, func(p compactCommand) { rejected = r.compact(p) })
+		return nil, rejected, failed
 	case kindOrder:
 		return nil, nil, carried(r, c, r.order)
 	case kindUsers:
