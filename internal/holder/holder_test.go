@@ -15,16 +15,17 @@ const election = time.Second
 // nodes are three holders whose statuses a test sets. A node without one never responds.
 type nodes struct {
 	*Locator
+	t        *testing.T
 	statuses sync.Map
 	probes   atomic.Int64
 }
 
-func locate(t *testing.T, fn func(t *testing.T, n *nodes)) {
+func locate(t *testing.T, fn func(n *nodes)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
-		n := new(nodes)
+		n := &nodes{t: t}
 		n.Locator = NewLocator(LocatorConfig{
 			Nodes: func() []uint64 { return []uint64{1, 2, 3} }, Election: election,
 			Go: func(fn func(context.Context)) error {
@@ -42,7 +43,7 @@ func locate(t *testing.T, fn func(t *testing.T, n *nodes)) {
 				return ctx.Err()
 			},
 		})
-		fn(t, n)
+		fn(n)
 	})
 }
 
@@ -53,12 +54,12 @@ func (n *nodes) follow(leader, term uint64, of ...uint64) {
 }
 
 // settled returns the target after all responsive nodes have answered.
-func (n *nodes) settled(t *testing.T, leaderless bool) (target Target) {
-	t.Helper()
+func (n *nodes) settled(leaderless bool) (target Target) {
+	n.t.Helper()
 	for range 2 {
 		var err error
-		if target, err = n.Await(t.Context(), leaderless, func() error { return nil }); err != nil {
-			t.Fatal(err)
+		if target, err = n.Await(n.t.Context(), leaderless, func() error { return nil }); err != nil {
+			n.t.Fatal(err)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -66,61 +67,61 @@ func (n *nodes) settled(t *testing.T, leaderless bool) (target Target) {
 }
 
 func TestLocatorPrefersTheLeaderOfTheHighestTerm(t *testing.T) {
-	locate(t, func(t *testing.T, n *nodes) {
+	locate(t, func(n *nodes) {
 		n.follow(1, 4, 1)
 		n.follow(3, 5, 2, 3)
-		if got := n.settled(t, false).Node; got != 3 {
-			t.Errorf("chose node %d", got)
+		if got := n.settled(false).Node; got != 3 {
+			n.t.Errorf("chose node %d", got)
 		}
 	})
 }
 
 func TestLocatorAbandonsAStalledLeader(t *testing.T) {
-	locate(t, func(t *testing.T, n *nodes) {
+	locate(t, func(n *nodes) {
 		n.follow(1, 4, 1, 2, 3)
-		first := n.settled(t, false)
+		first := n.settled(false)
 		n.statuses.Delete(uint64(1))
 		n.Begin()
 		time.Sleep(2 * election)
 		n.End()
-		if next := n.settled(t, false); first.Over.Err() == nil || next.Node == 1 {
-			t.Errorf("calls to node 1 go on: %v, next node %d", first.Over.Err(), next.Node)
+		if next := n.settled(false); first.Over.Err() == nil || next.Node == 1 {
+			n.t.Errorf("calls to node 1 go on: %v, next node %d", first.Over.Err(), next.Node)
 		}
 	})
 }
 
 func TestLocatorIsQuietWhenIdleAndProbesAfterwards(t *testing.T) {
-	locate(t, func(t *testing.T, n *nodes) {
+	locate(t, func(n *nodes) {
 		n.follow(1, 4, 1, 2, 3)
-		n.settled(t, false)
+		n.settled(false)
 		before := n.probes.Load()
 		n.statuses.Delete(uint64(1))
 		n.follow(2, 5, 2, 3)
 		time.Sleep(time.Minute)
 		if sent := n.probes.Load() - before; sent != 0 {
-			t.Errorf("%d probes while idle", sent)
+			n.t.Errorf("%d probes while idle", sent)
 		}
-		if target, err := n.Await(t.Context(), false, func() error { return nil }); err != nil || target.Node != 2 {
-			t.Errorf("chose node %d, %v", target.Node, err)
+		if target, err := n.Await(n.t.Context(), false, func() error { return nil }); err != nil || target.Node != 2 {
+			n.t.Errorf("chose node %d, %v", target.Node, err)
 		}
 	})
 }
 
 func TestLocatorWithoutALeader(t *testing.T) {
-	locate(t, func(t *testing.T, n *nodes) {
+	locate(t, func(n *nodes) {
 		n.follow(0, 4, 2)
-		if got := n.settled(t, true).Node; got != 2 {
-			t.Errorf("chose node %d for a stale read", got)
+		if got := n.settled(true).Node; got != 2 {
+			n.t.Errorf("chose node %d for a stale read", got)
 		}
 		gone, began, before := errors.New("gone"), time.Now(), n.probes.Load()
-		_, err := n.Await(t.Context(), false, func() error {
+		_, err := n.Await(n.t.Context(), false, func() error {
 			if time.Since(began) > 10*election {
 				return gone
 			}
 			return nil
 		})
 		if sent := n.probes.Load() - before; !errors.Is(err, gone) || sent > 150 {
-			t.Errorf("%v after %d probes", err, sent)
+			n.t.Errorf("%v after %d probes", err, sent)
 		}
 	})
 }
