@@ -173,11 +173,7 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		known, err := r.node(p)
 		return known, nil, errors.Join(err, r.out.err)
 	case kindMembers:
-		var p memberCommand
-		if err := decode(c.Payload, &p); err != nil {
-			return nil, nil, fmt.Errorf("decode change of members: %w", err)
-		}
-		reason, err := r.members(p)
+		reason, err := r.members(c.Payload)
 		return reason, nil, errors.Join(err, r.out.err)
 	case kindAlarm:
 		var p alarm

@@ -2,6 +2,7 @@ package system
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -83,7 +84,11 @@ var memberReasons = []error{
 const maxLearners = 1
 
 // members applies a change of the members.
-func (r *run) members(p memberCommand) (string, error) {
+func (r *run) members(payload []byte) (string, error) {
+	var p memberCommand
+	if err := decode(payload, &p); err != nil {
+		return "", fmt.Errorf("decode change of members: %w", err)
+	}
 	now := r.current()
 	if p.Judged != 0 && p.Judged != now.Cluster.Members {
 		return ErrMembersChanged.Error(), nil
