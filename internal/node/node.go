@@ -355,7 +355,7 @@ func (n *Node) openServer(o *Options) error {
 	c := o.Config
 	n.router = router.New(router.Config{
 		System: n.cluster, Order: n.cluster, UserStore: n.cluster, Leaders: n.peers.leaders(), Self: n.membership.self, Replicas: n.replicas,
-		Holders: remote.Holders{Mesh: n.peers.mesh}, Reports: &n.board, Election: c.ElectionTimeout, Suspect: n.peers.suspect,
+		Holders: remote.Holders{Mesh: n.peers.mesh}, Reports: &n.board, Election: c.ElectionTimeout, Suspect: n.peers.singledOut,
 		WideWrites: c.WritesOverShards, Timeout: requestTimeout(c), Compactor: n.defragment,
 	})
 	n.replicas.Connect(n.router)

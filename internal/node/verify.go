@@ -276,12 +276,19 @@ func (v *verifier) compareAll(ctx context.Context, id uint64) (sums map[uint64]u
 
 // suspect reports whether an alarm says that what this node holds may be wrong: it differs from what
 // others hold. A node without others goes on reading, as etcd does.
-func (p *peers) suspect() bool {
+func (p *peers) suspect() bool { return p.alarmed(p.node.membership.self) || p.alarmed(wholeCluster) }
+
+// singledOut reports whether an alarm names this node, which then serves no gateway. Under an alarm for the
+// whole cluster, gateways refuse reads themselves, and their keepalives must still reach the leaders.
+func (p *peers) singledOut() bool { return p.alarmed(p.node.membership.self) }
+
+// alarmed reports whether there is a CORRUPT alarm for a member of a cluster with several nodes.
+func (p *peers) alarmed(member uint64) bool {
 	if len(p.node.membership.nodes()) == 1 {
 		return false
 	}
 	for _, a := range p.node.cluster.State().Alarms {
-		if a.Type == pb.AlarmType_CORRUPT && (a.Member == p.node.membership.self || a.Member == wholeCluster) {
+		if a.Type == pb.AlarmType_CORRUPT && a.Member == member {
 			return true
 		}
 	}
