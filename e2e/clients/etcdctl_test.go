@@ -206,7 +206,7 @@ func ctlMaintenance(t *testing.T, c *ctl) {
 	c.run(`3\.7\.3`, "endpoint", "status", "-w", "table")
 	c.run(`"leader":[1-9]`, "endpoint", "status", "-w", "json")
 	c.run(`, [0-9]+, [0-9]+`, "endpoint", "hashkv")
-	c.run("started, default", "member", "list")
+	c.run(`started, (default|n1)`, "member", "list")
 	c.run("^$", "alarm", "list")
 	c.run("^$", "alarm", "disarm")
 	c.run("Finished defragmenting", "defrag")
@@ -222,7 +222,9 @@ func ctlMaintenance(t *testing.T, c *ctl) {
 	if out, err := exec.Command(server, "snapshot", "status", path, "--json").CombinedOutput(); err != nil || !strings.Contains(string(out), `"version":"1"`) {
 		t.Errorf("status of the snapshot: %v: %s", err, out)
 	}
-	c.refused("bad leader transferee|not found", "move-leader", "1234")
+	if !harness.Gateway() { // etcdctl needs the leader among its endpoints
+		c.refused("bad leader transferee|not found", "move-leader", "1234")
+	}
 	c.refused("member not found", "member", "remove", "1234")
 	c.run("etcdctl version: 3.7.3", "version")
 	c.run("PASS|FAIL", "check", "datascale", "--load=s", "--prefix=check/")

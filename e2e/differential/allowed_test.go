@@ -18,6 +18,7 @@ type difference string
 
 const (
 	diffIDs          difference = "cluster and member ids"
+	diffMembers      difference = "the other members of a gateway's cluster"
 	diffTerm         difference = "raft term"
 	diffPickedLease  difference = "lease ids picked by the server"
 	diffRemainingTTL difference = "remaining time to live"
@@ -57,6 +58,7 @@ type masked struct {
 }
 
 var allowances = []allowance{
+	{diffMembers, "etcd runs as one member", maskMembers},
 	{diffIDs, "each cluster draws its own", maskIDs},
 	{diffTerm, "elections are each server's own business; a term that etcd sets must not be 0", maskTerm},
 	{diffPickedLease, "each server draws its own; they are mapped onto each other", maskPicked},
@@ -114,6 +116,25 @@ func own(id *uint64, want uint64) string {
 	}
 	*id = 1
 	return fmt.Sprint(want)
+}
+
+// maskMembers makes a gateway look like the only member of its cluster.
+func maskMembers(m *masked) string {
+	holders := m.server.holders
+	switch r := m.msg.(type) {
+	case *pb.StatusResponse:
+		if slices.Contains(holders, r.Leader) {
+			r.Leader = m.server.memberID
+			return "leader"
+		}
+	case *pb.MemberListResponse:
+		if len(holders) > 0 && len(r.Members) == len(holders)+1 {
+			r.Members = slices.DeleteFunc(r.Members, func(member *pb.Member) bool { return slices.Contains(holders, member.ID) })
+			r.Members[0].Name, r.Members[0].PeerURLs = memberName, []string{advertisePeer}
+			return "members"
+		}
+	}
+	return ""
 }
 
 func maskIDs(m *masked) string {
@@ -179,6 +200,9 @@ func maskStatus(m *masked) string {
 			was += fmt.Sprint(*n, " ")
 			*n = 1
 		}
+	}
+	if len(m.server.holders) > 0 && r.GetRaftIndex() == 0 { // a gateway has no data shard's log
+		r.RaftIndex, r.RaftAppliedIndex = 1, 1
 	}
 	return was + own(&r.RaftIndex, max(1, r.GetRaftIndex())) + own(&r.RaftAppliedIndex, max(1, r.GetRaftAppliedIndex()))
 }

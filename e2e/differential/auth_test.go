@@ -65,15 +65,21 @@ func runAuthDifferential(t *testing.T, layouts func() *layout) {
 			seed := testenv.Seed(t)
 			reference := startEtcd(t, "etcd", func(c *embed.Config) { c.AuthToken, c.BcryptCost = tokens, 4 })
 			other := startShards(t, layouts(), seed, "--auth-token", tokens, "--bcrypt-cost", "4")
-			d := &authDiffer{differ: newDiffer(t, reference, other, seed), passwords: make(map[string]string)}
-			d.replay = replayOf(t, other, seed, 2*ops)
-			t.Logf("seed %d, %d operations; to run it again: %s", seed, ops, d.replay)
-			d.run(int(ops))
-			d.report()
-			if ops >= defaultAuthOps {
-				d.missed(name)
-			}
+			compareAuth(t, reference, other, seed, name, ops)
 		})
+	}
+}
+
+// compareAuth runs the comparison on two servers that issue the named kind of tokens.
+func compareAuth(t *testing.T, reference, other *server, seed uint64, tokens string, ops uint64) {
+	t.Helper()
+	d := &authDiffer{differ: newDiffer(t, reference, other, seed), passwords: make(map[string]string)}
+	d.replay = replayOf(t, other, seed, 2*ops)
+	t.Logf("seed %d, %d operations; to run it again: %s", seed, ops, d.replay)
+	d.run(int(ops))
+	d.report()
+	if ops >= defaultAuthOps {
+		d.missed(tokens)
 	}
 }
 
@@ -596,6 +602,9 @@ func (d *authDiffer) opCluster() {
 	switch d.gen.IntN(5) {
 	case 0:
 		r := &pb.MemberAddRequest{PeerURLs: []string{pick(d.gen, []string{advertisePeer, ":"})}}
+		if len(d.servers[1].holders) > 0 {
+			r.PeerURLs = []string{":"} // no member of a gateway's cluster has the other URL, so it would be added
+		}
 		ask(d, "MemberAdd", r, nil, pb.ClusterClient.MemberAdd)
 	case 1:
 		ask(d, "MemberRemove", &pb.MemberRemoveRequest{ID: 1}, nil, pb.ClusterClient.MemberRemove)
@@ -624,7 +633,9 @@ func (d *authDiffer) opMaintenance() {
 	case 4:
 		ask(d, "HashKV", &pb.HashKVRequest{}, outcome, pb.MaintenanceClient.HashKV)
 	case 5:
-		ask(d, "MoveLeader", &pb.MoveLeaderRequest{TargetID: 1}, nil, pb.MaintenanceClient.MoveLeader)
+		if len(d.servers[1].holders) == 0 { // otherwise the response depends on which member leads
+			ask(d, "MoveLeader", &pb.MoveLeaderRequest{TargetID: 1}, nil, pb.MaintenanceClient.MoveLeader)
+		}
 	case 6:
 		r := &pb.DowngradeRequest{Action: pb.DowngradeRequest_VALIDATE, Version: pick(d.gen, []string{"x", "3.0.0"})}
 		ask(d, "Downgrade", r, nil, pb.MaintenanceClient.Downgrade)

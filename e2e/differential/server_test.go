@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -54,6 +55,8 @@ type server struct {
 
 	// clusterID and memberID are what this server's headers must carry.
 	clusterID, memberID uint64
+	// holders are the other members, if the server is a gateway without shards.
+	holders []uint64
 	// actual are the lease ids that this server picked, by the id that the
 	// reference picked for the same lease; logical is the opposite.
 	actual, logical map[int64]int64
@@ -110,6 +113,13 @@ func urls(t *testing.T, text string) []url.URL {
 // with further flags.
 func startLatchkey(t *testing.T, flags ...string) *server {
 	t.Helper()
+	return dial(t, "latchkey", launchLatchkey(t, flags...)())
+}
+
+// launchLatchkey starts a node in the background. It returns a function that waits until the node serves,
+// and returns its address.
+func launchLatchkey(t *testing.T, flags ...string) (started func() string) {
+	t.Helper()
 	c, err := config.Parse(append([]string{
 		"--name", memberName, "--data-dir", t.TempDir(), "--initial-cluster-token", latchkeyToken,
 		"--advertise-client-urls", advertiseURL, "--listen-client-urls", advertiseURL, "--listen-peer-urls", harness.AnyPeerURL,
@@ -122,21 +132,28 @@ func startLatchkey(t *testing.T, flags ...string) *server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := node.Start(node.Options{
-		Config: c, Log: slog.New(slog.DiscardHandler), Listeners: []net.Listener{l}, RaftFS: vfs.Wrap(hasty{vfs.Default}, faultless{}),
-		ReshardSpacing: time.Millisecond,
+	start := sync.OnceValues(func() (*node.Node, error) {
+		return node.Start(node.Options{
+			Config: c, Log: slog.New(slog.DiscardHandler), Listeners: []net.Listener{l}, RaftFS: vfs.Wrap(hasty{vfs.Default}, faultless{}),
+			ReshardSpacing: time.Millisecond, Stop: t.Context().Done(),
+		})
 	})
-	if err != nil {
-		t.Fatalf("start latchkey: %v", err)
-	}
+	go start() // later calls return the result
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		if err := n.Stop(ctx); err != nil {
-			t.Errorf("stop latchkey: %v", err)
+		if n, err := start(); err == nil {
+			if err := n.Stop(ctx); err != nil {
+				t.Errorf("stop latchkey: %v", err)
+			}
 		}
 	})
-	return dial(t, "latchkey", l.Addr().String())
+	return func() string {
+		if _, err := start(); err != nil {
+			t.Fatalf("start latchkey: %v", err)
+		}
+		return l.Addr().String()
+	}
 }
 
 // startShards runs a Latchkey that divides the keys of a layout among shards.
@@ -227,11 +244,12 @@ func migrated(st *pb.StatusResponse) bool {
 	return len(own) == 3 && strings.HasPrefix(st.GetStorageVersion(), own[0]+own[1])
 }
 
+func sameEnvelopes(a, b *server) bool { return (a.memberID^b.memberID)&(1<<15) == 0 }
+
 // checkEnvelopes makes sure that both servers judge the size of a request alike.
 func checkEnvelopes(tb testing.TB, a, b *server) {
 	tb.Helper()
-	const bit = 1 << 15
-	if a.memberID&bit != b.memberID&bit {
+	if !sameEnvelopes(a, b) {
 		tb.Fatalf("member ids %x and %x differ in bit 15: change a cluster token", a.memberID, b.memberID)
 	}
 }

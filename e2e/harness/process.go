@@ -47,6 +47,8 @@ type Process struct {
 	Cmd *exec.Cmd
 	// Log is what the command printed. Reading it is safe once the process has ended.
 	Log *bytes.Buffer
+	// cluster are the flags that make it a member of a gateway's cluster.
+	cluster []string
 	// waited yields the process's end.
 	waited chan error
 }
@@ -59,7 +61,11 @@ const AnyPeerURL = "http://127.0.0.1:0"
 func NewProcess(tb testing.TB, args ...string) *Process {
 	tb.Helper()
 	p := &Process{T: tb, Dir: filepath.Join(tb.TempDir(), "data"), Addr: FreeAddr(tb), Args: args}
-	p.Start()
+	if Gateway() {
+		p.startAsGateway()
+	} else {
+		p.Start()
+	}
 	tb.Cleanup(func() {
 		if p.Cmd != nil {
 			p.Kill()
@@ -98,7 +104,7 @@ func (p *Process) Launch() {
 	url := "http://" + p.Addr
 	args := slices.Concat(p.Wrap, []string{
 		bin, "--data-dir", p.Dir, "--listen-client-urls", url, "--advertise-client-urls", url, "--listen-peer-urls", AnyPeerURL,
-	}, splitFlags(p.T, p.Args), p.Args)
+	}, splitFlags(p.T, p.Args), p.Args, p.cluster)
 	p.Cmd = exec.Command(args[0], args[1:]...)
 	p.Cmd.Env = slices.DeleteFunc(os.Environ(), func(s string) bool {
 		return strings.HasPrefix(s, "LATCHKEY_E2E_") || strings.HasPrefix(s, "LATCHKEY_TEST_") // no settings of the server's

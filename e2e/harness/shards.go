@@ -153,7 +153,12 @@ func onFourShards(t *testing.T, folder string) []string {
 // It is called by a test of that folder.
 func RunOnFourShards(t *testing.T, folder string, processes int, more ...string) {
 	t.Helper()
-	tests := append(onFourShards(t, folder), more...)
+	runAgain(t, folder, []string{fourShardsVariable + "=4"}, processes, append(onFourShards(t, folder), more...))
+}
+
+// runAgain runs tests of this binary with further environment variables, in several processes.
+func runAgain(t *testing.T, folder string, env []string, processes int, tests []string) {
+	t.Helper()
 	slices.Sort(tests)
 	tests = slices.Compact(tests)
 	if len(tests) < processes {
@@ -169,7 +174,7 @@ func RunOnFourShards(t *testing.T, folder string, processes int, more ...string)
 	var running sync.WaitGroup
 	for i, share := range shares {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run", "^("+strings.Join(share, "|")+")$")
-		cmd.Env = append(os.Environ(), fourShardsVariable+"=4", BinaryVariable+"="+path)
+		cmd.Env = slices.Concat(os.Environ(), env, []string{BinaryVariable + "=" + path})
 		running.Go(func() { outs[i], errs[i] = cmd.CombinedOutput() })
 	}
 	running.Wait()
@@ -178,7 +183,7 @@ func RunOnFourShards(t *testing.T, folder string, processes int, more ...string)
 		for _, name := range share {
 			if !bytes.Contains(outs[i], []byte("--- PASS: "+name+" ")) {
 				passed = false
-				t.Errorf("%s did not pass; try it by %s=4 go test -tags integration ./e2e/%s -run '^%s$'", name, fourShardsVariable, folder, name)
+				t.Errorf("%s did not pass; try it by %s go test -tags integration ./e2e/%s -run '^%s$'", name, strings.Join(env, " "), folder, name)
 			}
 		}
 		if !passed {

@@ -31,7 +31,7 @@ var allowed = map[string][]string{
 	"bench/rounds": {"bench/internal/rig", "e2e/faults", "internal/freeport"},
 	"e2e/faults":   {"api/latchkey/v1", "e2e/faults/syncfs", "internal/etcdlog", "internal/freeport"},
 	"e2e/soak":     {"e2e/faults"},
-	"e2e/harness":  {"internal/testenv", "internal/etcdlog", "internal/freeport"},
+	"e2e/harness":  {"api/latchkey/v1", "internal/testenv", "internal/etcdlog", "internal/freeport"},
 
 	"bench/internal/rig": {},
 	"e2e/cases":          {},
