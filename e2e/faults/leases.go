@@ -19,7 +19,7 @@ type Leases struct {
 	clients []*clientv3.Client
 	n       int
 	// TTL is that of all leases, in seconds; Bound is how much later than the TTL a lease
-	// may end.
+	// may end. Outages of the whole cluster do not count, because the lease clock stops.
 	TTL   int64
 	Bound time.Duration
 }
@@ -114,6 +114,7 @@ func (l *Leases) present(ctx context.Context, n int, id clientv3.LeaseID, keys [
 
 // abandon grants a lease and lets it go. Its keys go together.
 func (l *Leases) abandon(ctx context.Context, i int) {
+	outages := l.report.outages.Load()
 	id, keys, granted, ok := l.begin(ctx, "left", i)
 	if !ok {
 		return
@@ -140,7 +141,7 @@ func (l *Leases) abandon(ctx context.Context, i int) {
 		case left == 0:
 			l.report.Operations.Add(1)
 			return
-		case age > ttl+l.Bound:
+		case age > ttl+l.Bound+time.Duration(l.report.outages.Load()-outages):
 			l.report.Violation("lease %x of %v is there after %v", id, ttl, age)
 			return
 		}

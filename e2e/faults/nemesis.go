@@ -132,13 +132,16 @@ func (n *Nemesis) Each(ctx context.Context, seed uint64) error {
 
 // strike has one fault befall a node, and returns when the cluster is whole again.
 func (n *Nemesis) strike(ctx context.Context, kind string, rnd *rand.Rand) error {
-	node := rnd.IntN(len(n.Cluster.Nodes))
+	node, began := rnd.IntN(len(n.Cluster.Nodes)), time.Now()
 	end, err := faults[kind].begin(n, node, rnd)
 	if err != nil {
 		return fmt.Errorf("%s of node %d: %w", kind, node+1, err)
 	}
 	n.Report.fault(kind)
 	sleep(ctx, n.Longest/10+time.Duration(rnd.Int64N(int64(n.Longest)*9/10)))
+	if kind == "kill-all" || kind == "power-cut-all" {
+		n.Report.outages.Add(int64(time.Since(began)))
+	}
 	if err := end(); err != nil {
 		return fmt.Errorf("end %s of node %d: %w", kind, node+1, err)
 	}

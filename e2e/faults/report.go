@@ -19,6 +19,8 @@ import (
 // Report collects what a run did and what was wrong.
 type Report struct {
 	Operations atomic.Int64
+	// outages is the total duration of the faults that stop all nodes, each until its nodes are started again.
+	outages atomic.Int64
 
 	mu         sync.Mutex
 	faults     map[string]int
