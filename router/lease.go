@@ -40,16 +40,21 @@ func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) 
 // a tenth of the shards, one in a thousand leases gets another home.
 const maxDraws = 64
 
-// pickLease draws an id that clients can keep in a signed number. Its home is one that
-// this node leads, if there is one: renewals then need no other node.
-func (r *routing) pickLease() int64 {
-	for draw := 1; ; draw++ {
-		id := 1 + rand.Int64N(1<<63-1)
-		d, err := r.lease(id)
-		if draw == maxDraws || err == nil && d.Serving() != 0 {
+// pickLease draws an ID that clients can keep in a signed number. It prefers a shard that this node leads, because
+// renewals then need no other node, and otherwise one that has a leader.
+func (r *routing) pickLease() (id int64) {
+	var led int64
+	for range maxDraws {
+		id = 1 + rand.Int64N(1<<63-1)
+		switch d, err := r.lease(id); {
+		case err != nil:
+		case d.Serving() != 0:
 			return id
+		case led == 0 && d.leaderNode() != 0:
+			led = id
 		}
 	}
+	return cmp.Or(led, id)
 }
 
 func (r *routing) grant(ctx context.Context, id, ttl int64) (*pb.LeaseGrantResponse, error) {

@@ -166,6 +166,22 @@ func TestBackupWithoutAShardIsRefused(t *testing.T) {
 	})
 }
 
+// Node 2 leads no shard, and node 5 holds only the shard without a quorum.
+func TestGrantsAvoidAShardWithoutAQuorum(t *testing.T) {
+	gateway(t, func(c *cluster, gate *process) {
+		c.cutPower(4)
+		c.cutPower(6)
+		time.Sleep(10*time.Second + 4*gate.election())
+		for _, p := range []*process{c.at(2), c.at(5)} {
+			for range 16 {
+				if _, err := p.router.LeaseGrant(c.ctx, &pb.LeaseGrantRequest{TTL: 60}); err != nil {
+					c.tb.Fatalf("a grant through node %d: %v", p.node.id, err)
+				}
+			}
+		}
+	})
+}
+
 func TestSizesAndCompactionsCoverRemoteShards(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
 		const size = 100 << 10
