@@ -24,7 +24,7 @@ func (p *planning) chooseCopysets() {
 	}
 	for _, set := range p.Copysets {
 		if len(zones) > 1 && len(set) >= p.Factor && p.Factor > 2 && slices.Max(p.spread(set)) > (p.Factor-1)/2 {
-			p.warnf("the shards on %s lose their quorum if one zone fails; add nodes in other zones", p.names(set))
+			p.warnf("the shards on %s lose their quorum if one zone fails; add, start or undrain nodes in other zones", p.names(set))
 		}
 	}
 }

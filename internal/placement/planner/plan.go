@@ -84,6 +84,7 @@ func Make(c *Cluster) Plan {
 			p.usable = append(p.usable, n.ID)
 		}
 	}
+	p.warnOfLostQuorums()
 	p.weigh()
 	p.cancelStuck()
 	left, right := p.mergeable()
@@ -98,6 +99,18 @@ func Make(c *Cluster) Plan {
 	}
 	p.reshard(left, right)
 	return p.Plan
+}
+
+// warnOfLostQuorums names the shards that have too few replicas on nodes that are up to elect a leader.
+func (p *planning) warnOfLostQuorums() {
+	for i := range p.Shards {
+		s := &p.Shards[i]
+		down := slices.DeleteFunc(slices.Clone(s.Holders), func(n uint64) bool { return p.Node(n).Up })
+		if s.Leader == 0 && 2*len(down) >= len(s.Holders) {
+			p.warnf("shard %d is unavailable: it has no quorum without %s; start these nodes, or see latchkey recover --help if they are lost",
+				s.ID, p.names(down))
+		}
+	}
 }
 
 // weigh gives each shard a weight: the sum of its shares of the load, the data and the number of shards. Load

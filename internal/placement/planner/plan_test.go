@@ -87,7 +87,11 @@ func TestPlans(t *testing.T) {
 		{"a node that is down is not replaced yet", cluster(4, a), func(c *Cluster) { c.down(3, false) }, nil},
 		{"a dead node is replaced at once", cluster(4, a), func(c *Cluster) { c.down(3, true); c.Settled = false }, []string{"move 2 3>4: n3 is dead$"}},
 		{"no node to repair with", cluster(3, a), func(c *Cluster) { c.down(3, true) }, []string{"only 2 nodes can hold replicas"}},
-		{"no repair without a quorum", cluster(5, a), func(c *Cluster) { c.down(2, true); c.down(3, true) }, []string{"move 2 2>4*| shard 2 has no leader"}},
+		{"no repair without a quorum", cluster(5, a), func(c *Cluster) { c.down(2, true); c.down(3, true) }, []string{
+			"move 2 2>4*| shard 2 has no leader", "shard 2 is unavailable: it has no quorum without n2,n3;",
+		}},
+		{"a lost quorum is named at once", cluster(6, a, b), func(c *Cluster) { c.down(5, false); c.down(6, false) }, []string{"shard 3 is unavailable*n5,n6;"}},
+		{"an election is no lost quorum", cluster(3, a), func(c *Cluster) { c.down(1, false); c.Shards[0].Leader = 0 }, nil},
 		{"the dead replica goes before the draining one", cluster(5, a), func(c *Cluster) { c.drain(1); c.down(3, true) }, []string{"move 2 3>4: n3 is dead$"}},
 		{"a repair avoids a node that is down", cluster(5, a), func(c *Cluster) { c.drain(1); c.down(4, false) }, []string{"move 2 1>5: n1 is draining$"}},
 		{"a repair keeps the zones", cluster(5, a), func(c *Cluster) { c.zones("abcac"); c.down(3, true) }, []string{"move 2 3>5"}},
@@ -102,6 +106,10 @@ func TestPlans(t *testing.T) {
 			[]string{"move 2 1>4: n1 is draining$", "move 3 1>4: n1 is draining$", "move 4 1>4*| n4 is receiving"},
 		},
 		{"zones", cluster(4, a), func(c *Cluster) { c.zones("aabc") }, []string{"move 2 2>4: the replicas can be spread over more zones$"}},
+		{"a step that spreads zones may reverse", cluster(4, []uint64{1, 3, 4}), func(c *Cluster) {
+			c.zones("abcc")
+			c.Shards[0].Move = Move{From: 2, To: 4, Recent: true}
+		}, []string{"move 2 *>2: the replicas can be spread over more zones$"}},
 		{"too few zones", cluster(3, a), func(c *Cluster) { c.zones("aab") }, []string{"the shards on n1,n2,n3 lose their quorum"}},
 		{"alignment", cluster(6, a, b, []uint64{1, 2, 4}), nil, []string{"move 4 4>3: the shard belongs on the copyset n1,n2,n3$"}},
 		{"new nodes are filled", cluster(6, a, a), nil, []string{"move 2 2>4: the copyset n4,n5,n6 carries 100% less*n1,n2,n3$"}},

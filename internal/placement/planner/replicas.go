@@ -183,17 +183,18 @@ func (p *planning) align(s *placed) (step Step, needed bool) {
 		return cmp.Or(cmp.Compare(p.sameZone(with, b), p.sameZone(with, a)),
 			cmp.Compare(rank(p.copysetOf(a) == s.home), rank(p.copysetOf(b) == s.home)), cmp.Compare(rank(a == s.Leader), rank(b == s.Leader)))
 	})
+	spreads := p.crowding(s.target) < p.crowding(s.Holders)
 	switch {
 	case s.reason != "":
 		step.Reason = s.reason
 	case step.To == 0:
 		step.Reason = fmt.Sprintf("the shard has %d replicas, and the replication factor is %d", len(s.Holders), p.Factor)
-	case p.copysetOf(step.From) == s.home || p.crowding(s.target) < p.crowding(s.Holders):
+	case p.copysetOf(step.From) == s.home || spreads:
 		step.Reason = "the replicas can be spread over more zones"
 	default:
 		step.Reason = "the shard belongs on the copyset " + p.names(p.Copysets[s.home])
 	}
 	step.Wait = cmp.Or(p.unsettled(), p.unhealthy(s.Shard), when(s.Move.Backoff, "its last move was cancelled recently"),
-		when(s.reverses(step.To), "the step would reverse a recent move"))
+		when(s.reverses(step.To) && !spreads, "the step would reverse a recent move"))
 	return step, true
 }
