@@ -115,7 +115,8 @@ var sentinels = []struct{ is, wire error }{
 	{router.ErrSeveralShards, errSeveralShards},
 	{router.ErrShardDown, status.Error(codes.Unavailable,
 		"latchkey: users and roles cannot change while a shard has no leader; nothing was changed; see 'latchkey placement status'")},
-	{router.ErrIncompleteBackup, status.Error(codes.Unavailable,
+	// Not Unavailable, which etcd's client retries for a snapshot without limit and without a message.
+	{router.ErrIncompleteBackup, status.Error(codes.FailedPrecondition,
 		"latchkey: cannot take a backup: a shard has no leader, and this node does not store every shard; see 'latchkey placement status'")},
 
 	{system.ErrMemberExists, rpctypes.ErrGRPCMemberExist},

@@ -98,6 +98,32 @@ func TestBackupAndRecoveryWithAFactor(t *testing.T) {
 	}
 }
 
+// While one copyset has no quorum, the status names its shard, and a backup fails instead of hanging in the
+// client's retries.
+func TestBackupWhileACopysetIsDown(t *testing.T) {
+	c := layNodes(t, 2, nil, faults.Options{Nodes: 6, Args: []string{"--replication-factor", "3"}})
+	c.must(c.Start(c.bound()))
+	c.awaitFactor(3)
+	c.must(c.Nodes[4].Kill())
+	c.must(c.Nodes[5].Kill())
+	admin := latchkeyv1.NewPlacementClient(c.clients[0].ActiveConnection())
+	c.until("a warning", func(ctx context.Context) error {
+		status, err := admin.GetPlacement(ctx, &latchkeyv1.GetPlacementRequest{})
+		if warnings := strings.Join(status.GetWarnings(), "\n"); err == nil && !strings.Contains(warnings, "shard 3 is unavailable: it has no quorum without n5,n6") {
+			return fmt.Errorf("warnings %q", warnings)
+		}
+		return err
+	})
+	stream, err := c.clients[0].Snapshot(c.bound())
+	if err == nil {
+		defer stream.Close()
+		_, err = io.Copy(io.Discard, stream)
+	}
+	if err == nil || !strings.Contains(err.Error(), "cannot take a backup") {
+		t.Errorf("the backup: %v", err)
+	}
+}
+
 // putTogether writes a number to some keys in one transaction.
 func (c *cluster) putTogether(ctx context.Context, keys []string, n int) error {
 	var puts []clientv3.Op
