@@ -66,6 +66,8 @@ func decodeField(value json.RawMessage, into any) (want string) {
 		want = "a string"
 	case *[]string:
 		want = "an array of strings"
+	case *bool, **bool:
+		want = "true or false"
 	default:
 		want, value = "an integer within the field's range", plainInteger(value)
 	}

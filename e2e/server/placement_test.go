@@ -36,6 +36,8 @@ func TestImpossiblePlacementRequestsChangeNothing(t *testing.T) {
 		{setPath, `{"auto_shard":true,"dead_after_seconds":1}`, 400, "between 5 and"},
 		{setPath, `{"window_seconds":9223372036854775807}`, 400, "between 1 and 3600"},
 		{setPath, `{"split_bytes":-5}`, 400, "the split size"},
+		{setPath, `{"auto_shard":"on"}`, 400, "auto_shard must be true or false"},
+		{drainPath, `{"node":"default","cancel":1}`, 400, "cancel must be true or false"},
 		{setPath, `{"factor":1}`, 400, "not a known field"},
 		{drainPath, `{}`, 400, "a node is missing"},
 		{drainPath, `{"node":"abc"}`, 404, "no member has the name"},
