@@ -23,6 +23,10 @@ type found struct {
 // rangeKeys answers a range request whose revision has been checked.
 func (r *reader) rangeKeys(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	r.counters.ranges.Add(1)
+	return r.rangeUncounted(ctx, req)
+}
+
+func (r *reader) rangeUncounted(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	f, err := r.find(ctx, req)
 	if err != nil {
 		return nil, err

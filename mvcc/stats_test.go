@@ -23,6 +23,13 @@ func TestStats(t *testing.T) {
 		{"nothing", func() {}, func() {}},
 		{"put", func() { e.put("a", "12345") }, func() { want.Keys, want.Puts, want.PutBytes = 1, 1, 6 }},
 		{"range", func() { e.mustGet(&pb.RangeRequest{Key: []byte("a")}) }, func() { want.Ranges = 1 }},
+		{"peek", func() {
+			v := e.s.View()
+			defer v.Close()
+			if a, b := v.Peek([]byte("a")), v.Peek([]byte("b")); string(a.GetValue()) != "12345" || b != nil {
+				t.Errorf("peeked %v and %v", a, b)
+			}
+		}, func() {}},
 		{"delete of nothing", func() { e.del("b", "") }, func() { want.Deletes = 1 }},
 		{"transaction of one", func() {
 			_, err := e.txn(&pb.TxnRequest{Success: []*pb.RequestOp{op(&pb.PutRequest{Key: []byte("a")})}})

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
@@ -116,6 +117,15 @@ func (v *View) Sample(count int, fn func(key []byte, size int64)) {
 			fn(it.key, it.bytes())
 		}
 	}
+}
+
+// Peek returns a key's version, or nil if it has none or the read fails. Unlike Range, it does not count in Stats.
+func (v *View) Peek(key []byte) *mvccpb.KeyValue {
+	resp, err := v.rangeUncounted(context.Background(), &pb.RangeRequest{Key: key})
+	if v.settle(err) != nil || len(resp.Kvs) == 0 {
+		return nil
+	}
+	return resp.Kvs[0]
 }
 
 // Range answers a range request. It returns ErrCompacted, ErrFutureRev,

@@ -104,8 +104,12 @@ func (r *Reporter) collect(state *system.State) *Report {
 	running := r.c.Replicas()
 	readings, led := make(map[uint64]reading, len(running)), make(map[uint64]*shard.Data)
 	for id, d := range running {
-		readings[id] = readingOf(d)
-		if _, live := state.Shards[id]; live && d.Replica().Serving() != 0 {
+		record, live := state.Shards[id]
+		// A replica that is catching up replays old writes, which are not load.
+		if replica := d.Replica(); replica.Serving() != 0 || replica.Recovered() && replica.ReplicaID() != record.Joining {
+			readings[id] = readingOf(d)
+		}
+		if live && d.Replica().Serving() != 0 {
 			led[id] = d
 		}
 	}
@@ -117,7 +121,7 @@ func (r *Reporter) collect(state *system.State) *Report {
 	report := &Report{Node: r.c.Self, Cores: uint32(runtime.GOMAXPROCS(0))} //nolint:gosec // small and positive
 	room := maxAdviceBytes
 	for _, id := range slices.Sorted(maps.Keys(led)) {
-		s := describe(led[id], state.Shards[id], r.meter.rates(id, readings[id]))
+		s := describe(led[id], state.Shards[id], r.meter.rates(id, readingOf(led[id])))
 		if s.GetTerm() == 0 || len(report.GetShards()) == maxShards {
 			continue
 		}

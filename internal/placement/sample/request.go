@@ -2,7 +2,6 @@ package sample
 
 import (
 	"bytes"
-	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -22,11 +21,7 @@ func lookupIn(store *mvcc.Store) lookup {
 	return func(key []byte) *mvccpb.KeyValue {
 		view := store.View()
 		defer view.Close()
-		found, err := view.Range(context.Background(), &pb.RangeRequest{Key: key})
-		if err != nil || len(found.GetKvs()) == 0 {
-			return nil
-		}
-		return found.GetKvs()[0]
+		return view.Peek(key)
 	}
 }
 
