@@ -73,7 +73,10 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		}
 	}
 	for _, step := range plan.Steps {
-		status.Plan = append(status.Plan, stepOf(view, step))
+		// The planner repeats a running split or merge until its sources are replaced.
+		if rec := state.Reshard; step.Key == nil || !rec.Running || !slices.Contains(rec.Sources, step.Shard) {
+			status.Plan = append(status.Plan, stepOf(view, step))
+		}
 	}
 	return status
 }

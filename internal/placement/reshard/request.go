@@ -216,8 +216,10 @@ func (d *Driver) checkNodes(state *system.State, p shardmap.Plan) error {
 	holders := state.Holders(p.Sources[0])
 	switch {
 	case changing(state, p.Sources):
+	case !state.Colocated(p.Sources) && len(p.Targets) > len(p.Sources):
+		return fmt.Errorf("%w: the keys lie in shards %v; split one shard at a time", ErrApart, p.Sources)
 	case !state.Colocated(p.Sources):
-		return fmt.Errorf("%w: move the replicas of shards %v together before a merge, or split one shard at a time", ErrApart, p.Sources)
+		return fmt.Errorf("%w: move the replicas of shards %v together before a merge", ErrApart, p.Sources)
 	case !slices.Contains(holders, d.c.Cluster.MemberID()):
 		return &ElsewhereError{Nodes: holders}
 	}
