@@ -33,6 +33,9 @@ type remoteView struct {
 }
 
 func (s *remoteShard) viewAt(_ context.Context, _ []keys.Span, rev int64, _ bool) (shardView, error) {
+	if rev < s.oldest.Load() {
+		return nil, errMoved
+	}
 	return &remoteView{s: s, rev: rev, compacted: -1}, nil
 }
 
@@ -70,10 +73,14 @@ func (v *remoteView) Close() {
 // query completes q with the view's settings and sends it.
 func (v *remoteView) query(ctx context.Context, q *holder.View) (*holder.Answer, error) {
 	q.Revision, q.Compacted, q.ChildrenOf, q.Locked, q.Pin = v.rev, v.compacted, v.childrenOf, v.locked != nil, v.pin
-	if v.pin == 0 {
-		return v.s.query(ctx, true, &holder.Query{Query: &holder.Query_View{View: q}})
+	if v.pin != 0 {
+		return v.s.queryNode(ctx, v.pinnedAt, q)
 	}
-	return v.s.queryNode(ctx, v.pinnedAt, q)
+	a, err := v.s.query(ctx, true, &holder.Query{Query: &holder.Query_View{View: q}})
+	if errors.Is(err, mvcc.ErrReplaced) && v.locked == nil {
+		raiseTo(&v.s.oldest, min(v.rev+1, v.s.rev.Load())) // or else the retry could choose this revision again
+	}
+	return a, err
 }
 
 func (s *remoteShard) queryNode(ctx context.Context, node uint64, q *holder.View) (*holder.Answer, error) {

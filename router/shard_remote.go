@@ -44,6 +44,8 @@ type remoteShard struct {
 	shared  *proofs
 	// rev, resolved, applied and authEpoch are the highest that holders have reported.
 	rev, resolved, applied, authEpoch atomic.Int64
+	// oldest is a revision below which a holder has refused a view as compacted.
+	oldest atomic.Int64
 
 	// mu protects the fields below.
 	mu sync.Mutex

@@ -189,14 +189,18 @@ func (r *routing) openAlone(ctx context.Context, d dataShard, f fresh) (*view, e
 			return nil, err
 		}
 	}
-	if !f.serializable || d.Rev() < r.shown.Load() {
+	reached := d.Rev
+	if s, remote := d.(*remoteShard); remote {
+		reached = s.rev.Load // Rev includes reports, which come without the auth epoch barrier
+	}
+	if !f.serializable || reached() < r.shown.Load() {
 		if err := r.confirm(ctx, d); err != nil {
 			return nil, err
 		}
 	}
 	local, ok := d.(*localShard)
 	if !ok {
-		return r.open(ctx, []reading{{d: d}}, d.Rev(), -1)
+		return r.open(ctx, []reading{{d: d}}, reached(), -1)
 	}
 	l := r.viewOfNewest(local)
 	if d.Shape().Ordered {
@@ -215,12 +219,16 @@ func (r *routing) viewOfNewest(d *localShard) *view {
 // openResolved opens the shards at a revision that this node knows to be resolved in all
 // of them, or nothing if it knows of none that would do.
 func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
+	var floor int64
 	for _, read := range reads {
 		if err := read.d.recovered(ctx); err != nil {
 			return nil, err
 		}
+		if _, remote := read.d.(*remoteShard); remote {
+			floor = r.system.State().Order.Compacted // its holders may have compacted since their last status
+		}
 	}
-	known := r.shown.Load()
+	known := max(r.shown.Load(), floor)
 	if rev > known {
 		return nil, nil
 	}

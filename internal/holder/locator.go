@@ -59,8 +59,10 @@ type Locator struct {
 	heard  time.Time
 	// leader leads in term, the highest in which a holder has named one.
 	leader, term uint64
-	// standby is a holder that knows no leader, or 0.
-	standby uint64
+	// standby is a holder that knows no leader, or the zero value. standbys has each node that has been one
+	// since it was last lost, because calls to it may still be in flight.
+	standby  Target
+	standbys map[uint64]standby
 	// found is closed, and replaced, when a target becomes usable.
 	found chan struct{}
 	// probing holds the nodes with a probe in flight. The last round began at probed.
@@ -72,9 +74,17 @@ type Locator struct {
 	watching bool
 }
 
+// standby is a holder that knows no leader. retire ends its context.
+type standby struct {
+	Target
+	retire context.CancelFunc
+}
+
 // NewLocator returns a locator that knows no holder yet.
 func NewLocator(c LocatorConfig) *Locator {
-	return &Locator{c: c, retire: func() {}, found: make(chan struct{}), probing: make(map[uint64]bool)}
+	return &Locator{
+		c: c, retire: func() {}, found: make(chan struct{}), probing: make(map[uint64]bool), standbys: make(map[uint64]standby),
+	}
 }
 
 // usableLocked reports whether calls may go to the target. After a long silence it is probed first: a write
@@ -106,8 +116,8 @@ func (l *Locator) Await(ctx context.Context, leaderless bool, obsolete func() er
 			return target, nil
 		case began.IsZero():
 			began = time.Now()
-		case leaderless && standby != 0 && time.Since(began) >= l.c.Election:
-			return Target{Node: standby, Over: context.WithoutCancel(ctx)}, nil
+		case leaderless && standby.Node != 0 && time.Since(began) >= l.c.Election:
+			return standby, nil
 		}
 		if err := obsolete(); err != nil {
 			return Target{}, err
@@ -159,7 +169,7 @@ func (l *Locator) Note(node uint64, s Status) {
 	if !s.Serves || s.Leader == 0 || s.Term < l.term {
 		l.dropLocked(node)
 		if s.Serves {
-			l.standby = node
+			l.standByLocked(node)
 		}
 		return
 	}
@@ -187,11 +197,26 @@ func (l *Locator) Note(node uint64, s Status) {
 	}
 }
 
+// standByLocked makes a node the standby.
+func (l *Locator) standByLocked(node uint64) {
+	s, ok := l.standbys[node]
+	if !ok {
+		s.Node = node
+		s.Over, s.retire = context.WithCancel(context.Background())
+		l.standbys[node] = s
+	}
+	l.standby = s.Target
+}
+
 // Lost notes that a node is unreachable or unresponsive.
 func (l *Locator) Lost(node uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dropLocked(node)
+	if s, ok := l.standbys[node]; ok {
+		s.retire()
+		delete(l.standbys, node)
+	}
 	if node == l.target.Node {
 		l.retire()
 		l.target = Target{}
@@ -203,8 +228,8 @@ func (l *Locator) dropLocked(node uint64) {
 	if node == l.target.Node {
 		l.heard = time.Time{}
 	}
-	if node == l.standby {
-		l.standby = 0
+	if node == l.standby.Node {
+		l.standby = Target{}
 	}
 }
 
