@@ -164,6 +164,50 @@ func TestRemovedMembersAreDrainedFirst(t *testing.T) {
 	})
 }
 
+// A leaving node may be waiting for a new member to take its replicas, so the system shard must add that member first.
+func TestMemberJoinsWhileAnotherIsDrained(t *testing.T) {
+	copysets(t, 4, func(c *cluster) {
+		c.place(1, c.nodes[3])
+		c.putAtLeader(shardA, "a/1")
+		if err := c.node(4).cluster.RemoveMember(c.ctx, 3, 0); err != nil {
+			t.Fatal(err)
+		}
+		urls := []string{"peer-new"}
+		id, err := c.node(4).cluster.AddMember(c.ctx, urls, false, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		n := c.admit(4, urls, "disks-new")
+		c.eventually("the system shard adds the new member", func() bool {
+			m, err := c.leader(c.ctx, 1).replica(1).Members(c.ctx)
+			return err == nil && len(m.Voters)+len(m.NonVoting) == 5
+		})
+		c.revive(n)
+		c.moveReplica(shardA, 3, id)
+		c.eventually("the member is removed", func() bool { return len(c.node(4).cluster.State().Removed) == 1 })
+		c.heldBy(1, 1, 2, 4, id)
+		c.awaitKeys(id, shardA, 1)
+	})
+}
+
+// A member without data replicas is removed although another, with a lower or a higher replica ID, still has some.
+func TestRemovalDoesNotWaitForAnother(t *testing.T) {
+	for _, tc := range []struct{ drained, waiting uint64 }{{1, 2}, {2, 1}} {
+		copysets(t, 6, func(c *cluster) {
+			c.place(1, c.nodes[5])
+			c.putAtLeader(shardA, "a/1")
+			for _, id := range []uint64{tc.waiting, tc.drained} {
+				if err := c.node(6).cluster.RemoveMember(c.ctx, id, 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			c.moveReplica(shardA, tc.drained, 4)
+			c.eventually("the drained member is removed", func() bool { return c.node(6).cluster.State().Removed[tc.drained].ID != 0 })
+			c.heldBy(shardA, tc.waiting, 3, 4)
+		})
+	}
+}
+
 // The only replica moves to a node that is then removed itself. That node must take over all the same, or
 // neither the move nor the removal could ever finish.
 func TestLeavingReplicaYieldsToALeavingNode(t *testing.T) {

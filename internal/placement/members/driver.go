@@ -150,23 +150,21 @@ func (d *Driver) drive(ctx context.Context, g Group, term uint64) {
 	followers := slices.Sorted(maps.Keys(have.NonVoting))
 	resend(g, followers)
 	p := plan{
-		wanted: d.wanted(state, g.ShardID()), have: have, self: g.ReplicaID(),
+		wanted: d.wanted(ctx, state, g.ShardID()), have: have, self: g.ReplicaID(),
 		live: func(replica uint64) bool { return d.live(ctx, state, g, replica) },
 	}
 	if h.Move.Running && d.move(ctx, g, p, h, state.Placement.Factor) {
 		return
 	}
+	removing := g.ShardID() == placement.SystemShard && d.tellGone(ctx, state, p)
 	s, done := p.next()
-	system := g.ShardID() == placement.SystemShard
 	switch {
-	case system && s.do == remove && !d.hasNoData(ctx, state, state.System.Replicas[s.replica]):
-		// The system shard comes last: a node hears from it what becomes of itself.
 	case s.do == remove && s.replica == h.Leaving && !h.Move.Cancelled && d.lingers(h):
 	case s.do != nothing:
 		d.make(ctx, g, s, p.wanted[s.replica].host, have.Version)
 	case len(have.NonVoting) > 0 && g.CutLog(ctx) != nil:
 		// Tried again: this leader may have to send its log to one that joined, which must not get it from the beginning.
-	case done && !h.Move.Running && (!system || d.tellGone(ctx, state)):
+	case done && !h.Move.Running && !removing:
 		d.mu.Lock()
 		d.settled[g.ShardID()] = settled{term, state.Cluster.Members, h.Version, followers}
 		d.mu.Unlock()
@@ -183,10 +181,13 @@ func resend(g Group, followers []uint64) {
 }
 
 // wanted returns what the record asks of a shard's replicas.
-func (d *Driver) wanted(state *system.State, shardID uint64) map[uint64]want {
+func (d *Driver) wanted(ctx context.Context, state *system.State, shardID uint64) map[uint64]want {
 	wanted := make(map[uint64]want)
 	for id, node := range state.Shard(shardID).Replicas {
-		wanted[id] = want{host: d.c.Host(shardID, node), votes: !state.Nodes[node].Learner, leaving: state.Leaves(shardID, id)}
+		w := want{host: d.c.Host(shardID, node), votes: !state.Nodes[node].Learner, leaving: state.Leaves(shardID, id)}
+		// The system shard comes last: a node hears from it what becomes of itself.
+		w.held = w.leaving && shardID == placement.SystemShard && !d.hasNoData(ctx, state, node)
+		wanted[id] = w
 	}
 	return wanted
 }
@@ -231,22 +232,22 @@ func (d *Driver) hasNoData(ctx context.Context, state *system.State, node uint64
 	return true
 }
 
-// tellGone has the record say that the nodes that are leaving have no replicas any more, and reports whether there are
-// none.
-func (d *Driver) tellGone(ctx context.Context, state *system.State) bool {
-	none := true
+// tellGone deletes from the record each leaving node that all shards have removed, and reports whether any node was
+// leaving. p is the system shard's plan.
+func (d *Driver) tellGone(ctx context.Context, state *system.State, p plan) (leaving bool) {
 	for _, n := range state.Nodes {
 		if !n.Leaving {
 			continue
 		}
-		none = false
-		if d.hasNoData(ctx, state, n.ID) {
+		leaving = true
+		id := state.ReplicaOf(placement.SystemShard, n.ID)
+		if _, removed := p.have.Removed[id]; removed && !p.wanted[id].held {
 			if err := d.c.Record.MemberGone(ctx, n.ID); err != nil {
 				d.c.Log.Debug("cannot remove the member from the membership record", slog.Any("error", err))
 			}
 		}
 	}
-	return none
+	return leaving
 }
 
 // make makes one step.

@@ -13,6 +13,8 @@ type want struct {
 	host string
 	// votes says that it is to be a voter, leaving that it is to go.
 	votes, leaving bool
+	// held says that it is leaving, but must not be removed yet. The steps of other replicas go ahead.
+	held bool
 }
 
 // verb is what a step does.
@@ -58,7 +60,7 @@ func (p plan) next() (s step, done bool) {
 		case w.leaving && !removed:
 			// One that was never added goes, too: a leader that does not know yet that it is leaving could add it later.
 			done = false
-			if id != p.self && (!votes || p.keepsMajority(id)) {
+			if id != p.self && !w.held && (!votes || p.keepsMajority(id)) {
 				return step{remove, id}, false
 			}
 		case removed || votes:
