@@ -71,6 +71,14 @@ func TestToStatus(t *testing.T) {
 			"latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node: " +
 				`the keys from "" on are split at ""`,
 		},
+		{
+			router.ErrShardDown, codes.Unavailable,
+			"latchkey: users and roles cannot change while a shard has no leader; nothing was changed; see 'latchkey placement status'",
+		},
+		{
+			router.ErrIncompleteBackup, codes.FailedPrecondition,
+			"latchkey: cannot take a backup: a shard has no leader, and this node does not store every shard; see 'latchkey placement status'",
+		},
 		{system.ErrMemberExists, codes.FailedPrecondition, "etcdserver: member ID already exist"},
 		{system.ErrPeerURLExists, codes.FailedPrecondition, "etcdserver: Peer URLs already exists"},
 		{system.ErrTooManyLearners, codes.FailedPrecondition, "etcdserver: too many learner members in cluster"},
