@@ -87,6 +87,7 @@ func TestSystemCallsTravel(t *testing.T) {
 		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{}},
+		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7, Witnesses: [8]uint64{2, 300}}},
 	} {
 		b, err := l.Ask(t.Context(), asks.count, asks.by, asks.voted)
 		if want := fmt.Sprintf("ask %d by %v, voted %v", asks.count, asks.by, asks.voted); b != there.block || err != nil || there.heard != want {
@@ -105,8 +106,26 @@ func TestSystemCallsTravel(t *testing.T) {
 func TestUnnamedRequestForNumbers(t *testing.T) {
 	there := &oneLeader{}
 	_, d := systemAt(t, there)
-	if _, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3})); err != nil || there.heard != "ask 3 by {0 0}, voted {0 0}" {
+	if _, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3})); err != nil || there.heard != "ask 3 by {0 0}, voted "+fmt.Sprint(raft.Voted{}) {
 		t.Errorf("asked %q, %v", there.heard, err)
+	}
+}
+
+// recording keeps the last request.
+type recording struct{ request []byte }
+
+func (r *recording) Call(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+	r.request = request
+	return nil, peer.ErrUnsent
+}
+
+// An oracle of release 45a4d84 rejects any byte after the term.
+func TestRequestWithoutWitnessesKeepsItsFormat(t *testing.T) {
+	mesh := new(recording)
+	l := &systemLeader{client{mesh: mesh, node: 2, over: t.Context()}}
+	_, _ = l.Ask(t.Context(), 3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7})
+	if want := []byte{methodAsk, 3, 4, 5, 6, 7}; string(mesh.request) != string(want) {
+		t.Errorf("sent %v, want %v", mesh.request, want)
 	}
 }
 
