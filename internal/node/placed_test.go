@@ -11,11 +11,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/recovery"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
@@ -185,6 +187,41 @@ func TestRecoverWithAReplicationFactor(t *testing.T) {
 		t.Errorf("without the second shard: lost %+v, revision %d of %d", r.Lost, r.Revision, newest.Newest)
 	}
 	restoreWithAFactor(t, file)
+}
+
+// The surviving system logs end while a replica is joining, but the shard's log shows it as a voter. If it
+// cannot be read, it must not count for the majority that shows that no write is missing.
+func TestRecoverDoesNotCountAnUnreadableReplica(t *testing.T) {
+	t.Parallel()
+	const id = placement.FirstDataShard
+	c := newCluster(t, 3, "--replication-factor=2")
+	c.startPaused()
+	c.write("a", "1", 0)
+	kept, added := c.machines[0], c.machines[2]
+	from, to := c.machines[1].idOf(), added.idOf()
+	rewindAdded := added.markSystem(t)
+	c.stop(added)
+	var joining uint64
+	until(t, "a joining replica", func() bool {
+		s := kept.node.cluster
+		_ = s.MoveReplica(t.Context(), id, s.State().Shards[id].Version, from, to) // the record tells
+		joining = s.State().Shards[id].Joining
+		return joining != 0
+	})
+	rewindKept := kept.markSystem(t)
+	c.start(added)
+	c.moveShard(id, from, to)
+	c.write("a", "2", 0)
+	(&cluster{t: t, machines: []*machine{kept, added}}).holds("a", "2")
+	c.stop(c.machines...)
+	rewindKept()
+	rewindAdded()
+	db, prefix := added.openState(t), raft.Prefix(id, joining)
+	check(t, errors.Join(db.DeleteRange(prefix, keys.PrefixEnd(prefix), pebble.NoSync), db.Flush(), db.Close()))
+
+	if r, _ := recovered(t, kept, added); r.Shards[1].Seen != 1 || r.Shards[1].Complete() {
+		t.Errorf("shard %+v, want 1 of 2 replicas", r.Shards[1])
+	}
 }
 
 // restoreWithAFactor restores a backup with the key a. Each node starts with every shard, whatever the factor.

@@ -77,6 +77,9 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 		if stored := o.replicas[dataHost][id]; err != nil && !r.system.Dropped(id, stored) && stored != r.system.Shards[id].Joining {
 			return fmt.Errorf("%w; or %s", err, leaveOut)
 		}
+		if err != nil {
+			delete(o.replicas[dataHost], id) // it may vote, but its log was not compared
+		}
 		if replica != nil && (newest == nil || newest.Last().Before(replica.Last())) {
 			newest = replica
 		}
