@@ -229,6 +229,29 @@ func TestLeavingReplicaYieldsToALeavingNode(t *testing.T) {
 	})
 }
 
+// The leaving replica leads, its replacement is down, and the other two voters are on leaving nodes. One of
+// those must take over.
+func TestLeavingReplicaYieldsPastADeadVoter(t *testing.T) {
+	copysets(t, 7, func(c *cluster) {
+		c.lead(1, 7)
+		c.lead(shardA, 1)
+		c.putAtLeader(shardA, "a/1")
+		heal := c.drop(shardA, func(_ link, m *raftpb.Message) bool { return m.Type == raftpb.TimeoutNow })
+		c.startMove(shardA, 1, 4)
+		c.awaitRecord(shardA, "the old replica is leaving", func(h system.ShardRecord) bool { return h.Leaving != 0 })
+		for _, id := range []uint64{2, 3} {
+			if err := c.node(7).cluster.RemoveMember(c.ctx, id, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.cutPower(4)
+		time.Sleep(c.options.timeout())
+		heal()
+		c.awaitMove(shardA)
+		c.heldBy(shardA, 2, 3, 4)
+	})
+}
+
 // With a factor, a new member gets only a system replica. Unsetting the factor gives every node every shard.
 func TestJoinAndUnsetTheFactor(t *testing.T) {
 	copysets(t, 4, func(c *cluster) {

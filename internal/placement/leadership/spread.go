@@ -232,14 +232,14 @@ func (s *Spreader) Yield(ctx context.Context, shardID uint64) {
 	if r == nil {
 		return
 	}
-	if to := s.others(shardID, countLeads(s.leads(data))); len(to) > 0 {
-		s.handOver(ctx, r, to)
+	if s.handOver(ctx, r, s.others(shardID, countLeads(s.leads(data)))) {
 		return
 	}
-	// All other voters are on leaving nodes, which decline offers. One must lead until it has been moved itself.
-	for _, node := range s.c.State().Holders(shardID) {
+	// Only voters on leaving nodes remain, which decline offers. One must lead until it has been moved itself.
+	state := s.c.State()
+	for _, node := range state.Holders(shardID) {
 		replica := s.c.Members.ReplicaOf(shardID, node)
-		if _, ok := r.Follows(replica); ok && r.Transfer(replica) == nil {
+		if _, ok := r.Follows(replica); ok && state.Nodes[node].Leaving && r.Transfer(replica) == nil {
 			return
 		}
 	}
