@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/invariant"
 	"github.com/latchkey-db/latchkey/internal/keys"
@@ -112,10 +113,7 @@ func (g *WatchGroup) Ready() <-chan struct{} { return g.wake }
 func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	g.follow()
 	parts := g.partsOf(o)
-	now := g.r.shown.Load()
-	for _, p := range parts {
-		now = max(now, p.d.present())
-	}
+	now := max(g.r.shown.Load(), presentOf(parts))
 	// The stores may be further by the time that they have the watcher.
 	o.After = now
 	compacted := g.r.system.State().Order.Compacted
@@ -129,6 +127,24 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	}
 	raiseTo(&g.r.shown, now)
 	return now
+}
+
+// presentOf returns the highest present revision of some shards. It asks remote shards concurrently.
+func presentOf(parts []part) int64 {
+	if len(parts) == 1 {
+		return parts[0].d.present()
+	}
+	var now atomic.Int64
+	var wg sync.WaitGroup
+	for _, p := range parts {
+		if _, remote := p.d.(*remoteShard); remote {
+			wg.Go(func() { raiseTo(&now, p.d.present()) })
+		} else {
+			raiseTo(&now, p.d.present())
+		}
+	}
+	wg.Wait()
+	return now.Load()
 }
 
 func (g *WatchGroup) partsOf(o mvcc.WatchOptions) []part {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -290,6 +291,28 @@ func TestShardWithoutAQuorumLeavesTheOthers(t *testing.T) {
 		stale := must(c.tb, gate.ranging(&pb.RangeRequest{Key: []byte("b/x"), Serializable: true}))
 		if len(stale.Kvs) != 1 || string(stale.Kvs[0].Value) != "1" {
 			c.tb.Errorf("a serializable read: %v", stale)
+		}
+	})
+}
+
+// The stream's other watchers wait while one is created, so unreachable shards must cost one timeout in all.
+func TestWatchWaitsForUnreachableShardsConcurrently(t *testing.T) {
+	untilShown(t, options{
+		seed: testenv.Seed(t), splits: []string{"b", "c", "d"}, snapshotEntries: never, hides: hideAllOnFirst,
+	}, func(c *cluster) {
+		gate := c.at(1)
+		c.setInterfere(func(k call) interference {
+			return interference{refuse: k.from == 1 && strings.HasPrefix(k.name, "Holder")}
+		})
+		g := gate.router.NewWatchGroup()
+		defer g.Close()
+		create := func(id int64, from, to string) time.Duration {
+			began := time.Now()
+			g.Add(id, mvcc.WatchOptions{Key: []byte(from), End: []byte(to)})
+			return time.Since(began)
+		}
+		if one, three := create(1, "a", "b"), create(2, "b", "e"); one == 0 || three >= 2*one {
+			t.Errorf("one shard took %v, and three took %v", one, three)
 		}
 	})
 }
