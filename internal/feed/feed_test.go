@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"sync"
@@ -163,6 +164,78 @@ func TestSlowWatcherIsBoundedAndDelaysNoOther(t *testing.T) {
 			r.t.Error("only the fast watcher should have reached the store's revision")
 		}
 		r.hears(slow, 1, puts)
+	})
+}
+
+// Each watcher stays below its own limit, and together they exceed that of the group.
+func TestSlowGroupIsBounded(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		const watchers, versions, size = 30, 2, 512 << 10
+		g := r.feed.NewGroup(func() {})
+		watch := func(id int64) { g.Add(id, mvcc.WatchOptions{Key: fmt.Append(nil, id), After: 1}) }
+		for id := range int64(watchers - 1) {
+			watch(id)
+		}
+		for range versions {
+			for id := range watchers {
+				r.put(fmt.Sprint(id), size)
+				synctest.Wait()
+			}
+		}
+		watch(watchers - 1)
+		synctest.Wait()
+		if sent := r.sent.Load(); sent > maxGroupBytes+2*maxFrameBytes {
+			r.t.Errorf("%d bytes were sent to a group that takes none", sent)
+		}
+		heard := make(map[int64]int64)
+		for b, ok, _ := g.Poll(); ok; b, ok, _ = g.Poll() {
+			for _, e := range b.Events {
+				if heard[b.ID]++; e.Kv.Version != heard[b.ID] {
+					r.t.Fatalf("watcher %d got version %d, want %d", b.ID, e.Kv.Version, heard[b.ID])
+				}
+			}
+			synctest.Wait()
+		}
+		for id := range int64(watchers) {
+			if heard[id] != versions {
+				r.t.Errorf("watcher %d got %d of %d versions", id, heard[id], versions)
+			}
+		}
+	})
+}
+
+func TestRemovingSlowWatchersResumesTheirGroup(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		const watchers = maxGroupBytes/maxFrameBytes + 1
+		g := r.watch("quiet")
+		for id := int64(2); id < 2+watchers; id++ {
+			g.Add(id, mvcc.WatchOptions{Key: fmt.Append(nil, id), After: r.store.Rev()})
+			r.put(fmt.Sprint(id), maxFrameBytes)
+			synctest.Wait()
+		}
+		r.put("quiet", 1)
+		for id := int64(2); id < 2+watchers; id++ {
+			g.Remove(id)
+		}
+		r.hears(g, 1, 1)
+	})
+}
+
+func TestSharedEventCountsOnceForItsGroup(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		g := r.feed.NewGroup(func() {})
+		for id := range int64(100) {
+			g.Add(id, mvcc.WatchOptions{Key: []byte("a"), After: r.store.Rev()})
+		}
+		for range 3 {
+			synctest.Wait()
+			r.put("a", maxGroupBytes/50)
+		}
+		g.Await(r.store.Rev())
+		synctest.Wait()
+		if !g.Await(r.store.Rev()) {
+			r.t.Error("the group was paused")
+		}
 	})
 }
 

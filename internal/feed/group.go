@@ -3,13 +3,21 @@ package feed
 import (
 	"math"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// maxQueuedBytes bounds the events that wait at the gateway for one watcher, apart from the last batch. A
-// watcher above it is closed at the source, so that a slow client delays no other, and is reopened at its
-// cursor once the queue is empty.
-const maxQueuedBytes = 2 * maxFrameBytes
+const (
+	// maxQueuedBytes bounds the events that wait at the gateway for one watcher, apart from the last batch. A
+	// watcher above it is closed at the source, so that a slow client delays no other, and is reopened at its
+	// cursor once the queue is empty.
+	maxQueuedBytes = 2 * maxFrameBytes
+	// maxGroupBytes does the same for all watchers of a group together.
+	maxGroupBytes = 16 * maxFrameBytes
+	// referenceBytes is the cost of a pointer to a shared event.
+	referenceBytes = 8
+)
 
 // Group is a feed's counterpart of mvcc.Group, whose methods describe its own.
 type Group struct {
@@ -19,6 +27,11 @@ type Group struct {
 	watchers map[int64]*watcher
 	// ready are the watchers with queued batches, in turn.
 	ready []*watcher
+	// queued counts the references from the watchers' queues to each event, and bytes is the size of both.
+	queued map[*mvccpb.Event]int
+	bytes  int
+	// paused says that the queues together have overflowed, and that no watcher is open at the source.
+	paused bool
 }
 
 // watcher is one watch. The feed's mutex protects it.
@@ -40,7 +53,7 @@ type watcher struct {
 
 // NewGroup returns a group without watchers. notify must neither block nor call the feed.
 func (f *Feed) NewGroup(notify func()) *Group {
-	return &Group{f: f, notify: notify, watchers: make(map[int64]*watcher)}
+	return &Group{f: f, notify: notify, watchers: make(map[int64]*watcher), queued: make(map[*mvccpb.Event]int)}
 }
 
 // progress returns an issued revision up to which all events have been received.
@@ -68,12 +81,62 @@ func (w *watcher) receive(b mvcc.WatchBatch) {
 	}
 	for _, e := range b.Events {
 		w.bytes += eventBytes(e)
+		w.g.retain(e)
 		w.advance(e.GetKv().GetModRevision())
 	}
 	w.ended = b.CompactRev != 0
 	w.paused = !w.ended && w.bytes > maxQueuedBytes
 	if w.ended || w.paused {
 		w.g.f.closeLocked(w)
+	}
+	if w.g.bytes > maxGroupBytes {
+		w.g.paused = true
+		for _, other := range w.g.watchers {
+			w.g.f.closeLocked(other)
+		}
+	}
+}
+
+// dequeue removes and returns the oldest batch.
+func (w *watcher) dequeue() mvcc.WatchBatch {
+	b := w.queue[0]
+	w.queue[0], w.queue = mvcc.WatchBatch{}, w.queue[1:]
+	for _, e := range b.Events {
+		w.bytes -= eventBytes(e)
+		w.g.release(e)
+	}
+	return b
+}
+
+// open has the source open the watcher at its cursor, unless it has ended or must wait for its client.
+func (w *watcher) open() {
+	if !w.ended && !w.paused && !w.g.paused {
+		w.g.f.openLocked(w)
+	}
+}
+
+func (g *Group) retain(e *mvccpb.Event) {
+	g.bytes += referenceBytes
+	if g.queued[e]++; g.queued[e] == 1 {
+		g.bytes += eventBytes(e)
+	}
+}
+
+func (g *Group) release(e *mvccpb.Event) {
+	g.bytes -= referenceBytes
+	if g.queued[e]--; g.queued[e] == 0 {
+		delete(g.queued, e)
+		g.bytes -= eventBytes(e)
+	}
+}
+
+// resumeLocked reopens the watchers of a paused group if its queues are empty.
+func (g *Group) resumeLocked() {
+	if g.paused && g.bytes == 0 {
+		g.paused = false
+		for _, w := range g.watchers {
+			w.open()
+		}
 	}
 }
 
@@ -91,7 +154,7 @@ func (g *Group) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	g.f.mu.Lock()
 	defer g.f.mu.Unlock()
 	g.watchers[id] = w
-	g.f.openLocked(w)
+	w.open()
 	return o.After
 }
 
@@ -102,13 +165,16 @@ func (g *Group) Remove(id int64) bool {
 	w := g.watchers[id]
 	if w != nil {
 		g.removeLocked(w)
+		g.resumeLocked()
 	}
 	return w != nil
 }
 
 func (g *Group) removeLocked(w *watcher) {
 	g.f.closeLocked(w)
-	w.queue = nil
+	for len(w.queue) > 0 {
+		w.dequeue()
+	}
 	delete(g.watchers, w.id)
 }
 
@@ -119,7 +185,7 @@ func (g *Group) Close() {
 	for _, w := range g.watchers {
 		g.removeLocked(w)
 	}
-	g.ready = nil
+	g.ready, g.paused = nil, false
 	delete(g.f.awaiting, g)
 }
 
@@ -140,17 +206,14 @@ func (g *Group) Poll() (mvcc.WatchBatch, bool, error) {
 		if len(w.queue) == 0 {
 			continue // it was removed
 		}
-		b := w.queue[0]
-		w.queue[0], w.queue = mvcc.WatchBatch{}, w.queue[1:]
-		for _, e := range b.Events {
-			w.bytes -= eventBytes(e)
-		}
+		b := w.dequeue()
 		if len(w.queue) > 0 {
 			g.ready = append(g.ready, w)
 		} else if w.paused {
 			w.paused = false
-			g.f.openLocked(w)
+			w.open()
 		}
+		g.resumeLocked()
 		return b, true, nil
 	}
 	return mvcc.WatchBatch{}, false, nil
