@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/system"
@@ -117,6 +119,53 @@ func TestDropCountsTheShardsMajority(t *testing.T) {
 		c.revive(c.nodes[2])
 		c.awaitMove(shardA)
 		c.heldBy(shardA, 1, 3)
+	})
+}
+
+// A replica that is marked as leaving still votes. It must outlast the wait for a removal that has no majority.
+func TestLeavingReplicaIsKeptUntilItsRemoval(t *testing.T) {
+	untilShown(t, options{seed: testenv.Seed(t), snapshotEntries: never, tick: 50 * time.Millisecond, members: 3, factor: 2}, func(c *cluster) {
+		c.lead(1, 3)
+		c.putAtLeader(shardA, "a/1")
+		c.startMove(shardA, 1, 3)
+		c.awaitRecord(shardA, "the old replica is leaving", func(h system.ShardRecord) bool { return h.Leaving != 0 })
+		c.cutPower(2)
+		time.Sleep(4 * c.options.timeout())
+		if c.storedReplica(1, shardA) == 0 {
+			t.Fatal("the replica was wiped while it voted")
+		}
+		c.putAtLeader(shardA, "a/2")
+		c.revive(c.nodes[1])
+		c.awaitMove(shardA)
+		c.heldBy(shardA, 2, 3)
+		c.awaitWiped(1, shardA)
+	})
+}
+
+// A node restarts with its old replica of a shard on disk and a new one in the record. Nothing of the old one stays.
+func TestOldReplicaIsWipedBeforeItsSuccessorStarts(t *testing.T) {
+	copysets(t, 4, func(c *cluster) {
+		c.putAtLeader(shardA, "a/1")
+		c.awaitKeys(3, shardA, 1)
+		c.moveReplica(shardA, 3, 4)
+		c.startMove(shardA, 1, 3)
+		c.eventually("the node has the record", func() bool { return c.node(3).cluster.State().Shards[shardA].Joining != 0 })
+		if err := c.at(3).db.Flush(); err != nil || c.storedReplica(3, shardA) != 3 {
+			t.Fatalf("the old replica does not linger: %v", err)
+		}
+		c.cutPower(3)
+		c.revive(c.nodes[2])
+		c.awaitMove(shardA)
+		c.awaitKeys(3, shardA, 1)
+		old := raft.Prefix(shardA, 3)
+		it, err := c.at(3).db.NewIter(&pebble.IterOptions{LowerBound: old, UpperBound: keys.PrefixEnd(old)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer it.Close()
+		if id := c.storedReplica(3, shardA); it.First() || id != 6 {
+			t.Errorf("node 3 stores replica %d, want 6; it has keys of replica 3: %t", id, it.Valid())
+		}
 	})
 }
 
