@@ -116,6 +116,22 @@ func TestRemoveMemberUnderAFactor(t *testing.T) {
 	c.holds("a", "1")
 }
 
+// A learner keeps the data replicas that it had before the factor was set, and serves reads from them.
+func TestCorruptLearnerIsNamedUnderAFactor(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, "--corrupt-check-time=100ms")
+	c.startPaused()
+	learner, id := c.add("learner", true)
+	c.start(learner)
+	c.write("a", "right-a", 0)
+	c.level()
+	c.setPlacement(func(p *system.PlacementRecord) { p.Factor = 3 })
+	c.stop(learner)
+	learner.falsify(t, "right-a", "wrong-a")
+	c.start(learner)
+	until(t, "the alarm", func() bool { return slices.Equal(c.machines[0].corrupt(), []uint64{id}) })
+}
+
 func TestRecoverWithAReplicationFactor(t *testing.T) {
 	t.Parallel()
 	const left, right = placement.FirstDataShard, placement.FirstDataShard + 1

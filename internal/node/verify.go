@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -66,7 +67,7 @@ func newVerifier(p *peers) *verifier {
 		},
 		nodes: func(shardID uint64) []uint64 {
 			if state := n.cluster.State(); state.Partial() {
-				return state.Holders(shardID)
+				return settledReplicas(state, shardID)
 			}
 			return n.membership.started()
 		},
@@ -78,6 +79,17 @@ func newVerifier(p *peers) *verifier {
 		},
 		log: n.log, stop: func() {},
 	}
+}
+
+// settledReplicas returns the nodes whose replica of a shard is neither joining nor leaving, learners included.
+func settledReplicas(state *system.State, shardID uint64) (nodes []uint64) {
+	record := state.Shard(shardID)
+	for id, node := range record.Replicas {
+		if id != record.Joining && !state.Leaves(shardID, id) && state.Nodes[node].Instance != "" {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
 }
 
 // start compares every now and then.
