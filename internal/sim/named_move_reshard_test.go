@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,6 +22,9 @@ func TestReshardsWithinACopyset(t *testing.T) {
 			t.Fatalf("a split on a node without the shard: %v", err)
 		}
 		c.node(4).merging("b").ends(reshard.ErrApart)
+		if _, err := c.node(4).splitting("a/m", "b/m").wait(); !errors.Is(err, reshard.ErrApart) || strings.Contains(err.Error(), "merge") {
+			t.Fatalf("a split of shards on different nodes: %v", err)
+		}
 		c.node(4).splitting("b/m").commits()
 		const left, right, merged = shardB + 1, shardB + 2, shardB + 3
 		c.heldBy(left, 4, 5, 6)

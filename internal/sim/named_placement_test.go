@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/shard"
@@ -118,6 +121,59 @@ func TestDriverSplitsSpreadsAndMerges(t *testing.T) {
 		merged := c.awaitPlacement("the shards are merged", func(s *system.State) bool { return len(s.Shards) == 1 })
 		id := merged.Map.Ranges()[0].Shard
 		c.awaitKeys(merged.Holders(id)[0], id, 10)
+	})
+}
+
+func TestPlanOmitsTheRunningSplit(t *testing.T) {
+	driven(t, 3, nil, func(c *cluster) {
+		for i := range 10 {
+			if err := c.command(2, shard.KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "k%d", i), Value: make([]byte, 10<<10)}); err != nil {
+				c.tb.Fatal(err)
+			}
+		}
+		var copied atomic.Bool
+		c.atStep.Store(new(func(ctx context.Context, at string) {
+			if at == "copied keys" {
+				copied.Store(true)
+				<-ctx.Done()
+			}
+		}))
+		c.setPlacement(func(p *system.PlacementRecord) { p.Auto, p.SplitBytes = true, 64<<10 })
+		c.eventually("the driver splits the shard", copied.Load)
+		if status := c.node(1).placing.Status(c.ctx, time.Second); len(status.GetRunning()) != 1 || len(status.GetPlan()) != 0 {
+			c.tb.Errorf("running %v, planned %v", status.GetRunning(), status.GetPlan())
+		}
+	})
+}
+
+// A joining replica applies old writes. When it then leads, it must not report them as load.
+func TestReplayedWritesAreNoLoad(t *testing.T) {
+	copysets(t, 4, func(c *cluster) {
+		c.lead(1, 1)
+		c.setInterfere(func(k call) interference { return interference{refuse: k.to == 4} }) // delays the promotion
+		c.startMove(shardA, 0, 4)
+		c.eventually("the replica has its snapshot", func() bool {
+			d := c.node(4).local.Get(shardA)
+			return d != nil && d.Shape().HasShape()
+		})
+		heal := c.drop(shardA, func(l link, _ *raftpb.Message) bool { return l.to == 4 })
+		for range 100 {
+			c.putAtLeader(shardA, "a/1")
+		}
+		time.Sleep(15 * time.Second)
+		heal()
+		c.eventually("the replica catches up", func() bool { return c.node(4).local.Get(shardA).Store().Stats().Puts >= 100 })
+		c.setInterfere(func(call) interference { return interference{} })
+		c.awaitMove(shardA)
+		c.lead(shardA, 4)
+		var report reports.Shard
+		c.eventually("the new leader reports", func() bool {
+			report, _ = c.node(1).board.Shard(shardA)
+			return report.Node == 4
+		})
+		if report.Writes != 0 {
+			c.tb.Errorf("an idle shard takes %.1f writes/s", report.Writes)
+		}
 	})
 }
 
