@@ -44,6 +44,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A cross-shard transaction blocks keys on {{ $labels.instance }}. A shard may have no leader."
+      - alert: LatchkeyShardWithoutLeader
+        expr: max by (job, shard) (latchkey_shard_is_leader{job=~".*latchkey.*"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Shard {{ $labels.shard }} of {{ $labels.job }} has no leader. See latchkey placement status."
       - alert: LatchkeyShardsUnderReplicated
         expr: max by (job) (latchkey_placement_under_replicated_shards{job=~".*latchkey.*"}) > 0
         for: 15m

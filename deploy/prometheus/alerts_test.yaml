@@ -145,3 +145,19 @@ tests:
           - exp_labels: {job: latchkey, severity: warning}
             exp_annotations:
               summary: Shards of latchkey lack replicas. See latchkey placement status.
+
+  # Shard 2 changes its leader, and shard 3 loses its quorum.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_shard_is_leader{job="latchkey", instance="a", shard="2"}', values: 1 1 0 0 0 0}
+      - {series: 'latchkey_shard_is_leader{job="latchkey", instance="b", shard="2"}', values: 0 0 1 1 1 1}
+      - {series: 'latchkey_shard_is_leader{job="latchkey", instance="a", shard="3"}', values: 1 1 0 0 0 0}
+      - {series: 'latchkey_shard_is_leader{job="latchkey", instance="b", shard="3"}', values: 0 0 0 0 0 0}
+    alert_rule_test:
+      - {alertname: LatchkeyShardWithoutLeader, eval_time: 2m, exp_alerts: []}
+      - alertname: LatchkeyShardWithoutLeader
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: latchkey, shard: "3", severity: critical}
+            exp_annotations:
+              summary: Shard 3 of latchkey has no leader. See latchkey placement status.
