@@ -15,8 +15,6 @@ const (
 	maxQueuedBytes = 2 * maxFrameBytes
 	// maxGroupBytes does the same for all watchers of a group together.
 	maxGroupBytes = 16 * maxFrameBytes
-	// referenceBytes is the cost of a pointer to a shared event.
-	referenceBytes = 8
 )
 
 // Group is a feed's counterpart of mvcc.Group, whose methods describe its own.

@@ -18,6 +18,8 @@ const (
 	maxFrameBytes = 1 << 20
 	// eventOverhead is what an event or a batch counts for beside its keys and values. It bounds their number.
 	eventOverhead = 128
+	// referenceBytes is the cost of a batch's reference to a shared event.
+	referenceBytes = 8
 )
 
 func eventBytes(e *mvccpb.Event) int {
@@ -165,7 +167,7 @@ func (s *Source) eventsLocked() (*holder.Frame, error) {
 			}
 			batch.Events = append(batch.Events, index)
 		}
-		frame.Batches, size = append(frame.Batches, batch), size+eventOverhead+8*len(b.Events)
+		frame.Batches, size = append(frame.Batches, batch), size+eventOverhead+referenceBytes*len(b.Events)
 	}
 	return frame, nil
 }
