@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -232,8 +231,7 @@ func TestRecoverDoesNotCountAnUnreadableReplica(t *testing.T) {
 	c.stop(c.machines...)
 	rewindKept()
 	rewindAdded()
-	db, prefix := added.openState(t), raft.Prefix(id, joining)
-	check(t, errors.Join(db.DeleteRange(prefix, keys.PrefixEnd(prefix), pebble.NoSync), db.Flush(), db.Close()))
+	added.dropState(t, raft.Prefix(id, joining))
 
 	if r, _ := recovered(t, kept, added); r.Shards[1].Seen != 1 || r.Shards[1].Complete() {
 		t.Errorf("shard %+v, want 1 of 2 replicas", r.Shards[1])

@@ -5,7 +5,6 @@ package node
 import (
 	"errors"
 	"io"
-	"log/slog"
 	"maps"
 	"slices"
 	"testing"
@@ -58,7 +57,6 @@ func splitWithoutThird(t *testing.T) (c *cluster, rewind func()) {
 func (m *machine) markSystem(t *testing.T) (rewind func()) {
 	t.Helper()
 	dir, prefix := "/"+m.name+"/raft/system/log", raft.Prefix(placement.SystemShard, m.node.membership.replica)
-	state := m.node.dir.State()
 	names, err := m.raft.List(dir)
 	check(t, err)
 	files := make(map[string][]byte)
@@ -76,10 +74,15 @@ func (m *machine) markSystem(t *testing.T) (rewind func()) {
 			_, err = f.Write(content)
 			check(t, errors.Join(err, f.Close()))
 		}
-		db, err := pebble.Open(state, raft.StateOptions(m.state, pebbleLogger{log: slog.New(slog.DiscardHandler)}))
-		check(t, err)
-		check(t, errors.Join(db.DeleteRange(prefix, keys.PrefixEnd(prefix), pebble.NoSync), db.Flush(), db.Close()))
+		m.dropState(t, prefix)
 	}
+}
+
+// dropState deletes the state of one of a stopped machine's replicas, and keeps its log.
+func (m *machine) dropState(t *testing.T, prefix []byte) {
+	t.Helper()
+	db := m.openState(t)
+	check(t, errors.Join(db.DeleteRange(prefix, keys.PrefixEnd(prefix), pebble.NoSync), db.Flush(), db.Close()))
 }
 
 func TestRecoverAfterASplit(t *testing.T) {
