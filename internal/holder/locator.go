@@ -59,8 +59,8 @@ type Locator struct {
 	heard  time.Time
 	// leader leads in term, the highest in which a holder has named one.
 	leader, term uint64
-	// standby is a holder that knows no leader, or the zero value. standbys has each node that has been one
-	// since it was last lost, because calls to it may still be in flight.
+	// standby is a holder that knows no leader, or the zero value. standbys also keeps the former standbys
+	// until they are lost, so that Lost can cancel the calls that are still in flight to them.
 	standby  Target
 	standbys map[uint64]standby
 	// found is closed, and replaced, when a target becomes usable.

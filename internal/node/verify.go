@@ -81,7 +81,8 @@ func newVerifier(p *peers) *verifier {
 	}
 }
 
-// settledReplicas returns the nodes whose replica of a shard is neither joining nor leaving, learners included.
+// settledReplicas returns the started nodes whose replica of a shard is neither joining nor leaving. Unlike
+// State.Holders, it includes learners.
 func settledReplicas(state *system.State, shardID uint64) (nodes []uint64) {
 	record := state.Shard(shardID)
 	for id, node := range record.Replicas {

@@ -82,7 +82,7 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 	if voted != (raft.Voted{}) {
 		request = binary.AppendUvarint(binary.AppendUvarint(request, voted.ReplicaID), voted.Term)
 	}
-	// Witnesses need a replication factor, so a node too old to read them never gets any.
+	// Witnesses need a replication factor, so a node too old to decode them never receives any.
 	if witnesses := slices.DeleteFunc(voted.Witnesses[:], func(id uint64) bool { return id == 0 }); len(witnesses) > 0 {
 		request = binary.AppendUvarint(request, uint64(len(witnesses)))
 		for _, id := range witnesses {

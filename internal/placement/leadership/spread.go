@@ -235,7 +235,7 @@ func (s *Spreader) Yield(ctx context.Context, shardID uint64) {
 	if s.handOver(ctx, r, s.others(shardID, countLeads(s.leads(data)))) {
 		return
 	}
-	// Only voters on leaving nodes remain, which decline offers. One must lead until it has been moved itself.
+	// No voter on a staying node took over. Leaving nodes decline offers, but one must lead until its replica has moved.
 	state := s.c.State()
 	for _, node := range state.Holders(shardID) {
 		replica := s.c.Members.ReplicaOf(shardID, node)

@@ -185,7 +185,7 @@ func (d *Driver) wanted(ctx context.Context, state *system.State, shardID uint64
 	wanted := make(map[uint64]want)
 	for id, node := range state.Shard(shardID).Replicas {
 		w := want{host: d.c.Host(shardID, node), votes: !state.Nodes[node].Learner, leaving: state.Leaves(shardID, id)}
-		// The system shard comes last: a node hears from it what becomes of itself.
+		// The system replica is removed last, because the node learns of its removal from it.
 		w.held = w.leaving && shardID == placement.SystemShard && !d.hasNoData(ctx, state, node)
 		wanted[id] = w
 	}
