@@ -12,6 +12,8 @@ import (
 // event is one line of go test's JSON; see "go doc test2json".
 type event struct {
 	Action, Package, Test, Output string
+	// Elapsed is in seconds.
+	Elapsed float64
 }
 
 // key names the test of an event, or its package.
