@@ -23,6 +23,8 @@ type FS struct {
 	// mu.
 	delay   time.Duration
 	failing bool
+
+	handles *handles
 }
 
 // Mount shows a directory at another one, which must be there and be empty.
@@ -35,7 +37,7 @@ func Mount(dir, at string) (*FS, error) {
 	if !ok {
 		return nil, fmt.Errorf("pass on %s: its root is a %T", dir, root)
 	}
-	f := &FS{}
+	f := &FS{handles: &handles{open: make(map[fs.FileHandle]struct{})}}
 	f.server, err = fs.Mount(at, &node{LoopbackNode: loopback, fs: f}, &fs.Options{
 		MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: dir, Name: "syncfs"},
 	})
@@ -60,7 +62,12 @@ func (f *FS) Fail(failing bool) {
 }
 
 // Unmount ends the file system, which nobody may use any more.
-func (f *FS) Unmount() error { return f.server.Unmount() }
+func (f *FS) Unmount() error {
+	if err := f.handles.awaitReleased(); err != nil {
+		return err
+	}
+	return f.server.Unmount()
+}
 
 // node is a file or directory.
 type node struct {
@@ -90,6 +97,7 @@ func (n *node) OpendirHandle(ctx context.Context, flags uint32) (fs.FileHandle, 
 	f, out, errno := n.LoopbackNode.OpendirHandle(ctx, flags)
 	if d, ok := f.(directory); ok {
 		f = &dir{directory: d, fs: n.fs}
+		n.fs.handles.opened(f)
 	}
 	return f, out, errno
 }
