@@ -23,6 +23,12 @@ func (p *parser) file(path string) error {
 	if err != nil {
 		return fmt.Errorf("parse configuration file %s: %w", path, oneLine(err))
 	}
+	if len(settings) == 0 {
+		p.strange = append(p.strange, Warning{
+			Setting: "--config-file",
+			Text:    path + " has no settings, so the node starts with the defaults; check that the file is complete",
+		})
+	}
 	return p.fileSettings("", settings)
 }
 

@@ -93,6 +93,9 @@ func (p *parser) run(args, environ []string) error {
 	if file := p.config.configFile; file != "" {
 		return p.runFile(file, env)
 	}
+	if setting, made := p.made["config-file"]; made {
+		p.strange = append(p.strange, Warning{Setting: setting, Text: "is empty, so no file is read; give a path or omit the flag"})
+	}
 	if err := p.environment(env); err != nil {
 		return err
 	}

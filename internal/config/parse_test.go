@@ -339,8 +339,24 @@ experimental-thing: true
 	if diff := cmp.Diff(want, settings); diff != "" {
 		t.Errorf("warnings (-want +got):\n%s", diff)
 	}
-	if c := parse(t, nil, "--config-file", writeFile(t, "")); c.Name != "default" || len(c.Warnings) != 0 {
-		t.Errorf("from an empty file: %+v", c)
+}
+
+func TestEmptyFileWarns(t *testing.T) {
+	for _, text := range []string{"", " \n", "# name: n1\n", "---\n", "{}", "null"} {
+		path := writeFile(t, text)
+		c := parse(t, nil, "--config-file", path)
+		if c.Name != "default" || len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0].Text, path+" has no settings") {
+			t.Errorf("%q: name %q, warnings %q", text, c.Name, c.Warnings)
+		}
+	}
+	if c := parse(t, nil, "--config-file", writeFile(t, "name: default")); len(c.Warnings) != 0 {
+		t.Errorf("a file that sets a default value: warnings %q", c.Warnings)
+	}
+}
+
+func TestEmptyFileNameWarns(t *testing.T) {
+	if c := parse(t, nil, "--config-file", ""); len(c.Warnings) != 1 || c.Warnings[0].Setting != "--config-file" {
+		t.Errorf("warnings %q", c.Warnings)
 	}
 }
 
