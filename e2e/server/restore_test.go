@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -135,7 +136,7 @@ func TestRestoreNeverRepeatsRevisions(t *testing.T) {
 		succeed(t, c.Start(ctx))
 		first := restoredRevision(t, c.Nodes[0].Client)
 		for _, n := range c.Nodes {
-			if rev := restoredRevision(t, n.Client); rev != first || rev <= highest || rev >= 1<<53 {
+			if rev := restoredRevision(t, n.Client); rev != first || rev <= highest || throughLua(rev) != strconv.FormatInt(rev, 10) {
 				t.Fatalf("%s starts at revision %d, the first node at %d, and %d was used before", n.Name, rev, first, highest)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/pflag"
@@ -36,9 +37,6 @@ const (
 // maxBump leaves revisions for what comes.
 const maxBump = 1 << 62
 
-// maxExact is the highest integer up to which a float64 is exact.
-const maxExact = 1 << 53
-
 // restoreFlags are those of snapshot restore.
 type restoreFlags struct {
 	datadir.Restore
@@ -53,7 +51,7 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 	for name, usage := range nodeFlags {
 		set.String(name, "", usage)
 	}
-	set.Int64Var(&f.Bump, bumpFlag, 0, "add this amount to the backup's revision; without this flag, the cluster starts at the Unix time in microseconds, so that no fencing token repeats")
+	set.Int64Var(&f.Bump, bumpFlag, 0, "add this amount to the backup's revision; without this flag, the cluster starts at a revision derived from the clock, so that no fencing token repeats")
 	set.String(walDirFlag, "", "ignored: the Raft log is kept in the data directory")
 	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "mark all revisions below the new one as compacted (implied without --bump-revision)")
 }
@@ -145,8 +143,8 @@ func (f *restoreFlags) warn(b backup.Summary, s Streams) {
 			say("a restore ignores " + variable + "; to apply it, restore again with --" + flag)
 		}
 	}
-	if f.Bump >= maxExact-b.Revision {
-		say("fencing tokens will exceed 2^53, above which JavaScript and Lua round numbers")
+	for _, text := range revisionWarnings(time.Now(), b.Revision, f.Bump, f.set.Changed(bumpFlag)) {
+		say(text)
 	}
 	if b.NoAuth {
 		say("the backup has no users, roles or auth setting, so authentication is OFF in the restored cluster; " +

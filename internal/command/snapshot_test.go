@@ -90,6 +90,7 @@ func TestSnapshotRestore(t *testing.T) {
 		{"recovered, not bumped", recovered, []string{"--bump-revision=0"}, 2, "^$", "must be at least 1000"},
 		{"recovered, not compacted", recovered, []string{"--mark-compacted=false"}, 2, "^$", "cannot be false"},
 		{"inexact tokens", whole, []string{"--bump-revision", "9007199254740992"}, 0, "revision 7\n$", `exceed 2\^53`},
+		{"bumped to 15 digits", whole, []string{"--bump-revision", "99999999999992"}, 0, "revision 7\n$", `^warning: .*10\^14.*smaller --bump-revision\n$`},
 		{"too far", whole, []string{"--bump-revision", "-1"}, 2, "^$", "--bump-revision"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -86,7 +86,7 @@ var allowed = map[string][]string{
 	"internal/placement/reports":    {"internal/raft", "shard", "system"},
 	"internal/mount":                {},
 	"internal/backup":               {},
-	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "placement", "internal/lockjson", "internal/hedge", "internal/job"},
+	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "internal/restore", "placement", "internal/lockjson", "internal/hedge", "internal/job"},
 	"internal/commit":               {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},

@@ -84,6 +84,10 @@ func (n *Node) firstRevision() func() int64 {
 			n.log.Warn("the restored revision is ahead of the clock: another restore of this backup may repeat fencing tokens unless it passes a larger --bump-revision",
 				slog.Int64("revision", rev))
 		}
+		if rev >= restore.DigitLimit && r.ClockAbove < restore.DigitLimit {
+			n.log.Warn("the clock puts the restored revision at 10^14 or more, which clients such as Lua's cjson round; "+
+				"if the clock is wrong, fix it and restore again before clients connect", slog.Int64("revision", rev))
+		}
 		return rev
 	}
 }

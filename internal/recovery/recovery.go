@@ -105,14 +105,22 @@ func build(directories []Directory, drop bool) (_ *Recovered, err error) {
 		return nil, err
 	}
 	r.Leases = offline.Leases()
+	r.Revision = r.newestRevision()
+	return r, nil
+}
+
+// newestRevision returns the highest revision that the cluster is known to have reached.
+func (r *Recovered) newestRevision() int64 {
+	// The surviving replicas of a restored cluster may not have reached its first revision yet.
+	rev := r.system.Cluster.FirstRevision
 	if len(r.Lost) > 0 {
 		// A lost shard may have issued far higher fencing tokens than any surviving one.
-		r.Revision = max(r.system.Order.Limit, r.system.Cluster.FirstRevision, 1)
+		rev = max(rev, r.system.Order.Limit, 1)
 	}
 	for _, d := range r.data {
-		r.Revision = max(r.Revision, d.Store().Rev())
+		rev = max(rev, d.Store().Rev())
 	}
-	return r, nil
+	return rev
 }
 
 // belongs refuses a directory that is not of the cluster of the first, or of a node that another one is of.

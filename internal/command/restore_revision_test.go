@@ -1,0 +1,40 @@
+package command
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestRevisionWarnings(t *testing.T) {
+	const (
+		ahead  = `.*ahead of the clock.*`
+		digits = `.*10\^14.*`
+	)
+	for _, tc := range []struct {
+		name        string
+		year        int
+		saved, bump int64
+		explicit    bool
+		want        string
+	}{
+		{"default", 2027, 7, 0, false, ""},
+		{"default in the last year", 2057, 7, 0, false, ""},
+		{"recovered", 2027, 7, 1e9, false, ""},
+		{"unset clock", 1970, 7, 0, false, ahead},
+		{"clock in the future", 2099, 7, 0, false, digits + "check the clock.*"},
+		{"backup ahead", 2027, 9e13, 0, false, ahead},
+		{"backup ahead, bumped", 2027, 9e13, 1, true, ""},
+		{"16 digits", 2027, 1_798_273_632_933_285, 0, false, digits + "cannot lower them"},
+		{"bumped to 14 digits", 2027, 7, 1e14 - 9, true, ""},
+		{"bumped to 15 digits", 2027, 7, 1e14 - 8, true, digits + "smaller --bump-revision"},
+		{"bumped above 2^53", 2027, 7, 1 << 53, true, digits + `\n.*exceed 2\^53.*`},
+	} {
+		now := time.Date(tc.year, 1, 1, 0, 0, 0, 0, time.UTC)
+		got := strings.Join(revisionWarnings(now, tc.saved, tc.bump, tc.explicit), "\n")
+		if !regexp.MustCompile("^" + tc.want + "$").MatchString(got) {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
