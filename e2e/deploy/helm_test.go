@@ -16,16 +16,20 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-const chart = "deploy/helm/latchkey"
+const (
+	chart     = "deploy/helm/latchkey"
+	setValues = "--set=image=latchkey:test,"
+)
 
 type probe struct{ HTTPGet struct{ Path, Port string } }
 
 // object has the fields of any rendered object that the tests read.
 type object struct {
-	Kind     string
-	Metadata struct{ Name string }
-	Data     map[string]string
-	Spec     struct {
+	Kind      string
+	Metadata  struct{ Name string }
+	Data      map[string]string
+	Immutable bool
+	Spec      struct {
 		ServiceName              string
 		Replicas, MaxUnavailable int
 		PublishNotReadyAddresses bool
@@ -51,12 +55,18 @@ type object struct {
 }
 
 // render lints the chart with some values and returns its objects by kind/name.
-func render(t *testing.T, values string) map[string]object {
+func render(t *testing.T, values string, flags ...string) map[string]object {
 	t.Helper()
-	set := "--set=image=latchkey:test," + values
-	tool(t, "helm", "lint", "--strict", chart, set)
+	tool(t, "helm", "lint", "--strict", chart, setValues+values)
+	return template(t, values, flags...)
+}
+
+// template is render without the linter. flags are those of helm template.
+func template(t *testing.T, values string, flags ...string) map[string]object {
+	t.Helper()
+	args := append([]string{"template", "latchkey", chart, "--namespace=locks", setValues + values}, flags...)
 	objects := make(map[string]object)
-	for text := range strings.SplitSeq(string(tool(t, "helm", "template", "latchkey", chart, "--namespace=locks", set)), "---\n") {
+	for text := range strings.SplitSeq(string(tool(t, "helm", args...)), "---\n") {
 		var o object
 		must(t, yaml.Unmarshal([]byte(text), &o))
 		objects[o.Kind+"/"+o.Metadata.Name] = o
@@ -174,7 +184,7 @@ func TestHelm(t *testing.T) {
 		}
 		return err
 	})
-	scaled := render(t, "extraArgs={--initial-splits=m},replicas=4,clusterState=existing")
+	scaled := render(t, "extraArgs={--initial-splits=m},replicas=4", "--is-upgrade")
 	if diff := cmp.Diff(set.Template, scaled["StatefulSet/latchkey"].Spec.Template); diff != "" {
 		t.Errorf("scaling restarts the pods:\n%s", diff)
 	}

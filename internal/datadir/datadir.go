@@ -35,8 +35,10 @@ const (
 	Format = 2
 	// laterFormat is that of a node that joined, or that has a backup to load.
 	laterFormat = 3
-	// newestFormat is that of a node that was migrated, or restored with a revision from the clock.
-	newestFormat = 4
+	// migratedFormat is that of a node that was migrated, or restored with a revision from the clock.
+	migratedFormat = 4
+	// checkingFormat is that of a node with Identity.Listed or Objectors. Earlier releases would create a cluster with it.
+	checkingFormat = 5
 )
 
 const (
@@ -105,6 +107,12 @@ type Identity struct {
 	Joining bool `json:"joining,omitempty"`
 	// Migrated says that the directory once had format 1.
 	Migrated bool `json:"migrated,omitempty"`
+	// Objectors are the listed peers that have refused to let this node create a cluster. They outlast a
+	// restart, until the node joins or Whole is set.
+	Objectors []uint64 `json:"objectors,omitempty"`
+	// Listed says that the node began the bootstrap check with Nodes. Until Whole is set, only another list
+	// of several nodes or a join replaces the identity.
+	Listed bool `json:"listed,omitempty"`
 	// Whole is set once the first start has made all files. Until then nothing in the
 	// directory is worth keeping.
 	Whole bool `json:"whole"`
@@ -112,8 +120,11 @@ type Identity struct {
 
 // format is the version that a directory has with this identity.
 func (id *Identity) format() int {
+	if id.Listed || len(id.Objectors) > 0 {
+		return checkingFormat
+	}
 	if id.Migrated || id.Restore != nil && id.Restore.ClockAbove > 0 {
-		return newestFormat
+		return migratedFormat
 	}
 	if id.Restore != nil && !id.Whole || id.Joining {
 		return laterFormat
@@ -335,11 +346,14 @@ func (d *Dir) create(c Config) error {
 		return d.join(c)
 	case d.id.Joining && d.id.NodeID != 0: // the cluster has admitted this instance
 		return nil
+	case d.id.Listed && len(c.New.Nodes) <= 1: // a restart without the cluster flags must not create a cluster of one
+		c.New = d.id
 	}
 	instance, err := newInstance()
 	if err != nil {
 		return err
 	}
+	c.New.Objectors, c.New.Listed = d.id.Objectors, d.id.Listed
 	return d.become(c, c.New, instance)
 }
 
@@ -361,7 +375,7 @@ func (d *Dir) join(c Config) error {
 		if instance, err = newInstance(); err != nil {
 			return err
 		}
-		d.id = Identity{Instance: instance, Joining: true}
+		d.id = Identity{Instance: instance, Joining: true, Objectors: d.id.Objectors}
 		if err := d.write(); err != nil {
 			return err
 		}
@@ -436,7 +450,7 @@ func (d *Dir) Finish() error {
 	if d.id.Whole {
 		return nil
 	}
-	d.id.Whole = true
+	d.id.Whole, d.id.Listed, d.id.Objectors = true, false, nil
 	if err := d.write(); err != nil {
 		return err
 	}

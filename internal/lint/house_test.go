@@ -246,6 +246,7 @@ func statusErrors(s *source) []string {
 var forOperators = map[string]string{
 	"internal/placement/driver":  "ErrCancelled",
 	"internal/placement/planner": "ErrUnsafe",
+	"internal/bootstrap":         "ErrRefused",
 	"internal/datadir":           "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/raft": "ErrDisagree",
 	"internal/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
 	"internal/recovery": "*", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",

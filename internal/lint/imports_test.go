@@ -53,7 +53,7 @@ var allowed = map[string][]string{
 		"internal/admin", "internal/mount", "internal/periodic", "internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
-		"internal/lockmetrics", "internal/tracing",
+		"internal/bootstrap", "internal/lockmetrics", "internal/tracing",
 	},
 
 	"api":             {"internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
@@ -90,6 +90,7 @@ var allowed = map[string][]string{
 	"internal/commit":               {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},
+	"internal/bootstrap":            {"internal/datadir", "internal/peer"},
 	"internal/config":               {"internal/datadir", "internal/invariant"},
 	"internal/console":              {},
 	"internal/datadir":              {"internal/invariant"},

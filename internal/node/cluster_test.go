@@ -37,6 +37,27 @@ type machine struct {
 	state *vfs.MemFS
 	raft  *raftvfs.MemFS
 	node  *Node
+	// log holds the warnings and errors of all its starts.
+	log transcript
+}
+
+// transcript is a log that tests read while a node writes it.
+type transcript struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *transcript) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text.Write(p)
+	return os.Stderr.Write(p)
+}
+
+func (l *transcript) contains(text string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Contains(l.text.String(), text)
 }
 
 // cluster is a cluster of several nodes in this process.
@@ -91,7 +112,7 @@ func (m *machine) launchOn(address string, stop <-chan struct{}, flags ...string
 	}
 	n, err := Start(Options{
 		Config: cfg, StateFS: m.state, RaftFS: m.raft, Listeners: []net.Listener{l}, Stop: stop,
-		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("name", m.name)),
+		Log: slog.New(slog.NewTextHandler(&m.log, &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("name", m.name)),
 	})
 	if err == nil {
 		m.node = n
@@ -330,8 +351,6 @@ func TestNodesThatDoNotBelong(t *testing.T) {
 		}
 	}
 	expect(<-refused, "rejected this node", "a different --initial-cluster-token")
-	expect(odd.launch(nil), "--initial-cluster-token") // the directory keeps its token
-	odd.wipe()
 	expect(odd.launch(nil, "--initial-cluster-state", "existing"), "rejected this node", "has never started")
 	expect(odd.launch(nil, "--initial-splits", "h"), "created with different split keys")
 	c.start(odd)

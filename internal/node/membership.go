@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -16,7 +17,7 @@ import (
 )
 
 // ErrRefused is returned for a node that the others do not let in.
-var ErrRefused = errors.New("the cluster rejected this node")
+var ErrRefused = bootstrap.ErrRefused
 
 // returned says what to do about a node that was a member with another data directory.
 const returned = "it was a member with another data directory; put that directory back, " + datadir.Lost

@@ -53,10 +53,11 @@ func (n *Node) openMesh(o *Options) error {
 		func(ctx context.Context, node, missing uint64) (bool, error) {
 			return remote.Missed(ctx, p.mesh, node, missing)
 		})
-	p.mesh = peer.New(peer.Config{
+	cfg := peer.Config{
 		Secret: []byte(id.PeerSecret), JoinSecret: secretOf(id.JoinSecret), Node: id.NodeID, Instance: id.Instance,
 		ClusterID:  func() uint64 { return machine.State().Cluster.ID },
-		Membership: n.membership.says, URLs: n.membership.urls, Admit: n.membership.admit, Join: n.admitNew, Expects: n.expects,
+		Membership: func(other uint64) peer.Membership { return n.guard.Describe(n.membership.says(other)) },
+		URLs:       n.membership.urls, Admit: n.membership.admit, Join: n.admitNew, Expects: n.expects,
 		Refused: func(e *peer.RefusedError) {
 			err := n.membership.refused(e)
 			if errors.Is(err, peer.ErrRemoved) {
@@ -70,7 +71,9 @@ func (n *Node) openMesh(o *Options) error {
 		TLS:     info.ClientConfig,
 		Traffic: newTraffic(n.metrics.registry),
 		Timeout: silentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
-	})
+	}
+	n.guard = n.newGuard(o.Config, cfg)
+	p.mesh = peer.New(cfg)
 	n.peers = p
 	if err := n.servePeers(p.mesh, info); err != nil {
 		return err

@@ -24,6 +24,7 @@ import (
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admin"
+	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/mount"
@@ -75,8 +76,10 @@ type Node struct {
 	// restarted says that an earlier start initialized dir.
 	restarted  bool
 	state      *pebble.DB
+	syncer     *raft.Syncer
 	membership *membership
 	peers      *peers
+	guard      *bootstrap.Guard
 	system     *raft.Host
 	data       *raft.Host
 	// replicas is nil before the system shard runs, and owns data from then on.
@@ -172,11 +175,13 @@ func Start(o Options) (n *Node, err error) {
 		n.spool = func() string { return n.dir.Temp() }
 	}
 	dir := func(o *Options) error { return n.openDir(ctx, o) }
+	guard := func(*Options) error { return n.checkBootstrap(ctx) }
 	shards := func(o *Options) error { return n.openShards(ctx, o) }
 	verify := func(o *Options) error { return n.peers.verify(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
-		dir, n.sayStarting, n.openTracing, n.openTLS, n.openState, n.loadBackup, n.openMesh, n.openHosts, n.finishDir, n.openProbes, shards, verify, n.openServer, others,
+		dir, n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.loadBackup, n.openMesh, n.openProbes,
+		guard, n.openHosts, n.finishDir, shards, verify, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
 			return n, n.explain(err)
@@ -209,6 +214,7 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	n.followers.Go(func() { n.followLayout(ctx) })
 	n.followers.Go(func() { n.shareLockMetrics(ctx) })
 	n.followers.Go(func() { n.handOverWhenLeaving(ctx) })
+	n.followers.Go(func() { n.watchForTwins(ctx) })
 	return n.awaitShapes(ctx)
 }
 
@@ -306,7 +312,7 @@ func (n *Node) unfit() bool { return n.leaving.Load() || n.membership.leaving() 
 func (n *Node) openHosts(o *Options) error {
 	n.electionTimeout = o.Config.ElectionTimeout
 	id := n.dir.Identity()
-	syncer := raft.NewSyncer(n.state)
+	n.syncer = raft.NewSyncer(n.state)
 	disk, _ := o.StateFS.GetDiskUsage(n.dir.State()) // an unknown size is 0
 	open := func(name string, logs uint64) (*raft.Host, error) {
 		c := raft.HostConfig{
@@ -314,7 +320,7 @@ func (n *Node) openHosts(o *Options) error {
 			// The wire calls hosts by their NodeHostIDs.
 			Resolve:      func(target string) (string, bool) { return target, true },
 			DeploymentID: id.DeploymentID, LogShards: logs, HeartbeatTicks: 1,
-			DB: n.state, Syncer: syncer, StateFS: o.StateFS, TempDir: n.dir.Temp(), RaftFS: o.RaftFS,
+			DB: n.state, Syncer: n.syncer, StateFS: o.StateFS, TempDir: n.dir.Temp(), RaftFS: o.RaftFS,
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, o.Config.SnapshotCount),
 			KeptEntries:     cmp.Or(o.KeptEntries, o.Config.SnapshotCatchUpEntries), DiskBytes: disk.TotalBytes,
 			Observer: n.metrics, Log: o.Log, Fatal: o.Fatal, LogWrites: &n.logWrites,

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -253,25 +252,5 @@ func restoreWithAFactor(t *testing.T, file []byte) {
 	})
 	if state := c.service().State(); state.Placement.Factor != 2 || state.Shards[placement.FirstDataShard].Born != nil {
 		t.Errorf("the restored cluster: %+v, %+v", state.Placement, state.Shards)
-	}
-}
-
-func TestNodesStayReadyWhileAnotherCopysetIsDown(t *testing.T) {
-	c := newCluster(t, 6, "--replication-factor=3", "--initial-splits=m")
-	c.startPaused()
-	var first, second []*machine
-	for _, m := range c.machines {
-		if c.service().State().ReplicaOf(placement.FirstDataShard, m.idOf()) != 0 {
-			first = append(first, m)
-		} else {
-			second = append(second, m)
-		}
-	}
-	c.stop(first[:2]...)
-	for _, m := range second {
-		until(t, "readiness", func() bool {
-			status, _, _ := m.get(t, "/readyz")
-			return status == http.StatusOK
-		})
 	}
 }

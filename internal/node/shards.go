@@ -20,10 +20,8 @@ import (
 // waitLogInterval is how often a node that waits says so.
 const waitLogInterval = 10 * time.Second
 
-// openShards starts the system shard, makes the cluster if there is none, and starts
-// the data shards that have a replica here. It waits for a quorum of the nodes as long as
-// ctx lasts.
-func (n *Node) openShards(ctx context.Context, o *Options) error {
+// openTokens reads --auth-token.
+func (n *Node) openTokens(o *Options) error {
 	var ignored []string
 	var err error
 	n.tokens, ignored, err = auth.NewTokens(o.Config.AuthToken, o.Config.AuthTokenTTL)
@@ -33,21 +31,41 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	if len(ignored) > 0 {
 		o.Log.Warn("unknown --auth-token options", slog.Any("options", ignored))
 	}
-	if err := n.openSystem(ctx, o); err != nil {
-		return err
-	}
-	stop := sayWaiting(ctx, func() {
+	return nil
+}
+
+// sayWaitingForQuorum logs the unreached nodes periodically, until stop is called.
+func (n *Node) sayWaitingForQuorum(ctx context.Context) (stop func()) {
+	return sayWaiting(ctx, func() {
 		n.log.Warn("waiting for a quorum",
 			slog.Int("nodes", len(n.membership.nodes())), slog.Any("unreached", n.unreached()))
 	})
+}
+
+// openShards starts the system shard, makes the cluster if there is none, and starts
+// the data shards that have a replica here. It waits for a quorum of the nodes as long as
+// ctx lasts.
+func (n *Node) openShards(ctx context.Context, o *Options) error {
+	stored := n.membership.system.State().Cluster.ID != 0
+	if err := n.openSystem(ctx, o); err != nil {
+		return err
+	}
+	stop := n.sayWaitingForQuorum(ctx)
 	defer stop()
 	end := n.serveEarly(ctx, o)
-	err = n.join(ctx, o)
+	err := n.join(ctx, o)
 	if failed := end(); failed != nil {
 		return failed
 	}
 	if err != nil {
 		return err
+	}
+	if !stored {
+		// After a restart the node greets its peers before it replays its log, and without the cluster ID any
+		// cluster with the same token would admit it.
+		if err := n.syncer.Sync(); err != nil {
+			return fmt.Errorf("store the cluster ID: %w", err)
+		}
 	}
 	if factor := n.cluster.State().Placement.Factor; o.Config.ReplicationFactor != 0 && o.Config.ReplicationFactor != factor {
 		n.log.Warn("ignoring --replication-factor: the cluster has another factor, which latchkey placement changes", slog.Int("factor", factor))

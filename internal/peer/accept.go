@@ -43,6 +43,9 @@ func (m *Mesh) accept(conn net.Conn) {
 		return
 	}
 	defer m.leave(g.Node)
+	if g.Probe {
+		return // it must not replace the caller's stream of calls
+	}
 	ctx, cancel := context.WithCancel(m.ctx)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })

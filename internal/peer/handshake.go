@@ -202,7 +202,7 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 		return &RefusedError{Node: g.To, Kind: c.Refused, Text: c.Text, Proved: true}
 	case spoken.common(versions{Protocol: c.Protocol}) != c.Protocol || c.Protocol == 0:
 		return fmt.Errorf("%w: it requested version %d", errStream, c.Protocol)
-	case c.Node != g.To && g.Purpose != asksToJoin:
+	case c.Node != g.To && g.To != 0: // a join request and a probe expect no particular node
 		return &RefusedError{Node: g.To, Kind: RefusedOther, Text: wrongNode(g.To, c.Node), Proved: true}
 	}
 	g.Hello = m.hello(g.To)
@@ -215,6 +215,10 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 	}
 	if !proved {
 		return fmt.Errorf("%w: unauthenticated handshake response", errStream)
+	}
+	if g.seen != nil {
+		*g.seen = v
+		g.seen.Node = c.Node // a refusal has no Hello
 	}
 	if g.Purpose == asksToJoin && v.Refused == "" {
 		g.Join.admission = v.Admission

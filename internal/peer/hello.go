@@ -72,6 +72,10 @@ type Membership struct {
 	URLs []string `json:"urls,omitempty"`
 	// Other is the instance of the data directory of the node that it talks to, empty if it does not know that one.
 	Other string `json:"other,omitempty"`
+	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs an earlier release.
+	Initial uint64 `json:"initial,omitempty"`
+	// Held says that the node was refused at an earlier start, and must not create a cluster yet.
+	Held bool `json:"held,omitempty"`
 }
 
 // greeting says what a connection is for.
@@ -84,6 +88,10 @@ type greeting struct {
 	Host string `json:"host,omitempty"`
 	// Join is what a node says that is no member yet.
 	Join *Joining `json:"join,omitempty"`
+	// Probe says that the connection ends after the handshake. Earlier releases ignore it.
+	Probe bool `json:"probe,omitempty"`
+	// seen, if not nil, receives the called node's ID and decision (probe.go).
+	seen *decision
 }
 
 // decision answers a greeting.
@@ -126,7 +134,7 @@ func (m *Mesh) judgeOpening(o *opening) *decision {
 }
 
 // judge returns why the sender of a greeting, who has proved to know the secret, is not let
-// in, nil if it is.
+// in, nil if it is. Probe depends on the order of the checks.
 func (m *Mesh) judge(o *opening, g *greeting) *decision {
 	cluster := m.cfg.ClusterID()
 	switch {

@@ -4,9 +4,10 @@ imagePullSecrets: []
 
 # The number of nodes. To change it later, follow docs/install.md.
 replicas: 3
-# "new" creates a cluster. With "existing", a pod with an empty volume joins after `etcdctl member add`.
+# With "new", `helm install` creates a cluster, and `helm upgrade` switches to "existing". With "existing", a pod with an
+# empty volume joins after `etcdctl member add`. If you deploy with `helm template`, set "existing" once the pods are ready.
 clusterState: new
-# A Secret whose key "token" holds the cluster token. If empty, the chart generates one.
+# A Secret whose key "token" holds the cluster token. If empty, the chart generates one. Set it if you deploy with `helm template`.
 tokenSecret: ""
 
 tls:

@@ -1,0 +1,191 @@
+// Package bootstrap keeps a new node from creating a cluster while a listed peer belongs to another one with
+// the same token. See "The bootstrap check" in docs/design/membership.md.
+package bootstrap
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
+)
+
+// ErrRefused is returned for a node that its peers do not admit.
+var ErrRefused = errors.New("the cluster rejected this node")
+
+const (
+	// firstPause and longestPause bound the time between two rounds of probes.
+	firstPause   = 10 * time.Millisecond
+	longestPause = 500 * time.Millisecond
+	// logInterval is how often a node that is held back says so.
+	logInterval = 10 * time.Second
+)
+
+// Config describes a node and the peers that it lists.
+type Config struct {
+	// Dir is the node's data directory.
+	Dir *datadir.Dir
+	// Mesh is the configuration of the node's mesh. Probes use its identity, secret, TLS settings, timeout and log.
+	Mesh peer.Config
+	// JoinSecrets are the join secrets that a peer with the same token may have. There must be at least one.
+	JoinSecrets []string
+	// Initial are the initial members in the order of their IDs, including this node.
+	Initial []datadir.Member
+	// Others are listed peers that are not initial members. They can object, but do not count toward a majority.
+	Others []datadir.Member
+}
+
+// Guard decides whether a node may create a cluster. Its methods may be called from any goroutine, but
+// Check must be the only user of the directory while it runs.
+type Guard struct {
+	dir     *datadir.Dir
+	mesh    peer.Config
+	secrets []string
+	initial []datadir.Member
+	// peers are all listed nodes except this one.
+	peers    []datadir.Member
+	restored bool
+	// digest and held are peer.Membership's Initial and Held.
+	digest uint64
+	held   atomic.Bool
+}
+
+// New returns the guard of a node.
+func New(c Config) *Guard {
+	id, m := c.Dir.Identity(), c.Mesh
+	g := &Guard{
+		dir: c.Dir, secrets: c.JoinSecrets, initial: c.Initial, restored: id.Restore != nil,
+		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log},
+		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
+	}
+	if !id.Joining {
+		g.digest = digest(c.Initial)
+	}
+	g.held.Store(slices.ContainsFunc(g.peers, func(p datadir.Member) bool { return slices.Contains(id.Objectors, p.ID) }))
+	return g
+}
+
+// digest identifies a list of initial members. It is never 0. Nodes of different versions compare it.
+func digest(members []datadir.Member) uint64 {
+	var ids []byte
+	for _, m := range members {
+		ids = binary.BigEndian.AppendUint64(ids, m.ID)
+	}
+	sum := sha256.Sum256(ids)
+	return max(binary.BigEndian.Uint64(sum[:]), 1)
+}
+
+// Describe adds to a node's handshake the fields that its peers' guards read.
+func (g *Guard) Describe(m peer.Membership) peer.Membership {
+	m.Initial, m.Held = g.digest, g.held.Load()
+	return m
+}
+
+// Check returns nil when the node may initialize its directory and start Raft, which is at once if the
+// directory is initialized or the node has joined. It fails if a peer objects, and waits for a majority as long
+// as ctx lasts. The node must serve its mesh meanwhile.
+func (g *Guard) Check(ctx context.Context) error {
+	if id := g.dir.Identity(); id.Whole || id.Joining {
+		return nil
+	}
+	if err := g.dir.MarkListed(); err != nil {
+		return err
+	}
+	sometimes := rate.Sometimes{Interval: logInterval}
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+		verdicts := g.survey(ctx)
+		if ctx.Err() != nil {
+			return g.interrupted(context.Cause(ctx), verdicts)
+		}
+		if anyOf(verdicts, admits) {
+			g.held.Store(false)
+			return nil
+		}
+		if anyOf(verdicts, objects) {
+			return g.refuse(verdicts)
+		}
+		awaited, held := g.holdouts(verdicts)
+		g.held.Store(len(awaited) > 0)
+		if len(awaited)+len(held) > 0 {
+			sometimes.Do(func() { g.sayHeld(awaited, held) })
+		} else if !anyOf(verdicts, undecided) && g.majorityAgrees(verdicts) {
+			return nil
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// sayHeld logs the result of holdouts, and how to get the node started.
+func (g *Guard) sayHeld(awaited, held []string) {
+	reset := "empty the data directories of the refused nodes"
+	if g.restored {
+		reset += " and restore them again"
+	}
+	g.mesh.Log.Warn("not creating a cluster: a listed peer belonged to another cluster at an earlier start",
+		slog.String("remedy", "start that peer, or join its cluster; if it is gone for good, "+reset),
+		slog.Any("awaited", awaited), slog.Any("refused_peers", held))
+}
+
+// refuse records the peers that object, and returns the first objection. It returns nil if there is none.
+func (g *Guard) refuse(verdicts []verdict) error {
+	var objectors []uint64
+	var first error
+	for _, v := range verdicts {
+		if v.stance != objects {
+			continue
+		}
+		if objectors = append(objectors, v.peer.ID); first == nil {
+			first = v.objection
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	g.held.Store(true)
+	return errors.Join(first, g.dir.AddObjectors(objectors...))
+}
+
+// interrupted returns the error of a check whose context ended, after it has recorded the objections so far.
+// The cause is one of them if the node's mesh saw a permanent rejection before the probes did.
+func (g *Guard) interrupted(cause error, verdicts []verdict) error {
+	var refused *peer.RefusedError
+	if errors.As(cause, &refused) && refused.Proved {
+		return g.refuse(slices.Insert(verdicts, 0, verdict{peer: datadir.Member{ID: refused.Node}, stance: objects, objection: cause}))
+	}
+	return errors.Join(cause, g.refuse(verdicts))
+}
+
+// holdouts names the peers that objected at an earlier start and do not agree now, and the peers that wait for such peers.
+func (g *Guard) holdouts(verdicts []verdict) (awaited, held []string) {
+	for _, v := range verdicts {
+		if v.stance != agrees && slices.Contains(g.dir.Identity().Objectors, v.peer.ID) {
+			awaited = append(awaited, v.peer.Name)
+		}
+		if v.held {
+			held = append(held, v.peer.Name)
+		}
+	}
+	return awaited, held
+}
+
+// majorityAgrees reports whether this node and the peers that agree are a majority of the initial members.
+func (g *Guard) majorityAgrees(verdicts []verdict) bool {
+	votes := 1
+	for _, v := range verdicts {
+		if v.stance == agrees && slices.ContainsFunc(g.initial, func(m datadir.Member) bool { return m.ID == v.peer.ID }) {
+			votes++
+		}
+	}
+	return votes > len(g.initial)/2
+}

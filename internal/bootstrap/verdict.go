@@ -1,0 +1,157 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
+)
+
+// stance is a listed peer's position on this node's bootstrap.
+type stance int
+
+const (
+	// abstains is for a peer that does not respond, or has another token.
+	abstains stance = iota
+	// undecided is for a peer that has a cluster, and failed before it said whether this node is a member.
+	undecided
+	// agrees is for a peer that waits to form the same cluster.
+	agrees
+	// admits is for a peer whose cluster has this node as an initial member.
+	admits
+	// objects is for a peer that belongs to another cluster, or bars this node.
+	objects
+)
+
+// verdict is the result of probing one listed peer.
+type verdict struct {
+	peer   datadir.Member
+	stance stance
+	// held is the peer's peer.Membership.Held.
+	held bool
+	// objection is the error for the operator, if the peer objects.
+	objection error
+}
+
+func anyOf(verdicts []verdict, s stance) bool {
+	return slices.ContainsFunc(verdicts, func(v verdict) bool { return v.stance == s })
+}
+
+// HasTwin reports whether the node at urls has this node's token and a cluster other than the given one.
+func (g *Guard) HasTwin(ctx context.Context, urls []string, cluster uint64) bool {
+	found, err := g.probe(ctx, urls, cluster)
+	return err == nil && found.OtherCluster
+}
+
+// probe is peer.Probe with each join secret, until one fits.
+func (g *Guard) probe(ctx context.Context, urls []string, cluster uint64) (found peer.Probed, err error) {
+	cfg := g.mesh
+	for _, secret := range g.secrets {
+		cfg.Secret = []byte(secret)
+		var refused *peer.RefusedError
+		if found, err = peer.Probe(ctx, cfg, urls, cluster); !errors.As(err, &refused) || refused.Proved {
+			break
+		}
+	}
+	return found, err
+}
+
+// survey probes the peers concurrently. It waits for a verdict of each, unless one admits this node.
+func (g *Guard) survey(ctx context.Context) []verdict {
+	ctx, cancel := context.WithCancel(ctx)
+	verdicts := make([]verdict, len(g.peers))
+	var unjudged, probing sync.WaitGroup
+	unjudged.Add(len(g.peers))
+	for i, m := range g.peers {
+		probing.Go(func() {
+			first := g.judge(ctx, m)
+			unjudged.Done()
+			if verdicts[i] = g.refresh(ctx, first); verdicts[i].stance == admits {
+				cancel()
+			}
+		})
+	}
+	unjudged.Wait()
+	cancel()
+	probing.Wait()
+	return verdicts
+}
+
+// refresh probes a peer again until it admits this node or objects, or ctx ends. It returns the latest verdict.
+// A silent peer makes a round long, and the other peers may start or stop meanwhile.
+func (g *Guard) refresh(ctx context.Context, v verdict) verdict {
+	for v.stance != admits && v.stance != objects {
+		select {
+		case <-time.After(longestPause):
+		case <-ctx.Done():
+			return v
+		}
+		// A probe that the end of the round interrupts says nothing about the peer.
+		if next := g.judge(ctx, v.peer); next.stance != abstains || ctx.Err() == nil {
+			v = next
+		}
+	}
+	return v
+}
+
+// judge returns the verdict of one peer.
+func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
+	const (
+		foreign = "belongs to another cluster with the same token; "
+		// A peer without a cluster ID may be new, or may not have replayed its log yet.
+		sameList = "if that peer is new too, give all nodes the same --initial-cluster; otherwise, "
+	)
+	v := verdict{peer: m, stance: abstains}
+	found, err := g.probe(ctx, m.PeerURLs, peer.NoCluster)
+	if err != nil || found.Node == g.mesh.Node && !found.OtherCluster { // the address may lead back to this node
+		return v
+	}
+	// Not m.ID: a member that joined has another ID than its URLs suggest.
+	hello, err := peer.Greet(ctx, g.mesh, m.PeerURLs, found.Node)
+	var refused *peer.RefusedError
+	switch otherList := err == nil && hello.Initial != 0 && hello.Initial != g.digest; {
+	case otherList && hello.Cluster == 0:
+		v.objection = g.objection(m, "has other initial members; "+sameList)
+	case otherList:
+		v.objection = g.objection(m, "has other initial members; if this node is one of them, start it with the original --initial-cluster; otherwise, ")
+	case err == nil && hello.Cluster != 0:
+		v.stance = admits
+	case err == nil && found.Node == m.ID:
+		v.stance, v.held = agrees, hello.Held
+	case !errors.As(err, &refused):
+		if found.OtherCluster {
+			v.stance = undecided
+		}
+	case refused.Kind == peer.RefusedRemoved:
+		v.objection = fmt.Errorf("%w: %w", peer.ErrRemoved, refused)
+	case refused.Kind == peer.RefusedBarred:
+		v.objection = fmt.Errorf("%w: %w", ErrRefused, refused)
+	case refused.Proved && !found.OtherCluster:
+		v.objection = g.objection(m, foreign+sameList)
+	case refused.Proved:
+		v.objection = g.objection(m, foreign)
+	case found.OtherCluster || !g.restored: // the token is the same, but the secret is not
+		v.objection = g.objection(m, foreign+"after a restore, stop all old nodes and restore every node from the same backup with the same flags; otherwise, ")
+	}
+	if v.objection != nil {
+		v.stance = objects
+	}
+	return v
+}
+
+// objection returns the error for a peer of another cluster. The instructions for joining follow the reason.
+func (g *Guard) objection(m datadir.Member, reason string) error {
+	directory := ""
+	if g.restored {
+		directory = "an empty data directory, "
+	}
+	return fmt.Errorf("%w: cannot create a cluster: %s at %s %sto join that cluster, run etcdctl member add for one node at a time, "+
+		"and start the node with %sthe printed --initial-cluster and --initial-cluster-state=existing",
+		ErrRefused, m.Name, strings.Join(m.PeerURLs, ","), reason, directory)
+}

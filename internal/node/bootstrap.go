@@ -1,0 +1,61 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/bootstrap"
+	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/periodic"
+)
+
+// newGuard returns the guard against a second cluster. mesh is the configuration of the node's mesh.
+func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
+	id := n.dir.Identity()
+	secrets := []string{cmp.Or(id.JoinSecret, id.PeerSecret)}
+	// A restart need not pass the token, so the default counts only if the directory has it too.
+	if given := peerSecret(c.ClusterToken, ""); given == secrets[0] || c.ClusterToken != config.DefaultClusterToken {
+		secrets = slices.Compact(append(secrets, given, migratedSecret(deploymentID(c.ClusterToken, ""))))
+	}
+	// A restored directory has its own members, and the flags may list more.
+	others := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool {
+		same := func(first datadir.Member) bool { return slices.Equal(first.PeerURLs, m.PeerURLs) }
+		return m.Name == c.Name || slices.ContainsFunc(n.membership.first, same)
+	})
+	return bootstrap.New(bootstrap.Config{Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.membership.first, Others: others})
+}
+
+// checkBootstrap returns when the node may initialize its directory and start Raft.
+func (n *Node) checkBootstrap(ctx context.Context) error {
+	stop := n.sayWaitingForQuorum(ctx)
+	defer stop()
+	return n.guard.Check(ctx)
+}
+
+// watchForTwins logs an error, until ctx ends, while a member's address serves another cluster with the same
+// token. The bootstrap check misses such a cluster if it is down. The node keeps serving, because it cannot
+// know which of the two the clients use.
+func (n *Node) watchForTwins(ctx context.Context) {
+	periodic.Run(ctx, silentElections*n.electionTimeout, func() {
+		state := n.cluster.State()
+		var probing sync.WaitGroup
+		for id, m := range state.Nodes {
+			if id == n.membership.self || n.peers.reached(id) {
+				continue
+			}
+			probing.Go(func() {
+				if n.guard.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
+					n.log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
+						"stop one of the clusters (see docs/troubleshooting.md)",
+						slog.String("member", n.membership.name(id)), slog.Any("peer_urls", m.PeerURLs))
+				}
+			})
+		}
+		probing.Wait()
+	})
+}

@@ -1,0 +1,66 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+)
+
+// NoCluster is the cluster ID that a node without a cluster passes to Probe. IDs are random, so no cluster has it.
+const NoCluster = math.MaxUint64
+
+// Probed is what Probe learns about a peer.
+type Probed struct {
+	// Node is the peer's ID.
+	Node uint64
+	// OtherCluster reports whether the peer has a cluster, and one with another ID than the caller's.
+	OtherCluster bool
+}
+
+// Probe asks the peer at urls whether it has a cluster other than the given one. cfg.Secret is the secret of
+// a join request. If the peer has another one, the error is a RefusedError that is not Proved.
+//
+// Earlier releases know no probe, so it is a handshake that every release rejects, in one of two ways: judge
+// compares the cluster IDs first, and then finds that the caller expected no node.
+func Probe(ctx context.Context, cfg Config, urls []string, cluster uint64) (Probed, error) {
+	cfg.Node, cfg.Membership = 0, nil
+	var seen decision
+	err := visit(ctx, cfg, urls, cluster, greeting{Purpose: carriesCalls, seen: &seen})
+	if seen.Refused == "" {
+		return Probed{}, err
+	}
+	return Probed{Node: seen.Node, OtherCluster: seen.Refused == RefusedCluster}, nil
+}
+
+// Greet connects to a peer as cfg.Node, which has no cluster yet, and returns the peer's Hello. If the peer does
+// not admit the node, the error is a RefusedError. A peer of an earlier release drops that node's stream of calls.
+func Greet(ctx context.Context, cfg Config, urls []string, node uint64) (Hello, error) {
+	var seen decision
+	err := visit(ctx, cfg, urls, 0, greeting{To: node, Purpose: carriesCalls, Probe: true, seen: &seen})
+	return seen.Hello, err
+}
+
+// visit completes one handshake, at the first URL where the peer decides on it, and closes the connection.
+func visit(ctx context.Context, cfg Config, urls []string, cluster uint64, g greeting) error {
+	cfg.ClusterID = func() uint64 { return cluster }
+	cfg.Admit = func(Hello) error { return nil }
+	m := New(cfg)
+	defer m.Close()
+	var errs error
+	for _, u := range urls {
+		ch, err := m.openAt(ctx, u, g)
+		if err == nil {
+			ch.close()
+			return nil
+		}
+		if g.seen.Refused != "" {
+			return err
+		}
+		errs = errors.Join(errs, fmt.Errorf("%s: %w", u, err))
+	}
+	if errs == nil {
+		return errUnknown
+	}
+	return errs
+}
