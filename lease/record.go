@@ -16,7 +16,7 @@ type Record struct {
 	ID int64
 	// TTL is the granted time to live in seconds.
 	TTL int64
-	// Incarnation is the number of this grant among all grants of the table. It
+	// Incarnation grows with each grant of the table, and may skip a number. It
 	// tells a lease from an earlier one with the same id.
 	Incarnation uint64
 	// Aging is the remainder that a leader logged for a lease that had been

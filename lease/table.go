@@ -51,7 +51,7 @@ type Table struct {
 	orphans map[int64]*keySet
 	// tracked collects changes for a copy, if not nil; protected by mu.
 	tracked *Changes
-	// granted counts the grants that there ever were.
+	// granted is the highest incarnation that was granted or skipped.
 	//
 	// Invariant: granted >= Incarnation of every lease.
 	granted uint64
@@ -215,6 +215,13 @@ func (t *Table) Resize(b *pebble.Batch, id, ttl int64) (Record, error) {
 	return t.grantLocked(b, id, ttl)
 }
 
+// SkipIncarnation leaves a gap between the incarnations of the previous grant and the next.
+func (t *Table) SkipIncarnation(b *pebble.Batch) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.raiseGrantedLocked(b, t.granted+1)
+}
+
 // grantLocked stores a new incarnation of a lease. t.mu must be held.
 func (t *Table) grantLocked(b *pebble.Batch, id, ttl int64) (Record, error) {
 	r := Record{ID: id, TTL: ttl, Incarnation: t.granted + 1}
@@ -355,6 +362,14 @@ func (t *Table) Exists(id int64) bool {
 	return ok
 }
 
+// Consecutive reports whether both leases exist and the incarnation of second directly follows that of first.
+func (t *Table) Consecutive(first, second int64) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	a, b := t.leases.get(first), t.leases.get(second)
+	return a != nil && b != nil && b.incarnation == a.incarnation+1
+}
+
 // Get returns the record of lease id.
 func (t *Table) Get(id int64) (Record, bool) {
 	t.mu.RLock()
@@ -424,7 +439,7 @@ func (t *Table) Len() int {
 	return t.leases.len()
 }
 
-// Granted returns the number of grants that the table ever made.
+// Granted returns the highest incarnation that the table has granted or skipped.
 func (t *Table) Granted() uint64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

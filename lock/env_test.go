@@ -76,9 +76,23 @@ var (
 // run runs a test of a service over the shards of a map.
 func run(t *testing.T, m placement.Map, test func(*env)) {
 	t.Helper()
+	runAtVersion(t, m, system.Version, test)
+}
+
+// runUpgrading runs a test on one shard of a cluster whose oldest node has no lock commands.
+func runUpgrading(t *testing.T, test func(*env)) {
+	t.Helper()
+	runAtVersion(t, whole, 7, func(e *env) {
+		e.upgrading = true
+		test(e)
+	})
+}
+
+func runAtVersion(t *testing.T, m placement.Map, version uint32, test func(*env)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		applied := &commandCount{}
-		r, shards, end := startRouter(t, m, applied)
+		r, shards, end := startRouter(t, m, version, applied)
 		defer end()
 		e := &env{router: r, shards: shards, t: t, applied: applied}
 		e.Service = New(e.config())
@@ -100,7 +114,7 @@ func runBoth(t *testing.T, test func(*env)) {
 	t.Run("a divided queue", func(t *testing.T) { run(t, split, test) })
 }
 
-func startRouter(t *testing.T, m placement.Map, applied shard.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
+func startRouter(t *testing.T, m placement.Map, version uint32, applied shard.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	check(t, err)
@@ -127,7 +141,7 @@ func startRouter(t *testing.T, m placement.Map, applied shard.Observer) (_ *rout
 		}))
 	}
 	r := router.New(router.Config{
-		System: fixedMap{system.State{Cluster: system.ClusterRecord{Version: system.Version}, Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
+		System: fixedMap{system.State{Cluster: system.ClusterRecord{Version: version}, Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
 		Shards: shards, WideWrites: true, Timeout: 7 * time.Second,
 	})
 	for _, d := range shards {

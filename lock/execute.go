@@ -24,10 +24,8 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lock
 	if len(c.GetResizes()) > 0 {
 		return &lockcmd.Result{Status: lockcmd.NotResizable}, nil
 	}
-	for _, l := range c.GetGrants() {
-		if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}); err != nil {
-			return nil, err
-		}
+	if err := s.grantLeases(ctx, c.GetGrants()); err != nil {
+		return nil, err
 	}
 	txn, required := c.Txn(), c.GetCheck().GetRequired()
 	if required {
@@ -50,6 +48,22 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lock
 		_, _ = s.store.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: l.GetId()})
 	}
 	return &lockcmd.Result{Status: lockcmd.Stale}, err
+}
+
+// grantLeases grants the leases of a command in steps. A lease and its lock-delay lease are granted by one
+// command if the cluster can, because only that makes them a pair.
+func (s *Service) grantLeases(ctx context.Context, leases []*lockcmd.Lease) error {
+	if len(leases) > 1 {
+		if result, err := s.commands.ApplyLock(ctx, &lockcmd.Command{Grants: leases}); err != nil || result.Status == lockcmd.Applied {
+			return err
+		}
+	}
+	for _, l := range leases {
+		if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // resize stores an entry whose TTL or delay has changed, and restarts its leases. They keep their IDs if

@@ -148,8 +148,7 @@ func TestReentryHonoursFields(t *testing.T) {
 }
 
 func TestReentryNamesADelayThatCannotGrow(t *testing.T) {
-	run(t, whole, func(e *env) {
-		e.upgrading = true
+	runUpgrading(t, func(e *env) {
 		r := delayed("a")
 		e.take(r)
 		r.Delay *= 2

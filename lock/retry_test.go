@@ -15,12 +15,7 @@ import (
 func runAll(t *testing.T, test func(*env)) {
 	t.Helper()
 	runBoth(t, test)
-	t.Run("during an upgrade", func(t *testing.T) {
-		run(t, whole, func(e *env) {
-			e.upgrading = true
-			test(e)
-		})
-	})
+	t.Run("during an upgrade", func(t *testing.T) { runUpgrading(t, test) })
 }
 
 // take acquires a lock that must be available.

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -40,7 +38,7 @@ func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer) error {
 	}
 	defer s.close()
 	b := backup.NewWriter(w, s.rev)
-	for _, id := range slices.Sorted(maps.Keys(s.leases)) {
+	for _, id := range lease.GrantOrder(s.leases) {
 		b.Lease(&pb.LeaseGrantRequest{ID: id, TTL: s.leases[id].TTL})
 	}
 	b.Users(s.users.Messages())

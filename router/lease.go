@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -25,11 +26,15 @@ func (r *Router) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb
 }
 
 func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	if req.ID != 0 && r.system.State().GrantsApart() {
+		// Somebody who expects this ID could grant its neighbour just before, to make the two look like a pair.
+		return r.grantApart(ctx, &lockcmd.Lease{Id: req.ID, Ttl: req.TTL})
+	}
 	if req.ID != 0 {
-		return r.grant(ctx, req.ID, req.TTL)
+		return r.grantPlain(ctx, req.ID, req.TTL)
 	}
 	for {
-		resp, err := r.grant(ctx, r.pickLease(), req.TTL)
+		resp, err := r.grantPlain(ctx, r.pickLease(), req.TTL)
 		if !errors.Is(err, lease.ErrExists) {
 			return resp, err
 		}
@@ -57,12 +62,21 @@ func (r *routing) pickLease() (id int64) {
 	return cmp.Or(led, id)
 }
 
-func (r *routing) grant(ctx context.Context, id, ttl int64) (*pb.LeaseGrantResponse, error) {
+func (r *routing) grantPlain(ctx context.Context, id, ttl int64) (*pb.LeaseGrantResponse, error) {
+	return r.grant(ctx, id, command{kind: shard.KindLeaseGrant, request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
+}
+
+// grantApart grants leases of one shard, which can be paired only with each other.
+func (r *routing) grantApart(ctx context.Context, leases ...*lockcmd.Lease) (*pb.LeaseGrantResponse, error) {
+	return r.grant(ctx, leases[0].GetId(), command{kind: shard.KindLeaseGrants, request: &lockcmd.Grants{Leases: leases}})
+}
+
+// grant sends a command to the shard of lease id, after an earlier lease with that ID has ended.
+func (r *routing) grant(ctx context.Context, id int64, c command) (*pb.LeaseGrantResponse, error) {
 	d, err := r.lease(id)
 	if err != nil {
 		return nil, err
 	}
-	c := command{kind: shard.KindLeaseGrant, request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}}
 	for {
 		issued, err := r.issued(ctx, d)
 		if err != nil {

@@ -21,6 +21,9 @@ func (r *Router) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Re
 }
 
 func (r *routing) tryApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	if len(c.GetKey()) == 0 {
+		return r.grantLockLeases(ctx, c.GetGrants())
+	}
 	d, err := r.lockShard(c)
 	if errors.Is(err, ErrSeveralShards) || !r.system.State().CommandsLocks() {
 		return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
@@ -43,6 +46,18 @@ func (r *routing) tryApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcm
 		return nil, err
 	}
 	return write[*lockcmd.Result](ctx, r, d, a.command(shard.KindLock, c, leases...))
+}
+
+// grantLockLeases grants a lock's lease and its lock-delay lease as a pair, on their own shard.
+func (r *routing) grantLockLeases(ctx context.Context, leases []*lockcmd.Lease) (*lockcmd.Result, error) {
+	if len(leases) == 0 || !r.system.State().GrantsApart() {
+		return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
+	}
+	resp, err := r.grantApart(ctx, leases...)
+	if err != nil {
+		return nil, err
+	}
+	return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied}, nil
 }
 
 // mayLock checks the caller's permissions for the keys of a lock command.

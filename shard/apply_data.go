@@ -119,7 +119,7 @@ func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 		result, err = applyOwned(r, c, want, new(lockcmd.Command), r.lock)
 	case KindCompact:
 		result, err = apply(c, want, new(pb.CompactionRequest), r.compact)
-	case KindLeaseGrant, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseAging, kindLeaseFresh,
+	case KindLeaseGrant, KindLeaseGrants, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseAging, kindLeaseFresh,
 		kindLeaseRegister, kindLeaseDrop, kindLeaseForget, kindDropTombstones:
 		return r.runLease(c, want)
 	case KindFreeze, KindThaw, KindCopy, KindActivate:
@@ -154,6 +154,8 @@ func (r *dataRun) runLease(c raft.Command, want bool) (result any, err error) {
 	switch Kind(c.Kind) { //nolint:exhaustive // run has the others
 	case KindLeaseGrant:
 		result, err = apply(c, want, new(pb.LeaseGrantRequest), r.grant)
+	case KindLeaseGrants:
+		result, err = apply(c, want, new(lockcmd.Grants), r.grantApart)
 	case KindLeaseRevoke:
 		result, err = apply(c, want, new(pb.LeaseRevokeRequest), r.revoke)
 	case kindLeaseExpire:

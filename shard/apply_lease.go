@@ -4,10 +4,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -65,6 +67,37 @@ func (r *dataRun) grant(req *pb.LeaseGrantRequest, _ mvcc.Opts) (*pb.LeaseGrantR
 	}
 	r.granted = append(r.granted, rec)
 	return &pb.LeaseGrantResponse{Header: r.header(), ID: rec.ID, TTL: rec.TTL}, nil
+}
+
+// grantApart grants all leases or none, and responds for the first. It skips an incarnation before them, so that they
+// can be paired only with each other (Data.delayLease).
+func (r *dataRun) grantApart(req *lockcmd.Grants, o mvcc.Opts) (*pb.LeaseGrantResponse, error) {
+	leases := req.GetLeases()
+	for i, l := range leases {
+		rec, exists := r.d.leases.Get(l.GetId())
+		switch {
+		case !r.home(l.GetId()):
+			return nil, errNotOwned
+		case rec.Ending:
+			return nil, lease.ErrEnding
+		case exists, slices.ContainsFunc(leases[:i], func(earlier *lockcmd.Lease) bool { return earlier.GetId() == l.GetId() }):
+			return nil, lease.ErrExists
+		}
+	}
+	if err := r.d.leases.SkipIncarnation(r.batch); err != nil {
+		return nil, err
+	}
+	resp := &pb.LeaseGrantResponse{Header: r.header()}
+	for i, l := range leases {
+		granted, err := r.grant(&pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}, o)
+		if err != nil {
+			return nil, err
+		}
+		if i == 0 {
+			resp = granted
+		}
+	}
+	return resp, nil
 }
 
 // Revoked is the answer to a revocation.

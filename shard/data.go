@@ -86,6 +86,8 @@ const (
 	KindThaw     Kind = 30
 	KindCopy     Kind = 31
 	KindActivate Kind = 32
+	// KindLeaseGrants carries a lockcmd.Grants.
+	KindLeaseGrants Kind = 33
 )
 
 // Data is a replica of a data shard: versioned keys and leases.

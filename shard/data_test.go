@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -352,4 +353,19 @@ func compareReplicas(t *testing.T, a, b *testNode) {
 	if a.data.leases.Granted() != b.data.leases.Granted() {
 		t.Errorf("grants differ: %d and %d", a.data.leases.Granted(), b.data.leases.Granted())
 	}
+}
+
+func TestGrantsAreAtomic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDataCluster(t, 1)
+		defer c.close()
+		nd, _ := c.leader(0)
+		nd.grant(t, 1, 100)
+		for name, second := range map[string]int64{"a taken ID": 1, "the same ID twice": 2} {
+			_, err := nd.data.Write(t.Context(), nil, KindLeaseGrants, &lockcmd.Grants{Leases: []*lockcmd.Lease{{Id: 2, Ttl: 5}, {Id: second, Ttl: 5}}})
+			if !errors.Is(err, lease.ErrExists) || nd.data.leases.Len() != 1 {
+				t.Errorf("%s: %v, with %d leases", name, err, nd.data.leases.Len())
+			}
+		}
+	})
 }

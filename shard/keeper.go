@@ -305,10 +305,11 @@ func (d *Data) Renew(ctx context.Context, id int64) (int64, error) {
 	return ttl, nil
 }
 
-// delayLease returns the lock-delay lease of a lease, if it has one.
+// delayLease returns the lock-delay lease of a lease, if it has one. The IDs alone prove nothing, because
+// clients can choose theirs: the two must also have been granted or resized by one command.
 func (d *Data) delayLease(id int64) (int64, bool) {
 	delay, ok := keys.DelayLease(id)
-	return delay, ok && d.leases.Holds(delay)
+	return delay, ok && d.leases.Consecutive(id, delay)
 }
 
 // renew is Renew for a single lease.

@@ -28,6 +28,7 @@ func TestLaterCommandsStopTheReplica(t *testing.T) {
 			"guarded kind": {Kind: raft.Kind(kindGuarded), Payload: in(200, nil)},
 			"attached":     {Kind: raft.Kind(kindAttached), Payload: append(appendVerdicts(nil, nil), 200)},
 			"grant":        {Kind: raft.Kind(KindLeaseGrant), Payload: unknown},
+			"grants":       {Kind: raft.Kind(KindLeaseGrants), Payload: unknown},
 			"revoke":       {Kind: raft.Kind(KindLeaseRevoke), Payload: unknown},
 			"register":     {Kind: raft.Kind(kindLeaseRegister), Payload: []byte{2, 3, 4}},
 			"fence":        {Kind: raft.Kind(kindFence), Payload: []byte{fenceForm + 1, 1, 0}},

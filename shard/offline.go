@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/invariant"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/lease"
 )
 
 // Offline is the data shards of a cluster, each by one replica that no host runs. What is between
@@ -175,6 +176,8 @@ type OfflineLeases struct {
 	TTLs map[int64]int64
 	// Lost counts those of them whose grant is lost, so that their time to live is not known.
 	Lost int
+	// Order has the keys of TTLs in the order for a backup (lease.GrantOrder).
+	Order []int64
 
 	// ended are those of which a shard still has keys, by shard.
 	ended map[uint64]map[int64]bool
@@ -187,10 +190,11 @@ func (l *OfflineLeases) Ended(shardID uint64, id int64) bool { return l.ended[sh
 // has keys and that its home once granted and does not have any more.
 func (o *Offline) Leases() *OfflineLeases {
 	l := &OfflineLeases{TTLs: make(map[int64]int64), ended: make(map[uint64]map[int64]bool)}
+	records := make(map[int64]lease.Record)
 	for id, d := range o.shards {
 		for _, rec := range d.leases.All() {
 			if !rec.Ending && o.home(rec.ID) == id {
-				l.TTLs[rec.ID] = rec.TTL
+				l.TTLs[rec.ID], records[rec.ID] = rec.TTL, rec
 			}
 		}
 	}
@@ -203,7 +207,7 @@ func (o *Offline) Leases() *OfflineLeases {
 				over, lost := o.leaseOf(d, id)
 				ended[id] = over
 				if _, known := l.TTLs[id]; lost && !known {
-					l.TTLs[id] = LostTTL
+					l.TTLs[id], records[id] = LostTTL, lease.Record{}
 					l.Lost++
 				}
 			}
@@ -211,6 +215,7 @@ func (o *Offline) Leases() *OfflineLeases {
 		})
 		v.Close()
 	}
+	l.Order = lease.GrantOrder(records)
 	return l
 }
 

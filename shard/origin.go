@@ -90,6 +90,8 @@ func (s *Sent) request() (proto.Message, error) {
 		m = new(pb.CompactionRequest)
 	case KindLeaseGrant:
 		m = new(pb.LeaseGrantRequest)
+	case KindLeaseGrants:
+		m = new(lockcmd.Grants)
 	case KindLeaseRevoke, KindLeaseRevokeHere:
 		m = new(pb.LeaseRevokeRequest)
 	default:

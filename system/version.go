@@ -20,7 +20,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 10
+	Version = 11
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -47,6 +47,8 @@ const (
 	reshards = 9
 	// places is the first version with partial replication: kindPlacement, zones and remote shards.
 	places = 10
+	// grantsApart is the first version whose data shards apply lockcmd.Grants.
+	grantsApart = 11
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -72,6 +74,9 @@ func (s *State) Reshards() bool { return s.allows(reshards) }
 
 // Places reports whether all nodes support partial replication.
 func (s *State) Places() bool { return s.allows(places) }
+
+// GrantsApart reports whether all nodes can grant leases without pairing them with the previous grant.
+func (s *State) GrantsApart() bool { return s.allows(grantsApart) }
 
 // checkVersion returns an error if this program does not speak the cluster version.
 func (s *State) checkVersion() error {

@@ -254,6 +254,51 @@ func (x *Lease) GetTtl() int64 {
 	return 0
 }
 
+// Grants creates leases atomically, with consecutive incarnations that do not follow that of any other lease.
+type Grants struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leases        []*Lease               `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Grants) Reset() {
+	*x = Grants{}
+	mi := &file_lockcmd_command_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Grants) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Grants) ProtoMessage() {}
+
+func (x *Grants) ProtoReflect() protoreflect.Message {
+	mi := &file_lockcmd_command_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Grants.ProtoReflect.Descriptor instead.
+func (*Grants) Descriptor() ([]byte, []int) {
+	return file_lockcmd_command_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Grants) GetLeases() []*Lease {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
 // Op puts or deletes one key.
 type Op struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -267,7 +312,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_lockcmd_command_proto_msgTypes[3]
+	mi := &file_lockcmd_command_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -279,7 +324,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_lockcmd_command_proto_msgTypes[3]
+	mi := &file_lockcmd_command_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -292,7 +337,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_lockcmd_command_proto_rawDescGZIP(), []int{3}
+	return file_lockcmd_command_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Op) GetKey() []byte {
@@ -344,7 +389,9 @@ const file_lockcmd_command_proto_rawDesc = "" +
 	"\x04room\x18\x05 \x01(\x03R\x04room\")\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
-	"\x03ttl\x18\x02 \x01(\x03R\x03ttl\"Z\n" +
+	"\x03ttl\x18\x02 \x01(\x03R\x03ttl\"B\n" +
+	"\x06Grants\x128\n" +
+	"\x06leases\x18\x01 \x03(\v2 .latchkey.internal.lockcmd.LeaseR\x06leases\"Z\n" +
 	"\x02Op\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x14\n" +
@@ -363,23 +410,25 @@ func file_lockcmd_command_proto_rawDescGZIP() []byte {
 	return file_lockcmd_command_proto_rawDescData
 }
 
-var file_lockcmd_command_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_lockcmd_command_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_lockcmd_command_proto_goTypes = []any{
 	(*Command)(nil), // 0: latchkey.internal.lockcmd.Command
 	(*Check)(nil),   // 1: latchkey.internal.lockcmd.Check
 	(*Lease)(nil),   // 2: latchkey.internal.lockcmd.Lease
-	(*Op)(nil),      // 3: latchkey.internal.lockcmd.Op
+	(*Grants)(nil),  // 3: latchkey.internal.lockcmd.Grants
+	(*Op)(nil),      // 4: latchkey.internal.lockcmd.Op
 }
 var file_lockcmd_command_proto_depIdxs = []int32{
 	1, // 0: latchkey.internal.lockcmd.Command.check:type_name -> latchkey.internal.lockcmd.Check
 	2, // 1: latchkey.internal.lockcmd.Command.grants:type_name -> latchkey.internal.lockcmd.Lease
 	2, // 2: latchkey.internal.lockcmd.Command.resizes:type_name -> latchkey.internal.lockcmd.Lease
-	3, // 3: latchkey.internal.lockcmd.Command.ops:type_name -> latchkey.internal.lockcmd.Op
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 3: latchkey.internal.lockcmd.Command.ops:type_name -> latchkey.internal.lockcmd.Op
+	2, // 4: latchkey.internal.lockcmd.Grants.leases:type_name -> latchkey.internal.lockcmd.Lease
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_lockcmd_command_proto_init() }
@@ -393,7 +442,7 @@ func file_lockcmd_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lockcmd_command_proto_rawDesc), len(file_lockcmd_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -12,7 +12,7 @@ import (
 
 // Store is the optional extension of lock.Store and api.Store for lock commands. The router implements it.
 type Store interface {
-	// ApplyLock runs a command with the caller's permissions.
+	// ApplyLock runs a command with the caller's permissions. A command without a key may only grant leases.
 	ApplyLock(ctx context.Context, c *Command) (*Result, error)
 	// LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its
 	// keys.DelayLease.

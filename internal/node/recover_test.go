@@ -24,6 +24,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raftlog"
 	"github.com/latchkey-db/latchkey/internal/recovery"
 	"github.com/latchkey-db/latchkey/lease"
@@ -619,5 +620,36 @@ func TestRecoverOfChangedMembers(t *testing.T) {
 	_, err := recovery.Recover(directories(c.machines[0], gone))
 	if !errors.Is(err, recovery.ErrMixed) || !strings.Contains(fmt.Sprint(err), "belongs to a removed member") {
 		t.Errorf("with the directory of a removed node: %v", err)
+	}
+}
+
+func TestRecoverKeepsPairsOfLeases(t *testing.T) {
+	// In the order of their IDs the lock-delay lease comes first, and the neighbours are consecutive.
+	var id, delay, own, neighbour int64
+	for candidate := int64(1); id == 0 || own == 0; candidate++ {
+		if next, ok := keys.DelayLease(candidate); ok && next < candidate {
+			id, delay = candidate, next
+		} else if ok && id != 0 {
+			own, neighbour = candidate, next
+		}
+	}
+	c := newCluster(t, 1)
+	c.start(c.machines...)
+	live := c.machines[0].node.router
+	_, err := live.ApplyLock(t.Context(), &lockcmd.Command{Grants: []*lockcmd.Lease{{Id: id, Ttl: 100}, {Id: delay, Ttl: 200}}})
+	check(t, err)
+	for _, lease := range []int64{own, neighbour} {
+		_, err := live.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: lease, TTL: 100})
+		check(t, err)
+	}
+	c.stop(c.machines...)
+	_, file := recovered(t, c.machines...)
+	restored := begin(t, file)
+	defer restored.stop()
+	// A lease with a lock delay is never renewed ahead.
+	for lease, want := range map[int64]int64{id: 0, own: 100} {
+		if ttl, _, err := restored.node.router.LeaseRenewAhead(t.Context(), lease, []byte("k")); ttl != want || err != nil {
+			t.Errorf("lease %x was renewed ahead for %d s, want %d: %v", lease, ttl, want, err)
+		}
 	}
 }

@@ -3,8 +3,6 @@ package recovery
 import (
 	"context"
 	"io"
-	"maps"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -27,7 +25,7 @@ const chunk = 1 << 20
 func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 	return backup.Save(w, r.Revision, func(b *backup.Writer) error {
 		b.Bump(Bump)
-		for _, id := range slices.Sorted(maps.Keys(r.Leases.TTLs)) {
+		for _, id := range r.Leases.Order {
 			b.Lease(&pb.LeaseGrantRequest{ID: id, TTL: r.Leases.TTLs[id]})
 		}
 		b.Users(r.system.Auth.Messages())

@@ -103,6 +103,7 @@ func (l *loader) revision(rev int64) error {
 	return nil
 }
 
+// lease grants leases in the order of the backup, which decides the pairs (lease.GrantOrder).
 func (l *loader) lease(r *pb.LeaseGrantRequest) error {
 	_, err := l.owner(keys.LeasePositions(r.ID)).leases.Grant(l.batch, r.ID, r.TTL)
 	return err

@@ -50,7 +50,7 @@ func intervalOf(request proto.Message, get lookup) (s interval) {
 		mvcc.EachPut(r, put)
 	case *lockcmd.Command:
 		s.addLock(keys.Directory(r.GetKey()))
-	case *pb.LeaseGrantRequest:
+	case *pb.LeaseGrantRequest, *lockcmd.Grants:
 		s.grant = true
 	}
 	return s.bounded()
