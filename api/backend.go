@@ -99,6 +99,19 @@ type Users interface {
 	Login(ctx context.Context, user, prefix string) (token string, err error)
 }
 
+// disabledAuthProver is an optional extension of Users. The router implements it.
+type disabledAuthProver interface {
+	ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error)
+}
+
+// proveAuthDisabled reports whether a leader has confirmed users, in which auth is disabled.
+func proveAuthDisabled(ctx context.Context, u Users, users *auth.State) (proved bool, err error) {
+	if p, ok := u.(disabledAuthProver); ok {
+		return p.ProveAuthDisabled(ctx, users)
+	}
+	return true, u.ProveUsers(ctx, users)
+}
+
 // Cluster is what the services tell of the nodes. Placement implements it.
 type Cluster interface {
 	// ClusterID and MemberID never change while the process runs.

@@ -41,7 +41,7 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	if err != nil {
 		return nil, errMemberBadURLs
 	}
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.require(ctx, needRootToChange); err != nil {
 		return nil, err
 	}
 	id, err := s.cluster.AddMember(ctx, urls.StringSlice(), r.GetIsLearner())
@@ -88,7 +88,7 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 
 // change carries a change out that root may make, and lists the members as this node knows them then.
 func (s *clusterService) change(ctx context.Context, carry func() error) (*pb.ResponseHeader, []*pb.Member, error) {
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.require(ctx, needRootToChange); err != nil {
 		return nil, nil, err
 	}
 	if err := carry(); err != nil {

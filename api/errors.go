@@ -59,6 +59,7 @@ var (
 	errStreamSort    = unimplemented("RangeStream does not support custom sort orders")
 	errStreamFilter  = unimplemented("RangeStream does not support revision filters")
 	errSeveralShards = unimplemented(severalShards)
+	errAuthEnabled   = status.Error(codes.Unavailable, "latchkey: authentication was enabled; create the watches again")
 	errPanic         = status.Error(codes.Internal, "latchkey: internal error")
 
 	errTooManyHolds = status.Errorf(codes.ResourceExhausted,

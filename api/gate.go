@@ -41,9 +41,11 @@ type gate struct {
 type need struct {
 	// holds is nil where nothing is asked.
 	holds func(*auth.State, auth.Identity) error
-	// newest is set where that is asked of the newest users and roles, which takes a leader
-	// where requests are checked.
+	// newest is set if that is asked of the newest users and roles, which takes a leader.
 	newest bool
+	// changes is set for a call that changes the cluster. It waits for a quorum anyway, so it never assumes that
+	// auth is disabled.
+	changes bool
 }
 
 // What calls need. Calls on keys are open to anyone, since the store checks the
@@ -52,6 +54,8 @@ var (
 	needNothing = need{}
 	needUser    = need{holds: (*auth.State).Member}
 	needRoot    = need{holds: (*auth.State).Admin, newest: true}
+
+	needRootToChange = need{holds: (*auth.State).Admin, newest: true, changes: true}
 )
 
 // identify returns who calls, and the users and roles in force.
@@ -139,7 +143,7 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 		if !needs.newest {
 			return nil
 		}
-		if err := g.prove(ctx, users, needs.holds); !errors.Is(err, errUnproved) {
+		if _, err := g.prove(ctx, users, needs); !errors.Is(err, errUnproved) {
 			return toStatus(err)
 		}
 		return nil
@@ -150,28 +154,50 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 // errUnproved says that nothing tells against users, and that nobody was there to prove them.
 var errUnproved = errors.New("cannot confirm that the auth state is current")
 
-// prove checks a call again that users let pass, until they are proved to be the newest.
-func (g *gate) prove(ctx context.Context, users *auth.State, holds func(*auth.State, auth.Identity) error) error {
+// prove checks a call again that users let pass, until they are proved to be the newest. With auth disabled a call
+// that changes nothing also passes if no leader responds; assumed is then the state that could not be proved.
+func (g *gate) prove(ctx context.Context, users *auth.State, needs need) (assumed *auth.State, err error) {
 	for attempt := 1; ; attempt++ {
-		err := g.users.ProveUsers(ctx, users)
-		if errors.Is(err, raft.ErrTimeout) {
-			return fmt.Errorf("%w: %w", errUnproved, err)
+		proved := true
+		if users.Enabled {
+			err = g.users.ProveUsers(ctx, users)
+		} else {
+			proved, err = proveAuthDisabled(ctx, g.users, users)
 		}
-		if !errors.Is(err, router.ErrOutdated) || attempt == maxChecks {
-			return err
+		switch {
+		case err == nil && !proved && needs.changes:
+			return nil, g.checkNewest(ctx, needs)
+		case err == nil && !proved:
+			return users, nil
+		case errors.Is(err, raft.ErrTimeout):
+			return nil, fmt.Errorf("%w: %w", errUnproved, err)
+		case !errors.Is(err, router.ErrOutdated) || attempt == maxChecks:
+			return nil, err
 		}
 		if err := g.catchUp(ctx, err); err != nil {
-			return err
+			return nil, err
 		}
 		now, id, err := g.identify(ctx)
 		if err == nil {
-			err = holds(now, id)
+			err = needs.holds(now, id)
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
 		users = now
 	}
+}
+
+// checkNewest checks a call after a read barrier of the system shard.
+func (g *gate) checkNewest(ctx context.Context, needs need) error {
+	if _, err := g.users.ConfirmUsers(ctx); err != nil {
+		return err
+	}
+	users, id, err := g.identify(ctx)
+	if err != nil {
+		return err
+	}
+	return needs.holds(users, id)
 }
 
 // catchUp waits until this node has the users and roles for which a call was outdated.
@@ -183,32 +209,31 @@ func (g *gate) catchUp(ctx context.Context, err error) error {
 	return err
 }
 
-// atOnce tells whether it is known without asking anyone who may watch what: where requests
-// are not checked.
-func (g *gate) atOnce(ctx context.Context) bool {
+// stillAssumes reports, without asking a leader, whether this node knows nothing that contradicts an assumed state.
+func (g *gate) stillAssumes(ctx context.Context, assumed *auth.State) bool {
 	users, err := g.users.Users(ctx)
-	return err == nil && !users.Enabled && g.users.ProveUsers(ctx, users) == nil
+	return err == nil && users.Epoch == assumed.Epoch && g.users.ProveUsers(ctx, users) == nil
 }
 
 // refuseWatch returns why the caller may not watch a range, in etcd's form, or
-// nothing. No right passes that was taken away before: the watch would keep it for good.
-func (g *gate) refuseWatch(ctx context.Context, key, end []byte) (reason string, err error) {
+// nothing. No right passes that was taken away before: the watch would keep it for good. assumed is that of prove.
+func (g *gate) refuseWatch(ctx context.Context, key, end []byte) (reason string, assumed *auth.State, err error) {
 	mayRead := func(users *auth.State, id auth.Identity) error { return users.Read(id, key, end) }
 	users, id, err := g.identify(ctx)
 	if err == nil {
 		err = mayRead(users, id)
 	}
 	if err == nil {
-		err = g.prove(ctx, users, mayRead)
+		assumed, err = g.prove(ctx, users, need{holds: mayRead})
 	}
 	switch {
 	case err == nil:
-		return "", nil
+		return "", assumed, nil
 	case errors.Is(err, auth.ErrInvalidToken), errors.Is(err, auth.ErrOldRevision), errors.Is(err, router.ErrOutdated),
 		errors.Is(err, auth.ErrUserEmpty), errors.Is(err, auth.ErrPermissionDenied):
-		return toStatus(err).Error(), nil
+		return toStatus(err).Error(), nil, nil
 	default:
-		return "", toStatus(err)
+		return "", nil, toStatus(err)
 	}
 }
 
@@ -226,7 +251,7 @@ func checked[Response any](
 			err = needs.holds(users, id)
 		}
 		if err == nil && needs.newest {
-			err = g.prove(ctx, users, needs.holds)
+			_, err = g.prove(ctx, users, needs)
 		}
 		if err != nil {
 			return resp, toStatus(err)

@@ -86,7 +86,7 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 	if err := ctx.Err(); err != nil {
 		return nil, toStatus(err)
 	}
-	needs := needRoot
+	needs := needRootToChange
 	if r.GetAction() == pb.AlarmRequest_GET {
 		needs = needUser
 	}

@@ -125,6 +125,11 @@ func (m measuredUsers) ProveUsers(ctx context.Context, users *auth.State) error 
 	return m.users.ProveUsers(ctx, users)
 }
 
+// ProveAuthDisabled is the users'.
+func (m measuredUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
+	return proveAuthDisabled(ctx, m.users, users)
+}
+
 // ConfirmUsers is the users'.
 func (m measuredUsers) ConfirmUsers(ctx context.Context) (*auth.State, error) {
 	return m.users.ConfirmUsers(ctx)

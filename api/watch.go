@@ -94,6 +94,8 @@ type watchStream struct {
 	// events of its watches don't.
 	judged  chan verdict
 	judging sync.WaitGroup
+	// assumption must be checked before events are sent.
+	assumption assumption
 
 	watches map[int64]*watch
 	// nextID is the lowest id that was never picked.
@@ -114,12 +116,12 @@ type watchStream struct {
 // context or the stream itself ends.
 func (w *watchStream) run(ctx context.Context) error {
 	for {
-		more, err := w.sendBatch()
+		more, err := w.sendBatch(ctx)
 		if err != nil {
 			return err
 		}
 		if !more {
-			more, err = w.sendProgress()
+			more, err = w.sendProgress(ctx)
 			if err != nil {
 				return err
 			}
@@ -145,7 +147,7 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 		case r := <-requests:
 			return w.serve(ctx, r)
 		case v := <-w.judged:
-			return w.decide(v)
+			return w.decide(ctx, v)
 		case err := <-w.in.ended:
 			return endOfInput(err)
 		case <-tick:
@@ -160,7 +162,7 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 	case r := <-requests:
 		return w.serve(ctx, r)
 	case v := <-w.judged:
-		return w.decide(v)
+		return w.decide(ctx, v)
 	case err := <-w.in.ended:
 		return endOfInput(err)
 	case <-tick:
@@ -257,13 +259,16 @@ func (w *watchStream) cancel(id int64) error {
 
 // sendBatch sends the next batch of events of any watch; it reports whether there
 // was one.
-func (w *watchStream) sendBatch() (bool, error) {
+func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 	b, ok, err := w.group.Poll()
 	if err != nil {
 		return false, toStatus(err)
 	}
 	if !ok {
 		return false, nil
+	}
+	if err := w.checkAssumption(ctx); err != nil {
+		return false, err
 	}
 	state := w.watches[b.ID]
 	if state == nil {
@@ -296,11 +301,11 @@ func (w *watchStream) sendBatch() (bool, error) {
 // reports whether more events came in the way of an answer; then it wants to be
 // called again after those. An answer that a lagging watch or one with a future
 // start makes impossible is dropped: clients ask again.
-func (w *watchStream) sendProgress() (more bool, err error) {
+func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 	if w.progressAsked > 0 {
 		rev, ok, later := w.group.Progress()
 		if !ok {
-			if more, err := w.sendBatch(); more || err != nil || later {
+			if more, err := w.sendBatch(ctx); more || err != nil || later {
 				return more, err
 			}
 			// What a watch had to read may have been no event: a hold of another key has just gone.

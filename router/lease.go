@@ -194,9 +194,9 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAli
 		return nil, err
 	}
 	resp := &pb.LeaseKeepAliveResponse{Header: r.header(), ID: id}
-	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
+	err = r.atLeader(a.attach(ctx), d, func(ctx context.Context, l Leader) error {
 		resp.TTL, err = l.Renew(ctx, id)
-		return err
+		return a.refused(err)
 	})
 	return resp, err
 }
@@ -234,9 +234,9 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 		return 0, nil, err
 	}
 	var ahead shard.Ahead
-	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
+	err = r.atLeader(a.attach(ctx), d, func(ctx context.Context, l Leader) error {
 		ahead, err = l.RenewAhead(ctx, id)
-		return err
+		return a.refused(err)
 	})
 	passed := func(_ context.Context, at dataShard) error {
 		if at != d || !local.Passed(ahead.Mark) || local.Frozen() {
@@ -272,9 +272,9 @@ func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiv
 		return nil, err
 	}
 	header := r.header()
-	life, rev, err := r.life(ctx, d, req)
+	life, rev, err := r.life(a.attach(ctx), d, req)
 	if err != nil {
-		return nil, err
+		return nil, a.refused(err)
 	}
 	if req.Keys {
 		if err := r.mayHear(ctx, a, d, life.Keys); err != nil {
@@ -380,8 +380,7 @@ func (r *routing) withHolders(home dataShard, registered []uint64) ([]dataShard,
 }
 
 // everyKey checks the sender's right to every key of a lease that was attached before the
-// call, wherever it lies. That the users and roles are those of now is proved too, since
-// nothing else in the call does.
+// call, wherever it lies. With auth enabled it also confirms that the users and roles are current.
 func (r *routing) everyKey(ctx context.Context, a access, home dataShard, id int64, right func(auth.Identity, []byte, []byte) error) error {
 	if !a.users.Enabled {
 		return r.holdsOnAll(a)

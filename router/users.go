@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
@@ -101,6 +103,19 @@ func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
 	return unproved
 }
 
+// ProveAuthDisabled confirms with a leader that a state with auth disabled is current, and returns ErrOutdated if it is not.
+// If no leader responds within about an election timeout, it checks only the local barriers and proved is false. A cluster
+// without auth must keep serving the calls that need no quorum.
+func (r *Router) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
+	limited, cancel := context.WithTimeout(ctx, cmp.Or(r.election*5/4, r.timeout))
+	defer cancel()
+	err = r.reroute(limited, func(rt *routing) error { return rt.confirmEpoch(limited, users) })
+	if errors.Is(err, ErrOutdated) {
+		return false, err
+	}
+	return err == nil, r.routes().holdsOnAll(access{users: users})
+}
+
 // confirmEpoch confirms a local shard, preferably one with a leader. Under partial replication the others
 // may have one when these have none, so it then asks the system shard.
 func (r *routing) confirmEpoch(ctx context.Context, users *auth.State) error {
@@ -184,6 +199,11 @@ func (a access) guard(leases ...int64) *shard.Guard {
 		g.Leases, g.Writable = leases, writable
 	}
 	return g
+}
+
+// attach returns a context that takes the epoch to a leader, for a request that has no guard.
+func (a access) attach(ctx context.Context) context.Context {
+	return authepoch.With(ctx, a.users.Epoch)
 }
 
 // refused turns what a data shard said of a guard into what the sender hears.

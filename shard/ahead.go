@@ -16,13 +16,13 @@ type Ahead struct {
 
 // RenewAhead gives a lease its full TTL from the moment of the call, if nothing has to be logged for that or
 // waited for, and this node leads the shard when the mark is passed. Errors are those of Renew.
-func (d *Data) RenewAhead(_ context.Context, id int64) (a Ahead, err error) {
+func (d *Data) RenewAhead(ctx context.Context, id int64) (a Ahead, err error) {
 	if _, ok := d.delayLease(id); ok || d.paused() {
 		return a, nil
 	}
-	n, ok := d.keeper.renew(id)
-	if !ok {
-		return a, raft.ErrNotLeader
+	n, err := d.renewClock(ctx, id)
+	if err != nil {
+		return a, err
 	}
 	rec, ok := d.leases.Get(id)
 	if !ok || rec.Ending || n.Status != lease.Live {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -156,6 +157,17 @@ func cutGuard(src []byte) (g Guard, rest []byte, err error) {
 // Fence returns the fence that this replica has applied. Whoever has read the
 // shard's state before finds here at least the fence that state was under.
 func (d *Data) Fence() Fence { return *d.fence.Load() }
+
+// checkEpoch returns ErrOutdated if the request was authorized before the epoch of a closed barrier. A serving
+// leader has every barrier that was acknowledged, even if the request's gateway lags.
+func (d *Data) checkEpoch(ctx context.Context) error {
+	if f := d.Fence(); f.Closed {
+		if epoch, ok := authepoch.From(ctx); ok && epoch < f.Epoch {
+			return ErrOutdated
+		}
+	}
+	return nil
+}
 
 // Raise fences the shard, unless it is fenced at a later epoch already. A replica that
 // has applied the entry at index knows of it. Errors are those of Replica.Propose.

@@ -268,13 +268,19 @@ type renewal struct {
 	settled chan struct{}
 }
 
-func (k *keeper) renew(id int64) (renewal, bool) {
+// renewClock restarts a lease's timer, unless the request's authorization is outdated. It checks that while the
+// clock runs, so the barrier is at least that of the clock's term.
+func (d *Data) renewClock(ctx context.Context, id int64) (renewal, error) {
+	k := d.keeper
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.clock == nil {
-		return renewal{}, false
+		return renewal{}, raft.ErrNotLeader
 	}
-	return renewal{k.clock.Renew(k.now(), id), k.clock, k.term, k.settled}, true
+	if err := d.checkEpoch(ctx); err != nil {
+		return renewal{}, err
+	}
+	return renewal{k.clock.Renew(k.now(), id), k.clock, k.term, k.settled}, nil
 }
 
 // runs reports whether a clock is the one by which leases end. Where it still is after a
@@ -315,9 +321,9 @@ func (d *Data) delayLease(id int64) (int64, bool) {
 // renew is Renew for a single lease.
 func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
 	for {
-		n, ok := d.keeper.renew(id)
-		if !ok {
-			return 0, raft.ErrNotLeader
+		n, err := d.renewClock(ctx, id)
+		if err != nil {
+			return 0, err
 		}
 		d.replica.Stall("renewed")
 		switch n.Status {
@@ -445,6 +451,9 @@ type LeaseLife struct {
 // says that this node does not keep the clock.
 func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, bool, error) {
 	if err := d.confirmServing(ctx); err != nil {
+		return LeaseLife{}, false, err
+	}
+	if err := d.checkEpoch(ctx); err != nil {
 		return LeaseLife{}, false, err
 	}
 	k := d.keeper

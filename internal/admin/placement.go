@@ -49,6 +49,10 @@ func (p *placement) change(ctx context.Context, action, target string, run func(
 		if err := p.s.c.Cluster.Sync(ctx); errors.Is(err, raft.ErrTimeout) {
 			return rpctypes.ErrGRPCNoLeader
 		}
+		// A node that had no leader may only now have learned that auth is enabled.
+		if err := p.host.RequireRoot(ctx); err != nil {
+			return err
+		}
 		return p.status(run())
 	})
 }

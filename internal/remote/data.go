@@ -257,7 +257,7 @@ func (l *shardCalls) SweepTo(ctx context.Context, rev int64) error {
 
 // Renew renews a lease.
 func (l *shardCalls) Renew(ctx context.Context, id int64) (ttl int64, err error) {
-	r, err := l.call(ctx, true, methodRenew, func(dst []byte) []byte { return binary.AppendVarint(dst, id) })
+	r, err := l.call(ctx, true, methodRenew, func(dst []byte) []byte { return appendEpoch(ctx, binary.AppendVarint(dst, id)) })
 	if err != nil {
 		return 0, err
 	}
@@ -267,7 +267,7 @@ func (l *shardCalls) Renew(ctx context.Context, id int64) (ttl int64, err error)
 
 // RenewAhead renews a lease, without a proof. A node of an earlier version does not know the call.
 func (l *shardCalls) RenewAhead(ctx context.Context, id int64) (a shard.Ahead, err error) {
-	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return binary.AppendVarint(dst, id) })
+	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return appendEpoch(ctx, binary.AppendVarint(dst, id)) })
 	if err != nil {
 		return a, err
 	}
@@ -279,7 +279,7 @@ func (l *shardCalls) RenewAhead(ctx context.Context, id int64) (a shard.Ahead, e
 // TimeToLive asks for a lease's life.
 func (l *shardCalls) TimeToLive(ctx context.Context, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
 	r, err := l.call(ctx, true, methodTimeToLive, func(dst []byte) []byte {
-		return appendBool(binary.AppendVarint(dst, id), attached)
+		return appendEpoch(ctx, appendBool(binary.AppendVarint(dst, id), attached))
 	})
 	if err != nil || len(r.rest) == 0 {
 		return life, false, err

@@ -265,23 +265,23 @@ var leaderCalls = map[byte]func(d router.Leader, r *reader) func(ctx context.Con
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.SweepTo(ctx, rev) }
 	},
 	methodRenew: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
-		id := r.varint()
+		id, withEpoch := r.varint(), r.epoch()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			ttl, err := d.Renew(ctx, id)
+			ttl, err := d.Renew(withEpoch(ctx), id)
 			return binary.AppendVarint(dst, ttl), err
 		}
 	},
 	methodRenewAhead: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
-		id := r.varint()
+		id, withEpoch := r.varint(), r.epoch()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			a, err := d.RenewAhead(ctx, id)
+			a, err := d.RenewAhead(withEpoch(ctx), id)
 			return binary.AppendUvarint(binary.AppendUvarint(binary.AppendVarint(dst, a.TTL), a.Term), a.Number), err
 		}
 	},
 	methodTimeToLive: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
-		id, attached := r.varint(), r.bool()
+		id, attached, withEpoch := r.varint(), r.bool(), r.epoch()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			life, found, err := d.TimeToLive(ctx, id, attached)
+			life, found, err := d.TimeToLive(withEpoch(ctx), id, attached)
 			if err != nil || !found {
 				return dst, err
 			}

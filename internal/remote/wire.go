@@ -1,8 +1,10 @@
 package remote
 
 import (
+	"context"
 	"encoding/binary"
 
+	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
@@ -26,6 +28,14 @@ func appendSpans(dst []byte, spans []keys.Span) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(spans))+1)
 	for _, s := range spans {
 		dst = appendBytes(appendBytes(dst, s.Start), s.End)
+	}
+	return dst
+}
+
+// appendEpoch writes the request's auth epoch, if it has one, as the last field.
+func appendEpoch(ctx context.Context, dst []byte) []byte {
+	if epoch, ok := authepoch.From(ctx); ok {
+		return binary.AppendUvarint(dst, epoch)
 	}
 	return dst
 }
@@ -104,6 +114,15 @@ func (r *reader) spans() []keys.Span {
 		return nil
 	}
 	return list(r, r.atMost(n-1, 2), func() keys.Span { return keys.Span{Start: r.bytes(), End: r.bytes()} })
+}
+
+// epoch reads what appendEpoch wrote, and returns a function that puts it into a context.
+func (r *reader) epoch() func(context.Context) context.Context {
+	if len(r.rest) == 0 {
+		return func(ctx context.Context) context.Context { return ctx }
+	}
+	epoch := r.uvarint()
+	return func(ctx context.Context) context.Context { return authepoch.With(ctx, epoch) }
 }
 
 // done reports an error if a part of the message was missing or malformed. What follows the

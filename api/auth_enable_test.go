@@ -1,0 +1,173 @@
+package api
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// knownUsers lets laggingUsers embed the interface and override its method of the same name.
+type knownUsers = Users
+
+// laggingUsers shows auth as disabled until it has caught up with the node below.
+type laggingUsers struct {
+	knownUsers
+
+	// leaderless makes every proof fail, and learned ends the lag.
+	leaderless, learned atomic.Bool
+	// proofs counts the attempts to reach a leader.
+	proofs atomic.Int64
+}
+
+func startLagging(t *testing.T) (*running, *laggingUsers) {
+	t.Helper()
+	lagging := new(laggingUsers)
+	return start(t, func(c *Config) { lagging.knownUsers, c.Users = c.Users, lagging }), lagging
+}
+
+func (l *laggingUsers) Users(ctx context.Context) (*auth.State, error) {
+	if l.learned.Load() {
+		return l.knownUsers.Users(ctx)
+	}
+	return auth.New(), nil
+}
+
+func (l *laggingUsers) ProveUsers(ctx context.Context, users *auth.State) error {
+	if known, _ := l.Users(ctx); known.Epoch > users.Epoch {
+		return router.ErrOutdated
+	}
+	return nil
+}
+
+func (l *laggingUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
+	l.proofs.Add(1)
+	if l.leaderless.Load() {
+		return false, l.ProveUsers(ctx, users)
+	}
+	if newest, _ := l.knownUsers.Users(ctx); newest.Epoch > users.Epoch {
+		return false, router.ErrOutdated
+	}
+	return true, nil
+}
+
+func (l *laggingUsers) ConfirmUsers(ctx context.Context) (*auth.State, error) {
+	l.learned.Store(true)
+	return l.Users(ctx)
+}
+
+func (r *running) anonymousWatcher(t *testing.T) *watcher {
+	t.Helper()
+	stream, err := r.watch.Watch(t.Context())
+	check(t, err)
+	return &watcher{t, stream}
+}
+
+// putBelow writes k without passing the services.
+func (r *running) putBelow(t *testing.T) {
+	t.Helper()
+	_, err := r.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: []byte("v")})
+	check(t, err)
+}
+
+func (r *running) compactAnonymously(ctx context.Context) error {
+	_, err := r.kv.Compact(ctx, &pb.CompactionRequest{Revision: 1})
+	return err
+}
+
+func (r *running) addMemberAnonymously(ctx context.Context) error {
+	_, err := r.cluster.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}})
+	return err
+}
+
+func TestLaggingNodeRefusesAnAnonymousWatch(t *testing.T) {
+	r, _ := startLagging(t)
+	r.enableUsersByHash(t)
+	w := r.anonymousWatcher(t)
+	w.request(&pb.WatchCreateRequest{Key: []byte("k")})
+	if resp := w.recv(); !resp.GetCanceled() || !strings.Contains(resp.GetCancelReason(), "user name is empty") {
+		t.Errorf("an anonymous watch: %v", resp)
+	}
+}
+
+func TestLaggingNodeRefusesAnonymousRootCalls(t *testing.T) {
+	for name, call := range map[string]func(*running) error{
+		"compact":    func(r *running) error { return r.compactAnonymously(t.Context()) },
+		"member add": func(r *running) error { return r.addMemberAnonymously(t.Context()) },
+		"snapshot": func(r *running) error {
+			stream, err := r.maintenance.Snapshot(t.Context(), &pb.SnapshotRequest{})
+			check(t, err)
+			_, err = stream.Recv()
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, _ := startLagging(t)
+			r.enableUsersByHash(t)
+			wantStatus(t, call(r), codes.InvalidArgument, "etcdserver: user name is empty")
+		})
+	}
+}
+
+// As in etcd, a node without a leader creates watches while auth is disabled. It cannot know that auth still is.
+func TestUnprovedWatchEndsWhenAuthIsEnabled(t *testing.T) {
+	r, lagging := startLagging(t)
+	lagging.leaderless.Store(true)
+	w := r.anonymousWatcher(t)
+	w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
+	w.create(&pb.WatchCreateRequest{Key: []byte("other")}, 1, 1)
+	if n := lagging.proofs.Load(); n != 1 {
+		t.Errorf("the stream has waited for a leader %d times", n)
+	}
+	r.putBelow(t)
+	w.want(events(0, 2, putEvent("k", "v", 2, 2, 1)))
+
+	r.enableUsersByHash(t)
+	lagging.learned.Store(true)
+	r.putBelow(t)
+	resp, err := w.stream.Recv()
+	if err == nil {
+		t.Fatalf("an event after auth was enabled: %v", resp)
+	}
+	wantStatus(t, err, codes.Unavailable, "latchkey: authentication was enabled; create the watches again")
+}
+
+// As in etcd, a watch is authorized only at its creation.
+func TestProvedWatchOutlastsEnablingAuth(t *testing.T) {
+	r, lagging := startLagging(t)
+	w := r.anonymousWatcher(t)
+	w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
+	r.enableUsersByHash(t)
+	lagging.learned.Store(true)
+	r.putBelow(t)
+	w.want(events(0, 2, putEvent("k", "v", 2, 2, 1)))
+}
+
+// A change waits for a quorum, which may return only after the node has given up confirming that auth is disabled.
+func TestChangesDoNotAssumeThatAuthIsDisabled(t *testing.T) {
+	for name, call := range map[string]func(*running) error{
+		"compact":    func(r *running) error { return r.compactAnonymously(t.Context()) },
+		"member add": func(r *running) error { return r.addMemberAnonymously(t.Context()) },
+		"member remove": func(r *running) error {
+			_, err := r.cluster.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: 7})
+			return err
+		},
+		"alarm": func(r *running) error {
+			_, err := r.maintenance.Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, lagging := startLagging(t)
+			lagging.leaderless.Store(true)
+			r.enableUsersByHash(t)
+			wantStatus(t, call(r), codes.InvalidArgument, "etcdserver: user name is empty")
+		})
+	}
+}

@@ -1,0 +1,45 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/auth"
+)
+
+// laggingHost admits an anonymous caller once, as a node does that has yet to learn that auth is enabled.
+type laggingHost struct {
+	asked   bool
+	service latchkeyv1.PlacementServer
+}
+
+func (h *laggingHost) RegisterService(_ *grpc.ServiceDesc, service any) {
+	h.service = service.(latchkeyv1.PlacementServer)
+}
+
+func (h *laggingHost) RequireRoot(context.Context) error {
+	if h.asked {
+		return auth.ErrUserEmpty
+	}
+	h.asked = true
+	return nil
+}
+
+func (*laggingHost) Audit(_ context.Context, _, _ string, change func() error) error { return change() }
+
+func (*laggingHost) Status(err error) error { return err }
+
+func TestPlacementChangeIsAuthorizedAfterCatchingUp(t *testing.T) {
+	c := newCluster(t, 1)
+	c.start(c.machines...)
+	n, host := c.machines[0].node, new(laggingHost)
+	n.admin.Register(host, host)
+	_, err := host.service.SetPlacement(t.Context(), &latchkeyv1.SetPlacementRequest{Paused: new(true)})
+	if !errors.Is(err, auth.ErrUserEmpty) || n.cluster.State().Placement.Paused {
+		t.Errorf("an anonymous change: %v, with the settings %+v", err, n.cluster.State().Placement)
+	}
+}
