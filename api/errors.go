@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -260,6 +262,33 @@ func invalid(reason string) error {
 // unknown is an error that etcd sends without a code of its own.
 func unknown(text string) error {
 	return status.Error(codes.Unknown, text)
+}
+
+// timedOut reports whether a status says that a shard did not respond in time.
+func timedOut(err error) bool {
+	return errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, rpctypes.ErrGRPCLeaderChanged)
+}
+
+// maxNamedShards bounds the shards in an error's text.
+const maxNamedShards = 8
+
+// withoutLeader appends the shards that have no leader to the text of a timeout.
+func withoutLeader(timeout error, systemShard bool, shards []uint64) error {
+	var names []string
+	if systemShard {
+		names = append(names, "the system shard")
+	}
+	for i, id := range shards {
+		if i == maxNamedShards {
+			names = append(names, fmt.Sprintf("and %d more", len(shards)-i))
+			break
+		}
+		names = append(names, fmt.Sprint("shard ", id))
+	}
+	if len(names) == 0 {
+		return timeout
+	}
+	return status.Errorf(codes.Unavailable, "%s: this node knows no leader of %s; see 'latchkey placement status'", text(timeout), strings.Join(names, ", "))
 }
 
 // text returns the message of an error as a client's library shows it.

@@ -79,9 +79,21 @@ func (h *healthChecks) install(mux *http.ServeMux) {
 	h.installGroup(mux, "readyz", []healthCheck{
 		{"data_corruption", h.checkCorruption},
 		local,
-		{"linearizable_read", func(ctx context.Context) error { return h.read(ctx, false) }},
+		{"linearizable_read", h.checkCurrent},
 		{"non_learner", h.checkLearner},
 	})
+}
+
+// checkCurrent fails unless this node serves a linearizable read and its replicas have caught up since its start.
+// Otherwise a rolling restart would go on to the next node while this one cannot yet complete a quorum.
+func (h *healthChecks) checkCurrent(ctx context.Context) error {
+	if err := h.read(ctx, false); err != nil {
+		return err
+	}
+	if own, ok := h.own.(interface{ AwaitCaughtUp(context.Context) error }); ok {
+		return own.AwaitCaughtUp(ctx)
+	}
+	return nil
 }
 
 // checkLearner fails where this node does not vote.

@@ -5,39 +5,26 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxKeepAliveWorkers bounds the renewals of one stream that wait at a time. A
-// lease that is about to end makes its keepalives wait for the outcome, so the
-// bound is how many of those a client may send before its other leases wait too.
-const maxKeepAliveWorkers = 512
+// keepAliveRetryPause is the time between two attempts at a renewal whose shard is unavailable.
+const keepAliveRetryPause = 100 * time.Millisecond
 
-// renewal is one keepalive, with the header that its answer will carry. The
-// header's revision is from before the renewal: a client that learns from a
-// keepalive at revision r that its lease lives can rely on that for r.
-type renewal struct {
-	id     int64
-	header *pb.ResponseHeader
-}
-
-// keepAlive is one LeaseKeepAlive stream. Its handler takes the requests from the
-// reader and hands each to a worker at once, so that a lease is renewed when its
-// keepalive has been read, whatever other leases of the stream wait for.
+// keepAlive is one LeaseKeepAlive stream. Its handler passes each request to a worker at once, so that a lease
+// is renewed when its keepalive has been read, whatever other leases of the stream wait for.
 type keepAlive struct {
 	service *leaseService
 	stream  pb.Lease_LeaseKeepAliveServer
-	in      *inbox[pb.LeaseKeepAliveRequest]
+	queue   *renewalQueue
 
-	// work hands renewals to idle workers; it has no buffer.
+	// work passes renewals to idle workers; it has no buffer.
 	work chan renewal
 	// failed receives the first error of a worker.
 	failed  chan error
 	workers sync.WaitGroup
-	// started counts the workers. Only the handler uses it.
-	// Invariant: started <= maxKeepAliveWorkers.
-	started int
 
 	// sendMu is held to send: gRPC allows one sender at a time.
 	sendMu sync.Mutex
@@ -47,6 +34,7 @@ func newKeepAlive(s *leaseService, stream pb.Lease_LeaseKeepAliveServer) *keepAl
 	return &keepAlive{
 		service: s,
 		stream:  stream,
+		queue:   newRenewalQueue(),
 		work:    make(chan renewal),
 		failed:  make(chan error, 1),
 	}
@@ -59,15 +47,18 @@ func (k *keepAlive) run() error {
 	defer k.workers.Wait()
 	defer cancel()
 
-	k.in = receive(k.service.streams, k.stream.Recv)
-	defer k.in.close()
+	in := receive(k.service.streams, k.stream.Recv)
+	defer in.close()
 	for {
+		requests := in.requests
+		if k.queue.full() {
+			requests = nil
+		}
 		select {
-		case r := <-k.in.requests:
-			if err := k.start(ctx, r.GetID()); err != nil {
-				return err
-			}
-		case err := <-k.in.ended:
+		case r := <-requests:
+			k.start(ctx, r.GetID())
+		case <-k.queue.room:
+		case err := <-in.ended:
 			return k.finish(err)
 		case err := <-k.failed:
 			return err
@@ -77,27 +68,18 @@ func (k *keepAlive) run() error {
 	}
 }
 
-// start gives a renewal to an idle worker, or to a new one. At the bound it waits
-// for a worker.
-func (k *keepAlive) start(ctx context.Context, id int64) error {
-	r := renewal{id: id, header: k.service.headers.current()}
-	select {
-	case k.work <- r:
-		return nil
+// start queues a keepalive, and gives its shard another worker if the bounds allow that.
+func (k *keepAlive) start(ctx context.Context, id int64) {
+	r, ok := k.queue.add(k.service.shardOf(id), id)
+	switch {
+	case !ok:
+	case k.queue.claimIdle():
+		select {
+		case k.work <- r:
+		case <-ctx.Done():
+		}
 	default:
-	}
-	if k.started < maxKeepAliveWorkers {
-		k.started++
 		k.workers.Go(func() { k.serve(ctx, r) })
-		return nil
-	}
-	select {
-	case k.work <- r:
-		return nil
-	case err := <-k.failed:
-		return err
-	case <-ctx.Done():
-		return endOf(ctx)
 	}
 }
 
@@ -116,34 +98,56 @@ func (k *keepAlive) finish(err error) error {
 	}
 }
 
-// serve is a worker: it does first, and then what else is handed over.
-func (k *keepAlive) serve(ctx context.Context, first renewal) {
-	r, ok := first, true
-	for ok {
-		if err := k.renew(ctx, r); err != nil {
+// serve is a worker. It starts with r, continues with the queue of that shard, and then waits for more work.
+func (k *keepAlive) serve(ctx context.Context, r renewal) {
+	for ok := true; ok; {
+		if err := k.answer(ctx, r); err != nil {
 			select {
 			case k.failed <- err:
 			default:
 			}
 			return
 		}
+		if r, ok = k.queue.next(r); ok {
+			continue
+		}
 		select {
 		case r, ok = <-k.work:
 		case <-ctx.Done():
-			return
 		}
 	}
 }
 
-// renew renews one lease and answers.
-func (k *keepAlive) renew(ctx context.Context, r renewal) error {
-	resp, err := k.service.renew(ctx, r.id)
-	if err != nil {
-		return err
+// answer renews a lease and sends one response for each of its keepalives.
+func (k *keepAlive) answer(ctx context.Context, r renewal) error {
+	resp, err := k.renew(ctx, r)
+	for n := 0; n < r.requests && err == nil; n++ {
+		k.sendMu.Lock()
+		err = k.stream.Send(resp)
+		k.sendMu.Unlock()
 	}
-	resp.Header = r.header
+	return err
+}
 
-	k.sendMu.Lock()
-	defer k.sendMu.Unlock()
-	return k.stream.Send(resp)
+// renew renews a lease. An error ends the stream for all its leases and makes the client try another node.
+// If the lease's shard is down, renew retries instead while other shards serve the stream.
+func (k *keepAlive) renew(ctx context.Context, r renewal) (*pb.LeaseKeepAliveResponse, error) {
+	for {
+		// The header is from before the renewal, so the response proves that the lease lived at its revision.
+		header := k.service.headers.current()
+		resp, err := k.service.renew(ctx, r.id)
+		if err == nil {
+			k.queue.countRenewal()
+			resp.Header = header
+			return resp, nil
+		}
+		if !timedOut(err) || !k.queue.overtaken(&r) || !k.service.owningShardIsDown(r.id) {
+			return nil, err
+		}
+		select {
+		case <-time.After(keepAliveRetryPause):
+		case <-ctx.Done():
+			return nil, endOf(ctx)
+		}
+	}
 }

@@ -144,7 +144,7 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 
 // Compact forgets history up to a revision.
 func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	resp, err := checked(ctx, s.gate, needRoot, func(ctx context.Context) (*pb.CompactionResponse, error) {
+	resp, err := checked(ctx, s.gate, needRootToChange, func(ctx context.Context) (*pb.CompactionResponse, error) {
 		if err := s.mayWrite(ctx, r, false); err != nil {
 			return nil, err
 		}

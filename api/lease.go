@@ -19,6 +19,9 @@ type leaseService struct {
 	admit   *admission
 	streams *streams
 	gate    *gate
+	// shardOfLease and shardIsDown may be nil.
+	shardOfLease func(id int64) uint64
+	shardIsDown  func(shard uint64) bool
 }
 
 var _ pb.LeaseServer = (*leaseService)(nil)
@@ -108,6 +111,19 @@ func (s *leaseService) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveR
 		}
 		return resp, err
 	})
+}
+
+// shardOf returns the shard that owns a lease, or 0 if the store has no shards.
+func (s *leaseService) shardOf(id int64) uint64 {
+	if s.shardOfLease == nil {
+		return 0
+	}
+	return s.shardOfLease(id)
+}
+
+// owningShardIsDown reports whether the shard that owns a lease is down.
+func (s *leaseService) owningShardIsDown(id int64) bool {
+	return s.shardIsDown != nil && s.shardIsDown(s.shardOf(id))
 }
 
 // LeaseKeepAlive renews leases as their ids come in. The answers come in the

@@ -44,6 +44,11 @@ func (s lockStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.Rang
 	return s.kv.rangeBy(ctx, r, s.commands.RangeQueue)
 }
 
+// RangeQueueInShard reads a lock's queue from its shard alone.
+func (s lockStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.kv.rangeBy(ctx, r, s.commands.RangeQueueInShard)
+}
+
 // RangeLocal reads the local replica.
 func (s lockStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return s.commands.RangeLocal(ctx, r)

@@ -65,6 +65,11 @@ func (m measuredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.
 	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeQueue)
 }
 
+// RangeQueueInShard counts as a range request.
+func (m measuredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeQueueInShard)
+}
+
 // Range is the store's.
 func (m measuredStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return timed(ctx, m.times, "Range", r, m.Store.Range)

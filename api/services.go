@@ -44,7 +44,10 @@ func (s *Server) services() *services {
 	admit := &admission{cluster: c.Cluster, size: c.Maintenance.DBSize, quota: c.QuotaBytes, log: s.log}
 	gate := &gate{users: c.Users, tokens: c.Tokens, certificates: c.CertificateUsers, log: s.log}
 	kv := &kvService{store: c.Store, headers: h, rules: ru, admit: admit, gate: gate}
-	leases := &leaseService{leases: c.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate}
+	leases := &leaseService{
+		leases: c.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate,
+		shardOfLease: c.ShardOfLease, shardIsDown: c.ShardIsDown,
+	}
 	all := &services{
 		kv: kv,
 		watch: &watchService{

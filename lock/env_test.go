@@ -233,6 +233,11 @@ func (e *env) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	return e.counted(e.router.RangeQueue(ctx, r))
 }
 
+func (e *env) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	e.reads.Add(1)
+	return e.counted(e.router.RangeQueueInShard(ctx, r))
+}
+
 func (e *env) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if e.stale != nil {
 		return e.stale, nil

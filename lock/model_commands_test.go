@@ -74,6 +74,10 @@ func (m commanded) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.Rang
 	return m.Range(ctx, r)
 }
 
+func (m commanded) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return m.Range(ctx, r)
+}
+
 func (m commanded) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return m.Peek(ctx, r, 0)
 }

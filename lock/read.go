@@ -46,10 +46,17 @@ func asEntryEvent(prefix string, ev *mvccpb.Event) *mvccpb.Event {
 
 // read reads a queue linearizably, up to the entry with a token, or all of it if token is 0.
 func (s *Service) read(ctx context.Context, name string, token int64) (*Queue, error) {
+	return readQueue(ctx, s.commands.RangeQueue, name, token)
+}
+
+// readQueue is read through rangeQueue, which determines the consistency.
+func readQueue(
+	ctx context.Context, rangeQueue func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), name string, token int64,
+) (*Queue, error) {
 	prefix := prefixOf([]byte(name))
 	r := under(prefix)
 	r.MaxCreateRevision = token
-	resp, err := s.commands.RangeQueue(ctx, r)
+	resp, err := rangeQueue(ctx, r)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,8 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 		return nil, err
 	}
 	for {
-		q, err := s.read(ctx, name, token)
+		// The lease's clock runs without a quorum of the system shard, so a renewal must not need one.
+		q, err := readQueue(ctx, s.commands.RangeQueueInShard, name, token)
 		if err != nil {
 			return nil, err
 		}

@@ -21,7 +21,14 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	if err := r.SweepTo(ctx, req.Revision); err != nil {
 		return nil, err
 	}
-	return resp, r.awaitSwept(ctx, req.Revision)
+	return resp, r.reroute(ctx, func(rt *routing) error {
+		for _, d := range rt.shards {
+			if err := rt.awaitSweptOf(ctx, d, req.Revision); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
@@ -34,8 +41,8 @@ func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*p
 	return r.compactAll(ctx, req.Revision)
 }
 
-// AwaitCompacted waits until the space of the newest compaction that this node knows is free, and
-// returns that compaction's revision, or 0.
+// AwaitCompacted waits until the space of the newest compaction that this node knows is free on every
+// shard that has a leader, and returns that compaction's revision, or 0.
 func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	rev := r.system.State().Order.Compacted
 	for _, d := range r.routes().shards {
@@ -44,18 +51,25 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	if rev <= 0 {
 		return 0, nil
 	}
-	return rev, r.awaitSwept(ctx, rev)
-}
-
-func (r *Router) awaitSwept(ctx context.Context, rev int64) error {
-	return r.reroute(ctx, func(rt *routing) error {
+	return rev, r.reroute(ctx, func(rt *routing) error {
 		for _, d := range rt.shards {
-			if err := rt.awaitSweptOf(ctx, d, rev); err != nil {
+			if err := whileLed(ctx, d, func(ctx context.Context) error { return rt.awaitSweptOf(ctx, d, rev) }); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
+}
+
+// Reclaimable returns the bytes of history that a compaction can free now: those of the shards that have a leader.
+func (r *Router) Reclaimable() (bytes int64) {
+	for _, d := range r.routes().shards {
+		if hasLeader(d) {
+			retained, current := d.sizes()
+			bytes += retained - current
+		}
+	}
+	return bytes
 }
 
 // awaitSweptOf gives up with shard.ErrFrozen under a newer routing: a shard that is retired or moved may

@@ -30,6 +30,15 @@ func (r *Router) LeaderOfLease(id int64) (node uint64) {
 	return node
 }
 
+// ShardOfLease returns the shard that owns a lease in this node's map, or 0 if none does.
+func (r *Router) ShardOfLease(id int64) uint64 {
+	d, err := r.routes().lease(id)
+	if err != nil {
+		return 0
+	}
+	return d.ShardID()
+}
+
 // leaderAt returns the remote leader of a position's shard, and the positions of its piece of the map.
 func (r *Router) leaderAt(position []byte) (node uint64, piece keys.Span) {
 	rt := r.routes()

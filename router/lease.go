@@ -245,7 +245,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 		return nil
 	}
 	return ahead.TTL, func(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-		resp, err := r.rangeInShard(ctx, req, passed)
+		resp, err := r.rangeInShard(ctx, readRequest{keys: req}, passed)
 		if errors.Is(err, errNotPassed) {
 			return nil, nil
 		}

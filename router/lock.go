@@ -117,6 +117,19 @@ func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.
 	return r.readRange(ctx, readRequest{keys: req, queue: true})
 }
 
+// RangeQueueInShard is RangeQueue with the consistency of RangeInShard. If the queue is on several shards, it
+// is RangeQueue.
+func (r *Router) RangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return routed(ctx, r, req, (*routing).tryRangeQueueInShard)
+}
+
+func (r *routing) tryRangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) {
+		return r.tryRangeQueue(ctx, req)
+	}
+	return r.rangeInShard(ctx, readRequest{keys: req, queue: true}, r.confirm)
+}
+
 // RangeLocal reads the nearest replica of one shard, however stale it is. It checks no permissions.
 func (r *Router) RangeLocal(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	d, err := r.routes().span(keys.FromRange(req.Key, req.RangeEnd))

@@ -27,13 +27,14 @@ func (r *routing) tryRangeInShard(ctx context.Context, req *pb.RangeRequest) (re
 	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) && r.layout.State.Resharded() {
 		return r.tryRange(ctx, req) // a split has divided the keys since the caller looked
 	}
-	return r.rangeInShard(ctx, req, r.confirm)
+	return r.rangeInShard(ctx, readRequest{keys: req}, r.confirm)
 }
 
 // rangeInShard is RangeInShard behind a proof.
 func (r *routing) rangeInShard(
-	ctx context.Context, req *pb.RangeRequest, prove func(context.Context, dataShard) error,
+	ctx context.Context, q readRequest, prove func(context.Context, dataShard) error,
 ) (resp *pb.RangeResponse, err error) {
+	req := q.keys
 	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	d, err := r.span(span)
@@ -41,9 +42,9 @@ func (r *routing) rangeInShard(
 		return nil, r.refusal(ctx, check, err)
 	}
 	if s, remote := d.(*remoteShard); remote {
-		resp, err = as[*pb.RangeResponse](s.readChecked(ctx, readRequest{keys: req}, holder.Read_FRESHNESS_CONFIRMED, check))
+		resp, err = as[*pb.RangeResponse](s.readChecked(ctx, q, holder.Read_FRESHNESS_CONFIRMED, check))
 	} else {
-		resp, err = r.rangeInReplica(ctx, reading{d, []keys.Span{span}}, req, prove, check)
+		resp, err = r.rangeInReplica(ctx, reading{d, []keys.Span{span}}, q, prove, check)
 	}
 	if err != nil {
 		return nil, err
@@ -53,7 +54,7 @@ func (r *routing) rangeInShard(
 }
 
 func (r *routing) rangeInReplica(
-	ctx context.Context, read reading, req *pb.RangeRequest, prove func(context.Context, dataShard) error, check func(access) error,
+	ctx context.Context, read reading, q readRequest, prove func(context.Context, dataShard) error, check func(access) error,
 ) (resp *pb.RangeResponse, err error) {
 	for {
 		l, err := r.openInShard(ctx, read, prove)
@@ -61,7 +62,7 @@ func (r *routing) rangeInReplica(
 			return nil, err
 		}
 		err = r.readIn(ctx, l, check, func(l *view) error {
-			resp, err = l.rangeKeys(ctx, req)
+			resp, err = as[*pb.RangeResponse](q.answer(ctx, l))
 			return err
 		})
 		l.close()

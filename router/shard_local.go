@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -18,6 +19,8 @@ type localShard struct {
 	r      *Router
 	calls  raft.Caller[Leader]
 	shared *proofs
+	// caughtUp is set by AwaitCaughtUp.
+	caughtUp atomic.Bool
 }
 
 var _ dataShard = (*localShard)(nil)

@@ -19,6 +19,9 @@ type Store interface {
 	LeaseNear(key []byte) int64
 	// RangeQueue is Range for a prefix, without a limit. It may omit keys that are not queue entries.
 	RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	// RangeQueueInShard is RangeQueue without the system shard, if the prefix is on one shard. It shows every
+	// acknowledged change of these keys, but its revision may be below those of other shards.
+	RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 	// RangeLocal reads the local replica of a single shard without waiting and without checking
 	// permissions. The response is only a hint.
 	RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
@@ -64,6 +67,11 @@ func (plainStore) LeaseNear([]byte) int64 { return DrawLease(0, math.MaxUint64) 
 
 // RangeQueue is Range.
 func (s plainStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.Range(ctx, r)
+}
+
+// RangeQueueInShard is Range.
+func (s plainStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return s.Range(ctx, r)
 }
 

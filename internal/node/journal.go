@@ -18,6 +18,9 @@ import (
 // journalInterval is how often the journal reads who leads the data shards.
 const journalInterval = time.Second
 
+// outageReadings is the number of consecutive readings without a leader that count as an outage of a shard.
+const outageReadings = 5
+
 // leading is who leads a shard: node is 0 while nobody does.
 type leading struct{ node, term uint64 }
 
@@ -32,7 +35,9 @@ type journal struct {
 	leader func() (leading, context.Context)
 	// data returns the nodes that lead the data shards, 0 for none, by shard.
 	data func() map[uint64]uint64
-	self uint64
+	// leaderless returns the data shards without a known leader, local or not.
+	leaderless func() []uint64
+	self       uint64
 
 	wg     sync.WaitGroup
 	cancel context.CancelFunc
@@ -41,12 +46,14 @@ type journal struct {
 	seen    *system.State
 	led     leading
 	leaders map[uint64]uint64
+	// missed counts, by shard, the consecutive readings without a leader.
+	missed map[uint64]int
 }
 
 // openJournal returns the node's, which is not started.
 func (n *Node) openJournal() *journal {
 	return &journal{
-		log: n.log, self: n.cluster.MemberID(), state: n.cluster.Changes,
+		log: n.log, self: n.cluster.MemberID(), state: n.cluster.Changes, leaderless: n.router.Leaderless,
 		leader: func() (leading, context.Context) {
 			l, until := n.cluster.Replica().LeaderUntil()
 			return leading{n.cluster.NodeOf(l.ReplicaID), l.Term}, until
@@ -90,6 +97,7 @@ func (j *journal) run(ctx context.Context) {
 		case <-replaced:
 		case <-t.C:
 			j.logData(j.data())
+			j.logOutages(j.leaderless())
 		case <-ctx.Done():
 			state, _ = j.state()
 			j.logState(state)
@@ -141,6 +149,29 @@ func (j *journal) logData(leaders map[uint64]uint64) {
 	if len(changed) > 0 {
 		slices.Sort(changed)
 		j.log.Info("data shard leaders changed", slog.Any("shards", changed), slog.Int("led_here", here))
+	}
+}
+
+// logOutages logs the start and the end of each data shard's outage.
+func (j *journal) logOutages(leaderless []uint64) {
+	var began, ended []uint64
+	missed := make(map[uint64]int, len(leaderless))
+	for _, shard := range leaderless {
+		if missed[shard] = j.missed[shard] + 1; missed[shard] == outageReadings {
+			began = append(began, shard)
+		}
+	}
+	for _, shard := range slices.Sorted(maps.Keys(j.missed)) {
+		if j.missed[shard] >= outageReadings && missed[shard] == 0 {
+			ended = append(ended, shard)
+		}
+	}
+	j.missed = missed
+	if len(began) > 0 {
+		j.log.Warn("data shards have no leader; see 'latchkey placement status'", slog.Any("shards", began))
+	}
+	if len(ended) > 0 {
+		j.log.Info("data shards are available again", slog.Any("shards", ended))
 	}
 }
 

@@ -78,7 +78,7 @@ func TestJournal(t *testing.T) {
 		}
 		w.until, w.over = context.WithCancel(t.Context())
 		j := &journal{
-			log: log, self: 1,
+			log: log, self: 1, leaderless: func() []uint64 { return nil },
 			state: func() (*system.State, <-chan struct{}) {
 				now := w.look()
 				return now.state, now.changed

@@ -382,7 +382,7 @@ func (n *Node) openServer(o *Options) error {
 		return fmt.Errorf("register shard metrics: %w", err)
 	}
 	n.server, err = api.NewServer(api.Config{
-		Mounts: []mount.Service{n.admin}, Leaders: n.router,
+		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, Leaderless: n.router.Leaderless,
 		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
 		Users: n.router, Peers: n.peers.waiting(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
@@ -392,6 +392,7 @@ func (n *Node) openServer(o *Options) error {
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(),
+		ShardIsDown: func(shard uint64) bool { return n.board.Down(shard, n.cluster.State()) },
 	})
 	if err == nil {
 		n.answerAll()

@@ -102,7 +102,7 @@ func (w *quotaWatch) check(ctx context.Context) error {
 			w.log.Warn("the store has reached 75% of its quota; writes fail at 100% unless history is compacted or --quota-backend-bytes is raised",
 				slog.Int64("size_bytes", retained), slog.Int64("history_bytes", retained-current), slog.Int64("quota_bytes", w.quota))
 		}
-		if !w.locksUsed.Load() || !w.mayCompact() || retained-current < w.quota/minHistoryShare {
+		if !w.locksUsed.Load() || !w.mayCompact() || w.store.Reclaimable() < w.quota/minHistoryShare {
 			return nil
 		}
 		// Another node's compaction may be about to free enough.
@@ -111,10 +111,14 @@ func (w *quotaWatch) check(ctx context.Context) error {
 		if err != nil || rev == compacted || !w.nearlyFull() {
 			return err
 		}
-		switch _, err := w.store.Compact(ctx, &pb.CompactionRequest{Revision: rev, Physical: true}); {
+		// A physical compaction would wait for shards without a leader too.
+		switch _, err := w.store.Compact(ctx, &pb.CompactionRequest{Revision: rev}); {
 		case errors.Is(err, mvcc.ErrCompacted):
 			return nil
 		case err != nil:
+			return err
+		}
+		if _, err := w.store.AwaitCompacted(ctx); err != nil {
 			return err
 		}
 		w.log.Info("compacted older history to stay within the quota; set --auto-compaction-retention to choose a policy",

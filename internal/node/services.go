@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -106,6 +105,14 @@ func (s services) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.Range
 	return s.Router.RangeQueue(ctx, r)
 }
 
+// RangeQueueInShard reads a lock's queue from its shard alone, unless this node's data may be corrupt.
+func (s services) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if s.node.peers.suspect() {
+		return nil, mvcc.ErrCorrupt
+	}
+	return s.Router.RangeQueueInShard(ctx, r)
+}
+
 // WriteSnapshot writes a backup, unless what this node holds may be wrong.
 func (s services) WriteSnapshot(ctx context.Context, w io.Writer) error {
 	if s.node.peers.suspect() {
@@ -122,18 +129,29 @@ func (s services) ReadOwn(ctx context.Context) error {
 	return s.Router.ReadOwn(ctx)
 }
 
-// OwnKey returns the key that health checks read: the lowest of a shard that this node holds. If all nodes
-// read the same shard, its failure would take all of them out of a load balancer.
+// OwnKey returns the key that health checks read: the lowest of a shard that this node holds, or of any shard if it
+// holds none. It prefers a shard with a leader. If all nodes read the same shard, its failure would take all of them
+// out of a load balancer.
 func (s services) OwnKey() []byte {
-	layout := s.node.replicas.Layout()
-	if len(layout.Shards) < len(layout.State.Shards) {
-		for _, r := range layout.State.Map.Ranges() {
-			if layout.Shards[r.Shard] != nil {
-				return slices.MaxFunc([][]byte{r.Keys.Start, {0}}, bytes.Compare)
-			}
+	layout, leaderless := s.node.replicas.Layout(), s.Leaderless()
+	ranges := layout.State.Map.Ranges()
+	holdsAny := false
+	for _, r := range ranges {
+		holdsAny = holdsAny || layout.Shards[r.Shard] != nil
+	}
+	var key []byte
+	for _, r := range ranges {
+		if holdsAny && layout.Shards[r.Shard] == nil {
+			continue
+		}
+		if key = r.Keys.Start; !slices.Contains(leaderless, r.Shard) {
+			break
 		}
 	}
-	return []byte{0}
+	if len(key) == 0 {
+		return []byte{0} // the lowest key
+	}
+	return key
 }
 
 // Status tells the cluster's sizes and the node's places in the data shards' logs, added up. The sums of two nodes

@@ -1,0 +1,169 @@
+package api
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// twoShards puts positive lease IDs on a healthy shard, and negative ones on a shard that the test controls.
+type twoShards struct {
+	Leases
+
+	// outcomes provides the result of each renewal on the second shard. Closing it repairs that shard.
+	outcomes chan error
+	renewals atomic.Int64
+	// reachedElsewhere is set if other nodes can serve the second shard.
+	reachedElsewhere atomic.Bool
+}
+
+func shardBySign(id int64) uint64 {
+	if id < 0 {
+		return 2
+	}
+	return 1
+}
+
+func (s *twoShards) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	s.renewals.Add(1)
+	if id < 0 {
+		select {
+		case err := <-s.outcomes:
+			if err != nil {
+				return nil, err
+			}
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return s.Leases.LeaseRenew(ctx, id)
+}
+
+func startTwoShards(t *testing.T) (*twoShards, pb.Lease_LeaseKeepAliveClient) {
+	t.Helper()
+	s := &twoShards{outcomes: make(chan error)}
+	r := start(t, func(c *Config) {
+		s.Leases, c.Leases, c.ShardOfLease = c.Leases, s, shardBySign
+		c.ShardIsDown = func(shard uint64) bool { return shard == 2 && !s.reachedElsewhere.Load() }
+	})
+	return s, keepAliveStream(t, r)
+}
+
+func wantKeepAlive(t *testing.T, stream pb.Lease_LeaseKeepAliveClient, id int64) {
+	t.Helper()
+	got, err := stream.Recv()
+	check(t, err)
+	if got.GetID() != id {
+		t.Fatalf("got a response for lease %d, want %d", got.GetID(), id)
+	}
+}
+
+func TestKeepAlivePassesADeadShard(t *testing.T) {
+	const leases, repeats = 2 * maxKeepAliveWorkers, 3
+	s, stream := startTwoShards(t)
+	for range repeats {
+		for id := range int64(leases) {
+			send(t, stream, -1-id)
+		}
+	}
+	send(t, stream, 1)
+	wantKeepAlive(t, stream, 1)
+
+	close(s.outcomes)
+	responses := make(map[int64]int)
+	for range leases * repeats {
+		got, err := stream.Recv()
+		check(t, err)
+		if responses[got.GetID()]++; responses[got.GetID()] > repeats {
+			t.Fatalf("lease %d got more responses than it had keepalives", got.GetID())
+		}
+	}
+	if got, want := s.renewals.Load(), int64(maxKeepAliveWorkers+leases+1); got != want {
+		t.Errorf("%d renewals, want %d: the queued keepalives of a lease share one", got, want)
+	}
+}
+
+// With auth enabled, a lease with a key on a dead shard stalls although its owning shard is healthy.
+func TestStalledLeaseOccupiesOneWorker(t *testing.T) {
+	const repeats = 2 * maxKeepAliveWorkers
+	q := newRenewalQueue()
+	stalled, _ := q.add(1, 1)
+	for range repeats {
+		if _, ok := q.add(1, 1); ok {
+			t.Fatal("a repeated keepalive took another worker")
+		}
+	}
+	other, ok := q.add(1, 2)
+	if !ok || other.id != 2 {
+		t.Fatalf("got %+v, want a renewal of the other lease", other)
+	}
+	if r, ok := q.next(other); ok {
+		t.Fatalf("the other lease's worker took %+v", r)
+	}
+	if r, _ := q.next(stalled); r.id != 1 || r.requests != repeats {
+		t.Errorf("got %+v, want one renewal for all repeated keepalives", r)
+	}
+}
+
+func TestKeepAliveOutlastsATimeoutOfAnotherShard(t *testing.T) {
+	s, stream := startTwoShards(t)
+	send(t, stream, -1)
+	s.outcomes <- nil
+	wantKeepAlive(t, stream, -1)
+
+	send(t, stream, -2)
+	send(t, stream, 1)
+	wantKeepAlive(t, stream, 1)
+	select {
+	case s.outcomes <- raft.ErrTimeout:
+	case <-stream.Context().Done():
+	}
+	close(s.outcomes)
+	wantKeepAlive(t, stream, -2)
+}
+
+func TestKeepAliveReportsATimeout(t *testing.T) {
+	t.Run("of a shard that another node reaches", func(t *testing.T) {
+		s, stream := startTwoShards(t)
+		s.reachedElsewhere.Store(true)
+		send(t, stream, -1)
+		send(t, stream, 1)
+		wantKeepAlive(t, stream, 1)
+		s.outcomes <- raft.ErrTimeout
+		close(s.outcomes) // a second attempt would succeed
+		_, err := stream.Recv()
+		wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
+	})
+	t.Run("once no other shard serves the stream", func(t *testing.T) {
+		s, stream := startTwoShards(t)
+		send(t, stream, -1)
+		send(t, stream, 1)
+		wantKeepAlive(t, stream, 1)
+		s.outcomes <- raft.ErrTimeout
+		s.outcomes <- raft.ErrTimeout
+		close(s.outcomes) // a third attempt would succeed
+		_, err := stream.Recv()
+		wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
+	})
+}
+
+func TestKeepAliveResumesAfterAFullQueue(t *testing.T) {
+	q := newRenewalQueue()
+	var started renewal
+	for id := int64(1); !q.full(); id++ {
+		if r, ok := q.add(1, id); ok {
+			started = r
+		}
+	}
+	if started.id != maxKeepAliveWorkers {
+		t.Fatalf("%d renewals started, want %d", started.id, maxKeepAliveWorkers)
+	}
+	if r, _ := q.next(started); r.id != started.id+1 || q.full() || len(q.room) == 0 {
+		t.Errorf("the next lease is %d; full: %t; signals of room: %d", r.id, q.full(), len(q.room))
+	}
+}

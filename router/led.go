@@ -1,0 +1,79 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// leaderCheckInterval is how often a wait for a shard checks that the shard still has a leader.
+const leaderCheckInterval = 100 * time.Millisecond
+
+// hasLeader reports whether this node knows of a leader, if only from a recent report.
+func hasLeader(d dataShard) bool { return d.led() || d.leaderNode() != 0 }
+
+// Leaderless returns the data shards of which this node knows no leader, in ascending order.
+func (r *Router) Leaderless() (shards []uint64) {
+	for id, d := range r.routes().shards {
+		if !hasLeader(d) {
+			shards = append(shards, id)
+		}
+	}
+	slices.Sort(shards)
+	return shards
+}
+
+// whileLed calls wait if d has a leader, and cancels it when d loses that. A shard without a leader is no error.
+func whileLed(ctx context.Context, d dataShard, wait func(context.Context) error) error {
+	if !hasLeader(d) {
+		return nil
+	}
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	checking.Go(func() {
+		for hasLeader(d) {
+			select {
+			case <-time.After(leaderCheckInterval):
+			case <-ctx.Done():
+				return
+			}
+		}
+		cancel(errLeaderless)
+	})
+	if err := wait(ctx); !errors.Is(context.Cause(ctx), errLeaderless) {
+		return err
+	}
+	return nil
+}
+
+var errLeaderless = errors.New("the shard has no leader")
+
+// AwaitCaughtUp waits until each local replica that has a leader has applied the writes that were acknowledged
+// before the call. A replica that has caught up once is not checked again.
+func (r *Router) AwaitCaughtUp(ctx context.Context) error {
+	var g errgroup.Group
+	for _, d := range r.routes().local {
+		if d.caughtUp.Load() {
+			continue
+		}
+		g.Go(func() error {
+			return whileLed(ctx, d, func(ctx context.Context) error {
+				if err := r.confirm(ctx, d); err != nil && !errors.Is(err, shard.ErrFrozen) {
+					return fmt.Errorf("shard %d has not caught up: %w", d.ShardID(), err)
+				}
+				d.caughtUp.Store(true)
+				return nil
+			})
+		})
+	}
+	return g.Wait()
+}
