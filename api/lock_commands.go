@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"net/http"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
@@ -68,6 +69,12 @@ func (lockStore) Rejected(err error) bool {
 	default:
 		return false
 	}
+}
+
+// Transient reports whether an error is a timeout, an overload or an expired login.
+func (lockStore) Transient(err error) bool {
+	err = toStatus(err)
+	return timedOut(err) || errors.Is(err, errTooManyRequests) || httpCode(err) == http.StatusUnauthorized
 }
 
 // Stopping reports whether the server's shutdown has ended a call.

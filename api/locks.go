@@ -27,9 +27,13 @@ const (
 type locksService struct {
 	latchkeyv1.UnsafeLocksServer
 
-	locks   *lock.Service
-	streams *streams
-	metrics *lockmetrics.Metrics
+	locks    *lock.Service
+	streams  *streams
+	metrics  *lockmetrics.Metrics
+	timeline *timeline
+	cluster  Cluster
+	// leaderless may be nil.
+	leaderless func() []uint64
 }
 
 var _ latchkeyv1.LocksServer = (*locksService)(nil)
@@ -50,7 +54,19 @@ func locking[Response any](ctx context.Context, s *locksService, call func(conte
 	case errors.As(err, &d):
 		err = deadlocked(s.deadlock(d))
 	}
-	return resp, lockStatus(err)
+	if err = lockStatus(err); timedOut(err) {
+		err = s.explainTimeout(err)
+	}
+	return resp, err
+}
+
+// explainTimeout adds the likely cause to a timeout.
+func (s *locksService) explainTimeout(err error) error {
+	var shards []uint64
+	if s.leaderless != nil {
+		shards = s.leaderless()
+	}
+	return withoutLeader(err, s.cluster.Leader() == 0, shards)
 }
 
 // Acquire returns when the client has what it asked for, or its time is over.
@@ -132,7 +148,7 @@ func asked(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 	asked := &lock.Request{
 		Name: r.GetLockKey(), Client: r.GetClientId(), ID: r.GetRequestId(), Session: r.GetSessionId(),
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
-		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(),
+		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
 	}
 	var ok bool
 	if asked.Mode, ok = modeNames[r.GetMode()]; !ok {
@@ -213,6 +229,7 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 		}
 		page, err := s.locks.List(ctx, &lock.ListRequest{
 			Prefix: r.GetPrefix(), Limit: cmp.Or(int(r.GetLimit()), defaultListed), Cursor: string(cursor), ByWaiters: r.GetByWaiters(),
+			Holder: r.GetHolder(),
 		})
 		if err != nil {
 			return nil, err
@@ -234,10 +251,16 @@ func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStrea
 	_, err := locking(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, s.locks.Watch(ctx, r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
 			resp := &latchkeyv1.WatchResponse{Revision: rev}
+			var ageMs *int64
+			if r.GetFromRevision() > 0 && len(events) > 0 {
+				if age, known := s.timeline.age(rev, time.Now()); known {
+					ageMs = new(age.Milliseconds())
+				}
+			}
 			for i := range events {
 				ev := &events[i]
 				resp.Events = append(resp.Events, &latchkeyv1.LockEvent{
-					Kind: eventKinds[ev.Kind], Place: s.place(&ev.Place, &ev.Entry), Reason: ev.Reason,
+					Kind: eventKinds[ev.Kind], Place: s.place(&ev.Place, &ev.Entry), Reason: ev.Reason, AgeMs: ageMs,
 				})
 			}
 			return stream.Send(resp)

@@ -105,7 +105,7 @@ func (a *locksAPI) get(_ http.ResponseWriter, r *http.Request, name string) (int
 
 func (a *locksAPI) list(_ http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
 	query := r.URL.Query()
-	m := &latchkeyv1.ListRequest{Prefix: query.Get("prefix"), Cursor: query.Get("cursor")}
+	m := &latchkeyv1.ListRequest{Prefix: query.Get("prefix"), Cursor: query.Get("cursor"), Holder: query.Get("holder")}
 	switch query.Get("sort") {
 	case "":
 	case "waiters":

@@ -36,6 +36,7 @@ func (a *locksAPI) watch(w http.ResponseWriter, r *http.Request, name string) (i
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Accel-Buffering", "no") // by default nginx holds events back until its buffer is full
 	w.WriteHeader(http.StatusOK)
 	control := http.NewResponseController(w)
 	for err == nil {

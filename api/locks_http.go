@@ -64,7 +64,7 @@ func newLocksAPI(calls latchkeyv1.LocksClient) *locksAPI {
 		posted("sessions", sessionJSON{}, a.openSession),
 		posted("sessions/renew", sessionJSON{}, a.renewSession),
 		posted("sessions/close", closedJSON{}, a.closeSession),
-		{method: http.MethodGet, path: locksPath + "locks", query: []string{"prefix", "limit", "cursor", "sort"}, answer: listJSON{}, serve: a.list},
+		{method: http.MethodGet, path: locksPath + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder"}, answer: listJSON{}, serve: a.list},
 		{method: http.MethodGet, path: watchPath, query: []string{"from"}, answer: lockjson.Event{}, serve: a.watch},
 		{method: http.MethodGet, path: lockPath, answer: lockjson.Lock{}, serve: a.get},
 	}

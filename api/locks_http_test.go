@@ -187,6 +187,19 @@ func TestLockFailures(t *testing.T) {
 	}
 }
 
+func TestLockTimeoutsNameShards(t *testing.T) {
+	r := start(t, func(c *Config) { c.Leaderless = func() []uint64 { return []uint64{2, 3, 4, 5, 6, 7, 8, 9, 10, 11} } })
+	r.set(func() { r.fail = raft.ErrTimeout })
+	status, answer := newWeb(t, r).ask(http.MethodGet, "locks/l", "")
+	const want = "etcdserver: request timed out: this node knows no leader of shard 2, shard 3, shard 4, shard 5, shard 6, shard 7, " +
+		"shard 8, shard 9, and 2 more; see 'latchkey placement status'"
+	if status != http.StatusServiceUnavailable || answer["error"] != want {
+		t.Errorf("%d %v", status, answer)
+	}
+	_, err := r.kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k")})
+	wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
+}
+
 // A watch goes on behind the revision that a browser has had last.
 func TestLockEvents(t *testing.T) {
 	r := start(t, nil)

@@ -13,18 +13,19 @@ import (
 // has numbers of 64 bits.
 
 type acquireJSON struct {
-	LockKey     string   `json:"lock_key"`
-	Keys        []string `json:"keys"`
-	ClientID    string   `json:"client_id"`
-	RequestID   string   `json:"request_id"`
-	LeaseTimeMS int64    `json:"lease_time_ms"`
-	SessionID   string   `json:"session_id"`
-	BlockTimeMS int64    `json:"block_time_ms"`
-	Mode        string   `json:"mode"`
-	Permits     int32    `json:"permits"`
-	Of          int32    `json:"of"`
-	LockDelayMS int64    `json:"lock_delay_ms"`
-	Metadata    string   `json:"metadata"`
+	LockKey      string   `json:"lock_key"`
+	Keys         []string `json:"keys"`
+	ClientID     string   `json:"client_id"`
+	RequestID    string   `json:"request_id"`
+	LeaseTimeMS  int64    `json:"lease_time_ms"`
+	SessionID    string   `json:"session_id"`
+	BlockTimeMS  int64    `json:"block_time_ms"`
+	Mode         string   `json:"mode"`
+	Permits      int32    `json:"permits"`
+	Of           int32    `json:"of"`
+	LockDelayMS  int64    `json:"lock_delay_ms"`
+	Metadata     string   `json:"metadata"`
+	KeepPosition bool     `json:"keep_position"`
 }
 
 type grantJSON struct {
@@ -152,6 +153,7 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 	m := &latchkeyv1.AcquireRequest{
 		LockKey: r.LockKey, Keys: r.Keys, ClientId: r.ClientID, RequestId: r.RequestID, LeaseTimeMs: r.LeaseTimeMS,
 		BlockTimeMs: r.BlockTimeMS, Permits: r.Permits, Of: r.Of, LockDelayMs: r.LockDelayMS, Metadata: r.Metadata,
+		KeepPosition: r.KeepPosition,
 	}
 	var ok bool
 	if number, ok := latchkeyv1.Mode_value[r.Mode]; ok { // as protojson writes it

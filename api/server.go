@@ -51,9 +51,10 @@ type Server struct {
 	// gateway is nil where it is disabled.
 	gateway *gateway
 	// http has the server of HTTP for each traffic that has any.
-	http    map[Traffic]*http.Server
-	health  *health.Server
-	streams *streams
+	http     map[Traffic]*http.Server
+	health   *health.Server
+	streams  *streams
+	timeline timeline
 	// locks are behind Lock and Election.
 	locks *lock.Service
 	log   *slog.Logger
@@ -158,6 +159,9 @@ func NewServer(c Config) (*Server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stopWatching = cancel
 	s.background.Go(func() { s.streams.watchLeader(ctx, c.Cluster, c.ElectionTimeout) })
+	if source, ok := c.Maintenance.(revisionSource); ok {
+		s.background.Go(func() { s.timeline.follow(ctx, source, func() bool { return c.Cluster.Leader() != 0 }) })
+	}
 	s.background.Go(func() { s.served("pipe", s.inner.Serve(s.pipe)) })
 	return s, nil
 }

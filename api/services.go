@@ -74,7 +74,9 @@ func (s *Server) services() *services {
 	s.locks = lock.New(lock.Config{Store: below, Node: below, Peers: c.Peers, Patience: c.ElectionTimeout, Now: time.Now})
 	t := turns{locks: s.locks, streams: s.streams, headers: h}
 	all.lock, all.election = &lockService{turns: t, metrics: c.LockMetrics}, &electionService{turns: t}
-	all.locks = &locksService{locks: s.locks, streams: s.streams, metrics: c.LockMetrics}
+	all.locks = &locksService{
+		locks: s.locks, streams: s.streams, metrics: c.LockMetrics, timeline: &s.timeline, cluster: c.Cluster, leaderless: c.Leaderless,
+	}
 	return all
 }
 

@@ -83,12 +83,10 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 		return grants, nil
 	}
 	failed := a.cancel(ctx, err)
-	var late *NotGrantedError
-	var deadlock *DeadlockError
 	switch {
-	case failed != nil && (errors.As(err, &late) || errors.As(err, &deadlock)):
-		return nil, failed // these two errors would claim that the request has left the queue
-	case a.try && r.Wait > 0 && errors.As(err, &late):
+	case failed != nil && isRefusal(err):
+		return nil, failed // a refusal would claim that the request has left the queue
+	case a.try && r.Wait > 0 && errors.As(err, new(*NotGrantedError)):
 		return nil, ErrTooManyWaiters
 	default:
 		return nil, s.toCaller(ctx, err)

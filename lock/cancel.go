@@ -19,10 +19,7 @@ const (
 
 // cancel removes a failed attempt from all queues. It returns an error if it may still be listed.
 func (a *attempt) cancel(ctx context.Context, cause error) error {
-	// Only a request that a retry can find again is parked. On a session it also needs an ID as a sign
-	// that the client retries, since the entry would not expire.
-	retried := a.r.Session == 0 && a.r.Client != "" || a.r.Session != 0 && a.r.ID != ""
-	park := retried && !a.try && (errors.Is(cause, ErrClosed) || a.s.host.Stopping(ctx))
+	park := a.parks(ctx, cause)
 	var g errgroup.Group
 	for _, t := range a.tickets {
 		if !t.wrote {
@@ -40,6 +37,27 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 		})
 	}
 	return g.Wait()
+}
+
+// parks reports whether a failed attempt leaves its entries in their queues for a retry.
+func (a *attempt) parks(ctx context.Context, cause error) bool {
+	switch {
+	case a.r.Wait == 0:
+		return false
+	case a.try: // the node has too many waiters
+		return a.r.KeepPosition && (isRefusal(cause) || ctx.Err() != nil)
+	case errors.Is(cause, ErrClosed) || a.s.host.Stopping(ctx):
+		// Only a request that a retry can find again is parked. On a session it also needs an ID as a sign
+		// that the client retries, since the entry would not expire.
+		return a.r.Session == 0 && a.r.Client != "" || a.r.Session != 0 && a.r.ID != ""
+	default:
+		return a.r.KeepPosition && !isRefusal(cause) && (ctx.Err() != nil || a.s.host.Transient(cause))
+	}
+}
+
+// isRefusal reports whether an error means that the request has given up waiting.
+func isRefusal(err error) bool {
+	return errors.As(err, new(*NotGrantedError)) || errors.As(err, new(*DeadlockError))
 }
 
 // withdraw removes the attempt from its entry. It is idempotent.

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -19,6 +20,9 @@ func (routerHost) AsServer(ctx context.Context) context.Context { return auth.Wi
 func (routerHost) Rejected(err error) bool {
 	return mvcc.Rejected(err) || errors.Is(err, router.ErrSeveralShards) || errors.Is(err, auth.ErrPermissionDenied)
 }
+
+// Transient reports whether the router timed out.
+func (routerHost) Transient(err error) bool { return errors.Is(err, raft.ErrTimeout) }
 
 // Stopping reports whether the context was cancelled with ErrClosed.
 func (routerHost) Stopping(ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrClosed) }

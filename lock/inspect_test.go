@@ -23,6 +23,37 @@ func (p *Page) names() (all []string) {
 }
 
 // Lists have the locks of all who take some, and no other keys.
+func TestListByHolder(t *testing.T) {
+	runBoth(t, func(e *env) {
+		for _, r := range []Request{
+			{Name: "a", Client: "other"},
+			{Name: "a", Client: "web-1"}, // only waits
+			{Name: "b", Client: "web-2"},
+			{Name: "c", Client: "other", Mode: Shared},
+			{Name: "c", Metadata: "host=web-3", Mode: Shared},
+			{Name: "c", Client: "writer"},
+			{Name: "c/d", Client: "web-4"},
+		} {
+			r.TTL, r.Wait = time.Hour, time.Hour
+			e.acquire(&r)
+		}
+		for byWaiters, want := range map[bool][]string{false: {"b 1+0", "c 2+1", "c/d 1+0"}, true: {"c 2+1", "b 1+0", "c/d 1+0"}} {
+			var got []string
+			for r := (ListRequest{Holder: "web-", Limit: 2, ByWaiters: byWaiters}); ; {
+				page, err := e.List(e.ctx(), &r)
+				check(t, err)
+				got = append(got, page.names()...)
+				if r.Cursor = page.Cursor; r.Cursor == "" {
+					break
+				}
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("by waiters %t: %q, want %q", byWaiters, got, want)
+			}
+		}
+	})
+}
+
 func TestList(t *testing.T) {
 	runBoth(t, func(e *env) {
 		e.grant(0x1, 0x9)

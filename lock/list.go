@@ -38,6 +38,8 @@ type ListRequest struct {
 	Cursor string
 	// ByWaiters lists those first for which most wait, else the order is that of names.
 	ByWaiters bool
+	// Holder, unless it is empty, selects the locks that have a holder whose client ID or metadata contains it.
+	Holder string
 }
 
 // Listed is a lock in a list.
@@ -58,17 +60,19 @@ type Page struct {
 }
 
 // List returns a page of the locks that have a queue entry. Each page is read at one revision. A page by
-// name reads about as many keys as it covers; a page by waiters reads all keys under the prefix.
+// name reads about as many keys as it covers; a page by waiters or by holder reads all keys under the prefix.
 func (s *Service) List(ctx context.Context, r *ListRequest) (*Page, error) {
 	switch {
 	case r.Limit < 0 || r.Limit > MaxListed:
 		return nil, &FieldError{"limit", fmt.Sprintf("must be from 1 to %d", MaxListed)}
 	case len(r.Prefix) > MaxName:
 		return nil, tooLong("prefix", MaxName)
+	case len(r.Holder) > MaxClient:
+		return nil, tooLong("holder", MaxClient)
 	}
 	l := &listing{s: s, prefix: r.Prefix, limit: cmp.Or(r.Limit, MaxListed), queues: make(map[string][]*mvccpb.KeyValue)}
-	if r.ByWaiters {
-		return l.byWaiters(ctx, r.Cursor)
+	if r.ByWaiters || r.Holder != "" {
+		return l.ranked(ctx, r)
 	}
 	l.from = r.Cursor
 	return l.byName(ctx)
@@ -116,13 +120,14 @@ func (l *listing) byName(ctx context.Context) (*Page, error) {
 	return l.page(names, func(next int) string { return names[next] }), nil
 }
 
-func (l *listing) byWaiters(ctx context.Context, cursor string) (*Page, error) {
-	skip, err := strconv.Atoi(cmp.Or(cursor, "0"))
+// ranked selects a page from all locks under the prefix.
+func (l *listing) ranked(ctx context.Context, r *ListRequest) (*Page, error) {
+	skip, err := strconv.Atoi(cmp.Or(r.Cursor, "0"))
 	if err != nil || skip < 0 {
 		return nil, &FieldError{"cursor", "must come from a previous page with the same sort order"}
 	}
 	skip = min(skip, math.MaxInt32/4) // no overflow below
-	top := ranking{keep: skip + l.limit + 1}
+	top := ranking{keep: skip + l.limit + 1, byWaiters: r.ByWaiters, holder: r.Holder}
 	if _, err := l.scan(ctx, listChunk, top.add); err != nil {
 		return nil, err
 	}

@@ -8,11 +8,14 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// ranking selects the locks with the most waiters from a scan in key order. Its memory depends on keep,
+// ranking selects the first locks, by waiters or by name, from a scan in key order. Its memory depends on keep,
 // not on the number of locks.
 type ranking struct {
 	// keep is the number of locks to select.
 	keep int
+	// byWaiters and holder are as in ListRequest.
+	byWaiters bool
+	holder    string
 	// open has the queues that can get more entries. Only the keys of nested names lie between a queue's keys.
 	// Invariant: each directory is a prefix of the next.
 	open []rankedQueue
@@ -21,7 +24,7 @@ type ranking struct {
 	full bool
 }
 
-// rankedQueue is the queue under a directory. waiters is set once kvs is complete.
+// rankedQueue is the queue under a directory. waiters is set once kvs is complete, if it counts.
 type rankedQueue struct {
 	dir     string
 	kvs     []*mvccpb.KeyValue
@@ -53,7 +56,10 @@ func (r *ranking) closeOutside(dir string) {
 			return
 		}
 		r.open = r.open[:len(r.open)-1]
-		if len(q.kvs) > 1 {
+		if r.holder != "" && !slices.ContainsFunc(standings(entries(q.dir, q.kvs)).Holders(), r.matches) {
+			continue
+		}
+		if r.byWaiters && len(q.kvs) > 1 {
 			q.waiters = len(standings(entries(q.dir, q.kvs)).Waiters())
 		}
 		if r.full && compareRanks(q, r.best[r.keep-1]) > 0 {
@@ -64,6 +70,10 @@ func (r *ranking) closeOutside(dir string) {
 			r.best, r.full = r.best[:r.keep], true
 		}
 	}
+}
+
+func (r *ranking) matches(holder Standing) bool {
+	return strings.Contains(holder.Client, r.holder) || strings.Contains(holder.Metadata, r.holder)
 }
 
 // finish returns the selected locks, most waiters first and then by name.

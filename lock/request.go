@@ -60,6 +60,9 @@ type Request struct {
 	Metadata string
 	// Moved, unless nil, is called when the request's queue position changes. The call waits for it.
 	Moved func(name string, p Position)
+	// KeepPosition keeps a waiter's entries for a retry if the caller hangs up or gets a transient error.
+	// It requires ID, and Client or Session.
+	KeepPosition bool
 }
 
 // kind returns an entry with the request's mode and permits.
@@ -111,6 +114,8 @@ func (r *Request) check(names []string) error {
 		return &FieldError{"lease_time_ms", "must be above 0"}
 	case r.Delay > 0 && (r.Session != 0 || r.Of > 0 || r.Mode == Shared):
 		return &FieldError{"lock_delay_ms", "requires an exclusive lock without a session"}
+	case r.KeepPosition && (r.ID == "" || r.Client == "" && r.Session == 0):
+		return &FieldError{"keep_position", "requires request_id, and client_id or session_id"}
 	case len(r.ID) > MaxClient:
 		return tooLong("request_id", MaxClient)
 	case len(r.Metadata) > MaxMetadata:

@@ -22,6 +22,33 @@ func (r *Router) Revision() int64 {
 	return r.shown.Load()
 }
 
+// PeekRevision is Revision for a value that no client sees, so later serializable reads need not reach it.
+func (r *Router) PeekRevision() int64 {
+	rev := r.shown.Load()
+	for _, d := range r.routes().shards {
+		rev = max(rev, d.Rev())
+	}
+	return rev
+}
+
+// ClusterRevision returns a revision that is at least that of every acknowledged write. It needs no data
+// shard if the oracle issues the revisions.
+func (r *Router) ClusterRevision(ctx context.Context) (rev int64, err error) {
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	err = r.reroute(ctx, func(rt *routing) error {
+		if d, err := rt.whole(); err == nil && !d.Shape().Ordered {
+			err := r.confirm(ctx, d)
+			rev = d.Rev()
+			return err
+		}
+		now, err := r.newestNumber(ctx)
+		rev = now.Newest
+		return err
+	})
+	return rev, err
+}
+
 // ReadOwn reads of every shard what this node holds of it, and asks nobody.
 func (r *Router) ReadOwn(ctx context.Context) error {
 	for _, d := range r.routes().local {

@@ -89,6 +89,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: cursor, in: query, schema: {type: string}, description: The cursor from the previous page.}
         - {name: sort, in: query, schema: {type: string, enum: [waiters]}, description: 'Most waiters first, instead of by name.'}
+        - {name: holder, in: query, schema: {type: string}, description: Text in the client ID or metadata of a holder.}
       responses:
         '200':
           description: A page.
@@ -283,6 +284,7 @@ components:
         permits: {type: integer, format: int32, minimum: 1}
         of: {type: integer, format: int32, minimum: 1}
         lock_delay_ms: {type: integer, format: int64, minimum: 0, default: 0}
+        keep_position: {type: boolean, default: false}
         metadata: {type: string, maxLength: 4096}
     Grant:
       type: object
@@ -427,6 +429,7 @@ components:
         metadata: {type: string}
         key: {type: string}
         reason: {type: string}
+        age_ms: {type: integer, format: int64}
     OpenSession:
       type: object
       additionalProperties: false

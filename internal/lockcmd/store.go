@@ -35,6 +35,8 @@ type Host interface {
 	// Rejected reports whether an error means that the request was not applied and that a retry would
 	// fail too.
 	Rejected(err error) bool
+	// Transient reports whether clients retry after an error: a timeout, an overload or an expired login.
+	Transient(err error) bool
 	// Stopping reports whether a call's context has ended because the server shuts down.
 	Stopping(ctx context.Context) bool
 	// MinTTL returns the shortest TTL of a lease in seconds.

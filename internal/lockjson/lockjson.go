@@ -50,6 +50,7 @@ type Event struct {
 	Revision int64  `json:"revision"`
 	Place
 	Reason string `json:"reason,omitempty"`
+	AgeMs  *int64 `json:"age_ms,omitempty"`
 }
 
 // SessionName formats a session ID in hexadecimal, because many JSON parsers round 64-bit numbers.
@@ -98,5 +99,6 @@ func SummaryOf(l *latchkeyv1.LockSummary) Summary {
 func EventOf(name string, revision int64, e *latchkeyv1.LockEvent) Event {
 	return Event{
 		Event: strings.ToLower(e.GetKind().String()), LockKey: name, Revision: revision, Place: PlaceOf(e.GetPlace()), Reason: e.GetReason(),
+		AgeMs: e.AgeMs,
 	}
 }

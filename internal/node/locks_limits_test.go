@@ -96,6 +96,13 @@ func TestRefusalShowsLockDelay(t *testing.T) {
 }
 
 func TestWaiterWithInvalidTokenLeaves(t *testing.T) {
+	for _, keep := range []bool{false, true} {
+		t.Run(fmt.Sprint("keep_position=", keep), func(t *testing.T) { testWaiterWithInvalidToken(t, keep) })
+	}
+}
+
+func testWaiterWithInvalidToken(t *testing.T, keep bool) {
+	t.Helper()
 	c := newCluster(t, 1, "--bcrypt-cost", "4")
 	c.start(c.machines...)
 	url, token := (&lockUser{T: t, c: c}).next(), ""
@@ -112,7 +119,8 @@ func TestWaiterWithInvalidTokenLeaves(t *testing.T) {
 	call(post, "/v3/auth/enable", `{}`)
 	token = fmt.Sprint(call(post, "/v3/auth/authenticate", root)["token"])
 	held := call(post, "/api/v1/locks/acquire", `{"lock_key":"l","lease_time_ms":600000}`)
-	wait := fmt.Sprintf(`{"lock_key":"l","session_id":%q,"block_time_ms":600000}`, call(post, "/api/v1/sessions", `{"ttl_ms":600000}`)["session_id"])
+	wait := fmt.Sprintf(`{"lock_key":"l","session_id":%q,"block_time_ms":600000,"request_id":"1","keep_position":%t}`,
+		call(post, "/api/v1/sessions", `{"ttl_ms":600000}`)["session_id"], keep)
 	waited, old := make(chan int, 1), token
 	go func() {
 		status, _, _ := send(t.Context(), old, post, url+"/api/v1/locks/acquire", wait)
@@ -125,7 +133,11 @@ func TestWaiterWithInvalidTokenLeaves(t *testing.T) {
 	if status := <-waited; status != http.StatusUnauthorized {
 		t.Errorf("the waiter got %d", status)
 	}
-	if holder := call(http.MethodGet, "/api/v1/locks/l", "").in("holders", 0); len(holder) > 0 {
-		t.Errorf("the refused waiter holds the lock: %v", holder)
+	first := call(http.MethodGet, "/api/v1/locks/l", "").in("holders", 0)
+	if kept := len(first) > 0; kept != keep {
+		t.Fatalf("the first entry after the refusal is %v", first)
+	}
+	if retry := call(post, "/api/v1/locks/acquire", wait); keep && retry.num("fencing_token") != first.num("fencing_token") {
+		t.Errorf("the retry got %v instead of the entry %v", retry, first)
 	}
 }

@@ -165,7 +165,11 @@ type AcquireRequest struct {
 	// lock_delay_ms keeps the lock unavailable for this long if its lease ends without a release.
 	LockDelayMs int64 `protobuf:"varint,11,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	// metadata is stored with the queue entry.
-	Metadata      string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	Metadata string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	// keep_position keeps a waiter in the queue for a retry if its call is cancelled, or fails by a
+	// timeout, an overload or an expired login. The entry then lasts until a retry ends it or its lease
+	// ends. It requires request_id, and client_id or session_id. Older servers ignore it.
+	KeepPosition  bool `protobuf:"varint,13,opt,name=keep_position,json=keepPosition,proto3" json:"keep_position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -282,6 +286,13 @@ func (x *AcquireRequest) GetMetadata() string {
 		return x.Metadata
 	}
 	return ""
+}
+
+func (x *AcquireRequest) GetKeepPosition() bool {
+	if x != nil {
+		return x.KeepPosition
+	}
+	return false
 }
 
 type AcquireResponse struct {
@@ -1397,7 +1408,9 @@ type ListRequest struct {
 	// cursor comes from the previous page.
 	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// by_waiters sorts by the number of waiters, highest first, instead of by name.
-	ByWaiters     bool `protobuf:"varint,4,opt,name=by_waiters,json=byWaiters,proto3" json:"by_waiters,omitempty"`
+	ByWaiters bool `protobuf:"varint,4,opt,name=by_waiters,json=byWaiters,proto3" json:"by_waiters,omitempty"`
+	// holder selects the locks that have a holder whose client ID or metadata contains this text.
+	Holder        string `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1458,6 +1471,13 @@ func (x *ListRequest) GetByWaiters() bool {
 		return x.ByWaiters
 	}
 	return false
+}
+
+func (x *ListRequest) GetHolder() string {
+	if x != nil {
+		return x.Holder
+	}
+	return ""
 }
 
 type ListResponse struct {
@@ -1702,7 +1722,11 @@ type LockEvent struct {
 	Kind  LockEvent_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=latchkey.v1.LockEvent_Kind" json:"kind,omitempty"`
 	Place *Place                 `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"`
 	// reason is the reason given to ForceRelease.
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// age_ms is the time since this node saw the event's revision, to within a second or 1%. It is set only
+	// in a watch with from_revision, and not for revisions from a time when the node was down, paused or
+	// without a leader.
+	AgeMs         *int64 `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1756,6 +1780,13 @@ func (x *LockEvent) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *LockEvent) GetAgeMs() int64 {
+	if x != nil && x.AgeMs != nil {
+		return *x.AgeMs
+	}
+	return 0
 }
 
 type ForceReleaseRequest struct {
@@ -2105,7 +2136,7 @@ var File_latchkey_v1_locks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\xf3\x02\n" +
+	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\x98\x03\n" +
 	"\x0eAcquireRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x1b\n" +
@@ -2121,7 +2152,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x02of\x18\n" +
 	" \x01(\x05R\x02of\x12\"\n" +
 	"\rlock_delay_ms\x18\v \x01(\x03R\vlockDelayMs\x12\x1a\n" +
-	"\bmetadata\x18\f \x01(\tR\bmetadata\"\x9e\x02\n" +
+	"\bmetadata\x18\f \x01(\tR\bmetadata\x12#\n" +
+	"\rkeep_position\x18\r \x01(\bR\fkeepPosition\"\x9e\x02\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
@@ -2208,13 +2240,14 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +
 	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\x12#\n" +
-	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\"r\n" +
+	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\"\x8a\x01\n" +
 	"\vListRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12\x1d\n" +
 	"\n" +
-	"by_waiters\x18\x04 \x01(\bR\tbyWaiters\"r\n" +
+	"by_waiters\x18\x04 \x01(\bR\tbyWaiters\x12\x16\n" +
+	"\x06holder\x18\x05 \x01(\tR\x06holder\"r\n" +
 	"\fListResponse\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.latchkey.v1.LockSummaryR\x05locks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1a\n" +
@@ -2229,11 +2262,12 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\rfrom_revision\x18\x02 \x01(\x03R\ffromRevision\"[\n" +
 	"\rWatchResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12.\n" +
-	"\x06events\x18\x02 \x03(\v2\x16.latchkey.v1.LockEventR\x06events\"\xe5\x01\n" +
+	"\x06events\x18\x02 \x03(\v2\x16.latchkey.v1.LockEventR\x06events\"\x8c\x02\n" +
 	"\tLockEvent\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.latchkey.v1.LockEvent.KindR\x04kind\x12(\n" +
 	"\x05place\x18\x02 \x01(\v2\x12.latchkey.v1.PlaceR\x05place\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"e\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1a\n" +
+	"\x06age_ms\x18\x04 \x01(\x03H\x00R\x05ageMs\x88\x01\x01\"e\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -2242,7 +2276,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\bRELEASED\x10\x03\x12\v\n" +
 	"\aEXPIRED\x10\x04\x12\b\n" +
 	"\x04LEFT\x10\x05\x12\t\n" +
-	"\x05ENDED\x10\x06\"m\n" +
+	"\x05ENDED\x10\x06B\t\n" +
+	"\a_age_ms\"m\n" +
 	"\x13ForceReleaseRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\x12\x16\n" +
@@ -2386,6 +2421,7 @@ func file_latchkey_v1_locks_proto_init() {
 		(*AcquireProgress_Position)(nil),
 		(*AcquireProgress_Response)(nil),
 	}
+	file_latchkey_v1_locks_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1,0 +1,124 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// timelineInterval is the time between two samples of the revision.
+	timelineInterval = time.Second
+	// maxSampleGap is the time between two samples above which the process must have been paused.
+	maxSampleGap = 3 * timelineInterval
+	// timelineRetryPause is the time between two attempts to learn the cluster's revision.
+	timelineRetryPause = 100 * time.Millisecond
+	// timelinePrecision is the ratio of an old revision's age to the error of that age.
+	timelinePrecision = 100
+	// minTimelineSamples is the length at which samples are first thinned. Years of them thin to about as many.
+	minTimelineSamples = 4096
+)
+
+// revisionSource is an optional part of Maintenance. Without it, events have no age.
+type revisionSource interface {
+	// PeekRevision returns the newest revision that this node knows.
+	PeekRevision() int64
+	// ClusterRevision returns a revision that is at least that of every acknowledged write.
+	ClusterRevision(ctx context.Context) (int64, error)
+}
+
+// timeline estimates the age of a revision from when this node first saw it. The store itself records no times.
+type timeline struct {
+	mu sync.Mutex
+	// samples rise in both fields.
+	samples []revisionSample
+	// thinAt is the length at which samples are thinned next.
+	thinAt int
+	// current is set while the node sees revisions as they happen.
+	current bool
+}
+
+type revisionSample struct {
+	rev int64
+	at  time.Time
+	// late says that the revisions since the previous sample may be much older than at.
+	late bool
+}
+
+// follow samples the revision until ctx ends. A node that was down, paused or without a leader sees old
+// revisions for the first time, so it first asks the cluster where those end.
+func (l *timeline) follow(ctx context.Context, source revisionSource, hasLeader func() bool) {
+	sleep := func(d time.Duration) bool {
+		select {
+		case <-time.After(d):
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+	for more := true; more; more = sleep(timelineRetryPause) {
+		rev, err := source.ClusterRevision(ctx)
+		for err == nil {
+			now := time.Now()
+			l.record(rev, now)
+			if !sleep(timelineInterval) {
+				return
+			}
+			rev = source.PeekRevision()
+			if !hasLeader() || time.Since(now) > maxSampleGap {
+				break
+			}
+		}
+		l.interrupt()
+	}
+}
+
+// interrupt makes the age of all revisions unknown that are above the last sample and not above the next.
+func (l *timeline) interrupt() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.current = false
+}
+
+// record notes the node's current revision.
+func (l *timeline) record(rev int64, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	late := !l.current
+	l.current = true
+	if n := len(l.samples); n > 0 && rev <= l.samples[n-1].rev {
+		return
+	}
+	l.samples = append(l.samples, revisionSample{rev, now, late})
+	if len(l.samples) >= max(l.thinAt, minTimelineSamples) {
+		l.thin(now)
+		l.thinAt = 2 * len(l.samples)
+	}
+}
+
+// thin drops each sample whose neighbors are close together for their age.
+func (l *timeline) thin(now time.Time) {
+	kept := l.samples[:1]
+	for i, s := range l.samples[1 : len(l.samples)-1] {
+		next := &l.samples[i+2]
+		if next.at.Sub(kept[len(kept)-1].at) > now.Sub(next.at)/timelinePrecision {
+			kept = append(kept, s)
+		} else if s.late {
+			next.late = true
+		}
+	}
+	l.samples = append(kept, l.samples[len(l.samples)-1])
+}
+
+// age returns the time since this node saw a revision. It is unknown if the node may have seen it late.
+func (l *timeline) age(rev int64, now time.Time) (age time.Duration, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i, _ := slices.BinarySearchFunc(l.samples, rev, func(s revisionSample, rev int64) int { return cmp.Compare(s.rev, rev) })
+	if i == len(l.samples) {
+		return 0, l.current
+	}
+	return now.Sub(l.samples[i].at), !l.samples[i].late
+}

@@ -1,0 +1,105 @@
+package lock
+
+import (
+	"context"
+	"testing"
+	"time"
+)
+
+func keeping(client string) *Request {
+	r := ask(client)
+	r.ID, r.KeepPosition = "1", true
+	return r
+}
+
+// hangUp queues a request and cancels its call.
+func (e *env) hangUp(r *Request) {
+	e.t.Helper()
+	a := e.acquire(r)
+	e.waits(a)
+	a.cancel()
+	e.refused(a, context.Canceled)
+}
+
+func TestKeepPositionOverAHangUp(t *testing.T) {
+	runAll(t, func(e *env) {
+		held := e.take(ask("a"))
+		e.hangUp(keeping("b"))
+		later := e.acquire(ask("c"))
+		e.hangUp(keeping("b"))
+		e.release(held) // the turn comes between two attempts
+		e.waits(later)
+		e.release(e.take(keeping("b")))
+		e.release(e.granted(later))
+		e.queued("l", 0)
+	})
+}
+
+func TestKeepPositionEnds(t *testing.T) {
+	for name, end := range map[string]func(*env){
+		"with a retry that does not wait": func(e *env) {
+			r := keeping("b")
+			r.Wait = 0
+			e.notGranted(r)
+		},
+		"with a retry that times out": func(e *env) {
+			r := keeping("b")
+			r.Wait = time.Second
+			e.notGranted(r)
+		},
+		"with its lease": func(*env) { time.Sleep(15 * time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runAll(t, func(e *env) {
+				holder := ask("a")
+				holder.TTL = time.Hour
+				held := e.take(holder)
+				e.hangUp(keeping("b"))
+				e.queued("l", 2)
+				end(e)
+				e.queued("l", 1)
+				e.release(held)
+			})
+		})
+	}
+}
+
+func TestKeepPositionLeavesAnotherAttemptsGrant(t *testing.T) {
+	runAll(t, func(e *env) {
+		held := e.take(ask("a"))
+		first := e.acquire(keeping("b"))
+		e.hangUp(keeping("b"))
+		e.release(held)
+		g := e.granted(first)
+		e.holds(g, true)
+		e.release(g)
+		e.queued("l", 0)
+	})
+}
+
+func TestKeepPositionAtANodeWithTooManyWaiters(t *testing.T) {
+	runAll(t, func(e *env) {
+		held := e.take(ask("a"))
+		e.hangUp(keeping("b"))
+		later := e.acquire(ask("c"))
+		e.waiting.TryAcquire(MaxWaiters - 1)
+		e.refused(e.acquire(keeping("b")), ErrTooManyWaiters)
+		e.refused(e.acquire(keeping("d")), ErrTooManyWaiters) // a new request does not enter the queue
+		e.queued("l", 3)
+		e.release(held)
+		e.waits(later)
+		e.release(e.take(keeping("b")))
+		e.granted(later)
+	})
+}
+
+func TestKeepPositionNeedsARetryableRequest(t *testing.T) {
+	runAll(t, func(e *env) {
+		withoutID := keeping("a")
+		withoutID.ID = ""
+		for _, r := range []*Request{withoutID, keeping("")} {
+			_, err := e.Acquire(e.ctx(), r)
+			e.invalid(err, "keep_position")
+		}
+	})
+}
