@@ -18,7 +18,8 @@ import { currentLogin, sessionEvents } from "./session.js";
  */
 /** @typedef {{lock_key: string, holders: Entry[], waiters: number, delayed_token?: string}} Summary */
 /** @typedef {{locks: Summary[], cursor?: string}} Page */
-/** @typedef {{holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string}} Lock */
+/** @typedef {{revision?: string, holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string}} Lock */
+/** @typedef {Entry & {event: string, revision: string, age_ms?: number, reason?: string}} LockEvent */
 /** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status */
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} Member */
 /** @typedef {{memberID?: string, alarm: string}} Alarm */
@@ -123,13 +124,31 @@ async function send(path, signal, body) {
  * @returns {Promise<T>}
  */
 async function call(path, signal, body) {
-  // Tokens become strings, because a rounded token would name another entry. The pattern cannot match
-  // inside a JSON string, whose quotes are escaped.
-  return JSON.parse((await send(path, signal, body)).replace(/("(?:fencing|delayed)_token":)(\d+)/g, '$1"$2"'));
+  return parse(await send(path, signal, body));
 }
 
 /**
- * @param {{prefix: string, limit: string, sort?: string, cursor?: string}} query
+ * @template T
+ * @param {string} json
+ * @returns {T}
+ */
+function parse(json) {
+  // Tokens and revisions become strings, because a rounded token would name another entry. The pattern
+  // cannot match inside a JSON string, whose quotes are escaped.
+  return JSON.parse(json.replace(/("(?:fencing_token|delayed_token|revision)":)(\d+)/g, '$1"$2"'));
+}
+
+/**
+ * @param {string} name
+ * @returns {string}
+ */
+function lockPath(name) {
+  // Escaping the first letter distinguishes a lock named "acquire" from the call.
+  return `api/v1/locks/${encodeURIComponent(name).replace(/^[a-z]/, (c) => `%${c.charCodeAt(0).toString(16)}`)}`;
+}
+
+/**
+ * @param {{prefix: string, limit: string, holder?: string, sort?: string, cursor?: string}} query
  * @param {AbortSignal} signal
  * @returns {Promise<Page>}
  */
@@ -148,9 +167,30 @@ export async function getLock(name, signal) {
     const [first] = (await listLocks({ prefix: `${name}/`, limit: "1" }, signal)).locks;
     return first?.lock_key === name ? { ...first, waiters: [], unlisted: first.waiters } : { holders: [], waiters: [] };
   }
-  // Escaping the first letter distinguishes a lock named "acquire" from the call.
-  const escaped = encodeURIComponent(name).replace(/^[a-z]/, (c) => `%${c.charCodeAt(0).toString(16)}`);
-  return call(`api/v1/locks/${escaped}`, signal);
+  return call(lockPath(name), signal);
+}
+
+/**
+ * Yields a lock's events from a revision on, and each revision after its events. EventSource cannot send a login.
+ * @param {string} name
+ * @param {bigint} from
+ * @param {AbortSignal} signal
+ * @returns {AsyncGenerator<LockEvent | bigint>}
+ */
+export async function* watchLock(name, from, signal) {
+  const login = currentLogin();
+  const response = await fetch(`../${lockPath(name)}/watch?from=${from}`, { headers: login ? { Authorization: login.token } : {}, cache: "no-store", signal });
+  if (!response.ok || !response.body) throw errorOf(response.status, await response.text());
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (rest + chunk.value).split("\n");
+    rest = lines.pop() ?? "";
+    for (const line of lines) {
+      if (line.startsWith("id: ")) yield BigInt(line.slice(4));
+      else if (line.startsWith("data: ")) yield parse(line.slice(6));
+    }
+  }
 }
 
 /**
@@ -217,19 +257,35 @@ export function listAlarms(signal) {
 }
 
 /**
- * Returns the hexadecimal IDs of the members that this node reaches, or undefined if a proxy hides the metrics.
+ * Returns the node's metrics, which need no login, or undefined if a proxy hides them.
+ * @param {AbortSignal} signal
+ * @returns {Promise<string | undefined>}
+ */
+async function metrics(signal) {
+  try {
+    const response = await fetch("../metrics", { cache: "no-store", signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) });
+    return response.ok ? await response.text() : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Returns the hexadecimal IDs of the members that this node reaches, or undefined if that is unknown.
  * @param {AbortSignal} signal
  * @returns {Promise<Set<string> | undefined>}
  */
 export async function reachablePeers(signal) {
-  try {
-    const response = await fetch("../metrics", { cache: "no-store", signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) });
-    if (!response.ok) return undefined;
-    const active = (await response.text()).matchAll(/^etcd_network_active_peers\{.*Remote="(\w+)".*\} 1$/gm);
-    return new Set([...active].map((match) => match[1] ?? ""));
-  } catch {
-    return undefined;
-  }
+  const active = (await metrics(signal))?.matchAll(/^etcd_network_active_peers\{.*Remote="(\w+)".*\} 1$/gm);
+  return active && new Set([...active].map((match) => match[1] ?? ""));
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<boolean>} whether the node is known to have no leader
+ */
+export async function lacksLeader(signal) {
+  return /^etcd_server_has_leader 0$/m.test((await metrics(signal)) ?? "");
 }
 
 /**

@@ -47,7 +47,24 @@ export function duration(ms) {
  * @returns {string}
  */
 export function visible(text) {
-  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (c) => `\\u{${c.codePointAt(0)?.toString(16)}}`);
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escape);
+}
+
+/**
+ * Is like visible, but also escapes spaces that a reader cannot count: those at either end, repeated and unusual ones.
+ * @param {string} name
+ * @returns {string}
+ */
+export function visibleName(name) {
+  return visible(name).replace(/^ +| +$| {2,}|(?! )\p{Zs}/gu, (spaces) => spaces.replace(/./gu, escape));
+}
+
+/**
+ * @param {string} character
+ * @returns {string}
+ */
+function escape(character) {
+  return `\\u{${character.codePointAt(0)?.toString(16)}}`;
 }
 
 /**

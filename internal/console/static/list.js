@@ -18,6 +18,7 @@ const typingPauseMs = 250;
 
 const root = byId("list", HTMLElement);
 const prefixInput = byId("prefix", HTMLInputElement);
+const holderInput = byId("holder", HTMLInputElement);
 const sortInput = byId("sort", HTMLSelectElement);
 
 /** @type {Route | undefined} */
@@ -40,8 +41,8 @@ let denied = false;
  * @returns {Promise<Page>}
  */
 function load(signal) {
-  const { prefix, sort } = currentRoute();
-  return listLocks({ prefix, sort: sort === "name" ? "" : sort, limit: String(pageSize), cursor: cursors.at(-1) ?? "" }, signal);
+  const { prefix, holder, sort } = currentRoute();
+  return listLocks({ prefix, holder, sort: sort === "name" ? "" : sort, limit: String(pageSize), cursor: cursors.at(-1) ?? "" }, signal);
 }
 
 /** @param {Result<Page>} result */
@@ -75,6 +76,7 @@ function deniedView() {
 /** @returns {HTMLElement} */
 function emptyView() {
   if (cursors.length) return empty("No more locks", "The locks on this page have been released.");
+  if (shown?.holder) return empty("No matching locks", `No lock${shown.prefix ? " with this prefix" : ""} has a holder whose client ID or metadata contains `, userText(shown.holder), ".");
   if (shown?.prefix) return empty("No matching locks", "No held lock has a name that starts with ", userText(shown.prefix), ".");
   return empty("No locks are held", "A lock appears here while it has a holder or a waiter.");
 }
@@ -130,7 +132,7 @@ function cancelTyping() {
 
 function search() {
   cancelTyping();
-  location.replace(locksUrl({ prefix: prefixInput.value, sort: sortInput.value === "name" ? "name" : "waiters" }));
+  location.replace(locksUrl({ prefix: prefixInput.value, holder: holderInput.value, sort: sortInput.value === "name" ? "name" : "waiters" }));
 }
 
 /** @param {Route | undefined} route undefined hides the list */
@@ -140,8 +142,11 @@ export function showList(route) {
   if (!route) {
     cancelTyping();
     poller.stop();
-  } else if (route.prefix !== before?.prefix || route.sort !== before.sort) {
-    if (!typingTimer) prefixInput.value = route.prefix;
+  } else if (route.prefix !== before?.prefix || route.holder !== before.holder || route.sort !== before.sort) {
+    if (!typingTimer) {
+      prefixInput.value = route.prefix;
+      holderInput.value = route.holder;
+    }
     sortInput.value = route.sort;
     cursors = [];
     poller.start();
@@ -165,19 +170,19 @@ export function focusSearch() {
   prefixInput.select();
 }
 
-prefixInput.addEventListener("input", () => {
-  clearTimeout(typingTimer);
-  typingTimer = setTimeout(search, typingPauseMs);
-});
+for (const input of [prefixInput, holderInput]) {
+  input.addEventListener("input", () => {
+    clearTimeout(typingTimer);
+    typingTimer = setTimeout(search, typingPauseMs);
+  });
+  // A form with several fields and no button is not submitted by Enter.
+  input.addEventListener("keydown", ({ key }) => key === "Enter" && search());
+}
 sortInput.addEventListener("change", search);
-byId("search", HTMLFormElement).addEventListener("submit", (event) => {
-  event.preventDefault();
-  search();
-});
 byId("list-pane", HTMLElement).addEventListener("keydown", (event) => {
   if (event.key !== "ArrowDown" && event.key !== "ArrowUp") return;
   const stops = [prefixInput, ...root.querySelectorAll("a")];
-  const at = stops.findIndex((stop) => stop === event.target);
+  const at = stops.findIndex((stop) => stop === (event.target === holderInput ? prefixInput : event.target));
   if (at < 0) return;
   event.preventDefault();
   stops[at + (event.key === "ArrowDown" ? 1 : -1)]?.focus();

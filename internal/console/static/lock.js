@@ -3,13 +3,15 @@
 import { getLock } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { count, duration, number, visible } from "./format.js";
+import { History } from "./history.js";
 import { refreshList } from "./list.js";
-import { badge, client, empty, fact, notice, resultView, userText } from "./parts.js";
+import { badge, client, empty, fact, notice, resultView, table, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { confirmRelease } from "./release.js";
 
 /** @import { Entry, Lock } from "./api.js" */
 /** @import { Child } from "./dom.js" */
+/** @import { Grant } from "./history.js" */
 /** @import { Result } from "./poll.js" */
 /** @import { Target } from "./release.js" */
 
@@ -23,15 +25,29 @@ const root = byId("lock", HTMLElement);
 let name = "";
 /** How many holders and how many waiters are shown. */
 let limit = batchSize;
+let history = new History(name);
 
-const poller = new Poller({ load: (signal) => getLock(name, signal), show, intervalMs: 1000 });
+const poller = new Poller({ load, show, intervalMs: 1000 });
+
+// Over HTTP/1.1, all tabs share six connections to the node.
+document.addEventListener("visibilitychange", () => document.hidden && history.close());
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<Lock>}
+ */
+async function load(signal) {
+  const lock = await getLock(name, signal);
+  if (!signal.aborted) history.follow(lock);
+  return lock;
+}
 
 /** @param {Result<Lock>} result */
 function show(result) {
   if (result.error?.kind === "denied") {
     render(root, empty("You may not read this lock", "It needs read permission for the prefix ", userText(`${name}/`), "."));
   } else {
-    render(root, ...resultView(result, view));
+    render(root, ...resultView(result, (lock) => [...view(lock), handOffs(history.ended())]));
   }
 }
 
@@ -96,12 +112,43 @@ function entryView(kind, entry, index) {
         click: () => release({ kind, name, token, entry }),
       }, `${action}…`)),
     h("dl", { class: "facts inline" },
-      entry.since_epoch_ms > 0 && (holds ? fact("Requested", `${duration(entry.waited_ms)} ago`) : fact("Waiting", duration(entry.waited_ms))),
+      timeFact(holds, entry),
       entry.remaining_ms !== undefined && fact("Lease left", duration(entry.remaining_ms)),
       fact("Token", token),
       entry.holds > 1 && fact("Holds", number(entry.holds)),
       fact("Session", entry.session_id)),
     entry.metadata !== undefined && h("p", { class: "metadata" }, h("bdi", {}, entry.metadata.split(/\r?\n/).map(visible).join("\n"))));
+}
+
+/**
+ * @param {boolean} holds
+ * @param {Entry} entry
+ * @returns {Child}
+ */
+function timeFact(holds, entry) {
+  const heldMs = holds ? history.heldMs(entry.fencing_token) : undefined;
+  if (heldMs !== undefined) return fact("Held for", duration(heldMs));
+  if (!entry.since_epoch_ms) return undefined;
+  return holds ? fact("Requested", `${duration(entry.waited_ms)} ago`) : fact("Waiting", duration(entry.waited_ms));
+}
+
+/**
+ * @param {Grant[]} grants
+ * @returns {Child}
+ */
+function handOffs(grants) {
+  const columns = [{ title: "Holder" }, { title: "Held for", class: "number" }, { title: "End" }];
+  return grants.length > 0 && h("div", { "data-key": "hand-offs" },
+    h("h3", {}, "Recent holders"),
+    table("Recent holders", columns, grants.map(({ entry, grantedAt, end, endedAt }) => ({
+      key: entry.fencing_token,
+      cells: [
+        client(entry),
+        grantedAt === undefined || endedAt === undefined ? "–" : duration(endedAt - grantedAt),
+        h("span", {}, end?.reason ? "force-released" : end?.event,
+          endedAt !== undefined && ` ${duration(performance.now() - endedAt)} ago`, end?.reason ? ": " : undefined, end?.reason && userText(end.reason)),
+      ],
+    }))));
 }
 
 /** @param {Target} target */
@@ -121,6 +168,8 @@ export function showLock(next) {
   if (next === name) return;
   name = next;
   limit = batchSize;
+  history.close();
+  history = new History(name);
   pane.hidden = !name;
   render(title, userText(name));
   render(outcome);

@@ -1,7 +1,9 @@
 // The login form.
 
-import { ApiError, authenticate } from "./api.js";
+import { ApiError, authenticate, lacksLeader } from "./api.js";
 import { byId, render } from "./dom.js";
+import { notice } from "./parts.js";
+import { Poller } from "./poll.js";
 import { setLogin } from "./session.js";
 
 const form = byId("login", HTMLFormElement);
@@ -9,6 +11,13 @@ const name = byId("login-name", HTMLInputElement);
 const password = byId("login-password", HTMLInputElement);
 const problem = byId("login-error", HTMLElement);
 const submit = byId("login-submit", HTMLButtonElement);
+
+const quorum = new Poller({
+  load: lacksLeader,
+  show: ({ data }) => render(byId("login-quorum", HTMLElement), data && notice("bad", "No quorum.",
+    "This node has no leader, so it cannot log you in. Check that a majority of the members run and reach each other, or open the console of another member.")),
+  intervalMs: 3000,
+});
 
 /**
  * Shows the form until a login succeeds, or until authentication turns out to be disabled.
@@ -19,6 +28,7 @@ export function askForLogin(hint, done) {
   render(byId("login-hint", HTMLElement), hint);
   render(problem);
   form.hidden = false;
+  quorum.start();
   name.focus();
   form.onsubmit = async (event) => {
     event.preventDefault();
@@ -31,6 +41,7 @@ export function askForLogin(hint, done) {
       password.focus();
     } else {
       form.hidden = true;
+      quorum.stop();
       done();
     }
   };

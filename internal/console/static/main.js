@@ -1,7 +1,7 @@
 // Switches between the pages and the login, and runs the header.
 
 import { byId, render } from "./dom.js";
-import { visible } from "./format.js";
+import { visibleName } from "./format.js";
 import { healthBadge, healthBanners, loadHealth } from "./health.js";
 import { focusList, focusSearch, showList } from "./list.js";
 import { showLock } from "./lock.js";
@@ -47,7 +47,7 @@ function show(route) {
   showLock(locks?.lock ?? "");
   showShards(route?.page === "cluster");
   if (locks && !locks.lock && before?.lock) focusList(before.lock);
-  document.title = `${locks ? visible(locks.lock) || "Locks" : route ? "Cluster" : "Log in"} · Latchkey`;
+  document.title = `${locks ? visibleName(locks.lock) || "Locks" : route ? "Cluster" : "Log in"} · Latchkey`;
 }
 
 function enter() {

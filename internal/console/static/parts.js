@@ -1,7 +1,7 @@
 // Pieces of markup that several views share.
 
 import { h } from "./dom.js";
-import { visible } from "./format.js";
+import { visibleName } from "./format.js";
 
 /** @import { Entry, Failure } from "./api.js" */
 /** @import { Child } from "./dom.js" */
@@ -14,7 +14,7 @@ import { visible } from "./format.js";
  * @returns {HTMLElement}
  */
 export function userText(text) {
-  return h("bdi", {}, visible(text));
+  return h("bdi", {}, visibleName(text));
 }
 
 /**

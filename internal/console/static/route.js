@@ -1,6 +1,6 @@
 // The state in the URL's fragment, which makes every view linkable.
 
-/** @typedef {{page: "locks" | "cluster", prefix: string, sort: "waiters" | "name", lock: string}} Route */
+/** @typedef {{page: "locks" | "cluster", prefix: string, holder: string, sort: "waiters" | "name", lock: string}} Route */
 
 /** @returns {Route} */
 export function currentRoute() {
@@ -9,6 +9,7 @@ export function currentRoute() {
   return {
     page: path === "#/cluster" ? "cluster" : "locks",
     prefix: params.get("prefix") ?? "",
+    holder: params.get("holder") ?? "",
     sort: params.get("sort") === "name" ? "name" : "waiters",
     lock: params.get("lock") ?? "",
   };
@@ -20,9 +21,10 @@ export function currentRoute() {
  * @returns {string}
  */
 export function locksUrl(change) {
-  const { prefix, sort, lock } = { ...currentRoute(), ...change };
+  const { prefix, holder, sort, lock } = { ...currentRoute(), ...change };
   const params = new URLSearchParams();
   if (prefix) params.set("prefix", prefix);
+  if (holder) params.set("holder", holder);
   if (sort === "name") params.set("sort", sort);
   if (lock) params.set("lock", lock);
   return params.size ? `#/locks?${params}` : "#/locks";

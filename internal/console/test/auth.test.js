@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { button, checkLooks, clients, open, rows, see } from "./browser.js";
-import { base64, eventually, startNode } from "./server.js";
+import { base64, eventually, startCluster, startNode } from "./server.js";
 
 async function logIn(page, name, password) {
   await page.getByLabel("User", { exact: true }).fill(name);
@@ -69,4 +69,19 @@ test("the console has a login, and only its user's permissions", async (t) => {
   assert.doesNotMatch(await page.locator("body").textContent(), /secret|reports|n1/);
   await page.reload();
   await see(page, "This cluster requires a user and a password");
+});
+
+test("the login says that the cluster has no quorum", async (t) => {
+  const [n1, n2] = await startCluster(t, 2, "--bcrypt-cost", "4");
+  await n1.call("/v3/auth/role/add", { name: "root" });
+  await n1.call("/v3/auth/user/add", { name: "root", password: "root-password" });
+  await n1.call("/v3/auth/user/grant", { user: "root", role: "root" });
+  await n1.call("/v3/auth/enable", {});
+  await n2.kill();
+  const page = await open(t, n1);
+  await see(page.locator("#login"), "No quorum.");
+  n2.launch();
+  await eventually(() => page.locator("#login-quorum .notice").count(), 0);
+  await logIn(page, "root", "root-password");
+  await see(page, "No locks are held");
 });

@@ -73,6 +73,79 @@ test("a lock shows its holders and its queue as they change", async (t) => {
   await see(page, "This lock is free");
 });
 
+test("a lock shows how long it has been held, and its recent holders", async (t) => {
+  const node = await startNode(t);
+  const first = await node.acquire("ledger", "first");
+  await node.enqueue("ledger", "second");
+  await node.enqueue("ledger", "third");
+  const waitedMs = async () => (await node.call("/api/v1/locks/ledger")).waiters[0].waited_ms;
+  await eventually(async () => (await waitedMs()) > 3000, true);
+  const releasedAt = performance.now();
+  await node.release(first);
+
+  const page = await open(t, node, "#/locks?lock=ledger");
+  const held = page.locator(".holders .facts div", { hasText: "Held for" }).locator("dd");
+  assert.ok(parseInt(await held.textContent()) * 1000 <= performance.now() - releasedAt, "the wait counts as held");
+  const recent = rows(page, "Recent holders", 0, 1, 2);
+  assert.match((await recent()).join(), /^first\|([3-9]|\d\d)s\|(released|ended) \d+s ago$/);
+
+  const [second] = (await node.call("/api/v1/locks/ledger")).holders;
+  await node.call("/api/v1/locks/force-release", { lock_key: "ledger", fencing_token: second.fencing_token, reason: "<b>stuck</b>" });
+  await see(page, /force-released \d+s ago: <b>stuck<\/b>/);
+  await eventually(rows(page, "Recent holders", 0), ["second", "first"]);
+  await checkLooks(page);
+
+  // Without the history of its grant, a holder shows the time of its request.
+  await node.call("/v3/kv/compaction", { revision: (await node.acquire("other", "client")).revision });
+  await page.reload();
+  await see(page.locator(".holders"), "Requested");
+  const [third] = (await node.call("/api/v1/locks/ledger")).holders;
+  await page.waitForResponse((response) => response.url().endsWith("/%6cedger"));
+  await node.release({ ...third, lock_key: "ledger" });
+  await see(page, "This lock is free");
+  await eventually(rows(page, "Recent holders", 0, 1), ["third|–"]);
+});
+
+test("a tab that returns replays only recent events, and a hidden one holds no connection", async (t) => {
+  const node = await startNode(t);
+  await node.acquire("ledger", "first");
+  const page = await open(t, node);
+  const isWatch = (request) => request.url().includes("/watch?");
+  const setHidden = (value) => page.evaluate((value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, value);
+  await page.clock.install();
+  await page.getByRole("link", { name: "ledger" }).click();
+  await see(page, "Held for");
+
+  // With the clock paused, no timer can close the stream.
+  await page.clock.pauseAt(await page.evaluate(() => Date.now() + 2000));
+  await Promise.all([page.waitForEvent("requestfailed", isWatch), setHidden(true)]);
+
+  await page.route("**/%6cedger", (route) => route.fulfill({ json: { revision: 1_000_000, holders: [], waiters: [] } }));
+  const [watch] = await Promise.all([page.waitForRequest(isWatch), setHidden(false)]);
+  assert.match(watch.url(), /from=990001$/);
+});
+
+test("locks can be found by their holder, and spaces in names are visible", async (t) => {
+  const node = await startNode(t);
+  await node.acquire("a b", "web-1");
+  await node.acquire("a b ", "", { metadata: "host=web-2" });
+  await node.acquire("a\u00A0 b", "batch");
+  await node.enqueue("a\u00A0 b", "web-3");
+  const page = await open(t, node, "#/locks?sort=name");
+  const names = rows(page, "Locks", 0);
+  await eventually(names, ["a b", "a b\\u{20}", "a\\u{a0} b"]);
+  await page.getByLabel("Holder", { exact: true }).fill("web-");
+  await eventually(names, ["a b", "a b\\u{20}"]);
+  await page.reload();
+  await eventually(names, ["a b", "a b\\u{20}"]);
+  await page.getByLabel("Holder", { exact: true }).fill("nobody");
+  await page.keyboard.press("Enter");
+  await see(page, "No matching locks");
+});
+
 test("a paused console sends no lock requests", async (t) => {
   const node = await startNode(t);
   const page = await open(t, node);
