@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -41,7 +42,7 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 // acquireBy calls take as the owner of the name's slot and turns the result into a grant.
 func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take func(context.Context, *slot) (place, error)) (*Grant, error) {
 	if name == "" {
-		return nil, fmt.Errorf("%w: the lock name is empty", ErrOption)
+		return nil, errEmptyName
 	}
 	ctx, cancel := s.within(ctx)
 	defer cancel()
@@ -96,6 +97,9 @@ const maxBlock = 365 * 24 * time.Hour
 
 // askService acquires through the lock service. All attempts carry the same request ID.
 func (s *Session) askService(ctx context.Context, l line, wait bool, o *options) (place, error) {
+	if !utf8.ValidString(l.name) || !utf8.ValidString(o.client) || !utf8.ValidString(o.metadata) {
+		return place{}, fmt.Errorf("%w: the lock name, client ID and metadata must be valid UTF-8", ErrOption)
+	}
 	r := &latchkeyv1.AcquireRequest{
 		LockKey: l.name, ClientId: o.client, SessionId: int64(s.id), RequestId: rand.Text(),
 		Permits: int32(o.permits), Of: int32(o.of), Metadata: o.metadata,
@@ -103,14 +107,20 @@ func (s *Session) askService(ctx context.Context, l line, wait bool, o *options)
 	if o.shared {
 		r.Mode = latchkeyv1.Mode_SHARED
 	}
-	overdue := l.awaitQuorum
 	if wait {
-		r.BlockTimeMs, overdue = maxBlock.Milliseconds(), l.awaitDecision
+		r.BlockTimeMs, r.KeepPosition = maxBlock.Milliseconds(), true
 	}
 	for {
-		locks := s.c.lockService(nil)
-		resp, err := enqueue(ctx, l.slot, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) {
-			return locks.Acquire(ctx, r)
+		locks, w, overdue := s.c.lockService(), newWaiter(l), l.awaitQuorum
+		if wait {
+			overdue = w.await
+		}
+		resp, err := enqueue(ctx, l.slot, func(ctx context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
+			err = w.attempt(ctx, func(ctx context.Context) error {
+				resp, err = locks.Acquire(ctx, r)
+				return err
+			})
+			return resp, err
 		}, overdue)
 		switch {
 		case err != nil:

@@ -16,6 +16,8 @@ const (
 	maxAttempts = 16
 	// linger is how long an attempt stays open after its acquire has returned.
 	linger = 10 * time.Minute
+	// maxRetryPause bounds the growing pause after an attempt has failed.
+	maxRetryPause = 500 * time.Millisecond
 )
 
 // enqueue sends an idempotent write that may create the slot's queue entry, and returns the first
@@ -50,20 +52,24 @@ func enqueue[T any](ctx context.Context, sl *slot, send func(context.Context) (T
 	due := make(chan struct{}, 1)
 	check := time.AfterFunc(hedge.Jitter(hedge.Delay), func() { overdue(ctx); due <- struct{}{} })
 	defer check.Stop()
-	for {
+	for pause := retryPause; ; {
 		select {
 		case r := <-results:
 			if inFlight--; !hedge.Transient(r.err) {
 				return r.value, r.err
 			}
-			if sleep(ctx, retryPause) == nil {
+			if errors.Is(r.err, errReplaced) {
+				continue
+			}
+			if sleep(ctx, pause) == nil {
 				attempt()
 			}
+			pause = min(pause+pause/2, maxRetryPause)
 		case <-due:
 			if inFlight < maxAttempts && ctx.Err() == nil {
 				attempt()
-				check.Reset(hedge.Jitter(time.Duration(inFlight) * hedge.Delay / 2))
 			}
+			check.Reset(hedge.Jitter(time.Duration(inFlight) * hedge.Delay / 2))
 		case <-ctx.Done():
 			return zero, context.Cause(ctx)
 		}

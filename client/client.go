@@ -1,9 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
@@ -16,8 +22,10 @@ import (
 // Client opens sessions. It is safe for concurrent use.
 type Client struct {
 	etcd  *clientv3.Client
-	locks latchkeyv1.LocksClient
+	conns *connections
 	clock clock
+	// attemptTime and auditInterval are the constants of those names, except in tests.
+	attemptTime, auditInterval time.Duration
 	// routes is nil unless the client comes from NewRouting.
 	routes *routes
 	// plain is set when the servers have turned out to have no lock service.
@@ -26,12 +34,72 @@ type Client struct {
 	literal atomic.Pointer[bool]
 	// pollers counts the callers in awaitPoll.
 	pollers atomic.Int64
+	// open ends with ErrClosed when Close calls markClosed.
+	open       context.Context //nolint:containedctx // the client's lifetime
+	markClosed context.CancelCauseFunc
+
+	mu sync.Mutex
+	// sessions are the sessions that have not ended. It is nil after Close. Protected by mu.
+	sessions map[*Session]struct{}
 }
 
 // New returns a client that uses the connection, credentials and namespace of etcd. The caller remains
-// responsible for closing etcd.
+// responsible for closing etcd. That ends all sessions with ErrClosed, but their locks remain until the
+// leases expire.
 func New(etcd *clientv3.Client) *Client {
-	return &Client{etcd: etcd, locks: latchkeyv1.NewLocksClient(etcd.ActiveConnection()), clock: systemClock}
+	open, markClosed := context.WithCancelCause(context.Background())
+	return &Client{
+		etcd: etcd, conns: connectionsOf(etcd), clock: systemClock, attemptTime: attemptTime, auditInterval: auditInterval,
+		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed,
+	}
+}
+
+// Close closes all sessions of the client, as Session.Close does. Open and Lead then return ErrClosed.
+// Close does not close etcd.
+func (c *Client) Close(ctx context.Context) error {
+	c.markClosed(ErrClosed)
+	c.mu.Lock()
+	sessions := slices.Collect(maps.Keys(c.sessions))
+	c.sessions = nil
+	c.mu.Unlock()
+	return each(sessions, func(s *Session) error { return s.Close(ctx) })
+}
+
+// each calls fn for all items concurrently and joins the errors.
+func each[T any](items []T, fn func(T) error) error {
+	errs := make([]error, len(items))
+	var wg sync.WaitGroup
+	for i, item := range items {
+		wg.Go(func() { errs[i] = fn(item) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// adopt registers a session until it ends. It returns false if the client is closed.
+func (c *Client) adopt(s *Session) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.sessions == nil {
+		return false
+	}
+	c.sessions[s] = struct{}{}
+	stop := context.AfterFunc(c.conns.alive, func() { s.life.end(ErrClosed) })
+	context.AfterFunc(s.life, func() {
+		stop()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.sessions, s)
+	})
+	return true
+}
+
+// within returns a context that also ends when the client or etcd is closed.
+func (c *Client) within(ctx context.Context) (context.Context, context.CancelFunc) {
+	// open is no child of alive, which would keep every Client that is never closed in memory.
+	ctx, cancelOuter := bounded(ctx, c.open)
+	ctx, cancel := bounded(ctx, c.conns.alive)
+	return ctx, func() { cancel(); cancelOuter() }
 }
 
 // MinTTL is the shortest session TTL. Servers grant leases in whole seconds.
@@ -51,36 +119,42 @@ func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*
 	if ttl < MinTTL {
 		return nil, ErrOption
 	}
+	ctx, cancel := c.within(ctx)
+	defer cancel()
 	type granted struct {
 		*clientv3.LeaseGrantResponse
 		sent time.Duration
 	}
 	// A lease granted to a duplicate attempt has no keys and expires by itself.
-	locks := c.lockService(nil)
+	r := &request{c: c}
 	resp, err := hedge.Do(ctx, func(ctx context.Context) (granted, error) {
 		sent := c.clock()
-		resp, err := c.grant(ctx, locks, int64((ttl-1)/time.Second)+1, name)
+		resp, err := c.grant(ctx, r, int64((ttl-1)/time.Second)+1, name)
 		if err == nil && c.clock()-sent >= safe(time.Duration(resp.TTL)*time.Second) {
 			err = context.DeadlineExceeded // the response came too late to use the lease
 		}
 		return granted{resp, sent}, err
 	})
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(context.Cause(c.open), context.Cause(c.conns.alive), err)
 	}
 	s := &Session{
 		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
 		slots: make(map[string]*slot),
 	}
 	s.life = newLifetime(c.clock, resp.sent, s.ttl)
+	if !c.adopt(s) {
+		s.life.end(ErrClosed) // the lease has no keys and expires by itself
+		return nil, ErrClosed
+	}
 	s.start(s.renew)
 	return s, nil
 }
 
 // grant grants a lease with a TTL in seconds, on the shard of the named lock if possible.
-func (c *Client) grant(ctx context.Context, locks latchkeyv1.LocksClient, ttl int64, name string) (*clientv3.LeaseGrantResponse, error) {
-	if name != "" && !c.plain.Load() && c.keysAreLiteral() {
-		resp, err := locks.OpenSession(ctx, &latchkeyv1.OpenSessionRequest{TtlMs: ttl * 1000, LockKey: name})
+func (c *Client) grant(ctx context.Context, r *request, ttl int64, name string) (*clientv3.LeaseGrantResponse, error) {
+	if name != "" && utf8.ValidString(name) && !c.plain.Load() && c.keysAreLiteral() {
+		resp, err := latchkeyv1.NewLocksClient(r).OpenSession(ctx, &latchkeyv1.OpenSessionRequest{TtlMs: ttl * 1000, LockKey: name})
 		if err == nil {
 			return &clientv3.LeaseGrantResponse{ID: clientv3.LeaseID(resp.SessionId), TTL: resp.TtlMs / 1000}, nil
 		}
@@ -89,5 +163,5 @@ func (c *Client) grant(ctx context.Context, locks latchkeyv1.LocksClient, ttl in
 		}
 		c.plain.Store(true)
 	}
-	return c.etcd.Grant(ctx, ttl)
+	return r.leases().Grant(ctx, ttl)
 }

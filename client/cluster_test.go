@@ -128,7 +128,7 @@ func dial(t *testing.T, c clientv3.Config, nodes ...*testNode) *observed {
 		c.Endpoints = append(c.Endpoints, n.addr)
 	}
 	c.Logger = etcdlog.New(slog.New(slog.DiscardHandler))
-	c.DialOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(
+	c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(
 		func(ctx context.Context, method string, req, resp any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			key, _ := leaderhint.Subject(req)
 			started := &call{method: path.Base(method), key: key, direct: cc != own.Load()}
@@ -143,7 +143,7 @@ func dial(t *testing.T, c clientv3.Config, nodes ...*testNode) *observed {
 				o.mu.Unlock()
 			}
 			return err
-		})}
+		}))
 	var err error
 	o.Client, err = clientv3.New(c)
 	check(t, err)

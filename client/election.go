@@ -30,8 +30,9 @@ func (g *Grant) Proclaim(ctx context.Context, value string) error {
 		// The condition keeps a delayed attempt from overwriting a later value.
 		unchanged := clientv3.Compare(clientv3.ModRevision(g.key), "=", kv.ModRevision)
 		var resp *clientv3.TxnResponse
+		api := g.s.c.kv()
 		resp, err = hedge.Do(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-			return g.s.c.etcd.Txn(ctx).If(unchanged).Then(clientv3.OpPut(g.key, value, clientv3.WithLease(g.s.id))).Commit()
+			return api.Txn(ctx).If(unchanged).Then(clientv3.OpPut(g.key, value, clientv3.WithLease(g.s.id))).Commit()
 		})
 		if err != nil || resp.Succeeded {
 			break

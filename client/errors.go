@@ -1,6 +1,9 @@
 package client
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // Reasons for the end of a session or a grant, as returned by Grant.Lost and context.Cause.
 var (
@@ -10,7 +13,7 @@ var (
 	ErrTaken = errors.New("client: the lock was force-released or its key was deleted")
 	// ErrReleased means that the holder called Release.
 	ErrReleased = errors.New("client: the lock was released")
-	// ErrClosed means that the session was closed.
+	// ErrClosed means that the session or its client was closed.
 	ErrClosed = errors.New("client: the session was closed")
 )
 
@@ -18,6 +21,10 @@ var (
 var (
 	// ErrNotAcquired is returned by TryAcquire if the caller would have to wait.
 	ErrNotAcquired = errors.New("client: the lock is not free")
+	// ErrNoLeader is returned by Leader if the election has no candidate.
+	ErrNoLeader = errors.New("client: the election has no leader")
 	// ErrOption is returned for an invalid lock name, TTL or option.
 	ErrOption = errors.New("client: invalid option")
 )
+
+var errEmptyName = fmt.Errorf("%w: the lock name is empty", ErrOption)

@@ -65,16 +65,20 @@ func (c *Client) pollDeleted(ctx context.Context, keys ...*mvccpb.KeyValue) erro
 	}
 }
 
-// onDelete calls deleted if a watch reports a deletion after rev. It may miss one, for example during a
-// compaction, so callers also poll.
+// onDelete is like onEvent for deletions only.
 func (c *Client) onDelete(ctx context.Context, key string, rev int64, deleted func(), opts ...clientv3.OpOption) {
-	opts = append(opts, clientv3.WithFilterPut())
+	c.onEvent(ctx, key, rev, deleted, append(opts, clientv3.WithFilterPut())...)
+}
+
+// onEvent calls notify once if a watch reports an event after rev. It may miss one, for example during a
+// compaction, so callers also poll.
+func (c *Client) onEvent(ctx context.Context, key string, rev int64, notify func(), opts ...clientv3.OpOption) {
 	// Session.Close does not wait for this goroutine, because clientv3 closes the channel asynchronously.
 	go func() {
 		for {
 			for resp := range c.watcher(key).Watch(ctx, key, append(opts, clientv3.WithRev(rev+1))...) {
 				if len(resp.Events) > 0 {
-					deleted()
+					notify()
 					return
 				}
 				rev = max(rev, resp.CompactRevision-1)

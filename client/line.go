@@ -93,15 +93,19 @@ func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error)
 // awaitQuorum returns when the cluster serves a read. Until then, more attempts would only pile up.
 func (l line) awaitQuorum(ctx context.Context) { _, _ = l.s.c.get(ctx, l.key) }
 
-// entries reads the queue, oldest entry first. A limit keeps the newest keys.
 func (l line) entries(ctx context.Context, opts ...clientv3.OpOption) (_ []*mvccpb.KeyValue, rev int64, _ error) {
-	prefix := l.name + "/"
-	resp, err := l.s.c.read(ctx, prefix, append(opts, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortDescend))...)
+	return l.s.c.entries(ctx, l.name, l.election, opts...)
+}
+
+// entries reads the queue of a lock or election, oldest entry first. A limit keeps the newest keys.
+func (c *Client) entries(ctx context.Context, name string, election bool, opts ...clientv3.OpOption) (_ []*mvccpb.KeyValue, rev int64, _ error) {
+	prefix := name + "/"
+	resp, err := c.read(ctx, prefix, append(opts, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortDescend))...)
 	if err != nil {
 		return nil, 0, err
 	}
 	slices.Reverse(resp.Kvs)
-	return slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return !l.election && !queue.IsEntry(prefix, kv) }), resp.Header.Revision, nil
+	return slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return !election && !queue.IsEntry(prefix, kv) }), resp.Header.Revision, nil
 }
 
 // standing is the state of an entry at a revision.
@@ -163,13 +167,9 @@ func (l line) watch(ctx context.Context, own *mvccpb.KeyValue, at standing) {
 	}
 }
 
-// awaitDecision returns when the session is not waiting in the queue: it holds the lock or has no entry.
-// A node that has not responded to a blocking acquire by then is probably frozen.
-func (l line) awaitDecision(ctx context.Context) {
-	own, _ := l.s.c.get(ctx, l.key)
-	if own == nil {
-		return
-	}
+// awaitDecision returns when an entry no longer waits: it holds the lock or has been deleted. A node that has
+// not responded to a blocking acquire by then is probably frozen.
+func (l line) awaitDecision(ctx context.Context, own *mvccpb.KeyValue) {
 	for at := (standing{}); !at.holds && l.poll(ctx, own, at) == nil; {
 		// Most waiters are blocked by their predecessor, which saves reading the whole queue.
 		last, _, err := l.entries(ctx, clientv3.WithMaxCreateRev(own.CreateRevision), clientv3.WithLimit(2))

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,14 +13,16 @@ import (
 )
 
 const (
-	// renewals is the number of renewals per TTL.
-	renewals = 3
+	// renewals is the number of renewals per TTL. An outage of 55% of the TTL that starts when one is due
+	// leaves 15% to reconnect.
+	renewals = 4
 	// hedgesPerTTL sets how often a renewal without a response is repeated.
 	hedgesPerTTL = 50
 )
 
-// renewer keeps a session's lease alive. It reuses a stream while that works, because clientv3 logs in
-// again for every new stream.
+// renewer keeps a session's lease alive. On Latchkey it uses unary calls, so that an idle session takes none
+// of the connection's streams. On etcd it reuses a stream while that works, because clientv3 logs in again for
+// every new stream.
 type renewer struct {
 	*Session
 
@@ -46,27 +47,24 @@ func (s *Session) renew() {
 			}
 			continue
 		}
-		// A stream stays with one node, so a routing client starts with the unary call.
-		var unary atomic.Bool
-		unary.Store(s.c.routing())
-		locks := s.c.lockService(&s.leader)
+		req := &request{c: s.c, leaseLeader: &s.leader}
 		// Each attempt records its own result. After an error, the renewal is still due.
 		_, _ = hedge.Every(s.life, interval, func(ctx context.Context) (struct{}, error) {
-			if unary.Swap(true) && !s.c.plain.Load() {
-				if err := r.byService(ctx, locks); err == nil || outcomeUnknown(err) {
-					return struct{}{}, err
-				}
+			if s.c.plain.Load() {
+				req.begin()
+			} else if err := r.byService(ctx, req); err == nil || outcomeUnknown(err) {
+				return struct{}{}, err
 			}
-			return struct{}{}, r.byStream()
+			return struct{}{}, r.byStream(req)
 		})
 		_ = sleep(s.life, interval) // the loop checks the session
 	}
 }
 
 // byService renews with a unary call, which needs no login. etcd has no such call.
-func (r renewer) byService(ctx context.Context, locks latchkeyv1.LocksClient) error {
+func (r renewer) byService(ctx context.Context, req *request) error {
 	sent := r.c.clock()
-	resp, err := locks.RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: int64(r.id)})
+	resp, err := latchkeyv1.NewLocksClient(req).RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: int64(r.id)})
 	if err == nil {
 		r.life.renewed(sent, time.Duration(resp.TtlMs)*time.Millisecond)
 	} else if status.Code(err) == codes.Unimplemented {
@@ -77,8 +75,8 @@ func (r renewer) byService(ctx context.Context, locks latchkeyv1.LocksClient) er
 
 // byStream renews on the idle stream or a new one. It continues after another attempt has succeeded,
 // so that a stream that is only slow stays usable.
-func (r renewer) byStream() error {
-	k, err := r.stream()
+func (r renewer) byStream(req *request) error {
+	k, err := r.stream(req)
 	if err != nil {
 		return err
 	}
@@ -88,11 +86,14 @@ func (r renewer) byStream() error {
 	resp, err := k.stream.Recv()
 	timeout.Stop()
 	switch {
+	case foreign(resp, err):
+		err = hedge.ErrRetry
 	case err != nil:
 	case resp.TTL <= 0:
 		r.life.end(ErrExpired)
 	default:
 		r.life.renewed(sent, time.Duration(resp.TTL)*time.Second)
+		r.c.conns.progress.Add(1)
 		select {
 		case r.idle <- k:
 			return nil
@@ -103,7 +104,7 @@ func (r renewer) byStream() error {
 	return err
 }
 
-func (r renewer) stream() (*keepAlive, error) {
+func (r renewer) stream(req *request) (*keepAlive, error) {
 	select {
 	case k := <-r.idle:
 		return k, nil
@@ -112,7 +113,7 @@ func (r renewer) stream() (*keepAlive, error) {
 	ctx, cancel := context.WithCancel(r.life)
 	timeout := time.AfterFunc(r.streamTimeout(), cancel)
 	defer timeout.Stop()
-	stream, err := pb.NewLeaseClient(r.c.etcd.ActiveConnection()).LeaseKeepAlive(ctx)
+	stream, err := pb.NewLeaseClient(req).LeaseKeepAlive(ctx)
 	if err != nil {
 		cancel()
 		return nil, err

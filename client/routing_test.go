@@ -27,7 +27,7 @@ func open(t *testing.T, c *Client, ttl time.Duration, name string) *Session {
 	t.Helper()
 	s, err := c.OpenFor(t.Context(), ttl, name)
 	check(t, err)
-	t.Cleanup(func() { _ = s.Close(t.Context()) }) // the context has ended, so this only stops the session
+	t.Cleanup(func() { _ = s.Close(t.Context()) })
 	return s
 }
 
@@ -188,7 +188,7 @@ func TestRoutingIgnoresAnotherCluster(t *testing.T) {
 	c := NewRouting(etcd.Client)
 	s := open(t, c, longTTL, "a")
 	eventually(t, "a failed probe", func() bool {
-		if calls := cycle(t, etcd, s, "a"); slices.ContainsFunc(calls, func(c call) bool { return c.direct }) {
+		if calls := cycle(t, etcd, s, "a"); slices.ContainsFunc(calls, func(c call) bool { return c.addr == other.addr }) {
 			t.Fatalf("calls went to the other cluster: %+v", calls)
 		}
 		c.routes.members.mu.Lock()

@@ -32,6 +32,8 @@ type Session struct {
 	closed bool
 	// slots are those of the locks that the session has or asks for. Protected by mu.
 	slots map[string]*slot
+	// doubts is protected by mu.
+	doubts doubts
 }
 
 // retryPause is the delay between a failed attempt and the next.
@@ -50,17 +52,41 @@ func (s *Session) Left() time.Duration { return s.life.left() }
 // expire. context.Cause returns the reason.
 func (s *Session) Context() context.Context { return s.life }
 
-// Close cancels the contexts of all grants and then revokes the lease, which releases the locks. If
-// Close returns an error, the lease expires after its TTL.
+// closeGrace is how long Close waits if its context has already ended.
+const closeGrace = 2 * time.Second
+
+// Close cancels the contexts of all grants and then revokes the lease, which releases the locks.
+//
+// An error means that the revocation is not confirmed yet. It continues in the background, and the lease
+// expires after its TTL at the latest. If ctx has already ended, Close still waits for up to two seconds,
+// because a program often exits right after a deferred Close. That wait ends when the lease may have expired.
 func (s *Session) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
 	s.life.end(ErrClosed)
 	s.running.Wait()
+	detached := context.WithoutCancel(ctx)
+	if ctx.Err() != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(detached, min(closeGrace, s.Left()), context.Cause(ctx))
+		defer cancel()
+	}
+	revoked := make(chan error, 1)
+	go func() { revoked <- s.revoke(detached) }() // ends within the bound of cleanup
+	select {
+	case err := <-revoked:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (s *Session) revoke(ctx context.Context) error {
 	ctx, cancel := s.cleanup(ctx)
 	defer cancel()
-	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) { return s.c.etcd.Revoke(ctx, s.id) })
+	leases := (&request{c: s.c}).leases()
+	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) { return leases.Revoke(ctx, s.id) })
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return nil
 	}
@@ -83,10 +109,15 @@ func (s *Session) cleanup(ctx context.Context) (context.Context, context.CancelF
 
 // within returns a context that also ends with the session.
 func (s *Session) within(ctx context.Context) (context.Context, context.CancelFunc) {
+	return bounded(ctx, s.life)
+}
+
+// bounded returns a child of ctx that also ends with limit, and then has its cause.
+func bounded(ctx, limit context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(s.life, func() { cancel(context.Cause(s.life)) })
-	if s.life.Err() != nil {
-		cancel(context.Cause(s.life))
+	stop := context.AfterFunc(limit, func() { cancel(context.Cause(limit)) })
+	if limit.Err() != nil {
+		cancel(context.Cause(limit))
 	}
 	return ctx, func() { stop(); cancel(nil) }
 }

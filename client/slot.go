@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// doubtPeriod is how long a slot is swept after a write whose outcome is unknown.
+	// doubtPeriod is how long a slot is swept after a write whose outcome is unknown. Later, the
+	// session's audit restarts the sweeper if necessary.
 	doubtPeriod   = time.Minute
 	maxSweepPause = 30 * time.Second
 )
@@ -51,12 +52,7 @@ type slot struct {
 // passes true if its queue entry may still exist.
 func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot, free func(orphan bool), err error) {
 	s.mu.Lock()
-	sl := s.slots[name]
-	if sl == nil {
-		// The key is the one that etcd's recipes use.
-		sl = &slot{s: s, name: name, key: fmt.Sprintf("%s/%x", name, int64(s.id)), owned: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
-		s.slots[name] = sl
-	}
+	sl := s.slotLocked(name)
 	sl.users++
 	s.mu.Unlock()
 	var once sync.Once
@@ -81,21 +77,39 @@ func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot,
 	return nil, nil, err
 }
 
+// slotLocked returns the slot of a name, which it creates if necessary. The caller must add a user to a new one.
+func (s *Session) slotLocked(name string) *slot {
+	sl := s.slots[name]
+	if sl == nil {
+		// The key is the one that etcd's recipes use.
+		sl = &slot{s: s, name: name, key: fmt.Sprintf("%s/%x", name, int64(s.id)), owned: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+		s.slots[name] = sl
+	}
+	return sl
+}
+
 func (sl *slot) disown(orphan bool) {
 	s := sl.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	<-sl.owned
-	switch {
-	case sl.sweeping:
-		sl.wakeLocked()
-	case !s.closed && (orphan || sl.attempts > 1 || sl.inDoubtLocked()):
-		sl.sweeping = true
-		sl.users++
-		s.running.Go(sl.sweep)
+	if sl.sweeping || orphan || sl.attempts > 1 || sl.inDoubtLocked() {
+		sl.sweepLocked()
 	}
 	sl.attempts = 0
 	sl.leaveLocked()
+}
+
+// sweepLocked starts or wakes the sweeper.
+func (sl *slot) sweepLocked() {
+	switch {
+	case sl.sweeping:
+		sl.wakeLocked()
+	case !sl.s.closed:
+		sl.sweeping = true
+		sl.users++
+		sl.s.running.Go(sl.sweep)
+	}
 }
 
 func (sl *slot) leaveLocked() {
@@ -126,6 +140,7 @@ func (sl *slot) track() (done func(error)) {
 		sl.inFlight--
 		if outcomeUnknown(err) {
 			sl.doubtUntil = s.c.clock() + doubtPeriod
+			sl.doubtLocked()
 		}
 		sl.wakeLocked()
 	}

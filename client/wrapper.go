@@ -14,11 +14,33 @@ import (
 // unwrappedKV is the type of clientv3's own KV.
 var unwrappedKV = reflect.TypeOf(clientv3.NewKVFromKVClient(nil, nil))
 
+// wrapped reports whether the program has replaced the client's KV.
+func (c *Client) wrapped() bool { return reflect.TypeOf(c.etcd.KV) != unwrappedKV }
+
+// countedKV counts the attempts of a request that goes through a wrapper, so that a stall ends gRPC's backoff.
+type countedKV struct {
+	clientv3.KV
+
+	r *request
+}
+
+// Get counts an attempt and sends it.
+func (kv countedKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	kv.r.begin()
+	return kv.KV.Get(ctx, key, opts...)
+}
+
+// Txn counts an attempt and starts it.
+func (kv countedKV) Txn(ctx context.Context) clientv3.Txn {
+	kv.r.begin()
+	return kv.KV.Txn(ctx)
+}
+
 // keysAreLiteral reports whether the client's KV is known to pass keys on unchanged. Calls to the lock
 // service bypass a wrapper such as namespace.NewKV, so they would take a different lock.
 func (c *Client) keysAreLiteral() bool {
 	literal := c.literal.Load()
-	return reflect.TypeOf(c.etcd.KV) == unwrappedKV || literal != nil && *literal
+	return !c.wrapped() || literal != nil && *literal
 }
 
 // probeWrapper finds out once whether a wrapper changes keys: it reads, without the wrapper, an entry

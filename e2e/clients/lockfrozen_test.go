@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // freezable is a cluster of three nodes, one of which the test will freeze.
@@ -55,7 +56,7 @@ func (c *freezable) start(args ...string) *background {
 }
 
 func TestFrozenNodeKeepsSessions(t *testing.T) {
-	for _, name := range []string{"follower", "leader", "leader with auth"} {
+	for _, name := range testenv.Sized([]string{"leader with auth"}, []string{"follower", "leader", "leader with auth"}) {
 		t.Run(name, func(t *testing.T) {
 			c, ctx := newFreezable(t, name != "follower"), t.Context()
 			config := clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop()}

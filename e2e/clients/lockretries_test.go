@@ -15,7 +15,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/client/v3/namespace"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -26,9 +25,7 @@ import (
 
 // redial returns another client of the same server.
 func (l *locks) redial(opts ...grpc.DialOption) *locks {
-	etcd := must(clientv3.New(clientv3.Config{Endpoints: l.etcd.Endpoints(), Logger: zap.NewNop(), DialOptions: opts}))
-	l.Cleanup(func() { _ = etcd.Close() })
-	return &locks{l.T, etcd, client.New(etcd), l.name}
+	return l.via(l.etcd.Endpoints(), opts...)
 }
 
 // delayer holds back one request and applies it later.
@@ -193,7 +190,7 @@ func TestLockClientTransparentWrapper(t *testing.T) {
 	}
 }
 
-// clientv3 logs in for every new stream, so renewals must share one.
+// clientv3 logs in for every new stream, so renewals on etcd must share one. On Latchkey they need none.
 func TestLockClientKeepsRenewalStream(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(l *locks) {
@@ -212,7 +209,7 @@ func TestLockClientKeepsRenewalStream(t *testing.T) {
 		eventually(l.T, "a TTL without a new stream", func() bool {
 			before := streams.Load()
 			time.Sleep(s.TTL())
-			return before > 0 && streams.Load() == before && s.Context().Err() == nil
+			return (before > 0) == (l.name == "locks/etcd") && streams.Load() == before && s.Context().Err() == nil
 		})
 	})
 }

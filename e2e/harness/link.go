@@ -4,20 +4,33 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 )
 
-// Link is a connection to a server that can be cut.
+// Link is a TCP proxy that injects network faults between clients and a server.
 type Link struct {
 	// Addr is where clients connect to.
 	Addr   string
 	listen net.Listener
 	to     string
+	wg     sync.WaitGroup
 
-	mu    sync.Mutex
-	cut   bool
-	conns []io.Closer
-	wg    sync.WaitGroup
+	// mu protects the remaining fields.
+	mu             sync.Mutex
+	cut, blackhole bool
+	idle           time.Duration
+	conns          map[*linked]struct{}
+}
+
+// linked is a client's connection and the matching connection to the server.
+type linked struct {
+	in, out net.Conn
+	// silent connections discard all data and do not pass on a close.
+	silent atomic.Bool
+	// active is called for all data.
+	active func()
 }
 
 // NewLink opens a connection to an address; the test's end closes it.
@@ -27,7 +40,7 @@ func NewLink(tb testing.TB, to string) *Link {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	k := &Link{Addr: l.Addr().String(), listen: l, to: to}
+	k := &Link{Addr: l.Addr().String(), listen: l, to: to, conns: make(map[*linked]struct{})}
 	k.wg.Go(k.accept)
 	tb.Cleanup(func() {
 		closeAll(k.listen)
@@ -48,22 +61,50 @@ func (k *Link) accept() {
 			closeAll(in)
 			continue
 		}
-		k.mu.Lock()
-		if k.cut {
-			closeAll(in, out)
-			k.mu.Unlock()
-			continue
-		}
-		k.conns = append(k.conns, in, out)
-		k.mu.Unlock()
-		k.wg.Go(func() { pipe(in, out) })
-		k.wg.Go(func() { pipe(out, in) })
+		k.serve(&linked{in: in, out: out, active: func() {}})
 	}
 }
 
-func pipe(to, from net.Conn) {
-	_, _ = io.Copy(to, from) // either side may reset; the other one is told so
-	closeAll(to, from)
+func (k *Link) serve(c *linked) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.cut {
+		closeAll(c.in, c.out)
+		return
+	}
+	k.conns[c] = struct{}{}
+	c.silent.Store(k.blackhole)
+	if idle := k.idle; idle > 0 {
+		timer := time.AfterFunc(idle, func() { closeAll(c.in, c.out) })
+		c.active = func() { timer.Reset(idle) }
+	}
+	k.wg.Go(func() {
+		var both sync.WaitGroup
+		both.Go(func() { c.pipe(c.in, c.out) })
+		c.pipe(c.out, c.in)
+		both.Wait()
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		delete(k.conns, c)
+	})
+}
+
+func (c *linked) pipe(to, from net.Conn) {
+	buf := make([]byte, 32<<10)
+	for {
+		n, err := from.Read(buf)
+		if n > 0 && !c.silent.Load() {
+			c.active()
+			_, err = to.Write(buf[:n])
+		}
+		if err != nil {
+			break
+		}
+	}
+	closeAll(from)
+	if !c.silent.Load() {
+		closeAll(to)
+	}
 }
 
 // closeAll closes what the other side may have closed before.
@@ -77,9 +118,50 @@ func closeAll(all ...io.Closer) {
 func (k *Link) SetCut(cut bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.cut = cut
-	if cut {
-		closeAll(k.conns...)
-		k.conns = nil
+	if k.cut = cut; cut {
+		k.resetLocked()
 	}
+}
+
+// Reset closes the open connections and returns their number. New connections work.
+func (k *Link) Reset() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.resetLocked()
+}
+
+func (k *Link) resetLocked() int {
+	for c := range k.conns {
+		closeAll(c.in, c.out)
+	}
+	return len(k.conns)
+}
+
+// Silence makes the open connections discard all data for good, as a firewall does that has lost its
+// state, and returns their number. Neither side sees an error. New connections work.
+func (k *Link) Silence() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for c := range k.conns {
+		c.silent.Store(true)
+	}
+	return len(k.conns)
+}
+
+// SetBlackhole silences the open connections and each new one. After it is turned off, only new
+// connections work.
+func (k *Link) SetBlackhole(on bool) {
+	k.mu.Lock()
+	k.blackhole = on
+	k.mu.Unlock()
+	if on {
+		k.Silence()
+	}
+}
+
+// SetIdleTimeout makes the link close each new connection after it has carried no data for d.
+func (k *Link) SetIdleTimeout(d time.Duration) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.idle = d
 }

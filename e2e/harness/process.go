@@ -158,7 +158,7 @@ func (p *Process) RunToEnd() (int, string) {
 		return 0, p.Log.String()
 	case <-time.After(LongWait):
 		p.Kill()
-		p.T.Fatal("server did not end")
+		p.T.Fatalf("server did not end:\n%s", p.Log)
 		return 0, ""
 	}
 }

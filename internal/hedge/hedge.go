@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -76,12 +77,37 @@ func run[T any](ctx context.Context, delay, limit time.Duration, attempt func(co
 // can fall into step with its round robin, and one of them reaches the same node every time.
 func Jitter(d time.Duration) time.Duration { return d - d/4 + rand.N(d/2+1) }
 
+// ErrRetry marks an error as Transient.
+var ErrRetry = errors.New("hedge: another attempt may succeed")
+
 // Transient reports whether another attempt may succeed. The outcome of a write that failed with such
 // an error is unknown.
 func Transient(err error) bool {
+	if err == nil {
+		return false
+	}
 	code := status.Code(err)
 	if etcd, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		code = etcd.Code()
 	}
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, ErrRetry) || Overloaded(err) || brokenByProxy(rpctypes.ErrorDesc(err))
+}
+
+// Overloaded reports whether a server has rejected a request because of its load. The code does not tell:
+// etcd sends Unknown, and ResourceExhausted also stands for a full store.
+func Overloaded(err error) bool {
+	if err == nil {
+		return false
+	}
+	text := rpctypes.ErrorDesc(err)
+	return text == rpctypes.ErrTooManyRequests.Error() || strings.HasPrefix(text, "latchkey: too many requests")
+}
+
+// brokenByProxy recognizes gRPC's errors for a request that a proxy has aborted. Their codes are Internal
+// and Unknown, which servers also use for permanent errors.
+func brokenByProxy(text string) bool {
+	return strings.HasPrefix(text, "stream terminated by RST_STREAM") ||
+		strings.HasPrefix(text, "server closed the stream without sending trailers") ||
+		strings.HasPrefix(text, "unexpected HTTP status code received from server: 5")
 }

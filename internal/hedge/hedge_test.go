@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 func TestDoSkipsFrozenAndUnavailableNodes(t *testing.T) {
@@ -48,4 +50,26 @@ func TestAttemptsAreBounded(t *testing.T) {
 			t.Errorf("%d attempts in flight, want %d", n, maxInFlight)
 		}
 	})
+}
+
+func TestTransient(t *testing.T) {
+	for err, want := range map[error]bool{
+		nil:                         false,
+		context.Canceled:            false,
+		rpctypes.ErrNoSpace:         false,
+		rpctypes.ErrGRPCNoSpace:     false,
+		rpctypes.ErrTooManyRequests: true,
+		ErrRetry:                    true,
+		status.Error(codes.Unknown, "etcdserver: too many requests"):                                  true,
+		status.Error(codes.ResourceExhausted, "latchkey: too many requests are waiting"):              true,
+		status.Error(codes.ResourceExhausted, "latchkey: the client has too many holds"):              false,
+		status.Error(codes.Internal, "latchkey: internal error"):                                      false,
+		status.Error(codes.Internal, "stream terminated by RST_STREAM with error code: NO_ERROR"):     true,
+		status.Error(codes.Unknown, "unexpected HTTP status code received from server: 500"):          true,
+		status.Error(codes.PermissionDenied, "unexpected HTTP status code received from server: 403"): false,
+	} {
+		if got := Transient(err); got != want {
+			t.Errorf("Transient(%v) = %t, want %t", err, got, want)
+		}
+	}
 }

@@ -1,0 +1,85 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"runtime/pprof"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/fence"
+)
+
+// A program need not call Client.Close or Session.Close.
+func TestClosingEtcdEndsEverything(t *testing.T) {
+	t.Parallel()
+	nodes, ctx := startCluster(t, 1), t.Context()
+	var etcd *observed
+	var held *Grant
+	ended, leading := make(chan error, 3), make(chan struct{})
+	// Goroutines inherit the label.
+	pprof.Do(ctx, pprof.Labels("test", t.Name()), func(context.Context) {
+		etcd = dial(t, clientv3.Config{}, nodes...)
+		c := NewRouting(etcd.Client)
+		holder, err := c.Open(ctx, longTTL)
+		check(t, err)
+		held, err = holder.Acquire(ctx, "a")
+		check(t, err)
+		s, err := c.Open(ctx, longTTL)
+		check(t, err)
+		go func() { _, err := s.Acquire(ctx, "a"); ended <- err }()
+		go func() {
+			ended <- c.Lead(ctx, "e", "me", longTTL, func(ctx context.Context, _ fence.Token) error {
+				close(leading)
+				<-ctx.Done()
+				return nil
+			})
+		}()
+		go func() {
+			for _, err := range c.Observe(ctx, "e") {
+				if err != nil {
+					ended <- err
+				}
+			}
+		}()
+		eventually(t, "a waiter", func() bool { return entryOf(t, s) != nil })
+	})
+	<-leading
+	running := func() bool {
+		var profile bytes.Buffer
+		check(t, pprof.Lookup("goroutine").WriteTo(&profile, 1))
+		return strings.Contains(profile.String(), `"`+t.Name()+`"`)
+	}
+	if !running() {
+		t.Fatal("no goroutine has the label")
+	}
+	check(t, etcd.Close())
+	eventually(t, "the end of all goroutines", func() bool { return !running() })
+	for _, err := range []error{held.Lost(), <-ended, <-ended, <-ended} {
+		if !errors.Is(err, ErrClosed) {
+			t.Errorf("got %v, want ErrClosed", err)
+		}
+	}
+	if _, kept := allConnections.Load(etcd.Client); kept {
+		t.Error("the etcd client is still referenced")
+	}
+}
+
+// Programs pass their signal context to clientv3, and go on using locks while they shut down.
+func TestEndOfEtcdContextEndsNothing(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	c := New(dial(t, clientv3.Config{Context: ctx}, startCluster(t, 1)...).Client)
+	s := open(t, c, longTTL, "")
+	cancel()
+	c.conns.lanes.shared.Add(maxSharedWaits) // the acquire needs a further connection
+	ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	g, err := s.Acquire(ctx, "a")
+	check(t, err)
+	check(t, g.Release(ctx))
+}

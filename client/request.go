@@ -1,0 +1,161 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+// request is the connection for all attempts of one request. It never retries by itself, because callers
+// must see every attempt whose outcome is unknown.
+type request struct {
+	c *Client
+	// leaseLeader caches the leader for a request whose subject is a lease. Without it, such a request is
+	// not routed.
+	leaseLeader *atomic.Uint64
+	// awaited is the leader that has not yet responded to the first attempt, or 0.
+	awaited atomic.Uint64
+
+	// mu protects the remaining fields.
+	mu       sync.Mutex
+	attempts int
+	// progress is that of the connections when the previous attempt began, and lane is the lane that it used.
+	progress uint64
+	lane     laneUse
+}
+
+var (
+	errConnectionClosed = fmt.Errorf("the connection was replaced: %w", hedge.ErrRetry)
+	errWrongEndpoint    = errors.New("the endpoint is neither Latchkey nor etcd; check the list of endpoints")
+)
+
+// lockService returns the lock service for all attempts of one request.
+func (c *Client) lockService() latchkeyv1.LocksClient {
+	return latchkeyv1.NewLocksClient(&request{c: c})
+}
+
+// kv returns the KV API for all attempts of one request. A wrapper is never bypassed.
+func (c *Client) kv() clientv3.KV {
+	if c.wrapped() {
+		return countedKV{c.etcd.KV, &request{c: c}}
+	}
+	return clientv3.NewKVFromKVClient(pb.NewKVClient(&request{c: c}), c.etcd)
+}
+
+// unwrappedLease is the type of clientv3's own Lease.
+var unwrappedLease = reflect.TypeOf(clientv3.NewLeaseFromLeaseClient(nil, nil, 0))
+
+// leases returns the lease API for the attempts of a grant or revocation. A wrapper is never bypassed.
+func (r *request) leases() clientv3.Lease {
+	if reflect.TypeOf(r.c.etcd.Lease) != unwrappedLease {
+		return r.c.etcd.Lease
+	}
+	return clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(r), r.c.etcd, 0)
+}
+
+// begin counts an attempt and reports whether it is the first. From the third on, it asks for a new
+// connection unless any request has had a response since the previous attempt.
+func (r *request) begin() (first bool) {
+	progress := r.c.conns.progress.Load()
+	r.mu.Lock()
+	r.attempts++
+	first, stalled := r.attempts == 1, r.attempts > 2 && progress == r.progress
+	r.progress = progress
+	r.mu.Unlock()
+	if stalled {
+		// A wrapped KV cannot use a spare, so renewals there would keep a lock that no release can reach.
+		r.c.conns.redial(!r.c.wrapped())
+	}
+	return first
+}
+
+// Invoke sends one attempt.
+func (r *request) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
+	first := r.begin()
+	if r.c.routing() {
+		return r.route(ctx, first, rpc{method, req, resp, opts})
+	}
+	return r.toEndpoints(ctx, rpc{method, req, resp, opts})
+}
+
+// NewStream opens a stream on the current connection. The caller counts the attempt.
+func (r *request) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	return r.c.conns.current.Load().NewStream(ctx, desc, method, opts...)
+}
+
+// rpc is the arguments of a unary call.
+type rpc struct {
+	method    string
+	req, resp any
+	opts      []grpc.CallOption
+}
+
+func (c rpc) with(opts ...grpc.CallOption) rpc {
+	c.opts = append(slices.Clip(c.opts), opts...)
+	return c
+}
+
+// toEndpoints sends an attempt on the current connection or on a lane.
+func (r *request) toEndpoints(ctx context.Context, call rpc) (err error) {
+	conns := r.c.conns
+	if acquire, ok := call.req.(*latchkeyv1.AcquireRequest); ok && acquire.GetBlockTimeMs() > 0 {
+		r.mu.Lock()
+		use := conns.lanes.take(r.lane)
+		r.lane = use
+		r.mu.Unlock()
+		defer func() { conns.lanes.release(use, err) }()
+		if use.lane != nil {
+			return r.send(ctx, use.ClientConn, call)
+		}
+	}
+	conn := conns.current.Load()
+	err = r.send(ctx, conn, call)
+	if (!outcomeUnknown(err) || hedge.Overloaded(err)) && conn == conns.current.Load() {
+		conns.progress.Add(1)
+	}
+	return err
+}
+
+// send sends an attempt. It returns a transient error if another connection or endpoint may succeed.
+func (r *request) send(ctx context.Context, conn *grpc.ClientConn, call rpc) error {
+	var server peer.Peer
+	var header metadata.MD
+	err := conn.Invoke(ctx, call.method, call.req, call.resp, call.with(grpc.Peer(&server), grpc.Header(&header)).opts...)
+	if status.Code(err) == codes.Canceled && ctx.Err() == nil && r.c.conns.alive.Err() == nil && conn.GetState() == connectivity.Shutdown {
+		return errConnectionClosed
+	}
+	if !foreign(call.resp, err) {
+		if err == nil && len(header["server"]) > 0 {
+			r.c.conns.proxied.Store(true)
+		}
+		return err
+	}
+	endpoints := len(r.c.etcd.Endpoints())
+	switch {
+	case endpoints == 1 && err == nil:
+		return errWrongEndpoint
+	case endpoints == 1:
+		return err
+	case status.Code(err) == codes.Unimplemented && strings.HasPrefix(call.method, "/latchkey.") && servesEtcdAPI(ctx, conn, &server, 2*endpoints):
+		return err // etcd has no lock service
+	default:
+		return errors.Join(errWrongEndpoint, hedge.ErrRetry)
+	}
+}

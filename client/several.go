@@ -1,0 +1,80 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// Group is several locks that a session holds together. It is safe for concurrent use.
+type Group struct {
+	// grants are sorted by name.
+	grants []*Grant
+	held   held
+}
+
+// AcquireAll waits until the session holds all the named locks. After an error it holds none of them.
+//
+// It takes the locks in the order of their names, as the lock API does, so two such calls cannot deadlock.
+// It holds the earlier locks while it waits for a later one, and fails with ErrTaken if it loses one. The
+// options apply to each lock.
+func (s *Session) AcquireAll(ctx context.Context, names []string, opts ...Option) (*Group, error) {
+	return s.acquireAll(ctx, names, true, opts)
+}
+
+// TryAcquireAll is like AcquireAll, but returns ErrNotAcquired instead of waiting.
+func (s *Session) TryAcquireAll(ctx context.Context, names []string, opts ...Option) (*Group, error) {
+	return s.acquireAll(ctx, names, false, opts)
+}
+
+func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opts []Option) (*Group, error) {
+	sorted := slices.Compact(slices.Sorted(slices.Values(names)))
+	if len(names) == 0 || len(sorted) != len(names) {
+		return nil, fmt.Errorf("%w: pass at least one lock name, and each only once", ErrOption)
+	}
+	all, end := context.WithCancelCause(s.life)
+	group := &Group{held: held{all, end, s.life}}
+	waiting, cancel := bounded(ctx, all)
+	defer cancel()
+	for _, name := range sorted {
+		g, err := s.acquire(waiting, name, wait, opts)
+		if err == nil {
+			group.grants = append(group.grants, g)
+			context.AfterFunc(g.held, func() { end(g.Lost()) })
+			err = group.Lost()
+		}
+		if err != nil {
+			_ = group.Release(ctx) // after an error, the release continues in the background
+			return nil, err
+		}
+	}
+	return group, nil
+}
+
+// Grant returns the grant of one of the locks, which has its fencing token. It returns nil for another name.
+func (g *Group) Grant(name string) *Grant {
+	if i := slices.IndexFunc(g.grants, func(one *Grant) bool { return one.name == name }); i >= 0 {
+		return g.grants[i]
+	}
+	return nil
+}
+
+// Context returns a context that is cancelled when any of the grants ends. The other locks stay held until
+// Release.
+func (g *Group) Context() context.Context { return g.held }
+
+// Lost returns nil while all locks are held, and then the reason why the first grant ended.
+func (g *Group) Lost() error {
+	for _, one := range g.grants {
+		if err := one.Lost(); err != nil {
+			g.held.cancel(err) // without waiting for the AfterFunc
+		}
+	}
+	return context.Cause(g.held.Context)
+}
+
+// Release cancels the group's context and then releases all locks, as Grant.Release does.
+func (g *Group) Release(ctx context.Context) error {
+	g.held.cancel(ErrReleased)
+	return each(g.grants, func(one *Grant) error { return one.Release(ctx) })
+}
