@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
 // tokenVariable is where the program that runs under a lock finds its fencing token.
@@ -21,7 +23,7 @@ const lockHelp = `Acquire a lock, run COMMAND, and exit with its exit status.
 COMMAND runs in its own process group, and the lock is held until the whole group
 has exited. The fencing token is in ` + tokenVariable + `. If the lease cannot
 be renewed, the group receives SIGTERM, and then SIGKILL before the lease expires.
-Without COMMAND, print the token and hold the lock until interrupted.
+Without -- and COMMAND, print the token and hold the lock until interrupted.
 
 The exit status is 75 if the lock was not acquired in time or waiting would
 deadlock, 2 for invalid arguments, and 1 for a lost lock or any other failure.`
@@ -70,8 +72,9 @@ func lockCommand(s Streams) *cobra.Command {
 
 // parse reads the positional arguments and validates the flags.
 func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
-	if at := cmd.ArgsLenAtDash(); at >= 0 {
-		args, f.program = args[:at], args[at:]
+	dash := cmd.ArgsLenAtDash()
+	if dash >= 0 {
+		args, f.program = args[:dash], args[dash:]
 	}
 	semaphore := f.permits != 0 || f.of != 0
 	switch {
@@ -79,6 +82,8 @@ func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("the lock has no name; %w", errUsage)
 	case len(args) > 1:
 		return fmt.Errorf("unexpected argument %q: put the command after --; %w", args[1], errUsage)
+	case dash >= 0 && (len(f.program) == 0 || f.program[0] == ""):
+		return fmt.Errorf("no command after --: add one, or omit -- to hold the lock until interrupted; %w", errUsage)
 	case f.ttl < client.MinTTL:
 		return fmt.Errorf("--ttl must be at least %v; %w", client.MinTTL, errUsage)
 	case f.holdAtLeast < 0 || f.killAfter < 0:
@@ -121,6 +126,26 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	if code, err = f.use(ctx, session, grant, s); err != nil {
+		return code, err
+	}
+	if f.taken(ctx, etcd, session, grant) {
+		return exitFailed, fmt.Errorf("lost lock %q: %w", grant.Name(), client.ErrTaken)
+	}
+	return code, nil
+}
+
+// taken reports whether the lock was force-released, which the grant's watch may not have seen yet. Without
+// a response it reports false. The read ends before the lease can, so an expiry is not mistaken for a loss.
+func (f *lockFlags) taken(ctx context.Context, kv clientv3.KV, session *client.Session, grant *client.Grant) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
+	defer cancel()
+	resp, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, grant.Key()) })
+	return err == nil && (len(resp.Kvs) == 0 || resp.Kvs[0].CreateRevision != int64(grant.Token()))
+}
+
+// use runs the program under the lock, or holds the lock until a signal if there is no program.
+func (f *lockFlags) use(ctx context.Context, session *client.Session, grant *client.Grant, s Streams) (code int, err error) {
 	if len(f.program) == 0 {
 		_, _ = fmt.Fprintln(s.Out, grant.Token()) // nobody may listen
 		return 0, hold(ctx, grant, nil)
