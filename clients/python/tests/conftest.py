@@ -1,9 +1,12 @@
 """Fixtures that run a real server. LATCHKEY_E2E_BINARY names it; the default is `latchkey` on PATH."""
 
 import contextlib
+import http.server
+import json
 import os
 import socket
 import subprocess
+import sys
 import threading
 import time
 import uuid
@@ -12,6 +15,7 @@ import httpx
 import pytest
 
 import latchkey
+from latchkey import _session
 
 PATIENCE = 60
 
@@ -22,6 +26,14 @@ def eventually(condition):
         assert time.monotonic() < deadline, "the condition was not met in time"
         time.sleep(0.02)
     return result
+
+
+def run_program(program, *arguments):
+    """Returns the lines that a program prints. It must succeed, and log nothing."""
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, *arguments]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    assert (result.returncode, result.stderr) == (0, "")
+    return result.stdout.splitlines()
 
 
 def free_address():
@@ -65,6 +77,9 @@ class Server:
     def force_release(self, name, token):
         self.post("/api/v1/locks/force-release", lock_key=name, fencing_token=token)
 
+    def tokens(self, name):
+        return [holder["fencing_token"] for holder in self.queue(name)["holders"]]
+
     def close(self):
         self.http.close()
         self.process.kill()
@@ -81,8 +96,11 @@ class Proxy:
         self.flowing = threading.Event()  # cleared, it behaves like a frozen node
         self.flowing.set()
         self.lose_response_to = None  # a path
+        self.lose_request_to = None  # a part of the body
+        self.rejects_keep_position = False  # as an older server does
         self.acquires = []  # the request bodies
         self.sockets = []
+        self.silenced = set()  # the sockets whose data is dropped
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self):
@@ -99,16 +117,28 @@ class Proxy:
     def pump(self, source, sink, lose, requests):
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
+                if requests and self.rejects_keep_position and b"keep_position" in data:
+                    body = b'{"error":"latchkey: keep_position is not known","field":"keep_position"}'
+                    source.sendall(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n" + body)
+                    break
                 if requests and b"block_time_ms" in data:
                     self.acquires.append(data[data.index(b"{") :])
+                if requests and self.lose_request_to and self.lose_request_to.encode() in data:
+                    continue
                 if requests and self.lose_response_to and self.lose_response_to.encode() in data:
                     lose.set()
                 if not requests and lose.is_set():
                     break
                 self.flowing.wait()
-                sink.sendall(data)
+                if source not in self.silenced:
+                    sink.sendall(data)
         self.flowing.wait()
-        self.shut(source, sink)
+        if source not in self.silenced:
+            self.shut(source, sink)
+
+    def silence(self):
+        """Lets the open connections die without a notice to either side."""
+        self.silenced.update(self.sockets)
 
     def shut(self, *sockets):
         for one in sockets:
@@ -120,6 +150,38 @@ class Proxy:
         self.shut(self.listener, *self.sockets)
         for one in (self.listener, *self.sockets):
             one.close()
+
+
+class Endpoint(http.server.ThreadingHTTPServer):
+    """Sends `responses[path]`, and forwards requests for other paths to the server."""
+
+    request_queue_size = 128
+
+    def __init__(self, server):
+        self.responses, self.paths, self.requests = {}, [], {}
+        endpoint = self
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                response = endpoint.responses.get(self.path)
+                endpoint.paths.append(self.path)
+                endpoint.requests[self.path] = request
+                if callable(response):
+                    response = response(request)
+                if response is None:
+                    forwarded = server.http.post(self.path, json=request)
+                    response = forwarded.status_code, forwarded.json()
+                with contextlib.suppress(OSError):
+                    self.send_response(response[0])
+                    self.end_headers()
+                    self.wfile.write(json.dumps(response[1]).encode())
+
+            def log_message(self, *_):
+                pass
+
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.address = f"127.0.0.1:{self.server_port}"
 
 
 @pytest.fixture(scope="session")
@@ -135,6 +197,14 @@ def proxy(server):
 
 
 @pytest.fixture
+def endpoint(server):
+    with Endpoint(server) as endpoint:
+        threading.Thread(target=endpoint.serve_forever, args=(0.01,), daemon=True).start()
+        yield endpoint
+        endpoint.shutdown()
+
+
+@pytest.fixture
 def client(server):
     with latchkey.Client(server.address, request_timeout=PATIENCE) as client:
         yield client
@@ -143,3 +213,15 @@ def client(server):
 @pytest.fixture
 def name():
     return "lock-" + uuid.uuid4().hex
+
+
+@pytest.fixture
+def fast_renewals(monkeypatch):
+    """Makes a client notice a force-release at once."""
+    monkeypatch.setattr(_session, "MAX_RENEWAL_INTERVAL", 0.02)
+
+
+@pytest.fixture
+def no_renewals(monkeypatch):
+    """Keeps a client with a long TTL from noticing a force-release by a renewal."""
+    monkeypatch.setattr(_session, "MAX_RENEWAL_INTERVAL", 3600)

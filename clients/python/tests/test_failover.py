@@ -2,10 +2,10 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import PATIENCE, Proxy, eventually, free_address
+from conftest import PATIENCE, eventually, free_address
 
 import latchkey
-from latchkey import _lifetime, _transport
+from latchkey import _lifetime, _waiting
 
 
 def test_dead_and_frozen_endpoints_are_skipped(server, proxy, name):
@@ -23,14 +23,6 @@ def test_no_endpoint(name):
         client.acquire(name)
 
 
-@pytest.mark.parametrize("fault", [lambda proxy: proxy.flowing.clear(), Proxy.close], ids=["frozen", "dead"])
-def test_holder_survives_its_endpoint(server, proxy, name, fault):
-    with latchkey.Client([proxy.address, server.address]) as client, client.lock(name, ttl=4) as grant:
-        fault(proxy)
-        assert not grant.wait_lost(5)
-    assert server.queue(name)["holders"] == []
-
-
 def test_waiter_keeps_its_position_at_a_frozen_endpoint(server, proxy, client, name):
     with ThreadPoolExecutor() as pool, latchkey.Client([proxy.address, server.address]) as other:
         with client.lock(name):
@@ -40,13 +32,42 @@ def test_waiter_keeps_its_position_at_a_frozen_endpoint(server, proxy, client, n
         assert waiting.result(PATIENCE).token == waiter["fencing_token"]
 
 
-def test_waiter_keeps_its_position_across_refreshes(server, proxy, client, name, monkeypatch):
-    monkeypatch.setattr(_transport, "REFRESH_INTERVAL", 1)
+@pytest.mark.parametrize("old_server", [False, True], ids=["keep_position", "old server"])
+def test_waiter_keeps_its_position_across_refreshes(server, proxy, client, name, monkeypatch, old_server):
+    monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 0.3)
+    proxy.rejects_keep_position = old_server
     with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
         with client.lock(name):
             waiting = pool.submit(other.acquire, name)
             (waiter,) = server.await_waiters(name, 1)
             eventually(lambda: len(proxy.acquires) >= 4)
+        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
+
+
+def test_waiter_keeps_its_position_if_its_connections_are_closed(server, proxy, client, name):
+    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
+        with client.lock(name):
+            waiting = pool.submit(other.acquire, name)
+            (waiter,) = server.await_waiters(name, 1)
+            revision = server.queue(name)["revision"]
+            proxy.flowing.clear()
+            proxy.shut(*proxy.sockets)
+            eventually(lambda: server.queue(name)["revision"] > revision)  # the server has noticed
+            proxy.flowing.set()
+        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
+
+
+def test_holder_and_waiter_replace_silently_dead_connections(server, proxy, name, monkeypatch):
+    monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 3600)
+    monkeypatch.setattr(_waiting, "FIRST_REFRESH", 3600)
+    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as client:
+        with client.lock(name, ttl=3) as grant:
+            waiting = pool.submit(client.acquire, name, ttl=3)
+            (waiter,) = server.await_waiters(name, 1)
+            client.holders(name)  # leaves an idle connection for the next renewal
+            proxy.silence()
+            eventually(lambda: len(proxy.acquires) > 2)
+            assert grant.held
         assert waiting.result(PATIENCE).token == waiter["fencing_token"]
 
 
@@ -101,7 +122,8 @@ def test_waiter_gives_up_when_its_lease_may_have_ended(server, proxy, client, na
 def test_lifetime_counts_from_sending_and_is_not_revived(monkeypatch):
     now = 103
     monkeypatch.setattr(_lifetime, "clock", lambda: now)
-    lifetime = _lifetime.Lifetime(sent=100, ttl=20)
+    lifetime = _lifetime.Lifetime()
+    lifetime.renewed(sent=100, ttl=20)
     assert lifetime.remaining() == 16
     lifetime.renewed(sent=102, ttl=20)
     lifetime.renewed(sent=101, ttl=20)

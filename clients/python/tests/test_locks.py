@@ -7,9 +7,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import PATIENCE
+from conftest import PATIENCE, eventually
 
 import latchkey
+from latchkey import _waiting
 
 
 def test_threads_exclude_each_other_with_growing_tokens(client, name):
@@ -59,15 +60,6 @@ def test_timeout(server, client, name, timeout):
         server.await_waiters(name, 0)
 
 
-def test_holder_and_waiter_outlive_their_ttl(server, client, name):
-    with ThreadPoolExecutor() as pool:
-        with client.lock(name, ttl=4) as grant:
-            waiting = pool.submit(client.acquire, name, ttl=4)
-            (waiter,) = server.await_waiters(name, 1)
-            assert not grant.wait_lost(5)
-        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
-
-
 def test_shared(client, name):
     with (
         client.lock(name, shared=True),
@@ -82,6 +74,50 @@ def test_semaphore(client, name):
         with pytest.raises(latchkey.NotAcquired):
             client.acquire(name, capacity=3, permits=2, timeout=0)
         assert client.acquire(name, capacity=3, timeout=0).held
+
+
+def test_several_locks(server, client, name):
+    first, second = "a" + name, "z" + name  # on two shards
+    with client.lock([second, first, second]) as grant:
+        assert grant.tokens == {first: server.tokens(first)[0], second: server.tokens(second)[0]}
+        with pytest.raises(AttributeError, match="tokens"):
+            _ = grant.token
+    assert server.tokens(first) == server.tokens(second) == []
+    client.acquire(second)
+    with pytest.raises(latchkey.NotAcquired, match=second):
+        client.acquire([first, second], timeout=0.05)
+    assert server.tokens(first) == []
+    with pytest.raises(ValueError):
+        client.acquire([])
+
+
+def test_several_locks_keep_their_position_across_refreshes(server, proxy, client, name, monkeypatch):
+    monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 0.1)
+    names = [name + "-a", name + "-b", name + "-c"]
+    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
+        with client.lock(names[1]):
+            waiting = pool.submit(other.acquire, names)
+            (waiter,) = server.await_waiters(names[1], 1)
+            tokens = [*server.tokens(names[0]), waiter["fencing_token"]]
+            eventually(lambda: len(proxy.acquires) >= 4)
+        assert list(waiting.result(PATIENCE).tokens.values())[:2] == tokens
+
+
+def test_loss_of_one_lock_keeps_the_other_until_the_block_ends(server, client, name, fast_renewals):
+    kept, taken = name + "-a", name + "-b"
+    with pytest.raises(latchkey.LockLost), client.lock([kept, taken], ttl=600) as grant:
+        server.force_release(taken, grant.tokens[taken])
+        assert grant.wait_lost(PATIENCE)
+        assert server.tokens(kept) == [grant.tokens[kept]]
+    eventually(lambda: not server.tokens(kept))
+
+
+def test_holders(client, name):
+    name += "//../watch"
+    assert client.holders(name) == []
+    for options, shared, permits in ({}, False, 0), ({"shared": True}, True, 0), ({"capacity": 2}, False, 1):
+        with client.lock(name, client_id="worker", metadata="text", **options) as grant:
+            assert client.holders(name) == [latchkey.Holder("worker", grant.token, shared, permits, "text")]
 
 
 def test_deadlock(server, client, name):
@@ -132,7 +168,8 @@ def test_interrupted_acquire_leaves_the_queue(server, client, name):
 
     previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        with ThreadPoolExecutor() as pool, client.lock(name):
+        with ThreadPoolExecutor() as pool:
+            client.acquire(name)
             pool.submit(interrupt)
             with pytest.raises(KeyboardInterrupt):
                 client.acquire(name, ttl=600, timeout=PATIENCE)
@@ -159,26 +196,6 @@ print(grant.held)
         assert child.stdout.read() == b"False\n"
 
 
-def test_fork(server, name):
-    program = """
-import latchkey, os, sys
-used, unused = latchkey.Client(sys.argv[1]), latchkey.Client(sys.argv[1])
-grant = used.acquire(sys.argv[2], ttl=600)
-if os.fork() == 0:
-    unused.acquire(sys.argv[2] + "-child").release()
-    try:
-        used.acquire(sys.argv[2])
-    except latchkey.Error as error:
-        print(error, flush=True)
-    used.close()
-    os._exit(0)
-os.wait()
-"""
-    output = subprocess.check_output([sys.executable, "-c", program, server.address, name], timeout=PATIENCE)
-    assert b"create a new Client" in output
-    assert len(server.queue(name)["holders"]) == 1
-
-
 @pytest.mark.parametrize(
     "options",
     [
@@ -201,7 +218,40 @@ def test_rejected_request(client):
     assert caught.value.status == 400
 
 
-@pytest.mark.parametrize("endpoints", [[], "", "a:1,", "ftp://a:1", "a:port", "a:99999", "http://u:p@a:1"])
+@pytest.mark.parametrize(
+    "endpoints", [[], "", "a:1,", "a..b:1", "ftp://a:1", "a:port", "a:99999", "http://u:p@a:1"]
+)
 def test_invalid_endpoints(endpoints):
     with pytest.raises(ValueError):
         latchkey.Client(endpoints)
+
+
+@pytest.mark.parametrize(
+    "form", ["http://@{}:{}", "{}: {}", "{}:+{}", "{}:{}/a/..", "a..b:1,{}:{}", "${{NODE}}:1,{}:{}"]
+)
+def test_unusual_endpoints(server, name, form, caplog):
+    with latchkey.Client(form.format(*server.address.split(":"))) as client:
+        assert client.acquire(name).held
+    assert ("skipping invalid endpoint" in caplog.text) == ("," in form)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"name": b"bytes"}, "not bytes"),
+        ({"name": None}, "name must be a str"),
+        ({"name": "a", "ttl": "5"}, "ttl must be a number of seconds"),
+        ({"name": "a", "timeout": "5"}, "timeout must be a number of seconds"),
+    ],
+    ids=str,
+)
+def test_wrong_type_is_named(client, arguments, message):
+    with pytest.raises(TypeError, match=message):
+        client.acquire(**arguments)
+
+
+def test_token_is_a_plain_attribute(client, name):
+    with client.lock(name) as grant:
+        assert vars(grant)["token"] == grant.tokens[name]
+        grant.token = 1
+        assert grant.token == 1

@@ -1,12 +1,21 @@
 import base64
 import contextlib
+import shutil
 import ssl
 import subprocess
 
 import pytest
-from conftest import Server
+from conftest import PATIENCE, Server
 
 import latchkey
+
+LOGIN = {"user": "worker", "password": "secret"}
+
+
+def create_certificate(cert, key):
+    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test"
+    command += " -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*command.split(), "-out", cert, "-keyout", key], check=True)
 
 
 @pytest.fixture(scope="module")
@@ -14,9 +23,7 @@ def secure(tmp_path_factory):
     """A server with TLS and a user `worker` who may lock names under jobs/."""
     directory = tmp_path_factory.mktemp("secure")
     cert, key = directory / "cert", directory / "key"
-    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test"
-    command += " -addext subjectAltName=IP:127.0.0.1"
-    subprocess.run([*command.split(), "-out", cert, "-keyout", key], check=True)
+    create_certificate(cert, key)
     tls = ssl.create_default_context(cafile=cert)
     flags = ["--cert-file", cert, "--key-file", key, "--bcrypt-cost=4"]
     with contextlib.closing(Server(directory, *flags, tls=tls)) as server:
@@ -30,7 +37,7 @@ def secure(tmp_path_factory):
         server.post("/v3/auth/enable")
         login = server.post("/v3/auth/authenticate", name="root", password="secret")
         server.http.headers["Authorization"] = login["token"]
-        server.tls = tls
+        server.tls, server.cert = tls, cert
         yield server
 
 
@@ -60,6 +67,19 @@ def test_denied(secure, login, name, message):
         client.acquire(name)
 
 
+def test_election_logs_in(secure):
+    login = {"tls": secure.tls, "user": "worker", "password": "secret"}
+    with latchkey.Client(secure.address, **login) as client:
+        assert client.leader("jobs/d") is None
+        secure.post("/v3/auth/user/changepw", name="worker", password="secret")
+        assert client.leader("jobs/d") is None
+        assert client.lead("jobs/d", lambda _: client.leader("jobs/d").value, value="me") == "me"
+        with pytest.raises(latchkey.PermissionDenied):
+            client.lead("other", print)
+        with pytest.raises(latchkey.PermissionDenied):
+            next(client.observe("other"))
+
+
 def test_untrusted_certificate(secure):
     with (
         latchkey.Client("https://" + secure.address, request_timeout=2) as client,
@@ -76,3 +96,45 @@ def test_login_is_optional_without_authentication(server, name):
 def test_tls_is_never_dropped_silently():
     with pytest.raises(ValueError, match="does not use TLS"):
         latchkey.Client("http://127.0.0.1:1", tls=ssl.create_default_context())
+
+
+def test_tls_false_skips_the_verification_and_warns_once(secure, caplog):
+    with latchkey.Client(secure.address, tls=False, **LOGIN) as client:
+        for _ in range(2):
+            client.acquire("jobs/e").release()
+    assert caplog.text.count("disables certificate verification") == 1
+
+
+@pytest.mark.parametrize("form", ["str", "path", "directory"])
+def test_tls_names_the_authorities(secure, tmp_path, form):
+    path = tmp_path / "ca.pem"
+    shutil.copy(secure.cert, path)
+    subprocess.run(["openssl", "rehash", tmp_path], check=True)
+    tls = {"str": str(path), "path": path, "directory": str(tmp_path)}[form]
+    with latchkey.Client(secure.address, tls=tls, **LOGIN) as client:
+        client.acquire("jobs/e").release()
+
+
+def test_authorities_are_read_when_they_change(secure, tmp_path):
+    path = tmp_path / "ca.pem"
+    with latchkey.Client(secure.address, tls=str(path), request_timeout=1, **LOGIN) as client:
+        with pytest.raises(latchkey.Unavailable, match="cannot load CA certificates"):
+            client.holders("jobs/e")
+        create_certificate(path, tmp_path / "key")
+        with pytest.raises(latchkey.Unavailable, match="CERTIFICATE_VERIFY_FAILED"):
+            client.holders("jobs/e")
+        shutil.copy(secure.cert, path)
+        client._core.transport.timeout = PATIENCE
+        assert client.holders("jobs/e") == []
+
+
+@pytest.mark.parametrize("tls", [True, ""])
+def test_tls_without_authorities_trusts_those_of_the_system(tls):
+    context = latchkey.Client("127.0.0.1:1", tls=tls)._settings.tls()
+    assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
+
+
+@pytest.mark.parametrize("tls", [0, b"", [], 1])
+def test_tls_of_another_type(tls):
+    with pytest.raises(TypeError, match="SSLContext"):
+        latchkey.Client("https://127.0.0.1:1", tls=tls)

@@ -5,9 +5,12 @@ with latchkey.Client("127.0.0.1:2379") as client:
         write(fencing_token=grant.token)
 """
 
-from ._async import AsyncClient, AsyncGrant, LockOptions
+from ._async import AsyncClient
+from ._election import Leader
 from ._errors import Deadlock, Error, LockLost, NotAcquired, PermissionDenied, RequestError, Unavailable
-from ._sync import Client, Grant
+from ._grant import AsyncGrant, Grant
+from ._request import Holder, LockOptions
+from ._sync import Client
 
 __all__ = [
     "AsyncClient",
@@ -16,6 +19,8 @@ __all__ = [
     "Deadlock",
     "Error",
     "Grant",
+    "Holder",
+    "Leader",
     "LockLost",
     "LockOptions",
     "NotAcquired",

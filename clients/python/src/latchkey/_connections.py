@@ -1,43 +1,211 @@
-"""A connection pool without a size limit.
+"""HTTP/1.1 connections to one endpoint.
 
-Each waiter occupies a connection. httpx's own pool examines all of them for every request, which
-starves the renewals of a client with a few hundred waiters.
+They use h11 directly. An HTTP library would bring the application into the path of a renewal, through
+its log handlers, its executor and its instrumentation.
 """
 
-import ssl
+import asyncio
+import contextlib
+import enum
+import json
+import socket
+from collections.abc import AsyncIterator
 from typing import Any
 
-import httpx
+import h11
 
-MAX_IDLE = 64
+from ._endpoint import Endpoint
+from ._engine import Engine
+from ._resolver import Address, Resolver
+from ._tls import ContextSource
+
+MAX_IDLE = 16
+# Seconds for which an idle connection is kept: longer than a renewal interval, and shorter than the idle
+# timeout of a proxy.
+IDLE_TIMEOUT = 10.0
+# Seconds to wait for a connection if the host has further addresses.
+NEXT_ADDRESS_DELAY = 1.0
+MAX_RESPONSE_BYTES = 32 << 20
+
+
+class Use(enum.Flag):
+    """The kind of connection that a request needs."""
+
+    ANY = 0
+    VITAL = enum.auto()  # for a holder; other requests cannot take its connections or descriptors
+    FRESH = enum.auto()  # a new one, because the idle ones may have died silently
+
+
+class Connection(asyncio.Protocol):
+    """Carries one request at a time. All its failures are OSErrors."""
+
+    def __init__(self, engine: Engine, raw: socket.socket) -> None:
+        self._engine, self._raw = engine, raw
+        self._http = h11.Connection(h11.CLIENT)
+        self._transport: asyncio.Transport | None = None
+        self._readable = asyncio.Event()
+        self._received = 0
+        self.closed = False
+        self.expiry: asyncio.TimerHandle | None = None  # set while it is idle
+
+    def connection_made(self, transport: Any) -> None:
+        self._transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        self._received += len(data)
+        if self.expiry is not None or self._received > MAX_RESPONSE_BYTES:
+            self.close()
+        else:
+            self._http.receive_data(data)
+            self._readable.set()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self.closed = True
+        self._http.receive_data(b"")
+        self._readable.set()
+        self._engine.loop.call_soon(self._engine.descriptors.refill)
+
+    def close(self) -> None:
+        if self.closed or self._engine.inherited:
+            return
+        self.closed = True
+        with contextlib.suppress(OSError):
+            self._raw.shutdown(socket.SHUT_RDWR)  # a forked child may have a copy of the descriptor
+        if self._transport is not None:
+            self._transport.abort()
+
+    async def send(self, target: str, headers: list[tuple[str, str]], body: bytes) -> int:
+        """Send a POST request, and return the status of its response."""
+        if self.closed or self._transport is None:
+            raise ConnectionError("the connection was closed")
+        self._received = 0
+        try:
+            head = h11.Request(method="POST", target=target, headers=headers)
+        except (h11.ProtocolError, UnicodeError):
+            raise ConnectionError("the endpoint's login token is not a valid HTTP header") from None
+        for part in head, h11.Data(data=body), h11.EndOfMessage():
+            self._transport.write(self._http.send(part) or b"")
+        while not isinstance(event := await self._next_event(), h11.Response):
+            pass
+        return event.status_code
+
+    async def read(self) -> bytes | None:
+        """Return the next part of the response's body, or None at its end."""
+        event = await self._next_event()
+        return bytes(event.data) if isinstance(event, h11.Data) else None
+
+    def recycle(self) -> bool:
+        """Prepare for another request, and report whether that is possible."""
+        http = self._http
+        if self.closed or http.their_state is not h11.DONE or http.our_state is not h11.DONE:
+            return False
+        http.start_next_cycle()
+        return not http.trailing_data[0]
+
+    async def _next_event(self) -> object:
+        try:
+            while (event := self._http.next_event()) is h11.NEED_DATA:
+                self._readable.clear()
+                await self._readable.wait()
+        except h11.ProtocolError as error:
+            text = "the connection was closed" if self.closed else f"invalid HTTP response: {error}"
+            raise ConnectionError(text) from None
+        if event is h11.PAUSED or isinstance(event, h11.ConnectionClosed):
+            raise ConnectionError("the connection was closed")
+        return event
 
 
 class Connections:
-    """The connections to one endpoint, each in an httpx transport of its own."""
+    """The connection pool of one endpoint. Only the background thread uses it."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext, connect_timeout: float) -> None:
-        self.url = url
-        self._tls = tls
-        self._extensions = {"timeout": {"connect": connect_timeout}}
-        self._idle: list[httpx.AsyncHTTPTransport] = []
+    def __init__(self, engine: Engine, endpoint: Endpoint, tls: ContextSource | None, timeout: float) -> None:
+        self.url = endpoint.url
+        self._engine, self._endpoint, self._timeout = engine, endpoint, timeout
+        self._tls = tls if endpoint.secure else None
+        self._resolver = Resolver(endpoint.host, endpoint.port)
+        self._idle: dict[bool, list[Connection]] = {False: [], True: []}  # by whether they are vital
 
-    async def post(self, path: str, body: dict[str, Any], headers: dict[str, str]) -> httpx.Response:
-        request = httpx.Request(
-            "POST", self.url + path, json=body, headers=headers, extensions=self._extensions
-        )
-        connection = self._idle.pop() if self._idle else httpx.AsyncHTTPTransport(verify=self._tls)
+    @contextlib.asynccontextmanager
+    async def request(
+        self, path: str, body: bytes, token: str | None, use: Use
+    ) -> AsyncIterator[tuple[int, Connection]]:
+        """Send a request, and yield its status and the connection from which to read its body."""
+        headers = [
+            ("Host", self._endpoint.authority),
+            ("Content-Type", "application/json"),
+            ("Content-Length", str(len(body))),
+        ]
+        if token:
+            headers.append(("Authorization", token))
+        vital = Use.VITAL in use
+        connection = None if Use.FRESH in use else self._take(vital) or self._take(False)
+        connection = connection or await self._connect(vital)
         try:
-            response = await connection.handle_async_request(request)
-            await response.aread()
+            yield await connection.send(self._endpoint.prefix + path, headers, body), connection
         except BaseException:
-            await connection.aclose()
+            connection.close()
             raise
-        if len(self._idle) < MAX_IDLE:
-            self._idle.append(connection)
-        else:
-            await connection.aclose()
-        return response
+        self._put(connection, self._idle[vital])
 
-    async def close(self) -> None:
-        while self._idle:
-            await self._idle.pop().aclose()
+    async def post(self, path: str, body: dict[str, Any], token: str | None, use: Use) -> tuple[int, bytes]:
+        async with self.request(path, json.dumps(body).encode(), token, use) as (status, connection):
+            parts = []
+            while (part := await connection.read()) is not None:
+                parts.append(part)
+            return status, b"".join(parts)
+
+    def close_idle(self) -> None:
+        for vital in self._idle:
+            while connection := self._take(vital):
+                connection.close()
+
+    def _take(self, vital: bool) -> Connection | None:
+        idle = self._idle[vital]
+        while idle:
+            connection = idle.pop()
+            if connection.expiry is not None:
+                connection.expiry.cancel()
+            connection.expiry = None
+            if not connection.closed:
+                return connection
+        return None
+
+    def _put(self, connection: Connection, idle: list[Connection]) -> None:
+        def expire() -> None:
+            idle.remove(connection)
+            connection.close()
+
+        if len(idle) < MAX_IDLE and connection.recycle():
+            connection.expiry = self._engine.loop.call_later(IDLE_TIMEOUT, expire)
+            idle.append(connection)
+        else:
+            connection.close()
+
+    async def _connect(self, vital: bool) -> Connection:
+        async with asyncio.timeout(self._timeout):
+            *others, last = await self._resolver.addresses()
+            for address in others:
+                with contextlib.suppress(OSError):
+                    return await self._connect_to(address, vital, NEXT_ADDRESS_DELAY)
+            return await self._connect_to(last, vital, None)
+
+    async def _connect_to(self, address: Address, vital: bool, timeout: float | None) -> Connection:
+        loop, descriptors = self._engine.loop, self._engine.descriptors
+        tls = self._tls() if self._tls else None
+        raw = descriptors.new_socket(address[0], vital)
+        try:
+            async with asyncio.timeout(timeout):
+                await loop.sock_connect(raw, address[1])
+        except BaseException:
+            raw.close()
+            if not self._engine.inherited:
+                descriptors.refill()
+            raise
+        connection = Connection(self._engine, raw)
+        hostname = self._endpoint.host if tls else None
+        try:
+            await loop.create_connection(lambda: connection, sock=raw, ssl=tls, server_hostname=hostname)
+        except BaseException:
+            connection.close()
+            raise
+        return connection

@@ -1,7 +1,8 @@
 """The client's lower bound on how long a lease lasts."""
 
+import math
+import os
 import sys
-import threading
 import time
 
 # The share of a TTL that the client relies on. The rest covers clock drift.
@@ -19,31 +20,38 @@ def clock() -> float:
 
 
 class Lifetime:
-    """Ends before a lease can have expired. Safe for use from any thread.
+    """Ends before a lease can have expired. Any thread may read or end it, and none takes a lock.
 
     It counts from when the last successful renewal was sent; the server counts from its arrival.
     Every read checks the clock, so a process that was paused sees the end before any timer fires.
+    In a forked child it has always ended, because the child does not learn of a release.
     """
 
-    def __init__(self, sent: float, ttl: float) -> None:
-        self._mutex = threading.Lock()
-        self._until = sent + ttl * SAFE_SHARE
+    def __init__(self) -> None:
+        self._pid = os.getpid()
+        # Invariant: once _over is set, it stays set, even if a concurrent renewal raises `until`.
+        self._over = False
+        self.until = math.inf  # the earliest expiry by clock(); infinite until there is a lease
         self.reason: str | None = None  # why it was ended, unless it ran out
 
+    @property
+    def inherited(self) -> bool:
+        """Whether the lease belongs to the process that this one was forked from."""
+        return self._pid != os.getpid()
+
     def remaining(self) -> float:
-        with self._mutex:
-            return self._remaining()
+        remaining = self.until - clock()
+        if remaining <= 0 or self.inherited:
+            self._over = True
+        return 0.0 if self._over else remaining
 
     def renewed(self, sent: float, ttl: float) -> None:
-        """Record a successful renewal. A lifetime that has ended stays ended."""
-        with self._mutex:
-            if self._remaining() > 0:
-                self._until = max(self._until, sent + ttl * SAFE_SHARE)
+        """Record that the lease was granted or renewed. A lifetime that has ended stays ended."""
+        if self.remaining():
+            until = sent + ttl * SAFE_SHARE
+            self.until = until if self.until == math.inf else max(self.until, until)
 
     def end(self, reason: str) -> None:
-        with self._mutex:
-            if self._remaining() > 0:
-                self.reason = reason
-
-    def _remaining(self) -> float:
-        return 0.0 if self.reason is not None else max(0.0, self._until - clock())
+        if self.remaining():
+            self.reason = reason
+            self._over = True

@@ -5,107 +5,220 @@ duplicated attempt of the acquire fail, so none can take the lock again.
 """
 
 import asyncio
+import contextlib
 import math
-import threading
 from collections.abc import Callable
 
-from ._errors import Error, LockLost
+from ._attempts import MAX_RETRY_PAUSE
+from ._claim import Claim, Tokens, renew_session
+from ._connections import Use
+from ._errors import Error, LockLost, Unavailable
+from ._flag import Flag, Result
 from ._lifetime import Lifetime, clock
-from ._transport import MAX_RETRY_PAUSE, Json, Response, Transport
+from ._responses import CLOSE_SESSION, OPEN_SESSION, VALIDATE
+from ._tether import Tether
+from ._transport import Transport
 
-RENEWALS_PER_TTL = 3
+# After a quarter of the TTL and an outage of 55%, 15% remain for a renewal to get through.
+RENEWALS_PER_TTL = 4
 # Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare.
-MAX_RENEWAL_INTERVAL = 5.0
-# Bounds how late the end is announced after a system suspend, which the event loop does not count.
+MAX_RENEWAL_INTERVAL = 4.0
+# Bounds how late an abandoned lock is noticed, or the end after a system suspend, which timers do not count.
 CHECK_INTERVAL = 0.5
+# Seconds between the further attempts of a release that has timed out, and for each of them.
+REVOKE_INTERVAL = 1.0
+
+TAKEN = "it was force-released, or its lease ended"
+RELEASED = "it was released"
+ABANDONED = "its block was interrupted, or its thread or task died"
 
 
 class Session:
-    """Renews a lease until it is closed or lost."""
+    """Acquires a claim, and renews its lease until it is closed or lost.
+
+    Any thread may call `release`, `close` and `lost`. The other methods run on the background thread.
+    """
 
     def __init__(
-        self, transport: Transport, name: str, opened: Response, on_closed: Callable[["Session"], None]
+        self, transport: Transport, claim: Claim, tether: Tether, forget: Callable[["Session"], None]
     ) -> None:
-        self._on_closed = on_closed
-        self._transport = transport
-        self._name = name
-        self.id: str = opened.body["session_id"]
-        self.ttl: float = opened.body["ttl_ms"] / 1000
-        self.lifetime = Lifetime(opened.sent, self.ttl)
-        self.holder: Json | None = None  # identifies the grant, once there is one
-        self.ended = asyncio.Event()
-        self.ended_for_threads = threading.Event()
-        self.on_end: Callable[[], object] | None = None
+        self._transport, self._forget = transport, forget
+        self.engine, self.claim, self.tether = transport.engine, claim, tether
+        self.id: str | None = None
+        self.ttl = claim.ttl  # the server's, once the session is open
+        self.tokens: Tokens = {}
+        self.lifetime = Lifetime()
+        self.acquired = Result[Tokens]()
+        self.ended = Flag()
+        self.revoked = Result[None]()
         self.released = False  # by the holder, while it still held the lock
-        self._closing: asyncio.Task[None] | None = None
-        self._renewing = transport.spawn(self._renew(opened.sent))
-        self._timer = asyncio.get_running_loop().call_soon(self._check)
+        self.confirm_release = False  # whether a release first asks the server if the lock is still held
+        self.refuted = False  # whether the answer is no
+        self.unconfirmed: Error | None = None  # why that question has no answer
+        self.muted = False  # whether the end leaves a waiting caller blocked, because the process exits
+        self._renewed: dict[str, float] = {}  # when the last successful renewal of each name was sent
+        self._closing = False
+        self._revoking = False
+        self._was_cut = False
+        self._tasks: list[asyncio.Task[None]] = []
+        self._timer: asyncio.TimerHandle | None = None
 
-    @classmethod
-    async def open(
-        cls, transport: Transport, name: str, ttl: float, on_closed: Callable[["Session"], None]
-    ) -> "Session":
-        # A repeated attempt opens an extra session, which expires unused.
-        response = await transport.call("sessions", {"ttl_ms": math.ceil(ttl * 1000)})
-        if response.status != 200:
-            raise response.error()
-        return cls(transport, name, response, on_closed)
+    def release(self) -> None:
+        """Close the session on behalf of its holder."""
+        if self.lifetime.remaining():
+            self.released = True
+        self.close(RELEASED)
+
+    def close(self, reason: str) -> None:
+        """End the lifetime, then revoke the lease in the background. It is idempotent."""
+        self.lifetime.end(reason)
+        self._closing = True
+        self.engine.submit(self._check)
 
     def lost(self) -> LockLost:
+        if self.lifetime.inherited:
+            return LockLost(f"{self.claim.label} is not held: a child does not inherit it across fork()")
         reason = self.lifetime.reason or (
             f"its lease was not renewed in time; last failure: {self._transport.last_failure}"
         )
-        return LockLost(f"lock {self._name!r} is not held: {reason}")
+        return LockLost(f"{self.claim.label} is not held: {reason}")
 
-    def close(self, reason: str) -> asyncio.Task[None]:
-        """End the lifetime, then revoke the lease in the background. It is idempotent."""
-        self._end(reason)
-        if self._closing is None:
-            self._closing = self._transport.spawn(self._revoke())
-            self._closing.add_done_callback(lambda _: self._on_closed(self))
-        return self._closing
+    def start(self) -> None:
+        if self.lifetime.remaining():
+            self._tasks.append(self.engine.spawn(self._acquire()))
+        self._check()
 
-    async def _revoke(self) -> None:
-        response = await self._transport.call("sessions/close", {"session_id": self.id})
-        if response.status != 200:
-            raise response.error()
-
-    def _end(self, reason: str) -> None:
+    def end(self, reason: str) -> None:
+        """Announce the end. The lease stays until the session is closed, so the holder can stop first."""
         self.lifetime.end(reason)
         self._check()
 
     def _check(self) -> None:
-        self._timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self.lifetime.remaining() and self.tether.cut:
+            # The garbage collector clears weak references before it closes a generator, which then releases.
+            if self._was_cut:
+                self.engine.warn(f"releasing {self.claim.label}: {ABANDONED}")
+                self.close(ABANDONED)
+            self._was_cut = True
         if remaining := self.lifetime.remaining():
-            self._timer = asyncio.get_running_loop().call_later(min(remaining, CHECK_INTERVAL), self._check)
-        elif not self.ended.is_set():
-            self._renewing.cancel()
-            self.ended.set()
-            self.ended_for_threads.set()
-            if self.on_end is not None:
-                self.on_end()
+            self._timer = self.engine.loop.call_later(min(remaining, CHECK_INTERVAL), self._check)
+            return
+        if not self.ended.is_set:
+            self._announce_end()
+        if not self._revoking:
+            if self._closing or not self.tokens or self.tether.cut:
+                self._revoking = True
+                self.engine.spawn(self._revoke())
+            elif clock() < self.lifetime.until + self.ttl:
+                self._timer = self.engine.loop.call_later(CHECK_INTERVAL, self._check)
+            else:  # the lease has expired
+                self._forget(self)
 
-    async def _renew(self, last_sent: float) -> None:
+    def _announce_end(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        self.ended.set()
+        if not self.muted:
+            self.acquired.fail(self.lost() if self.lifetime.reason else self._transport.unavailable(self.ttl))
+
+    async def _acquire(self) -> None:
+        first, *others = self.claim.names
+        try:
+            session_id, self._renewed[first] = await self._open()
+            self._tasks.append(self.engine.spawn(self._renew(session_id, first)))
+            self._check()
+            tokens = await self.claim.acquire(self._transport, session_id)
+        except Exception as error:
+            self.acquired.fail(error)
+            self.close("the acquire failed")
+            return
+        if self.lifetime.remaining():
+            self.tokens = tokens
+            for name in others:  # separately, so that a stalled renewal cannot hide another's force-release
+                self._renewed[name] = self._renewed[first]
+                self._tasks.append(self.engine.spawn(self._renew(session_id, name)))
+            self.acquired.succeed(tokens)
+
+    async def _open(self) -> tuple[str, float]:
+        # A repeated attempt opens an extra session, which expires unused.
+        request = {"ttl_ms": math.ceil(self.ttl * 1000), "lock_key": self.claim.names[0]}
+        response = await self._transport.call(OPEN_SESSION, request)
+        if response.status == 400:  # an older server cannot place the session on the lock's shard
+            del request["lock_key"]
+            response = await self._transport.call(OPEN_SESSION, request)
+        if clock() > response.sent + response.success()["ttl_ms"] / 1000 / 2:
+            # An outage has delayed the response, and used up most of the lease.
+            response = await self._transport.call(OPEN_SESSION, request)
+        body = response.success()
+        self.id, self.ttl = body["session_id"], body["ttl_ms"] / 1000
+        self.lifetime.renewed(response.sent, self.ttl)
+        return body["session_id"], response.sent
+
+    async def _renew(self, session_id: str, name: str) -> None:
         interval = min(self.ttl / RENEWALS_PER_TTL, MAX_RENEWAL_INTERVAL)
         while True:
-            await asyncio.sleep(last_sent + interval - clock())
+            await asyncio.sleep(self._renewed[name] + interval - clock())
             try:
-                # Renewing the lock renews its session, and also checks that the lock is still held.
-                if self.holder is not None:
-                    response = await self._transport.renew("locks/renew", self.holder, self.ttl)
-                else:
-                    response = await self._transport.renew(
-                        "sessions/renew", {"session_id": self.id}, self.ttl
+                if self.tokens:
+                    sent = await self.claim.renew(
+                        self._transport, session_id, self.ttl, name, self.tokens[name]
                     )
-                if response.status == 403 and not response.denied:
-                    self._end("it was force-released, or its lease ended")
-                    return
-                if response.status != 200:
-                    raise response.error()
+                else:
+                    sent = await renew_session(self._transport, session_id, self.ttl, False)
             except Error as error:
                 # The lease still runs, so only the lifetime decides when to give up.
                 self._transport.last_failure = str(error)
                 await asyncio.sleep(MAX_RETRY_PAUSE)
-            else:
-                last_sent = response.sent
-                self.lifetime.renewed(last_sent, self.ttl)
+                continue
+            if sent is None:
+                return self.end(TAKEN)
+            self._renewed[name] = sent
+            self.lifetime.renewed(min(self._renewed.values()), self.ttl)
+
+    async def _revoke(self) -> None:
+        timeout = self._transport.timeout
+        try:
+            async with asyncio.timeout(timeout):
+                if self.released and self.confirm_release:
+                    await self._confirm(timeout / 2)  # the release must get its turn
+                await self._send_close()
+        except (TimeoutError, Unavailable):
+            self.revoked.fail(self._transport.unavailable(timeout))
+            await self._keep_revoking()
+        except Exception as error:
+            self.revoked.fail(error)
+        self._forget(self)
+        self.revoked.succeed(None)
+
+    async def _keep_revoking(self) -> None:
+        """Spare the next holder the rest of a long TTL after an outage."""
+        while clock() < self.lifetime.until:
+            await asyncio.sleep(REVOKE_INTERVAL)
+            with contextlib.suppress(TimeoutError, Error):
+                async with asyncio.timeout(REVOKE_INTERVAL):
+                    return await self._send_close()
+
+    async def _send_close(self) -> None:
+        if self.id is not None:
+            await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, use=Use.VITAL)
+
+    async def _confirm(self, timeout: float) -> None:
+        """Turn the release into a loss if a lock was force-released after the last renewal."""
+        validations = (
+            self._transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": token}, use=Use.VITAL)
+            for name, token in self.tokens.items()
+        )
+        try:
+            with self.engine.spawning(validations) as tasks:
+                for task in asyncio.as_completed(tasks, timeout=timeout):
+                    if not (await task)["valid"]:
+                        if clock() >= self.lifetime.until:
+                            raise Error("its lease may have expired since")
+                        self.refuted, self.lifetime.reason = True, TAKEN
+                        return
+        except TimeoutError:
+            self.unconfirmed = self._transport.unavailable(timeout)
+        except Error as error:
+            self.unconfirmed = error

@@ -1,63 +1,26 @@
 """The client for threaded code."""
 
-import asyncio
-import contextlib
-import os
-import ssl
-import threading
-from collections.abc import Callable, Coroutine, Iterator, Sequence
-from typing import Any, Self, TypeVar, Unpack
+from collections.abc import Callable, Iterator
+from typing import Any, ParamSpec, Self, TypeVar, Unpack
 
-from ._async import DEFAULT_ENDPOINT, AsyncClient, AsyncGrant, BaseGrant, LockOptions, log
-from ._errors import Error
+from ._block import LockCall, overridable
+from ._caller import Caller
+from ._claim import check_name
+from ._core import BaseClient, Closed
+from ._decorate import Decorator
+from ._election import Candidacy, Leader, check_election, next_leader, read_leader
+from ._grant import Grant, acquire
+from ._lead import lead
+from ._lock import Lock
+from ._request import Holder, LockOptions, LockRequest, Names, read_holders
+from ._tether import Tether
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Grant(BaseGrant):
-    """A lock that a Client has acquired. Safe for use from any thread."""
-
-    def __init__(self, client: "Client", grant: AsyncGrant) -> None:
-        super().__init__(grant.name, grant.token, grant._session)
-        self._client = client
-        self._grant = grant
-
-    def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the lock is no longer held, and return True; return False after the timeout."""
-        return not self.held or self._session.ended_for_threads.wait(timeout) or not self.held
-
-    def release(self) -> None:
-        """Release the lock. It is idempotent. After an error, the lock ends with its lease."""
-        with contextlib.suppress(_Closed):  # closing has released it
-            self._client._run(self._grant.release)
-
-
-class _Closed(Error):
-    pass
-
-
-class Client:
-    """Acquires locks from threaded code. The arguments are those of AsyncClient.
-
-    Any number of threads may share a client. Its first use starts one background thread, which sends
-    all requests and renewals.
-    """
-
-    def __init__(
-        self,
-        endpoints: str | Sequence[str] = DEFAULT_ENDPOINT,
-        *,
-        tls: ssl.SSLContext | None = None,
-        user: str | None = None,
-        password: str | None = None,
-        request_timeout: float = 10.0,
-    ) -> None:
-        self._client = AsyncClient(
-            endpoints, tls=tls, user=user, password=password, request_timeout=request_timeout
-        )
-        self._mutex = threading.Lock()
-        self._closed = False
-        self._background: _Background | None = None
+class Client(BaseClient):
+    """Acquires locks from any number of threads or greenlets. The arguments are those of AsyncClient."""
 
     def __enter__(self) -> Self:
         return self
@@ -66,99 +29,58 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Release all locks, fail the acquires in progress, and stop the background thread."""
-        if self._forked():
-            return  # the locks belong to the parent
-        with self._mutex:
-            background, self._background, self._closed = self._background, None, True
-        if background is not None:
-            background.stop()
+        """Release all locks, fail the calls in progress, and close the connections."""
+        if closed := self._start_close(Caller):
+            closed.wait()
 
-    @contextlib.contextmanager
-    def lock(self, name: str, **options: Unpack[LockOptions]) -> Iterator[Grant]:
-        """Hold a lock for a `with` block. The options are those of `AsyncClient.acquire`.
+    def lock(self, name: Names, **options: Unpack[LockOptions]) -> Lock:
+        """Hold a lock for a `with` block or a decorated function. See `AsyncClient.acquire` for the options.
 
         A thread cannot be interrupted, so call `grant.check()` between the steps of long work. If the
         lock was lost, leaving the block raises LockLost.
         """
-        grant = self.acquire(name, **options)
-        try:
-            yield grant
-            if not grant._session.released:
-                grant.check()
-        finally:
-            try:
-                grant.release()
-            except Error as error:
-                log.warning("cannot release lock %r; it will expire: %s", name, error)
+        return Lock(self, LockCall(name, options))
 
-    def acquire(self, name: str, **options: Unpack[LockOptions]) -> Grant:
+    def skip_if_busy(
+        self, name: Names, **options: Unpack[LockOptions]
+    ) -> Callable[[Callable[P, Any]], Callable[P, Any]]:
+        """Decorate a function like `lock`, but return None if the lock is busy. `timeout` defaults to 0."""
+        options.setdefault("timeout", 0)
+        return Decorator(self, LockCall(name, options), skip=True).for_threads
+
+    @overridable
+    def acquire(self, name: Names, **options: Unpack[LockOptions]) -> Grant:
         """Wait for a lock, and renew it until it is released. See `AsyncClient.acquire`."""
-        tasks: list[asyncio.Task[Any] | None] = []
-        grants: list[AsyncGrant] = []
-        abandoned = threading.Event()
+        return acquire(self._core, LockRequest(name, **options), Tether(Caller()))
 
-        async def acquire() -> Grant:
-            if abandoned.is_set():
-                raise asyncio.CancelledError
-            tasks.append(asyncio.current_task())
-            grants.append(await self._client.acquire(name, **options))
-            return Grant(self, grants[0])
+    def holders(self, name: str) -> list[Holder]:
+        """Return the holders of a lock. The result can be outdated when it arrives."""
+        check_name(name)
+        with self._core.calling(lambda transport: read_holders(transport, name)) as result:
+            return result.get()
 
-        async def abandon() -> None:
-            if grants:
-                grants[0]._session.close("the acquire was interrupted")
-            elif tasks and tasks[0] is not None:
-                tasks[0].cancel()
+    def lead(self, name: str, function: Callable[[Grant], T], *, value: str = "", ttl: float = 10.0) -> T:
+        """Call `function(grant)` in this thread as the only leader of an election, and return its result.
 
-        try:
-            return self._run(acquire)
-        except Error:
-            raise
-        except BaseException:
-            # After KeyboardInterrupt or a signal handler's exception, nobody would release the lock.
-            abandoned.set()
-            with contextlib.suppress(_Closed):
-                self._run(abandon)
-            raise
+        The function must return when `grant.held` turns false. The helper then campaigns again, and
+        calls the function again. `value` is what observers see.
+        """
+        return lead(self, lambda: Candidacy(name, value, ttl), function)
 
-    def _forked(self) -> bool:
-        background = self._background
-        return background is not None and background.pid != os.getpid()
+    def leader(self, name: str) -> Leader | None:
+        """Return the leader of an election, or None if it has no candidate."""
+        check_election(name)
+        with self._core.calling(lambda transport: read_leader(transport, name)) as result:
+            return result.get()
 
-    def _run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        if self._forked():
-            raise Error("the client was used before fork(); create a new Client in the child process")
-        with self._mutex:
-            if self._closed:
-                raise _Closed("the client is closed")
-            if self._background is None:
-                self._background = _Background(self._client)
-            future = asyncio.run_coroutine_threadsafe(function(), self._background.loop)
-        return future.result()
-
-
-class _Background:
-    """A thread that runs an AsyncClient's event loop."""
-
-    def __init__(self, client: AsyncClient) -> None:
-        self.pid = os.getpid()
-        self.loop = asyncio.new_event_loop()
-        self._stop = asyncio.Event()
-        self._thread = threading.Thread(target=self._main, args=(client,), name="latchkey", daemon=True)
-        self._thread.start()
-
-    def stop(self) -> None:
-        self.loop.call_soon_threadsafe(self._stop.set)
-        self._thread.join()
-
-    def _main(self, client: AsyncClient) -> None:
-        with asyncio.Runner(loop_factory=lambda: self.loop) as runner:
-            runner.run(self._serve(client))
-
-    async def _serve(self, client: AsyncClient) -> None:
-        await self._stop.wait()
-        await client.close()
-        # Let the calls of other threads fail with their own errors instead of being cancelled.
-        if calls := asyncio.all_tasks() - {asyncio.current_task()}:
-            await asyncio.wait(calls, timeout=1)
+    def observe(self, name: str) -> Iterator[Leader | None]:
+        """Yield the current leader, and then the latest after each change, until the client is closed."""
+        check_election(name)
+        seen: list[Leader | None] = []
+        while True:
+            try:
+                with self._core.calling(lambda transport: next_leader(transport, name, seen)) as result:
+                    seen[:] = [result.get()]
+            except Closed:
+                return
+            yield seen[0]

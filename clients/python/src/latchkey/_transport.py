@@ -1,285 +1,208 @@
-"""HTTP requests with failover, hedging and login."""
+"""HTTP requests with failover, hedging and login. Only the background thread sends them."""
 
 import asyncio
-import random
-import ssl
-from collections.abc import Callable, Coroutine, Sequence
+import contextlib
+import json
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
 
-import httpx
-
-from ._connections import Connections
-from ._errors import PermissionDenied, RequestError, Unavailable
+from ._attempts import MAX_RETRY_PAUSE, Attempts, Transient
+from ._connections import Connection, Connections, Use
+from ._endpoint import Endpoint
+from ._engine import Engine
+from ._errors import PermissionDenied, Unavailable
 from ._lifetime import clock
-
-Json = dict[str, Any]
-T = TypeVar("T")
+from ._probes import Probes
+from ._responses import LOGIN, Json, Response, is_genuine
+from ._slots import Slots
+from ._tls import ContextSource
 
 # Seconds without a response until a request is repeated at the next endpoint: at first, and at most.
 HEDGE_DELAY = 0.25
 MAX_HEDGE_DELAY = 2.0
-# Seconds between a failed attempt and the next: at first, and at most.
-RETRY_PAUSE = 0.02
-MAX_RETRY_PAUSE = 0.25
-# The calls in flight, and likewise the renewals. Without a limit, a burst would delay its own responses
-# and trigger hedging, which adds more load.
+# A renewal is repeated at least so often per TTL, so that it gets through soon after an outage.
+RENEWAL_ATTEMPTS_PER_TTL = 20
+# The calls in flight, and likewise the renewals of holders. Waiters get half as many. Without a limit, a
+# burst would delay its own responses and trigger hedging, which adds more load.
 MAX_CALLS = 16
-# The attempts that one request has in flight. A further one replaces the oldest.
-MAX_ATTEMPTS = 6
-# Seconds until a blocking request is repeated. The attempts overlap, so the waiter keeps its queue
-# position if a connection is dropped silently or by a proxy's idle timeout.
-REFRESH_INTERVAL = 20.0
+# A request counts as stalled after so many seconds and round trips, which leaves time for one repetition.
+FIRST_TURN = 0.5
+FIRST_TURN_ROUND_TRIPS = 3
+# Seconds without a response until a login is repeated. Hashing the password is expensive for the server.
+LOGIN_INTERVAL = 1.0
 
 
 @dataclass(frozen=True)
-class Response:
-    status: int
-    body: Json
-    sent: float  # by clock(), before the attempt was sent
+class Settings:
+    """The validated arguments of a client."""
 
-    @property
-    def message(self) -> str:
-        return str(self.body.get("error") or self.body.get("message") or f"HTTP status {self.status}")
-
-    @property
-    def denied(self) -> bool:
-        return self.status == 401 or self.message == "etcdserver: permission denied"
-
-    def error(self) -> RequestError:
-        return (PermissionDenied if self.denied else RequestError)(self.message, self.status)
-
-
-class _Transient(Exception):
-    """An attempt failed, and another may succeed."""
-
-
-def _base_url(endpoint: str, secure: bool) -> str:
-    text = endpoint.strip()
-    if "://" not in text:
-        text = ("https://" if secure else "http://") + text
-    try:
-        url = httpx.URL(text)
-    except httpx.InvalidURL as error:
-        raise ValueError(f"invalid endpoint {endpoint!r}: {error}") from None
-    if url.userinfo:
-        raise ValueError("an endpoint must not contain credentials; pass user and password")
-    if url.scheme not in ("http", "https") or not url.host or (url.port or 0) > 65535:
-        raise ValueError(f"invalid endpoint {endpoint!r}: use HOST:PORT or an http or https URL")
-    if secure and url.scheme == "http":
-        raise ValueError(f"endpoint {endpoint!r} does not use TLS, but tls is set")
-    return text.rstrip("/")
+    endpoints: Sequence[Endpoint]
+    tls: ContextSource | None
+    credentials: Json | None
+    timeout: float
 
 
 class Transport:
-    """Sends requests that are safe to repeat to the endpoints of one cluster."""
+    """Sends idempotent requests to the endpoints of one cluster."""
 
-    def __init__(
-        self,
-        endpoints: Sequence[str],
-        tls: ssl.SSLContext | None,
-        credentials: Json | None,
-        timeout: float,
-    ) -> None:
-        urls = [_base_url(endpoint, tls is not None) for endpoint in endpoints]
-        if not urls:
-            raise ValueError("at least one endpoint is required")
-        if tls is None:  # loading the system's certificates is slow, so do it only if they are needed
-            secure = any(url.lower().startswith("https:") for url in urls)
-            tls = ssl.create_default_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._endpoints = [Connections(url, tls, timeout) for url in urls]
-        self._calls = asyncio.Semaphore(MAX_CALLS)
-        self._renewals = asyncio.Semaphore(MAX_CALLS)
-        self._credentials = credentials
-        self.timeout = timeout
+    def __init__(self, engine: Engine, settings: Settings) -> None:
+        self.engine = engine
+        self.timeout = settings.timeout
         self.last_failure = "no response"
-        self._preferred = 0  # the endpoint that gets the first attempt
-        self._waiters: set[asyncio.Event] = set()  # set when _preferred changes
+        self.preferred = 0  # the endpoint that gets the first attempt
+        # They are called when an endpoint or a connection has turned out to be unresponsive.
+        self.on_failover: set[Callable[[], None]] = set()
+        self.visits = asyncio.Semaphore(MAX_CALLS // 2)  # for the waiters that borrow a connection
+        self.round_trip = 0.0  # the seconds that the last call or renewal took
+        self._pools = [Connections(engine, one, settings.tls, self.timeout) for one in settings.endpoints]
+        self._calls = Slots(engine, MAX_CALLS, self._first_turn)
+        self._renewals = {
+            True: Slots(engine, MAX_CALLS, self._first_turn),
+            False: Slots(engine, MAX_CALLS // 2, self._first_turn),
+        }
+        self._probes = Probes(engine, self._renewals[True].crowded)
+        self._credentials = settings.credentials
         self._tokens: dict[int, str] = {}
-        self._logins: dict[int, asyncio.Task[None]] = {}
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._logins: dict[int, tuple[asyncio.Task[None], float]] = {}  # the latest, and its start
 
-    def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Start a task that ends with the transport at the latest, and whose result may be ignored."""
-        task = asyncio.create_task(coroutine)
-        self._tasks.add(task)
-        task.add_done_callback(self._forget)
-        return task
+    def close_idle(self) -> None:
+        for pool in self._pools:
+            pool.close_idle()
 
-    def _forget(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled():
-            task.exception()
-
-    async def close(self) -> None:
-        # httpx can swallow a cancellation that arrives while it connects.
-        while self._tasks:
-            for task in self._tasks:
-                task.cancel()
-            await asyncio.wait(self._tasks, timeout=0.1)
-        for endpoint in self._endpoints:
-            await endpoint.close()
-
-    async def call(self, path: str, body: Json) -> Response:
+    async def call(self, path: str, body: Json, use: Use = Use.ANY) -> Response:
         """Return the first definite response of any endpoint, or raise Unavailable after the timeout.
 
         A frozen node returns no error, so an unanswered request is repeated at the next endpoint.
         """
         try:
-            async with asyncio.timeout(self.timeout), self._calls:
-                return await self._hedge(path, body, HEDGE_DELAY)
+            async with asyncio.timeout(self.timeout):
+                return await self._calls.run(
+                    lambda: self._hedge(path, body, MAX_HEDGE_DELAY, use), self.timeout
+                )
         except TimeoutError:
             raise self.unavailable(self.timeout) from None
 
-    async def renew(self, path: str, body: Json, ttl: float) -> Response:
-        """Like call, but without a timeout, and never queued behind other calls."""
-        async with self._renewals:
-            return await self._hedge(path, body, min(HEDGE_DELAY, ttl / 10))
+    async def fetch(self, path: str, body: Json, use: Use = Use.ANY) -> Json:
+        """Like call, but return the body of a successful response and raise RequestError for any other."""
+        return (await self.call(path, body, use)).success()
 
-    async def _hedge(self, path: str, body: Json, hedge_delay: float) -> Response:
-        endpoint = self._preferred
-        with _Attempts(self, path) as attempts:
-            while True:
-                attempts.start(endpoint, body)
-                if won := await attempts.result(hedge_delay):
-                    self._prefer(won[0])
-                    return won[1]
+    async def renew(self, path: str, body: Json, ttl: float, holding: bool) -> Response:
+        """Like call, but without a timeout. A holder is never queued behind calls or waiters."""
+        max_delay = min(ttl / RENEWAL_ATTEMPTS_PER_TTL, MAX_HEDGE_DELAY)
+        use = Use.VITAL if holding else Use.ANY
+
+        async def renewal() -> Response:
+            return await self._renewals[holding].run(lambda: self._hedge(path, body, max_delay, use), ttl / 4)
+
+        if not holding:
+            return await renewal()
+        return await self._probes.run(renewal(), lambda count: self._probe(path, body, count), ttl)
+
+    async def _probe(self, path: str, body: Json, count: int) -> Response:
+        # The preferred node may be frozen, and no request in a slot may be able to find that out.
+        endpoint = (self.preferred + count) % len(self._pools)
+        response = await self.attempt(endpoint, path, body, Use.VITAL)
+        if endpoint != self.preferred:
+            self._fail_over(endpoint)
+        self._probes.observe(clock() - response.sent)
+        return response
+
+    def _first_turn(self) -> float:
+        return FIRST_TURN + FIRST_TURN_ROUND_TRIPS * self.round_trip
+
+    async def _hedge(self, path: str, body: Json, max_delay: float, use: Use) -> Response:
+        endpoint, delay = self.preferred, min(HEDGE_DELAY, max_delay)
+        with Attempts(self.engine, min(MAX_RETRY_PAUSE, max_delay)) as attempts:
+            first = attempts.start(endpoint, self.attempt(endpoint, path, body, use))
+            while not (won := await attempts.result(delay)):
                 if not attempts.failed:
-                    hedge_delay = min(hedge_delay * 1.5, MAX_HEDGE_DELAY)
-                endpoint = (endpoint + 1) % len(self._endpoints)
+                    delay, use = min(delay * 1.5, max_delay), use | Use.FRESH
+                endpoint = (endpoint + 1) % len(self._pools)
+                attempts.start(endpoint, self.attempt(endpoint, path, body, use))
+            if won[0] != self.preferred or not first.done():
+                self._fail_over(won[0])
+            self.round_trip = clock() - won[1].sent
+            self._probes.observe(self.round_trip)
+            return won[1]
 
-    async def wait(self, path: str, body: Callable[[], Json]) -> Response:
-        """Send a request that blocks at the server, until it has a definite response.
+    def skip(self, endpoint: int) -> None:
+        """Prefer the endpoint after one that has failed."""
+        if endpoint == self.preferred:
+            self.preferred = (endpoint + 1) % len(self._pools)
 
-        Silence is normal here. The request therefore follows other calls, such as renewals, when they
-        move to another endpoint.
-        """
-        refresh_at = 0.0
-        with _Attempts(self, path) as attempts:
-            self._waiters.add(attempts.wake)
-            try:
-                while True:
-                    if refresh := clock() >= refresh_at:
-                        attempts.keep_newest(1)
-                    if refresh or not attempts.in_flight(self._preferred):
-                        attempts.start(self._preferred, body())
-                        refresh_at = clock() + REFRESH_INTERVAL
-                    if won := await attempts.result(refresh_at - clock()):
-                        return won[1]
-                    if self._preferred in attempts.failed and not attempts.in_flight(self._preferred):
-                        self._prefer((self._preferred + 1) % len(self._endpoints))
-            finally:
-                self._waiters.discard(attempts.wake)
+    def _fail_over(self, endpoint: int) -> None:
+        self.preferred = endpoint
+        for listener in self.on_failover:
+            listener()
 
     def unavailable(self, seconds: float) -> Unavailable:
         return Unavailable(
             f"no endpoint completed the request within {seconds:g} s; last failure: {self.last_failure}"
         )
 
-    def _prefer(self, endpoint: int) -> None:
-        if endpoint != self._preferred:
-            self._preferred = endpoint
-            for waiter in self._waiters:
-                waiter.set()
+    @contextlib.asynccontextmanager
+    async def stream(self, path: str, body: Json) -> AsyncIterator[tuple[int, Connection]]:
+        """Send one attempt of a request whose response is a stream. It fails with OSError."""
+        pool, token = self._pools[self.preferred], self._tokens.get(self.preferred)
+        self.engine.descriptors.blocking += 1
+        try:
+            async with pool.request(path, json.dumps(body).encode(), token, Use.FRESH) as response:
+                yield response
+        finally:
+            self.engine.descriptors.blocking -= 1
 
-    async def attempt(self, endpoint: int, path: str, body: Json) -> Response:
+    async def attempt(self, endpoint: int, path: str, body: Json, use: Use) -> Response:
+        """Send a request to one endpoint, and log in if necessary. Raise Transient if a retry may succeed."""
         token = self._tokens.get(endpoint)
-        response = await self._post(endpoint, "/api/v1/" + path, body, token)
-        if response.status != 401 or self._credentials is None:
+        response = await self._post(endpoint, path, body, token, use)
+        if not response.needs_login or self._credentials is None:
             return response
         if self._tokens.get(endpoint) == token:
             # Concurrent requests share one login, which outlives an attempt that loses the race.
-            if endpoint not in self._logins or self._logins[endpoint].done():
-                self._logins[endpoint] = self.spawn(self._log_in(endpoint, self._credentials))
-            await asyncio.shield(self._logins[endpoint])
-        response = await self._post(endpoint, "/api/v1/" + path, body, self._tokens[endpoint])
-        if response.status == 401:  # users or roles have changed again
+            login, started = self._logins.get(endpoint, (None, 0.0))
+            if login is None or login.done() or clock() > started + LOGIN_INTERVAL:
+                login = self.engine.spawn(self._log_in(endpoint, self._credentials))
+                self._logins[endpoint] = login, clock()
+            await asyncio.shield(login)
+        response = await self._post(endpoint, path, body, self._tokens[endpoint], use)
+        if response.needs_login:  # users or roles have changed again
             raise self._transient(endpoint, response.message)
         return response
 
     async def _log_in(self, endpoint: int, credentials: Json) -> None:
         try:
             async with asyncio.timeout(self.timeout):
-                response = await self._post(endpoint, "/v3/auth/authenticate", credentials, None)
+                response = await self._post(endpoint, LOGIN, credentials, None, Use.VITAL | Use.FRESH)
         except TimeoutError:
             raise self._transient(endpoint, "the login timed out") from None
         if "authentication failed" in response.message:
             raise PermissionDenied(response.message, response.status)
-        if "token" not in response.body:
+        if response.status != 200:
             raise self._transient(endpoint, response.message)
         self._tokens[endpoint] = response.body["token"]
 
-    async def _post(self, endpoint: int, path: str, body: Json, token: str | None) -> Response:
+    async def _post(self, endpoint: int, path: str, body: Json, token: str | None, use: Use) -> Response:
         sent = clock()
-        headers = {"Authorization": token} if token else {}
         try:
-            raw = await self._endpoints[endpoint].post(path, body, headers)
-        except (httpx.RequestError, OSError) as error:
+            status, raw = await self._pools[endpoint].post(path, body, token, use)
+        except OSError as error:
             raise self._transient(endpoint, f"{type(error).__name__}: {error}") from error
         try:
-            decoded = raw.json()
-        except ValueError:
+            decoded = json.loads(raw)
+        except (ValueError, RecursionError):
             decoded = None
+        summary = f"HTTP status {status}: {raw[:200].decode(errors='replace')!r}"
         if not isinstance(decoded, dict):
-            raise self._transient(endpoint, f"HTTP status {raw.status_code}: {raw.text[:200]!r}")
-        response = Response(raw.status_code, decoded, sent)
-        if response.status in (429, 500, 502, 503, 504) or "not supported for learner" in response.message:
+            raise self._transient(endpoint, summary)
+        response = Response(status, decoded, sent)
+        if response.too_large:  # it has the status of an overload, but no retry can succeed
+            return response
+        if status in (429, 500, 502, 503, 504) or "not supported for learner" in response.message:
             raise self._transient(endpoint, response.message)
+        if not is_genuine(path, body, status, decoded):
+            raise self._transient(endpoint, f"not a Latchkey response to {path}: {summary}")
         return response
 
-    def _transient(self, endpoint: int, text: str) -> _Transient:
-        self.last_failure = f"{self._endpoints[endpoint].url}: {text}"
-        return _Transient(self.last_failure)
-
-
-class _Attempts:
-    """The concurrent attempts of one request. Leaving the context cancels those in flight."""
-
-    def __init__(self, transport: Transport, path: str) -> None:
-        self._transport = transport
-        self._path = path
-        self._running: dict[asyncio.Task[Response], int] = {}  # with their endpoints, oldest first
-        self._pause = RETRY_PAUSE
-        self.wake = asyncio.Event()
-        self.failed: set[int] = set()  # the endpoints that failed during the last call of result
-
-    def __enter__(self) -> "_Attempts":
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for task in self._running:
-            task.cancel()
-
-    def in_flight(self, endpoint: int) -> bool:
-        return endpoint in self._running.values()
-
-    def keep_newest(self, count: int) -> None:
-        for task in list(self._running)[:-count]:
-            if task.cancel():
-                del self._running[task]
-
-    def start(self, endpoint: int, body: Json) -> None:
-        self.keep_newest(MAX_ATTEMPTS - 1)
-        task = self._transport.spawn(self._transport.attempt(endpoint, self._path, body))
-        task.add_done_callback(lambda _: self.wake.set())
-        self._running[task] = endpoint
-
-    async def result(self, timeout: float) -> tuple[int, Response] | None:
-        """Return an endpoint and its definite response, or None after a failure, wake or the timeout."""
-        timer = asyncio.get_running_loop().call_later(timeout, self.wake.set)
-        try:
-            await self.wake.wait()
-        finally:
-            timer.cancel()
-        self.wake.clear()
-        self.failed = set()
-        for task in [task for task in self._running if task.done()]:
-            endpoint = self._running.pop(task)
-            try:
-                return endpoint, task.result()
-            except _Transient:
-                self.failed.add(endpoint)
-        if self.failed:
-            await asyncio.sleep(self._pause * random.uniform(0.5, 1.5))
-            self._pause = min(self._pause * 2, MAX_RETRY_PAUSE)
-        return None
+    def _transient(self, endpoint: int, text: str) -> Transient:
+        self.last_failure = f"{self._pools[endpoint].url}: {text}"
+        return Transient(self.last_failure)

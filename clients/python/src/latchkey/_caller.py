@@ -1,0 +1,82 @@
+"""Identifies the thread, greenlet or task that acquires a lock."""
+
+import asyncio
+import sys
+import threading
+import weakref
+from typing import Any
+
+from ._native import original
+
+
+class _Alive:
+    """Exists as long as its thread does."""
+
+
+_threads = original("_thread", "_local")()
+
+
+class Caller:
+    """Any thread may read it. It keeps neither the caller nor its frames alive."""
+
+    def __init__(self, task: asyncio.Task[Any] | None = None) -> None:
+        self._thread = weakref.ref(_current_thread())
+        self._loop = None if task is None else task.get_loop()
+        self._failed = False
+        greenlet = getattr(sys.modules.get("greenlet"), "getcurrent", lambda: None)()
+        if greenlet is not None and greenlet.parent is None:
+            greenlet = None
+        self._who = next(weakref.ref(one) for one in (task, greenlet, _current_thread()) if one is not None)
+        self._task = task and weakref.ref(task)
+        if task is not None:
+            task.add_done_callback(self._task_done)
+
+    @classmethod
+    def of_task(cls) -> "Caller":
+        return cls(asyncio.current_task())
+
+    def is_same(self, other: "Caller") -> bool:
+        who = self._who()
+        return who is not None and who is other._who()
+
+    @property
+    def on_other_thread(self) -> bool:
+        """Whether it belongs to another OS thread that is still running."""
+        return self._thread() not in (None, _current_thread())
+
+    @property
+    def alone(self) -> bool:
+        """Whether the application runs no other thread, task or greenlet. Only the caller may read it."""
+        if "greenlet" in sys.modules:  # greenlets cannot be counted
+            return False
+        tasks = 0 if self._loop is None else len(asyncio.all_tasks(self._loop))
+        return threading.active_count() == 1 and tasks <= 1
+
+    @property
+    def loop_closed(self) -> bool:
+        return self._loop is not None and self._loop.is_closed()
+
+    @property
+    def died(self) -> bool:
+        """Whether the thread or greenlet has ended, or the task has failed or lost its event loop.
+
+        A task that returns has not died: `gather` and `wait_for` acquire in a task on behalf of another.
+        """
+        if self._loop is not None:
+            return self._failed or self.loop_closed
+        who = self._who()
+        return who is None or getattr(who, "dead", False)
+
+    def forget(self) -> None:
+        """Stop following the task, so that a long-lived one collects no callbacks. Call it on its loop."""
+        if task := self._task and self._task():
+            task.remove_done_callback(self._task_done)
+
+    def _task_done(self, task: asyncio.Task[Any]) -> None:
+        # task.exception() would suppress asyncio's report of an exception that nobody has retrieved.
+        self._failed = task.cancelled() or getattr(task, "_exception", None) is not None
+
+
+def _current_thread() -> _Alive:
+    alive: _Alive = _threads.__dict__.setdefault("alive", _Alive())
+    return alive

@@ -1,0 +1,59 @@
+"""What a session waits for and then holds."""
+
+import abc
+import math
+from typing import SupportsFloat
+
+from ._responses import RENEW_SESSION, Response
+from ._transport import Transport
+
+Tokens = dict[str, int]  # fencing tokens by name
+
+
+class Claim(abc.ABC):
+    """Some locks, or the leadership of an election. Its coroutines run on the background thread."""
+
+    # Whether closing the client waits for the holder to stop before it revokes the lease.
+    awaits_holder = False
+
+    def __init__(self, names: list[str], ttl: float, label: str) -> None:
+        if not 0 < check_seconds("ttl", ttl) < math.inf:
+            raise ValueError("ttl must be a positive number of seconds")
+        self.names, self.ttl = names, ttl
+        self.label = label  # for messages
+
+    @abc.abstractmethod
+    async def acquire(self, transport: Transport, session_id: str) -> Tokens:
+        """Return when the session holds the claim."""
+
+    @abc.abstractmethod
+    async def renew(
+        self, transport: Transport, session_id: str, ttl: float, name: str, token: int
+    ) -> float | None:
+        """Renew the lease, and return when the renewal was sent. Return None if the name was lost."""
+
+
+async def renew_session(transport: Transport, session_id: str, ttl: float, holding: bool) -> float | None:
+    """Like `Claim.renew`, for the lease alone."""
+    return renewal_time(await transport.renew(RENEW_SESSION, {"session_id": session_id}, ttl, holding))
+
+
+def renewal_time(response: Response) -> float | None:
+    """Return the result of `Claim.renew` for a response."""
+    if response.gone:
+        return None
+    response.success()
+    return response.sent
+
+
+def check_name(name: object) -> str:
+    if not isinstance(name, str):
+        raise TypeError(f"a name must be a str, not {type(name).__name__}")
+    name.encode()  # rejects lone surrogates
+    return name
+
+
+def check_seconds(argument: str, value: float) -> float:
+    if not isinstance(value, SupportsFloat):
+        raise TypeError(f"{argument} must be a number of seconds, not {type(value).__name__}")
+    return value

@@ -1,0 +1,220 @@
+"""The part of a client that the threaded and the asyncio version share."""
+
+import asyncio
+import atexit
+import contextlib
+import math
+import os
+import ssl
+import weakref
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from typing import Any, TypeVar
+
+from ._caller import Caller
+from ._claim import Claim, check_seconds
+from ._endpoint import parse_endpoints
+from ._engine import current_engine
+from ._errors import Error
+from ._flag import Flag, Result
+from ._frames import is_running
+from ._lifetime import clock
+from ._native import ThreadSleeper
+from ._request import Hold, LockRequest
+from ._session import Session
+from ._tether import Tether
+from ._tls import context_source
+from ._transport import Settings, Transport
+
+T = TypeVar("T")
+
+DEFAULT_ENDPOINT = "127.0.0.1:2379"
+# Seconds for which an exiting process waits for its releases.
+EXIT_TIMEOUT = 2.0
+
+CLOSED = "the client was closed"
+
+
+class Closed(Error):
+    def __init__(self, message: str = "the client is closed") -> None:
+        super().__init__(message)
+
+
+class BaseClient:
+    """Validates the arguments, and keeps the state of each process apart."""
+
+    acquire: Callable[..., Any]
+    _asynchronous = False
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] = DEFAULT_ENDPOINT,
+        *,
+        tls: ssl.SSLContext | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        request_timeout: float = 10.0,
+    ) -> None:
+        if (user is None) != (password is None):
+            raise ValueError("user and password must be given together")
+        if not 0 < check_seconds("request_timeout", request_timeout) < math.inf:
+            raise ValueError("request_timeout must be a positive number of seconds")
+        texts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+        parsed = parse_endpoints(texts, tls is not None)
+        # Loading the system's certificates is slow, so do it only if they are needed.
+        source = context_source(tls) if any(endpoint.secure for endpoint in parsed) else None
+        credentials = None if user is None else {"name": user, "password": password}
+        self._settings = Settings(parsed, source, credentials, request_timeout)
+        self._cores: dict[int, Core] = {}  # by process ID, so that a forked child starts afresh
+        self._closed = False
+
+    @property
+    def _core(self) -> "Core":
+        core = self._cores.get(os.getpid())
+        if core is None and not self._closed:
+            core = self._cores.setdefault(os.getpid(), Core(self._settings))
+        if core is None or self._closed:
+            raise Closed
+        if core.engine.is_current_thread:
+            raise Error("a finalizer that runs on the client's background thread cannot send requests")
+        return core
+
+    def _start_close(self, caller: Callable[[], Caller]) -> Flag | None:
+        """Return a flag that is set when the client is closed, or None if there is nothing to wait for."""
+        self._closed = True
+        if (core := self._cores.get(os.getpid())) is None:
+            return None
+        closed = core.close(caller())
+        return None if core.engine.is_current_thread else closed
+
+
+class Core:
+    """A client's sessions and connections in one process. Any thread may call its public methods."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.engine = current_engine()
+        self.transport = Transport(self.engine, settings)
+        # Only the background thread changes these. Other threads read a copy.
+        self.sessions: set[Session] = set()
+        self._calls: set[asyncio.Task[None]] = set()
+        self._closed = False
+        _cores.add(weakref.ref(self, _cores.discard))
+
+    @contextlib.contextmanager
+    def acquiring(self, claim: Claim, tether: Tether) -> Iterator[Session]:
+        """Start a session, and close it if the caller leaves the context by an exception."""
+        if isinstance(claim, LockRequest):
+            claim.nest_in(self._blocking(claim, tether.caller))
+        session = Session(self.transport, claim, tether, self._forget)
+        try:
+            self.engine.submit(lambda: self._start(session))
+            yield session
+        except BaseException:
+            session.close("the acquire was interrupted")
+            raise
+
+    @contextlib.contextmanager
+    def calling(self, function: Callable[[Transport], Coroutine[Any, Any, T]]) -> Iterator[Result[T]]:
+        """Run a function on the background thread until the caller leaves the context."""
+        result, tasks = Result[T](), []
+
+        async def run() -> None:
+            try:
+                result.succeed(await function(self.transport))
+            except Exception as error:
+                result.fail(error)
+
+        def finished(task: asyncio.Task[None]) -> None:
+            self._calls.discard(task)
+            result.fail(Closed())
+
+        def start() -> None:
+            if self._closed:
+                return result.fail(Closed())
+            tasks.append(self.engine.spawn(run()))
+            self._calls.add(tasks[0])
+            tasks[0].add_done_callback(finished)
+
+        try:
+            self.engine.submit(start)
+            yield result
+        finally:
+            if not result.is_set:
+                self.engine.submit(lambda: [task.cancel() for task in tasks])
+
+    def close(self, caller: Caller) -> Flag:
+        closed = Flag()
+        self.engine.submit(lambda: self.engine.spawn(self._close(caller, closed)))
+        return closed
+
+    def _blocking(self, request: LockRequest, caller: Caller) -> list[Hold]:
+        """Return the caller's locks that count as nested: its running blocks, and those of the client ID."""
+        return [
+            Hold(
+                held, session.lifetime, movable=not in_block and session.tether.has_grant and not caller.alone
+            )
+            for session in self.sessions.copy()
+            if isinstance(held := session.claim, LockRequest)
+            and session.tokens
+            and session.tether.caller.is_same(caller)
+            and not set(held.names).isdisjoint(request.names)
+            and session.lifetime.remaining()
+            and not session.tether.cut
+            and ((in_block := is_running(session.tether.anchor)) or held.client_id == request.client_id)
+        ]
+
+    def _start(self, session: Session) -> None:
+        self.sessions.add(session)
+        if self._closed:
+            session.acquired.fail(Closed())
+            session.close(CLOSED)
+        session.start()
+
+    def _forget(self, session: Session) -> None:
+        self.sessions.discard(session)
+        if self._closed and not self.sessions:
+            self.transport.close_idle()
+
+    async def _close(self, caller: Caller, closed: Flag) -> None:
+        self._closed = True
+        try:
+            for task in self._calls:
+                task.cancel()
+            await asyncio.gather(*(self._close_session(session, caller) for session in self.sessions.copy()))
+            self.transport.close_idle()
+        finally:
+            closed.set()
+
+    async def _close_session(self, session: Session, caller: Caller) -> None:
+        if session.tokens and session.claim.awaits_holder:
+            grace = min(session.lifetime.until - clock(), self.transport.timeout)
+            session.end(CLOSED)
+            if session.tether.caller.is_same(caller):
+                return  # the leader cannot stop before this call returns, and it resigns then
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(grace):
+                    await session.revoked.wait_async()
+            if not session.revoked.is_set:
+                return  # it is still running, so the next leader waits for the end of the lease
+        session.close(CLOSED)
+        await session.revoked.wait_async()
+
+
+_cores: set[weakref.ref[Core]] = set()
+
+
+@atexit.register
+def _release_at_exit() -> None:
+    """Release the locks of all clients, except those under which a daemon thread may still be working."""
+    closing = []
+    for reference in _cores.copy():
+        if (core := reference()) is None or core.engine.inherited:
+            continue
+        for session in core.sessions.copy():
+            running = session.tether.caller.on_other_thread
+            if not (running and session.tokens and not session.released):
+                session.muted = running
+                session.close("the process exits")
+                closing.append(session)
+    deadline = clock() + EXIT_TIMEOUT
+    for session in closing:
+        session.revoked.wait(deadline - clock(), ThreadSleeper())

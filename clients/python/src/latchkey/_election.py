@@ -1,0 +1,120 @@
+"""Elections with the keys of etcd's `concurrency.Election`.
+
+A candidate writes its own key. etcd's Campaign call would delete it whenever its connection closes.
+"""
+
+import asyncio
+import base64
+from dataclasses import dataclass
+
+from ._claim import Claim, Tokens, check_name, renew_session
+from ._errors import LockLost, Unavailable
+from ._keys import all_keys, await_change, encode, entry_key
+from ._responses import RANGE, TXN, Json
+from ._transport import Transport
+
+# The server takes a value with this prefix for an entry of the lock API, which may be shared.
+ENTRY_PREFIX = "latchkey.lock/1 "
+# Seconds between two campaigns, so that a failing one does not spin.
+CAMPAIGN_PAUSE = 0.1
+
+
+@dataclass(frozen=True)
+class Leader:
+    """The leader of an election, with its value and its fencing token."""
+
+    value: str
+    token: int
+
+
+def check_election(name: str) -> str:
+    if not check_name(name):
+        raise ValueError("the name of an election must not be empty")
+    return name
+
+
+class Candidacy(Claim):
+    awaits_holder = True
+
+    def __init__(self, name: str, value: str, ttl: float) -> None:
+        super().__init__([check_election(name)], ttl, f"the leadership of {name!r}")
+        if not isinstance(value, str):
+            raise TypeError(f"value must be a str, not {type(value).__name__}")
+        if value.startswith(ENTRY_PREFIX):
+            raise ValueError(f"value must not start with {ENTRY_PREFIX!r}, which marks the entries of locks")
+        self._name, self._value = name, encode(value)
+
+    async def acquire(self, transport: Transport, session_id: str) -> Tokens:
+        own = entry_key(self._name, session_id)
+        token = await self._enter(transport, own, int(session_id, 16))
+        older = {"sort_target": "CREATE", "sort_order": "DESCEND", "max_create_revision": token - 1}
+        query = all_keys(self._name) | older | {"limit": 1, "keys_only": True}
+        while True:
+            ahead = await _read(transport, query)
+            # The order matters: a key that exists after all older ones have gone is the leader's.
+            if _token(await _read(transport, own)) != token:
+                raise self._deleted()
+            if not ahead.get("kvs"):
+                return {self._name: token}
+            await await_change(transport, {"key": ahead["kvs"][0]["key"]}, ahead)
+
+    async def _enter(self, transport: Transport, own: Json, lease: int) -> int:
+        """Create the candidate's key unless an earlier attempt has, and return its create revision."""
+        request = {
+            "compare": [own | {"target": "CREATE", "result": "EQUAL", "create_revision": 0}],
+            "success": [{"request_put": own | {"value": self._value, "lease": str(lease)}}],
+            "failure": [{"request_range": own}],
+        }
+        response = await transport.call(TXN, request)
+        if response.message == "etcdserver: requested lease not found":
+            raise self._deleted()
+        body = response.success()
+        if body.get("succeeded"):
+            return int(body["header"]["revision"])
+        return _token(body["responses"][0]["response_range"])
+
+    async def renew(
+        self, transport: Transport, session_id: str, ttl: float, name: str, token: int
+    ) -> float | None:
+        own = entry_key(self._name, session_id)
+        with transport.engine.spawning([transport.renew(RANGE, own, ttl, True)]) as (reading,):
+            sent = await renew_session(transport, session_id, ttl, True)
+            return sent if sent and _token((await reading).success()) == token else None
+
+    def _deleted(self) -> LockLost:
+        return LockLost(f"the candidate's key in election {self._name!r} was deleted, or its lease ended")
+
+
+async def read_leader(transport: Transport, name: str) -> Leader | None:
+    return _leader(await transport.fetch(RANGE, _oldest(name)))
+
+
+async def next_leader(transport: Transport, name: str, seen: list[Leader | None]) -> Leader | None:
+    """Return the leader as soon as it is not in `seen`. Retry while the cluster is unavailable."""
+    while True:
+        read = await _read(transport, _oldest(name))
+        if (leader := _leader(read)) not in seen:
+            return leader
+        await await_change(transport, {"key": read["kvs"][0]["key"]} if leader else all_keys(name), read)
+
+
+async def _read(transport: Transport, query: Json) -> Json:
+    while True:
+        try:
+            return await transport.fetch(RANGE, query)
+        except Unavailable:
+            await asyncio.sleep(CAMPAIGN_PAUSE)
+
+
+def _oldest(name: str) -> Json:
+    return all_keys(name) | {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}
+
+
+def _token(read: Json) -> int:
+    return int(read["kvs"][0]["create_revision"]) if read.get("kvs") else 0
+
+
+def _leader(read: Json) -> Leader | None:
+    if not read.get("kvs"):
+        return None
+    return Leader(base64.b64decode(read["kvs"][0].get("value", "")).decode(errors="replace"), _token(read))

@@ -1,0 +1,63 @@
+"""The leader helper: campaign, run a function, resign, and campaign again after a loss."""
+
+import asyncio
+import inspect
+import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from ._block import AsyncBlock, Block, NewClaim
+from ._core import BaseClient
+from ._election import CAMPAIGN_PAUSE
+from ._engine import log
+from ._errors import LockLost, Unavailable
+from ._grant import AsyncGrant, BaseGrant, Grant
+from ._interrupt import Interruption
+
+T = TypeVar("T")
+
+
+def lead(client: BaseClient, new_claim: NewClaim, function: Callable[[Grant], T]) -> T:
+    if inspect.iscoroutinefunction(function):
+        raise TypeError("Client.lead cannot run a coroutine function; use AsyncClient.lead")
+    while True:
+        grant = None
+        try:
+            with Block(client, new_claim) as grant:
+                result = function(grant)
+                if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+                    raise TypeError(
+                        f"{function!r} returned {result!r}, which would run after the resignation"
+                    )
+                return result
+        except Exception as error:
+            if not _campaigns_again(client, grant, error):
+                raise
+        time.sleep(CAMPAIGN_PAUSE)
+
+
+async def lead_async(
+    client: BaseClient, new_claim: NewClaim, function: Callable[[AsyncGrant], Awaitable[T]]
+) -> T:
+    while True:
+        grant = None
+        try:
+            async with AsyncBlock(client, new_claim) as grant:
+                with Interruption(grant._lookout):
+                    return await function(grant)
+        except Exception as error:
+            if not _campaigns_again(client, grant, error):
+                raise
+        await asyncio.sleep(CAMPAIGN_PAUSE)
+
+
+def _campaigns_again(client: BaseClient, grant: BaseGrant | None, error: Exception) -> bool:
+    """Report whether the error stems from a loss or an outage. The next campaign fails on a closed client."""
+    if grant is None:
+        again = isinstance(error, LockLost | Unavailable)
+    else:
+        again = not grant._session.released and not grant._session.lifetime.inherited
+    if again and not client._closed:
+        expected = isinstance(error, LockLost | Unavailable)
+        log.warning("campaigning again: %s", error, exc_info=None if expected else error)
+    return again

@@ -1,0 +1,47 @@
+"""The results of the clients' `lock` methods, which are context managers and decorators."""
+
+import inspect
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
+
+from ._block import AsyncBlock, Block
+from ._decorate import Decorator
+from ._frames import generator_frame
+from ._grant import AsyncGrant
+from ._interrupt import Interruption
+from ._unwind import GeneratorInterruption, Owner
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class Lock(Block):
+    """Holds a lock for one `with` block, or for each call of a decorated function."""
+
+    def __call__(self, function: F) -> F:
+        return cast(F, Decorator(self._client, self._new_claim).for_threads(function))
+
+
+class AsyncLock(AsyncBlock):
+    """Holds a lock for one `async with` block, or for each call of a decorated function."""
+
+    def __call__(self, function: F) -> F:
+        return cast(F, Decorator(self._client, self._new_claim).for_asyncio(function))
+
+    async def __aenter__(self) -> AsyncGrant:
+        frame = generator_frame(inspect.currentframe())
+        owner = Owner(frame) if frame else None
+        grant = await super().__aenter__()
+        lookout = grant._lookout
+        try:
+            self._interruption = GeneratorInterruption(lookout, owner) if owner else Interruption(lookout)
+            self._interruption.__enter__()
+        except BaseException as error:
+            await super()._leave(grant._start_release(), error)
+            raise
+        return grant
+
+    async def _leave(self, waiting: bool, error: BaseException | None) -> None:
+        try:
+            await super()._leave(waiting, error)
+        finally:
+            await self._interruption.leave(error)

@@ -1,0 +1,64 @@
+"""Name resolution without an executor, which the application can fill and the interpreter shuts down."""
+
+import asyncio
+import contextlib
+import ipaddress
+import socket
+from typing import Any
+
+from ._flag import Flag
+from ._native import original, start_thread
+
+Address = tuple[int, Any]  # a family and a socket address
+
+# Seconds to wait for a lookup if the addresses of an earlier one are known.
+PATIENCE = 0.05
+
+
+class Resolver:
+    """Resolves one host. If a lookup is slow or fails, the last known addresses are used."""
+
+    def __init__(self, host: str, port: int) -> None:
+        self._host, self._port = host.encode(), port
+        self._known: list[Address] = []
+        self._lookup: Flag | None = None  # the latest one
+        self._failure = ""
+        self._turn = 0
+        self._numeric = False
+        if "%" not in host:  # only a lookup can resolve the name of an interface
+            with contextlib.suppress(ValueError):
+                family = socket.AF_INET if ipaddress.ip_address(host).version == 4 else socket.AF_INET6
+                self._known, self._numeric = [(family, (host, port))], True
+
+    async def addresses(self) -> list[Address]:
+        """Return the addresses. Each call starts with another, so a retry avoids a frozen node."""
+        if not self._numeric:
+            lookup = self._start_lookup()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PATIENCE if self._known else None):
+                    await lookup.wait_async()
+        if not (known := self._known):
+            raise OSError(f"cannot resolve {self._host.decode()}: {self._failure}")
+        first = self._turn % len(known)
+        self._turn += 1
+        return known[first:] + known[:first]
+
+    def _start_lookup(self) -> Flag:
+        if self._lookup is None or self._lookup.is_set:
+            self._lookup = lookup = Flag()
+            try:
+                start_thread(lambda: self._look_up(lookup))
+            except RuntimeError as error:
+                self._failure = str(error)
+                lookup.set()
+        return self._lookup
+
+    def _look_up(self, done: Flag) -> None:
+        try:
+            # Unlike the socket module's wrapper, gevent and eventlet leave this function alone.
+            found = original("_socket", "getaddrinfo")(self._host, self._port, 0, socket.SOCK_STREAM)
+            self._known = [(family, address) for family, _, _, _, address in found]
+        except OSError as error:
+            self._failure = str(error)
+        finally:
+            done.set()

@@ -1,0 +1,119 @@
+"""Responses, and how to tell Latchkey's from those of another service at the same address.
+
+The checks use only fields that every released server sends.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+from ._errors import PermissionDenied, RequestError
+
+Json = dict[str, Any]
+
+OPEN_SESSION = "/api/v1/sessions"
+RENEW_SESSION = "/api/v1/sessions/renew"
+CLOSE_SESSION = "/api/v1/sessions/close"
+ACQUIRE = "/api/v1/locks/acquire"
+RENEW = "/api/v1/locks/renew"
+VALIDATE = "/api/v1/locks/validate"
+LOGIN = "/v3/auth/authenticate"
+RANGE = "/v3/kv/range"
+TXN = "/v3/kv/txn"
+WATCH = "/v3/watch"
+
+# etcd's gateway sends these with status 400, and the lock API with 401.
+_LOGIN_ERRORS = ("etcdserver: user name is empty", "etcdserver: revision of auth store is old")
+
+
+@dataclass(frozen=True)
+class Response:
+    status: int
+    body: Json
+    sent: float  # by clock(), before the attempt was sent
+
+    @property
+    def message(self) -> str:
+        return str(self.body.get("error") or self.body.get("message") or f"HTTP status {self.status}")
+
+    @property
+    def needs_login(self) -> bool:
+        return self.status == 401 or self.message in _LOGIN_ERRORS
+
+    @property
+    def denied(self) -> bool:
+        return self.needs_login or self.message == "etcdserver: permission denied"
+
+    @property
+    def gone(self) -> bool:
+        """Whether the session or the queue entry no longer exists."""
+        return self.status == 403 and not self.denied
+
+    @property
+    def too_large(self) -> bool:
+        return self.status == 429 and self.message.startswith("grpc: received message larger than max")
+
+    def error(self) -> RequestError:
+        return (PermissionDenied if self.denied else RequestError)(self.message, self.status)
+
+    def success(self) -> Json:
+        if self.status != 200:
+            raise self.error()
+        return self.body
+
+
+def is_genuine(path: str, request: Json, status: int, body: Json) -> bool:
+    """Report whether Latchkey could have sent this response to the request."""
+    if status == 200:
+        return _is_success(path, request, body)
+    if status == 409 and body.get("acquired") is False:
+        return path == ACQUIRE and "holders" in body
+    message = body.get("error") or body.get("message")
+    return status >= 400 and isinstance(message, str) and message.startswith(("latchkey: ", "etcdserver: "))
+
+
+def grants_of(body: Json) -> Any:
+    """Return the grants in a successful response to an acquire."""
+    return body.get("grants", [body])
+
+
+def _is_success(path: str, request: Json, body: Json) -> bool:
+    if path == LOGIN:
+        return _is_text(body.get("token"))
+    if path == OPEN_SESSION:
+        return _is_text(body.get("session_id")) and _is_positive(body.get("ttl_ms"))
+    if path == RENEW_SESSION:
+        return body.get("session_id") == request["session_id"] and _is_positive(body.get("ttl_ms"))
+    if path == CLOSE_SESSION:
+        return body.get("closed") is True
+    if path == ACQUIRE:
+        return body.get("acquired") is True and _are_grants(request, grants_of(body))
+    if path == RENEW:
+        return body.get("renewed") is True and _is_positive(body.get("lease_time_ms"))
+    if path == VALIDATE:
+        return isinstance(body.get("valid"), bool) and "holders" in body
+    if path in (RANGE, TXN):
+        header = body.get("header")
+        return isinstance(header, dict) and _is_text(header.get("revision")) and "cluster_id" in header
+    raise AssertionError(f"no check for the response to {path}")
+
+
+def _are_grants(request: Json, grants: object) -> bool:
+    names = request.get("keys") or [request["lock_key"]]
+    return (
+        isinstance(grants, list)
+        and len(grants) == len(names)
+        and all(
+            isinstance(grant, dict)
+            and grant.get("session_id") == request["session_id"]
+            and _is_positive(grant.get("fencing_token"))
+            for grant in grants
+        )
+    )
+
+
+def _is_text(value: object) -> bool:
+    return isinstance(value, str) and value != ""
+
+
+def _is_positive(value: object) -> bool:
+    return type(value) is int and value > 0

@@ -1,0 +1,114 @@
+"""An acquire that blocks at the server.
+
+Its connection can die silently, and a proxy closes it if it is idle. The client therefore *refreshes* the
+request: it replaces the attempt in flight with one on a new connection. `keep_position` keeps the queue entry
+meanwhile, and closing the session removes it. An older server lacks that field, so two attempts overlap.
+"""
+
+import asyncio
+import contextlib
+import random
+
+from ._attempts import Attempt, Attempts
+from ._connections import Use
+from ._lifetime import clock
+from ._responses import ACQUIRE, Json, Response
+from ._transport import Transport
+
+# The longest time between two refreshes, in seconds. It is well below a proxy's idle timeout of 15 s.
+REFRESH_INTERVAL = 10.0
+# The first refresh comes sooner, because the first attempt may not have arrived.
+FIRST_REFRESH = 2.0
+# The least seconds between two early refreshes: at first, and at most. A slow server needs time to respond.
+MIN_SPACING = 1.0
+MAX_SPACING = 8.0
+# A waiter without a connection of its own borrows one for so many seconds and round trips, at this interval.
+VISIT = 0.1
+VISIT_ROUND_TRIPS = 6
+VISIT_INTERVAL = 2.0
+
+
+class Waiting:
+    """Sends one acquire until it has a definite response."""
+
+    def __init__(self, transport: Transport, request: Json, deadline: float) -> None:
+        self._transport, self._request, self._deadline = transport, request, deadline
+        self._descriptors = transport.engine.descriptors
+        self._attempts = Attempts(transport.engine, max_pause=MIN_SPACING)
+        self._doubt = asyncio.Event()  # set if an attempt has failed, or other requests have failed over
+        self._spacing = MIN_SPACING
+        self._overlap = False  # whether a node has rejected keep_position
+
+    async def response(self) -> Response:
+        transport, attempts = self._transport, self._attempts
+        sending = transport.engine.spawn(self._send())
+        transport.on_failover.add(self._doubt.set)
+        try:
+            with attempts:
+                while not (won := await attempts.result(REFRESH_INTERVAL)):
+                    for endpoint in attempts.failed:
+                        transport.skip(endpoint)
+                        self._doubt.set()
+                return won[1]
+        finally:
+            transport.on_failover.discard(self._doubt.set)
+            sending.cancel()
+
+    async def _send(self) -> None:
+        await self._await_connection()
+        self._start(Use.ANY)
+        interval = min(FIRST_REFRESH, REFRESH_INTERVAL)
+        while True:
+            early = await self._await_refresh(interval)
+            interval, running = REFRESH_INTERVAL, len(self._attempts.running)
+            spare = self._descriptors.may_block()
+            if self._overlap and running == 1 and not early and not spare:
+                continue  # without a second connection, a refresh would lose the position
+            if not (self._overlap and early and spare):  # after a failure, the newest may not have arrived
+                self._attempts.keep_newest(1 if self._overlap else 0)
+            self._start(Use.FRESH)
+
+    async def _await_connection(self) -> None:
+        """While waiters have too many connections, borrow one briefly to enter the queue or get the grant."""
+        visit_at = 0.0
+        while not self._descriptors.may_block() and clock() < self._deadline:
+            if clock() >= visit_at:
+                async with self._transport.visits:
+                    length = VISIT + VISIT_ROUND_TRIPS * self._transport.round_trip
+                    await asyncio.wait([self._start(Use.ANY)], timeout=min(length, REFRESH_INTERVAL))
+                    self._attempts.keep_newest(0)
+                visit_at = clock() + VISIT_INTERVAL
+            await asyncio.sleep(VISIT)
+
+    async def _await_refresh(self, interval: float) -> bool:
+        """Return when it is time for another attempt, and report whether a failure brought that forward."""
+        started, early = clock(), False
+        due = started + interval * random.uniform(0.7, 1)  # spreads the waiters that started together
+        while self._attempts.running and (left := due - clock()) > 0:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(left):
+                    await self._doubt.wait()
+                self._doubt.clear()
+                due, early = min(due, started + self._spacing), True
+        unanswered = early and self._attempts.running
+        self._spacing = min(self._spacing * 2, MAX_SPACING) if unanswered else MIN_SPACING
+        return early
+
+    def _start(self, use: Use) -> Attempt:
+        def finished(_: Attempt) -> None:
+            self._descriptors.blocking -= 1
+
+        endpoint = self._transport.preferred
+        attempt = self._attempts.start(endpoint, self._attempt(endpoint, use))
+        self._descriptors.blocking += 1
+        attempt.add_done_callback(finished)
+        self._doubt.clear()
+        return attempt
+
+    async def _attempt(self, endpoint: int, use: Use) -> Response:
+        body = self._request | {"block_time_ms": max(0, int((self._deadline - clock()) * 1000))}
+        response = await self._transport.attempt(endpoint, ACQUIRE, body | {"keep_position": True}, use)
+        if response.status != 400 or response.body.get("field") != "keep_position":
+            return response
+        self._overlap = True
+        return await self._transport.attempt(endpoint, ACQUIRE, body, use)
