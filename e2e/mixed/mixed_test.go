@@ -39,6 +39,8 @@ const fewestHolds = 3
 // mix has workers take locks of a cluster while fail breaks it, and judges.
 func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis, seed uint64) error) {
 	t.Helper()
+	_, err := harness.Java(javaWorker) // compile before the faults start
+	must(t, err)
 	e := newEnv(t, l, n.Kinds)
 	seed := testenv.Seed(t) + uint64(l.shards)
 	e.seed = seed

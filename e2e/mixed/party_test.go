@@ -27,6 +27,7 @@ var ways = []way{
 	{"grpc", true, openGRPC},
 	{"client", true, openClient},
 	{"python", true, openPython},
+	{"java", true, openJava},
 	{"impatient http", true, openImpatientHTTP},
 	{"impatient grpc", true, openImpatientGRPC},
 }

@@ -1,0 +1,128 @@
+package io.latchkey;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.lang.System.Logger.Level;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+
+/** An election on the keys of etcd's concurrency.Election: the oldest key under NAME/ leads. */
+final class Election {
+    private final Transport transport;
+    private final Sessions sessions;
+    private final String name;
+
+    Election(Transport transport, Sessions sessions, String name) {
+        this.transport = transport;
+        this.sessions = sessions;
+        this.name = Json.checkName(name, "election");
+    }
+
+    <T, E extends Exception> T lead(String value, long ttl, LeaderTask<T, E> task) throws E, InterruptedException {
+        while (true) {
+            Session session = null;
+            Term<T, E> term = null;
+            try {
+                try {
+                    session = sessions.open(name, "leadership of \"" + name + "\"", ttl);
+                    term = new Term<>(session, campaign(session, value), task);
+                } catch (UnavailableException | LockLostException e) {
+                    Threads.LOG.log(Level.WARNING, () -> "campaigning again for \"" + name + "\": " + e.getMessage());
+                }
+                if (term != null && term.run("latchkey-leader-" + name)) {
+                    return term.result();
+                }
+            } finally {
+                if (session != null) {
+                    session.closeAndWait(term != null && term.completed() ? Clock.FOREVER : Session.CLEANUP_WAIT);
+                }
+            }
+            sessions.closing.check();
+            TimeUnit.NANOSECONDS.sleep(Transport.MAX_RETRY_PAUSE);
+        }
+    }
+
+    Optional<Leader> leader() throws InterruptedException {
+        return leaderOf(readOldest());
+    }
+
+    void observe(Consumer<Optional<Leader>> observer) throws InterruptedException {
+        Optional<Leader> reported = Optional.empty();
+        boolean first = true;
+        try (Changes changes = new Changes(transport, sessions.closing)) {
+            while (true) {
+                JsonNode read;
+                try {
+                    read = readOldest();
+                } catch (UnavailableException e) {
+                    Threads.LOG.log(Level.WARNING, () -> "cannot observe \"" + name + "\": " + e.getMessage());
+                    continue;
+                }
+                Optional<Leader> current = leaderOf(read);
+                if (first || !current.equals(reported)) {
+                    observer.accept(current);
+                }
+                first = false;
+                reported = current;
+                changes.await(current.isPresent() ? keyOf(read.at("/kvs/0")) : candidates(), read);
+            }
+        }
+    }
+
+    /** Adds a candidate, and waits until no older one is left. */
+    private Grant campaign(Session session, String value) throws InterruptedException {
+        String key = session.keyUnder(name);
+        Response created = transport.call(Request.create(key, value, session.lease()), session.ended);
+        if (created.gone()) {
+            throw session.lost(Session.TAKEN);
+        }
+        long token = created.require().findPath("create_revision").asLong();
+        // The candidate itself, and its predecessor.
+        Request newest = Request.range(candidates().put("max_create_revision", token).put("sort_target", "CREATE")
+                .put("sort_order", "DESCEND").put("limit", 2).put("keys_only", true));
+        try (Changes changes = new Changes(transport, session.ended)) {
+            while (true) {
+                JsonNode read;
+                try {
+                    read = transport.call(newest, session.ended).require();
+                } catch (UnavailableException e) {
+                    session.ended.check();
+                    continue; // the candidate keeps its position while its lease lasts
+                }
+                if (tokenOf(read) != token) {
+                    throw session.lost(Session.TAKEN);
+                }
+                if (read.path("kvs").size() == 1) {
+                    break;
+                }
+                changes.await(keyOf(read.at("/kvs/1")), read);
+            }
+        }
+        session.probe(Request.get(key), read -> tokenOf(read) == token);
+        return Grant.of(session, Map.of(name, token));
+    }
+
+    private JsonNode readOldest() throws InterruptedException {
+        ObjectNode oldest = candidates().put("sort_target", "CREATE").put("sort_order", "ASCEND").put("limit", 1);
+        return transport.call(Request.range(oldest), sessions.closing).require();
+    }
+
+    private ObjectNode candidates() {
+        return Json.object().put("key", Json.encode(name + "/")).put("range_end", Json.encode(name + "0"));
+    }
+
+    private static ObjectNode keyOf(JsonNode keyValue) {
+        return Json.object().put("key", keyValue.path("key").asText());
+    }
+
+    private static long tokenOf(JsonNode read) {
+        return read.at("/kvs/0/create_revision").asLong();
+    }
+
+    private static Optional<Leader> leaderOf(JsonNode read) {
+        long token = tokenOf(read);
+        return token == 0 ? Optional.empty() : Optional.of(new Leader(Json.decode(read.at("/kvs/0/value")), token));
+    }
+}

@@ -1,0 +1,202 @@
+package io.latchkey;
+
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+
+/**
+ * A held lock, a set of locks, or a term as leader. The client renews it until it is closed or lost.
+ *
+ * <p>A grant is thread-safe, and any thread can close it.
+ */
+public final class Grant implements AutoCloseable {
+    private final Session session;
+    private final Map<String, Long> tokens;
+
+    /** Guards the fields below. It is private, so that an application that locks the grant delays no loss notice. */
+    private final Object mutex = new Object();
+    private final List<Runnable> callbacks = new ArrayList<>();
+    private final Set<Thread> toInterrupt = new HashSet<>();
+    private final Set<Thread> interrupted = new HashSet<>();
+    /** The message of the LockLostException, after a loss. */
+    private String loss;
+    private boolean closed;
+
+    private Grant(Session session, Map<String, Long> tokens) {
+        this.session = session;
+        this.tokens = tokens;
+    }
+
+    static Grant of(Session session, Map<String, Long> tokens) throws InterruptedException {
+        session.hold();
+        Grant grant = new Grant(session, tokens);
+        session.evicted.add(grant::isHeld); // on the closing thread, so that the notice precedes the release
+        session.ended.add(() -> Threads.run(grant::isHeld));
+        session.evicted.check();
+        grant.check();
+        return grant;
+    }
+
+    /**
+     * Returns the fencing token. Send it with each write, so that the resource can reject a stale holder.
+     *
+     * @throws IllegalStateException if the grant has several locks
+     */
+    public long token() {
+        if (tokens.size() > 1) {
+            throw new IllegalStateException("the grant has several locks; call token(name)");
+        }
+        return tokens.values().iterator().next();
+    }
+
+    /**
+     * Returns the fencing token of one of the grant's locks.
+     *
+     * @throws IllegalArgumentException if the grant has no such lock
+     */
+    public long token(String name) {
+        Long token = tokens.get(Objects.requireNonNull(name, "name"));
+        if (token == null) {
+            throw new IllegalArgumentException("the grant has no lock \"" + name + "\", only " + tokens.keySet());
+        }
+        return token;
+    }
+
+    /** Returns false, permanently, once the grant is closed or may be lost. It makes no request. */
+    public boolean isHeld() {
+        // This also records and announces a loss, so that no caller depends on a timer.
+        boolean ended = session.checkExpiry();
+        if (session.evicted.fired()) {
+            cancel("the client was closed");
+        } else if (ended) {
+            lose(session.ended.exception().getMessage());
+        }
+        synchronized (mutex) {
+            return !closed && loss == null;
+        }
+    }
+
+    /**
+     * Verifies that the grant is held. It makes no request.
+     *
+     * @throws LockLostException if {@link #isHeld} is false
+     */
+    public void check() {
+        if (!isHeld()) {
+            synchronized (mutex) {
+                throw loss == null ? session.lost("it was released") : new LockLostException(loss);
+            }
+        }
+    }
+
+    /** Returns the time for which the lease is guaranteed to last, or zero if the grant is not held. */
+    public Duration remaining() {
+        return isHeld() ? Duration.ofNanos(session.remaining()) : Duration.ZERO;
+    }
+
+    /**
+     * Runs a callback once if the grant is lost, or now if it already is. Closing a held grant is not a loss.
+     * Each callback runs on a thread of its own, and may block.
+     */
+    public void onLoss(Runnable callback) {
+        Objects.requireNonNull(callback, "callback");
+        synchronized (mutex) {
+            if (loss != null) {
+                call(callback);
+            } else if (!closed) {
+                callbacks.add(callback);
+            }
+        }
+    }
+
+    /**
+     * Interrupts the calling thread if the grant is lost, or now if it already is. No interrupt arrives after
+     * {@link #close}. If the same thread closes the grant, that clears an interrupt that is still pending.
+     */
+    public void interruptOnLoss() {
+        synchronized (mutex) {
+            if (!closed && toInterrupt.add(Thread.currentThread()) && loss != null) {
+                interrupt(Thread.currentThread());
+            }
+        }
+    }
+
+    /**
+     * Releases the grant, also on an interrupted thread. Later calls do nothing. If the cluster cannot be reached
+     * within the request timeout, the release continues in the background until the lease ends.
+     *
+     * @throws LockLostException if the grant was lost, so the work under it may not have been exclusive
+     */
+    @Override
+    public void close() {
+        isHeld();
+        String lost;
+        synchronized (mutex) {
+            if (closed) {
+                return;
+            }
+            closed = true;
+            lost = loss;
+            callbacks.clear();
+            if (interrupted.contains(Thread.currentThread())) {
+                Thread.interrupted();
+            }
+        }
+        if (lost != null) {
+            session.close(); // waiting for an unreachable cluster would only delay the exception
+            throw new LockLostException(lost);
+        }
+        session.closeAndWait(Clock.FOREVER);
+    }
+
+    @Override
+    public String toString() {
+        return "Grant" + tokens;
+    }
+
+    /** Tells the holder to stop, as a loss does, but leaves the renewals running. */
+    void cancel(String reason) {
+        lose(session.lost(reason).getMessage());
+    }
+
+    boolean wasLost() {
+        isHeld();
+        synchronized (mutex) {
+            return loss != null;
+        }
+    }
+
+    private void lose(String message) {
+        synchronized (mutex) {
+            if (closed || loss != null) {
+                return;
+            }
+            loss = message;
+            callbacks.forEach(Grant::call);
+            callbacks.clear();
+            toInterrupt.forEach(this::interrupt);
+        }
+    }
+
+    private void interrupt(Thread thread) {
+        if (!thread.isInterrupted()) { // close must not clear somebody else's interrupt
+            interrupted.add(thread);
+            thread.interrupt();
+        }
+    }
+
+    private static void call(Runnable callback) {
+        Threads.run(() -> {
+            try {
+                callback.run();
+            } catch (RuntimeException e) {
+                Threads.LOG.log(Level.ERROR, "a loss callback failed", e);
+            }
+        });
+    }
+}

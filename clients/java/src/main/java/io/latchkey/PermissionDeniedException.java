@@ -1,0 +1,10 @@
+package io.latchkey;
+
+/** The login failed, or the user lacks a permission. */
+public final class PermissionDeniedException extends LatchkeyException {
+    private static final long serialVersionUID = 1L;
+
+    PermissionDeniedException(String message) {
+        super(message);
+    }
+}

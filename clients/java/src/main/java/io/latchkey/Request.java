@@ -1,0 +1,121 @@
+package io.latchkey;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.List;
+import java.util.function.Predicate;
+
+/**
+ * A POST that is safe to repeat.
+ *
+ * @param success tells Latchkey's 200 response from that of another service at the same address
+ */
+record Request(String path, ObjectNode body, Predicate<JsonNode> success) {
+    static final String KEEP_POSITION = "keep_position";
+
+    private static final String ACQUIRE = "/api/v1/locks/acquire";
+
+    static Request login(String user, String password) {
+        return new Request("/v3/auth/authenticate", Json.object().put("name", user).put("password", password),
+                r -> r.path("token").asText().matches("[!-~]+"));
+    }
+
+    /** A repeated attempt opens an extra session, which expires unused. */
+    static Request openSession(String name, long ttl) {
+        long millis = (ttl + Clock.MILLISECOND - 1) / Clock.MILLISECOND;
+        return new Request("/api/v1/sessions", Json.object().put("ttl_ms", millis).put("lock_key", name),
+                r -> r.path("session_id").asText().matches("[0-9a-f]{1,16}") && positive(r, "ttl_ms"));
+    }
+
+    static Request renewSession(String session) {
+        return new Request("/api/v1/sessions/renew", Json.object().put("session_id", session),
+                r -> on(session, r) && positive(r, "ttl_ms"));
+    }
+
+    static Request closeSession(String session) {
+        return new Request("/api/v1/sessions/close", Json.object().put("session_id", session),
+                r -> r.path("closed").booleanValue());
+    }
+
+    static Request acquire(ObjectNode body, long wait) {
+        String session = body.path("session_id").asText();
+        JsonNode names = body.path("keys");
+        long millis = (Math.max(0, wait) + Clock.MILLISECOND - 1) / Clock.MILLISECOND;
+        ObjectNode acquire = body.deepCopy().put("block_time_ms", millis);
+        return new Request(ACQUIRE, millis > 0 ? acquire.put(KEEP_POSITION, true) : acquire, r -> {
+            int granted = 0;
+            for (JsonNode grant : names.isMissingNode() ? List.of(r) : r.path("grants")) {
+                granted += on(session, grant) && positive(grant, "fencing_token") ? 1 : 0;
+            }
+            return r.path("acquired").booleanValue() && granted == Math.max(1, names.size());
+        });
+    }
+
+    /** Renews the lock's session, and also checks that the lock is still held. */
+    static Request renewLock(String session, String name, String clientId, long token) {
+        return new Request("/api/v1/locks/renew",
+                Json.object().put("lock_key", name).put("client_id", clientId).put("fencing_token", token),
+                r -> r.path("renewed").booleanValue() && on(session, r));
+    }
+
+    static Request validate(String name, long token) {
+        return new Request("/api/v1/locks/validate", Json.object().put("lock_key", name).put("fencing_token", token),
+                r -> r.path("valid").isBoolean() && r.has("holders"));
+    }
+
+    static Request range(ObjectNode body) {
+        return new Request("/v3/kv/range", body, Request::fromGateway);
+    }
+
+    static Request get(String key) {
+        return range(Json.object().put("key", Json.encode(key)));
+    }
+
+    /** Creates a key unless it exists. The last response of the transaction has the key. */
+    static Request create(String key, String value, long lease) {
+        ObjectNode get = Json.object();
+        get.putObject("request_range").put("key", Json.encode(key));
+        ObjectNode txn = Json.object();
+        txn.putArray("compare").addObject().put("key", Json.encode(key)).put("target", "CREATE")
+                .put("create_revision", "0");
+        ObjectNode put = Json.object();
+        put.putObject("request_put").put("key", Json.encode(key)).put("value", Json.encode(value))
+                .put("lease", Long.toString(lease));
+        txn.putArray("success").add(put).add(get);
+        txn.putArray("failure").add(get);
+        return new Request("/v3/kv/txn", txn, r -> fromGateway(r) && r.findPath("create_revision").asLong() > 0);
+    }
+
+    boolean keepsPosition() {
+        return body.has(KEEP_POSITION);
+    }
+
+    /** Returns the request for a server that does not know the field. */
+    Request withoutKeepPosition() {
+        return new Request(path, body.deepCopy().without(KEEP_POSITION), success);
+    }
+
+    /** Reports whether Latchkey could have sent this response. */
+    boolean isGenuine(Response response) {
+        if (response.status() == 200) {
+            return success.test(response.body());
+        }
+        if (response.status() == 409 && response.body().path("acquired").isBoolean()) {
+            return path.equals(ACQUIRE) && response.body().has("holders");
+        }
+        String message = response.message();
+        return response.status() >= 400 && (message.startsWith("latchkey: ") || message.startsWith("etcdserver: "));
+    }
+
+    private static boolean fromGateway(JsonNode response) {
+        return response.path("header").has("cluster_id") && response.path("header").path("revision").asLong() > 0;
+    }
+
+    private static boolean on(String session, JsonNode response) {
+        return session.equals(response.path("session_id").textValue());
+    }
+
+    private static boolean positive(JsonNode response, String field) {
+        return response.path(field).isIntegralNumber() && response.path(field).longValue() > 0;
+    }
+}

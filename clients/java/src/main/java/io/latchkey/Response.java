@@ -1,0 +1,50 @@
+package io.latchkey;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.util.Set;
+
+/**
+ * The response to one attempt.
+ *
+ * @param sent the {@link Clock} time before the attempt was sent
+ */
+record Response(int status, JsonNode body, long sent) {
+    private static final Set<Integer> RETRYABLE = Set.of(408, 429, 499, 500, 502, 503, 504);
+    /** The gateway reports these with status 400. */
+    private static final Set<String> NEEDS_LOGIN =
+            Set.of("etcdserver: user name is empty", "etcdserver: revision of auth store is old");
+
+    String message() {
+        return body.path(body.has("error") ? "error" : "message").asText();
+    }
+
+    boolean retryable() {
+        return RETRYABLE.contains(status) || message().contains("not supported for learner");
+    }
+
+    boolean needsLogin() {
+        return status == 401 || NEEDS_LOGIN.contains(message());
+    }
+
+    boolean rejects(String field) {
+        return status == 400 && field.equals(body.path("field").textValue());
+    }
+
+    /** Reports whether the session, the lock or the queue entry no longer exists. */
+    boolean gone() {
+        return status == 403 && !denied() || message().equals("etcdserver: requested lease not found");
+    }
+
+    /** Returns the body of a success, and throws otherwise. */
+    JsonNode require() {
+        if (status == 200) {
+            return body;
+        }
+        throw denied() ? new PermissionDeniedException(message()) : new LatchkeyException(message());
+    }
+
+    private boolean denied() {
+        return needsLogin() || message().equals("etcdserver: permission denied")
+                || message().startsWith("etcdserver: authentication failed");
+    }
+}

@@ -1,0 +1,56 @@
+package io.latchkey;
+
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.function.Supplier;
+
+/** A cancellation that happens at most once, with the exception for the operations that it ends. */
+final class Signal {
+    private final Set<Runnable> listeners = new LinkedHashSet<>();
+    private volatile Supplier<LatchkeyException> cause;
+
+    /** Runs the listeners on this thread, unless the signal has already fired. */
+    void fire(Supplier<LatchkeyException> exception) {
+        List<Runnable> waiting;
+        synchronized (this) {
+            if (cause != null) {
+                return;
+            }
+            cause = exception;
+            waiting = List.copyOf(listeners);
+            listeners.clear();
+        }
+        waiting.forEach(Runnable::run);
+    }
+
+    boolean fired() {
+        return cause != null;
+    }
+
+    /** Returns a new exception with the cause. The signal must have fired. */
+    LatchkeyException exception() {
+        return cause.get();
+    }
+
+    void check() {
+        if (fired()) {
+            throw exception();
+        }
+    }
+
+    /** Adds a listener, or runs it if the signal has already fired. */
+    void add(Runnable listener) {
+        synchronized (this) {
+            if (cause == null) {
+                listeners.add(listener);
+                return;
+            }
+        }
+        listener.run();
+    }
+
+    synchronized void remove(Runnable listener) {
+        listeners.remove(listener);
+    }
+}

@@ -1,0 +1,10 @@
+package io.latchkey;
+
+/** No endpoint completed a request in time. The call can be retried. */
+public final class UnavailableException extends LatchkeyException {
+    private static final long serialVersionUID = 1L;
+
+    UnavailableException(String message) {
+        super(message);
+    }
+}

@@ -1,0 +1,61 @@
+package io.latchkey;
+
+import static io.latchkey.Server.eventually;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+import org.junit.jupiter.api.Test;
+
+class FencedLockTest extends WithServer {
+    @Test
+    void reentrantPerThread() throws Exception {
+        FencedLock lock = client.newLock(name, LONG);
+        assertThrows(IllegalMonitorStateException.class, lock::grant);
+        lock.lock();
+        assertTrue(lock.tryLock());
+        assertFalse(Job.start(lock::tryLock).get());
+        assertFalse(Job.start(() -> lock.tryLock(20, TimeUnit.MILLISECONDS)).get());
+        assertThrows(DeadlockException.class, client.newLock(name, LONG)::lock);
+        lock.unlock();
+        assertEquals(List.of(lock.grant().token()), server.tokens(name, "holders"));
+        lock.unlock();
+        assertEquals(List.of(), client.holders(name));
+        assertThrows(IllegalMonitorStateException.class, lock::unlock);
+    }
+
+    @Test
+    void lockIgnoresAnInterruptAndKeepsItsPosition() throws Exception {
+        FencedLock lock = client.newLock(name, LONG);
+        lock.lockInterruptibly();
+        Job<Long> waiter = Job.start(() -> {
+            lock.lock();
+            assertTrue(Thread.interrupted());
+            return lock.grant().token();
+        });
+        long token = server.awaitWaiters(name, 1).get(0);
+        waiter.thread().interrupt();
+        lock.unlock();
+        assertEquals(token, waiter.get());
+    }
+
+    @Test
+    void usableAfterALoss() throws Exception {
+        FencedLock lock = client.newLock(name, LockOptions.ttl(SHORT_TTL));
+        lock.lock();
+        server.forceRelease(name, lock.grant().token());
+        eventually(() -> !lock.grant().isHeld());
+        assertThrows(LockLostException.class, lock::lock);
+        assertThrows(LockLostException.class, lock::unlock);
+        assertTrue(lock.tryLock());
+    }
+
+    @Test
+    void releasedIfItsThreadEnds() throws Exception {
+        assertTrue(Job.start(client.newLock(name, LockOptions.ttl(SHORT_TTL))::tryLock).get());
+        eventually(() -> client.holders(name).isEmpty());
+    }
+}

@@ -1,0 +1,118 @@
+package io.latchkey;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.charset.StandardCharsets;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
+
+/** A TCP proxy whose connections can fail. */
+final class Link implements AutoCloseable {
+    /** As long as keep_position, so that Content-Length stays valid. */
+    private static final String UNKNOWN_FIELD = "unknown_field";
+
+    final String address;
+    /** While set, new connections are silent. */
+    volatile boolean down;
+    /** While set, the server appears not to know keep_position. */
+    volatile boolean oldServer;
+    /** While set, a connection turns silent at its next acquire. */
+    volatile boolean dropAcquires;
+    /** Counts the acquires that were forwarded or dropped. */
+    final AtomicInteger acquires = new AtomicInteger();
+    private final InetAddress loopback = InetAddress.getByName("127.0.0.1");
+    private final ServerSocket listener = new ServerSocket(0, 500, loopback);
+    private final Set<Connection> open = ConcurrentHashMap.newKeySet();
+
+    private final class Connection {
+        final Socket client;
+        final Socket server;
+        volatile boolean silent = down;
+        volatile boolean droppedData;
+        /** Whether the last request is an acquire without a response. */
+        volatile boolean waiting;
+
+        Connection(Socket client, int port) throws IOException {
+            this.client = client;
+            server = new Socket(loopback, port);
+            client.setTcpNoDelay(true);
+            server.setTcpNoDelay(true);
+        }
+
+        Void pump(Socket from, Socket to) throws IOException {
+            try (from; to) {
+                byte[] buffer = new byte[8192];
+                for (int n = from.getInputStream().read(buffer); n >= 0; n = from.getInputStream().read(buffer)) {
+                    String data = new String(buffer, 0, n, StandardCharsets.ISO_8859_1);
+                    if (data.startsWith("POST /api/v1/locks/acquire")) {
+                        waiting = true;
+                        if (dropAcquires) {
+                            silent = true;
+                        }
+                        acquires.incrementAndGet();
+                    }
+                    if (from == server) {
+                        waiting = false;
+                        data = data.replace(UNKNOWN_FIELD, "keep_position");
+                    } else if (oldServer) {
+                        data = data.replace("keep_position", UNKNOWN_FIELD);
+                    }
+                    if (silent) {
+                        droppedData = true;
+                    } else {
+                        to.getOutputStream().write(data.getBytes(StandardCharsets.ISO_8859_1));
+                    }
+                }
+            } finally {
+                open.remove(this);
+            }
+            return null;
+        }
+    }
+
+    Link(int port) throws IOException {
+        address = "127.0.0.1:" + listener.getLocalPort();
+        Job.start(() -> {
+            while (true) {
+                Connection connection = new Connection(listener.accept(), port);
+                open.add(connection);
+                Job.start(() -> connection.pump(connection.client, connection.server));
+                Job.start(() -> connection.pump(connection.server, connection.client));
+            }
+        });
+    }
+
+    int connections() {
+        return open.size();
+    }
+
+    long waiting() {
+        return open.stream().filter(connection -> connection.waiting).count();
+    }
+
+    /** Reports whether a connection that has dropped data is still open. */
+    boolean hasStuckConnection() {
+        return open.stream().anyMatch(connection -> connection.droppedData);
+    }
+
+    /** Makes the open connections drop all data. */
+    void silence() {
+        open.forEach(connection -> connection.silent = true);
+    }
+
+    void reset() throws IOException {
+        for (Connection connection : Set.copyOf(open)) {
+            connection.client.close();
+            connection.server.close();
+        }
+    }
+
+    @Override
+    public void close() throws IOException {
+        listener.close();
+        reset();
+    }
+}

@@ -1,0 +1,93 @@
+package io.latchkey;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Tests against an HTTP server with fixed responses. */
+@Timeout(60)
+class ResponsesTest {
+    private static final Request QUERY = Request.validate("a", 1);
+    private static final String VALID = "{\"valid\":true,\"holders\":[]}";
+
+    private final List<Integer> clientPorts = new ArrayList<>();
+    private volatile int status = 200;
+    private volatile String body = VALID;
+    private volatile boolean chunked;
+
+    @Test
+    void foreignResponsesAreFailures() throws Exception {
+        withEndpoint(endpoint -> {
+            List<Request> requests = List.of(QUERY, Request.openSession("a", 1), Request.renewSession("1"),
+                    Request.closeSession("1"), Request.renewLock("1", "a", "c", 1), Request.get("a"),
+                    Request.acquire(Json.object().put("session_id", "1"), 0), Request.create("a", "b", 1),
+                    Request.login("a", "b"));
+            for (int code : List.of(200, 401, 403, 409)) {
+                for (String text : List.of("", "<html>", "null", "[]", "{}", "{\"error\":\"no\"}",
+                        "{\"acquired\":true,\"renewed\":true,\"session_id\":\"2\",\"fencing_token\":1}")) {
+                    status = code;
+                    body = text;
+                    for (Request request : requests) {
+                        assertThrows(IOException.class, () -> endpoint.send(request, false), code + text + request);
+                    }
+                }
+            }
+        });
+    }
+
+    @Test
+    void unpooledRequestsNeverShareAConnection() throws Exception {
+        withEndpoint(endpoint -> {
+            for (int i = 0; i < 10; i++) {
+                chunked = i % 2 == 0;
+                assertEquals(200, endpoint.send(QUERY, false).status());
+            }
+            status = 502;
+            for (String text : List.of("<html>", "")) {
+                body = text;
+                for (int i = 0; i < 4; i++) {
+                    chunked = i % 2 == 0 && !text.isEmpty();
+                    assertThrows(IOException.class, () -> endpoint.send(QUERY, false));
+                }
+            }
+            synchronized (clientPorts) {
+                assertEquals(18, clientPorts.stream().distinct().count(), clientPorts::toString);
+            }
+        });
+    }
+
+    private interface Check {
+        void run(Endpoint endpoint) throws Exception;
+    }
+
+    private void withEndpoint(Check check) throws Exception {
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", exchange -> {
+            try (exchange) {
+                synchronized (clientPorts) {
+                    clientPorts.add(exchange.getRemoteAddress().getPort());
+                }
+                exchange.getRequestBody().readAllBytes();
+                exchange.sendResponseHeaders(status, chunked ? 0 : body.isEmpty() ? -1 : body.length());
+                exchange.getResponseBody().write(body.getBytes(StandardCharsets.UTF_8));
+            }
+        });
+        server.start();
+        long timeout = Server.PATIENCE.toNanos();
+        Http http = new Http(null, timeout);
+        try {
+            check.run(new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), http, null, timeout));
+        } finally {
+            http.close();
+            server.stop(0);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+package io.latchkey;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.InputStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.KeyStore;
+import java.security.cert.CertificateFactory;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManagerFactory;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+
+@Tag("server")
+@Timeout(60)
+class SecurityTest {
+    private static final Duration TTL = Duration.ofSeconds(2);
+    private static Server server;
+    private static SSLContext tls;
+
+    /** Starts a server with TLS, and a user "worker" who may use the names under jobs/. */
+    @BeforeAll
+    static void start(@TempDir Path dir) throws Exception {
+        String cert = dir.resolve("cert").toString();
+        String key = dir.resolve("key").toString();
+        assertEquals(0, new ProcessBuilder("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
+                "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1",
+                "-out", cert, "-keyout", key).start().waitFor());
+        tls = trusting(Path.of(cert));
+        server = new Server(tls, "--cert-file", cert, "--key-file", key, "--bcrypt-cost=4");
+        for (String user : List.of("root", "worker")) {
+            server.post("/v3/auth/role/add", "{'name':'%s'}", user);
+            server.post("/v3/auth/user/add", "{'name':'%s','password':'secret'}", user);
+            server.post("/v3/auth/user/grant", "{'user':'%s','role':'%s'}", user, user);
+        }
+        server.post("/v3/auth/role/grant", "{'name':'worker','perm':{'permType':'READWRITE','key':'%s',"
+                + "'range_end':'%s'}}", Json.encode("jobs/"), Json.encode("jobs0"));
+        server.post("/v3/auth/enable", "{}");
+        server.token = server.post("/v3/auth/authenticate", "{'name':'root','password':'secret'}")
+                .get("token").asText();
+    }
+
+    @AfterAll
+    static void stop() {
+        server.close();
+    }
+
+    // DocsTest checks that docs/java.md shows this method.
+    static SSLContext trusting(Path caFile) throws Exception {
+        KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
+        store.load(null, null);
+        try (InputStream in = Files.newInputStream(caFile)) {
+            store.setCertificateEntry("ca", CertificateFactory.getInstance("X.509").generateCertificate(in));
+        }
+        TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+        trust.init(store);
+        SSLContext context = SSLContext.getInstance("TLS");
+        context.init(null, trust.getTrustManagers(), null);
+        return context;
+    }
+
+    @Test
+    void logsInAgain() throws Exception {
+        try (LatchkeyClient client = builder().login("worker", "secret").build()) {
+            assertEquals(Optional.empty(), client.leader("jobs/leader")); // the gateway asks for the first login
+            try (Grant grant = client.lock("jobs/a", TTL)) {
+                server.post("/v3/auth/user/changepw", "{'name':'worker','password':'secret'}"); // ends the token
+                Thread.sleep(2500);
+                grant.check();
+            }
+            assertEquals(List.of(), client.holders("jobs/a"));
+            assertTrue(client.lead("jobs/leader", "a", TTL, Grant::isHeld));
+        }
+    }
+
+    @Test
+    void denied() {
+        Map.of("user name is empty", builder(), "authentication failed", builder().login("worker", "wrong"),
+                "permission denied", builder().login("worker", "secret")).forEach((message, builder) -> {
+                    try (LatchkeyClient client = builder.build()) {
+                        Exception e = assertThrows(PermissionDeniedException.class, () -> client.lock("other", TTL));
+                        assertTrue(e.getMessage().contains(message), e::getMessage);
+                        assertThrows(PermissionDeniedException.class, () -> client.lead("other", "a", TTL, term -> 0));
+                        assertThrows(PermissionDeniedException.class,
+                                () -> client.observeLeader("other", leader -> { }));
+                    }
+                });
+    }
+
+    @Test
+    void untrustedCertificate() {
+        try (LatchkeyClient client =
+                LatchkeyClient.builder("https://" + server.address).requestTimeout(Duration.ofSeconds(2)).build()) {
+            Exception e = assertThrows(UnavailableException.class, () -> client.lock("jobs/b", TTL));
+            assertTrue(e.getMessage().contains("certification path"), e::getMessage);
+        }
+    }
+
+    @Test
+    void loginIsOptionalWithoutAuthentication() throws Exception {
+        try (LatchkeyClient client = LatchkeyClient.builder(Server.shared().address).login("a", "b").build()) {
+            assertTrue(client.lock("optional-login", TTL).isHeld());
+        }
+    }
+
+    private static LatchkeyClient.Builder builder() {
+        return LatchkeyClient.builder(server.address).tls(tls);
+    }
+}

@@ -1,0 +1,125 @@
+package io.latchkey;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Callable;
+import javax.net.ssl.SSLContext;
+
+/** A real server, from LATCHKEY_E2E_BINARY. */
+final class Server implements AutoCloseable {
+    static final Duration PATIENCE = Duration.ofSeconds(30);
+
+    private static Server shared;
+
+    int port;
+    String address;
+    /** The auth token of this class's own requests. */
+    String token;
+    private final HttpClient http;
+    private String url;
+    private Process process;
+
+    /** Starts a server. The context is null without TLS. */
+    Server(SSLContext tls, String... flags) throws Exception {
+        HttpClient.Builder builder =
+                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY);
+        http = (tls == null ? builder : builder.sslContext(tls)).build();
+        for (int attempt = 0; process == null || !process.isAlive(); attempt++) { // another process may take a port
+            assertTrue(attempt < 3, "the server does not start; see its log under target/");
+            port = freePort();
+            address = "127.0.0.1:" + port;
+            url = (tls == null ? "http://" : "https://") + address;
+            String peer = "http://127.0.0.1:" + freePort();
+            Path dir = Files.createTempDirectory(Path.of("target"), "server");
+            List<String> command = new ArrayList<>(List.of(System.getenv("LATCHKEY_E2E_BINARY"),
+                    "--data-dir", dir.resolve("data").toString(), "--listen-client-urls", url,
+                    "--advertise-client-urls", url, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+                    "--initial-cluster", "default=" + peer));
+            command.addAll(List.of(flags));
+            process = new ProcessBuilder(command).redirectErrorStream(true)
+                    .redirectOutput(dir.resolve("log").toFile()).start();
+            Runtime.getRuntime().addShutdownHook(new Thread(process::destroyForcibly));
+            eventually(() -> !process.isAlive() || ready());
+        }
+    }
+
+    static synchronized Server shared() throws Exception {
+        if (shared == null) {
+            shared = new Server(null);
+        }
+        return shared;
+    }
+
+    static int freePort() throws IOException {
+        try (ServerSocket socket = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
+            return socket.getLocalPort();
+        }
+    }
+
+    static void eventually(Callable<Boolean> condition) throws Exception {
+        long deadline = System.nanoTime() + PATIENCE.toNanos();
+        while (!condition.call()) {
+            assertTrue(System.nanoTime() - deadline < 0, "the condition was not met in time");
+            Thread.sleep(10);
+        }
+    }
+
+    /** Posts JSON that is written with single quotes. */
+    JsonNode post(String path, String json, Object... args) throws Exception {
+        return send(request(path).POST(HttpRequest.BodyPublishers.ofString(json.replace('\'', '"').formatted(args))));
+    }
+
+    /** Returns the tokens of a lock's "holders" or "waiters". */
+    List<Long> tokens(String name, String role) throws Exception {
+        return send(request("/api/v1/locks/" + name)).path(role).findValues("fencing_token").stream()
+                .map(JsonNode::asLong).toList();
+    }
+
+    List<Long> awaitWaiters(String name, int count) throws Exception {
+        eventually(() -> tokens(name, "waiters").size() == count);
+        return tokens(name, "waiters");
+    }
+
+    void forceRelease(String name, long fencingToken) throws Exception {
+        post("/api/v1/locks/force-release", "{'lock_key':'%s','fencing_token':%s}", name, fencingToken);
+    }
+
+    @Override
+    public void close() {
+        process.destroyForcibly();
+    }
+
+    private boolean ready() throws InterruptedException {
+        try {
+            return http.send(request("/readyz").build(), HttpResponse.BodyHandlers.discarding()).statusCode() == 200;
+        } catch (IOException e) {
+            return false;
+        }
+    }
+
+    private HttpRequest.Builder request(String path) {
+        HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(url + path)).timeout(PATIENCE);
+        return token == null ? builder : builder.header("Authorization", token);
+    }
+
+    private JsonNode send(HttpRequest.Builder request) throws Exception {
+        HttpResponse<byte[]> response = http.send(request.build(), HttpResponse.BodyHandlers.ofByteArray());
+        JsonNode body = Json.parse(response.body());
+        assertEquals(200, response.statusCode(), body::toString);
+        return body;
+    }
+}
