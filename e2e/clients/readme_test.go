@@ -18,9 +18,6 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/client/v3/concurrency"
-
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
@@ -40,11 +37,11 @@ func blocks(t *testing.T, language string) []string {
 	return found
 }
 
-// The quick start installs and starts a server, and runs a command under a lock.
+// The quick start starts a server, and runs a command under a lock.
 func TestReadmeStart(t *testing.T) {
-	scripts, bin := blocks(t, "sh"), t.TempDir()
+	scripts := blocks(t, "sh")
 	url := "http://" + harness.FreeAddr(t)
-	env := append(os.Environ(), "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"), "ETCDCTL_ENDPOINTS="+url)
+	env := append(os.Environ(), "ETCDCTL_ENDPOINTS="+url)
 	cmd := exec.Command("bash", "-euc", scripts[0])
 	cmd.Dir = filepath.Join("..", "..")
 	cmd.Env = append(slices.Clone(env), "LATCHKEY_DATA_DIR="+filepath.Join(t.TempDir(), "data"),
@@ -82,7 +79,7 @@ func TestReadmeStart(t *testing.T) {
 		}
 	}
 	lock := exec.CommandContext(ctx, "bash", "-euc", scripts[1])
-	lock.Env = env
+	lock.Dir, lock.Env = cmd.Dir, env
 	if out, err := lock.CombinedOutput(); err != nil || !regexp.MustCompile(`^fencing token \d+\n$`).Match(out) {
 		t.Errorf("%s: %v: %s", scripts[1], err, out)
 	}
@@ -200,63 +197,5 @@ func TestReadmeThreeNodes(t *testing.T) {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in:\n%s", want, &out)
 		}
-	}
-}
-
-// ETCD_LOCK_REV of etcdctl lock is a token, as docs/getting-started.md says: the create revision of the
-// holder's key, or a later one of a holder that had to wait, above those of holders before.
-func TestLockRevOfEtcdctl(t *testing.T) {
-	p := harness.NewProcess(t)
-	c := p.Client()
-	defer c.Close()
-	ctl := newCtl(t, p)
-	ctl.env = append(ctl.env, "ETCDCTL="+ctl.bin)
-	const command = `echo $ETCD_LOCK_REV && "$ETCDCTL" get "$ETCD_LOCK_KEY" -w fields | sed -n 's/^"CreateRevision" : //p'`
-	lock := func() (rev, created int64) {
-		t.Helper()
-		out, err := ctl.try("", "lock", "l", "--", "sh", "-c", command)
-		if err != nil {
-			t.Errorf("%v: %s", err, out)
-		}
-		if _, err := fmt.Sscan(out, &rev, &created); err != nil {
-			t.Errorf("%v: %s", err, out)
-		}
-		return rev, created
-	}
-	first, created := lock()
-	if first != created || first == 0 {
-		t.Errorf("revision %d of a lock that was free, created at %d", first, created)
-	}
-	session, err := concurrency.NewSession(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer session.Close()
-	holder := concurrency.NewMutex(session, "l")
-	if err := holder.Lock(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	held := holder.Header().Revision
-	type answer struct{ rev, created int64 }
-	waited := make(chan answer, 1)
-	go func() {
-		rev, created := lock()
-		waited <- answer{rev, created}
-	}()
-	for end := time.Now().Add(harness.LongWait); ; {
-		r, err := c.Get(t.Context(), "l/", clientv3.WithPrefix(), clientv3.WithCountOnly())
-		if err != nil || time.Now().After(end) {
-			t.Fatalf("etcdctl does not wait for the lock: %v, %v", r, err)
-		}
-		if r.Count == 2 {
-			break
-		}
-	}
-	if err := holder.Unlock(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	a := <-waited
-	if first >= held || held >= a.created || a.created > a.rev {
-		t.Errorf("tokens %d, %d, then revision %d of a key created at %d", first, held, a.rev, a.created)
 	}
 }

@@ -101,6 +101,12 @@ func (s *server) start(ready func() error, name string, args ...string) {
 // postgres starts PostgreSQL and returns how to reach it.
 func postgres(t *testing.T) (dsn string) {
 	t.Helper()
+	return postgresOn(t, "", "5432")
+}
+
+// postgresOn is like postgres, and also listens on a TCP port unless host is empty.
+func postgresOn(t *testing.T, host, port string) (dsn string) {
+	t.Helper()
 	s := newServer(t, "postgres")
 	bin, err := harness.PostgresPrograms()
 	if err != nil {
@@ -108,7 +114,7 @@ func postgres(t *testing.T) (dsn string) {
 	}
 	data := filepath.Join(s.dir, "data")
 	s.run(filepath.Join(bin, "initdb"), "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync")
-	dsn = "host=" + s.dir + " user=postgres dbname=postgres"
+	dsn = "host=" + s.dir + " port=" + port + " user=postgres dbname=postgres"
 	db, err := sql.Open("pgx", dsn)
 	if err != nil {
 		t.Fatal(err)
@@ -119,6 +125,6 @@ func postgres(t *testing.T) (dsn string) {
 		defer cancel()
 		return db.PingContext(ctx)
 	}
-	s.start(ready, filepath.Join(bin, "postgres"), "-D", data, "-c", "listen_addresses=", "-c", "unix_socket_directories="+s.dir, "-c", "fsync=off")
+	s.start(ready, filepath.Join(bin, "postgres"), "-D", data, "-p", port, "-c", "listen_addresses="+host, "-c", "unix_socket_directories="+s.dir, "-c", "fsync=off")
 	return dsn
 }

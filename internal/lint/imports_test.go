@@ -37,6 +37,7 @@ var allowed = map[string][]string{
 	"e2e/cases":          {},
 	"e2e/clients":        {},
 	"e2e/cluster":        {},
+	"e2e/contract":       {},
 	"e2e/deploy":         {},
 	"e2e/differential":   {},
 	"e2e/fencing":        {},

@@ -1,0 +1,112 @@
+//go:build integration && clients
+
+package contract
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(goWorkerEnv) == "" {
+		os.Exit(harness.Run(m))
+	}
+	if err := runGoWorker(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// language describes a client's worker.
+type language struct {
+	name string
+	grpc bool
+	env  []string
+	// command returns the worker's command line without its arguments.
+	command func(*testing.T) []string
+	// extra are scenarios for this client alone.
+	extra []scenario
+}
+
+var languages = []language{
+	{
+		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand,
+		extra: []scenario{{"many_waiters", manyGoWaiters}},
+	},
+	{name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand},
+	{name: "java", command: javaCommand},
+}
+
+func goCommand(t *testing.T) []string {
+	t.Helper()
+	self, err := os.Executable()
+	check(t, err)
+	return []string{self}
+}
+
+func pythonCommand(*testing.T) []string {
+	return []string{"/usr/bin/python3", "-B", "testdata/worker.py"}
+}
+
+func javaCommand(t *testing.T) []string {
+	t.Helper()
+	command, err := harness.Java("io.latchkey.ContractWorker")
+	check(t, err)
+	return command
+}
+
+type scenario struct {
+	name string
+	run  func(*env)
+}
+
+// TestContract runs the languages one after the other, and all scenarios of a language concurrently.
+func TestContract(t *testing.T) {
+	// With several shards, a session's lease is often on another shard than its lock.
+	shared := startCluster(t, "--initial-splits", faults.Splits(testenv.Sized(2, 4)))
+	for _, lang := range languages {
+		t.Run(lang.name, func(t *testing.T) {
+			command := lang.command(t)
+			// t.Parallel would run only one scenario per core, and they mostly wait.
+			var routes sync.WaitGroup
+			defer routes.Wait()
+			for _, route := range []string{"direct", "nginx"} {
+				routes.Go(func() {
+					t.Run(route, func(t *testing.T) {
+						runScenarios(t, env{lang: lang, command: command, nginx: route == "nginx", cluster: shared})
+					})
+				})
+			}
+		})
+	}
+}
+
+func runScenarios(t *testing.T, base env) {
+	t.Helper()
+	var running sync.WaitGroup
+	defer running.Wait()
+	for _, s := range slices.Concat(failoverScenarios(), lossScenarios(), retryScenarios(), exitScenarios(), leadScenarios(), base.lang.extra) {
+		running.Go(func() {
+			t.Run(s.name, func(t *testing.T) {
+				e := base
+				e.T, e.name = t, strings.ReplaceAll(t.Name(), "/", ".")
+				s.run(&e)
+			})
+		})
+	}
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

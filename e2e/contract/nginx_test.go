@@ -1,0 +1,78 @@
+//go:build integration && clients
+
+package contract
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+var nginxBinary = sync.OnceValues(func() (string, error) {
+	cmd := exec.Command("../../.ci/nginx")
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	return strings.TrimSpace(string(out)), err
+})
+
+// nginxConfig leaves every timeout, buffer and retry setting at its default. worker_connections is Debian's.
+const nginxConfig = `daemon off;
+master_process off;
+pid nginx.pid;
+error_log error.log;
+events { worker_connections 768; }
+http {
+  access_log off;
+  client_body_temp_path body;
+  proxy_temp_path proxy;
+  fastcgi_temp_path fastcgi;
+  scgi_temp_path scgi;
+  uwsgi_temp_path uwsgi;
+  upstream latchkey { server %s; }
+  server {
+    listen %s;
+    location / { %s; }
+  }
+}
+`
+
+// startNginx returns the address of an nginx that balances gRPC or HTTP requests among the upstreams.
+func startNginx(t *testing.T, grpc bool, upstreams []string) string {
+	t.Helper()
+	binary, err := nginxBinary()
+	check(t, err)
+	dir, addr := t.TempDir(), harness.FreeAddr(t)
+	listen, pass := addr, "proxy_pass http://latchkey"
+	if grpc {
+		listen, pass = addr+" http2", "grpc_pass grpc://latchkey"
+	}
+	config := filepath.Join(dir, "nginx.conf")
+	check(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, strings.Join(upstreams, "; server "), listen, pass), 0o600))
+	cmd := exec.CommandContext(t.Context(), binary, "-p", dir, "-c", config)
+	cmd.Stderr = os.Stderr
+	check(t, cmd.Start())
+	t.Cleanup(func() {
+		_ = cmd.Wait() // the end of the test's context kills it
+		if log, _ := os.ReadFile(filepath.Join(dir, "error.log")); t.Failed() && len(log) > 0 {
+			t.Logf("the end of nginx's log:\n%s", log[max(0, len(log)-1000):])
+		}
+	})
+	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+		conn, err := net.Dial("tcp", addr)
+		if err == nil {
+			_ = conn.Close()
+			return addr
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("nginx does not listen: %v", err)
+		}
+	}
+}
