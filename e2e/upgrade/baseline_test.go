@@ -5,68 +5,89 @@ package upgrade
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// The servers of the releases that are upgraded from. A new release becomes latestRelease, here
-// and in .ci/apidiff.
-var (
-	firstRelease  = release("dc980ad2e94d9591f2c17e3182ae0d0699c747fe")
-	latestRelease = release("45a4d849efb7d671827f46b9a8af2b972239d0c9")
+// release is the commit of an earlier release.
+type release string
+
+// The releases that are upgraded from. Add a new one here, to .ci/apidiff and to
+// TestDirectoriesOfEveryRelease.
+const (
+	firstRelease  release = "dc980ad2e94d9591f2c17e3182ae0d0699c747fe"
+	secondRelease release = "45a4d849efb7d671827f46b9a8af2b972239d0c9"
+	thirdRelease  release = "9a75e2cd7b486836050addfeaf0ad8c0385f7b9e"
+	latestRelease         = thirdRelease
 )
 
-// release returns a function that builds the server of a commit once and returns its path.
-func release(commit string) func() (string, error) {
-	return sync.OnceValues(func() (string, error) {
-		root, err := git("rev-parse", "--show-toplevel")
-		if err != nil {
-			return "", fmt.Errorf("this test needs a clone with its history: %w", err)
-		}
-		return build(root, commit)
-	})
-}
+// String returns the abbreviated commit.
+func (r release) String() string { return string(r[:7]) }
 
-// earlier returns the path of the latest release's server.
-func earlier(t *testing.T) string {
+// server returns the path of the release's server. It builds the server only if the user's cache
+// directory has none for this commit and Go version.
+func (r release) server(t *testing.T) string {
 	t.Helper()
-	bin, err := latestRelease()
+	cache, err := os.UserCacheDir()
+	succeed(t, err)
+	toolchain, err := output("go", "env", "GOVERSION", "GOOS", "GOARCH")
+	succeed(t, err)
+	key := string(r) + "-" + strings.Join(strings.Fields(toolchain), "-")
+	bin := filepath.Join(cache, "latchkey-e2e", "releases", key, "latchkey")
+	if _, err = os.Stat(bin); errors.Is(err, fs.ErrNotExist) {
+		err = r.build(t.TempDir(), bin)
+	}
 	return harness.Must(t, bin, err)
 }
 
-// build builds the server of a commit.
-func build(root, commit string) (string, error) {
-	dir, err := harness.Dir("latchkey-upgrade-")
+// build builds the release's server in the directory work and installs it as bin.
+func (r release) build(work, bin string) error {
+	root, err := output("git", "rev-parse", "--show-toplevel")
 	if err != nil {
-		return "", err
+		return fmt.Errorf("this test needs a clone with its history: %w", err)
 	}
-	archive, source, bin := filepath.Join(dir, "source.tar"), filepath.Join(dir, "source"), filepath.Join(dir, "latchkey")
-	if err := os.Mkdir(source, 0o755); err != nil {
-		return "", err
-	}
-	compile := exec.Command("go", "build", "-o", bin, "./cmd/latchkey")
-	compile.Dir = source
-	for _, cmd := range []*exec.Cmd{
-		exec.Command("git", "-C", root, "archive", "--output", archive, commit),
-		exec.Command("tar", "-xf", archive, "-C", source),
-		compile,
+	archive, built := filepath.Join(work, "source.tar"), filepath.Join(work, "built")
+	for _, args := range [][]string{
+		{"git", "-C", root, "archive", "--output", archive, string(r)},
+		{"tar", "-xf", archive, "-C", work},
+		{"go", "build", "-C", work, "-buildvcs=false", "-ldflags=-w", "-o", built, "./cmd/latchkey"},
 	} {
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("build %s: %w: %s", commit, err, out)
+		if _, err := output(args[0], args[1:]...); err != nil {
+			return fmt.Errorf("build %s: %w", r, err)
 		}
 	}
-	return bin, nil
+	return install(built, bin)
 }
 
-// git returns what git says.
-func git(args ...string) (string, error) {
-	out, err := exec.Command("git", args...).Output()
+// install copies a program atomically, so that neither an interrupted nor a concurrent run sees part of it.
+func install(from, to string) error {
+	program, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(to), "partial-")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(program)
+	if err = errors.Join(err, f.Chmod(0o700), f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return os.Rename(f.Name(), to)
+}
+
+// output runs a command and returns its standard output.
+func output(name string, args ...string) (string, error) {
+	out, err := exec.Command(name, args...).Output()
 	var failed *exec.ExitError
 	if errors.As(err, &failed) {
 		err = fmt.Errorf("%w: %s", err, failed.Stderr)

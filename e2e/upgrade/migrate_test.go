@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 func succeed(t *testing.T, err error) {
@@ -31,20 +33,32 @@ func succeed(t *testing.T, err error) {
 func TestDirectoriesOfEveryRelease(t *testing.T) {
 	now, err := harness.Server()
 	succeed(t, err)
-	for name, release := range map[string]func() (string, error){"first": firstRelease, "latest": latestRelease} {
-		before, err := release()
-		succeed(t, err)
-		for _, l := range []layout{
-			{nodes: 1, shards: 1},
-			{nodes: 1, shards: 4, killed: true},
-			{nodes: 1, shards: 1, killed: true, compactedLog: name == "first"},
-			{nodes: 3, shards: 1, killed: true},
-			{nodes: 3, shards: 4},
-			{nodes: 3, shards: 4, killed: true},
-		} {
-			t.Run(fmt.Sprintf("%s/%+v", name, l), func(t *testing.T) { l.upgrade(t, before, now) })
+	for _, r := range []release{firstRelease, secondRelease, thirdRelease} {
+		for _, l := range layoutsOf(r) {
+			t.Run(fmt.Sprintf("%s/%+v", r, l), func(t *testing.T) { l.upgrade(t, r.server(t), now) })
 		}
 	}
+}
+
+// layoutsOf returns the layouts that are upgraded from a release. Most run only in the soak tier.
+func layoutsOf(r release) []layout {
+	always := []layout{{nodes: 3, shards: 4, killed: true}}
+	soak := []layout{
+		{nodes: 1, shards: 4, killed: true},
+		{nodes: 1, shards: 1, killed: true, compactedLog: r == firstRelease},
+		{nodes: 3, shards: 1, killed: true},
+		{nodes: 3, shards: 4},
+	}
+	if single := (layout{nodes: 1, shards: 1}); r == firstRelease {
+		always = append(always, single) // its directories are migrated
+	} else {
+		soak = append(soak, single)
+	}
+	if r != firstRelease && r != secondRelease {
+		always = append(always, layout{nodes: 3, shards: 1, killed: true, resharded: true})
+		soak = append(soak, layout{nodes: 3, shards: 4, resharded: true})
+	}
+	return testenv.Sized(always, slices.Concat(always, soak))
 }
 
 type layout struct {
@@ -52,6 +66,8 @@ type layout struct {
 	killed        bool
 	// compactedLog has the release write enough entries to record a snapshot.
 	compactedLog bool
+	// resharded has the release split shards online and drop replicas for a replication factor.
+	resharded bool
 }
 
 func (l layout) upgrade(t *testing.T, before, now string) {
@@ -97,6 +113,9 @@ func (l layout) upgrade(t *testing.T, before, now string) {
 	if put, err := client.Put(ctx, "a", "new"); err != nil || put.Header.Revision <= last {
 		t.Errorf("a write after revision %d: %v, %v", last, put, err)
 	}
+	if l.resharded {
+		awaitResharded(ctx, t, client)
+	}
 	report := &faults.Report{}
 	succeed(t, c.AddLearner())
 	succeed(t, c.CheckLearners(ctx, report))
@@ -129,6 +148,9 @@ func (l layout) fill(ctx context.Context, t *testing.T, c *clientv3.Client) (com
 		}
 		if round == 1 {
 			do(c.Revoke(ctx, granted.ID))
+		}
+		if round == 0 && l.resharded {
+			reshard(ctx, t, c)
 		}
 	}
 	put("last")

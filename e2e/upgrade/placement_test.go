@@ -20,11 +20,11 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// While a node of the latest release runs, a replication factor is refused and zones stay out of the log.
+// While a node of the second release runs, a replication factor is refused and zones stay out of the log.
 // After the upgrade the zones appear, and replicas that the release wrote are dropped while their locks are held.
 func TestReplicationFactorAfterUpgrade(t *testing.T) {
 	t.Parallel()
-	before := earlier(t)
+	before := secondRelease.server(t)
 	now, err := harness.Server()
 	succeed(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

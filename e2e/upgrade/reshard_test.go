@@ -21,10 +21,10 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// A split is refused while a node of the latest release runs. After the upgrade it succeeds on the
+// A split is refused while a node of the second release runs. After the upgrade it succeeds on the
 // directories that the release wrote, and keeps their keys, history, leases and locks.
 func TestSplitAfterUpgrade(t *testing.T) {
-	before := earlier(t)
+	before := secondRelease.server(t)
 	now, err := harness.Server()
 	succeed(t, err)
 	for name, args := range map[string][]string{"one shard": nil, "two shards": {"--initial-splits", "key-2"}} {

@@ -13,9 +13,9 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// The latest release refuses a directory from a default restore: it would not bump the revision.
+// The second release refuses a directory from a default restore: it would not bump the revision.
 func TestEarlierVersionRefusesWhatIsToLoad(t *testing.T) {
-	before := earlier(t)
+	before := secondRelease.server(t)
 	p := harness.NewProcess(t)
 	c := p.Client()
 	put, err := c.Put(t.Context(), "k", "v")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -26,7 +27,13 @@ const versionMetric = "latchkey_cluster_version"
 // acknowledged is lost, no lease ends that is kept, no watch misses anything and no lock
 // has two holders. When the last has been replaced, and not before, the cluster version rises.
 func TestUpgradeNodeByNode(t *testing.T) {
-	before := earlier(t)
+	for _, r := range testenv.Sized([]release{latestRelease}, []release{secondRelease, latestRelease}) {
+		t.Run(r.String(), func(t *testing.T) { upgradeNodeByNode(t, r.server(t)) })
+	}
+}
+
+func upgradeNodeByNode(t *testing.T, before string) {
+	t.Helper()
 	now, err := harness.Server()
 	if err != nil {
 		t.Fatal(err)
