@@ -138,7 +138,7 @@ func TestLeaseEndsAfterLostQuorum(t *testing.T) {
 // K29: a lock that was acknowledged is held, whatever becomes of its leader: the lease
 // is renewed at the next one, and nobody else gets the lock meanwhile.
 func TestAcknowledgedLockSurvivesItsLeader(t *testing.T) {
-	onShards(t, func(t *testing.T, shards int) {
+	onBothLayouts(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
 		for round := range testenv.Sized(2, 25) {
@@ -178,7 +178,7 @@ func TestAcknowledgedLockSurvivesItsLeader(t *testing.T) {
 // C05: a read that began after a write was acknowledged sees it, also at a leader that
 // stood still meanwhile.
 func TestNoStaleReadFromPausedLeader(t *testing.T) {
-	onShards(t, func(t *testing.T, shards int) {
+	onBothLayouts(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
 		keys := inShards(shards, "stale")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // cluster is three nodes and a client of each.
@@ -256,11 +257,23 @@ func suffered(t *testing.T, r *faults.Report) {
 	}
 }
 
-// onShards runs a test with one data shard and with four.
+// onShards runs a test with four data shards, and in a soak run also with one.
 func onShards(t *testing.T, fn func(t *testing.T, shards int)) {
 	t.Helper()
+	onLayouts(t, testenv.Sized([]int{4}, []int{1, 4}), fn)
+}
+
+// onBothLayouts runs a test with one data shard and with four. It is for the rules that a single shard
+// keeps by other means, because it has no oracle.
+func onBothLayouts(t *testing.T, fn func(t *testing.T, shards int)) {
+	t.Helper()
+	onLayouts(t, []int{1, 4}, fn)
+}
+
+func onLayouts(t *testing.T, layouts []int, fn func(t *testing.T, shards int)) {
+	t.Helper()
 	t.Parallel()
-	for _, shards := range []int{1, 4} {
+	for _, shards := range layouts {
 		t.Run(fmt.Sprintf("%d shards", shards), func(t *testing.T) {
 			t.Parallel() // they wait more than they work
 			fn(t, shards)

@@ -253,7 +253,7 @@ func (c *cluster) campaign(name string, s *concurrency.Session, limit time.Durat
 // K27: the tokens of a lock grow over deaths and moves of leaders, restarts of all nodes,
 // compactions, and deletions of the lock's record (11788, 11457).
 func TestTokensGrowOverFaults(t *testing.T) {
-	onShards(t, func(t *testing.T, shards int) {
+	onBothLayouts(t, func(t *testing.T, shards int) {
 		t.Helper()
 		c := newCluster(t, shards, nil)
 		all := c.all()

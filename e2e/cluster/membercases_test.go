@@ -344,6 +344,7 @@ func TestForeignCluster(t *testing.T) {
 		}
 		older := start("older", 3)
 		_, old := value(older[0], "of the older")
+		value(older[2], "") // the other two are a quorum without it
 		for _, p := range older {
 			p.Kill()
 		}
@@ -356,14 +357,8 @@ func TestForeignCluster(t *testing.T) {
 		if code == 0 || !strings.Contains(said, fmt.Sprintf("it belongs to cluster %x, this node to cluster %x", old, id)) {
 			t.Errorf("the directory of the older cluster ended with %d: %s", code, said)
 		}
-		for said = ""; !strings.Contains(said, "is not a member of the cluster"); {
-			foreign := node(3, "foreign", named)
-			foreign.Launch()
-			if pause(t.Context(), time.Second); t.Context().Err() != nil {
-				t.Fatalf("the foreign node is not refused: %s", said)
-			}
-			foreign.Kill()
-			said = foreign.Log.String()
+		if code, said = node(3, "foreign", named).RunToEnd(); code == 0 || !strings.Contains(said, "belongs to another cluster with the same token") {
+			t.Errorf("the foreign node ended with %d: %s", code, said)
 		}
 		if v, now := value(ours[1], ""); v != "ours" || now != id {
 			t.Errorf("%q in cluster %x, want %x", v, now, id)

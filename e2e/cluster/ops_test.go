@@ -326,12 +326,15 @@ func (c *cluster) killWhileDefragmenting(node int) {
 	c.fillBytes(testenv.Sized(4, 256), testenv.Sized(4<<10, 64<<10))
 	c.must(c.compactHead(c.bound(), c.clients[node]))
 	ended := make(chan error, 1)
+	ctx, cancel := context.WithCancel(c.bound())
+	defer cancel()
 	go func() {
-		_, err := c.clients[node].Defragment(c.bound(), c.Nodes[node].Client)
+		_, err := c.clients[node].Defragment(ctx, c.Nodes[node].Client)
 		ended <- err
 	}()
 	pause(c.t.Context(), time.Duration(testenv.Sized(20, 200))*time.Millisecond)
 	c.must(c.Nodes[node].Kill())
+	cancel() // or the client retries at the dead node until its deadline
 	c.t.Logf("the killed defragmentation ended with %v", <-ended)
 	c.must(c.Nodes[node].Launch())
 	c.healthy()
