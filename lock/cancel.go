@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
@@ -19,13 +20,17 @@ const (
 
 // cancel removes a failed attempt from all queues. It returns an error if it may still be listed.
 func (a *attempt) cancel(ctx context.Context, cause error) error {
-	park := a.parks(ctx, cause)
+	stopping, retries := a.parksForStop(ctx, cause), a.expectsRetry(ctx, cause)
 	var g errgroup.Group
 	for _, t := range a.tickets {
 		if !t.wrote {
 			continue
 		}
-		if park {
+		if !stopping && retries && a.s.parked.TryAcquire(1) {
+			g.Go(func() error { return t.park(ctx) })
+			continue
+		}
+		if stopping {
 			t.leaving = parking
 		}
 		g.Go(func() error {
@@ -37,22 +42,6 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 		})
 	}
 	return g.Wait()
-}
-
-// parks reports whether a failed attempt leaves its entries in their queues for a retry.
-func (a *attempt) parks(ctx context.Context, cause error) bool {
-	switch {
-	case a.r.Wait == 0:
-		return false
-	case a.try: // the node has too many waiters
-		return a.r.KeepPosition && (isRefusal(cause) || ctx.Err() != nil)
-	case errors.Is(cause, ErrClosed) || a.s.host.Stopping(ctx):
-		// Only a request that a retry can find again is parked. On a session it also needs an ID as a sign
-		// that the client retries, since the entry would not expire.
-		return a.r.Session == 0 && a.r.Client != "" || a.r.Session != 0 && a.r.ID != ""
-	default:
-		return a.r.KeepPosition && !isRefusal(cause) && (ctx.Err() != nil || a.s.host.Transient(cause))
-	}
 }
 
 // isRefusal reports whether an error means that the request has given up waiting.
@@ -104,24 +93,39 @@ func (s *Service) cleanUp(ctx context.Context, cleanup func(context.Context) err
 
 // retryLater retries a failed cleanup in the background. It counts as a waiter, which bounds the backlog.
 func (s *Service) retryLater(cleanup func(context.Context) error) {
+	if s.waiting.TryAcquire(1) {
+		s.background(s.waiting, func() { s.persist(cancelPause, cleanup) })
+	}
+}
+
+// background runs work unless the service is closed, and then releases the caller's unit of limit.
+func (s *Service) background(limit *semaphore.Weighted, work func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ctx.Err() != nil || !s.waiting.TryAcquire(1) {
+	if s.ctx.Err() != nil {
+		limit.Release(1)
 		return
 	}
 	s.tracking.Go(func() {
-		defer s.waiting.Release(1)
-		for range cancelRetries {
-			select {
-			case <-time.After(cancelPause):
-			case <-s.ctx.Done():
-				return
-			}
-			if s.cleanUp(s.ctx, cleanup) == nil {
-				return
-			}
-		}
+		defer limit.Release(1)
+		work()
 	})
+}
+
+// persist runs a cleanup after a delay and retries it. It reports whether the cleanup has succeeded.
+func (s *Service) persist(delay time.Duration, cleanup func(context.Context) error) bool {
+	for range cancelRetries {
+		select {
+		case <-time.After(delay):
+		case <-s.ctx.Done():
+			return false
+		}
+		if s.cleanUp(s.ctx, cleanup) == nil {
+			return true
+		}
+		delay = cancelPause
+	}
+	return false
 }
 
 // outlast returns a context that ends maxDeparture after ctx, or when done is called.

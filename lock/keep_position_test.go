@@ -47,7 +47,7 @@ func TestKeepPositionEnds(t *testing.T) {
 			r.Wait = time.Second
 			e.notGranted(r)
 		},
-		"with its lease": func(*env) { time.Sleep(15 * time.Second) },
+		"without a retry": func(*env) { time.Sleep(parkTime + time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runAll(t, func(e *env) {
@@ -62,6 +62,63 @@ func TestKeepPositionEnds(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The lease of a killed waiter can last long. It must not keep the lock from the waiters behind.
+func TestKilledWaiterBlocksNobodyForItsTTL(t *testing.T) {
+	for name, change := range map[string]func(*env, *Request){
+		"own lease":  func(_ *env, r *Request) { r.TTL = time.Hour },
+		"lock delay": func(_ *env, r *Request) { r.TTL, r.Delay = time.Hour, time.Hour },
+		"session": func(e *env, r *Request) {
+			s, err := e.OpenSession(e.ctx(), time.Hour)
+			check(e.t, err)
+			r.TTL, r.Session = 0, s.ID
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runAll(t, func(e *env) {
+				held, killed := e.take(ask("a")), keeping("b")
+				change(e, killed)
+				e.hangUp(killed)
+				later := e.acquire(ask("c"))
+				e.release(held)
+				e.waits(later)
+				time.Sleep(parkTime)
+				e.release(e.granted(later))
+				e.queued("l", 0)
+			})
+		})
+	}
+}
+
+func TestKeepPositionCountsFromTheLastHangUp(t *testing.T) {
+	runAll(t, func(e *env) {
+		holder := ask("a")
+		holder.TTL = time.Hour
+		held := e.take(holder)
+		for range 2 * maxAttempts {
+			e.hangUp(keeping("b"))
+			time.Sleep(parkTime * 6 / 10)
+			e.queued("l", 2)
+		}
+		e.release(held)
+		g := e.take(keeping("b"))
+		time.Sleep(parkTime)
+		e.holds(g, true)
+	})
+}
+
+func TestKeepPositionAtANodeWithTooManyParked(t *testing.T) {
+	runAll(t, func(e *env) {
+		e.take(ask("a"))
+		e.parked.TryAcquire(maxParked - 1)
+		e.hangUp(keeping("b"))
+		e.hangUp(keeping("c"))
+		e.queued("l", 2)
+		time.Sleep(parkTime + time.Second)
+		e.hangUp(keeping("d"))
+		e.queued("l", 2)
+	})
 }
 
 func TestKeepPositionLeavesAnotherAttemptsGrant(t *testing.T) {

@@ -60,8 +60,8 @@ type Request struct {
 	Metadata string
 	// Moved, unless nil, is called when the request's queue position changes. The call waits for it.
 	Moved func(name string, p Position)
-	// KeepPosition keeps a waiter's entries for a retry if the caller hangs up or gets a transient error.
-	// It requires ID, and Client or Session.
+	// KeepPosition keeps a waiter's entries for five seconds if the caller hangs up or gets a transient
+	// error, so that a retry finds them. It requires ID, and Client or Session.
 	KeepPosition bool
 }
 

@@ -89,8 +89,8 @@ type Service struct {
 
 	// leaving has room for those who give up a place at a time.
 	leaving chan struct{}
-	// waiting enforces MaxWaiters.
-	waiting *semaphore.Weighted
+	// waiting enforces MaxWaiters, and parked enforces maxParked.
+	waiting, parked *semaphore.Weighted
 
 	// ctx ends with the service, by stop.
 	ctx  context.Context //nolint:containedctx // the lifetime of what follows queues, which belongs to no call
@@ -141,7 +141,7 @@ func New(c Config) *Service {
 		host = routerHost{}
 	}
 	return &Service{
-		commands: lockcmd.StoreOf(c.Store), host: host, waiting: semaphore.NewWeighted(MaxWaiters),
+		commands: lockcmd.StoreOf(c.Store), host: host, waiting: semaphore.NewWeighted(MaxWaiters), parked: semaphore.NewWeighted(maxParked),
 		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now, leaving: make(chan struct{}, maxLeaving),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}

@@ -10,7 +10,7 @@ import (
 
 // exitScenarios check promise 7: every way out releases the lock.
 func exitScenarios() []scenario {
-	all := []scenario{{"exit_unreachable", unreachableRelease}}
+	all := []scenario{{"exit_unreachable", unreachableRelease}, {"exit_waiter_killed", killedWaiter}}
 	for _, command := range []string{"release", "throw", "cancel", "close"} {
 		all = append(all, scenario{"exit_holder_" + command, func(e *env) { holderLeaves(e, command) }})
 	}
@@ -52,6 +52,20 @@ func waiterLeaves(e *env, mode, command string) {
 	e.forceRelease(first)
 	w.quiet(time.Second)
 	e.wantQueue() // no request that was left behind takes the free lock
+}
+
+// killedWaiter cannot clean up, and its lease outlasts the scenario.
+func killedWaiter(e *env) {
+	e.connect(3)
+	first := e.enqueue()
+	w := e.spawn("lock", "waiter", longTTL)
+	w.send("start")
+	e.awaitEntry(2)
+	last := e.enqueue()
+	w.quiet(3 * time.Second)
+	check(e.T, w.kill())
+	e.forceRelease(first)
+	e.awaitQueue(harness.Promptly, last)
 }
 
 // unreachableRelease ends an outage while the lease can still be renewed.

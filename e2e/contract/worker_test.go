@@ -26,6 +26,7 @@ var starting = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))
 type worker struct {
 	e      *env
 	id     string
+	kill   func() error
 	stdin  io.Writer
 	events chan event
 }
@@ -52,7 +53,7 @@ func (e *env) spawn(mode, id string, ttl time.Duration) *worker {
 	stdout, err := cmd.StdoutPipe()
 	check(e.T, err)
 	check(e.T, cmd.Start())
-	w := &worker{e: e, id: id, stdin: stdin, events: make(chan event, 1000)}
+	w := &worker{e: e, id: id, kill: cmd.Process.Kill, stdin: stdin, events: make(chan event, 1000)}
 	go func() {
 		defer close(w.events)
 		for lines := bufio.NewScanner(stdout); lines.Scan(); {

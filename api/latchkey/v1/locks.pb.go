@@ -167,8 +167,8 @@ type AcquireRequest struct {
 	// metadata is stored with the queue entry.
 	Metadata string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	// keep_position keeps a waiter in the queue for a retry if its call is cancelled, or fails by a
-	// timeout, an overload or an expired login. The entry then lasts until a retry ends it or its lease
-	// ends. It requires request_id, and client_id or session_id. Older servers ignore it.
+	// timeout, an overload or an expired login. Without a retry, the entry is removed after five
+	// seconds. It requires request_id, and client_id or session_id. Older servers ignore it.
 	KeepPosition  bool `protobuf:"varint,13,opt,name=keep_position,json=keepPosition,proto3" json:"keep_position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1,0 +1,84 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+)
+
+const (
+	// parkTime is how long a request with KeepPosition stays queued without an attempt. Its client may have
+	// died, so this is also how long it can delay the waiters behind it.
+	parkTime = 5 * time.Second
+	// maxParked bounds the entries whose parkTime runs at one node. A further waiter leaves at once.
+	maxParked = MaxWaiters
+)
+
+// parksForStop reports whether a waiter has failed because its node stops, and stays queued until a retry or
+// the end of its lease.
+func (a *attempt) parksForStop(ctx context.Context, cause error) bool {
+	// Only a request that a retry can find again is parked. On a session it also needs an ID as a sign
+	// that the client retries, since the entry would not expire.
+	retried := a.r.Session == 0 && a.r.Client != "" || a.r.Session != 0 && a.r.ID != ""
+	return retried && !a.try && (errors.Is(cause, ErrClosed) || a.s.host.Stopping(ctx))
+}
+
+// expectsRetry reports whether KeepPosition applies to a failed attempt.
+func (a *attempt) expectsRetry(ctx context.Context, cause error) bool {
+	switch {
+	case !a.r.KeepPosition || a.r.Wait == 0:
+		return false
+	case a.try: // the node has too many waiters
+		return isRefusal(cause) || ctx.Err() != nil
+	default:
+		return !isRefusal(cause) && (ctx.Err() != nil || a.s.host.Transient(cause))
+	}
+}
+
+// park is withdraw, but keeps the position for parkTime. It takes over the caller's unit of Service.parked.
+func (t *ticket) park(ctx context.Context) error {
+	s, key := t.s, t.key
+	t.leaving = parking
+	var again func(context.Context) error
+	err := s.depart(ctx, t.withdraw)
+	if err != nil {
+		again = t.withdraw
+	}
+	s.background(s.parked, func() {
+		if again == nil || s.persist(cancelPause, again) {
+			s.expireParked(key)
+		}
+	})
+	return err
+}
+
+// expireParked removes an entry's parked holds after parkTime, unless the entry changes meanwhile. A retry that
+// parks again has its own timer, possibly at another node.
+func (s *Service) expireParked(key string) {
+	var mod int64
+	s.persist(0, func(ctx context.Context) error {
+		e, _, err := s.load(ctx, key)
+		if e != nil && len(active(e.Calls)) < len(e.Calls) {
+			mod = e.mod
+		}
+		return err
+	})
+	if mod == 0 {
+		return
+	}
+	s.persist(parkTime, func(ctx context.Context) error {
+		load := func() (*Standing, error) {
+			e, _, err := s.load(ctx, key)
+			return e, err
+		}
+		return s.update(ctx, nil, load, func(e *Standing) (*lockcmd.Command, error) {
+			if e == nil || e.mod != mod {
+				return nil, nil
+			}
+			e.Calls = active(e.Calls)
+			return e.holdsCommand(), nil
+		})
+	})
+}
