@@ -54,8 +54,6 @@ type Config struct {
 	// ShardOfLease returns the shard that owns a lease, so that keepalives of different shards do not wait for
 	// each other. If it is nil, all leases are on one shard.
 	ShardOfLease func(id int64) uint64
-	// ShardIsDown reports whether other nodes are unlikely to serve a shard either. It may be nil.
-	ShardIsDown func(shard uint64) bool
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
 	// Mounts are further services, served by gRPC and under /api/v1.

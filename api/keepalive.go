@@ -5,13 +5,9 @@ import (
 	"errors"
 	"io"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
-
-// keepAliveRetryPause is the time between two attempts at a renewal whose shard is unavailable.
-const keepAliveRetryPause = 100 * time.Millisecond
 
 // keepAlive is one LeaseKeepAlive stream. Its handler passes each request to a worker at once, so that a lease
 // is renewed when its keepalive has been read, whatever other leases of the stream wait for.
@@ -118,36 +114,22 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 	}
 }
 
-// answer renews a lease and sends one response for each of its keepalives.
+// answer renews a lease and sends one response for each of its keepalives. An error ends the stream, even if
+// only one shard is unavailable: this node cannot know whether another one reaches that shard.
 func (k *keepAlive) answer(ctx context.Context, r renewal) error {
-	resp, err := k.renew(ctx, r)
-	for n := 0; n < r.requests && err == nil; n++ {
-		k.sendMu.Lock()
-		err = k.stream.Send(resp)
-		k.sendMu.Unlock()
+	// The header is from before the renewal, so the response proves that the lease lived at its revision.
+	header := k.service.headers.current()
+	resp, err := k.service.renew(ctx, r.id)
+	if err != nil {
+		return err
 	}
-	return err
-}
-
-// renew renews a lease. An error ends the stream for all its leases and makes the client try another node.
-// If the lease's shard is down, renew retries instead while other shards serve the stream.
-func (k *keepAlive) renew(ctx context.Context, r renewal) (*pb.LeaseKeepAliveResponse, error) {
-	for {
-		// The header is from before the renewal, so the response proves that the lease lived at its revision.
-		header := k.service.headers.current()
-		resp, err := k.service.renew(ctx, r.id)
-		if err == nil {
-			k.queue.countRenewal()
-			resp.Header = header
-			return resp, nil
-		}
-		if !timedOut(err) || !k.queue.overtaken(&r) || !k.service.owningShardIsDown(r.id) {
-			return nil, err
-		}
-		select {
-		case <-time.After(keepAliveRetryPause):
-		case <-ctx.Done():
-			return nil, endOf(ctx)
+	resp.Header = header
+	k.sendMu.Lock()
+	defer k.sendMu.Unlock()
+	for range r.requests {
+		if err := k.stream.Send(resp); err != nil {
+			return err
 		}
 	}
+	return nil
 }

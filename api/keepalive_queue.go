@@ -18,8 +18,6 @@ type renewal struct {
 	id       int64
 	shard    *shardRenewals
 	requests int
-	// renewed is the queue's count of that name at the start of the current attempt.
-	renewed uint64
 }
 
 // shardRenewals is one shard's part of a renewalQueue, whose mutex protects it.
@@ -44,8 +42,6 @@ type renewalQueue struct {
 	renewing map[int64]bool
 	// busy and idle count workers.
 	busy, idle int
-	// renewed counts the successful renewals on all shards.
-	renewed uint64
 }
 
 func newRenewalQueue() *renewalQueue {
@@ -106,7 +102,7 @@ func (q *renewalQueue) pop(s *shardRenewals) renewal {
 		default:
 		}
 	}
-	r := renewal{id: s.waiting[0], shard: s, requests: q.requests[s.waiting[0]], renewed: q.renewed}
+	r := renewal{id: s.waiting[0], shard: s, requests: q.requests[s.waiting[0]]}
 	s.waiting = s.waiting[1:]
 	delete(q.requests, r.id)
 	q.renewing[r.id] = true
@@ -122,19 +118,4 @@ func (q *renewalQueue) claimIdle() bool {
 	}
 	q.idle--
 	return true
-}
-
-func (q *renewalQueue) countRenewal() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.renewed++
-}
-
-// overtaken reports whether other leases were renewed during r's failed attempt. It starts the next attempt.
-func (q *renewalQueue) overtaken(r *renewal) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	before := r.renewed
-	r.renewed = q.renewed
-	return q.renewed > before
 }

@@ -18,8 +18,6 @@ type twoShards struct {
 	// outcomes provides the result of each renewal on the second shard. Closing it repairs that shard.
 	outcomes chan error
 	renewals atomic.Int64
-	// reachedElsewhere is set if other nodes can serve the second shard.
-	reachedElsewhere atomic.Bool
 }
 
 func shardBySign(id int64) uint64 {
@@ -49,7 +47,6 @@ func startTwoShards(t *testing.T) (*twoShards, pb.Lease_LeaseKeepAliveClient) {
 	s := &twoShards{outcomes: make(chan error)}
 	r := start(t, func(c *Config) {
 		s.Leases, c.Leases, c.ShardOfLease = c.Leases, s, shardBySign
-		c.ShardIsDown = func(shard uint64) bool { return shard == 2 && !s.reachedElsewhere.Load() }
 	})
 	return s, keepAliveStream(t, r)
 }
@@ -110,46 +107,16 @@ func TestStalledLeaseOccupiesOneWorker(t *testing.T) {
 	}
 }
 
-func TestKeepAliveOutlastsATimeoutOfAnotherShard(t *testing.T) {
+// The client must learn that it should try another node, although this one still serves its other leases.
+func TestKeepAliveReportsATimeoutOfOneShard(t *testing.T) {
 	s, stream := startTwoShards(t)
 	send(t, stream, -1)
-	s.outcomes <- nil
-	wantKeepAlive(t, stream, -1)
-
-	send(t, stream, -2)
 	send(t, stream, 1)
 	wantKeepAlive(t, stream, 1)
-	select {
-	case s.outcomes <- raft.ErrTimeout:
-	case <-stream.Context().Done():
-	}
-	close(s.outcomes)
-	wantKeepAlive(t, stream, -2)
-}
-
-func TestKeepAliveReportsATimeout(t *testing.T) {
-	t.Run("of a shard that another node reaches", func(t *testing.T) {
-		s, stream := startTwoShards(t)
-		s.reachedElsewhere.Store(true)
-		send(t, stream, -1)
-		send(t, stream, 1)
-		wantKeepAlive(t, stream, 1)
-		s.outcomes <- raft.ErrTimeout
-		close(s.outcomes) // a second attempt would succeed
-		_, err := stream.Recv()
-		wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
-	})
-	t.Run("once no other shard serves the stream", func(t *testing.T) {
-		s, stream := startTwoShards(t)
-		send(t, stream, -1)
-		send(t, stream, 1)
-		wantKeepAlive(t, stream, 1)
-		s.outcomes <- raft.ErrTimeout
-		s.outcomes <- raft.ErrTimeout
-		close(s.outcomes) // a third attempt would succeed
-		_, err := stream.Recv()
-		wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
-	})
+	s.outcomes <- raft.ErrTimeout
+	close(s.outcomes) // a second attempt would succeed
+	_, err := stream.Recv()
+	wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
 }
 
 func TestKeepAliveResumesAfterAFullQueue(t *testing.T) {

@@ -19,9 +19,8 @@ type leaseService struct {
 	admit   *admission
 	streams *streams
 	gate    *gate
-	// shardOfLease and shardIsDown may be nil.
+	// shardOfLease may be nil.
 	shardOfLease func(id int64) uint64
-	shardIsDown  func(shard uint64) bool
 }
 
 var _ pb.LeaseServer = (*leaseService)(nil)
@@ -119,11 +118,6 @@ func (s *leaseService) shardOf(id int64) uint64 {
 		return 0
 	}
 	return s.shardOfLease(id)
-}
-
-// owningShardIsDown reports whether the shard that owns a lease is down.
-func (s *leaseService) owningShardIsDown(id int64) bool {
-	return s.shardIsDown != nil && s.shardIsDown(s.shardOf(id))
 }
 
 // LeaseKeepAlive renews leases as their ids come in. The answers come in the

@@ -15,27 +15,24 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/faults"
 )
 
-// beyondRequestTimeout exceeds the server's request timeout of 7 s.
-const beyondRequestTimeout = 10 * time.Second
-
-// A client's leases span two shards, and its node cannot renew those of one. The client should leave
-// if another node can, and stay otherwise.
-func TestKeepAliveStreamEndsOnlyIfAnotherNodeReachesTheShard(t *testing.T) {
+// A partition leaves half of the nodes with one replica of a shard. To them the shard seems down, but the other half
+// serves it. The keepalive stream must end, or a client would stay and lose its leases on that shard.
+func TestKeepAliveStreamEndsAtANodeThatLacksAShard(t *testing.T) {
 	c := layNodes(t, 2, require(t, "isolate"), faults.Options{Nodes: 6, Args: []string{"--replication-factor", "3"}})
 	c.must(c.Start(c.bound()))
 	c.awaitFactor(3)
 	list, err := latchkeyv1.NewPlacementClient(c.clients[0].ActiveConnection()).ListShards(c.bound(), &latchkeyv1.ListShardsRequest{})
 	c.must(err)
-	var holders []int
-	var gateway int
+	var holders, others []int
 	for i, n := range c.Nodes {
 		if slices.Contains(replicaNames(list.GetShards()[0]), n.Name) {
 			holders = append(holders, i)
 		} else {
-			gateway = i
+			others = append(others, i)
 		}
 	}
-	leases := pb.NewLeaseClient(c.clients[gateway].ActiveConnection())
+	near, far := []int{others[0], others[1], holders[0]}, []int{holders[1], holders[2], others[2]}
+	leases := pb.NewLeaseClient(c.clients[near[0]].ActiveConnection())
 	ids := make([]int64, 16)
 	for i := range ids {
 		ids[i] = int64(i + 1) // these spread over both shards
@@ -43,29 +40,21 @@ func TestKeepAliveStreamEndsOnlyIfAnotherNodeReachesTheShard(t *testing.T) {
 		c.must(err)
 	}
 
-	for _, holder := range holders {
-		c.must(c.gear.Network.Cut(gateway, holder))
-		c.must(c.gear.Network.Cut(holder, gateway))
+	for _, a := range near {
+		for _, b := range far {
+			c.must(c.gear.Network.Cut(a, b))
+			c.must(c.gear.Network.Cut(b, a))
+		}
 	}
-	// The second stream starts when the gateway's own knowledge of the shard's leader has expired.
+	// The second stream starts when the node's knowledge of the shard's leader has expired.
+	var renewed int
 	for range 2 {
-		if renewed, err := keepAliveFor(t.Context(), leases, ids, 3*beyondRequestTimeout); renewed == 0 || !unavailable(err) {
-			t.Fatalf("at a partly connected node, %d leases were renewed and the stream ended with %v", renewed, err)
+		if renewed, err = keepAliveFor(t.Context(), leases, ids, 30*time.Second); !unavailable(err) {
+			t.Fatalf("%d leases were renewed, and the stream ended with %v", renewed, err)
 		}
 	}
-
-	c.must(c.gear.Network.Heal())
-	c.must(c.Nodes[holders[0]].Kill())
-	c.must(c.Nodes[holders[1]].Kill())
-	// Streams may end until the nodes have reconnected and noticed the outage.
-	for waiting := c.bound(); ; {
-		renewed, err := keepAliveFor(t.Context(), leases, ids, beyondRequestTimeout)
-		if err == nil && renewed > 0 && renewed < len(ids) {
-			return
-		}
-		if waiting.Err() != nil {
-			t.Fatalf("while a shard is down, %d leases were renewed and the stream ended with %v", renewed, err)
-		}
+	if renewed == 0 || renewed == len(ids) {
+		t.Fatalf("the node has renewed %d of %d leases, want those of one shard", renewed, len(ids))
 	}
 }
 

@@ -392,7 +392,6 @@ func (n *Node) openServer(o *Options) error {
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(),
-		ShardIsDown: func(shard uint64) bool { return n.board.Down(shard, n.cluster.State()) },
 	})
 	if err == nil {
 		n.answerAll()

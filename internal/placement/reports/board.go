@@ -94,8 +94,6 @@ type Board struct {
 type sender struct {
 	at    time.Time
 	cores int
-	// leaderless lists the shards that the node has no fresh report on.
-	leaderless []uint64
 }
 
 // Shard returns the report with the highest term on a shard, however old it is.
@@ -116,25 +114,6 @@ func (b *Board) Heard(node uint64) time.Time {
 // Up reports whether a node has reported recently.
 func (b *Board) Up(node uint64) bool { return time.Since(b.Heard(node)) < freshFor }
 
-// Down reports whether a shard seems to have no leader, rather than one that this node cannot reach. At least half of
-// the nodes, one with a replica among them, must have reported recently, and none of them may hear from a leader.
-// A node of an older release never confirms that.
-func (b *Board) Down(shard uint64, state *system.State) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	heard, replica := 0, false
-	for node := range state.Nodes {
-		if s := b.nodes[node]; time.Since(s.at) < freshFor {
-			if !slices.Contains(s.leaderless, shard) {
-				return false
-			}
-			heard++
-			replica = replica || state.ReplicaOf(shard, node) != 0
-		}
-	}
-	return replica && 2*heard >= len(state.Nodes)
-}
-
 // Cores returns the number of cores that a node has reported, or 0.
 func (b *Board) Cores(node uint64) int {
 	b.mu.RLock()
@@ -151,8 +130,8 @@ func (b *Board) Receive(encoded []byte) error {
 	if err := proto.Unmarshal(encoded, r); err != nil {
 		return fmt.Errorf("read report: %w", err)
 	}
-	if shards := max(len(r.GetShards()), len(r.GetLeaderless())); r.GetNode() == 0 || shards > maxShards {
-		return fmt.Errorf("read report: node %x with %d shards is invalid", r.GetNode(), shards)
+	if r.GetNode() == 0 || len(r.GetShards()) > maxShards {
+		return fmt.Errorf("read report: node %x with %d shards is invalid", r.GetNode(), len(r.GetShards()))
 	}
 	b.post(r)
 	return nil
@@ -165,7 +144,7 @@ func (b *Board) post(r *Report) {
 		b.shards, b.nodes = make(map[uint64]Shard), make(map[uint64]sender)
 	}
 	now := time.Now()
-	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores()), leaderless: r.GetLeaderless()}
+	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores())}
 	led := make(map[uint64]bool, len(r.GetShards()))
 	for _, s := range r.GetShards() {
 		led[s.GetId()] = true

@@ -1,6 +1,5 @@
 // Package reports tells every node about the data shards that other nodes lead. Each node periodically
-// sends all others the figures of the shards that it leads, and lists the shards of which it hears from no
-// leader. A Board keeps the latest reports.
+// sends all others the figures of the shards that it leads, and a Board keeps the latest ones.
 //
 // Reports are hints. They may be late or lost, and no guarantee rests on them.
 package reports

@@ -28,9 +28,7 @@ type Report struct {
 	// The data shards that the node leads.
 	Shards []*ShardReport `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
 	// The number of cores that the node may use.
-	Cores uint32 `protobuf:"varint,3,opt,name=cores,proto3" json:"cores,omitempty"`
-	// The data shards for which the node has no fresh report from a leader.
-	Leaderless    []uint64 `protobuf:"varint,4,rep,packed,name=leaderless,proto3" json:"leaderless,omitempty"`
+	Cores         uint32 `protobuf:"varint,3,opt,name=cores,proto3" json:"cores,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -84,13 +82,6 @@ func (x *Report) GetCores() uint32 {
 		return x.Cores
 	}
 	return 0
-}
-
-func (x *Report) GetLeaderless() []uint64 {
-	if x != nil {
-		return x.Leaderless
-	}
-	return nil
 }
 
 // ShardReport describes a shard as its leader sees it.
@@ -384,14 +375,11 @@ var File_placement_reports_report_proto protoreflect.FileDescriptor
 
 const file_placement_reports_report_proto_rawDesc = "" +
 	"\n" +
-	"\x1eplacement/reports/report.proto\x12\x19latchkey.internal.reports\"\x92\x01\n" +
+	"\x1eplacement/reports/report.proto\x12\x19latchkey.internal.reports\"r\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
-	"\x05cores\x18\x03 \x01(\rR\x05cores\x12\x1e\n" +
-	"\n" +
-	"leaderless\x18\x04 \x03(\x04R\n" +
-	"leaderless\"\xda\x03\n" +
+	"\x05cores\x18\x03 \x01(\rR\x05cores\"\xda\x03\n" +
 	"\vShardReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +

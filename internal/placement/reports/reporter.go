@@ -99,7 +99,7 @@ func (r *Reporter) report(ctx context.Context) {
 	}
 }
 
-// collect describes the shards that this node leads, and lists those of which it hears from no leader.
+// collect describes the shards that this node leads.
 func (r *Reporter) collect(state *system.State) *Report {
 	running := r.c.Replicas()
 	readings, led := make(map[uint64]reading, len(running)), make(map[uint64]*shard.Data)
@@ -132,11 +132,6 @@ func (r *Reporter) collect(state *system.State) *Report {
 			}
 		}
 		report.Shards = append(report.Shards, s)
-	}
-	for id := range state.Shards {
-		if s, _ := r.c.Board.Shard(id); !s.Fresh() && led[id] == nil && len(report.GetLeaderless()) < maxShards {
-			report.Leaderless = append(report.Leaderless, id)
-		}
 	}
 	return report
 }

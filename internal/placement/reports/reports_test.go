@@ -58,41 +58,9 @@ func TestReportsAge(t *testing.T) {
 	})
 }
 
-func TestShardIsDownIfEnoughNodesReportAndAllAgree(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var b Board
-		state := &system.State{
-			Nodes:  map[uint64]system.NodeRecord{1: {}, 2: {}, 3: {}, 4: {}},
-			Shards: map[uint64]system.ShardRecord{2: {Replicas: map[uint64]uint64{1: 1}}, 3: {Replicas: map[uint64]uint64{1: 1}}},
-		}
-		want := func(down bool, when string) {
-			t.Helper()
-			if b.Down(2, state) != down || b.Down(3, state) {
-				t.Errorf("%s: shard 2 is down: %t; shard 3 is down: %t", when, b.Down(2, state), b.Down(3, state))
-			}
-		}
-		miss := func(node uint64) { b.post(&Report{Node: node, Leaderless: []uint64{2}}) }
-		miss(1)
-		miss(9)
-		want(false, "one member and a stranger")
-		miss(2)
-		want(true, "half of the members")
-		receive(t, &b, 3)
-		want(false, "a third hears from a leader")
-		time.Sleep(freshFor)
-		want(false, "all reports are stale")
-		miss(2)
-		miss(4)
-		want(false, "no replica reports")
-		miss(1)
-		want(true, "the third has gone silent")
-	})
-}
-
 func TestMalformedReportsAreRejected(t *testing.T) {
 	tooMany, _ := proto.Marshal(&Report{Node: 1, Shards: make([]*ShardReport, maxShards+1)})
-	tooManyLeaderless, _ := proto.Marshal(&Report{Node: 1, Leaderless: make([]uint64, maxShards+1)})
-	for _, encoded := range [][]byte{{0xff}, nil, tooMany, tooManyLeaderless, make([]byte, maxReportBytes+1)} {
+	for _, encoded := range [][]byte{{0xff}, nil, tooMany, make([]byte, maxReportBytes+1)} {
 		if new(Board).Receive(encoded) == nil {
 			t.Errorf("accepted a report of %d bytes", len(encoded))
 		}
