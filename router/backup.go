@@ -38,6 +38,7 @@ func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer) error {
 	}
 	defer s.close()
 	b := backup.NewWriter(w, s.rev)
+	b.ClusterVersion(r.system.State().Cluster.Version)
 	for _, id := range lease.GrantOrder(s.leases) {
 		b.Lease(&pb.LeaseGrantRequest{ID: id, TTL: s.leases[id].TTL})
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -74,4 +75,23 @@ func saveBackup(ctx context.Context, t *testing.T, n *faults.Node, path string) 
 	data, err := io.ReadAll(resp.Snapshot)
 	succeed(t, errors.Join(err, resp.Snapshot.Close()))
 	succeed(t, os.WriteFile(path, data, 0o600))
+}
+
+func TestRestoreWarnsOfABackupFromAnEarlierRelease(t *testing.T) {
+	now, err := harness.Server()
+	succeed(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for program, want := range map[string]bool{thirdRelease.server(t): true, now: false} {
+		c, err := faults.New(faults.Options{Binary: program, Nodes: 1, Dir: t.TempDir()})
+		succeed(t, err)
+		t.Cleanup(func() { _ = c.Close() })
+		succeed(t, c.Start(ctx))
+		file := filepath.Join(t.TempDir(), "backup")
+		saveBackup(ctx, t, c.Nodes[0], file)
+		out, err := exec.CommandContext(ctx, now, "snapshot", "restore", file, "--data-dir", file+".restored").CombinedOutput()
+		if err != nil || bytes.Contains(out, []byte("--bump-revision")) != want {
+			t.Errorf("the restore of a backup by %s: %v, %s", program, err, out)
+		}
+	}
 }

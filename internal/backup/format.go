@@ -14,13 +14,14 @@ const (
 const Version = "1"
 
 const (
-	letterBump  byte = 'b'
-	letterLease byte = 'l'
-	letterAuth  byte = 'a'
-	letterRole  byte = 'r'
-	letterUser  byte = 'u'
-	letterKey   byte = 'k'
-	letterEnd   byte = 'e'
+	letterBump    byte = 'b'
+	letterVersion byte = 'v'
+	letterLease   byte = 'l'
+	letterAuth    byte = 'a'
+	letterRole    byte = 'r'
+	letterUser    byte = 'u'
+	letterKey     byte = 'k'
+	letterEnd     byte = 'e'
 )
 
 // Align is what the length of a backup is a multiple of when zeros follow its end, without the

@@ -50,6 +50,8 @@ type Summary struct {
 	// Bump is by how much revisions must go on above Revision at least: 0, but for a backup that was
 	// recovered from data directories.
 	Bump int64
+	// ClusterVersion is that of the cluster that the backup is from. It is 0 if a release before version 11 wrote it.
+	ClusterVersion uint64
 	// Keys, Leases, Users and Roles count the records.
 	Keys, Leases, Users, Roles int
 	// NoAuth says that the backup has no auth record: the first release wrote none, nor users or roles.
@@ -162,6 +164,12 @@ func (r *reader) record() (end bool, err error) {
 		bump, n := binary.Uvarint(body)
 		if r.summary.Bump = int64(bump); n != len(body) || r.summary.Bump <= 0 {
 			return false, fmt.Errorf("%w: invalid revision bump %d", ErrDamaged, bump)
+		}
+		return false, nil
+	case letterVersion:
+		var n int
+		if r.summary.ClusterVersion, n = binary.Uvarint(body); n <= 0 || n != len(body) {
+			return false, fmt.Errorf("%w: invalid cluster version", ErrDamaged)
 		}
 		return false, nil
 	case letterLease:

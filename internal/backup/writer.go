@@ -38,6 +38,11 @@ func (b *Writer) Bump(revisions int64) {
 	b.record(letterBump, binary.AppendUvarint(nil, uint64(revisions)))
 }
 
+// ClusterVersion writes the version of the cluster that the backup is from.
+func (b *Writer) ClusterVersion(v uint32) {
+	b.record(letterVersion, binary.AppendUvarint(nil, uint64(v)))
+}
+
 // Lease writes a lease. It comes before the first key that has it.
 func (b *Writer) Lease(l *pb.LeaseGrantRequest) { b.message(letterLease, l) }
 

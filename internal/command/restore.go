@@ -143,7 +143,7 @@ func (f *restoreFlags) warn(b backup.Summary, s Streams) {
 			say("a restore ignores " + variable + "; to apply it, restore again with --" + flag)
 		}
 	}
-	for _, text := range revisionWarnings(time.Now(), b.Revision, f.Bump, f.set.Changed(bumpFlag)) {
+	for _, text := range revisionWarnings(time.Now(), b, f.Bump, f.set.Changed(bumpFlag)) {
 		say(text)
 	}
 	if b.NoAuth {

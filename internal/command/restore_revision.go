@@ -3,6 +3,7 @@ package command
 import (
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/restore"
 )
 
@@ -10,14 +11,20 @@ import (
 const maxExact = 1 << 53
 
 // revisionWarnings returns the risks of the first revision of a cluster that is restored at time now from
-// a backup at revision saved. explicit says that bump is from --bump-revision, so no clock applies.
-func revisionWarnings(now time.Time, saved, bump int64, explicit bool) (warnings []string) {
+// a backup. explicit says that bump is from --bump-revision, so no clock applies.
+func revisionWarnings(now time.Time, b backup.Summary, bump int64, explicit bool) (warnings []string) {
+	saved := b.Revision
 	first := max(saved, 1) + 1 + bump
 	if !explicit {
 		var fromClock bool
 		if first, fromClock = restore.FirstRevision(now, first); !fromClock {
 			warnings = append(warnings, "the restored revision is ahead of the clock, so another restore of this backup may repeat fencing tokens; "+
 				"check the clock, or choose the revision with --bump-revision (see docs/backup.md)")
+		}
+		if b.Version == backup.Version && b.ClusterVersion < restore.ClockVersion && first < restore.DigitLimit {
+			warnings = append(warnings, "the backup is from an earlier release; if release 9a75e2c has restored this cluster since it was taken, "+
+				"clients have seen 16-digit fencing tokens, and this restore issues lower ones; in that case run \"date +%s000000\" once, "+
+				"and restore every node again with its output as --bump-revision and with --mark-compacted (see docs/backup.md)")
 		}
 	}
 	if first >= restore.DigitLimit {

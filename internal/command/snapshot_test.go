@@ -34,6 +34,7 @@ func savedWith(t *testing.T, bump int64) []byte {
 	if bump > 0 {
 		w.Bump(bump)
 	}
+	w.ClusterVersion(11)
 	w.Lease(&pb.LeaseGrantRequest{ID: 5, TTL: 100})
 	w.Auth(&pb.AuthStatusResponse{AuthRevision: 4})
 	w.Role(&authpb.Role{Name: []byte("reader")})

@@ -8,6 +8,8 @@ const (
 	RevisionsPerSecond = 100_000
 	// DigitLimit is the lowest revision with 15 digits. Lua's cjson writes numbers with 14.
 	DigitLimit = 100_000_000_000_000
+	// ClockVersion is the first cluster version whose releases restore by the restore clock.
+	ClockVersion = 11
 
 	// epochMicros is 2026-01-01 UTC, when the restore clock was 0. It reaches DigitLimit in September 2057.
 	// A later epoch or a lower rate would make fencing tokens repeat.
