@@ -1,7 +1,8 @@
-"""A thread or task that would wait for itself gets Deadlock."""
+"""A thread or task that would wait for itself forever gets Deadlock."""
 
 import asyncio
 import contextlib
+import gc
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,7 +10,6 @@ import pytest
 from conftest import PATIENCE, run_program
 
 import latchkey
-from latchkey import _request
 
 SHARED, TWO_OF_THREE = {"shared": True}, {"capacity": 3, "permits": 2}
 
@@ -21,26 +21,35 @@ SHARED, TWO_OF_THREE = {"shared": True}, {"capacity": 3, "permits": 2}
 def test_nested_block(server, client, name, client_id, outer, inner):
     with client.lock(name, client_id=client_id, **outer) as grant:
         with pytest.raises(latchkey.Deadlock, match="already holds") as caught:
-            client.acquire(name, client_id=client_id, timeout=PATIENCE, **inner)
-        assert isinstance(caught.value, latchkey.NotAcquired)
+            client.acquire(name, client_id=client_id, **inner)
         assert caught.value.cycle == [(client.holders(name)[0].client_id, name)]
         assert server.tokens(name) == [grant.token]
 
 
-def test_upgrade_of_an_acquired_lock(client, name):
+def test_nested_block_with_a_timeout_waits(server, client, name):
+    with ThreadPoolExecutor() as pool, client.lock(name) as grant:
+        with pytest.raises(latchkey.NotAcquired) as caught:
+            client.acquire(name, timeout=0.1)
+        assert not isinstance(caught.value, latchkey.Deadlock)
+        pool.submit(lambda: (server.await_waiters(name, 1), grant.release()))
+        assert client.acquire(name, timeout=PATIENCE).held
+
+
+def test_upgrade_of_a_lock_whose_grant_was_dropped(client, name):
     client.acquire(name, client_id="worker", shared=True)
+    gc.collect()
     with pytest.raises(latchkey.Deadlock):
-        client.acquire([name, name + "-other"], client_id="worker", timeout=PATIENCE)
+        client.acquire([name, name + "-other"], client_id="worker")
 
 
 def test_recursion_and_wrapped_blocks(client, name):
-    @client.lock(name, timeout=PATIENCE)
+    @client.lock(name)
     def recurse():
         recurse()
 
     @contextlib.contextmanager
     def wrapped():
-        with client.lock(name, timeout=PATIENCE):
+        with client.lock(name):
             yield
 
     with pytest.raises(latchkey.Deadlock):
@@ -49,13 +58,12 @@ def test_recursion_and_wrapped_blocks(client, name):
         pass
 
 
-def test_nested_shared_lock_after_a_waiter(server, client, name):
+def test_nested_shared_lock_after_a_waiter_that_gives_up(server, client, name):
     with ThreadPoolExecutor() as pool, client.lock(name, shared=True):
-        client.acquire(name, shared=True).release()
-        pool.submit(client.acquire, name)
+        writer = pool.submit(client.acquire, name, timeout=1)
         server.await_waiters(name, 1)
-        with pytest.raises(latchkey.Deadlock):
-            client.acquire(name, shared=True, timeout=PATIENCE)
+        assert client.acquire(name, shared=True).held
+        assert isinstance(writer.exception(), latchkey.NotAcquired)
 
 
 def test_task(server, name):
@@ -69,7 +77,7 @@ def test_task(server, name):
             for block in client.lock(name), wrapped():
                 async with block:
                     with pytest.raises(latchkey.Deadlock):
-                        await client.acquire(name, timeout=PATIENCE)
+                        await client.acquire(name)
                     other = asyncio.create_task(client.acquire(name))
                     await asyncio.to_thread(server.await_waiters, name, 1)
                 await (await other).release()
@@ -114,14 +122,25 @@ def test_permit_that_another_task_releases_is_no_deadlock(server, name):
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("timeout", [None, 0.1])
-def test_grant_that_no_other_thread_releases(server, client, name, timeout, monkeypatch):
-    monkeypatch.setattr(_request, "HANDOVER_WAIT", 0.1)
+def test_lock_that_a_timer_of_the_event_loop_releases_is_no_deadlock(server, name):
+    program = """
+import asyncio, latchkey, sys
+async def main():
+    async with latchkey.AsyncClient(sys.argv[1]) as client:
+        grant = await client.acquire(sys.argv[2], client_id="worker")
+        asyncio.get_running_loop().call_later(0.2, lambda: asyncio.ensure_future(grant.release()))
+        print((await client.acquire(sys.argv[2], client_id="worker")).held)
+asyncio.run(main())
+"""
+    assert run_program(program, server.address, name) == ["True"]
 
+
+def test_grant_that_no_other_thread_releases(server, client, name):
     def upgrade():
         grant = client.acquire(name, client_id="worker", shared=True)
-        with pytest.raises(latchkey.Deadlock, match="already holds"):
-            client.acquire(name, client_id="worker", timeout=timeout)
+        with pytest.raises(latchkey.NotAcquired) as caught:
+            client.acquire(name, client_id="worker", timeout=0.1)
+        assert not isinstance(caught.value, latchkey.Deadlock)
         server.await_waiters(name, 0)
         assert server.tokens(name) == [grant.token]
 
@@ -132,7 +151,6 @@ def test_grant_that_no_other_thread_releases(server, client, name, timeout, monk
 def test_only_thread_gets_deadlock_without_a_wait(server, name):
     program = """
 import latchkey, sys
-latchkey._request.HANDOVER_WAIT = 3600
 with latchkey.Client(sys.argv[1]) as client:
     grant = client.acquire(sys.argv[2], client_id="worker")
     try:

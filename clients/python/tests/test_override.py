@@ -24,7 +24,7 @@ def test_subclass(server, name):
         with client.lock(name, prefix="other-") as grant:
             assert server.tokens("other-" + name) == [grant.token]
             with pytest.raises(latchkey.Deadlock):
-                client.acquire(name, prefix="other-", timeout=PATIENCE)
+                client.acquire(name, prefix="other-")
         assert server.tokens("other-" + name) == []
         for decorator in client.lock, client.skip_if_busy:
             assert decorator(name)(server.tokens)("tenant-" + name)

@@ -46,11 +46,9 @@ class Caller:
 
     @property
     def alone(self) -> bool:
-        """Whether the application runs no other thread, task or greenlet. Only the caller may read it."""
-        if "greenlet" in sys.modules:  # greenlets cannot be counted
-            return False
-        tasks = 0 if self._loop is None else len(asyncio.all_tasks(self._loop))
-        return threading.active_count() == 1 and tasks <= 1
+        """Whether it is the application's only thread. Only the caller may read it."""
+        # Greenlets cannot be counted, and an event loop's timer or socket can start a task at any time.
+        return self._loop is None and "greenlet" not in sys.modules and threading.active_count() == 1
 
     @property
     def loop_closed(self) -> bool:

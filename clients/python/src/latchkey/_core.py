@@ -147,11 +147,9 @@ class Core:
         return closed
 
     def _blocking(self, request: LockRequest, caller: Caller) -> list[Hold]:
-        """Return the caller's locks that count as nested: its running blocks, and those of the client ID."""
+        """Return the caller's locks that nobody else can release."""
         return [
-            Hold(
-                held, session.lifetime, movable=not in_block and session.tether.has_grant and not caller.alone
-            )
+            Hold(held, session.lifetime)
             for session in self.sessions.copy()
             if isinstance(held := session.claim, LockRequest)
             and session.tokens
@@ -159,7 +157,10 @@ class Core:
             and not set(held.names).isdisjoint(request.names)
             and session.lifetime.remaining()
             and not session.tether.cut
-            and ((in_block := is_running(session.tether.anchor)) or held.client_id == request.client_id)
+            and (
+                is_running(session.tether.anchor)
+                or (held.client_id == request.client_id and (caller.alone or not session.tether.has_grant))
+            )
         ]
 
     def _start(self, session: Session) -> None:

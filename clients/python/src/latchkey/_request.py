@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import os
 import secrets
 import socket
@@ -18,8 +19,6 @@ from ._waiting import Waiting
 
 # The server's limit for block_time_ms, in seconds.
 MAX_WAIT = 365 * 24 * 3600.0
-# Seconds that a request without a timeout waits for another thread or task to release its caller's lock.
-HANDOVER_WAIT = 10.0
 
 Names = str | Sequence[str]
 
@@ -49,19 +48,10 @@ class Holder:
 
 @dataclass(frozen=True)
 class Hold:
-    """A lock that the caller of a request has acquired earlier."""
+    """A lock that only the caller of a request can release."""
 
     request: "LockRequest"
     lifetime: Lifetime
-    movable: bool  # whether the caller may have handed it to another thread or task
-
-
-class SelfDeadlock(Deadlock, NotAcquired):
-    """The caller would wait for itself. A caller with a timeout expects NotAcquired."""
-
-    def __init__(self, message: str, cycle: Sequence[tuple[str, str]] = ()) -> None:
-        Error.__init__(self, message)
-        self.cycle, self.holders = list(cycle), [client_id for client_id, _ in cycle]
 
 
 class LockRequest(Claim):
@@ -97,8 +87,8 @@ class LockRequest(Claim):
         self._holds: list[Hold] = []
 
     def nest_in(self, holds: Sequence[Hold]) -> None:
-        """Record the locks that the caller has acquired and not released."""
-        if self._timeout != 0:
+        """Record the caller's own locks. They matter only without a timeout, which would end the wait."""
+        if self._timeout in (None, math.inf):
             # A caller that passes two client IDs acts as two clients, whose deadlocks the server detects.
             self._holds = [
                 hold
@@ -106,32 +96,21 @@ class LockRequest(Claim):
                 if hold.request.client_id == self.client_id or not (hold.request.named and self.named)
             ]
 
-    def _nesting(self, movable: bool) -> tuple[dict[str, str], dict[str, str]]:
-        """Return the client IDs under which the caller holds names: in a compatible mode, and in another."""
-        held = [
-            one.request for one in self._holds if one.lifetime.remaining() and (movable or not one.movable)
-        ]
-        shares, conflicts = {}, {}
+    def _self_deadlock(self) -> Deadlock | None:
+        """Return the error if the caller's own locks exclude the request."""
+        held = [hold.request for hold in self._holds if hold.lifetime.remaining()]
         for name in self.names:
-            if not (own := [other for other in held if name in other.names]):
-                continue
-            if self._shared and all(other._shared for other in own):
-                shares[name] = own[0].client_id
-            elif any(other._capacity != self._capacity for other in own) or self._permits + sum(
-                other._permits for other in own
-            ) > (self._capacity or 0):
-                conflicts[name] = own[0].client_id
-        return shares, conflicts
+            own = [other for other in held if name in other.names]
+            if own and not self._fits_beside(own):
+                message = f"deadlock: this thread or task already holds lock {name!r}; release it first"
+                return Deadlock(message, [(own[0].client_id, name)])
+        return None
 
-    def _check_nesting(self, refusal: Response, movable: bool) -> None:
-        """Raise Deadlock if a refused request would wait for its own caller."""
-        shares, conflicts = self._nesting(movable)
-        refused = refusal.body.get("lock_key", "")
-        # Only a waiter can block a second shared hold, and that waiter needs the first one.
-        own = {refused: shares[refused]} if refused in shares else conflicts
-        for name, client_id in own.items():
-            message = f"deadlock: this thread or task already holds lock {name!r}; release it first"
-            raise SelfDeadlock(message, [(client_id, name)])
+    def _fits_beside(self, others: list["LockRequest"]) -> bool:
+        if self._capacity is None:
+            return self._shared and all(other._shared for other in others)
+        permits = self._permits + sum(other._permits for other in others)
+        return permits <= self._capacity and all(other._capacity == self._capacity for other in others)
 
     async def acquire(self, transport: Transport, session_id: str) -> Tokens:
         response = await self._send(transport, self._body | {"session_id": session_id})
@@ -141,29 +120,13 @@ class LockRequest(Claim):
         return dict(zip(self.names, tokens, strict=True))
 
     async def _send(self, transport: Transport, body: Json) -> Response:
-        if response := await self._try_nested(transport, body, movable=False):
-            return response
-        if not any(self._nesting(movable=True)):
-            return await self._wait(transport, body)
-        with transport.engine.spawning([self._wait(transport, body)]) as (waiting,):
-            await asyncio.wait([waiting], timeout=HANDOVER_WAIT if self._timeout is None else None)
-            if waiting.done() or not any(self._nesting(movable=True)):
-                response = await waiting
-                if response.status == 409 and "deadlock" not in response.body:
-                    self._check_nesting(response, movable=True)
-                return response
-        return await self._try_nested(transport, body, movable=True) or await self._wait(transport, body)
-
-    async def _try_nested(self, transport: Transport, body: Json, movable: bool) -> Response | None:
-        """Try once if the caller's own locks can block the request. Return None if it should wait."""
-        if any(self._nesting(movable)):
+        if self._self_deadlock():
+            # The caller's own lock may have been force-released.
             response = await transport.call(ACQUIRE, body | {"block_time_ms": 0})
             if response.status != 409:
                 return response
-            self._check_nesting(response, movable)
-        return None
-
-    async def _wait(self, transport: Transport, body: Json) -> Response:
+            if deadlock := self._self_deadlock():
+                raise deadlock
         if (left := self._deadline - clock()) > 0:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left + HEDGE_DELAY + transport.round_trip):
