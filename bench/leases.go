@@ -3,12 +3,15 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strconv"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/client"
 )
 
 const (
@@ -109,4 +112,32 @@ func renew(ctx context.Context, o options, conns []*clientv3.Client) (work, erro
 		}
 		return nil
 	}), nil
+}
+
+// sessions spreads the openings over one TTL, so that the renewals do not come in bursts.
+func sessions(ctx context.Context, o options, conns []*clientv3.Client) (work, error) {
+	const sessionTTL = 10
+	open, err := forEach(ctx, o, conns, func(i int, c *clientv3.Client) (*client.Session, error) {
+		time.Sleep(sessionTTL * time.Second * time.Duration(i) / time.Duration(o.clients))
+		return newClientSession(ctx, c, sessionTTL)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, m *meter) error {
+		for {
+			start := time.Now()
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+				return nil
+			}
+			for _, s := range open {
+				if err := context.Cause(s.Context()); err != nil {
+					return fmt.Errorf("an idle session ended: %w", err)
+				}
+			}
+			m.add(start)
+		}
+	}, nil
 }

@@ -22,6 +22,10 @@
 //	leases     the clients grant -keys leases together and attach a key to each, and end
 //	keepalive  each client renews a lease of its own, with a stream for each renewal
 //	renew      the same on one stream that stays open
+//	sessions   each client keeps an idle session of package client, with a TTL of 10 s; an
+//	           operation is a second that passes
+//	resume     one connection creates a watch for each client at a past revision, one after
+//	           the other as clientv3 does when it reconnects; an operation is all of them
 //	fanout     one client writes a key that all the others watch; an operation is
 //	           one event delivered, its time from the write to the delivery
 //	events     the same with keys all over the keyspace, and watches of all of it

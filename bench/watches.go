@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"time"
@@ -115,4 +117,35 @@ func (f fan) write(ctx context.Context, begin time.Time, created <-chan struct{}
 		}
 	}
 	return ctx.Err()
+}
+
+func resume(ctx context.Context, o options, conns []*clientv3.Client) (work, error) {
+	name, err := naming()
+	if err != nil {
+		return nil, err
+	}
+	past, err := conns[0].Put(ctx, name(0, "past"), "")
+	if err != nil {
+		return nil, err
+	}
+	once := func(ctx context.Context, c *clientv3.Client) error {
+		w := clientv3.NewWatcher(c)
+		defer w.Close()
+		for i := range o.clients {
+			r := <-w.Watch(ctx, name(i, strconv.Itoa(i)), clientv3.WithRev(past.Header.Revision), clientv3.WithCreatedNotify())
+			if !r.Created {
+				return cmp.Or(r.Err(), ctx.Err(), errors.New("a watch was not created"))
+			}
+		}
+		return nil
+	}
+	return func(ctx context.Context, m *meter) error {
+		for n := 0; ; n++ {
+			start := time.Now()
+			if err := once(ctx, conns[n%len(conns)]); err != nil {
+				return err
+			}
+			m.add(start)
+		}
+	}, nil
 }

@@ -35,6 +35,8 @@ var works = map[string]prepare{
 	"leases":    leases,
 	"keepalive": keepalive,
 	"renew":     renew,
+	"sessions":  sessions,
+	"resume":    resume,
 	"fanout":    fanout,
 	"events":    events,
 }
