@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
@@ -22,8 +24,8 @@ type laggingUsers struct {
 
 	// leaderless makes every proof fail, and learned ends the lag.
 	leaderless, learned atomic.Bool
-	// proofs counts the attempts to reach a leader.
-	proofs atomic.Int64
+	// paused blocks every proof.
+	paused atomic.Bool
 }
 
 func startLagging(t *testing.T) (*running, *laggingUsers) {
@@ -47,7 +49,10 @@ func (l *laggingUsers) ProveUsers(ctx context.Context, users *auth.State) error 
 }
 
 func (l *laggingUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
-	l.proofs.Add(1)
+	if l.paused.Load() {
+		<-ctx.Done()
+		return false, ctx.Err()
+	}
 	if l.leaderless.Load() {
 		return false, l.ProveUsers(ctx, users)
 	}
@@ -121,16 +126,74 @@ func TestUnprovedWatchEndsWhenAuthIsEnabled(t *testing.T) {
 	lagging.leaderless.Store(true)
 	w := r.anonymousWatcher(t)
 	w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
-	w.create(&pb.WatchCreateRequest{Key: []byte("other")}, 1, 1)
-	if n := lagging.proofs.Load(); n != 1 {
-		t.Errorf("the stream has waited for a leader %d times", n)
-	}
 	r.putBelow(t)
 	w.want(events(0, 2, putEvent("k", "v", 2, 2, 1)))
 
 	r.enableUsersByHash(t)
 	lagging.learned.Store(true)
 	r.putBelow(t)
+	wantAuthEnabled(t, w)
+}
+
+func TestFurtherWatchesWaitForNoLeader(t *testing.T) {
+	for name, paused := range map[string]bool{"no leader responds": true, "a leader objects": false} {
+		t.Run(name, func(t *testing.T) {
+			r, lagging := startLagging(t)
+			w := r.anonymousWatcher(t)
+			w.create(&pb.WatchCreateRequest{Key: []byte("other")}, 0, 1)
+			r.enableUsersByHash(t)
+			lagging.paused.Store(paused)
+			w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 1, 1)
+			lagging.learned.Store(true)
+			r.putBelow(t)
+			wantAuthEnabled(t, w)
+		})
+	}
+}
+
+// heldProofs blocks each proof until the test gives its result.
+type heldProofs struct {
+	knownUsers
+
+	results chan bool
+}
+
+func (h heldProofs) ProveAuthDisabled(context.Context, *auth.State) (proved bool, err error) {
+	return <-h.results, nil
+}
+
+func TestConfirmationCoversOnlyEarlierWatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, users := &assumption{users: auth.New()}, heldProofs{results: make(chan bool)}
+		add := func(n int) {
+			for range n {
+				if a.add() {
+					go a.confirm(t.Context(), users)
+				}
+			}
+			synctest.Wait()
+		}
+		prove := func(proved, unconfirmed bool) {
+			t.Helper()
+			users.results <- proved
+			time.Sleep(2 * confirmationPause)
+			if a.unconfirmed() != unconfirmed {
+				t.Fatalf("%d of %d watches are confirmed", a.confirmed, a.created)
+			}
+		}
+		add(1)
+		add(100)
+		prove(true, true)
+		prove(true, false)
+		add(1)
+		prove(false, true)
+		add(1)
+		prove(true, false)
+	})
+}
+
+func wantAuthEnabled(t *testing.T, w *watcher) {
+	t.Helper()
 	resp, err := w.stream.Recv()
 	if err == nil {
 		t.Fatalf("an event after auth was enabled: %v", resp)

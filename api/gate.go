@@ -216,8 +216,10 @@ func (g *gate) stillAssumes(ctx context.Context, assumed *auth.State) bool {
 }
 
 // refuseWatch returns why the caller may not watch a range, in etcd's form, or
-// nothing. No right passes that was taken away before: the watch would keep it for good. assumed is that of prove.
-func (g *gate) refuseWatch(ctx context.Context, key, end []byte) (reason string, assumed *auth.State, err error) {
+// nothing. No right passes that was taken away before: the watch would keep it for good. If auth is
+// disabled, it returns the assumption for the stream's further watches.
+func (g *gate) refuseWatch(ctx context.Context, key, end []byte) (reason string, _ *assumption, err error) {
+	var assumed *auth.State
 	mayRead := func(users *auth.State, id auth.Identity) error { return users.Read(id, key, end) }
 	users, id, err := g.identify(ctx)
 	if err == nil {
@@ -227,8 +229,12 @@ func (g *gate) refuseWatch(ctx context.Context, key, end []byte) (reason string,
 		assumed, err = g.prove(ctx, users, need{holds: mayRead})
 	}
 	switch {
+	case err == nil && assumed != nil:
+		return "", &assumption{users: assumed, created: 1}, nil
+	case err == nil && !users.Enabled:
+		return "", &assumption{users: users}, nil
 	case err == nil:
-		return "", assumed, nil
+		return "", nil, nil
 	case errors.Is(err, auth.ErrInvalidToken), errors.Is(err, auth.ErrOldRevision), errors.Is(err, router.ErrOutdated),
 		errors.Is(err, auth.ErrUserEmpty), errors.Is(err, auth.ErrPermissionDenied):
 		return toStatus(err).Error(), nil, nil

@@ -94,8 +94,8 @@ type watchStream struct {
 	// events of its watches don't.
 	judged  chan verdict
 	judging sync.WaitGroup
-	// assumption must be checked before events are sent.
-	assumption assumption
+	// assumption is nil unless the last verdict found auth disabled. It must be checked before events are sent.
+	assumption *assumption
 
 	watches map[int64]*watch
 	// nextID is the lowest id that was never picked.

@@ -3,32 +3,17 @@ package api
 import (
 	"cmp"
 	"context"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/latchkey-db/latchkey/auth"
 )
-
-// proofPause is how long a stream creates watches without asking a leader, after none has confirmed that auth is
-// disabled. Otherwise each watch of a client that reconnects during an outage would wait in turn.
-const proofPause = 10 * time.Second
-
-// assumption records that a stream has watches for which no leader has confirmed that auth was disabled.
-type assumption struct {
-	// users is the state under which they were created; nil if there are none.
-	users *auth.State
-	// since is when the last confirmation failed.
-	since time.Time
-}
 
 // verdict says whether the caller may have a watch.
 type verdict struct {
 	request *pb.WatchCreateRequest
 	// reason is why not, in etcd's form; empty if it may.
 	reason string
-	// assumed is set if the watch is allowed only on the assumption that auth is disabled.
-	assumed *auth.State
+	// assumption is set if the watch is allowed because auth is disabled.
+	assumption *assumption
 	// err ends the stream: it can't be known. The client asks elsewhere.
 	err error
 }
@@ -48,18 +33,18 @@ func (w *watchStream) judge(ctx context.Context, r *pb.WatchCreateRequest) error
 	if r.GetStartRevision() < 0 {
 		return w.refuse(reasonCompacted)
 	}
+	if w.assume(ctx) {
+		return w.create(r)
+	}
 	if err := w.checkAssumption(ctx); err != nil {
 		return err
-	}
-	if w.assumption.users != nil && time.Since(w.assumption.since) < proofPause {
-		return w.create(r)
 	}
 	judged := make(chan verdict, 1)
 	w.judged = judged
 	w.judging.Go(func() {
 		key, end := watched(r)
 		v := verdict{request: r}
-		v.reason, v.assumed, v.err = w.service.gate.refuseWatch(ctx, key, end)
+		v.reason, v.assumption, v.err = w.service.gate.refuseWatch(ctx, key, end)
 		judged <- v
 	})
 	return nil
@@ -74,19 +59,8 @@ func (w *watchStream) decide(ctx context.Context, v verdict) error {
 	if v.reason != "" {
 		return w.refuse(v.reason)
 	}
-	// A confirmation that auth is disabled also covers the earlier watches.
-	w.assumption = assumption{users: v.assumed, since: time.Now()}
+	w.assumption = v.assumption
 	return w.create(v.request)
-}
-
-// checkAssumption ends the stream if auth was enabled and some of its watches may have been created after that.
-// A node learns of the change no later than it gets the events that follow it. The client resumes its watches, which
-// are then authorized.
-func (w *watchStream) checkAssumption(ctx context.Context) error {
-	if w.assumption.users != nil && !w.service.gate.stillAssumes(ctx, w.assumption.users) {
-		return errAuthEnabled
-	}
-	return nil
 }
 
 // refuse answers that there will be no watch.
