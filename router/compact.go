@@ -53,7 +53,7 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	}
 	return rev, r.reroute(ctx, func(rt *routing) error {
 		for _, d := range rt.shards {
-			if err := whileLed(ctx, d, func(ctx context.Context) error { return rt.awaitSweptOf(ctx, d, rev) }); err != nil {
+			if err := whileLed(ctx, d, hasLeader, func(ctx context.Context) error { return rt.awaitSweptOf(ctx, d, rev) }); err != nil {
 				return err
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -30,9 +31,9 @@ func (r *Router) Leaderless() (shards []uint64) {
 	return shards
 }
 
-// whileLed calls wait if d has a leader, and cancels it when d loses that. A shard without a leader is no error.
-func whileLed(ctx context.Context, d dataShard, wait func(context.Context) error) error {
-	if !hasLeader(d) {
+// whileLed calls wait if led reports a leader of d, and cancels it when that ends. A shard without a leader is no error.
+func whileLed(ctx context.Context, d dataShard, led func(dataShard) bool, wait func(context.Context) error) error {
+	if !led(d) {
 		return nil
 	}
 	var checking sync.WaitGroup
@@ -40,7 +41,7 @@ func whileLed(ctx context.Context, d dataShard, wait func(context.Context) error
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	checking.Go(func() {
-		for hasLeader(d) {
+		for led(d) {
 			select {
 			case <-time.After(leaderCheckInterval):
 			case <-ctx.Done():
@@ -57,6 +58,13 @@ func whileLed(ctx context.Context, d dataShard, wait func(context.Context) error
 
 var errLeaderless = errors.New("the shard has no leader")
 
+// mayHaveLeader also counts a leader that the local replica has not heard from. Other nodes report such a leader,
+// but their first reports take a while to arrive.
+func (r *Router) mayHaveLeader(d dataShard) bool {
+	report, _ := r.reports.Shard(d.ShardID())
+	return hasLeader(d) || report.Fresh() || time.Since(r.started) < r.election+2*reports.Interval
+}
+
 // AwaitCaughtUp waits until each local replica that has a leader has applied the writes that were acknowledged
 // before the call. A replica that has caught up once is not checked again.
 func (r *Router) AwaitCaughtUp(ctx context.Context) error {
@@ -66,7 +74,7 @@ func (r *Router) AwaitCaughtUp(ctx context.Context) error {
 			continue
 		}
 		g.Go(func() error {
-			return whileLed(ctx, d, func(ctx context.Context) error {
+			return whileLed(ctx, d, r.mayHaveLeader, func(ctx context.Context) error {
 				if err := r.confirm(ctx, d); err != nil && !errors.Is(err, shard.ErrFrozen) {
 					return fmt.Errorf("shard %d has not caught up: %w", d.ShardID(), err)
 				}

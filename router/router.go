@@ -107,6 +107,8 @@ type Router struct {
 	attempts attempts
 	// running is the lifetime of what the router does of its own.
 	running *lifetime
+	// started is when the router was created.
+	started time.Time
 	// shown is the highest revision that clients have seen from this node.
 	shown atomic.Int64
 }
@@ -120,7 +122,7 @@ func New(c Config) *Router {
 	if r.holding.r = r; r.suspect == nil {
 		r.suspect = func() bool { return false }
 	}
-	r.promiser, r.running = newPromiser(r), newLifetime()
+	r.promiser, r.running, r.started = newPromiser(r), newLifetime(), time.Now()
 	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]
 	r.newest.Ask = func(ctx context.Context, _ struct{}) (raft.Block, error) {
 		ctx, cancel := r.bounded(ctx)
