@@ -692,6 +692,9 @@ func TestBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := readBackup(t, out.Bytes())
+		if b.version != system.Version {
+			t.Errorf("cluster version %d", b.version)
+		}
 		if b.rev != 301 || len(b.keys) != 300 || len(b.leases) != 1 || b.leases[0].ID != 5 || b.leases[0].TTL != 100 {
 			t.Errorf("revision %d, %d keys, leases %v", b.rev, len(b.keys), b.leases)
 		}
@@ -705,9 +708,10 @@ func TestBackup(t *testing.T) {
 }
 
 type backupContent struct {
-	rev    uint64
-	leases []*pb.LeaseGrantRequest
-	keys   []*mvccpb.KeyValue
+	rev     uint64
+	version uint64
+	leases  []*pb.LeaseGrantRequest
+	keys    []*mvccpb.KeyValue
 }
 
 // readBackup reads what docs/design/storage.md describes.
@@ -738,6 +742,8 @@ func readBackup(t *testing.T, backup []byte) backupContent {
 			t.Fatal(err)
 		}
 		switch letter {
+		case 'v':
+			b.version, _ = binary.Uvarint(body)
 		case 'l':
 			l := &pb.LeaseGrantRequest{}
 			if err := proto.Unmarshal(body, l); err != nil {
