@@ -37,6 +37,9 @@ func active(calls []queue.Call) []queue.Call {
 	return slices.DeleteFunc(slices.Clone(calls), func(c queue.Call) bool { return c.Attempt == "" })
 }
 
+// parked reports whether an entry has holds, and all of them are parked.
+func parked(calls []queue.Call) bool { return len(calls) > 0 && len(active(calls)) == 0 }
+
 // withAttempt returns a copy of calls in which attempt is the newest attempt of a request.
 func withAttempt(calls []queue.Call, request, attempt string) []queue.Call {
 	calls = active(calls)

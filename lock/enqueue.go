@@ -242,7 +242,7 @@ func (t *ticket) join() (*Standing, *lockcmd.Command, error) {
 		return nil, nil, err
 	}
 	e := *t.found
-	reenters, parked := callIndex(e.Calls, t.request) < 0, len(active(e.Calls)) == 0
+	reenters, movable := callIndex(e.Calls, t.request) < 0, parked(e.Calls)
 	if reenters && t.r.Metadata != "" {
 		e.Metadata = t.r.Metadata
 	}
@@ -251,9 +251,9 @@ func (t *ticket) join() (*Standing, *lockcmd.Command, error) {
 	if reenters && len(c.GetOps()[0].GetValue()) > maxEntryBytes {
 		return nil, nil, ErrTooManyHolds
 	}
-	if delay := seconds(t.r.Delay); (reenters || parked) && (t.ttl > e.TTL || delay > e.Delay) {
+	if delay := seconds(t.r.Delay); (reenters || movable) && (t.ttl > e.TTL || delay > e.Delay) {
 		e.TTL, e.Delay = max(e.TTL, t.ttl), max(e.Delay, delay)
-		if parked {
+		if movable {
 			return &e, nil, nil
 		}
 		return &e, e.resizeCommand(), nil

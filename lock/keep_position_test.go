@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 )
@@ -157,6 +158,39 @@ func TestKeepPositionNeedsARetryableRequest(t *testing.T) {
 		for _, r := range []*Request{withoutID, keeping("")} {
 			_, err := e.Acquire(e.ctx(), r)
 			e.invalid(err, "keep_position")
+		}
+	})
+}
+
+// The Lock RPC adopts the key of its lease without a write, so the expiry of a parked hold would end its lock.
+func TestLockAdoptsAParkedEntry(t *testing.T) {
+	runAll(t, func(e *env) {
+		held, r := e.take(ask("a")), keeping("b")
+		s, err := e.OpenSession(e.ctx(), time.Hour)
+		check(t, err)
+		r.TTL, r.Session = 0, s.ID
+		e.hangUp(r)
+		e.release(held)
+		adopted, err := e.Lock(e.ctx(), []byte("l"), s.ID)
+		check(t, err)
+		later := e.acquire(ask("c"))
+		time.Sleep(parkTime + time.Second)
+		e.waits(later)
+		_, err = e.Unlock(e.ctx(), []byte(adopted.Key))
+		check(t, err)
+		e.granted(later)
+	})
+}
+
+func TestParkedEntryCannotBeRenewed(t *testing.T) {
+	runAll(t, func(e *env) {
+		held := e.take(ask("a"))
+		e.hangUp(keeping("b"))
+		e.release(held)
+		q, err := e.read(e.ctx(), "l", 0)
+		check(t, err)
+		if _, err := e.RenewLock(e.ctx(), "l", "b", q.Places[0].Token, 0); !errors.Is(err, ErrNotHolder) {
+			t.Errorf("a renewal promises a TTL to an entry that ends in seconds: %v", err)
 		}
 	})
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 // Held is a lock that its caller has, as a call of etcd's Lock service answers it.
@@ -18,20 +16,37 @@ type Held struct {
 // grant.
 func (s *Service) Lock(ctx context.Context, name []byte, lease int64) (Held, error) {
 	prefix := prefixOf(name)
-	e, err := s.enter(ctx, prefix, lease, nil)
+	e, err := s.enterExclusively(ctx, prefix, lease)
 	if err != nil {
 		return Held{}, err
-	}
-	if e.found != nil {
-		if there := queue.EntryOf(e.found); there.Sharable() {
-			return Held{}, ErrOtherMode
-		}
 	}
 	header, err := s.stay(ctx, prefix, &e)
 	if err != nil {
 		return Held{}, err
 	}
 	return Held{e.Place, header}, nil
+}
+
+// enterExclusively is enter for Lock, which may find an entry that the lock API wrote for the same lease.
+func (s *Service) enterExclusively(ctx context.Context, prefix string, lease int64) (entered, error) {
+	for {
+		e, err := s.enter(ctx, prefix, lease, nil)
+		if err != nil || e.found == nil {
+			return e, err
+		}
+		found := standingOf(e.found)
+		if found.Sharable() {
+			return entered{}, ErrOtherMode
+		}
+		if !parked(found.Calls) {
+			return e, nil
+		}
+		// An attempt that nobody can cancel keeps expireParked from removing the caller's lock.
+		found.Calls = withAttempt(nil, found.Calls[0].ID, mergedAttempts)
+		if _, err := s.execute(ctx, found.putCommand()); err != nil {
+			return entered{}, err
+		}
+	}
 }
 
 // Unlock deletes a key: a lock is given up so, or a place in its queue.

@@ -33,7 +33,7 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 			return nil, err
 		}
 		e := q.byToken(token)
-		if e == nil || e.Client != client || !e.Holds {
+		if e == nil || e.Client != client || !e.Holds || parked(e.Calls) {
 			return nil, ErrNotHolder
 		}
 		if ttl == 0 || !e.Own || s.leaseTTL(ttl) == e.TTL {
