@@ -109,6 +109,8 @@ type Router struct {
 	running *lifetime
 	// started is when the router was created.
 	started time.Time
+	// authEpoch is at least the auth epoch barrier of every shard that a newer routing has replaced.
+	authEpoch atomic.Int64
 	// shown is the highest revision that clients have seen from this node.
 	shown atomic.Int64
 }

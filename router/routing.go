@@ -60,6 +60,9 @@ func (r *Router) routes() *routing {
 	var known map[uint64]dataShard
 	if old != nil {
 		known = old.shards
+		for _, d := range known {
+			raiseTo(&r.authEpoch, int64(d.Fence().Epoch))
+		}
 	}
 	for id, d := range layout.Shards {
 		s, ok := known[id].(*localShard)

@@ -86,6 +86,7 @@ func (s *remoteShard) note(node uint64, status *holder.Status) {
 		return
 	}
 	raiseTo(&s.applied, int64(status.Applied))
+	raiseTo(&s.r.authEpoch, int64(status.AuthEpoch))
 	raiseTo(&s.authEpoch, int64(status.AuthEpoch))
 	raiseTo(&s.rev, status.Revision)
 	raiseTo(&s.resolved, status.Resolved)

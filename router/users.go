@@ -231,6 +231,9 @@ func (a access) holds(d dataShard) error {
 // holdsOnAll is access.holds for all shards. It is for what was read of several of them,
 // or of another node's replica.
 func (r *routing) holdsOnAll(a access) error {
+	if uint64(r.authEpoch.Load()) > a.users.Epoch {
+		return ErrOutdated
+	}
 	for _, d := range r.shards {
 		if d.Fence().Epoch > a.users.Epoch {
 			return ErrOutdated

@@ -1,0 +1,25 @@
+package router
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// fencedShard has seen an auth epoch barrier.
+type fencedShard struct{ dataShard }
+
+func (fencedShard) Fence() shard.Fence { return shard.Fence{Epoch: 1} }
+
+// A watch may have polled an event from a shard just before a move or split replaces that shard.
+func TestBarrierOutlastsItsShard(t *testing.T) {
+	r := New(Config{System: fixedSystem{system.State{Map: two}}})
+	defer r.Close()
+	r.current.Store(&routing{Router: r, shards: map[uint64]dataShard{99: fencedShard{}}})
+	if err := r.ProveUsers(t.Context(), auth.New()); !errors.Is(err, ErrOutdated) {
+		t.Errorf("auth still counts as disabled: %v", err)
+	}
+}
