@@ -176,7 +176,7 @@ func TestConfirmationCoversOnlyEarlierWatches(t *testing.T) {
 		prove := func(proved, unconfirmed bool) {
 			t.Helper()
 			users.results <- proved
-			time.Sleep(2 * confirmationPause)
+			time.Sleep(2 * confirmationRetryPause)
 			if a.unconfirmed() != unconfirmed {
 				t.Fatalf("%d of %d watches are confirmed", a.confirmed, a.created)
 			}
@@ -187,7 +187,6 @@ func TestConfirmationCoversOnlyEarlierWatches(t *testing.T) {
 		prove(true, false)
 		add(1)
 		prove(false, true)
-		add(1)
 		prove(true, false)
 	})
 }

@@ -215,10 +215,9 @@ func (g *gate) stillAssumes(ctx context.Context, assumed *auth.State) bool {
 	return err == nil && users.Epoch == assumed.Epoch && g.users.ProveUsers(ctx, users) == nil
 }
 
-// refuseWatch returns why the caller may not watch a range, in etcd's form, or
-// nothing. No right passes that was taken away before: the watch would keep it for good. If auth is
-// disabled, it returns the assumption for the stream's further watches.
-func (g *gate) refuseWatch(ctx context.Context, key, end []byte) (reason string, _ *assumption, err error) {
+// judgeWatch decides whether the caller may watch a range. It uses the newest permissions, because the watch
+// would keep a revoked one for good.
+func (g *gate) judgeWatch(ctx context.Context, key, end []byte) verdict {
 	var assumed *auth.State
 	mayRead := func(users *auth.State, id auth.Identity) error { return users.Read(id, key, end) }
 	users, id, err := g.identify(ctx)
@@ -230,16 +229,16 @@ func (g *gate) refuseWatch(ctx context.Context, key, end []byte) (reason string,
 	}
 	switch {
 	case err == nil && assumed != nil:
-		return "", &assumption{users: assumed, created: 1}, nil
+		return verdict{disabled: assumed, assumed: true}
 	case err == nil && !users.Enabled:
-		return "", &assumption{users: users}, nil
+		return verdict{disabled: users}
 	case err == nil:
-		return "", nil, nil
+		return verdict{}
 	case errors.Is(err, auth.ErrInvalidToken), errors.Is(err, auth.ErrOldRevision), errors.Is(err, router.ErrOutdated),
 		errors.Is(err, auth.ErrUserEmpty), errors.Is(err, auth.ErrPermissionDenied):
-		return toStatus(err).Error(), nil, nil
+		return verdict{reason: toStatus(err).Error()}
 	default:
-		return "", nil, toStatus(err)
+		return verdict{err: toStatus(err)}
 	}
 }
 

@@ -2,15 +2,23 @@ package api
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/router"
 )
 
-// confirmationPause is the least time between two confirmations for one stream. Watches that are created
-// meanwhile share the next.
-const confirmationPause = 10 * time.Millisecond
+const (
+	// confirmationPause is the least time between two confirmations for one stream. Watches that are created
+	// meanwhile share the next.
+	confirmationPause = 10 * time.Millisecond
+	// confirmationRetryPause is that time if no leader has responded.
+	confirmationRetryPause = time.Second
+)
 
 // assumption lets a stream create further watches without waiting for a leader while auth is disabled. clientv3
 // creates one watch at a time, so it would otherwise need a read barrier for each watch that it resumes.
@@ -35,23 +43,27 @@ func (a *assumption) add() (start bool) {
 	return start
 }
 
-// confirm asks a leader whether auth is still disabled, until it has asked after the newest watch.
+// confirm asks a leader whether auth is still disabled, until all watches are confirmed or it is not.
 func (a *assumption) confirm(ctx context.Context, users Users) {
-	for asked := uint64(0); ctx.Err() == nil; {
+	for ctx.Err() == nil {
 		a.mu.Lock()
-		more := a.created > asked
-		asked, a.confirming = a.created, more
+		created, more := a.created, a.confirmed < a.created
+		a.confirming = more
 		a.mu.Unlock()
 		if !more {
 			return
 		}
-		if proved, err := proveAuthDisabled(ctx, users, a.users); proved && err == nil {
+		pause := confirmationRetryPause
+		switch proved, err := proveAuthDisabled(ctx, users, a.users); {
+		case errors.Is(err, router.ErrOutdated):
+			return // for good, since epochs only grow
+		case proved && err == nil:
 			a.mu.Lock()
-			a.confirmed = asked
+			a.confirmed, pause = created, confirmationPause
 			a.mu.Unlock()
 		}
 		select {
-		case <-time.After(confirmationPause):
+		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}
@@ -64,23 +76,24 @@ func (a *assumption) unconfirmed() bool {
 	return a.confirmed < a.created
 }
 
-// assume reports whether a watch may be created at once, and if so has that confirmed in the background.
-func (w *watchStream) assume(ctx context.Context) bool {
-	a, gate := w.assumption, w.service.gate
-	if a == nil || !gate.stillAssumes(ctx, a.users) {
-		return false
+// stillAssumes reports whether the stream has an assumption that nothing on this node contradicts.
+func (w *watchStream) stillAssumes(ctx context.Context) bool {
+	return w.assumption != nil && w.service.gate.stillAssumes(ctx, w.assumption.users)
+}
+
+// createAssuming creates a watch on the stream's assumption, and has that confirmed in the background.
+func (w *watchStream) createAssuming(ctx context.Context, r *pb.WatchCreateRequest) error {
+	if a := w.assumption; a.add() {
+		w.judging.Go(func() { a.confirm(ctx, w.service.gate.users) })
 	}
-	if a.add() {
-		w.judging.Go(func() { a.confirm(ctx, gate.users) })
-	}
-	return true
+	return w.create(r)
 }
 
 // checkAssumption ends the stream if auth was enabled and some of its watches may have been created after that.
 // A node learns of the change no later than it gets the events that follow it. The client resumes its watches, which
 // are then authorized.
 func (w *watchStream) checkAssumption(ctx context.Context) error {
-	if a := w.assumption; a != nil && a.unconfirmed() && !w.service.gate.stillAssumes(ctx, a.users) {
+	if w.assumption != nil && w.assumption.unconfirmed() && !w.stillAssumes(ctx) {
 		return errAuthEnabled
 	}
 	return nil

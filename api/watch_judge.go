@@ -5,6 +5,8 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/auth"
 )
 
 // verdict says whether the caller may have a watch.
@@ -12,8 +14,9 @@ type verdict struct {
 	request *pb.WatchCreateRequest
 	// reason is why not, in etcd's form; empty if it may.
 	reason string
-	// assumption is set if the watch is allowed because auth is disabled.
-	assumption *assumption
+	// disabled is the state, if the watch is allowed because auth is disabled. assumed says that no leader has confirmed it.
+	disabled *auth.State
+	assumed  bool
 	// err ends the stream: it can't be known. The client asks elsewhere.
 	err error
 }
@@ -33,8 +36,8 @@ func (w *watchStream) judge(ctx context.Context, r *pb.WatchCreateRequest) error
 	if r.GetStartRevision() < 0 {
 		return w.refuse(reasonCompacted)
 	}
-	if w.assume(ctx) {
-		return w.create(r)
+	if w.stillAssumes(ctx) {
+		return w.createAssuming(ctx, r)
 	}
 	if err := w.checkAssumption(ctx); err != nil {
 		return err
@@ -43,8 +46,8 @@ func (w *watchStream) judge(ctx context.Context, r *pb.WatchCreateRequest) error
 	w.judged = judged
 	w.judging.Go(func() {
 		key, end := watched(r)
-		v := verdict{request: r}
-		v.reason, v.assumption, v.err = w.service.gate.refuseWatch(ctx, key, end)
+		v := w.service.gate.judgeWatch(ctx, key, end)
+		v.request = r
 		judged <- v
 	})
 	return nil
@@ -59,7 +62,12 @@ func (w *watchStream) decide(ctx context.Context, v verdict) error {
 	if v.reason != "" {
 		return w.refuse(v.reason)
 	}
-	w.assumption = v.assumption
+	if w.assumption = nil; v.disabled != nil {
+		w.assumption = &assumption{users: v.disabled}
+	}
+	if v.assumed {
+		return w.createAssuming(ctx, v.request)
+	}
 	return w.create(v.request)
 }
 
