@@ -221,3 +221,17 @@ def test_older_server_keeps_a_waiter_whose_refresh_was_lost(server, proxy, clien
             assert len(server.queue(name)["waiters"]) == 1
             proxy.lose_request_to = None
         assert waiting.result(PATIENCE).token == waiter["fencing_token"]
+
+
+def test_waiter_keeps_its_position_if_a_refresh_is_lost(server, proxy, client, name, monkeypatch):
+    monkeypatch.setattr(_waiting, "FIRST_REFRESH", 1)
+    monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 3600)
+    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
+        with client.lock(name):
+            waiting = pool.submit(other.acquire, name, ttl=600)
+            (waiter,) = server.await_waiters(name, 1)
+            proxy.lose_request_to = "block_time_ms"  # as if a load balancer sent it to a frozen node
+            eventually(lambda: len(proxy.acquires) >= 2)
+            time.sleep(6)  # the server keeps a position for 5 s
+            assert len(server.queue(name)["waiters"]) == 1
+        assert waiting.result(PATIENCE).token == waiter["fencing_token"]

@@ -89,7 +89,7 @@ class LockRequest(Claim):
     def nest_in(self, holds: Sequence[Hold]) -> None:
         """Record the caller's own locks. They matter only without a timeout, which would end the wait."""
         if self._timeout in (None, math.inf):
-            # A caller that passes two client IDs acts as two clients, whose deadlocks the server detects.
+            # A caller that passes two client IDs acts as two clients.
             self._holds = [
                 hold
                 for hold in holds

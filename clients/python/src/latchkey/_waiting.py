@@ -1,8 +1,9 @@
 """An acquire that blocks at the server.
 
 Its connection can die silently, and a proxy closes it if it is idle. The client therefore *refreshes* the
-request: it replaces the attempt in flight with one on a new connection. `keep_position` keeps the queue entry
-meanwhile, and closing the session removes it. An older server lacks that field, so two attempts overlap.
+request: it sends another attempt on a new connection. `keep_position` keeps the queue entry for only five
+seconds, and the new attempt may reach a frozen node. So the previous attempt stays open too, if there are
+enough descriptors. With an older server, which lacks that field, two attempts always overlap.
 """
 
 import asyncio
@@ -65,7 +66,7 @@ class Waiting:
             if self._overlap and running == 1 and not early and not spare:
                 continue  # without a second connection, a refresh would lose the position
             if not (self._overlap and early and spare):  # after a failure, the newest may not have arrived
-                self._attempts.keep_newest(1 if self._overlap else 0)
+                self._attempts.keep_newest(1 if self._overlap or spare else 0)
             self._start(Use.FRESH)
 
     async def _await_connection(self) -> None:

@@ -119,13 +119,13 @@ final class Attempts implements AutoCloseable {
     /**
      * Returns a view of the attempts that an acquire can abort without losing its position.
      *
-     * <p>Without keep_position, the server removes the entry when its last attempt disconnects. The client cannot tell
-     * which attempts have arrived, so it then keeps the oldest and the two newest.
+     * <p>The client cannot tell which attempts have arrived, and keep_position lasts only five seconds, so it keeps the
+     * two newest. Without keep_position the server removes the entry with its last attempt, so the oldest stays too.
      */
     private List<Attempt> surplus() {
         boolean kept = running.stream().allMatch(attempt -> attempt.request.keepsPosition());
         int from = kept ? 0 : 1;
-        int to = running.size() - (kept ? 1 : 2);
+        int to = running.size() - 2;
         return from < to ? running.subList(from, to) : new ArrayList<>();
     }
 

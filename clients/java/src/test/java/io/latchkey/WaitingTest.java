@@ -51,7 +51,7 @@ class WaitingTest extends WithServer {
         Job<Grant> waiter = waitWithFrequentAttempts();
         long token = server.awaitWaiters(name, 1).get(0);
         awaitAcquires(4);
-        eventually(() -> link.waiting() == 1);
+        eventually(() -> link.waiting() == 2);
         busy.close();
         assertEquals(token, waiter.get().token());
     }
