@@ -18,6 +18,9 @@ const (
 	renewals = 4
 	// hedgesPerTTL sets how often a renewal without a response is repeated.
 	hedgesPerTTL = 50
+	// renewalTick aligns the renewals of all sessions, so that they share system calls and the leader's read
+	// barriers. It divides every renewal interval.
+	renewalTick = 50 * time.Millisecond
 )
 
 // renewer keeps a session's lease alive. On Latchkey it uses unary calls, so that an idle session takes none
@@ -40,7 +43,7 @@ func (s *Session) renew() {
 	r := renewer{s, make(chan *keepAlive, 1)}
 	interval := min(max(s.ttl/hedgesPerTTL, retryPause), time.Second)
 	for s.life.Err() == nil {
-		if wait := s.life.left() - (safe(s.ttl) - s.ttl/renewals); wait > 0 {
+		if wait := s.untilRenewal(); wait > 0 {
 			select {
 			case <-time.After(min(wait, time.Second)): // timers do not count a suspend
 			case <-s.life.Done():
@@ -59,6 +62,12 @@ func (s *Session) renew() {
 		})
 		_ = sleep(s.life, interval) // the loop checks the session
 	}
+}
+
+// untilRenewal returns the time until the last tick before the next renewal is due.
+func (s *Session) untilRenewal() time.Duration {
+	wait := s.life.left() - (safe(s.ttl) - s.ttl/renewals)
+	return wait - (s.c.clock()+wait)%renewalTick
 }
 
 // byService renews with a unary call, which needs no login. etcd has no such call.
