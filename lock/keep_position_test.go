@@ -68,8 +68,9 @@ func TestKeepPositionEnds(t *testing.T) {
 // The lease of a killed waiter can last long. It must not keep the lock from the waiters behind.
 func TestKilledWaiterBlocksNobodyForItsTTL(t *testing.T) {
 	for name, change := range map[string]func(*env, *Request){
-		"own lease":  func(_ *env, r *Request) { r.TTL = time.Hour },
-		"lock delay": func(_ *env, r *Request) { r.TTL, r.Delay = time.Hour, time.Hour },
+		"own lease":                    func(_ *env, r *Request) { r.TTL = time.Hour },
+		"lock delay":                   func(_ *env, r *Request) { r.TTL, r.Delay = time.Hour, time.Hour },
+		"lock delay and a short lease": func(_ *env, r *Request) { r.TTL, r.Delay = 3*time.Second, time.Hour },
 		"session": func(e *env, r *Request) {
 			s, err := e.OpenSession(e.ctx(), time.Hour)
 			check(e.t, err)

@@ -58,17 +58,22 @@ func (t *ticket) park(ctx context.Context) error {
 // parks again has its own timer, possibly at another node.
 func (s *Service) expireParked(key string) {
 	var mod int64
+	wait := parkTime
 	s.persist(0, func(ctx context.Context) error {
 		e, _, err := s.load(ctx, key)
-		if e != nil && len(active(e.Calls)) < len(e.Calls) {
-			mod = e.mod
+		if e == nil || len(active(e.Calls)) == len(e.Calls) {
+			return err
 		}
-		return err
+		if mod = e.mod; e.Delay > 0 {
+			// The end of the lease would leave the lock delay behind. A waiter's lease has two thirds left.
+			wait = min(wait, time.Duration(e.TTL)*time.Second/2)
+		}
+		return nil
 	})
 	if mod == 0 {
 		return
 	}
-	s.persist(parkTime, func(ctx context.Context) error {
+	s.persist(wait, func(ctx context.Context) error {
 		load := func() (*Standing, error) {
 			e, _, err := s.load(ctx, key)
 			return e, err
