@@ -130,7 +130,7 @@ func resume(ctx context.Context, o options, conns []*clientv3.Client) (work, err
 	}
 	once := func(ctx context.Context, c *clientv3.Client) error {
 		w := clientv3.NewWatcher(c)
-		defer w.Close()
+		defer func() { _ = w.Close() }() // the watches have been created
 		for i := range o.clients {
 			r := <-w.Watch(ctx, name(i, strconv.Itoa(i)), clientv3.WithRev(past.Header.Revision), clientv3.WithCreatedNotify())
 			if !r.Created {
