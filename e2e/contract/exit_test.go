@@ -64,8 +64,7 @@ func killedWaiter(e *env) {
 	last := e.enqueue()
 	w.quiet(3 * time.Second)
 	check(e.T, w.kill())
-	e.forceRelease(first)
-	e.awaitQueue(harness.Promptly, last)
+	e.awaitQueue(harness.Promptly, first, last)
 }
 
 // unreachableRelease ends an outage while the lease can still be renewed.
