@@ -1,0 +1,99 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// Sizes of the state's Pebble. What is hot is small; what is cold is on disk.
+const (
+	stateCache    = 16 << 20
+	stateMemtable = 8 << 20
+)
+
+func (n *Node) openState(o *Options) error {
+	cache := pebble.NewCache(stateCache)
+	defer cache.Unref()
+	options := raft.StateOptions(o.StateFS, pebbleLogger{log: o.Log, fatal: o.Fatal})
+	options.Cache, options.MemTableSize = cache, stateMemtable
+	options.EventListener = &pebble.EventListener{
+		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged,
+	}
+	db, err := pebble.Open(n.dir.State(), options)
+	if err != nil {
+		return fmt.Errorf("open state in %s: %w", n.dir.State(), err)
+	}
+	n.state = db
+	return nil
+}
+
+// flushTimeout bounds how long a node that stops writes the state, so that less is to be applied again at its next start. A disk
+// that fails may hold that up.
+const flushTimeout = 5 * time.Second
+
+// closeState writes the state, in which nothing changes any more, and closes it.
+func (n *Node) closeState() error {
+	flushed, err := n.state.AsyncFlush()
+	if err == nil {
+		select {
+		case <-flushed:
+		case <-time.After(flushTimeout):
+		}
+	}
+	return errors.Join(err, n.state.Close())
+}
+
+// maxStateFailures is how many times in a row the state's background work may
+// fail before the node gives up on its disk.
+const maxStateFailures = 10
+
+// stateFailed is told of each failure to write the state in the background. Pebble
+// tries again at once, and for ever.
+func (n *Node) stateFailed(err error) {
+	switch n.stateFailures.Add(1) {
+	case 1:
+		n.log.Error("cannot write to the state store; retrying", slog.String("error", err.Error()))
+	case maxStateFailures:
+		n.fail(fmt.Errorf("write state in %s: %w; check the disk and free space, then start the node again", n.dir.State(), err))
+	}
+}
+
+// damaged says what to do where the state can't be read.
+const damaged = "check the disk, " + datadir.Lost
+
+// errDamaged is returned for a state that can't be read.
+var errDamaged = errors.New("data is damaged")
+
+// stateDamaged is told of each part of the state whose checksum is wrong.
+func (n *Node) stateDamaged(i pebble.DataCorruptionInfo) { n.fail(n.damage(i.Details)) }
+
+// damage says what to do about a state that can't be read. Details that Pebble puts on
+// further lines are left out.
+func (n *Node) damage(err error) error {
+	text, _, _ := strings.Cut(err.Error(), "\n")
+	return fmt.Errorf("%w: state in %s: %s; %s", errDamaged, n.dir.State(), text, damaged)
+}
+
+// explain says what to do about an error that a damaged state led to.
+func (n *Node) explain(err error) error {
+	if pebble.IsCorruptionError(err) || errors.Is(err, mvcc.ErrCorrupt) {
+		return n.damage(err)
+	}
+	return err
+}
+
+// stateFlushed is told of each attempt to write a memtable.
+func (n *Node) stateFlushed(i pebble.FlushInfo) {
+	if i.Err == nil {
+		n.stateFailures.Store(0)
+	}
+}
