@@ -63,7 +63,7 @@ func New(c Config) *Guard {
 	id, m := c.Dir.Identity(), c.Mesh
 	g := &Guard{
 		dir: c.Dir, secrets: c.JoinSecrets, initial: c.Initial, restored: id.Restore != nil,
-		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log},
+		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
 	}
 	if !id.Joining {

@@ -53,6 +53,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 		return datadir.Identity{}, err
 	}
 	mesh := peer.Config{TLS: info.ClientConfig, Log: n.log, Timeout: silentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
+	mesh.Redirect = o.RedirectPeers
 	ask := &joiner{token: c.ClusterToken, mesh: mesh, request: j}
 	if c.ClusterToken == config.DefaultClusterToken {
 		if ask.guest, err = peer.NewGuest(mesh, j); err != nil {

@@ -57,7 +57,7 @@ func (n *Node) openMesh(o *Options) error {
 		Secret: []byte(id.PeerSecret), JoinSecret: secretOf(id.JoinSecret), Node: id.NodeID, Instance: id.Instance,
 		ClusterID:  func() uint64 { return machine.State().Cluster.ID },
 		Membership: func(other uint64) peer.Membership { return n.guard.Describe(n.membership.says(other)) },
-		URLs:       n.membership.urls, Admit: n.membership.admit, Join: n.admitNew, Expects: n.expects,
+		URLs:       n.membership.urls, Admit: n.membership.admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
 		Refused: func(e *peer.RefusedError) {
 			err := n.membership.refused(e)
 			if errors.Is(err, peer.ErrRemoved) {

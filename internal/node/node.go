@@ -53,6 +53,8 @@ type Options struct {
 	SnapshotEntries, KeptEntries uint64
 	// ReshardSpacing is reshard.Config.Spacing; 0 is the default.
 	ReshardSpacing time.Duration
+	// RedirectPeers is peer.Config.Redirect. Tests use it to run a data directory whose recorded peer ports may be taken.
+	RedirectPeers func(url string) string
 	// Listeners serve clients without TLS; nil opens those of the configuration.
 	Listeners []net.Listener
 	// Fatal is told of an error after which the process must end at once, such as a log that

@@ -97,6 +97,9 @@ func (m *Mesh) connect(ch *channel, u string, g greeting) error {
 
 // dial opens a connection to a peer URL.
 func (m *Mesh) dial(ctx context.Context, address string) (net.Conn, error) {
+	if m.cfg.Redirect != nil {
+		address = m.cfg.Redirect(address)
+	}
 	u, err := url.Parse(address)
 	if err != nil {
 		return nil, fmt.Errorf("parse peer URL: %w", err)

@@ -62,7 +62,7 @@ func (g *Guest) Join(ctx context.Context, urls []string) (admission []byte, err 
 
 // guestConfig is the configuration for a call from or to a guest.
 func (m *Mesh) guestConfig() Config {
-	return Config{Secret: []byte(guestSecret), TLS: m.cfg.TLS, Timeout: m.cfg.Timeout, Log: m.cfg.Log}
+	return Config{Secret: []byte(guestSecret), TLS: m.cfg.TLS, Timeout: m.cfg.Timeout, Log: m.cfg.Log, Redirect: m.cfg.Redirect}
 }
 
 // admitGuest is Config.Join for a caller that has proved nothing yet.

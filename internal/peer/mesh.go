@@ -28,6 +28,8 @@ type Config struct {
 	Membership func(other uint64) Membership
 	// URLs returns the peer URLs of a node, none if it is unknown.
 	URLs func(node uint64) []string
+	// Redirect, if not nil, returns the URL to dial instead of a peer URL.
+	Redirect func(url string) string
 	// Admit judges another node, whoever called whom. An error that wraps ErrBarred says
 	// that it is for good.
 	Admit func(Hello) error
