@@ -122,6 +122,7 @@ var allowed = map[string][]string{
 	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/keys", "internal/raft", "placement", "shard", "system"},
 	"internal/restore":              {"auth", "internal/backup", "internal/keys", "internal/raft", "lease", "mvcc", "placement", "system"},
 	"internal/replicas":             {"internal/placement/shardmap", "internal/raft", "mvcc", "shard", "system"},
+	"internal/releases":             {},
 	"internal/reshardcmd":           {},
 	"internal/placement/reshard":    {"internal/keys", "internal/placement/shardmap", "internal/raft", "internal/replicas", "internal/reshardcmd", "lease", "mvcc", "router", "shard", "system"},
 	"internal/periodic":             {},
