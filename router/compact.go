@@ -61,6 +61,26 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	})
 }
 
+// ConfirmSize returns when DBSize reflects every deletion and compaction that was acknowledged before the
+// call, on the shards that have a leader.
+func (r *Router) ConfirmSize(ctx context.Context) error {
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	err := r.reroute(ctx, func(rt *routing) error {
+		g, ctx := errgroup.WithContext(ctx)
+		for _, d := range rt.shards {
+			g.Go(func() error {
+				return whileLed(ctx, d, hasLeader, func(ctx context.Context) error { return r.confirm(ctx, d) })
+			})
+		}
+		return g.Wait()
+	})
+	if err == nil {
+		_, err = r.AwaitCompacted(ctx)
+	}
+	return err
+}
+
 // Reclaimable returns the bytes of history that a compaction can free now: those of the shards that have a leader.
 func (r *Router) Reclaimable() (bytes int64) {
 	for _, d := range r.routes().shards {

@@ -54,7 +54,7 @@ var allowed = map[string][]string{
 		"internal/admin", "internal/mount", "internal/periodic", "internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
 		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
-		"internal/bootstrap", "internal/lockmetrics", "internal/tracing",
+		"internal/bootstrap", "internal/lockmetrics", "internal/share", "internal/tracing",
 	},
 
 	"api":             {"internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},

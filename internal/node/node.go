@@ -106,6 +106,8 @@ type Node struct {
 	reporter *reports.Reporter
 	// placing is nil before the data shards run.
 	placing *driver.Driver
+	// alarmBarrier is nil before the API is made.
+	alarmBarrier *sharedBarrier
 	// admin is nil before the API is made.
 	admin *admin.Service
 	// members is nil before the node serves.
@@ -291,6 +293,7 @@ func (n *Node) openServer(o *Options) error {
 	view := services{Router: n.router, node: n}
 	var err error
 	n.watchQuota(c)
+	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.placing, Board: &n.board, Reporter: n.reporter, Election: c.ElectionTimeout,
 	})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
-	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -34,16 +33,16 @@ func (s services) NewWatchGroup() api.WatchGroup { return s.Router.NewWatchGroup
 
 // Range reads keys, unless what this node holds may be wrong.
 func (s services) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if s.node.peers.suspect() {
-		return nil, mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, r.GetSerializable()); err != nil {
+		return nil, err
 	}
 	return s.Router.Range(ctx, r)
 }
 
 // RangeInShard reads keys of one shard, unless what this node holds may be wrong.
 func (s services) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if s.node.peers.suspect() {
-		return nil, mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
 	}
 	return s.Router.RangeInShard(ctx, r)
 }
@@ -54,8 +53,8 @@ func (s services) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 ) {
 	ttl, passed, err := s.Router.LeaseRenewAhead(ctx, id, key)
 	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		if s.node.peers.suspect() {
-			return nil, mvcc.ErrCorrupt
+		if err := s.node.trusted(ctx, false); err != nil {
+			return nil, err
 		}
 		return passed(ctx, r)
 	}, err
@@ -63,32 +62,32 @@ func (s services) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 
 // Peek reads what this node knows, unless that may be wrong.
 func (s services) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	if s.node.peers.suspect() {
-		return nil, mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, true); err != nil {
+		return nil, err
 	}
 	return s.Router.Peek(ctx, r, least)
 }
 
 // RangeStream is Range in chunks.
 func (s services) RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
-	if s.node.peers.suspect() {
-		return mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, r.GetSerializable()); err != nil {
+		return err
 	}
 	return s.Router.RangeStream(ctx, r, maxBytes, emit)
 }
 
 // Txn runs a transaction, unless what this node holds may be wrong.
 func (s services) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if s.node.peers.suspect() {
-		return nil, mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
 	}
 	return s.Router.Txn(ctx, r)
 }
 
 // ApplyLock runs a lock command, unless this node's data may be corrupt.
 func (s services) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	if s.node.peers.suspect() {
-		return nil, mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
 	}
 	result, err := s.Router.ApplyLock(ctx, c)
 	if err == nil {
@@ -99,32 +98,32 @@ func (s services) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.R
 
 // RangeQueue reads a lock's queue, unless this node's data may be corrupt.
 func (s services) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if s.node.peers.suspect() {
-		return nil, mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
 	}
 	return s.Router.RangeQueue(ctx, r)
 }
 
 // RangeQueueInShard reads a lock's queue from its shard alone, unless this node's data may be corrupt.
 func (s services) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if s.node.peers.suspect() {
-		return nil, mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
 	}
 	return s.Router.RangeQueueInShard(ctx, r)
 }
 
 // WriteSnapshot writes a backup, unless what this node holds may be wrong.
 func (s services) WriteSnapshot(ctx context.Context, w io.Writer) error {
-	if s.node.peers.suspect() {
-		return mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, false); err != nil {
+		return err
 	}
 	return s.Router.WriteSnapshot(ctx, w)
 }
 
 // ReadOwn reads what this node holds, unless that may be wrong.
 func (s services) ReadOwn(ctx context.Context) error {
-	if s.node.peers.suspect() {
-		return mvcc.ErrCorrupt
+	if err := s.node.trusted(ctx, true); err != nil {
+		return err
 	}
 	return s.Router.ReadOwn(ctx)
 }

@@ -1,0 +1,69 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/share"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// sharedBarrier is a read barrier that concurrent callers share, so that a flood of refused requests does not
+// reach the leader.
+type sharedBarrier struct {
+	shared  share.Share[struct{}, struct{}]
+	timeout time.Duration
+}
+
+// newSharedBarrier returns a barrier whose attempts call confirm, in goroutines that start provides.
+func newSharedBarrier(confirm func(context.Context) error, start func(func(context.Context)) error, timeout time.Duration) *sharedBarrier {
+	b := &sharedBarrier{timeout: timeout}
+	b.shared.Join, b.shared.Go = share.Same[struct{}], start
+	b.shared.Ask = func(ctx context.Context, none struct{}) (struct{}, error) {
+		err := confirm(ctx)
+		if err != nil && ctx.Err() != nil {
+			err = raft.ErrStopped // no caller has canceled it
+		}
+		return none, err
+	}
+	return b
+}
+
+// await returns the result of an attempt that started after the call.
+func (b *sharedBarrier) await(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, b.timeout, raft.ErrTimeout)
+	defer cancel()
+	_, err := b.shared.Get(ctx, struct{}{})
+	return err
+}
+
+// newAlarmBarrier returns a read barrier of the system shard, which stores the alarms.
+func (n *Node) newAlarmBarrier(timeout time.Duration) *sharedBarrier {
+	return newSharedBarrier(func(ctx context.Context) error {
+		_, err := n.cluster.Members(ctx, true)
+		return err
+	}, n.cluster.Replica().Go, timeout)
+}
+
+// ConfirmAlarms returns when this node has applied every acknowledged change of the alarms.
+func (s clusterService) ConfirmAlarms(ctx context.Context) error {
+	return s.node.alarmBarrier.await(ctx)
+}
+
+// ConfirmSize returns when this node's size reflects every acknowledged deletion and compaction.
+func (s clusterService) ConfirmSize(ctx context.Context) error { return s.node.router.ConfirmSize(ctx) }
+
+// trusted returns an error if a CORRUPT alarm says that this node's data may be wrong. The alarm may have been
+// disarmed at another node, so a refusal needs a read barrier, except for a serializable request.
+func (n *Node) trusted(ctx context.Context, serializable bool) error {
+	if !n.peers.suspect() {
+		return nil
+	}
+	if !serializable {
+		if err := n.alarmBarrier.await(ctx); err != nil || !n.peers.suspect() {
+			return err
+		}
+	}
+	return mvcc.ErrCorrupt
+}
