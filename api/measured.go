@@ -188,3 +188,11 @@ func (m measuredCluster) ClearAlarm(ctx context.Context, member uint64, a pb.Ala
 		return m.Cluster.ClearAlarm(ctx, member, a)
 	})
 }
+
+// ConfirmAlarms is the cluster's, if it is an alarmConfirmer.
+func (m measuredCluster) ConfirmAlarms(ctx context.Context) error {
+	return confirmAlarms(ctx, m.Cluster)
+}
+
+// ConfirmSize is the cluster's, if it is an alarmConfirmer.
+func (m measuredCluster) ConfirmSize(ctx context.Context) error { return confirmSize(ctx, m.Cluster) }

@@ -37,39 +37,79 @@ func beyondQuota(ctx context.Context) context.Context {
 
 func isBeyondQuota(ctx context.Context) bool { return ctx.Value(beyondQuotaKey{}) != nil }
 
+// alarmConfirmer is an optional extension of Cluster, for a node that can lag. Concurrent calls share
+// their read barriers.
+type alarmConfirmer interface {
+	// ConfirmAlarms returns when Alarms reflects every change that was acknowledged before the call.
+	ConfirmAlarms(ctx context.Context) error
+	// ConfirmSize returns when DBSize reflects every such deletion and compaction.
+	ConfirmSize(ctx context.Context) error
+}
+
+func confirmAlarms(ctx context.Context, c Cluster) error {
+	if confirmer, ok := c.(alarmConfirmer); ok {
+		return confirmer.ConfirmAlarms(ctx)
+	}
+	return nil
+}
+
+func confirmSize(ctx context.Context, c Cluster) error {
+	if confirmer, ok := c.(alarmConfirmer); ok {
+		return confirmer.ConfirmSize(ctx)
+	}
+	return nil
+}
+
+func (a *admission) fits(cost int) bool { return a.quota < 0 || a.size()+int64(cost) < a.quota }
+
 // reserve refuses a request that would add cost bytes where there is no room,
 // after it has raised the NOSPACE alarm. A request that costs nothing passes.
 func (a *admission) reserve(ctx context.Context, cost int) error {
-	if cost == 0 || a.quota < 0 || a.size()+int64(cost) < a.quota || isBeyondQuota(ctx) {
+	if cost == 0 || a.fits(cost) || isBeyondQuota(ctx) {
 		return nil
 	}
-	if !a.raised(pb.AlarmType_NOSPACE) {
-		if _, err := a.cluster.RaiseAlarm(ctx, a.cluster.MemberID(), pb.AlarmType_NOSPACE); err != nil {
-			a.log.LogAttrs(ctx, slog.LevelWarn, "cannot raise the alarm",
-				slog.String("alarm", pb.AlarmType_NOSPACE.String()), slog.Any("error", err))
-		}
+	// Without a quorum, the node can neither raise the alarm nor learn of freed space.
+	if confirmAlarms(ctx, a.cluster) != nil || a.raised(pb.AlarmType_NOSPACE) {
+		return errNoSpace
+	}
+	// A size from before the operator's compaction would raise the disarmed alarm again.
+	_ = confirmSize(ctx, a.cluster) // after a failure, the known size counts
+	if a.fits(cost) {
+		return nil
+	}
+	if _, err := a.cluster.RaiseAlarm(ctx, a.cluster.MemberID(), pb.AlarmType_NOSPACE); err != nil {
+		a.log.LogAttrs(ctx, slog.LevelWarn, "cannot raise the alarm",
+			slog.String("alarm", pb.AlarmType_NOSPACE.String()), slog.Any("error", err))
 	}
 	return errNoSpace
 }
 
-// write refuses a write whose caller has gone, and one that an alarm forbids.
-// Under NOSPACE that is what makes the store grow: deletions, compactions and the
-// ends of leases make room.
+// write refuses a write whose caller has gone, and one that an alarm forbids. The alarm may have been disarmed
+// at another node, so a refusal needs a read barrier. If that fails, its error tells the client to try elsewhere.
 func (a *admission) write(ctx context.Context, grows bool) error {
 	if err := ctx.Err(); err != nil {
 		return toStatus(err)
 	}
-	alarms := a.cluster.Alarms()
-	if len(alarms) == 0 {
+	if a.forbidden(ctx, grows) == nil {
 		return nil
 	}
-	if hasAlarm(alarms, pb.AlarmType_CORRUPT) {
+	if err := confirmAlarms(ctx, a.cluster); err != nil {
+		return toStatus(err)
+	}
+	return a.forbidden(ctx, grows)
+}
+
+// forbidden returns the error of a known alarm that forbids a write. NOSPACE forbids only what makes the
+// store grow: deletions, compactions and the ends of leases make room.
+func (a *admission) forbidden(ctx context.Context, grows bool) error {
+	switch alarms := a.cluster.Alarms(); {
+	case hasAlarm(alarms, pb.AlarmType_CORRUPT):
 		return errCorrupt
-	}
-	if grows && hasAlarm(alarms, pb.AlarmType_NOSPACE) && !isBeyondQuota(ctx) {
+	case grows && hasAlarm(alarms, pb.AlarmType_NOSPACE) && !isBeyondQuota(ctx):
 		return errNoSpace
+	default:
+		return nil
 	}
-	return nil
 }
 
 func (a *admission) raised(kind pb.AlarmType) bool {
