@@ -81,7 +81,7 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	header, members, err := s.change(ctx, func() error { return s.cluster.PromoteMember(ctx, r.GetID()) })
 	if err != nil {
-		return nil, err
+		return nil, orNoLeader(s.cluster, err)
 	}
 	return &pb.MemberPromoteResponse{Header: header, Members: members}, nil
 }

@@ -269,6 +269,16 @@ func timedOut(err error) bool {
 	return errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, rpctypes.ErrGRPCLeaderChanged)
 }
 
+// orNoLeader turns a timeout into "no leader" if this node knows none. etcd does that for the calls that it
+// forwards to its leader outside the log. Only the system shard counts: clientv3 closes keepalive channels on
+// this error, and must not close those of healthy shards because one data shard is down.
+func orNoLeader(c Cluster, err error) error {
+	if errors.Is(err, rpctypes.ErrGRPCTimeout) && c.Leader() == 0 {
+		return errNoLeader
+	}
+	return err
+}
+
 // maxNamedShards bounds the shards in an error's text.
 const maxNamedShards = 8
 

@@ -121,7 +121,7 @@ func (k *keepAlive) answer(ctx context.Context, r renewal) error {
 	header := k.service.headers.current()
 	resp, err := k.service.renew(ctx, r.id)
 	if err != nil {
-		return err
+		return orNoLeader(k.service.headers.cluster, err)
 	}
 	resp.Header = header
 	k.sendMu.Lock()

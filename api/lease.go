@@ -75,6 +75,12 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 func (s *leaseService) LeaseTimeToLive(
 	ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 ) (*pb.LeaseTimeToLiveResponse, error) {
+	resp, err := s.timeToLive(ctx, r)
+	return resp, orNoLeader(s.headers.cluster, err)
+}
+
+// timeToLive is LeaseTimeToLive, but reports every timeout as one.
+func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	resp, err := checked(ctx, s.gate, needUser, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
 		resp, err := s.leases.LeaseTimeToLive(ctx, r)
 		if errors.Is(err, lease.ErrNotFound) {

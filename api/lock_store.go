@@ -78,7 +78,7 @@ func (s lockStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 
 // LeaseTimeToLive tells what a lease has left.
 func (s lockStore) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	return s.lease.LeaseTimeToLive(ctx, r)
+	return s.lease.timeToLive(ctx, r)
 }
 
 // Divided reports whether keys lie on several shards.
