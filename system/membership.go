@@ -54,7 +54,12 @@ func (c *Cluster) PromoteMember(ctx context.Context, id, judged uint64) error {
 
 // UpdateMember changes where a member is reached.
 func (c *Cluster) UpdateMember(ctx context.Context, id uint64, peerURLs []string) error {
-	return c.changeMembers(ctx, memberCommand{Op: opUpdate, ID: id, PeerURLs: slices.Sorted(slices.Values(peerURLs))})
+	return c.UpdateJudgedMember(ctx, id, peerURLs, 0)
+}
+
+// UpdateJudgedMember is UpdateMember for a caller that has validated the change against a version of the members.
+func (c *Cluster) UpdateJudgedMember(ctx context.Context, id uint64, peerURLs []string, judged uint64) error {
+	return c.changeMembers(ctx, memberCommand{Op: opUpdate, ID: id, PeerURLs: slices.Sorted(slices.Values(peerURLs)), Judged: judged})
 }
 
 // RemoveMember begins to remove a member. It is out when State().Removed has it.

@@ -174,17 +174,18 @@ func (c *Config) readCluster() error {
 	if !ok {
 		return fmt.Errorf("--initial-cluster does not list this node, %q", c.Name)
 	}
-	if own.String() != c.AdvertisePeerURLs.String() {
+	if !SameURLs(own.StringSlice(), c.AdvertisePeerURLs.StringSlice()) {
 		return fmt.Errorf("--initial-cluster has %q at %s, but --initial-advertise-peer-urls is %s",
 			c.Name, own, c.AdvertisePeerURLs)
 	}
 	taken := make(map[string]string)
 	for name, urls := range nodes {
 		for _, u := range urls {
-			if other, ok := taken[u.String()]; ok && other != name {
+			at := comparableURL(u.String())
+			if other, ok := taken[at]; ok && other != name {
 				return fmt.Errorf("--initial-cluster has %s for two nodes", u.String())
 			}
-			taken[u.String()] = name
+			taken[at] = name
 		}
 	}
 	c.InitialCluster = nodes

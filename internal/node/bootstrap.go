@@ -24,7 +24,7 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 	}
 	// A restored directory has its own members, and the flags may list more.
 	others := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool {
-		same := func(first datadir.Member) bool { return slices.Equal(first.PeerURLs, m.PeerURLs) }
+		same := func(first datadir.Member) bool { return config.SameURLs(first.PeerURLs, m.PeerURLs) }
 		return m.Name == c.Name || slices.ContainsFunc(n.membership.first, same)
 	})
 	return bootstrap.New(bootstrap.Config{Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.membership.first, Others: others})

@@ -157,6 +157,7 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	if err := sameMembers(cluster.State(), j); err != nil {
 		return nil, fmt.Errorf("%w: %w", peer.ErrBarred, err)
 	}
+	j.PeerURLs = recordedURLs(cluster.State(), j.PeerURLs)
 	err := cluster.JoinMember(ctx, j.PeerURLs, j.Instance, j.Version)
 	for _, never := range []error{system.ErrNotMember, system.ErrFirstMember, system.ErrOldProgram, system.ErrVersion} {
 		if errors.Is(err, never) {
@@ -184,6 +185,19 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	return json.Marshal(a)
 }
 
+// recordedURLs returns peer URLs as their member's record spells them, because the system shard compares texts.
+// An exact match comes first: earlier releases let two members have spellings of one address.
+func recordedURLs(state *system.State, urls []string) []string {
+	for _, same := range []func(a, b []string) bool{slices.Equal[[]string], config.SameURLs} {
+		for _, m := range state.SortedNodes() {
+			if same(m.PeerURLs, urls) {
+				return m.PeerURLs
+			}
+		}
+	}
+	return urls
+}
+
 // expects is peer.Config.Expects. It tells a stranger nothing about the members.
 func (n *Node) expects(ctx context.Context, j peer.Joining) error {
 	cluster := n.admitting.Load()
@@ -194,7 +208,7 @@ func (n *Node) expects(ctx context.Context, j peer.Joining) error {
 		return err
 	}
 	for _, m := range cluster.State().Nodes {
-		if slices.Equal(m.PeerURLs, j.PeerURLs) && !m.Started() && (m.Instance == "" || m.Instance == j.Instance) {
+		if config.SameURLs(m.PeerURLs, j.PeerURLs) && !m.Started() && (m.Instance == "" || m.Instance == j.Instance) {
 			return nil
 		}
 	}
@@ -212,7 +226,7 @@ func sameMembers(state *system.State, j peer.Joining) error {
 		return fmt.Errorf("%w: member count is unequal: %d in its --initial-cluster, %d in the cluster; run etcdctl member add first, then list all members", errMembersDiffer, len(j.Members), len(state.Nodes))
 	}
 	for _, m := range state.SortedNodes() {
-		if !slices.ContainsFunc(j.Members, func(urls []string) bool { return slices.Equal(urls, m.PeerURLs) }) {
+		if !slices.ContainsFunc(j.Members, func(urls []string) bool { return config.SameURLs(urls, m.PeerURLs) }) {
 			return fmt.Errorf("%w: its --initial-cluster does not list the member at %v", errMembersDiffer, m.PeerURLs)
 		}
 	}

@@ -41,10 +41,34 @@ func (s clusterService) AddMember(ctx context.Context, peerURLs []string, learne
 		if err := s.rules(ctx, state).mayCome(learner); err != nil {
 			return err
 		}
+		if urlTaken(state, 0, peerURLs) {
+			return system.ErrPeerURLExists
+		}
 		id, err = s.Cluster.AddMember(ctx, peerURLs, learner, state.Cluster.Members)
 		return err
 	})
 	return id, err
+}
+
+// UpdateMember changes a member's peer URLs.
+func (s clusterService) UpdateMember(ctx context.Context, id uint64, peerURLs []string) error {
+	return s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
+		if _, known := state.Nodes[id]; !known {
+			return system.ErrNotMember
+		}
+		if urlTaken(state, id, peerURLs) {
+			return system.ErrPeerURLExists
+		}
+		return s.UpdateJudgedMember(ctx, id, peerURLs, state.Cluster.Members)
+	})
+}
+
+// urlTaken reports whether a member other than id has one of the addresses, in any spelling. The system shard
+// compares only texts, because replicas of every release must apply a change alike.
+func urlTaken(state *system.State, id uint64, peerURLs []string) bool {
+	return slices.ContainsFunc(state.SortedNodes(), func(m system.NodeRecord) bool {
+		return m.ID != id && config.ShareURL(m.PeerURLs, peerURLs)
+	})
 }
 
 // PromoteMember has a learner that has caught up vote, and returns when it does in all shards.
