@@ -38,7 +38,7 @@ func (l *logFactory) Create(
 	fs := raftFS(l.cfg)
 	log, err := raftlog.Open(raftlog.Options{
 		FS: fs, Dir: fs.PathJoin(l.cfg.Dir, logDir), Made: l.cfg.Made, Synced: l.cfg.Observer.LogSaved, NotReused: l.notReused,
-		SegmentBytes: int64(l.cfg.logBytes() / segmentsPerLog),
+		SegmentBytes: int64(l.cfg.logBytes() / segmentsPerLog), Discarded: l.discarded,
 	})
 	if err != nil {
 		return nil, err
@@ -50,6 +50,10 @@ func (l *logFactory) Create(
 // notReused tells operators of a disk that begins to fail.
 func (l *logFactory) notReused(file string, err error) {
 	l.cfg.Log.Warn("cannot recycle a log segment; creating a new one", slog.String("file", file), slog.String("error", err.Error()))
+}
+
+func (l *logFactory) discarded(file string, at int64, why error) {
+	l.cfg.Log.Warn("discarding the unreadable end of a log file", slog.String("file", file), slog.Int64("offset", at), slog.Any("reason", why))
 }
 
 // Name returns the name of the log store.

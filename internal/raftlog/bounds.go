@@ -3,7 +3,6 @@ package raftlog
 import (
 	"fmt"
 	"math"
-	"slices"
 )
 
 // bounds keep the memory of a replay proportional to the size of the files, whatever indexes
@@ -20,13 +19,14 @@ type bounds struct {
 // readCheckpoint returns the lengths of the sealed segments that the newest one needs, by number,
 // and the bounds for replaying them. numbers are those of all files.
 func (l *Log) readCheckpoint(newest content, numbers []uint64) (map[uint64]int64, *bounds, error) {
-	lengths := make(map[uint64]int64)
+	lengths, sizes := make(map[uint64]int64), make(map[uint64]int64)
 	b := &bounds{newest: newest.segment, needed: make(map[member][2]uint64)}
 	for _, number := range numbers {
 		info, err := l.opts.FS.Stat(l.opts.FS.PathJoin(l.opts.Dir, fileName(number)))
 		if err != nil {
 			return nil, nil, err
 		}
+		sizes[number] = info.Size()
 		b.room += uint64(info.Size()) / entryHeader
 	}
 	first, _ := readFrame(newest.data, 0, newest.id)
@@ -41,13 +41,29 @@ func (l *Log) readCheckpoint(newest content, numbers []uint64) (map[uint64]int64
 		case i.kind == kindRange:
 			b.needed[i.member] = [2]uint64(n)
 			return b.reserve(n[0], n[1])
-		case !slices.Contains(numbers, n[0]):
-			return fmt.Errorf("%w: %w: %s; %s", ErrDamaged, errMissing, l.opts.FS.PathJoin(l.opts.Dir, fileName(n[0])), remedy)
+		case n[0] >= newest.number || n[1] == 0 || n[1] > math.MaxInt64:
+			return fmt.Errorf("%w: it lists segment %d with %d bytes; %s", ErrDamaged, n[0], n[1], remedy)
 		}
 		lengths[n[0]] = int64(n[1])
-		return nil
+		err = l.checkSize(n[0], sizes, int64(n[1]))
+		if err != nil {
+			b.room += n[1] / entryHeader // a salvaged log has holes in the place of the lost entries
+		}
+		return l.tolerate(err)
 	})
 	return lengths, b, err
+}
+
+// checkSize refuses a sealed segment whose file is missing, or shorter than its frames without padding.
+func (l *Log) checkSize(number uint64, sizes map[uint64]int64, length int64) error {
+	path := l.opts.FS.PathJoin(l.opts.Dir, fileName(number))
+	switch size, ok := sizes[number]; {
+	case !ok:
+		return missing(path)
+	case size <= length-frameAlign:
+		return fmt.Errorf("%w: %s has %d of %d bytes; %s", ErrDamaged, path, size, length, remedy)
+	}
+	return nil
 }
 
 // reserve accounts for the positions from first to last, and fails if the files cannot hold them.

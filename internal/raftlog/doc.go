@@ -25,13 +25,17 @@
 //
 // # Torn and damaged
 //
-// A power cut may leave any part of what was written since the last fsync, in any order. So
-// a frame that can't be read is the end of the log, unless something shows that it had
-// been fsynced: a whole frame behind it whose synced, the offset up to which the segment had
-// been fsynced when that frame was made, is beyond it; or that its segment is sealed. Then it
-// is damage, and the log is refused: what was acknowledged would be gone. After each start a
-// new segment is begun, so that nothing is ever appended behind a torn frame, where a whole
-// one of before the power cut may stand.
+// A power cut may leave any part of what was written since the last fsync, in any order. An
+// unreadable frame is therefore the end of the log, unless something shows that it had been fsynced:
+//
+//   - Its segment is sealed.
+//   - A later frame's synced, the offset up to which the segment had been fsynced when that frame was
+//     made, is beyond it.
+//   - The witness (witness.go) says so. It also exposes a newest segment that is missing or unreadable.
+//
+// Then it is damage, and Open refuses the log. Each start begins a new segment, so that nothing is
+// appended after a torn frame. That segment's checkpoint also copies the entries that are readable but not
+// known to have been fsynced, because they may exist only in the page cache.
 //
 // # What is kept
 //

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 	"time"
@@ -17,6 +18,8 @@ type Options struct {
 	Made bool
 	// ReadOnly has the log be read as it is: nothing in the directory changes, and nothing may be written. It must be there.
 	ReadOnly bool
+	// Salvage, with ReadOnly, opens a damaged log too. See Log.Damage.
+	Salvage bool
 	// SegmentBytes is the length at which a segment is sealed; 0 is the default.
 	SegmentBytes int64
 	// Synced, unless nil, is told of each write that was fsynced, how many bytes it had and how
@@ -24,6 +27,8 @@ type Options struct {
 	Synced func(bytes int, took time.Duration)
 	// NotReused, unless nil, is told of a file that can't be used again.
 	NotReused func(path string, err error)
+	// Discarded, unless nil, is told of each file whose content Open ignores from an offset on.
+	Discarded func(path string, at int64, why error)
 }
 
 // segmentBytes makes one checkpoint and one new file for some 50,000 small writes.
@@ -36,7 +41,11 @@ type Log struct {
 	// io is held while files are written, fsynced, made and removed. It is taken before mu.
 	io sync.Mutex
 	// spare is the path of a file that may be used again, or empty; protected by io.
-	spare string
+	spare   string
+	witness witness
+
+	// damage is the first damage that Open tolerated.
+	damage error
 
 	// reading is held for reading while entries are read, and for writing while the files of
 	// segments are closed. It is taken before mu.
@@ -106,6 +115,11 @@ func (l *Log) flush(number uint64, durable bool) error {
 	if err == nil && durable {
 		err = syncData(s.file)
 	}
+	if err != nil {
+		err = fmt.Errorf("write %s: %w", s.path, err)
+	} else if durable {
+		err = l.witness.record(s, at+int64(len(b)))
+	}
 	full, err := l.flushed(s, b, upto, durable, err)
 	if err != nil {
 		return err
@@ -138,8 +152,8 @@ func (l *Log) flushed(s *segment, b []byte, upto uint64, durable bool, err error
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
-		l.err = fmt.Errorf("write %s: %w", s.path, err)
-		return false, l.err
+		l.err = err
+		return false, err
 	}
 	l.written = upto
 	if durable {
@@ -164,15 +178,16 @@ func (l *Log) Close() error {
 	if !l.opts.ReadOnly {
 		err = l.flush(made, true)
 	}
+	l.io.Lock()
+	defer l.io.Unlock()
+	if err == nil && !l.opts.ReadOnly {
+		err = l.witness.sync()
+	}
 	l.reading.Lock()
 	defer l.reading.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range l.segments {
-		if closing := s.close(); err == nil {
-			err = closing
-		}
-	}
+	err = cmp.Or(err, l.closeFiles())
 	if l.err == nil {
 		l.err = errClosed
 	}

@@ -87,13 +87,20 @@ func (p *powerCut) MaybeError(op vfs.Op) error {
 func (p *powerCut) cut() {
 	p.left = -1
 	const sector = 512
+	paths := func() []string {
+		witness := p.fs.PathJoin(testDir, witnessName)
+		if _, err := p.fs.Stat(witness); err != nil {
+			return files(p.t, p.fs)
+		}
+		return append(files(p.t, p.fs), witness)
+	}
 	now := make(map[string][]byte)
-	for _, path := range files(p.t, p.fs) {
+	for _, path := range paths() {
 		now[path] = readFile(p.t, p.fs, path)
 	}
 	p.fs.ResetToSyncedState()
 	keep := p.rnd.IntN(101)
-	for _, path := range files(p.t, p.fs) {
+	for _, path := range paths() {
 		written := now[path]
 		content := make([]byte, len(written))
 		copy(content, readFile(p.t, p.fs, path))
@@ -252,7 +259,7 @@ func survived(t *testing.T, l *Log, allowed ...map[member]*kept) map[member]*kep
 	return nil
 }
 
-// A bit that changed in what had been fsynced is damage, wherever it is but in the last frame.
+// Without the witness, a flipped bit in fsynced data is damage anywhere but in the last frame.
 func TestDamageIsToldFromTornTail(t *testing.T) {
 	n := testenv.Seed(t)
 	m := newModel(n)

@@ -12,7 +12,7 @@ import (
 
 // position is where an entry is.
 type position struct {
-	segment *segment // nil: nowhere, only while a log is read
+	segment *segment // nil: nowhere, only while a log is read or if it is salvaged
 	at      int64
 	length  uint32
 }
@@ -38,7 +38,8 @@ func (r *replica) find(index uint64) (position, bool) {
 	if index < r.first || index >= r.end() {
 		return position{}, false
 	}
-	return r.entries[index-r.first], true
+	p := r.entries[index-r.first]
+	return p, p.segment != nil
 }
 
 // reach makes room for the entry with an index, and all between it and those that there are.

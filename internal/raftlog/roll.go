@@ -57,7 +57,13 @@ func (l *Log) rollLocked() error {
 	if err := l.checkpoint(next, kept, emptied); err != nil {
 		return fmt.Errorf("write %s: %w", next.path, errors.Join(err, next.close()))
 	}
+	for _, s := range kept {
+		s.end, s.unsynced = s.synced, nil
+	}
 	l.segments = append(kept, next)
+	if err := l.witness.begin(l.opts, next); err != nil {
+		return errors.Join(err, closeAll(dropped))
+	}
 	return l.remove(dropped)
 }
 
@@ -80,12 +86,12 @@ func (l *Log) sealLocked(s *segment) error {
 }
 
 // checkpoint begins a segment: what is needed of the others, all of the replicas that is no
-// entry, and the entries of the segments that are to be emptied. It is one frame, so that either
-// all of it counts or nothing.
+// entry, and the entries that are in a segment to be emptied or not known to be durable. It is one
+// frame, so that either all of it counts or nothing.
 func (l *Log) checkpoint(next *segment, kept []*segment, emptied map[*segment]bool) error {
 	b := beginFrame(nil)
 	for _, s := range kept {
-		b = appendNumbers(b, kindSegment, member{}, s.number, uint64(s.end))
+		b = appendNumbers(b, kindSegment, member{}, s.number, uint64(s.synced))
 	}
 	members := l.members()
 	for _, m := range members {
@@ -117,12 +123,12 @@ func (l *Log) checkpoint(next *segment, kept []*segment, emptied map[*segment]bo
 	return SyncDir(l.opts.FS, l.opts.Dir)
 }
 
-// copyEntries appends items with a replica's entries of the segments that are to be emptied.
+// copyEntries appends items with a replica's entries that the checkpoint must copy.
 func (l *Log) copyEntries(b []byte, m member, next *segment, emptied map[*segment]bool) ([]byte, error) {
 	r := l.replicas[m]
 	start, follows := 0, false
 	for i, p := range r.entries {
-		if !emptied[p.segment] {
+		if !emptied[p.segment] && p.at < p.segment.synced {
 			follows = false
 			continue
 		}
@@ -145,13 +151,11 @@ func (l *Log) copyEntries(b []byte, m member, next *segment, emptied map[*segmen
 // remove removes the files of segments that are no longer needed, or keeps one to be used
 // again.
 func (l *Log) remove(dropped []*segment) error {
-	for _, s := range dropped {
-		if err := s.close(); err != nil {
-			return fmt.Errorf("close %s: %w", s.path, err)
-		}
+	if err := closeAll(dropped); err != nil {
+		return err
 	}
 	for _, s := range dropped {
-		if l.spare == "" && s.filled >= l.opts.SegmentBytes {
+		if l.spare == "" && !s.inherited && s.filled >= l.opts.SegmentBytes {
 			l.spare = s.path
 			continue
 		}

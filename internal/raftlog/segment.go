@@ -37,6 +37,12 @@ type segment struct {
 	fill int64
 	// live is how many bytes there are of entries that are still needed.
 	live int64
+	// inherited is set if an earlier process wrote the file. It is never recycled: after a failed fsync,
+	// the file system may drop later writes to the same blocks too.
+	inherited bool
+	// unsynced is what Open found after synced, until the next checkpoint has copied it. It may exist only
+	// in the page cache.
+	unsynced []byte
 }
 
 func fileName(number uint64) string { return fmt.Sprintf("%016d%s", number, suffix) }
@@ -100,6 +106,10 @@ func (s *segment) write(b []byte, at int64) error {
 
 // read fills b with what is at an offset.
 func (s *segment) read(b []byte, at int64) error {
+	if s.unsynced != nil && at >= s.synced {
+		copy(b, s.unsynced[at-s.synced:])
+		return nil
+	}
 	n, err := s.reader.ReadAt(b, at)
 	if n == len(b) {
 		return nil
@@ -124,6 +134,13 @@ func (s *segment) close() error {
 		err = s.seal()
 	}
 	return errors.Join(err, s.reader.Close())
+}
+
+func closeAll(segments []*segment) (err error) {
+	for _, s := range segments {
+		err = errors.Join(err, s.close())
+	}
+	return err
 }
 
 // SyncDir makes the names in a directory durable.

@@ -3,7 +3,7 @@ package raftlog
 import "slices"
 
 // needed reports whether a sealed segment holds enough live entries to outlast the next roll.
-func (l *Log) needed(s *segment) bool { return s.live > l.opts.SegmentBytes/sparse }
+func (l *Log) needed(s *segment) bool { return s.synced > 0 && s.live > l.opts.SegmentBytes/sparse }
 
 // Retained returns the bytes of the segments that live entries keep on disk.
 func (l *Log) Retained() (bytes uint64) {

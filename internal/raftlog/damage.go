@@ -1,0 +1,96 @@
+package raftlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+)
+
+// remedy says what to do about a damaged log.
+const remedy = "check the disk, then put an intact copy of the file back, or replace the node: remove the member, add it " +
+	"again, and start it with an empty directory (etcdctl member remove, member add; see docs/operations.md)"
+
+var (
+	// errMissing is returned for a file that is gone.
+	errMissing = errors.New("a log segment is missing")
+	// errTorn is reported for a frame that is unreadable and not known to have been fsynced.
+	errTorn = errors.New("a crash interrupted the write")
+)
+
+func missing(path string) error {
+	return fmt.Errorf("%w: %w: %s; %s", ErrDamaged, errMissing, path, remedy)
+}
+
+// noSegment is the error for a log that has no files but the unreadable ones.
+func noSegment(dir string, unreadable []string) error {
+	if len(unreadable) > 0 {
+		return fmt.Errorf("%w: %s has an unreadable record at offset 0; %s", ErrDamaged, unreadable[0], remedy)
+	}
+	return fmt.Errorf("%w: %w: there is none in %s; %s", ErrDamaged, errMissing, dir, remedy)
+}
+
+// broken is the error for a frame that had been fsynced and can't be read, as the one at later shows.
+func broken(path string, at, later int64) error {
+	return fmt.Errorf("%w: %s has an unreadable record at offset %d followed by valid records, the first at %d; %s",
+		ErrDamaged, path, at, later, remedy)
+}
+
+// unreadable returns the error for an unreadable frame at c.end, or nil if the segments show no damage.
+// length is that of a sealed segment, or 0.
+func (c content) unreadable(length int64) error {
+	if length > 0 {
+		return fmt.Errorf("%w: %s has an unreadable record at offset %d of %d; %s", ErrDamaged, c.path, c.end, length, remedy)
+	}
+	if at, damaged := findSynced(c.data, c.end, c.number, c.id); damaged {
+		return broken(c.path, c.end, at)
+	}
+	return nil
+}
+
+// seekFrame moves c.end to the next whole frame, and reports whether there is one.
+func (c content) seekFrame() bool {
+	for at := c.end + frameAlign; at+frameHeader <= c.filled; at += frameAlign {
+		if _, ok := readFrame(c.data, at, c.id); ok && c.id>>randomBits == c.number {
+			c.end = at
+			return true
+		}
+	}
+	return false
+}
+
+// tolerate returns err, unless it is damage and the log is being salvaged.
+func (l *Log) tolerate(err error) error {
+	if !l.opts.Salvage || !errors.Is(err, ErrDamaged) {
+		return err
+	}
+	l.damage = cmp.Or(l.damage, err)
+	return nil
+}
+
+// skip is tolerate for lost frames that readable ones may follow. The lost frames may have replaced any
+// entry that is not known to be committed, so skip drops those.
+func (l *Log) skip(err error) error {
+	if err := l.tolerate(err); err != nil {
+		return err
+	}
+	for _, r := range l.replicas {
+		r.cutBehind(r.committed() + 1)
+	}
+	return nil
+}
+
+// Damage returns the first damage of a log that was opened with Options.Salvage, or nil. A damaged log may
+// lack any replica, entry or change of term.
+func (l *Log) Damage() error { return l.damage }
+
+// Contiguous returns the highest index up to which a replica's log has every entry after the given one.
+func (l *Log) Contiguous(shardID, replicaID, after uint64) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for r := l.replicas[member{shardID, replicaID}]; r != nil; after++ {
+		if _, ok := r.find(after + 1); !ok {
+			break
+		}
+	}
+	return after
+}
