@@ -14,13 +14,15 @@ type bounds struct {
 	needed map[member][2]uint64
 	// room is the number of positions that may still be reserved for entries not yet seen.
 	room uint64
+	// salvage is Options.Salvage.
+	salvage bool
 }
 
 // readCheckpoint returns the lengths of the sealed segments that the newest one needs, by number,
 // and the bounds for replaying them. numbers are those of all files.
 func (l *Log) readCheckpoint(newest content, numbers []uint64) (map[uint64]int64, *bounds, error) {
 	lengths, sizes := make(map[uint64]int64), make(map[uint64]int64)
-	b := &bounds{newest: newest.segment, needed: make(map[member][2]uint64)}
+	b := &bounds{newest: newest.segment, needed: make(map[member][2]uint64), salvage: l.opts.Salvage}
 	for _, number := range numbers {
 		info, err := l.opts.FS.Stat(l.opts.FS.PathJoin(l.opts.Dir, fileName(number)))
 		if err != nil {
@@ -90,6 +92,9 @@ func (b *bounds) admit(s *segment, m member, r *replica, index uint64) (bool, er
 	case s != b.newest:
 		from, to := b.clip(m, index, index)
 		return from <= to, nil
+	case b.salvage && index > r.end() && index-r.end() >= b.room: // a lost frame installed a snapshot
+		r.cutBehind(0)
+		fallthrough
 	case len(r.entries) == 0:
 		return true, b.reserve(index, index)
 	case index < r.first:

@@ -50,8 +50,12 @@ func (c content) unreadable(length int64) error {
 // seekFrame moves c.end to the next whole frame, and reports whether there is one.
 func (c content) seekFrame() bool {
 	for at := c.end + frameAlign; at+frameHeader <= c.filled; at += frameAlign {
-		if _, ok := readFrame(c.data, at, c.id); ok && c.id>>randomBits == c.number {
-			c.end = at
+		id, ok := identify(c.data, at, c.number)
+		if !ok || c.end > 0 && id != c.id { // the first frame's id may be damaged
+			continue
+		}
+		if _, ok := readFrame(c.data, at, id); ok {
+			c.id, c.end = id, at
 			return true
 		}
 	}
@@ -67,14 +71,30 @@ func (l *Log) tolerate(err error) error {
 	return nil
 }
 
-// skip is tolerate for lost frames that readable ones may follow. The lost frames may have replaced any
-// entry that is not known to be committed, so skip drops those.
-func (l *Log) skip(err error) error {
+// noteGap is called before a sealed segment is replayed. A removed segment may have replaced uncommitted
+// entries, and only a later checkpoint has the replacements.
+func (l *Log) noteGap(number uint64) {
+	if l.beforeGap != nil || len(l.segments) == 0 || l.last().number+1 == number {
+		return
+	}
+	l.beforeGap = make(map[member]uint64)
+	for m, r := range l.replicas {
+		l.beforeGap[m] = r.committed()
+	}
+}
+
+// skip is tolerate for lost frames that readable ones may follow. It drops the entries that those frames may
+// have replaced. checkpoint says that a checkpoint is among them.
+func (l *Log) skip(err error, checkpoint bool) error {
 	if err := l.tolerate(err); err != nil {
 		return err
 	}
-	for _, r := range l.replicas {
-		r.cutBehind(r.committed() + 1)
+	for m, r := range l.replicas {
+		final := r.committed()
+		if checkpoint && l.beforeGap != nil {
+			final = min(final, l.beforeGap[m])
+		}
+		r.cutBehind(final + 1)
 	}
 	return nil
 }

@@ -116,6 +116,61 @@ func TestSalvageDropsEntriesThatMayBeReplaced(t *testing.T) {
 	}
 }
 
+func TestSalvageAfterALostSnapshotRecord(t *testing.T) {
+	const index = 10_000_000
+	fs := vfs.NewMem()
+	l := open(t, fs)
+	appendEntries(t, l, 1, 3)
+	lost := l.last().end
+	if err := l.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, Snapshot: raftpb.Snapshot{Index: index, Term: 1}}}, 1); err != nil {
+		t.Fatal(err)
+	}
+	appendEntries(t, l, index+1, index+2)
+	damage(t, fs, l.last().path, func(b []byte) []byte { b[lost] ^= 1; return b })
+	l, err := Open(Options{FS: fs, Dir: testDir, ReadOnly: true, Salvage: true})
+	if err != nil || l.Contiguous(1, 1, index) != index+2 {
+		t.Errorf("the entries after the snapshot were not salvaged: %v", err)
+	}
+}
+
+// The lost checkpoint has the only copy of an entry that replaced one in an older segment.
+func TestSalvageAfterALostCheckpoint(t *testing.T) {
+	fs := vfs.NewMem()
+	l := open(t, fs)
+	save := func(index, term uint64, size int) {
+		u := raftpb.Update{ShardID: 2, ReplicaID: 1, State: raftpb.State{Term: term, Commit: term - 1}, EntriesToSave: []raftpb.Entry{{Index: index, Term: term, Cmd: make([]byte, size)}}}
+		if err := l.SaveRaftState([]raftpb.Update{u}, 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	next := uint64(1)
+	fill := func() {
+		for number := l.number; l.number == number; next++ {
+			appendEntries(t, l, next, next)
+		}
+	}
+	save(1, 1, 10)
+	fill()
+	save(1, 2, 10) // replaces the entry, in a segment that the second keeps alive
+	save(2, 2, 4<<10)
+	fill()
+	l.mu.Lock()
+	l.replicas[member{2, 1}].cutBehind(2)
+	l.mu.Unlock()
+	fill() // its roll copies the replacement
+	copied := l.last().path
+	fill()
+	l.closeFiles()
+	damage(t, fs, copied, damages["missing"])
+	l, err := Open(Options{FS: fs, Dir: testDir, ReadOnly: true, Salvage: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, _, err := l.IterateEntries(nil, 0, 2, 1, 1, 2, 1<<20); err != nil || len(got) != 0 {
+		t.Errorf("salvaged the replaced entry: %v, %v", got, err)
+	}
+}
+
 func TestDamagedWitnessIsReplaced(t *testing.T) {
 	for name, change := range damages {
 		t.Run(name, func(t *testing.T) {

@@ -46,6 +46,8 @@ type Log struct {
 
 	// damage is the first damage that Open tolerated.
 	damage error
+	// beforeGap holds, while Open reads, each replica's commit index at the first removed segment.
+	beforeGap map[member]uint64
 
 	// reading is held for reading while entries are read, and for writing while the files of
 	// segments are closed. It is taken before mu.

@@ -122,9 +122,10 @@ func (l *Log) replaySealed(newest content, numbers []uint64) (*bounds, error) {
 		return nil, fmt.Errorf("check the checkpoint of %s: %w", newest.path, err)
 	}
 	for _, number := range slices.Sorted(maps.Keys(lengths)) {
+		l.noteGap(number)
 		c, err := l.read(number)
 		if err != nil {
-			if err := l.skip(err); err != nil {
+			if err := l.skip(err, true); err != nil {
 				return nil, err
 			}
 			continue
@@ -147,7 +148,7 @@ func (l *Log) replay(c content, length int64, b *bounds) error {
 			if err == nil {
 				return nil // torn, or the end
 			}
-			if err := l.skip(err); err != nil || !c.seekFrame() {
+			if err := l.skip(err, c.end == 0); err != nil || !c.seekFrame() {
 				return err
 			}
 			continue

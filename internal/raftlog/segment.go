@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/lni/vfs"
 )
@@ -97,11 +98,11 @@ func (s *segment) write(b []byte, at int64) error {
 	if end <= s.filled {
 		return nil
 	}
-	if _, err := s.file.WriteAt(zeros[:s.fill], end); err != nil {
-		return err
+	n, err := s.file.WriteAt(zeros[:s.fill], end)
+	if s.filled = end + int64(n); errors.Is(err, syscall.ENOSPC) {
+		return nil // the frames fit, and a checkpoint among them may free space
 	}
-	s.filled = end + s.fill
-	return nil
+	return err
 }
 
 // read fills b with what is at an offset.

@@ -88,7 +88,8 @@ func (o Options) readWitness() (witnessed, error) {
 	}
 	data, err := io.ReadAll(io.LimitReader(file, frameHeader))
 	if err = errors.Join(err, file.Close()); err != nil {
-		return witnessed{}, fmt.Errorf("read %s: %w", path, err)
+		o.Discarded(path, 0, err)
+		return witnessed{}, nil
 	}
 	id, _ := identify(data, 0, 0)
 	f, ok := readFrame(data, 0, id)
