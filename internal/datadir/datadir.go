@@ -17,7 +17,6 @@ package datadir
 import (
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -169,7 +168,9 @@ type Dir struct {
 	fs   vfs.FS
 	path string
 	id   Identity
-	lock io.Closer
+	// checked says that node.json had a checksum when it was read.
+	checked bool
+	lock    io.Closer
 }
 
 // Open takes the directory into use, making it if there is none.
@@ -312,8 +313,8 @@ func (d *Dir) read() (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("read identity: %w", err)
 	}
-	if err := json.Unmarshal(b, &d.id); err != nil {
-		return false, fmt.Errorf("%w: %s: %w", ErrTorn, d.fs.PathJoin(d.path, identityFile), err)
+	if d.id, d.checked, err = decodeIdentity(b); err != nil {
+		return false, fmt.Errorf("%w: %s is damaged: %w; put an intact copy back, %s", ErrTorn, d.fs.PathJoin(d.path, identityFile), err, Lost)
 	}
 	return true, nil
 }
@@ -322,8 +323,8 @@ func (d *Dir) read() (bool, error) {
 func (d *Dir) refuseParts() error {
 	for _, part := range []string{raftDir, stateDir} {
 		if _, err := d.fs.Stat(d.fs.PathJoin(d.path, part)); err == nil {
-			return fmt.Errorf("%w: %s has a directory %s but no %s; put the file back, or move the directory away to start an empty node",
-				ErrTorn, d.path, part, identityFile)
+			return fmt.Errorf("%w: %s has a directory %s but no %s; put the file back, %s",
+				ErrTorn, d.path, part, identityFile, Lost)
 		}
 	}
 	if _, err := d.fs.Stat(d.fs.PathJoin(d.path, restoreDir)); err == nil {
@@ -445,9 +446,10 @@ func (d *Dir) makePart(dir string) error {
 	return nil
 }
 
-// Finish says that all files have been made. It is called before the node serves.
+// Finish says that all files have been made, and adds the checksum that an earlier release omitted. It is
+// called before the node serves.
 func (d *Dir) Finish() error {
-	if d.id.Whole {
+	if d.id.Whole && d.checked {
 		return nil
 	}
 	d.id.Whole, d.id.Listed, d.id.Objectors = true, false, nil
@@ -463,12 +465,12 @@ func (d *Dir) checkMarkers() error {
 		b, err := d.readFile(d.fs.PathJoin(dir, markerFile))
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return fmt.Errorf("%w: %s is missing or empty; put it back, %s", ErrTorn, dir, Lost)
+			return fmt.Errorf("%w: %s is missing or empty, or lacks the file %s; put it back, %s", ErrTorn, dir, markerFile, Lost)
 		case err != nil:
 			return fmt.Errorf("read marker: %w", err)
 		case string(b) != d.id.Instance:
-			return fmt.Errorf("%w: %s belongs to another data directory; put the right one back, %s",
-				ErrTorn, dir, Lost)
+			return fmt.Errorf("%w: %s belongs to another data directory, or its file %s is damaged; put the right one back, %s",
+				ErrTorn, dir, markerFile, Lost)
 		}
 	}
 	return nil
@@ -476,9 +478,9 @@ func (d *Dir) checkMarkers() error {
 
 func (d *Dir) write() error {
 	d.id.Format = d.id.format()
-	b, err := json.MarshalIndent(d.id, "", "  ")
+	b, err := d.id.encode()
 	if err == nil {
-		err = d.writeFile(d.path, identityFile, append(b, '\n'))
+		err = d.writeFile(d.path, identityFile, b)
 	}
 	if err != nil {
 		return fmt.Errorf("write identity: %w", err)

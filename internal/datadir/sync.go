@@ -43,11 +43,7 @@ func syncTree(fsys vfs.FS, path string) error {
 	case err != nil:
 		return err
 	case !info.IsDir():
-		f, err := fsys.Open(path)
-		if err != nil {
-			return err
-		}
-		return errors.Join(f.Sync(), f.Close())
+		return syncFile(fsys, path)
 	}
 	names, err := fsys.List(path)
 	if err != nil {
@@ -59,4 +55,16 @@ func syncTree(fsys vfs.FS, path string) error {
 		}
 	}
 	return syncDir(fsys, path)
+}
+
+// syncFile fsyncs an existing file. Windows requires a handle with write access for that.
+func syncFile(fsys vfs.FS, path string) error {
+	f, err := fsys.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
+	if errors.Is(err, fs.ErrPermission) { // a read-only file, which other systems can fsync
+		f, err = fsys.Open(path)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
 }
