@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"bytes"
 	"maps"
 	"testing"
 
@@ -113,6 +114,16 @@ func (e *env) commit(w *Writer) {
 	}
 	if err := w.Finish(); err != nil {
 		e.t.Fatalf("finish: %v", err)
+	}
+	if overflow := w.Overflow(); overflow != nil {
+		var last []byte
+		for key, value := range overflow {
+			if bytes.Compare(last, key) >= 0 {
+				e.t.Fatalf("overflow key %q follows %q", key, last)
+			}
+			last = bytes.Clone(key)
+			w.batch.Set(key, value, nil)
+		}
 	}
 	if err := w.batch.Commit(pebble.NoSync); err != nil {
 		e.t.Fatalf("commit: %v", err)

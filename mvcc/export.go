@@ -154,7 +154,7 @@ func (w *Writer) Import(versions []*reshardcmd.Version) error {
 		}
 		err := w.storeVersion(it, it.value)
 		if err == nil && !v.GetCompacted() {
-			err = w.note(it.key, it.stamp())
+			err = w.note(it)
 		}
 		if err != nil {
 			return fmt.Errorf("import %q at %d: %w", it.key, it.mod, err)

@@ -20,52 +20,59 @@ const (
 	maxRunBytes = 16 << 10
 )
 
-// run is the changes of one command that are not yet in the batch.
+// run is the changes of one history entry.
 type run struct {
-	first stamp
-	n     uint32
-	// list is the keys, each with its length before it.
-	list []byte
+	items []*item
+	// size is the length of their keys, each with its length before it.
+	size int
 }
 
-// note adds the change of key at at to the history, of which the last few may not
-// be in the batch before flushHistory.
-func (w *Writer) note(key []byte, at stamp) error {
+// storageLen returns the lengths of the entry's storage key and value.
+func (r *run) storageLen(l layout) (key, value int) {
+	if len(r.items) == 1 {
+		return l.historyLen(), len(r.items[0].key)
+	}
+	return l.historyLen() + runLen, r.size
+}
+
+// appendEntry appends the entry's storage key and value.
+func (r *run) appendEntry(l layout, key, value []byte) (k, v []byte) {
+	key = l.appendHistory(key, r.items[0].stamp())
+	if len(r.items) == 1 {
+		return key, append(value, r.items[0].key...)
+	}
+	for _, it := range r.items {
+		value = append(binary.AppendUvarint(value, uint64(len(it.key))), it.key...)
+	}
+	return keys.AppendUint32(key, uint32(len(r.items))), value
+}
+
+// note adds a change to the history, of which the last few may not be in the batch before flushHistory.
+func (w *Writer) note(it *item) error {
 	r := &w.run
-	if r.n > 0 && (at != r.first.plus(r.n) || r.n == maxRun || len(r.list)+len(key) > maxRunBytes) {
+	if n := len(r.items); n > 0 && (it.stamp() != r.items[0].stamp().plus(uint32(n)) || n == maxRun || r.size+len(it.key) > maxRunBytes) {
 		if err := w.flushHistory(); err != nil {
 			return err
 		}
 	}
-	if r.n == 0 {
-		r.first = at
-	}
-	r.n++
-	r.list = binary.AppendUvarint(r.list, uint64(len(key)))
-	r.list = append(r.list, key...)
+	r.items = append(r.items, it)
+	r.size += uvarintLen(uint64(len(it.key))) + len(it.key)
 	return nil
 }
 
 // flushHistory puts the changes that note has held back into the batch.
 func (w *Writer) flushHistory() error {
-	r := &w.run
-	if r.n == 0 {
+	r := w.run
+	if len(r.items) == 0 {
 		return nil
 	}
-	list, length := r.list, w.layout.historyLen()
-	if r.n == 1 {
-		_, head := binary.Uvarint(list)
-		list = list[head:]
-	} else {
-		length += runLen
+	if w.overflows() {
+		w.overflow.runs, w.run = append(w.overflow.runs, r), run{}
+		return nil
 	}
-	d := w.batch.SetDeferred(length, len(list))
-	k := w.layout.appendHistory(d.Key[:0], r.first)
-	if r.n > 1 {
-		keys.AppendUint32(k, r.n)
-	}
-	copy(d.Value, list)
-	r.n, r.list = 0, r.list[:0]
+	w.run = run{items: r.items[:0]}
+	d := w.batch.SetDeferred(r.storageLen(w.layout))
+	r.appendEntry(w.layout, d.Key[:0], d.Value[:0])
 	return d.Finish()
 }
 

@@ -168,6 +168,7 @@ type heldView struct {
 func (x *machine) writer() *Writer {
 	if x.w == nil {
 		x.w = x.s.NewWriter(x.db.NewBatch(), &x.leases)
+		x.w.LimitBatch(int(x.w.Rev()%3) * 50) // two of three batches overflow
 	}
 	return x.w
 }

@@ -90,6 +90,9 @@ func (s *Store) Sweep(limit int) (done bool, err error) {
 	return w.done.Load() >= s.state.Load().compact, nil
 }
 
+// maxSweepBytes ends a call of Sweep early: the deletions repeat the keys, which may be long.
+const maxSweepBytes = 4 << 20
+
 // sweepRun is one call of Sweep.
 type sweepRun struct {
 	s     *Store
@@ -119,7 +122,7 @@ func (r *sweepRun) run(limit int) (finished bool, err error) {
 	defer func() { err = closeAfter(versions, err) }()
 	begun := false // within an entry
 	for h.next() {
-		if limit--; limit < 0 && !begun {
+		if limit--; !begun && (limit < 0 || r.batch.Len() >= maxSweepBytes) {
 			return false, nil
 		}
 		if err := r.change(versions, h.key, h.at); err != nil {

@@ -50,6 +50,8 @@ type Writer struct {
 	pending pending
 	// run is what is still to be written of the history.
 	run run
+	// overflow is what the batch has no room for.
+	overflow overflow
 	// added and live follow the sizes of applied.added and Store.live.
 	added, live int64
 	// base follows state.base.
@@ -174,7 +176,7 @@ func (w *Writer) write(it, old *item, value []byte) error {
 	if err := w.storeVersion(it, value); err != nil {
 		return err
 	}
-	if err := w.note(it.key, it.stamp()); err != nil {
+	if err := w.note(it); err != nil {
 		return err
 	}
 	w.pending.changes = append(w.pending.changes, change{it: it, prev: w.before(it.key, old)})
@@ -186,6 +188,10 @@ func (w *Writer) write(it, old *item, value []byte) error {
 
 // storeVersion puts version it into the batch, without its entry in the history.
 func (w *Writer) storeVersion(it *item, value []byte) error {
+	if w.overflows() {
+		w.overflow.versions = append(w.overflow.versions, it)
+		return nil
+	}
 	d := w.batch.SetDeferred(w.layout.versionLen(it.key), recordLen(it))
 	w.layout.appendVersion(d.Key[:0], it.key, it.mod, it.sub)
 	appendRecord(d.Value[:0], it, value)

@@ -3,6 +3,7 @@ package shard
 import (
 	"errors"
 	"fmt"
+	"iter"
 
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -229,6 +230,11 @@ func (r *dataRun) Finish() error {
 	}
 	return errors.Join(r.d.transactions.Finish(r.batch, allowDeltas), r.w.Finish())
 }
+
+var _ raft.OverflowingRun = (*dataRun)(nil)
+
+// Overflow returns the versions and the history that the batch had no room for.
+func (r *dataRun) Overflow() iter.Seq2[[]byte, []byte] { return r.w.Overflow() }
 
 // Publish shows the changes, then tells the leader's clock, so that a lease is
 // on the clock before its grant is answered.

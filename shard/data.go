@@ -405,6 +405,7 @@ func (d *Data) AwaitSwept(ctx context.Context, rev int64) error {
 func (d *Data) Apply(b *pebble.Batch) raft.Run {
 	r := &dataRun{d: d, batch: b, fence: d.Fence(), stage: d.Stage()}
 	r.w = d.store.NewWriter(b, runLeases{r})
+	r.w.LimitBatch(raft.MaxBatchBytes)
 	r.setShape(*d.Shape())
 	return r
 }

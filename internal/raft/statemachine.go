@@ -78,7 +78,7 @@ func (s *stateMachine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 		return nil, s.stop("write progress", err)
 	}
 	began := time.Now()
-	if err := s.commit(b); err != nil {
+	if err := s.commit(b, run); err != nil {
 		return nil, s.stop("commit batch", err)
 	}
 	s.r.observer.StateCommitted(time.Since(began))
@@ -92,8 +92,13 @@ func (s *stateMachine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	return entries, nil
 }
 
-func (s *stateMachine) commit(b *pebble.Batch) error {
+func (s *stateMachine) commit(b *pebble.Batch, run Run) error {
 	defer endOnPanic(s.r.fatal, "write state")
+	if run, ok := run.(OverflowingRun); ok {
+		if overflow := run.Overflow(); overflow != nil {
+			return s.ingest(b, overflow)
+		}
+	}
 	return b.Commit(pebble.NoSync)
 }
 
