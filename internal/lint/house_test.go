@@ -247,9 +247,9 @@ var forOperators = map[string]string{
 	"internal/placement/driver":  "ErrCancelled",
 	"internal/placement/planner": "ErrUnsafe",
 	"internal/bootstrap":         "ErrRefused",
-	"internal/datadir":           "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/raft": "ErrDisagree",
+	"internal/datadir":           "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
 	"internal/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
-	"internal/recovery": "*", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
+	"internal/recovery": "*", "internal/restore": "ErrLost", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
 }
 
 // sentinels finds errors that other packages meet and that don't begin with the name of

@@ -88,7 +88,7 @@ var allowed = map[string][]string{
 	"internal/mount":                {},
 	"internal/authepoch":            {},
 	"internal/backup":               {},
-	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "internal/restore", "placement", "internal/lockjson", "internal/hedge", "internal/job"},
+	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "internal/restore", "placement", "internal/lockjson", "internal/hedge", "internal/job", "internal/periodic"},
 	"internal/commit":               {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},
@@ -116,10 +116,11 @@ var allowed = map[string][]string{
 	"internal/lockmetrics":          {},
 	"internal/tracing":              {},
 	"internal/peer":                 {"internal/invariant", "internal/keys"},
-	"internal/raft":                 {"internal/invariant", "internal/keys", "internal/raftlog", "internal/share"},
+	"internal/raft":                 {"internal/invariant", "internal/keys", "internal/raftlog", "internal/share", "internal/walcheck"},
+	"internal/walcheck":             {},
 	"internal/raftlog":              {"internal/invariant"},
 	"internal/remote":               {"internal/authepoch", "internal/holder", "internal/lockcmd", "auth", "internal/commit", "internal/invariant", "internal/keys", "internal/peer", "internal/raft", "lease", "lock/deadlock", "mvcc", "placement", "router", "shard", "system"},
-	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/keys", "internal/raft", "placement", "shard", "system"},
+	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/keys", "internal/raft", "internal/raftlog", "internal/restore", "placement", "shard", "system"},
 	"internal/restore":              {"auth", "internal/backup", "internal/keys", "internal/raft", "lease", "mvcc", "placement", "system"},
 	"internal/replicas":             {"internal/placement/shardmap", "internal/raft", "mvcc", "shard", "system"},
 	"internal/releases":             {},
@@ -140,7 +141,7 @@ var confined = map[string]struct {
 	but []string
 }{
 	"github.com/lni/dragonboat": {packages: []string{"internal/raft", "internal/raftlog", "internal/sim"}}, // sim's transport loses and delays messages
-	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raftlog", "internal/node", "internal/recovery", "placement"}, tests: true},
+	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raftlog", "internal/node", "internal/recovery", "internal/walcheck", "placement"}, tests: true},
 	"go.uber.org/zap":           {packages: []string{"internal/etcdlog"}, tests: true},
 	"go.etcd.io/etcd/server":    {tests: true, but: slices.Collect(maps.Keys(serverParts))},
 	"go.etcd.io/bbolt":          {packages: []string{"internal/etcdsnapshot"}},

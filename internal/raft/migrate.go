@@ -17,6 +17,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/raftlog"
+	"github.com/latchkey-db/latchkey/internal/walcheck"
 )
 
 // In data directory format 1 a host's directory was dragonboat's, with the log in its Pebble stores:
@@ -42,16 +43,21 @@ func MigrateHost(from, to string, log *slog.Logger) (err error) {
 	}
 	owner, err := readOwner(fsys, from)
 	if err != nil {
-		return fmt.Errorf("read %s in %s: %w", logOwner, from, err)
+		return fmt.Errorf("read %s in %s: %w; %s", logOwner, from, err, remedy)
 	}
 	if len(stores) == 0 || uint64(len(stores)) != owner.LogdbShardCount {
 		return fmt.Errorf("%w: %s has %d of %d log stores; %s", ErrDisagree, from, len(stores), owner.LogdbShardCount, remedy)
+	}
+	for _, store := range stores {
+		if err := walcheck.Store(fsys, store); err != nil {
+			return fmt.Errorf("%w; %s", err, remedy)
+		}
 	}
 	expert := config.ExpertConfig{FS: fsys, LogDB: logConfig(owner.LogdbShardCount), Engine: config.EngineConfig{ExecShards: owner.StepWorkerCount}}
 	dirs := []string{filepath.Dir(stores[0])}
 	old, err := openPebbleLog(config.NodeHostConfig{Expert: expert}, nil, dirs, dirs)
 	if err != nil {
-		return fmt.Errorf("open log in %s: %w", from, err)
+		return fmt.Errorf("open log in %s: %w; %s", from, err, remedy)
 	}
 	defer func() { err = errors.Join(err, old.Close()) }()
 	converted, err := raftlog.Open(raftlog.Options{FS: fsys, Dir: filepath.Join(to, logDir)})
