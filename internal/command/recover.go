@@ -8,7 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/internal/recovery"
@@ -17,7 +19,7 @@ import (
 
 func recoverCommand(s Streams) *cobra.Command {
 	var output string
-	var drop bool
+	var options recovery.Options
 	cmd := &cobra.Command{
 		Use:   "recover DIRECTORY... --output FILE",
 		Short: "Build a backup from data directories after a permanent loss of quorum",
@@ -30,15 +32,16 @@ new cluster, whose revisions start far above those of the old one.
 With a replication factor, each directory has only some shards, and together
 they must cover all of them.`,
 		RunE: func(cmd *cobra.Command, paths []string) error {
-			return runRecover(cmd.Context(), paths, output, drop, s)
+			return runRecover(cmd.Context(), paths, output, options, s)
 		},
 	}
 	cmd.Flags().StringVar(&output, "output", "", "backup `file` to create; a temporary directory is created next to it")
-	cmd.Flags().BoolVar(&drop, "drop-missing", false, "omit the keys of shards that no directory has, instead of failing; their locks become free")
+	cmd.Flags().BoolVar(&options.DropDamaged, "drop-damaged", false, "use the readable part of a damaged Raft log, instead of failing; acknowledged writes may be lost")
+	cmd.Flags().BoolVar(&options.DropMissing, "drop-missing", false, "omit the keys of shards that no directory has, instead of failing; their locks become free")
 	return cmd
 }
 
-func runRecover(ctx context.Context, paths []string, output string, drop bool, s Streams) (err error) {
+func runRecover(ctx context.Context, paths []string, output string, options recovery.Options, s Streams) (err error) {
 	switch {
 	case len(paths) == 0:
 		return fmt.Errorf("no data directory; %w", errUsage)
@@ -57,19 +60,24 @@ func runRecover(ctx context.Context, paths []string, output string, drop bool, s
 	for i, path := range paths {
 		directories[i] = recovery.Directory{Path: path, Work: filepath.Join(work, fmt.Sprint(i))}
 	}
-	build := recovery.Recover
-	if drop {
-		build = recovery.Salvage
-	}
-	found, err := build(directories)
-	if err != nil {
+	progress := showProgress(s.Err)
+	defer progress.stop()
+	options.Progress = progress.set
+	found, err := recovery.Recover(ctx, directories, options)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return errInterrupted
+	case !options.DropDamaged && recovery.Salvageable(err):
+		return fmt.Errorf("%w; or pass --drop-damaged to use what is readable", err)
+	case err != nil:
 		return err
 	}
 	defer func() { err = errors.Join(err, found.Close()) }()
 	part := filepath.Join(work, "backup")
-	if err := writeFile(part, func(w io.Writer) error { return found.Save(ctx, w) }); err != nil {
+	if err := writeFile(part, func(w io.Writer) error { return found.Save(ctx, progress.writing(w, output)) }); err != nil {
 		return fmt.Errorf("write %s: %w", output, err)
 	}
+	progress.stop()
 	if err := os.Rename(part, output); err != nil {
 		return err
 	}
@@ -88,9 +96,9 @@ func writeFile(path string, write func(io.Writer) error) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncDir makes the names in a directory durable.
+// syncDir makes the names in a directory durable. Pebble's file system skips that on Windows, which denies it.
 func syncDir(path string) error {
-	d, err := os.Open(path)
+	d, err := vfs.Default.OpenDir(path)
 	if err != nil {
 		return err
 	}
@@ -126,6 +134,10 @@ func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error
 	}
 	for _, id := range found.Superseded {
 		say("Shard %d was split or merged, but not all of its successors survive: later writes to its keys may be missing.", id)
+	}
+	for _, d := range found.Damaged {
+		reason, _, _ := strings.Cut(d.Reason.Error(), "; ") // without the remedy
+		say("DAMAGED: shard %d in %s may lack acknowledged writes, and does not count toward a majority: %s.", d.ShardID, d.Path, reason)
 	}
 	for _, l := range found.Lost {
 		end := "the end"

@@ -91,7 +91,7 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	return err
 }
 
-// errInterrupted ends a restore after SIGINT or SIGTERM.
+// errInterrupted ends a restore or a recovery after SIGINT or SIGTERM.
 var errInterrupted = errors.New("interrupted")
 
 // interruptible is a writer that fails after done is closed.

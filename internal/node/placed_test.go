@@ -186,13 +186,13 @@ func TestRecoverWithAReplicationFactor(t *testing.T) {
 	}
 
 	for _, only := range []*machine{m[4], m[0]} {
-		if _, err := recovery.Recover(directories(only)); !errors.Is(err, recovery.ErrNotCovered) || !strings.Contains(err.Error(), `"n3"`) {
+		if _, err := recovery.Recover(t.Context(), directories(only), recovery.Options{}); !errors.Is(err, recovery.ErrNotCovered) || !strings.Contains(err.Error(), `"n3"`) {
 			t.Errorf("%s alone: %v", only.name, err)
 		}
 		check(t, only.state.RemoveAll("/work"))
 	}
 
-	r, dropped := recoveredBy(t, recovery.Salvage, m[0], m[1])
+	r, dropped := recoveredBy(t, recovery.Options{DropMissing: true}, m[0], m[1])
 	kvs, leases = contents(t, dropped)
 	if len(kvs) != 2 || kvs["b"].GetLease() != lease || !maps.Equal(leases, map[int64]int64{lease: recovery.LostTTL}) {
 		t.Errorf("without the second shard: keys %v, leases %v", kvs, leases)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -49,16 +50,16 @@ func directories(machines ...*machine) (dirs []recovery.Directory) {
 // recovered puts together what machines have, and returns it with its backup.
 func recovered(t *testing.T, machines ...*machine) (*recovery.Recovered, []byte) {
 	t.Helper()
-	return recoveredBy(t, recovery.Recover, machines...)
+	return recoveredBy(t, recovery.Options{}, machines...)
 }
 
-func recoveredBy(t *testing.T, build func([]recovery.Directory) (*recovery.Recovered, error), machines ...*machine) (*recovery.Recovered, []byte) {
+func recoveredBy(t *testing.T, o recovery.Options, machines ...*machine) (*recovery.Recovered, []byte) {
 	t.Helper()
 	before := make([]map[string]string, len(machines))
 	for i, m := range machines {
 		before[i] = m.files(t)
 	}
-	r, err := build(directories(machines...))
+	r, err := recovery.Recover(t.Context(), directories(machines...), o)
 	check(t, err)
 	var out bytes.Buffer
 	check(t, errors.Join(r.Save(t.Context(), &out), r.Close()))
@@ -494,7 +495,7 @@ func TestRecoverTorn(t *testing.T) {
 			c.stop(c.machines...)
 			c.machines[0].forget(t, late)
 
-			if _, err := recovery.Recover(directories(c.machines[0])); !errors.Is(err, recovery.ErrNotCovered) {
+			if _, err := recovery.Recover(t.Context(), directories(c.machines[0]), recovery.Options{}); !errors.Is(err, recovery.ErrNotCovered) {
 				t.Errorf("without a replica of shard %d: %v", late, err)
 			}
 			check(t, c.machines[0].state.RemoveAll("/work"))
@@ -530,7 +531,7 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 	refused := func(name string, want error, text string, dirs ...recovery.Directory) {
 		t.Helper()
-		r, err := recovery.Recover(dirs)
+		r, err := recovery.Recover(t.Context(), dirs, recovery.Options{})
 		if err == nil {
 			check(t, r.Close())
 		}
@@ -569,6 +570,7 @@ func TestRecoverRefuses(t *testing.T) {
 	dir := all[2].directory().Path + "/raft/data/log"
 	names, err := all[2].raft.List(dir)
 	check(t, err)
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".log") })
 	slices.Sort(names)
 	change(all[2], all[2].raft.PathJoin(dir, names[len(names)-1]), func(int64) int64 { return 40 })
 	refused("damaged log", raftlog.ErrDamaged, "omit this directory if", all[2].directory())
@@ -577,6 +579,7 @@ func TestRecoverRefuses(t *testing.T) {
 	check(t, err)
 	b, err := io.ReadAll(identity)
 	check(t, errors.Join(err, identity.Close()))
+	b = regexp.MustCompile(`,\s*"checksum": "\w+"`).ReplaceAll(b, nil)
 	rewrite := func(name string, want error, text, from, to string) {
 		t.Helper()
 		if !bytes.Contains(b, []byte(from)) {
@@ -617,7 +620,7 @@ func TestRecoverOfChangedMembers(t *testing.T) {
 	if kvs, _ := contents(t, file); string(kvs["a"].Value) != "last" {
 		t.Errorf("keys %v", kvs)
 	}
-	_, err := recovery.Recover(directories(c.machines[0], gone))
+	_, err := recovery.Recover(t.Context(), directories(c.machines[0], gone), recovery.Options{})
 	if !errors.Is(err, recovery.ErrMixed) || !strings.Contains(fmt.Sprint(err), "belongs to a removed member") {
 		t.Errorf("with the directory of a removed node: %v", err)
 	}

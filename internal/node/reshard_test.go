@@ -113,7 +113,7 @@ func TestRecoverAfterASplit(t *testing.T) {
 	second.forget(t, right)
 	expect("a lost target", []uint64{placement.FirstDataShard}, "new", "old", second)
 	second.forget(t, placement.FirstDataShard)
-	if _, err := recovery.Recover(directories(second)); !errors.Is(err, recovery.ErrNotCovered) {
+	if _, err := recovery.Recover(t.Context(), directories(second), recovery.Options{}); !errors.Is(err, recovery.ErrNotCovered) {
 		t.Errorf("without the target and its source: %v", err)
 	}
 }

@@ -44,6 +44,19 @@ func Prefix(shardID, replicaID uint64) []byte {
 	return binary.BigEndian.AppendUint64(p, replicaID)
 }
 
+// ReplicasIn returns the replicas that have records in a state: replica IDs by shard ID.
+func ReplicasIn(db pebble.Reader) (map[uint64]uint64, error) {
+	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{replicaTag}, UpperBound: []byte{replicaTag + 1}})
+	if err != nil {
+		return nil, err
+	}
+	replicas, length := make(map[uint64]uint64), len(Prefix(0, 0))
+	for ok := it.First(); ok && len(it.Key()) >= length; ok = it.SeekGE(keys.PrefixEnd(it.Key()[:length])) {
+		replicas[binary.BigEndian.Uint64(it.Key()[1:])] = binary.BigEndian.Uint64(it.Key()[9:])
+	}
+	return replicas, it.Close()
+}
+
 // progress is how far a replica has come. It is written in the same Pebble
 // batch as what it tells of.
 type progress struct {

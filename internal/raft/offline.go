@@ -1,12 +1,14 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/raftpb"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	raftvfs "github.com/lni/vfs"
@@ -25,16 +27,23 @@ import (
 var errNotLoaded = errors.New("a received Raft snapshot has not been loaded: start the node, stop it when it waits for a quorum, and retry")
 
 // StoppedLog is the log of a host that does not run. Nothing of it is changed.
-type StoppedLog struct{ log *raftlog.Log }
+type StoppedLog struct {
+	log     *raftlog.Log
+	salvage bool
+}
 
-// OpenStoppedLog opens the log below the directory of a host.
-func OpenStoppedLog(fs raftvfs.FS, dir string) (*StoppedLog, error) {
-	log, err := raftlog.Open(raftlog.Options{FS: fs, Dir: fs.PathJoin(dir, logDir), ReadOnly: true})
+// OpenStoppedLog opens the log below the directory of a host. With salvage, neither it nor OpenOffline
+// refuses a log that is damaged or does not match the state.
+func OpenStoppedLog(fs raftvfs.FS, dir string, salvage bool) (*StoppedLog, error) {
+	log, err := raftlog.Open(raftlog.Options{FS: fs, Dir: fs.PathJoin(dir, logDir), ReadOnly: true, Salvage: salvage})
 	if err != nil {
 		return nil, err
 	}
-	return &StoppedLog{log}, nil
+	return &StoppedLog{log, salvage}, nil
 }
+
+// Damaged reports whether the log is damaged. Replicas may then lack any replica.
+func (l *StoppedLog) Damaged() bool { return l.log.Damage() != nil }
 
 // Replicas returns the ids of the replicas that the log is of, by shard. A node has one replica of a shard at most.
 func (l *StoppedLog) Replicas() (map[uint64]uint64, error) {
@@ -65,20 +74,32 @@ type Offline struct {
 	replica *Replica
 	state   *stateMachine
 	log     *raftlog.Log
+	report  func(shardID, done, total uint64) error
 	end     logEnd
 	// last is the position of the log's last entry, and applied how far the state was when it was opened.
 	last    Position
 	applied progress
 	// begun says that a term of its own has begun.
 	begun bool
+	// damage says why the replica was salvaged, or is nil.
+	damage error
 }
 
-// OpenOffline opens a replica whose state is in db, which must be a copy where the original is to be kept. An error wraps
-// ErrDisagree where state and log don't belong together.
-func OpenOffline(db *pebble.DB, log *StoppedLog, shardID, replicaID uint64) (*Offline, error) {
-	o := &Offline{log: log.log}
+// OfflineState is the state of a stopped node, which must be a copy if the original is to be kept.
+type OfflineState struct {
+	DB *pebble.DB
+	// FS is the file system of DB, and TempDir a directory there for temporary files.
+	FS      vfs.FS
+	TempDir string
+	// Applied is called after each part of a log is applied. An error from it ends the replay.
+	Applied func(shardID, done, total uint64) error
+}
+
+// OpenOffline opens a replica. An error wraps ErrDisagree if its state and its log do not match.
+func OpenOffline(state OfflineState, log *StoppedLog, shardID, replicaID uint64) (*Offline, error) {
+	o, db := &Offline{log: log.log, report: state.Applied, damage: log.log.Damage()}, state.DB
 	o.replica = &Replica{
-		shardID: shardID, replicaID: replicaID, prefix: Prefix(shardID, replicaID), host: &Host{},
+		shardID: shardID, replicaID: replicaID, prefix: Prefix(shardID, replicaID), host: &Host{}, fs: state.FS, tempDir: state.TempDir,
 		log: slog.New(slog.DiscardHandler), observer: unobserved{}, changed: make(chan struct{}),
 	}
 	o.state = &stateMachine{r: o.replica, db: db}
@@ -90,11 +111,14 @@ func OpenOffline(db *pebble.DB, log *StoppedLog, shardID, replicaID uint64) (*Of
 		return nil, err
 	}
 	held, err := agree(o.end, o.applied)
-	switch {
-	case err != nil:
+	if err == nil && !held {
+		err = errNotLoaded
+	}
+	if err != nil && !log.salvage {
 		return nil, err
-	case !held:
-		return nil, errNotLoaded
+	}
+	if o.damage = cmp.Or(o.damage, err); o.damage != nil {
+		o.salvage()
 	}
 	o.last = Position{Term: o.end.snapshot.Term, Index: o.end.snapshot.Index}
 	if o.end.last > o.end.snapshot.Index {
@@ -106,6 +130,25 @@ func OpenOffline(db *pebble.DB, log *StoppedLog, shardID, replicaID uint64) (*Of
 	}
 	return o, nil
 }
+
+// salvage reduces the log to the entries that follow the state without a gap.
+func (o *Offline) salvage() {
+	ss := &o.end.snapshot
+	if ss.OnDiskIndex > o.applied.index || ss.Index < o.applied.index {
+		ss.Index, ss.Term = o.applied.index, o.applied.term
+	}
+	o.end.last = o.log.Contiguous(o.replica.shardID, o.replica.replicaID, ss.Index)
+	if o.end.last > ss.Index {
+		// Entries of a term before the state's were replaced by ones that are lost.
+		if next, err := o.read(ss.Index + 1); err != nil || next[0].Term < ss.Term {
+			o.end.last = ss.Index
+		}
+	}
+}
+
+// Damage returns the reason for which the replica was salvaged, or nil. A salvaged replica may lack entries
+// that it has acknowledged, and Voters may lack members.
+func (o *Offline) Damage() error { return o.damage }
 
 // Replica returns the Raft side of the shard, which leads nothing and reaches nobody.
 func (o *Offline) Replica() *Replica { return o.replica }
@@ -135,7 +178,8 @@ func (o *Offline) Replay(m Machine) error {
 		return err
 	}
 	// A snapshot holds all that is for the state up to its index (agree), and the log may begin behind it.
-	for index := max(o.applied.index, o.end.snapshot.Index) + 1; index <= o.end.last; {
+	start := max(o.applied.index, o.end.snapshot.Index)
+	for index := start + 1; index <= o.end.last; {
 		entries, err := o.read(index)
 		if err != nil {
 			return err
@@ -157,6 +201,9 @@ func (o *Offline) Replay(m Machine) error {
 			}
 		}
 		index += uint64(len(entries))
+		if err := o.report(o.replica.shardID, index-1-start, o.end.last-start); err != nil {
+			return err
+		}
 	}
 	return nil
 }

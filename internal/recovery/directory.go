@@ -1,8 +1,10 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/restore"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -36,14 +39,14 @@ type opened struct {
 	Directory
 
 	dir   *datadir.Dir
-	state *pebble.DB
+	state raft.OfflineState
 	logs  map[string]*raft.StoppedLog
 	// replicas are those of the node, by host and shard.
 	replicas map[string]map[uint64]uint64
 }
 
 // open takes a directory into use. Its error says what to do.
-func open(d Directory) (_ *opened, err error) {
+func open(ctx context.Context, d Directory, options Options, fail func(error)) (_ *opened, err error) {
 	if d.FS == nil {
 		d.FS = vfs.Default
 	}
@@ -59,8 +62,9 @@ func open(d Directory) (_ *opened, err error) {
 	if o.dir, err = datadir.OpenStopped(d.FS, d.Path); err != nil {
 		return nil, err
 	}
+	options.report("reading %s", d.Path)
 	for _, host := range []string{systemHost, dataHost} {
-		log, err := raft.OpenStoppedLog(d.RaftFS, o.dir.Raft(host))
+		log, err := raft.OpenStoppedLog(d.RaftFS, o.dir.Raft(host), options.DropDamaged)
 		if err != nil {
 			return nil, err
 		}
@@ -69,23 +73,67 @@ func open(d Directory) (_ *opened, err error) {
 			return nil, err
 		}
 	}
-	if err := copyState(d.FS, o.dir.State(), d.Work); err != nil {
-		return nil, fmt.Errorf("copy state from %s to %s: %w", o.dir.State(), d.Work, err)
+	if err := o.openState(ctx, fail); err != nil {
+		return nil, err
 	}
-	options := raft.StateOptions(d.FS, silent{})
-	options.DisableAutomaticCompactions = true
-	o.state, err = pebble.Open(d.Work, options)
-	if err != nil {
-		return nil, fmt.Errorf("open state of %s: %w", o.dir.State(), err)
+	o.state.Applied = func(shardID, done, total uint64) error {
+		options.report("applying the log of shard %d in %s: %d of %d entries", shardID, d.Path, done, total)
+		return context.Cause(ctx)
 	}
-	return o, nil
+	return o, o.addUnlogged()
+}
+
+// memtableBytes keeps the number of tables in level 0 low.
+const memtableBytes = 64 << 20
+
+// openState opens a copy of the state. fail is told if the copy cannot be written, which Pebble would retry for ever.
+func (o *opened) openState(ctx context.Context, fail func(error)) (err error) {
+	copied := o.FS.PathJoin(o.Work, "state")
+	if err := copyState(ctx, o.FS, o.dir.State(), copied); err != nil {
+		return fmt.Errorf("copy state from %s to %s: %w", o.dir.State(), copied, err)
+	}
+	options := raft.StateOptions(o.FS, silent{})
+	// Compactions would rewrite the linked tables. Without them, level 0 must be free to grow.
+	options.DisableAutomaticCompactions, options.L0StopWritesThreshold = true, math.MaxInt
+	options.MemTableSize = memtableBytes
+	options.EventListener = &pebble.EventListener{
+		BackgroundError: func(err error) {
+			fail(fmt.Errorf("write %s: %w; choose an --output with more free space", copied, err))
+		},
+		DataCorruption: func(pebble.DataCorruptionInfo) {}, // the read returns the error; the default panics
+	}
+	o.state = raft.OfflineState{FS: o.FS, TempDir: o.FS.PathJoin(o.Work, "tmp")}
+	if o.state.DB, err = pebble.Open(copied, options); err != nil {
+		return fmt.Errorf("open state of %s: %w", o.dir.State(), err)
+	}
+	if id := o.dir.Identity(); id.Restore != nil {
+		if err := restore.CheckLoaded(o.state.DB); err != nil {
+			return fmt.Errorf("state in %s: %w", o.dir.State(), err)
+		}
+	}
+	return nil
+}
+
+// addUnlogged adds the replicas that a damaged log no longer lists.
+func (o *opened) addUnlogged() error {
+	stored, err := raft.ReplicasIn(o.state.DB)
+	for shardID, replicaID := range stored {
+		host := dataHost
+		if shardID == placement.SystemShard {
+			host = systemHost
+		}
+		if _, listed := o.replicas[host][shardID]; !listed && o.logs[host].Damaged() {
+			o.replicas[host][shardID] = replicaID
+		}
+	}
+	return err
 }
 
 // close gives a directory back.
 func (o *opened) close() error {
 	var errs []error
-	if o.state != nil {
-		errs = append(errs, o.state.Close())
+	if o.state.DB != nil {
+		errs = append(errs, o.state.DB.Close())
 	}
 	for _, log := range o.logs {
 		errs = append(errs, log.Close())
@@ -98,7 +146,7 @@ func (o *opened) close() error {
 
 // copyState makes a copy of a state that nobody has open. Tables are never written to again, so that links to
 // them do.
-func copyState(fs vfs.FS, from, to string) error {
+func copyState(ctx context.Context, fs vfs.FS, from, to string) error {
 	names, err := fs.List(from)
 	if err != nil {
 		return err
@@ -109,6 +157,8 @@ func copyState(fs vfs.FS, from, to string) error {
 	for _, name := range names {
 		clone := vfs.Copy
 		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
 		case name == "LOCK":
 			continue
 		case filepath.Ext(name) == ".sst":
@@ -153,7 +203,7 @@ func (o *opened) systemState() (*replica, *system.State, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	m, err := system.Open(o.state, raft.Prefix(placement.SystemShard, r.Replica().ReplicaID()))
+	m, err := system.Open(o.state.DB, raft.Prefix(placement.SystemShard, r.Replica().ReplicaID()))
 	if err == nil {
 		err = r.Replay(m)
 	}

@@ -80,6 +80,7 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 		if err != nil {
 			delete(o.replicas[dataHost], id) // it may vote, but its log was not compared
 		}
+		r.noteDamage(replica, dataHost)
 		if replica != nil && (newest == nil || newest.Last().Before(replica.Last())) {
 			newest = replica
 		}
@@ -87,7 +88,7 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 	if newest == nil {
 		return nil
 	}
-	d, err := offline.Add(newest.of.state, newest.Offline)
+	d, err := offline.Add(newest.of.state.DB, newest.Offline)
 	if err != nil {
 		return fmt.Errorf("%s: %w; or %s", newest.of.Path, err, leaveOut)
 	}

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/raftlog"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -49,6 +51,13 @@ type Lost struct {
 	Nodes []string
 }
 
+// Damaged is a replica that may lack entries that it has acknowledged.
+type Damaged struct {
+	ShardID uint64
+	Path    string
+	Reason  error
+}
+
 // Recovered is what was left of a cluster.
 type Recovered struct {
 	// Shards are the system shard and the data shards, by id.
@@ -58,8 +67,10 @@ type Recovered struct {
 	// Superseded are the retired shards that were used because no replica of a successor is active. Writes
 	// to their keys after the reshard are lost.
 	Superseded []uint64
-	// Lost are the shards that Salvage has given up, in key order.
+	// Lost are the shards that Options.DropMissing has given up, in key order.
 	Lost []Lost
+	// Damaged are the replicas that Options.DropDamaged has salvaged. They count toward no majority.
+	Damaged []Damaged
 	// Revision is the newest of any shard, the lost ones included as far as the oracle's limit tells.
 	Revision int64
 
@@ -70,14 +81,59 @@ type Recovered struct {
 	owners placement.Map
 }
 
+// Options say which losses Recover accepts.
+type Options struct {
+	// DropMissing drops the keys that no directory has instead of returning ErrNotCovered. Surviving keys of
+	// a lost shard's leases get LostTTL.
+	DropMissing bool
+	// DropDamaged takes the state and the readable entries of a replica whose log is damaged.
+	DropDamaged bool
+	// Progress, unless nil, is told what Recover is doing. It is called often.
+	Progress func(string)
+}
+
+func (o Options) report(format string, args ...any) {
+	if o.Progress != nil {
+		o.Progress(fmt.Sprintf(format, args...))
+	}
+}
+
+// Salvageable reports whether Options.DropDamaged may get past an error of Recover.
+func Salvageable(err error) bool {
+	return errors.Is(err, raftlog.ErrDamaged) || errors.Is(err, raft.ErrDisagree)
+}
+
 // Recover puts together what is left of a cluster in directories. Close gives them back.
-func Recover(directories []Directory) (*Recovered, error) { return build(directories, false) }
+//
+// It returns as soon as ctx ends or a working copy cannot be written. Pebble cannot interrupt a write, so the
+// directories may then stay in use for longer.
+func Recover(ctx context.Context, directories []Directory, o Options) (*Recovered, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	type result struct {
+		r   *Recovered
+		err error
+	}
+	built := make(chan result)
+	go func() {
+		r, err := build(ctx, directories, o, fail)
+		select {
+		case built <- result{r, err}:
+		case <-ctx.Done():
+			if err == nil {
+				_ = r.Close() // the caller has its error
+			}
+		}
+	}()
+	select {
+	case res := <-built:
+		return res.r, res.err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
 
-// Salvage is Recover, but drops the keys that no directory has instead of returning ErrNotCovered. Surviving
-// keys of a lost shard's leases get LostTTL.
-func Salvage(directories []Directory) (*Recovered, error) { return build(directories, true) }
-
-func build(directories []Directory, drop bool) (_ *Recovered, err error) {
+func build(ctx context.Context, directories []Directory, options Options, fail func(error)) (_ *Recovered, err error) {
 	r := &Recovered{data: make(map[uint64]*shard.Data)}
 	defer func() {
 		if err != nil {
@@ -85,7 +141,7 @@ func build(directories []Directory, drop bool) (_ *Recovered, err error) {
 		}
 	}()
 	for _, d := range directories {
-		o, err := open(d)
+		o, err := open(ctx, d, options, fail)
 		if err != nil {
 			return nil, fmt.Errorf("%w; or %s: %s", err, leaveOut, d.Path)
 		}
@@ -98,7 +154,7 @@ func build(directories []Directory, drop bool) (_ *Recovered, err error) {
 		return nil, err
 	}
 	offline := shard.NewOffline(func(lease int64) uint64 { return r.owners.Owner(keys.LeasePosition(lease)) })
-	if err := r.readShards(offline, drop); err != nil {
+	if err := r.readShards(offline, options.DropMissing); err != nil {
 		return nil, err
 	}
 	if r.Settled, err = offline.Settle(); err != nil {
@@ -113,8 +169,8 @@ func build(directories []Directory, drop bool) (_ *Recovered, err error) {
 func (r *Recovered) newestRevision() int64 {
 	// The surviving replicas of a restored cluster may not have reached its first revision yet.
 	rev := r.system.Cluster.FirstRevision
-	if len(r.Lost) > 0 {
-		// A lost shard may have issued far higher fencing tokens than any surviving one.
+	if len(r.Lost) > 0 || len(r.Damaged) > 0 {
+		// A lost or damaged shard may have issued far higher fencing tokens than any surviving one.
 		rev = max(rev, r.system.Order.Limit, 1)
 	}
 	for _, d := range r.data {
@@ -147,6 +203,7 @@ func (r *Recovered) readSystem() error {
 		if err != nil {
 			return fmt.Errorf("%w; or %s", err, leaveOut)
 		}
+		r.noteDamage(replica, systemHost)
 		if state.Cluster.ID != 0 {
 			clusters[state.Cluster.ID] = o.Path
 		}
@@ -168,6 +225,16 @@ func (r *Recovered) readSystem() error {
 	return r.took(newest, systemHost, 0)
 }
 
+// noteDamage keeps a salvaged replica, which may be nil, from counting toward its shard's majority.
+func (r *Recovered) noteDamage(replica *replica, host string) {
+	if replica == nil || replica.Damage() == nil {
+		return
+	}
+	id := replica.Replica().ShardID()
+	r.Damaged = append(r.Damaged, Damaged{ShardID: id, Path: replica.of.Path, Reason: replica.Damage()})
+	delete(replica.of.replicas[host], id)
+}
+
 // took notes what is taken of a shard, whose replicas are on a host of this name.
 func (r *Recovered) took(from *replica, host string, rev int64) error {
 	s := Shard{
@@ -181,6 +248,8 @@ func (r *Recovered) took(from *replica, host string, rev int64) error {
 	s.Replicas = len(voters)
 	if r.system.Placement.Factor != 0 && host == dataHost {
 		s.Replicas = max(s.Replicas, len(r.system.Holders(s.ID))) // the log may end before replicas were added
+	} else if from.Damage() != nil {
+		s.Replicas = max(s.Replicas, len(r.system.Nodes))
 	}
 	for _, o := range r.directories {
 		// A replica that was replaced while its node was down still takes itself for a voter.

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"errors"
 	"fmt"
 	"io"
 
@@ -75,6 +76,19 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 		return err
 	}
 	return l.batch.Commit(pebble.NoSync)
+}
+
+// ErrLost is returned for a state that no longer has what Load wrote.
+var ErrLost = errors.New("the keys that were restored from a backup are missing")
+
+// CheckLoaded refuses the state of a restored node if Pebble has lost the tables of Load. The Raft logs do not
+// have that data, so their replay would leave a partial store. Load writes the system shard last.
+func CheckLoaded(db pebble.Reader) error {
+	replicas, err := raft.ReplicasIn(db)
+	if _, ok := replicas[placement.SystemShard]; err == nil && !ok {
+		return ErrLost
+	}
+	return err
 }
 
 // dataShard is a data shard in the making.

@@ -1,0 +1,59 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/periodic"
+)
+
+const progressInterval = 2 * time.Second
+
+// progress prints the current step of a long command at intervals. A quick command prints nothing.
+type progress struct {
+	step atomic.Pointer[string]
+	// stop returns after the last line. It is idempotent.
+	stop func()
+}
+
+func showProgress(w io.Writer) *progress {
+	ctx, cancel := context.WithCancel(context.Background())
+	var printing sync.WaitGroup
+	p := &progress{stop: func() {
+		cancel()
+		printing.Wait()
+	}}
+	began := time.Now()
+	printing.Go(func() {
+		periodic.Run(ctx, progressInterval, func() {
+			if step := p.step.Load(); step != nil {
+				_, _ = fmt.Fprintf(w, "%v: %s\n", time.Since(began).Round(time.Second), *step) // the command does not depend on it
+			}
+		})
+	})
+	return p
+}
+
+func (p *progress) set(step string) { p.step.Store(&step) }
+
+// writing returns w, and reports how much of a file has been written to it.
+func (p *progress) writing(w io.Writer, name string) io.Writer {
+	return &progressWriter{w: w, progress: p, name: name}
+}
+
+type progressWriter struct {
+	w        io.Writer
+	progress *progress
+	name     string
+	written  int64
+}
+
+func (w *progressWriter) Write(b []byte) (int, error) {
+	w.written += int64(len(b))
+	w.progress.set(fmt.Sprintf("writing %s: %d MiB", w.name, w.written>>20))
+	return w.w.Write(b)
+}
