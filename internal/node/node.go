@@ -74,7 +74,9 @@ type Node struct {
 	tls *tls.Config
 	dir *datadir.Dir
 	// restarted says that an earlier start initialized dir.
-	restarted  bool
+	restarted bool
+	// manifest is the result of currentManifest before state was opened.
+	manifest   string
 	state      *pebble.DB
 	syncer     *raft.Syncer
 	membership *membership

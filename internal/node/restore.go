@@ -46,7 +46,7 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	c.InitialSplits = id.Restore.Splits
 	o.Config = &c
 	if id.Whole {
-		return nil
+		return restore.CheckLoaded(n.state)
 	}
 	if len(c.InitialCluster) > len(id.Nodes) && len(c.InitialCluster) > 1 {
 		n.log.Warn("this directory was restored with fewer members than --initial-cluster lists, so the others are not in its cluster; "+

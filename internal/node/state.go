@@ -1,16 +1,23 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"log/slog"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/restore"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -28,12 +35,49 @@ func (n *Node) openState(o *Options) error {
 	options.EventListener = &pebble.EventListener{
 		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged,
 	}
+	n.manifest = currentManifest(o.StateFS, n.dir.State())
 	db, err := pebble.Open(n.dir.State(), options)
-	if err != nil {
+	if errno := syscall.Errno(0); errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist) || err != nil && !n.dir.Identity().Whole {
 		return fmt.Errorf("open state in %s: %w", n.dir.State(), err)
+	}
+	if err != nil {
+		return n.damage(fmt.Errorf("open with %s: %w", cmp.Or(damagedSettings(o.StateFS, n.dir.State()), n.manifest), err))
 	}
 	n.state = db
 	return nil
+}
+
+// currentManifest names the file that lists a state's tables, for errors. Pebble takes an unreadable end of
+// that file for a torn write, and a missing marker for a new store, so either shows only as an older state.
+func currentManifest(fsys vfs.FS, dir string) string {
+	if name, err := atomicfs.ReadMarker(fsys, dir, "manifest"); err == nil && name != "" {
+		return name
+	}
+	return "no marker.manifest file"
+}
+
+// damagedSettings names the file of a state's settings that is missing or unreadable, if any. Pebble's errors do not.
+func damagedSettings(fsys vfs.FS, dir string) string {
+	if version, err := atomicfs.ReadMarker(fsys, dir, "format-version"); err == nil && version == "" {
+		return "no marker.format-version file"
+	}
+	names, _ := fsys.List(dir) // the caller has an error to report anyway
+	for _, name := range names {
+		if !strings.HasPrefix(name, "OPTIONS-") {
+			continue
+		}
+		f, err := fsys.Open(fsys.PathJoin(dir, name))
+		if err != nil {
+			return name
+		}
+		text, err := io.ReadAll(f)
+		options := raft.StateOptions(fsys, nil)
+		options.EnsureDefaults()
+		if errors.Join(err, f.Close(), options.CheckCompatibility(dir, string(text))) != nil {
+			return name
+		}
+	}
+	return ""
 }
 
 // flushTimeout bounds how long a node that stops writes the state, so that less is to be applied again at its next start. A disk
@@ -85,8 +129,14 @@ func (n *Node) damage(err error) error {
 
 // explain says what to do about an error that a damaged state led to.
 func (n *Node) explain(err error) error {
-	if pebble.IsCorruptionError(err) || errors.Is(err, mvcc.ErrCorrupt) {
+	switch {
+	case errors.Is(err, errDamaged):
+	case pebble.IsCorruptionError(err), errors.Is(err, mvcc.ErrCorrupt):
 		return n.damage(err)
+	case errors.Is(err, restore.ErrLost):
+		return n.damage(fmt.Errorf("opened with %s: %w", n.manifest, err))
+	case errors.Is(err, raft.ErrDisagree) && n.state != nil:
+		return fmt.Errorf("state in %s, opened with %s: %w", n.dir.State(), n.manifest, err)
 	}
 	return err
 }

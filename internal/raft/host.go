@@ -174,6 +174,9 @@ func prepareLog(cfg HostConfig) error {
 			return fmt.Errorf("%w: the log in %s is gone (%w); %s", ErrDisagree, cfg.Dir, err, remedy)
 		}
 	}
+	if err := checkFlagFiles(fs, dir); err != nil {
+		return err
+	}
 	name, err := os.Hostname()
 	if err != nil {
 		return fmt.Errorf("ask for host name: %w", err)

@@ -17,6 +17,9 @@ import (
 // logOwner is the file in which dragonboat says whose a log is.
 const logOwner = "dragonboat.ds"
 
+// hostIDFile is the file in which dragonboat keeps the NodeHostID.
+const hostIDFile = "NODEHOST.ID"
+
 var (
 	// errManyHosts is returned for a log directory that holds the logs of several hosts.
 	errManyHosts = errors.New("the directory holds the logs of several hosts")
@@ -76,20 +79,40 @@ func writeHost(fsys raftvfs.FS, dir, host string) error {
 	return writeOwner(fsys, dir, owner)
 }
 
-// readOwner reads the owner file: the last half of a message's MD5 sum, then the message.
-func readOwner(fsys raftvfs.FS, dir string) (owner raftpb.RaftDataStatus, err error) {
-	f, err := fsys.Open(fsys.PathJoin(dir, logOwner))
+// readFlagFile returns the message in one of dragonboat's small files, which hold the last half of its MD5 sum first.
+func readFlagFile(fsys raftvfs.FS, path string) ([]byte, error) {
+	f, err := fsys.Open(path)
 	if err != nil {
-		return owner, err
+		return nil, err
 	}
 	b, err := io.ReadAll(f)
 	if err = errors.Join(err, f.Close()); err != nil {
-		return owner, err
+		return nil, err
 	}
 	if len(b) < md5.Size/2 || !bytes.Equal(b[:md5.Size/2], ownerSum(b[md5.Size/2:])) {
-		return owner, errBadOwner
+		return nil, errBadOwner
 	}
-	if err := owner.Unmarshal(b[md5.Size/2:]); err != nil {
+	return b[md5.Size/2:], nil
+}
+
+// checkFlagFiles refuses damaged flag files in a host's directory. Dragonboat would fail without an error.
+func checkFlagFiles(fsys raftvfs.FS, dir string) error {
+	for _, name := range []string{logOwner, hostIDFile} {
+		path := fsys.PathJoin(dir, name)
+		if _, err := readFlagFile(fsys, path); errors.Is(err, errBadOwner) {
+			return fmt.Errorf("read %s: %w; %s", path, err, remedy)
+		}
+	}
+	return nil
+}
+
+// readOwner reads the owner file.
+func readOwner(fsys raftvfs.FS, dir string) (owner raftpb.RaftDataStatus, err error) {
+	b, err := readFlagFile(fsys, fsys.PathJoin(dir, logOwner))
+	if err != nil {
+		return owner, err
+	}
+	if err := owner.Unmarshal(b); err != nil {
 		return owner, fmt.Errorf("%w: %w", errBadOwner, err)
 	}
 	return owner, nil
