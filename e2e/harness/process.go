@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -159,6 +160,38 @@ func (p *Process) RunToEnd() (int, string) {
 	case <-time.After(LongWait):
 		p.Kill()
 		p.T.Fatalf("server did not end:\n%s", p.Log)
+		return 0, ""
+	}
+}
+
+// RunUntil starts the server, and calls done until it returns true or the server ends. It returns the exit code
+// and the output of a server that has ended, and otherwise 0.
+func (p *Process) RunUntil(done func(context.Context, *clientv3.Client) bool) (int, string) {
+	p.T.Helper()
+	p.Launch()
+	c := p.Client()
+	defer closeAll(c)
+	ctx, cancel := context.WithTimeout(context.Background(), LongWait)
+	defer cancel()
+	served := make(chan bool, 1)
+	go func() {
+		for ctx.Err() == nil && !done(ctx, c) {
+			time.Sleep(20 * time.Millisecond)
+		}
+		served <- ctx.Err() == nil
+	}()
+	select {
+	case <-p.waited:
+		cancel()
+		<-served
+		code := p.Cmd.ProcessState.ExitCode()
+		p.Cmd = nil
+		return cmp.Or(code, -1), p.Log.String()
+	case ok := <-served:
+		if !ok {
+			p.Kill()
+			p.T.Fatalf("server neither answers nor ends:\n%s", p.Log)
+		}
 		return 0, ""
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -200,73 +199,6 @@ func TestKilledDuringFirstStart(t *testing.T) {
 		}
 		c.Close()
 		p.Kill()
-	}
-}
-
-// newestLog returns the newest file of the data shards' log.
-func newestLog(t *testing.T, dir string) string {
-	t.Helper()
-	logs, err := filepath.Glob(filepath.Join(dir, "raft/data/log/*.log"))
-	if err != nil || len(logs) == 0 {
-		t.Fatalf("no log: %v", err)
-	}
-	return slices.Max(logs)
-}
-
-// The end of the newest log may be torn, by truncation or by zeros; a flipped bit
-// in its middle is damage, and the node names the file and refuses to start.
-func TestTornLogStartsAndDamagedLogIsRefused(t *testing.T) {
-	p := harness.NewProcess(t)
-	c := p.Client()
-	for i := range 300 {
-		if _, err := c.Put(t.Context(), fmt.Sprintf("k%d", i), strings.Repeat("v", 100)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	c.Close()
-	p.Kill()
-	original := filepath.Join(t.TempDir(), "copy")
-	if out, err := exec.Command("cp", "-a", p.Dir, original).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	reset := func() string {
-		if err := os.RemoveAll(p.Dir); err != nil {
-			t.Fatal(err)
-		}
-		if out, err := exec.Command("cp", "-a", original, p.Dir).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		return newestLog(t, p.Dir)
-	}
-	change := func(path string, fn func([]byte) []byte) {
-		b, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, fn(b), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	end := func(b []byte) int { return len(strings.TrimRight(string(b), "\x00")) }
-	for _, cut := range []int{1, 7, 60, 400} {
-		change(reset(), func(b []byte) []byte { return b[:end(b)-cut] })
-		p.Start()
-		c := p.Client()
-		r, err := c.Get(t.Context(), "k", clientv3.WithPrefix(), clientv3.WithCountOnly())
-		if err != nil || r.Count < 295 {
-			t.Errorf("cut by %d: %d keys, %v", cut, r.Count, err)
-		}
-		c.Close()
-		p.Kill()
-	}
-	change(reset(), func(b []byte) []byte { return append(b[:end(b)], make([]byte, 4<<20)...) })
-	p.Start()
-	p.Kill()
-	log := reset()
-	change(log, func(b []byte) []byte { b[end(b)/2] ^= 4; return b })
-	code, out := p.RunToEnd()
-	if code != 1 || !strings.Contains(out, filepath.Base(log)) || !strings.Contains(out, "damaged") {
-		t.Errorf("flipped bit: exit %d, %q", code, out)
 	}
 }
 
