@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -103,34 +104,42 @@ func Salvageable(err error) bool {
 	return errors.Is(err, raftlog.ErrDamaged) || errors.Is(err, raft.ErrDisagree)
 }
 
+// stopWait is how long Recover waits for its work to stop.
+const stopWait = 3 * time.Second
+
 // Recover puts together what is left of a cluster in directories. Close gives them back.
 //
-// It returns as soon as ctx ends or a working copy cannot be written. Pebble cannot interrupt a write, so the
+// It returns soon after ctx ends or a working copy cannot be written. Pebble cannot interrupt a write, so the
 // directories may then stay in use for longer.
 func Recover(ctx context.Context, directories []Directory, o Options) (*Recovered, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	type result struct {
-		r   *Recovered
-		err error
-	}
-	built := make(chan result)
+	var r *Recovered
+	var err error
+	built := make(chan struct{})
 	go func() {
-		r, err := build(ctx, directories, o, fail)
-		select {
-		case built <- result{r, err}:
-		case <-ctx.Done():
-			if err == nil {
-				_ = r.Close() // the caller has its error
-			}
+		defer close(built)
+		r, err = build(ctx, directories, o, fail)
+	}()
+	select {
+	case <-built:
+	case <-ctx.Done():
+	}
+	if ctx.Err() == nil {
+		return r, err
+	}
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		if <-built; err == nil {
+			_ = r.Close() // the caller gets the cause
 		}
 	}()
 	select {
-	case res := <-built:
-		return res.r, res.err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+	case <-closed:
+	case <-time.After(stopWait):
 	}
+	return nil, context.Cause(ctx)
 }
 
 func build(ctx context.Context, directories []Directory, options Options, fail func(error)) (_ *Recovered, err error) {
