@@ -2,7 +2,6 @@ package api
 
 import (
 	"encoding/json"
-	"expvar"
 	"fmt"
 	"net/http"
 	"net/http/pprof"
@@ -51,10 +50,10 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(version) // a client that is gone needs no answer
 	}))
-	mux.Handle("/debug/vars", onlyGet(expvar.Handler().ServeHTTP))
+	mux.Handle("/debug/vars", onlyGet(serveVars))
 	if s.config.EnablePprof {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+		mux.HandleFunc("/debug/pprof/cmdline", serveCmdline)
 		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
