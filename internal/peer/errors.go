@@ -40,6 +40,9 @@ const (
 	RefusedBarred RefusalKind = "barred"
 	// RefusedRemoved is for a node that was removed from the cluster.
 	RefusedRemoved RefusalKind = "removed"
+	// RefusedAddress is for a node whose certificate does not name the address that it connects from. A new
+	// certificate or DNS record can fix that, and it says nothing about membership.
+	RefusedAddress RefusalKind = "address"
 	// RefusedOther is for anything else, which may pass.
 	RefusedOther RefusalKind = "other"
 )

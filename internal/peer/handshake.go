@@ -230,6 +230,9 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 // answer makes the called side of the handshake. On success the caller is counted among the
 // nodes with inbound connections.
 func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
+	if err := m.secure(conn); err != nil {
+		return nil, err
+	}
 	h := &handshake{conn: conn, secret: m.cfg.Secret}
 	first := make([]byte, len(preface))
 	if _, err := io.ReadFull(conn, first); err != nil {
@@ -266,7 +269,7 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	}
 	refusal = &decision{Refused: RefusedCluster, Text: anotherToken}
 	if proved {
-		refusal = m.judge(&o, &g)
+		refusal = m.judgeCaller(ctx, conn, &o, &g)
 	}
 	if refusal == nil && !m.enter(o.Node) {
 		refusal = &decision{Refused: RefusedOther, Text: fmt.Sprintf("it has more than %d streams", maxStreams)}
@@ -286,6 +289,17 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 		return nil, err
 	}
 	return &g, nil
+}
+
+// judgeCaller checks the caller's address before judge lets Config.Admit learn anything from it. A Probe is
+// exempt: judge always rejects it, and the kind of that refusal keeps the caller from creating a second cluster.
+func (m *Mesh) judgeCaller(ctx context.Context, conn net.Conn, o *opening, g *greeting) *decision {
+	if probe := o.To == 0 && g.Purpose != asksToJoin; !probe {
+		if refusal := m.judgeAddress(ctx, conn, g); refusal != nil {
+			return refusal
+		}
+	}
+	return m.judge(o, g)
 }
 
 // notAdmitted returns what a handshake ends with that let nobody in.

@@ -76,6 +76,8 @@ type Membership struct {
 	Initial uint64 `json:"initial,omitempty"`
 	// Held says that the node was refused at an earlier start, and must not create a cluster yet.
 	Held bool `json:"held,omitempty"`
+	// ChecksAddresses says that the node's cluster enforces the address check by default.
+	ChecksAddresses bool `json:"checks_addresses,omitempty"`
 }
 
 // greeting says what a connection is for.

@@ -9,6 +9,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 // Config says who a node is, whom it lets in and where it finds the others.
@@ -56,6 +58,10 @@ type Config struct {
 	Unhurried func(request, answer []byte) bool
 	// TLS is asked for each connection to a URL of https or unixs; nil refuses those.
 	TLS func() (*tls.Config, error)
+	// Addresses returns how to treat a caller whose certificate does not name its address; nil is SkipAddresses.
+	Addresses func() AddressCheck
+	// Resolver looks up the names in callers' certificates; nil is net.DefaultResolver.
+	Resolver Resolver
 	// Traffic returns what is told of the traffic with a node; nil if nobody wants to know.
 	Traffic func(node uint64) Traffic
 	// Log receives what operators should see.
@@ -105,6 +111,9 @@ type Mesh struct {
 	cancel context.CancelFunc
 	// unproved are the connections to this node that have not shaken hands.
 	unproved *unproved
+	// rejections limits the log of failed TLS handshakes, and warned that of callers' addresses.
+	rejections rate.Sometimes
+	warned     throttle
 	// wg counts the goroutines of links and listeners.
 	wg sync.WaitGroup
 
@@ -139,10 +148,14 @@ func New(cfg Config) *Mesh {
 	if cfg.Traffic == nil {
 		cfg.Traffic = func(uint64) Traffic { return uncounted{} }
 	}
+	if cfg.Resolver == nil {
+		cfg.Resolver = net.DefaultResolver
+	}
 	m := &Mesh{
 		cfg: cfg, links: make(map[uint64]*link), wires: make(map[string]*Wire),
 		inbound: make(map[uint64]int), callers: make(map[uint64]*context.CancelFunc),
 		streams: make(map[uint64]map[*context.CancelFunc]struct{}), unproved: newUnproved(),
+		rejections: rate.Sometimes{Interval: rejectionLogInterval},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
