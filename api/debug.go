@@ -6,19 +6,14 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
-)
 
-// redacted replaces a secret.
-const redacted = "xxxxx"
+	"github.com/latchkey-db/latchkey/internal/redact"
+)
 
 // secretFlags are the flags whose values may contain a secret.
 var secretFlags = []string{"initial-cluster-token", "auth-token", "discovery", "discovery-token", "discovery-user", "discovery-password"}
-
-// urlCredentials matches the user and password of a URL.
-var urlCredentials = regexp.MustCompile(`://[^/]+@`)
 
 // commandLine returns the process's arguments without secrets. The pages that show them require no user.
 func commandLine() []string {
@@ -29,11 +24,11 @@ func commandLine() []string {
 		secret := slices.Contains(secretFlags, strings.TrimLeft(flag, "-"))
 		switch {
 		case secretFollows:
-			args[i] = redacted
+			args[i] = redact.Mask
 		case secret && hasValue:
-			args[i] = flag + "=" + redacted
+			args[i] = flag + "=" + redact.Mask
 		default:
-			args[i] = urlCredentials.ReplaceAllString(arg, "://"+redacted+"@")
+			args[i] = redact.Setting(arg)
 		}
 		secretFollows = secret && !hasValue
 	}

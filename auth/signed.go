@@ -43,11 +43,11 @@ func newSigned(options map[string]string) (t Tokens, ignored []string, err error
 	s := &signed{ttl: DefaultTokenTTL}
 	if text := options[optionTTL]; text != "" {
 		if s.ttl, err = time.ParseDuration(text); err != nil {
-			return nil, nil, fmt.Errorf("%w: %s: %w", ErrOptions, optionTTL, err)
+			return nil, nil, fmt.Errorf("%w: %s must be a duration such as 5m", ErrOptions, optionTTL)
 		}
 	}
 	if s.method = jwt.GetSigningMethod(options[optionMethod]); s.method == nil {
-		return nil, nil, fmt.Errorf("%w: no %s %q", ErrOptions, optionMethod, options[optionMethod])
+		return nil, nil, fmt.Errorf("%w: %s must be a method such as RS256, ES256 or HS256", ErrOptions, optionMethod)
 	}
 	public, err := readKey(options, optionPublic)
 	if err != nil {
@@ -74,7 +74,11 @@ func readKey(options map[string]string, name string) ([]byte, error) {
 	}
 	text, err := os.ReadFile(options[name])
 	if err != nil {
-		return nil, fmt.Errorf("%w: read %s: %w", ErrOptions, name, err)
+		var path *os.PathError
+		if errors.As(err, &path) {
+			err = path.Err // the path may be the key itself, passed by mistake
+		}
+		return nil, fmt.Errorf("%w: read the file that %s names: %w", ErrOptions, name, err)
 	}
 	return text, nil
 }

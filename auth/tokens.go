@@ -53,11 +53,11 @@ func NewTokens(description string, ttl time.Duration) (t Tokens, ignored []strin
 	case "jwt":
 		return newSigned(options)
 	default:
-		return nil, nil, fmt.Errorf("%w: unknown token type %q", ErrOptions, kind)
+		return nil, nil, fmt.Errorf("%w: the token type must be simple or jwt", ErrOptions)
 	}
 }
 
-// parseOptions takes "kind,name=value,..." apart.
+// parseOptions takes "kind,name=value,..." apart. Its errors do not quote the description, which may be a misplaced secret.
 func parseOptions(description string) (kind string, options map[string]string, err error) {
 	kind, rest, more := strings.Cut(description, ",")
 	options = make(map[string]string)
@@ -66,10 +66,10 @@ func parseOptions(description string) (kind string, options map[string]string, e
 		pair, rest, more = strings.Cut(rest, ",")
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok || strings.Contains(value, "=") {
-			return "", nil, fmt.Errorf("%w: %q is not name=value", ErrOptions, pair)
+			return "", nil, fmt.Errorf("%w: option %d is not name=value", ErrOptions, len(options)+1)
 		}
 		if _, twice := options[name]; twice {
-			return "", nil, fmt.Errorf("%w: duplicate option %q", ErrOptions, name)
+			return "", nil, fmt.Errorf("%w: option %d repeats an earlier option", ErrOptions, len(options)+1)
 		}
 		options[name] = value
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/node"
+	"github.com/latchkey-db/latchkey/internal/redact"
 )
 
 // Exit codes.
@@ -71,7 +72,7 @@ func run(again bool, args, environ []string, stdout, stderr io.Writer) int {
 
 // fail prints one line and returns the exit code for the error.
 func fail(stderr io.Writer, err error) int {
-	_, _ = fmt.Fprintf(stderr, "latchkey: %v\n", err)
+	_, _ = fmt.Fprintf(stderr, "latchkey: %s\n", redact.URLs(err.Error()))
 	var usage *config.UsageError
 	if errors.As(err, &usage) {
 		return exitUsage

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/redact"
 )
 
 // Exit codes. The lock command also passes on the exit code of its program.
@@ -98,7 +99,7 @@ func Run(ctx context.Context, args []string, s Streams) int {
 		return 0
 	}
 	if text := err.Error(); text != "" {
-		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(text)) // there is nowhere else to report to
+		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(redact.URLs(text))) // there is nowhere else to report to
 	}
 	var exit *exitError
 	switch {

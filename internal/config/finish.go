@@ -168,7 +168,10 @@ func (c *Config) readCluster() error {
 	}
 	nodes, err := types.NewURLsMap(c.initialCluster)
 	if err != nil {
-		return fmt.Errorf("invalid value %q for --initial-cluster: %w", c.initialCluster, err)
+		return invalidValue("--initial-cluster", c.initialCluster, err, func(s string) error {
+			_, err := types.NewURLsMap(s)
+			return err
+		})
 	}
 	own, ok := nodes[c.Name]
 	if !ok {

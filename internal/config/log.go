@@ -6,6 +6,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
+
+	"github.com/latchkey-db/latchkey/internal/redact"
 )
 
 // OpenLog returns the logger that the configuration asks for. stdout and stderr
@@ -34,7 +36,7 @@ func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, io.Closer, err
 }
 
 func (c *Config) logHandler(w io.Writer) slog.Handler {
-	o := &slog.HandlerOptions{Level: c.LogLevel}
+	o := &slog.HandlerOptions{Level: c.LogLevel, ReplaceAttr: redact.Attr}
 	if c.LogFormat == JSONLog {
 		return slog.NewJSONHandler(w, o)
 	}

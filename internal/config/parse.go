@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/internal/redact"
 )
 
 // The answers of Parse to a command line that asks for a text instead of a node.
@@ -24,7 +26,7 @@ type UsageError struct {
 }
 
 // Error returns what is wrong.
-func (e *UsageError) Error() string { return e.Err.Error() }
+func (e *UsageError) Error() string { return redact.URLs(e.Err.Error()) }
 
 // Unwrap returns what is wrong.
 func (e *UsageError) Unwrap() error { return e.Err }
@@ -128,7 +130,7 @@ func (p *parser) runFile(path string, env map[string]string) error {
 // set makes a setting that was given under the name setting.
 func (p *parser) set(o *option, setting, s string) error {
 	if err := o.value.set(s); err != nil {
-		return fmt.Errorf("invalid value %q for %s: %w", s, setting, err)
+		return invalidValue(setting, s, err, o.value.set)
 	}
 	p.made[o.name] = setting
 	return nil
@@ -139,12 +141,13 @@ func (p *parser) flags(args []string) error {
 	if len(args) == 1 && slices.Contains([]string{"help", "version"}, args[0]) {
 		args = []string{"--" + args[0]}
 	}
+	all := args
 	for len(args) > 0 {
 		arg := args[0]
 		args = args[1:]
 		name, ok := strings.CutPrefix(arg, "-")
 		if !ok || name == "" || arg == "--" {
-			return fmt.Errorf("unexpected argument %q%s", arg, p.flagHint(arg))
+			return p.unexpected(arg, len(all)-len(args))
 		}
 		name, s, given := strings.Cut(strings.TrimPrefix(name, "-"), "=")
 		if name == "h" {

@@ -22,7 +22,7 @@ const module = "github.com/latchkey-db/latchkey"
 // placement is what both know of maps, as pure functions. A package without a row
 // fails.
 var allowed = map[string][]string{
-	"cmd/latchkey": {"internal/command", "internal/config", "internal/datadir", "internal/node"},
+	"cmd/latchkey": {"internal/command", "internal/config", "internal/datadir", "internal/node", "internal/redact"},
 	"bench":        {"bench/internal/rig", "api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
 	"bench/leases": {"bench/internal/rig", "e2e/faults"},
 	"bench/outage": {"bench/internal/rig", "e2e/faults"},
@@ -57,7 +57,7 @@ var allowed = map[string][]string{
 		"internal/bootstrap", "internal/lockmetrics", "internal/share", "internal/tracing",
 	},
 
-	"api":             {"internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
+	"api":             {"internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -88,12 +88,12 @@ var allowed = map[string][]string{
 	"internal/mount":                {},
 	"internal/authepoch":            {},
 	"internal/backup":               {},
-	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "internal/restore", "placement", "internal/lockjson", "internal/hedge", "internal/job", "internal/periodic"},
+	"internal/command":              {"internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "internal/restore", "placement", "internal/lockjson", "internal/hedge", "internal/job", "internal/periodic", "internal/redact"},
 	"internal/commit":               {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},
 	"internal/bootstrap":            {"internal/datadir", "internal/peer"},
-	"internal/config":               {"internal/datadir", "internal/invariant"},
+	"internal/config":               {"internal/datadir", "internal/invariant", "internal/redact"},
 	"internal/console":              {},
 	"internal/datadir":              {"internal/invariant"},
 	"internal/etcdlog":              {},
@@ -123,6 +123,7 @@ var allowed = map[string][]string{
 	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/keys", "internal/raft", "internal/raftlog", "internal/restore", "placement", "shard", "system"},
 	"internal/restore":              {"auth", "internal/backup", "internal/keys", "internal/raft", "lease", "mvcc", "placement", "system"},
 	"internal/replicas":             {"internal/placement/shardmap", "internal/raft", "mvcc", "shard", "system"},
+	"internal/redact":               {},
 	"internal/releases":             {},
 	"internal/reshardcmd":           {},
 	"internal/placement/reshard":    {"internal/keys", "internal/placement/shardmap", "internal/raft", "internal/replicas", "internal/reshardcmd", "lease", "mvcc", "router", "shard", "system"},
