@@ -104,6 +104,8 @@ type Identity struct {
 	// Joining says that the node joins, or joined, a cluster that was there: until Whole is set, the instance is
 	// all that holds.
 	Joining bool `json:"joining,omitempty"`
+	// ChecksAddresses says that the cluster was created with the peer address check, and so enforces it by default.
+	ChecksAddresses bool `json:"checks_addresses,omitempty"`
 	// Migrated says that the directory once had format 1.
 	Migrated bool `json:"migrated,omitempty"`
 	// Objectors are the listed peers that have refused to let this node create a cluster. They outlast a
@@ -186,6 +188,7 @@ func Open(c Config) (*Dir, error) {
 		return nil, lockError(c.Path, err)
 	}
 	d := &Dir{fs: c.FS, path: c.Path, lock: lock}
+	d.restrictIdentity()
 	if err := d.open(c); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
@@ -495,6 +498,7 @@ func (d *Dir) writeFile(dir, name string, content []byte) error {
 	if err != nil {
 		return err
 	}
+	restrict(f)
 	_, err = f.Write(content)
 	if err == nil {
 		err = f.Sync()
