@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc/credentials"
 )
 
@@ -19,6 +21,8 @@ const (
 	handshakeTimeout = 10 * time.Second
 	// acceptPause is how long accepting rests where the process is out of files.
 	acceptPause = 100 * time.Millisecond
+	// rejectionLogInterval limits a listener's warnings about failed handshakes.
+	rejectionLogInterval = 10 * time.Second
 )
 
 // The protocols that a server offers in a TLS handshake.
@@ -33,6 +37,7 @@ func (s *Server) ServeTLS(l net.Listener, t Traffic, config *tls.Config) error {
 		f := &fork{
 			listener: tracked, server: s, traffic: t, config: forkingConfig(config, t),
 			grpc: make(chan net.Conn), http: make(chan net.Conn), done: make(chan struct{}),
+			rejections: rate.Sometimes{Interval: rejectionLogInterval},
 		}
 		var servers sync.WaitGroup
 		if t.grpc() {
@@ -84,6 +89,8 @@ type fork struct {
 	// done is closed when the listener is.
 	done chan struct{}
 	once sync.Once
+	// rejections limits the warnings about failed handshakes.
+	rejections rate.Sometimes
 }
 
 // run accepts connections until the listener fails or is closed. It returns when
@@ -116,8 +123,7 @@ func (f *fork) handshake(ctx context.Context, raw net.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err := secure.HandshakeContext(ctx); err != nil {
-		f.server.log.LogAttrs(ctx, slog.LevelDebug, "a TLS handshake failed",
-			slog.String("client", raw.RemoteAddr().String()), slog.Any("error", err))
+		f.logFailure(ctx, raw.RemoteAddr(), err)
 		_ = raw.Close()
 		return
 	}
@@ -133,6 +139,19 @@ func (f *fork) handshake(ctx context.Context, raw net.Conn) {
 	case <-f.done:
 		_ = raw.Close()
 	}
+}
+
+// logFailure logs a failed handshake at debug level, and a sample of them as warnings. A TCP health check
+// or a shutdown causes no warning.
+func (f *fork) logFailure(ctx context.Context, client net.Addr, err error) {
+	attrs := []slog.Attr{slog.String("client", client.String()), slog.Any("error", err)}
+	f.server.log.LogAttrs(ctx, slog.LevelDebug, "a TLS handshake failed", attrs...)
+	if ctx.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) {
+		return
+	}
+	f.rejections.Do(func() {
+		f.server.log.LogAttrs(ctx, slog.LevelWarn, "rejected a client's TLS connection; check its certificate and TLS settings", attrs...)
+	})
 }
 
 // sniff returns the server of a connection that speaks nothing but HTTP/2, and what

@@ -90,7 +90,7 @@ func members(nodes []*node) (all []datadir.Member) {
 // start opens the directory and serves the mesh.
 func (n *node) start() {
 	n.t.Helper()
-	id := datadir.Identity{NodeID: n.ID}
+	id := datadir.Identity{NodeID: n.ID, ChecksAddresses: true}
 	if _, err := n.fs.Stat("data"); err != nil && n.salt != "" {
 		id.Restore = &datadir.Restore{}
 		must(n.t, datadir.Make(n.fs, "data", func(io.Writer) error { return nil }, func([]byte) datadir.Identity { return id }))

@@ -56,6 +56,8 @@ type Guard struct {
 	// digest and held are peer.Membership's Initial and Held.
 	digest uint64
 	held   atomic.Bool
+	// checksAddresses mirrors datadir.Identity.ChecksAddresses for concurrent handshakes.
+	checksAddresses atomic.Bool
 }
 
 // New returns the guard of a node.
@@ -66,6 +68,7 @@ func New(c Config) *Guard {
 		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
 	}
+	g.checksAddresses.Store(id.ChecksAddresses)
 	if !id.Joining {
 		g.digest = digest(c.Initial)
 	}
@@ -85,8 +88,22 @@ func digest(members []datadir.Member) uint64 {
 
 // Describe adds to a node's handshake the fields that its peers' guards read.
 func (g *Guard) Describe(m peer.Membership) peer.Membership {
-	m.Initial, m.Held = g.digest, g.held.Load()
+	m.Initial, m.Held, m.ChecksAddresses = g.digest, g.held.Load(), g.ChecksAddresses()
 	return m
+}
+
+// ChecksAddresses reports whether the node's cluster enforces the peer address check by default. Check may turn that off.
+func (g *Guard) ChecksAddresses() bool { return g.checksAddresses.Load() }
+
+// adoptAddressCheck turns the default address check off if a peer of the same cluster lacks it. That cluster
+// began with an earlier release, so its certificates may not pass.
+func (g *Guard) adoptAddressCheck(verdicts []verdict) error {
+	lax := func(v verdict) bool { return (v.stance == agrees || v.stance == admits) && !v.checksAddresses }
+	if !g.ChecksAddresses() || !slices.ContainsFunc(verdicts, lax) {
+		return nil
+	}
+	g.checksAddresses.Store(false)
+	return g.dir.ClearChecksAddresses()
 }
 
 // Check returns nil when the node may initialize its directory and start Raft, which is at once if the
@@ -104,6 +121,9 @@ func (g *Guard) Check(ctx context.Context) error {
 		verdicts := g.survey(ctx)
 		if ctx.Err() != nil {
 			return g.interrupted(context.Cause(ctx), verdicts)
+		}
+		if err := g.adoptAddressCheck(verdicts); err != nil {
+			return err
 		}
 		if anyOf(verdicts, admits) {
 			g.held.Store(false)

@@ -20,6 +20,7 @@ const (
 	// abstains is for a peer that does not respond, or has another token.
 	abstains stance = iota
 	// undecided is for a peer that has a cluster, and failed before it said whether this node is a member.
+	// It is also for a peer that rejects this node's address.
 	undecided
 	// agrees is for a peer that waits to form the same cluster.
 	agrees
@@ -33,8 +34,8 @@ const (
 type verdict struct {
 	peer   datadir.Member
 	stance stance
-	// held is the peer's peer.Membership.Held.
-	held bool
+	// held and checksAddresses are from the peer's peer.Membership.
+	held, checksAddresses bool
 	// objection is the error for the operator, if the peer objects.
 	objection error
 }
@@ -114,6 +115,7 @@ func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
 	}
 	// Not m.ID: a member that joined has another ID than its URLs suggest.
 	hello, err := peer.Greet(ctx, g.mesh, m.PeerURLs, found.Node)
+	v.checksAddresses = hello.ChecksAddresses
 	var refused *peer.RefusedError
 	switch otherList := err == nil && hello.Initial != 0 && hello.Initial != g.digest; {
 	case otherList && hello.Cluster == 0:
@@ -128,6 +130,8 @@ func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
 		if found.OtherCluster {
 			v.stance = undecided
 		}
+	case refused.Kind == peer.RefusedAddress:
+		v.stance = undecided
 	case refused.Kind == peer.RefusedRemoved:
 		v.objection = fmt.Errorf("%w: %w", peer.ErrRemoved, refused)
 	case refused.Kind == peer.RefusedBarred:

@@ -37,6 +37,8 @@ type TLS struct {
 	// not name. These are of TLS between nodes alone.
 	ShownCertFile, ShownKeyFile string
 	AnyAddress                  bool
+	// VerifyAddress rejects such nodes even in a cluster that an earlier release created.
+	VerifyAddress bool
 }
 
 // Given reports whether there is anything to serve TLS with.
@@ -75,6 +77,7 @@ func (c *Config) peerTLSOptions() []option {
 		{name: "peer-cert-allowed-cn", value: words(&t.AllowedCNs), key: peer + "allowed-cn", help: "Comma-separated common names allowed in peer certificates"},
 		{name: "peer-cert-allowed-hostname", value: words(&t.AllowedHostnames), key: peer + "allowed-hostname", help: "Comma-separated host names; a peer certificate must be valid for one of them"},
 		{name: "peer-skip-client-san-verification", value: toggle(&t.AnyAddress), key: peer + "skip-client-san-verification", help: "Accept peers whose address is not among their certificate's subject alternative names"},
+		{name: "peer-verify-client-san", value: toggle(&t.VerifyAddress), key: peer + "verify-client-san", help: "Reject such peers even if the cluster was created by a release without this check; other clusters reject them by default"},
 		{name: "peer-crl-file", value: text(&t.CRLFile), key: noKey, help: "Certificate revocation list for peers, in DER format; read for each connection"},
 	}
 }
@@ -87,6 +90,9 @@ func (c *Config) checkPeerTLS() error {
 	t.SelfSignedYears = c.ClientTLS.SelfSignedYears
 	if len(t.AllowedCNs) > 0 && len(t.AllowedHostnames) > 0 {
 		return errors.New("--peer-cert-allowed-cn and --peer-cert-allowed-hostname are mutually exclusive")
+	}
+	if t.AnyAddress && t.VerifyAddress {
+		return errors.New("--peer-skip-client-san-verification and --peer-verify-client-san are mutually exclusive")
 	}
 	for _, u := range c.ListenPeerURLs {
 		switch {

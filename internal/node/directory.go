@@ -44,6 +44,8 @@ func newIdentity(c *config.Config, self types.URLs, salt string) datadir.Identit
 		Salt:         salt,
 		Nodes:        firstNodes(c),
 		LogShards:    defaultLogShards(),
+
+		ChecksAddresses: true,
 	}
 }
 

@@ -31,6 +31,8 @@ type admission struct {
 	// PeerSecret and JoinSecret are datadir.Identity's. Only a guest gets them, encrypted.
 	PeerSecret string `json:"peer_secret,omitempty"`
 	JoinSecret string `json:"join_secret,omitempty"`
+	// ChecksAddresses is datadir.Identity's.
+	ChecksAddresses bool `json:"checks_addresses,omitempty"`
 	// Nodes are the members.
 	Nodes []datadir.Member `json:"nodes"`
 }
@@ -48,12 +50,14 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 	for _, m := range firstNodes(c) {
 		j.Members = append(j.Members, m.PeerURLs)
 	}
-	info, err := peerTLS(o)
+	secure, err := n.openPeerTLS(o)
 	if err != nil {
 		return datadir.Identity{}, err
 	}
-	mesh := peer.Config{TLS: info.ClientConfig, Log: n.log, Timeout: silentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
+	mesh := peer.Config{TLS: secure.dialing, Log: n.log, Timeout: silentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
 	mesh.Redirect = o.RedirectPeers
+	// Only the admission tells whether the cluster checks addresses by default.
+	mesh.Addresses = func() peer.AddressCheck { return addressCheck(&c.PeerTLS, false) }
 	ask := &joiner{token: c.ClusterToken, mesh: mesh, request: j}
 	if c.ClusterToken == config.DefaultClusterToken {
 		if ask.guest, err = peer.NewGuest(mesh, j); err != nil {
@@ -65,7 +69,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 				n.peerListeners, err = listenPeers(c)
 			}
 		}()
-		if err := n.servePeers(ask.guest.Mesh, info); err != nil {
+		if err := n.servePeers(ask.guest.Mesh, secure); err != nil {
 			return datadir.Identity{}, err
 		}
 	}
@@ -83,7 +87,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 			switch {
 			case ctx.Err() != nil:
 				return datadir.Identity{}, context.Cause(ctx)
-			case errors.As(err, &refused) && refused.Kind != peer.RefusedOther:
+			case errors.As(err, &refused) && refused.Kind != peer.RefusedOther && refused.Kind != peer.RefusedAddress:
 				return datadir.Identity{}, fmt.Errorf("%w: %w", ErrRefused, err)
 			case err.Error() != said:
 				said = err.Error()
@@ -140,7 +144,7 @@ func (a admission) identity(c *config.Config) datadir.Identity {
 		NodeID: a.Node, Replica: a.Replica, DeploymentID: a.Deployment,
 		PeerSecret: cmp.Or(a.PeerSecret, peerSecret(c.ClusterToken, a.Salt)),
 		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(c.ClusterToken, a.Salt)), Salt: a.Salt,
-		Nodes: a.Nodes, LogShards: defaultLogShards(),
+		Nodes: a.Nodes, LogShards: defaultLogShards(), ChecksAddresses: a.ChecksAddresses,
 	}
 }
 
@@ -171,7 +175,7 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 		return nil, err
 	}
 	id := n.dir.Identity()
-	a := admission{Deployment: id.DeploymentID, Salt: id.Salt}
+	a := admission{Deployment: id.DeploymentID, Salt: id.Salt, ChecksAddresses: id.ChecksAddresses}
 	if j.GuestKey != nil {
 		a.PeerSecret, a.JoinSecret = id.PeerSecret, id.JoinSecret
 	}

@@ -2,18 +2,10 @@ package node
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"math"
-	"net"
-	"path/filepath"
 	"sync"
-
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
@@ -44,10 +36,11 @@ func (n *Node) openMesh(o *Options) error {
 		return err
 	}
 	n.membership.system = machine
-	info, err := peerTLS(o)
+	secure, err := n.openPeerTLS(o)
 	if err != nil {
 		return err
 	}
+	settings := &o.Config.PeerTLS
 	p := &peers{node: n}
 	p.succession = leadership.NewSuccession(id.NodeID, n.membership, o.Config.HeartbeatInterval, o.Config.ElectionTimeout,
 		func(ctx context.Context, node, missing uint64) (bool, error) {
@@ -68,43 +61,20 @@ func (n *Node) openMesh(o *Options) error {
 			}
 		},
 		Gone: p.succession.Lost, Unhurried: remote.Unhurried,
-		TLS:     info.ClientConfig,
-		Traffic: newTraffic(n.metrics.registry),
-		Timeout: silentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
+		TLS:       secure.dialing,
+		Addresses: func() peer.AddressCheck { return addressCheck(settings, n.guard.ChecksAddresses()) },
+		Traffic:   newTraffic(n.metrics.registry),
+		Timeout:   silentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
 	}
 	n.guard = n.newGuard(o.Config, cfg)
+	n.sayUncheckedAddresses(settings)
 	p.mesh = peer.New(cfg)
 	n.peers = p
-	if err := n.servePeers(p.mesh, info); err != nil {
+	if err := n.servePeers(p.mesh, secure); err != nil {
 		return err
 	}
 	for _, id := range n.membership.nodes() {
 		p.mesh.Reach(id)
-	}
-	return nil
-}
-
-// servePeers hands the peer listeners to a mesh.
-func (n *Node) servePeers(mesh *peer.Mesh, info transport.TLSInfo) error {
-	// A rejected node retries several times a second.
-	sometimes := rate.Sometimes{Interval: waitLogInterval}
-	info.HandshakeFailure = func(conn *tls.Conn, err error) {
-		if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
-			return // a TCP health check, or shutdown
-		}
-		sometimes.Do(func() {
-			n.log.Warn("rejected a peer's TLS connection; check its certificate",
-				slog.Any("address", conn.RemoteAddr()), slog.String("error", err.Error()))
-		})
-	}
-	for _, l := range n.peerListeners {
-		var secure func(net.Listener) (net.Listener, error)
-		if l.secure {
-			secure = func(l net.Listener) (net.Listener, error) { return transport.NewTLSListener(l, &info) }
-		}
-		if err := mesh.Serve(l, secure); err != nil {
-			return fmt.Errorf("load peer certificates: %w", err)
-		}
 	}
 	return nil
 }
@@ -115,22 +85,6 @@ func secretOf(s string) []byte {
 		return nil
 	}
 	return []byte(s)
-}
-
-// peerTLS returns the settings of TLS between nodes.
-func peerTLS(o *Options) (transport.TLSInfo, error) {
-	t := &o.Config.PeerTLS
-	var hosts []string
-	for _, u := range o.Config.ListenPeerURLs {
-		hosts = append(hosts, u.Host)
-	}
-	info, err := tlsInfo(t, filepath.Join(o.Config.DataDir, "fixtures", "peer"), hosts, o.Log)
-	if err == nil && t.CRLFile != "" {
-		err = checkRevocations(t.CRLFile)
-	}
-	// Certificates that nodes make for themselves are signed by nobody.
-	info.InsecureSkipVerify = t.Auto && t.CertFile == ""
-	return info, err
 }
 
 // listenPeers opens the listeners for other nodes.

@@ -29,6 +29,7 @@ const (
 type metrics struct {
 	registry *prometheus.Registry
 	locks    *lockmetrics.Metrics
+	expiry   expiryMetrics
 
 	fsync, commit          prometheus.Histogram
 	logBytes, loading      prometheus.Gauge
@@ -107,6 +108,7 @@ func newMetrics() *metrics {
 		m.fsync, m.logBytes, m.loading, m.commit, m.apply, m.slowApplies, m.failedProposals, m.slowReads, m.failedReads,
 		m.granted, m.revoked, m.renewed, m.expired, m.ttls, m.sweepPause, m.sweepTotal, m.lastSweep,
 	)
+	m.expiry.register(m.registry)
 	return m
 }
 

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/etcdlog"
@@ -35,8 +35,12 @@ func (n *Node) openTLS(o *Options) error {
 		if err != nil {
 			return err
 		}
-		n.tls, err = newCertificates(info, o.Log).serving()
-		return err
+		certs := newCertificates(info, o.Log)
+		if n.tls, err = certs.serving(); err != nil {
+			return err
+		}
+		n.metrics.expiry.client.Store(certs)
+		return nil
 	}
 	return nil
 }
@@ -48,7 +52,7 @@ func tlsInfo(t *config.TLS, dir string, hosts []string, log *slog.Logger) (trans
 		CertFile: t.CertFile, KeyFile: t.KeyFile, TrustedCAFile: t.TrustedCAFile, ClientCertAuth: t.ClientCertAuth,
 		CRLFile: t.CRLFile, AllowedCNs: t.AllowedCNs, AllowedHostnames: t.AllowedHostnames,
 		CipherSuites: t.CipherSuites, MinVersion: t.MinVersion, MaxVersion: t.MaxVersion,
-		ClientCertFile: t.ShownCertFile, ClientKeyFile: t.ShownKeyFile, SkipClientSANVerify: t.AnyAddress,
+		ClientCertFile: t.ShownCertFile, ClientKeyFile: t.ShownKeyFile,
 	}
 	if info.CertFile == "" && t.Auto {
 		made, err := transport.SelfCert(etcdlog.New(log), dir, hosts, t.SelfSignedYears)
@@ -60,27 +64,40 @@ func tlsInfo(t *config.TLS, dir string, hosts []string, log *slog.Logger) (trans
 	return info, nil
 }
 
-// certificates are the certificate and the authorities of a server, read again when
+// reloadLogInterval limits the log of failed reloads, which are retried at every handshake.
+const reloadLogInterval = time.Minute
+
+// certificates are the certificates and the authorities of a port, read again when
 // their files change.
 type certificates struct {
 	info transport.TLSInfo
 	log  *slog.Logger
 
 	mu sync.Mutex
-	// current is what was read last and without a fault; mu protects it and seen.
-	current *tls.Config
-	// seen is how the files were when they were last read.
-	seen [3]stamp
+	// current is the result of the last successful read; mu protects it and the fields below.
+	current *loaded
+	// seen is the state of the files before that read.
+	seen stamps
+	// failures limits the log of failed reloads.
+	failures *rate.Sometimes
 }
 
-// stamp is what shows that a file has changed.
-type stamp struct {
+// loaded is one version of the files.
+type loaded struct {
+	// serving is for incoming connections, and dialing for outgoing peer connections.
+	serving, dialing *tls.Config
+	// expires is the earlier expiry of the certificates that the two present.
+	expires time.Time
+}
+
+// stamps show that a file has changed.
+type stamps [5]struct {
 	modified time.Time
 	size     int64
 }
 
 func newCertificates(info transport.TLSInfo, log *slog.Logger) *certificates {
-	return &certificates{info: info, log: log}
+	return &certificates{info: info, log: log, failures: &rate.Sometimes{Interval: reloadLogInterval}}
 }
 
 // serving returns the configuration of a server that uses the files as they are at
@@ -89,7 +106,7 @@ func (c *certificates) serving() (*tls.Config, error) {
 	c.seen = c.stamps()
 	first, err := c.read()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read certificates: %w", err)
 	}
 	if c.info.CRLFile != "" {
 		if err := checkRevocations(c.info.CRLFile); err != nil {
@@ -97,53 +114,94 @@ func (c *certificates) serving() (*tls.Config, error) {
 		}
 	}
 	c.current = first
-	serving := first.Clone()
-	serving.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.newest(), nil }
+	serving := first.serving.Clone()
+	serving.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.newest().serving, nil }
 	return serving, nil
 }
 
-// newest returns the configuration by the files as they are now, or the last good
-// one where they can't be used.
-func (c *certificates) newest() *tls.Config {
+// newest returns the current version of the files. If that is unusable, it returns the last good one, and the
+// next call retries: a file can become readable without a new stamp.
+func (c *certificates) newest() *loaded {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.stamps()
 	if now == c.seen {
 		return c.current
 	}
-	c.seen = now
 	next, err := c.read()
 	if err != nil {
-		c.log.LogAttrs(context.Background(), slog.LevelWarn, "cannot reload certificates", slog.Any("error", err))
+		c.failures.Do(func() {
+			c.log.Warn("cannot reload certificates; using the previous ones until the files are fixed",
+				slog.String("cert_file", c.info.CertFile), slog.Any("error", err))
+		})
 		return c.current
 	}
-	c.current = next
-	c.log.LogAttrs(context.Background(), slog.LevelInfo, "reloaded certificates")
+	c.current, c.seen, c.failures = next, now, &rate.Sometimes{Interval: reloadLogInterval}
+	c.log.Info("reloaded certificates", slog.String("cert_file", c.info.CertFile), slog.Time("expires", next.expires))
 	return c.current
 }
 
-// read makes a configuration of the files.
-func (c *certificates) read() (*tls.Config, error) {
-	made, err := c.info.ServerConfig()
+// read loads the files.
+func (c *certificates) read() (*loaded, error) {
+	serving, err := c.info.ServerConfig()
 	if err != nil {
-		return nil, fmt.Errorf("read certificates: %w", err)
+		return nil, err
 	}
-	// The library would read the certificate at each handshake.
-	cert, err := tlsutil.NewCert(c.info.CertFile, c.info.KeyFile, nil)
+	if serving.ClientCAs != nil && serving.ClientCAs.Equal(x509.NewCertPool()) {
+		return nil, fmt.Errorf("%s contains no CA certificate in PEM format", c.info.TrustedCAFile)
+	}
+	dialing, err := dialingConfig(c.info)
 	if err != nil {
-		return nil, fmt.Errorf("read certificates: %w", err)
+		return nil, err
 	}
-	made.GetCertificate, made.Certificates = nil, []tls.Certificate{*cert}
-	c.info.ConfigureCRLVerification(made)
-	return made, nil
+	dialing.RootCAs = serving.ClientCAs // the file may have changed since it was checked
+	// The library would read the certificates at each handshake.
+	own, expires, err := readPair(c.info.CertFile, c.info.KeyFile)
+	if err != nil {
+		return nil, err
+	}
+	shown, shownExpires := own, expires
+	if c.info.ClientCertFile != "" {
+		if shown, shownExpires, err = readPair(c.info.ClientCertFile, c.info.ClientKeyFile); err != nil {
+			return nil, err
+		}
+	}
+	if shownExpires.Before(expires) {
+		expires = shownExpires
+	}
+	serving.GetCertificate, serving.Certificates = nil, []tls.Certificate{*own}
+	dialing.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return shown, nil }
+	c.info.ConfigureCRLVerification(serving)
+	return &loaded{serving: serving, dialing: dialing, expires: expires}, nil
+}
+
+// readPair reads a certificate with its key, and returns its expiry too.
+func readPair(certFile, keyFile string) (*tls.Certificate, time.Time, error) {
+	cert, err := tlsutil.NewCert(certFile, keyFile, nil)
+	if err != nil {
+		return nil, time.Time{}, err
+	}
+	leaf, err := x509.ParseCertificate(cert.Certificate[0])
+	if err != nil {
+		return nil, time.Time{}, err
+	}
+	return cert, leaf.NotAfter, nil
+}
+
+// dialingConfig is info.ClientConfig with the revocation check, which the library omits.
+func dialingConfig(info transport.TLSInfo) (*tls.Config, error) {
+	made, err := info.ClientConfig()
+	if err == nil {
+		info.ConfigureCRLVerification(made)
+	}
+	return made, err
 }
 
 // stamps looks at the files. One that isn't there has the zero stamp.
-func (c *certificates) stamps() [3]stamp {
-	var all [3]stamp
-	for i, name := range [3]string{c.info.CertFile, c.info.KeyFile, c.info.TrustedCAFile} {
+func (c *certificates) stamps() (all stamps) {
+	for i, name := range [len(all)]string{c.info.CertFile, c.info.KeyFile, c.info.TrustedCAFile, c.info.ClientCertFile, c.info.ClientKeyFile} {
 		if info, err := os.Stat(name); err == nil {
-			all[i] = stamp{info.ModTime(), info.Size()}
+			all[i].modified, all[i].size = info.ModTime(), info.Size()
 		}
 	}
 	return all
