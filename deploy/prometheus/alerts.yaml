@@ -56,6 +56,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Shards of {{ $labels.job }} lack replicas. See latchkey placement status."
+      - alert: LatchkeyCertificateExpiring
+        expr: latchkey_certificate_expiry_timestamp_seconds{job=~".*latchkey.*"} - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days or has expired."
 
   - name: latchkey-locks
     rules:

@@ -161,3 +161,19 @@ tests:
           - exp_labels: {job: latchkey, shard: "3", severity: critical}
             exp_annotations:
               summary: Shard 3 of latchkey has no leader. See latchkey placement status.
+
+  # The peer certificate of a has 14 days left after 10 minutes, and is renewed after 40. Node b has no TLS.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_certificate_expiry_timestamp_seconds{job="latchkey", instance="a", certificate="peer"}', values: 1210200x40 31536000x10}
+      - {series: 'latchkey_certificate_expiry_timestamp_seconds{job="latchkey", instance="a", certificate="client"}', values: 31536000x50}
+      - {series: 'latchkey_certificate_expiry_timestamp_seconds{job="latchkey", instance="b", certificate="peer"}', values: '+Inf+0x50'}
+    alert_rule_test:
+      - {alertname: LatchkeyCertificateExpiring, eval_time: 20m, exp_alerts: []}
+      - alertname: LatchkeyCertificateExpiring
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, certificate: peer, severity: warning}
+            exp_annotations:
+              summary: The peer certificate of a expires within 14 days or has expired.
+      - {alertname: LatchkeyCertificateExpiring, eval_time: 45m, exp_alerts: []}
