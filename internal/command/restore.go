@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -32,6 +33,8 @@ const (
 	bumpFlag      = "bump-revision"
 	compactedFlag = "mark-compacted"
 	walDirFlag    = "wal-dir"
+	tokenFlag     = "initial-cluster-token"
+	tokenFileFlag = "initial-cluster-token-file"
 )
 
 // maxBump leaves revisions for what comes.
@@ -42,8 +45,9 @@ type restoreFlags struct {
 	datadir.Restore
 
 	// skipHash has a snapshot of etcd not be compared with its SHA-256; it is for status, too.
-	skipHash bool
-	set      *pflag.FlagSet
+	skipHash  bool
+	tokenFile string
+	set       *pflag.FlagSet
 }
 
 func (f *restoreFlags) flags(set *pflag.FlagSet) {
@@ -52,6 +56,7 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 		set.String(name, "", usage)
 	}
 	set.Int64Var(&f.Bump, bumpFlag, 0, "add this amount to the backup's revision; without this flag, the cluster starts at a revision derived from the clock, so that no fencing token repeats")
+	set.StringVar(&f.tokenFile, tokenFileFlag, "", "file that holds the token of the new cluster, which keeps the token out of the process list")
 	set.String(walDirFlag, "", "ignored: the Raft log is kept in the data directory")
 	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "mark all revisions below the new one as compacted (implied without --bump-revision)")
 }
@@ -60,6 +65,9 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err error) {
 	if f.Bump < 0 || f.Bump > maxBump {
 		return fmt.Errorf("--%s must be between 0 and %d; %w", bumpFlag, int64(maxBump), errUsage)
+	}
+	if err := f.readToken(); err != nil {
+		return err
 	}
 	var args []string
 	f.set.Visit(func(set *pflag.Flag) {
@@ -89,6 +97,30 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	}
 	_, err = fmt.Fprintf(s.Out, "%s now holds node %s of a new cluster, restored from revision %d\n", c.DataDir, c.Name, from.Summary().Revision)
 	return err
+}
+
+// readToken sets --initial-cluster-token from --initial-cluster-token-file. Like the shell's $(cat file), it
+// drops only trailing newlines, so both give the same token.
+func (f *restoreFlags) readToken() error {
+	if !f.set.Changed(tokenFileFlag) {
+		return nil
+	}
+	if f.set.Changed(tokenFlag) {
+		return fmt.Errorf("--%s and --%s are mutually exclusive; %w", tokenFlag, tokenFileFlag, errUsage)
+	}
+	content, err := os.ReadFile(f.tokenFile)
+	if err != nil {
+		var path *os.PathError
+		if errors.As(err, &path) {
+			err = path.Err // the path may be the token itself, passed by mistake
+		}
+		return fmt.Errorf("read --%s: %w", tokenFileFlag, err)
+	}
+	token := strings.TrimRight(string(content), "\n")
+	if strings.TrimSpace(token) == "" {
+		return fmt.Errorf("--%s: %s is empty; write a long random token to it", tokenFileFlag, f.tokenFile)
+	}
+	return f.set.Set(tokenFlag, token)
 }
 
 // errInterrupted ends a restore or a recovery after SIGINT or SIGTERM.
@@ -140,6 +172,9 @@ func (f *restoreFlags) warn(b backup.Summary, s Streams) {
 		prefix, name, _ := strings.Cut(variable, "_")
 		flag := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 		if _, ok := nodeFlags[flag]; ok && (prefix == "LATCHKEY" || prefix == "ETCD") && value != "" && !f.set.Changed(flag) {
+			if flag == tokenFlag {
+				flag = tokenFileFlag
+			}
 			say("a restore ignores " + variable + "; to apply it, restore again with --" + flag)
 		}
 	}

@@ -188,9 +188,35 @@ func TestInterruptedRestoreLeavesNothing(t *testing.T) {
 func TestRestoreWarnsOfIgnoredEnvironment(t *testing.T) {
 	environ := []string{"LATCHKEY_INITIAL_CLUSTER_TOKEN=secret", "ETCD_INITIAL_SPLITS=m", "ETCD_NAME=n1", "ETCD_INITIAL_CLUSTER=", "ETCD_LOG_LEVEL=warn"}
 	_, code, stderr := restoreSaved(t.Context(), t, environ, "--name=n1")
-	want := "warning: a restore ignores LATCHKEY_INITIAL_CLUSTER_TOKEN; to apply it, restore again with --initial-cluster-token\n" +
+	want := "warning: a restore ignores LATCHKEY_INITIAL_CLUSTER_TOKEN; to apply it, restore again with --initial-cluster-token-file\n" +
 		"warning: a restore ignores ETCD_INITIAL_SPLITS; to apply it, restore again with --initial-splits\n"
 	if code != 0 || stderr != want {
 		t.Errorf("exit code %d, %q", code, stderr)
+	}
+}
+
+func TestRestoreReadsTheTokenFromAFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	restore := func(content string, args ...string) (identity string, code int, stderr string) {
+		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		dir, code, stderr := restoreSaved(t.Context(), t, []string{"LATCHKEY_INITIAL_CLUSTER_TOKEN=hunter2"}, args...)
+		text, _ := os.ReadFile(filepath.Join(dir, "node.json"))
+		return string(text), code, stderr
+	}
+	fromFile := "--initial-cluster-token-file=" + file
+	want, _, _ := restore("", "--initial-cluster-token=hunter2")
+	if got, code, stderr := restore("hunter2\n", fromFile); code != 0 || stderr != "" || got != want {
+		t.Errorf("exit code %d, %q; identity %s, want %s", code, stderr, got, want)
+	}
+	for fault, args := range map[string][]string{
+		"is empty":           {fromFile},
+		"mutually exclusive": {fromFile, "--initial-cluster-token=hunter2"},
+		"no such file":       {"--initial-cluster-token-file=hunter2"},
+	} {
+		if got, code, stderr := restore("\n", args...); code == 0 || got != "" || !strings.Contains(stderr, fault) || strings.Contains(stderr, "hunter2") {
+			t.Errorf("%q: exit code %d, %q", args, code, stderr)
+		}
 	}
 }
