@@ -46,6 +46,7 @@ func TestOperations(t *testing.T) {
 			stop()
 		}
 	}
+	page.Run("token")
 	start("start")
 	if out := page.Run("ready"); strings.Count(out, "started") != 3 {
 		t.Errorf("members: %s", out)
@@ -79,6 +80,7 @@ func TestOperations(t *testing.T) {
 	page.Run("backup")
 	stops[1]()
 
+	page.Run("new-token")
 	for i := 1; i <= 3; i++ {
 		page.Run("restore", node(i)...)
 	}

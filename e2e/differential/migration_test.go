@@ -57,6 +57,7 @@ func moveBySnapshot(t *testing.T, page *harness.Page, etcd *server, first string
 	if out := page.Run("save"); !strings.Contains(out, fmt.Sprint(" ", was.all.Header.Revision, " ")) {
 		t.Errorf("the snapshot is of revision %d: %s", was.all.Header.Revision, out)
 	}
+	page.Run("token")
 	var stops []func()
 	for _, block := range []string{"restore", "start"} {
 		for i := 1; i <= 3; i++ {
