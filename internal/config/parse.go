@@ -147,7 +147,7 @@ func (p *parser) flags(args []string) error {
 		args = args[1:]
 		name, ok := strings.CutPrefix(arg, "-")
 		if !ok || name == "" || arg == "--" {
-			return p.unexpected(arg, len(all)-len(args))
+			return p.unexpected(arg, all[:len(all)-len(args)-1])
 		}
 		name, s, given := strings.Cut(strings.TrimPrefix(name, "-"), "=")
 		if name == "h" {

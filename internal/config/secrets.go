@@ -24,16 +24,20 @@ func invalidValue(setting, value string, err error, parse func(string) error) er
 	return fmt.Errorf("invalid value %q for %s: %w", masked, setting, err)
 }
 
-// unexpected returns the error for an argument that is not a flag; the first position is 1. After an empty
-// shell variable or a stray space, the argument may be a token, so it is quoted only if it is clearly not one.
-func (p *parser) unexpected(arg string, position int) error {
+// unexpected returns the error for an argument that is not a flag. After an empty shell variable or a stray space, the
+// argument may be the value of a secret flag, so it is not quoted if such a flag is among the arguments before it.
+func (p *parser) unexpected(arg string, before []string) error {
+	secret := func(arg string) bool {
+		flag, _, _ := strings.Cut(arg, "=")
+		return strings.HasSuffix(flag, "-token") || strings.HasPrefix(strings.TrimLeft(flag, "-"), "discovery")
+	}
+	if slices.ContainsFunc(before, secret) {
+		return fmt.Errorf("unexpected argument at position %d (not shown, because it may be a secret); "+
+			"check the flags before it for a missing value", len(before)+1)
+	}
 	name, _, hasValue := strings.Cut(arg, "=")
-	hint := p.flagHint(name)
-	if position > 1 && hint == "" && !slices.Contains([]string{"", "-", "--", "true", "false"}, arg) {
-		return fmt.Errorf("unexpected argument at position %d (not shown, because it may be a secret); check the flags before it for a missing value", position)
+	if hasValue && secret(name) {
+		arg = name + "=" + redact.Mask
 	}
-	if hasValue {
-		name += "=" + redact.Mask
-	}
-	return fmt.Errorf("unexpected argument %q%s", name, hint)
+	return fmt.Errorf("unexpected argument %q%s", redact.Setting(arg), p.flagHint(name))
 }
