@@ -192,8 +192,22 @@ func origins(p *[]string) value {
 		if s == "" || s == "*" {
 			return []string{"*"}, nil
 		}
-		all, err := parseURLs(s)
-		return all.StringSlice(), err
+		var all []string
+		for origin := range strings.SplitSeq(s, ",") {
+			// A browser omits the default port from the Origin header, and parseURLs requires a port.
+			u, err := url.Parse(strings.TrimSpace(origin))
+			if err == nil && hasHost(*u) && u.Host != "" && u.Port() == "" && u.Path == "" {
+				all = append(all, u.String())
+				continue
+			}
+			one, err := parseURLs(origin)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, one.StringSlice()...)
+		}
+		slices.Sort(all)
+		return slices.Compact(all), nil
 	}
 	format := func(w []string) string { return strings.Join(w, ",") }
 	return &scalar[[]string]{p: p, parse: parse, format: format, k: kindText}

@@ -46,7 +46,7 @@ func startGuarded(t *testing.T) *guarded {
 		"--listen-client-urls", urls, "--advertise-client-urls", urls, "--listen-peer-urls", "http://" + addrs[2], "--bcrypt-cost=4",
 		"--cert-file", g.path("server.pem"), "--key-file", g.path("server.key"), "--trusted-ca-file", g.path("ca.pem"), "--client-cert-auth",
 		"--auth-token", "jwt,sign-method=HS256,priv-key=" + g.path("jwt"), "--initial-cluster-token", clusterToken,
-		"--cors=http://allowed.test:8080", "--host-whitelist=127.0.0.1", "--data-dir=/data",
+		"--cors=http://allowed.test", "--host-whitelist=127.0.0.1", "--data-dir=/data",
 	}, nil)
 	check(t, err)
 	m.wipe()
@@ -133,7 +133,7 @@ func (g *guarded) checkCredentials() {
 		"/v3/kv/put":            `{"key":"aw=="}`,
 		"/api/v1/locks/acquire": `{"lock_key":"k","client_id":"c","lease_time_ms":10000}`,
 	} {
-		if _, text := g.request(g.client(g.ca.issue("root", 2*time.Hour)), "https://"+g.secure+path, body); !strings.Contains(text, "user name is empty") {
+		if _, text := g.request(g.client(g.ca.issue("root", 2*time.Hour)), "https://"+g.secure+path, body); !strings.Contains(text, "does not accept a client certificate's common name") {
 			t.Errorf("%s with root's certificate and no token: %s", path, text)
 		}
 	}
@@ -184,7 +184,7 @@ func (g *guarded) checkBrowsers() {
 		want       int
 	}{
 		{"/v3/auth/authenticate", login, nil, http.StatusOK},
-		{"/v3/auth/authenticate", login, []string{"Origin", "http://allowed.test:8080"}, http.StatusOK},
+		{"/v3/auth/authenticate", login, []string{"Origin", "http://allowed.test"}, http.StatusOK},
 		{"/v3/auth/authenticate", login, []string{"Origin", foreign}, http.StatusForbidden},
 		{"/api/v1/locks/acquire", "{}", []string{"Origin", foreign}, http.StatusForbidden},
 		{"/v3/watch", "", []string{"Origin", foreign, "Connection", "Upgrade", "Upgrade", "websocket"}, http.StatusForbidden},
