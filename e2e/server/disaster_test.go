@@ -18,20 +18,26 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// deleteLongKeys deletes count keys of 1 MB at once. Pebble's records for them take three times that.
-func deleteLongKeys(t *testing.T, count int) {
+// deleteLongKeys deletes some megabytes of keys of 10 kB at once. Pebble's records for them take twice that,
+// or three times if the keys are filled with zeros.
+func deleteLongKeys(t *testing.T, megabytes int, fill string) {
 	t.Helper()
 	p, kept := harness.NewProcess(t, "--quota-backend-bytes=-1"), make(map[string]string)
 	putKeys(t, p, kept, "kept", 3, 10)
 	c := p.Client()
 	defer c.Close()
-	for i := range count {
-		_, err := c.Put(t.Context(), fmt.Sprint("a", i, strings.Repeat("\x00", 1_000_000)), "")
+	count := 100 * megabytes
+	for i := range megabytes {
+		var puts []clientv3.Op
+		for j := range 100 {
+			puts = append(puts, clientv3.OpPut(fmt.Sprintf("a%04d%02d%s", i, j, strings.Repeat(fill, 10_000)), ""))
+		}
+		_, err := c.Txn(t.Context()).Then(puts...).Commit()
 		succeed(t, err)
 	}
 	before, err := c.Put(t.Context(), "kept0", kept["kept0"])
 	succeed(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	for { // the full size takes longer than the request timeout
 		if _, err = c.Delete(ctx, "a", clientv3.WithPrefix()); err == nil || ctx.Err() != nil {
@@ -65,9 +71,9 @@ func deleteLongKeys(t *testing.T, count int) {
 	}
 }
 
-func TestDeleteAboveTheBatchSize(t *testing.T) { deleteLongKeys(t, 40) }
+func TestDeleteAboveTheBatchSize(t *testing.T) { deleteLongKeys(t, 55, "x") }
 
-func TestDeleteAbovePebblesLimit(t *testing.T) { deleteLongKeys(t, 1460) }
+func TestDeleteAbovePebblesLimit(t *testing.T) { deleteLongKeys(t, 1460, "\x00") }
 
 func TestRecoverAfterManyWrites(t *testing.T) {
 	acked := make(map[string]string)
