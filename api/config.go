@@ -72,9 +72,7 @@ type Config struct {
 	// Metrics registers the server's metrics, and /metrics serves all that is in
 	// it. Required.
 	Metrics *prometheus.Registry
-	// SnapshotDir is the directory in which a backup lies while it is sent; it
-	// needs room for the whole keyspace. Empty: the system's directory for
-	// temporary files.
+	// SnapshotDir is ignored: a backup uses no disk space.
 	SnapshotDir string
 
 	// MaxTxnOps bounds the operations of a transaction.

@@ -69,6 +69,9 @@ var (
 	errTooManyWaiters = status.Errorf(codes.ResourceExhausted,
 		"latchkey: too many requests are waiting at this node (at most %d); retry later or at another node", lock.MaxWaiters)
 
+	errSlowBackup = status.Error(codes.Aborted,
+		"latchkey: the backup was aborted because the client stalled or read less than 64 KiB/s; retry over a faster connection")
+
 	errLeaseNotFound = rpctypes.ErrGRPCLeaseNotFound
 	errNoSession     = precondition("latchkey: there is no such session")
 )

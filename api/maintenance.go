@@ -41,8 +41,6 @@ type maintenanceService struct {
 	metrics *maintenanceMetrics
 	// quota is what Status shows: the quota in force, negative for none.
 	quota int64
-	// spool is the directory in which a backup waits to be sent.
-	spool string
 }
 
 var _ pb.MaintenanceServer = (*maintenanceService)(nil)

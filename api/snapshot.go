@@ -1,12 +1,9 @@
 package api
 
 import (
-	"bufio"
-	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
-	"io"
-	"os"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,12 +11,18 @@ import (
 	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
-// snapshotChunk is the size in bytes of the pieces in which a backup is sent.
-const snapshotChunk = 32 << 10
+const (
+	// snapshotChunk is the size in bytes of the pieces in which a backup is sent.
+	snapshotChunk = 32 << 10
+	// A backup pins a view, which holds back physical compaction. Its client may therefore fall at
+	// most snapshotPatience behind a rate of one chunk per snapshotChunkTime.
+	snapshotPatience  = 5 * time.Minute
+	snapshotChunkTime = 500 * time.Millisecond
+)
 
-// Snapshot sends a backup of the keyspace in chunks, and last its SHA-256. Every
-// message says how many bytes of the backup remain, so the backup is written to a
-// file first.
+var errBackupSize = errors.New("the backup's size changed while it was sent; retry")
+
+// Snapshot sends a backup of the keyspace in chunks, and last its SHA-256. It uses no disk space.
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
 	ctx := stream.Context()
 	recheck, err := s.gate.required(ctx, needRoot)
@@ -27,71 +30,124 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenan
 		return err
 	}
 	defer since(s.metrics.snapshot, time.Now())
-	f, err := os.CreateTemp(s.spool, "snapshot-*.tmp")
-	if err != nil {
-		return toStatus(fmt.Errorf("create snapshot file: %w", err))
-	}
-	// The name goes at once: the file goes with its last user, even by a kill.
-	defer func() { _ = f.Close() }()
-	if err := os.Remove(f.Name()); err != nil {
-		return toStatus(fmt.Errorf("unlink snapshot file: %w", err))
-	}
-	size, err := s.spoolSnapshot(ctx, f)
-	if err == nil {
-		err = recheck()
-	}
-	if err == nil {
-		err = sendSnapshot(f, size, stream)
-	}
+	err = sendSnapshot(stream.Send, recheck, func(w *snapshotWriter) error { return s.node.WriteSnapshot(ctx, w) })
 	if err != nil && ctx.Err() != nil {
 		return endOf(ctx)
 	}
 	return toStatus(err)
 }
 
-// spoolSnapshot writes the backup to f, pads it and rewinds. It returns the padded
-// size.
-func (s *maintenanceService) spoolSnapshot(ctx context.Context, f *os.File) (int64, error) {
-	buffered := bufio.NewWriterSize(f, snapshotChunk)
-	if err := s.node.WriteSnapshot(ctx, buffered); err != nil {
-		return 0, err
+// sendSnapshot sends the backup that write produces. admit is called before the first response.
+// Another goroutine calls send, so that write can give up on a client that blocks it.
+func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, write func(*snapshotWriter) error) error {
+	w := &snapshotWriter{admit: admit, patience: snapshotPatience, out: make(chan *pb.SnapshotResponse), ended: make(chan struct{})}
+	sum := sha256.New()
+	go func() {
+		defer close(w.ended)
+		for resp := range w.out {
+			sum.Write(resp.Blob)
+			if w.sendErr = send(resp); w.sendErr != nil {
+				return
+			}
+		}
+	}()
+	err := func() error {
+		defer func() {
+			close(w.out)
+			<-w.ended
+		}()
+		if err := write(w); err != nil {
+			return err
+		}
+		return w.finish()
+	}()
+	switch {
+	case w.sendErr != nil:
+		return w.sendErr
+	case errors.Is(err, errSlowBackup):
+		return errSlowBackup
+	case err != nil:
+		return err
 	}
-	if err := buffered.Flush(); err != nil {
-		return 0, fmt.Errorf("write snapshot file: %w", err)
-	}
-	size, err := f.Seek(0, io.SeekCurrent)
-	if err != nil {
-		return 0, fmt.Errorf("measure snapshot file: %w", err)
-	}
-	size = (size + backup.Align - 1) / backup.Align * backup.Align
-	if err := f.Truncate(size); err != nil {
-		return 0, fmt.Errorf("pad snapshot file: %w", err)
-	}
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return 0, fmt.Errorf("rewind snapshot file: %w", err)
-	}
-	return size, nil
+	return send(&pb.SnapshotResponse{Blob: sum.Sum(nil), Version: ClusterVersion})
 }
 
-// sendSnapshot sends the size bytes of r and their checksum.
-func sendSnapshot(r io.Reader, size int64, stream pb.Maintenance_SnapshotServer) error {
-	hash := sha256.New()
-	for remaining := size; remaining > 0; {
-		// gRPC may keep what it was given, so each chunk has a buffer of its own.
-		blob := make([]byte, min(remaining, snapshotChunk))
-		if _, err := io.ReadFull(r, blob); err != nil {
-			return fmt.Errorf("read snapshot file: %w", err)
-		}
-		hash.Write(blob)
-		remaining -= int64(len(blob))
-		err := stream.Send(&pb.SnapshotResponse{
-			RemainingBytes: uint64(remaining),
-			Blob:           blob,
-			Version:        ClusterVersion,
-		})
-		if err != nil {
+// snapshotWriter cuts a backup into responses. Each response says how many bytes remain, so a
+// backup whose size is not announced is buffered in memory.
+type snapshotWriter struct {
+	admit func() error
+	// announced says that size, the length without padding, is known.
+	announced           bool
+	size, written, sent int64
+	buf                 []byte
+	// patience is how much longer the client may block.
+	patience time.Duration
+
+	out chan *pb.SnapshotResponse
+	// ended is closed when the sending goroutine has ended, with sendErr.
+	ended   chan struct{}
+	sendErr error
+}
+
+var _ backup.Announcer = (*snapshotWriter)(nil)
+
+// Announce sets the size of the backup.
+func (w *snapshotWriter) Announce(size int64) error {
+	if w.sent > 0 {
+		return errBackupSize
+	}
+	w.announced, w.size = true, size
+	return w.admit()
+}
+
+// Write sends every chunk that p completes.
+func (w *snapshotWriter) Write(p []byte) (int, error) {
+	w.buf = append(w.buf, p...)
+	w.written += int64(len(p))
+	switch {
+	case !w.announced:
+		return len(p), nil
+	case w.written > w.size:
+		return 0, errBackupSize
+	}
+	return len(p), w.flush(snapshotChunk)
+}
+
+// finish pads the backup and sends the rest.
+func (w *snapshotWriter) finish() error {
+	if !w.announced {
+		if err := w.Announce(w.written); err != nil {
 			return err
 		}
 	}
-	return stream.Send(&pb.SnapshotResponse{Blob: hash.Sum(nil), Version: ClusterVersion})
+	if w.written != w.size {
+		return errBackupSize
+	}
+	w.buf = append(w.buf, make([]byte, w.padded()-w.size)...)
+	return w.flush(1)
+}
+
+func (w *snapshotWriter) padded() int64 {
+	return (w.size + backup.Align - 1) / backup.Align * backup.Align
+}
+
+// flush sends chunks while at least atLeast bytes are buffered. gRPC may keep a chunk, so its
+// memory is not reused.
+func (w *snapshotWriter) flush(atLeast int) error {
+	for len(w.buf) >= atLeast {
+		n := min(len(w.buf), snapshotChunk)
+		w.sent += int64(n)
+		resp := &pb.SnapshotResponse{RemainingBytes: uint64(w.padded() - w.sent), Blob: w.buf[:n:n], Version: ClusterVersion}
+		w.buf = w.buf[n:]
+		began := time.Now()
+		select {
+		case w.out <- resp:
+		case <-w.ended:
+			return fmt.Errorf("send backup: %w", w.sendErr)
+		case <-time.After(w.patience):
+			return errSlowBackup
+		}
+		w.patience = min(w.patience-time.Since(began)+snapshotChunkTime, snapshotPatience)
+	}
+	return nil
 }

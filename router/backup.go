@@ -37,8 +37,14 @@ func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer s.close()
+	version := r.system.State().Cluster.Version
+	return backup.Stream(w, func(w io.Writer) error { return s.write(ctx, w, version) })
+}
+
+// write writes the backup. Every call writes the same bytes.
+func (s *backupState) write(ctx context.Context, w io.Writer, version uint32) error {
 	b := backup.NewWriter(w, s.rev)
-	b.ClusterVersion(r.system.State().Cluster.Version)
+	b.ClusterVersion(version)
 	for _, id := range lease.GrantOrder(s.leases) {
 		b.Lease(&pb.LeaseGrantRequest{ID: id, TTL: s.leases[id].TTL})
 	}
@@ -189,6 +195,7 @@ func (s *backupState) writeKeys(ctx context.Context, b *backup.Writer) error {
 	if err != nil {
 		return err
 	}
+	added := make(map[int64]bool)
 	for _, p := range parts {
 		all := &pb.RangeRequest{Key: p.span.Start, RangeEnd: p.span.RangeEnd()}
 		if len(all.Key) == 0 {
@@ -196,8 +203,8 @@ func (s *backupState) writeKeys(ctx context.Context, b *backup.Writer) error {
 		}
 		err := s.ofShard(p.d).RangeChunks(ctx, all, backupChunk, func(chunk *pb.RangeResponse) error {
 			for _, kv := range chunk.Kvs {
-				if _, known := s.leases[kv.Lease]; kv.Lease != 0 && !known {
-					s.leases[kv.Lease] = lease.Record{ID: kv.Lease, TTL: 1}
+				if _, known := s.leases[kv.Lease]; kv.Lease != 0 && !known && !added[kv.Lease] {
+					added[kv.Lease] = true
 					b.Lease(&pb.LeaseGrantRequest{ID: kv.Lease, TTL: 1})
 				}
 				b.Key(kv)

@@ -20,18 +20,39 @@ func Save(w io.Writer, rev int64, records func(*Writer) error) error {
 	if err := b.Close(); err != nil {
 		return err
 	}
-	if _, err := out.Write(bytes.Repeat([]byte{0}, (Align-size.bytes%Align)%Align)); err != nil {
+	if _, err := out.Write(bytes.Repeat([]byte{0}, int((Align-size.bytes%Align)%Align))); err != nil {
 		return err
 	}
 	_, err := w.Write(sum.Sum(nil))
 	return err
 }
 
+// Announcer is a destination that needs the size of a backup before its first byte.
+type Announcer interface {
+	// Announce receives the size in bytes, without the padding and the SHA-256.
+	Announce(size int64) error
+}
+
+// Stream calls write to write a backup to w. If w is an Announcer, it first calls write to measure
+// the backup, so write must produce the same bytes twice.
+func Stream(w io.Writer, write func(io.Writer) error) error {
+	if a, ok := w.(Announcer); ok {
+		size := &counter{}
+		if err := write(size); err != nil {
+			return err
+		}
+		if err := a.Announce(size.bytes); err != nil {
+			return err
+		}
+	}
+	return write(w)
+}
+
 // counter counts what is written.
-type counter struct{ bytes int }
+type counter struct{ bytes int64 }
 
 // Write counts.
 func (c *counter) Write(p []byte) (int, error) {
-	c.bytes += len(p)
+	c.bytes += int64(len(p))
 	return len(p), nil
 }

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -133,8 +132,6 @@ type Node struct {
 	// served is closed when no listener is served any more; serving says that some were.
 	served  chan struct{}
 	serving bool
-	// spool names the directory that backups are made in.
-	spool func() string
 }
 
 // ErrStopped is returned by Start when Options.Stop was closed.
@@ -144,7 +141,7 @@ var ErrStopped = errors.New("stopped during startup")
 // takes, without a limit of time.
 func Start(o Options) (n *Node, err error) {
 	n = &Node{log: o.Log, listeners: plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
-	n.spool, n.metrics = os.TempDir, newMetrics()
+	n.metrics = newMetrics()
 	ctx, giveUp := context.WithCancelCause(context.Background())
 	n.giveUp = giveUp
 	started := make(chan struct{})
@@ -176,7 +173,6 @@ func Start(o Options) (n *Node, err error) {
 	}
 	if o.StateFS == nil {
 		o.StateFS = vfs.Default
-		n.spool = func() string { return n.dir.Temp() }
 	}
 	dir := func(o *Options) error { return n.openDir(ctx, o) }
 	guard := func(*Options) error { return n.checkBootstrap(ctx) }
@@ -307,7 +303,7 @@ func (n *Node) openServer(o *Options) error {
 		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
 		Users: n.router, Peers: n.peers.waiting(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
-		Log: o.Log, Metrics: n.metrics.registry, SnapshotDir: n.spool(),
+		Log: o.Log, Metrics: n.metrics.registry,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,
 		QuotaBytes: c.QuotaBytes, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,

@@ -1,0 +1,55 @@
+package api
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+func admitBackup() error { return nil }
+
+// A backup of an announced size is sent while it is written, and must have that size.
+func TestBackupAnnouncesItsSize(t *testing.T) {
+	const size = 2*snapshotChunk + 1
+	for rest, want := range map[int]error{snapshotChunk: errBackupSize, snapshotChunk + 1: nil, snapshotChunk + 2: errBackupSize} {
+		remaining := make(chan uint64, 4)
+		send := func(r *pb.SnapshotResponse) error { remaining <- r.GetRemainingBytes(); return nil }
+		err := sendSnapshot(send, admitBackup, func(w *snapshotWriter) error {
+			check(t, w.Announce(size))
+			_, err := w.Write(make([]byte, snapshotChunk))
+			check(t, err)
+			if got := <-remaining; got != snapshotChunk+512 {
+				t.Errorf("%d bytes remain after the first chunk", got)
+			}
+			_, err = w.Write(make([]byte, rest))
+			return err
+		})
+		if !errors.Is(err, want) {
+			t.Errorf("%d more bytes: %v, want %v", rest, err, want)
+		}
+	}
+}
+
+func TestSlowBackupClientIsDropped(t *testing.T) {
+	for perChunk, want := range map[time.Duration]error{snapshotChunkTime: nil, 2 * time.Second: errSlowBackup, time.Hour: errSlowBackup} {
+		synctest.Test(t, func(t *testing.T) {
+			const size = 700 * snapshotChunk
+			send := func(*pb.SnapshotResponse) error { time.Sleep(perChunk); return nil }
+			began := time.Now()
+			err := sendSnapshot(send, admitBackup, func(w *snapshotWriter) error {
+				check(t, w.Announce(size))
+				_, err := w.Write(make([]byte, size))
+				if pinned := time.Since(began); pinned > 2*snapshotPatience {
+					t.Errorf("%v per chunk: the view was pinned for %v", perChunk, pinned)
+				}
+				return err
+			})
+			if !errors.Is(err, want) {
+				t.Errorf("%v per chunk: %v, want %v", perChunk, err, want)
+			}
+		})
+	}
+}
