@@ -198,6 +198,9 @@ func TestCatchUpWaitsForSpace(t *testing.T) {
 		if n := strings.Count(c.small.Log(), line); n > 2*shards {
 			t.Errorf("%d warnings", n)
 		}
+		if needed, err := c.small.Metric(c.bound(), "latchkey_disk_snapshot_needed_bytes"); err != nil || needed < 64*harness.MiB {
+			t.Errorf("%.0f bytes are needed: %v", needed, err)
+		}
 		c.leaveFree(200)
 		c.catchesUp()
 	})

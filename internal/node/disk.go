@@ -11,25 +11,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/periodic"
 )
 
 // A node stops writes while there is still room for the log: once the log can't
-// be written, the node can only stop. The room kept is a twentieth of the disk,
-// within bounds.
+// be written, the node can only stop. The room kept is diskspace.Reserve.
 const (
 	diskCheckInterval = 250 * time.Millisecond
 	// reclaimInterval is the time between log compactions while space is short.
 	reclaimInterval = 2 * time.Second
-	minDiskReserve  = 64 << 20
-	maxDiskReserve  = 1 << 30
 )
 
 // diskWatch raises the alarm that stops writes when the disk is nearly full. It
 // never clears it: operators do, as after any NOSPACE alarm.
 type diskWatch struct {
-	// usage tells the size of the disk and what is free.
-	usage func() (vfs.DiskUsage, error)
+	space *diskspace.Budget
 	// raised reports whether the alarm is on, raise turns it on.
 	raised func() bool
 	raise  func(context.Context) error
@@ -46,8 +43,7 @@ func (w *diskWatch) start() {
 	w.stop = stop
 	w.wg.Go(func() {
 		periodic.Run(ctx, reclaimInterval, func() {
-			_, low := w.low()
-			if err := w.reclaim(ctx, low); err != nil && ctx.Err() == nil {
+			if err := w.reclaim(ctx, w.space.Low()); err != nil && ctx.Err() == nil {
 				w.log.Warn("cannot compact the Raft log to free space; retrying", slog.Any("error", err))
 			}
 		})
@@ -73,8 +69,8 @@ func (w *diskWatch) close() {
 
 // check looks once. A file system that can't tell its size is never full.
 func (w *diskWatch) check(ctx context.Context) {
-	u, low := w.low()
-	if !low || w.raised() {
+	u, full := w.space.Full()
+	if !full || w.raised() {
 		return
 	}
 	w.log.Error("the disk is nearly full: rejecting writes; free space, then disarm the alarm",
@@ -84,21 +80,33 @@ func (w *diskWatch) check(ctx context.Context) {
 	}
 }
 
-func diskReserve(size uint64) uint64 {
-	return min(max(size/20, minDiskReserve), maxDiskReserve)
+// newBudget returns the budget for the node's temporary files.
+func (n *Node) newBudget(fs vfs.FS) *diskspace.Budget {
+	return &diskspace.Budget{
+		Usage: func() (vfs.DiskUsage, error) { return fs.GetDiskUsage(n.dir.State()) },
+		Unclaimed: func() uint64 {
+			m := n.state.Metrics()
+			return uint64(max(m.Compact.InProgressBytes, 0)) + m.Table.Local.ObsoleteSize + m.Table.Local.ZombieSize + dirSize(fs, n.dir.Temp())
+		},
+	}
 }
 
-// low reports whether less than the reserve is free.
-func (w *diskWatch) low() (vfs.DiskUsage, bool) {
-	u, err := w.usage()
-	return u, err == nil && u.AvailBytes < diskReserve(u.TotalBytes)
+// dirSize returns the size of the files in a directory. It skips those that vanish meanwhile.
+func dirSize(fs vfs.FS, dir string) (size uint64) {
+	names, _ := fs.List(dir)
+	for _, name := range names {
+		if info, err := fs.Stat(fs.PathJoin(dir, name)); err == nil && !info.IsDir() {
+			size += uint64(info.Size())
+		}
+	}
+	return size
 }
 
 // watchDisk stops writes before the disk is full.
-func (n *Node) watchDisk(fs vfs.FS) {
+func (n *Node) watchDisk() {
 	self := n.cluster.MemberID()
 	n.disk = &diskWatch{
-		usage: func() (vfs.DiskUsage, error) { return fs.GetDiskUsage(n.dir.State()) },
+		space: n.space,
 		raised: func() bool {
 			return slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool {
 				return a.MemberID == self && a.Alarm == pb.AlarmType_NOSPACE
@@ -138,5 +146,9 @@ func (n *Node) measureDisk() {
 			func() float64 { return float64(n.data.LogBytes() + n.system.LogBytes()) }),
 		ownGauge("disk_state_bytes", "Size of the state store on disk.",
 			func() float64 { return float64(n.state.Metrics().DiskSpaceUsage()) }),
+		ownGauge("disk_temporary_bytes", "Size of the temporary files in the data directory.",
+			func() float64 { return float64(n.space.Temporary()) }),
+		ownGauge("disk_snapshot_needed_bytes", "Free space that a deferred Raft snapshot needs; 0 if none is deferred.",
+			func() float64 { return float64(max(n.data.NeededBytes(), n.system.NeededBytes())) }),
 	)
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 )
 
 func TestNearlyFullDiskStopsWrites(t *testing.T) {
@@ -29,7 +31,7 @@ func TestNearlyFullDiskStopsWrites(t *testing.T) {
 	} {
 		raised := 0
 		w := &diskWatch{
-			usage:  func() (vfs.DiskUsage, error) { return tc.usage, tc.err },
+			space:  &diskspace.Budget{Usage: func() (vfs.DiskUsage, error) { return tc.usage, tc.err }},
 			raised: func() bool { return raised > 0 },
 			raise:  func(context.Context) error { raised++; return nil },
 			log:    slog.New(slog.DiscardHandler),
@@ -53,4 +55,15 @@ func TestSnapshotCountCompactsTheLog(t *testing.T) {
 		check(t, err)
 	}
 	until(t, "a snapshot", func() bool { return strings.Contains(logs.String(), ".gbsnap") })
+}
+
+func TestTemporaryFilesAreCounted(t *testing.T) {
+	fs := vfs.NewMem()
+	c := &crashable{t: t, node: startNode(t, fs, raftvfs.NewMem())}
+	defer c.stop()
+	f, err := fs.Create(fs.PathJoin(c.node.dir.Temp(), "file"), vfs.WriteCategoryUnspecified)
+	check(t, err)
+	_, err = f.Write(make([]byte, 12345))
+	check(t, errors.Join(err, f.Close()))
+	until(t, "the file to be counted", func() bool { return c.node.space.Temporary() == 12345 })
 }

@@ -400,6 +400,8 @@ var fixed = map[string]float64{
 	"latchkey_build_info":            1,
 	"latchkey_cluster_version":       system.Version,
 	"latchkey_replicas_without_vote": 0, // TestLearner moves it
+	// TestCatchUpWaitsForSpace in e2e/cluster moves this.
+	"latchkey_disk_snapshot_needed_bytes": 0,
 	// TestLockMetrics in e2e/server moves these.
 	"latchkey_lock_acquires_total": 0, "latchkey_lock_wait_seconds": 0, "latchkey_lock_hold_seconds": 0, "latchkey_lock_waiters": 0,
 	"latchkey_lock_expiries_total": 0, "latchkey_lock_deadlocks_total": 0, "latchkey_lock_force_releases_total": 0,
@@ -441,6 +443,7 @@ func TestMetricsMove(t *testing.T) {
 			t.Errorf("%s is %v, want %v", name, got, want)
 		}
 	}
+	covered["latchkey_disk_temporary_bytes"] = true // TestTemporaryFilesAreCounted moves it
 	served, _, _ := listed(t)
 	for _, name := range served {
 		if _, ok := fixed[name]; !ok && !covered[name] && !strings.HasPrefix(name, "process_") && !strings.HasPrefix(name, "os_fd_") {

@@ -25,6 +25,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
@@ -97,6 +98,7 @@ type Node struct {
 	quota      *quotaWatch
 	metrics    *metrics
 	tracer     *tracing.Tracer
+	space      *diskspace.Budget
 	disk       *diskWatch
 	sweeping   *sweeping
 	journal    *journal
@@ -193,7 +195,7 @@ func Start(o Options) (n *Node, err error) {
 			Leads: func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
 		})
 	}
-	n.watchDisk(o.StateFS)
+	n.watchDisk()
 	n.sweeping = &sweeping{compacted: n.cluster.Compacted, sweep: n.router.SweepTo, log: n.log}
 	n.sweeping.start()
 	n.journal = n.openJournal()
@@ -229,6 +231,7 @@ func (n *Node) openHosts(o *Options) error {
 	n.electionTimeout = o.Config.ElectionTimeout
 	id := n.dir.Identity()
 	n.syncer = raft.NewSyncer(n.state)
+	n.space = n.newBudget(o.StateFS)
 	disk, _ := o.StateFS.GetDiskUsage(n.dir.State()) // an unknown size is 0
 	open := func(name string, logs uint64) (*raft.Host, error) {
 		c := raft.HostConfig{
@@ -236,7 +239,7 @@ func (n *Node) openHosts(o *Options) error {
 			// The wire calls hosts by their NodeHostIDs.
 			Resolve:      func(target string) (string, bool) { return target, true },
 			DeploymentID: id.DeploymentID, LogShards: logs, HeartbeatTicks: 1,
-			DB: n.state, Syncer: n.syncer, StateFS: o.StateFS, TempDir: n.dir.Temp(), RaftFS: o.RaftFS,
+			DB: n.state, Syncer: n.syncer, StateFS: o.StateFS, StateDir: n.dir.State(), TempDir: n.dir.Temp(), Budget: n.space, RaftFS: o.RaftFS,
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, o.Config.SnapshotCount),
 			KeptEntries:     cmp.Or(o.KeptEntries, o.Config.SnapshotCatchUpEntries), DiskBytes: disk.TotalBytes,
 			Observer: n.metrics, Log: o.Log, Fatal: o.Fatal, LogWrites: &n.logWrites,

@@ -96,5 +96,5 @@ func (h *Host) checkReplica(r *Replica) (held bool, err error) {
 	if held || err != nil {
 		return held, err
 	}
-	return false, checkReceived(raftFS(h.cfg), h.logs.root, end.snapshot)
+	return false, r.intake.checkReceived(raftFS(h.cfg), h.logs.root, end.snapshot)
 }

@@ -123,10 +123,10 @@ func TestLogAndStateDisagreeOverReceivedSnapshot(t *testing.T) {
 
 		// The node is cut off, and its disks are kept, when the snapshot is there and not
 		// loaded, as a kill would leave them.
-		sent := disks{state: before.state}
+		var sent disks
 		c.odd.reloads = func() {
 			c.net.isolate(c.addr(c.odd.id))
-			sent.raft = copyRaft(t, c.odd.raftFS)
+			sent = disks{copyState(t, c.odd.state), copyRaft(t, c.odd.raftFS)}
 		}
 		c.start(c.odd)
 		await(t, func() bool { return c.odd.m.get("x") > 20 })
@@ -151,7 +151,7 @@ func TestLogAndStateDisagreeOverReceivedSnapshot(t *testing.T) {
 		c.refused("cut off", damaged(sent, half), "incomplete")
 		c.refused("emptied", damaged(sent, empty), "incomplete")
 		c.refused("header flipped", damaged(sent, flip(9)), "header is damaged")
-		c.refused("content flipped", damaged(sent, flip(1100)), "block is damaged")
+		c.refused("content flipped", damaged(sent, flip(1050)), "block is damaged")
 		c.refused("end flipped", damaged(sent, flip(-1)), "end is missing")
 		gone := disks{sent.state, copyRaft(t, sent.raft)}
 		if err := gone.raft.Remove(file); err != nil {

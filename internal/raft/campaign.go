@@ -62,10 +62,8 @@ type inbox struct {
 	followers followers
 	// empty holds by shard the replicas that joined and have nothing yet.
 	empty sync.Map
-	// started reports whether dragonboat has started a replica here.
-	started func(shardID, replicaID uint64) bool
-	// receiving is read-locked while a part of a snapshot is stored, so that its replica is not wiped meanwhile.
-	receiving sync.RWMutex
+	// receive takes the chunks of snapshots, and passes their receipts to store.
+	receive func(part raftpb.Chunk, store raftio.ChunkHandler) bool
 
 	mu sync.Mutex
 	// handle and deployment are set while dragonboat takes messages; protected by mu.
@@ -73,9 +71,7 @@ type inbox struct {
 	deployment uint64
 }
 
-// Create makes the transport. Parts of a snapshot for a replica that has not been started are refused, so that
-// their sender begins anew later: when it starts a replica dragonboat removes the folders of
-// snapshots that were not received whole, and a part that finds its folder gone stops the process.
+// Create makes the transport.
 func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk raftio.ChunkHandler) raftio.ITransport {
 	b.mu.Lock()
 	b.handle, b.deployment = h, c.GetDeploymentID()
@@ -85,11 +81,7 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 		batch.Requests = slices.DeleteFunc(batch.Requests, b.needless)
 		h(batch)
 	}
-	taken := func(part raftpb.Chunk) bool {
-		b.receiving.RLock()
-		defer b.receiving.RUnlock()
-		return b.started(part.ShardID, part.ReplicaID) && chunk(part)
-	}
+	taken := func(part raftpb.Chunk) bool { return b.receive(part, chunk) }
 	return b.TransportFactory.Create(c, heard, taken)
 }
 

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	"github.com/lni/vfs"
 
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
@@ -147,6 +149,8 @@ type network struct {
 	// slow is how long a part of a snapshot takes, and streams counts the snapshots that were begun.
 	slow    time.Duration
 	streams atomic.Int64
+	// chunks, if set, sees each part of a snapshot, and decides whether it arrives.
+	chunks atomic.Pointer[func(*raftpb.Chunk) bool]
 }
 
 func (n *network) setDrop(f func(from, to string, m *raftpb.Message) bool) {
@@ -276,6 +280,13 @@ func (chunkStream) Close() {}
 
 func (c chunkStream) Send(frame []byte) error {
 	time.Sleep(c.from.net.slow)
+	if pass := c.from.net.chunks.Load(); pass != nil {
+		var part raftpb.Chunk
+		if raftpb.MustUnmarshal(&part, frame); !(*pass)(&part) {
+			return errNotHeard
+		}
+		frame = raftpb.MustMarshal(&part)
+	}
 	return c.from.net.to(c.to, func(e *wireEnd) error {
 		if !e.chunk(c.from.host, frame) {
 			return errors.New("the part was not taken")
@@ -301,6 +312,9 @@ type testNode struct {
 	joins bool
 	// faults intercepts the file operations of the log; may be nil.
 	faults vfs.Injector
+	// budget is the host's, and log receives its warnings; both may be nil.
+	budget *diskspace.Budget
+	log    *slog.Logger
 }
 
 type cluster struct {
@@ -387,9 +401,9 @@ func (c *cluster) open(nd *testNode) (err error) {
 			return c.addr(i), err == nil
 		},
 		DeploymentID: 7, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 2, ElectionTicks: 20,
-		DB: nd.db, Syncer: NewSyncer(nd.db), StateFS: nd.state, TempDir: "tmp", RaftFS: logFS, Wire: c.net.wire(nodeHostID(nd.id), c.addr(nd.id)), Observer: c.observer,
+		DB: nd.db, Syncer: NewSyncer(nd.db), StateFS: nd.state, TempDir: "tmp", StateDir: "state", Budget: nd.budget, RaftFS: logFS, Wire: c.net.wire(nodeHostID(nd.id), c.addr(nd.id)), Observer: c.observer,
 		SnapshotEntries: c.snapshots, KeptEntries: c.kept, DiskBytes: c.disk,
-		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})),
+		Log: cmp.Or(nd.log, slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))),
 	})
 	if err != nil {
 		return err

@@ -20,8 +20,10 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
 	raftvfs "github.com/lni/vfs"
 
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/share"
 )
 
@@ -53,10 +55,14 @@ type HostConfig struct {
 	DB *pebble.DB
 	// Syncer is DB's.
 	Syncer *Syncer
-	// StateFS is the file system of DB and TempDir a directory there for the
-	// files that a snapshot is unpacked into.
+	// StateFS is the file system of DB and TempDir a directory there for files that no restart needs.
 	StateFS vfs.FS
 	TempDir string
+	// StateDir is the directory of DB, in which received snapshots wait to be loaded. A host that
+	// need not survive a crash may leave it empty to use TempDir.
+	StateDir string
+	// Budget bounds the space of received snapshots; nil is no bound.
+	Budget *diskspace.Budget
 	// RaftFS is the file system of the log; nil is the operating system's.
 	RaftFS config.IFS
 	// Wire carries Raft's messages, nil for a host that reaches no other.
@@ -91,6 +97,7 @@ type Host struct {
 	events  *eventQueue
 	inbox   *inbox
 	durable *durableLogs
+	pacing  pacing
 	// origin and sequence make command ids.
 	origin   uint64
 	sequence atomic.Uint64
@@ -123,6 +130,9 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 	setRaftLogger(cfg.Log, cfg.Fatal)
 	if cfg.Observer == nil {
 		cfg.Observer = unobserved{}
+	}
+	if cfg.Budget == nil {
+		cfg.Budget = &diskspace.Budget{}
 	}
 	var seed [8]byte
 	if _, err := rand.Read(seed[:]); err != nil {
@@ -187,9 +197,9 @@ func prepareLog(cfg HostConfig) error {
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	var transport config.TransportFactory = noPeers{}
 	if h.cfg.Wire != nil {
-		transport = wired{wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable}
+		transport = wired{wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing}
 	}
-	h.inbox = &inbox{TransportFactory: transport, followers: followers{gap: h.election() / 2}, started: h.started}
+	h.inbox = &inbox{TransportFactory: transport, followers: followers{gap: h.election() / 2}, receive: h.receive}
 	return config.NodeHostConfig{
 		DeploymentID:        h.cfg.DeploymentID,
 		NodeHostID:          h.cfg.NodeHostID,
@@ -267,9 +277,7 @@ type ReplicaConfig struct {
 
 const maxInMemoryLog = 256 << 20
 
-// Start starts a replica and returns when its state is open. The replica may
-// apply entries before Start returns.
-func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
+func (h *Host) newReplica(c ReplicaConfig) *Replica {
 	r := &Replica{
 		shardID:   c.ShardID,
 		replicaID: c.ReplicaID,
@@ -281,8 +289,6 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 		leads:     c.Leads,
 		oracle:    c.Oracle,
 		syncer:    h.cfg.Syncer,
-		fs:        h.cfg.StateFS,
-		tempDir:   h.cfg.TempDir,
 		log:       h.cfg.Log,
 		fatal:     h.cfg.Fatal,
 		observer:  h.cfg.Observer,
@@ -296,11 +302,19 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 		leaderless: time.Now(),
 	}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.intake = newIntake(r)
 	r.over.renew(r.ctx)
 	r.later.renew(r.ctx)
 	r.confirmations.Join, r.confirmations.Ask, r.confirmations.Go = share.Same[struct{}], r.confirmOnce, r.Go
 	r.resolving.share.Join = func(a, b int64) int64 { return max(a, b) }
 	r.resolving.share.Ask, r.resolving.share.Go = r.resolveOnce, r.Go
+	return r
+}
+
+// Start starts a replica and returns when its state is open. The replica may
+// apply entries before Start returns.
+func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
+	r := h.newReplica(c)
 	if c.Bind != nil {
 		c.Bind(r)
 	}
@@ -309,6 +323,9 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
 	}
 	held, err := h.checkReplica(r)
+	if err == nil {
+		err = r.intake.files.removeExcept(r.intake.recorded)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
 	}
@@ -420,6 +437,7 @@ func (h *Host) tick() {
 		retained := h.logs.log.Retained()
 		for _, r := range h.running() {
 			r.tick()
+			r.intake.tick()
 			r.keepLogShort(retained)
 		}
 	}
@@ -432,12 +450,13 @@ func (h *Host) running() []*Replica {
 	return slices.Collect(maps.Values(h.replicas))
 }
 
-// started reports whether a replica has been started, and the host is not closing.
-func (h *Host) started(shardID, replicaID uint64) bool {
+// receive passes a chunk of a snapshot to its replica. It refuses the chunk if the replica does not
+// run, and the sender retries later: a replica that starts deletes incomplete snapshots.
+func (h *Host) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	r := h.replicas[shardID]
-	return r != nil && r.replicaID == replicaID
+	r := h.replicas[part.ShardID]
+	h.mu.Unlock()
+	return r != nil && r.replicaID == part.ReplicaID && r.intake.receive(part, store)
 }
 
 // Close stops all replicas and closes the log. Calls that wait get ErrStopped or
@@ -454,37 +473,4 @@ func (h *Host) Close() {
 	}
 	h.inbox.shut()
 	h.nh.Close()
-}
-
-// eventQueue collects dragonboat's reports. Its callback never blocks and never
-// calls dragonboat: a slow one would stall Raft, a calling one can deadlock.
-type eventQueue struct {
-	ready chan struct{}
-
-	mu sync.Mutex
-	// reports is protected by mu.
-	reports []raftio.LeaderInfo
-}
-
-var _ raftio.IRaftEventListener = (*eventQueue)(nil)
-
-func newEventQueue() *eventQueue { return &eventQueue{ready: make(chan struct{}, 1)} }
-
-// LeaderUpdated queues one report.
-func (q *eventQueue) LeaderUpdated(i raftio.LeaderInfo) {
-	q.mu.Lock()
-	q.reports = append(q.reports, i)
-	q.mu.Unlock()
-	select {
-	case q.ready <- struct{}{}:
-	default:
-	}
-}
-
-func (q *eventQueue) take() []raftio.LeaderInfo {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	reports := q.reports
-	q.reports = nil
-	return reports
 }

@@ -99,8 +99,9 @@ type OfflineState struct {
 func OpenOffline(state OfflineState, log *StoppedLog, shardID, replicaID uint64) (*Offline, error) {
 	o, db := &Offline{log: log.log, report: state.Applied, damage: log.log.Damage()}, state.DB
 	o.replica = &Replica{
-		shardID: shardID, replicaID: replicaID, prefix: Prefix(shardID, replicaID), host: &Host{}, fs: state.FS, tempDir: state.TempDir,
-		log: slog.New(slog.DiscardHandler), observer: unobserved{}, changed: make(chan struct{}),
+		shardID: shardID, replicaID: replicaID, prefix: Prefix(shardID, replicaID),
+		host: &Host{cfg: HostConfig{StateFS: state.FS, TempDir: state.TempDir}},
+		log:  slog.New(slog.DiscardHandler), observer: unobserved{}, changed: make(chan struct{}),
 	}
 	o.state = &stateMachine{r: o.replica, db: db}
 	var err error

@@ -35,11 +35,11 @@ func (s *stateMachine) ingest(b *pebble.Batch, overflow iter.Seq2[[]byte, []byte
 	if err != nil {
 		return err
 	}
-	fs := s.r.fs
-	if err := fs.MkdirAll(s.r.tempDir, 0o700); err != nil {
+	fs, dir := s.r.host.cfg.StateFS, s.r.host.cfg.TempDir
+	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	tables := overflowTables{fs: fs, stem: fs.PathJoin(s.r.tempDir, fmt.Sprintf("overflow-%x", s.r.prefix)), format: s.db.TableFormat()}
+	tables := overflowTables{fs: fs, stem: fs.PathJoin(dir, fmt.Sprintf("overflow-%x", s.r.prefix)), format: s.db.TableFormat()}
 	err = tables.merge(batched, overflow)
 	if err = errors.Join(err, tables.closeTable()); err == nil {
 		err = s.db.Ingest(context.Background(), tables.paths) // removes the files

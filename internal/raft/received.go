@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 	raftvfs "github.com/lni/vfs"
@@ -20,53 +21,64 @@ const (
 	receivedBlock  = 2 << 20
 	receivedTail   = 16
 	receivedMagic  = "\x3f\x5b\xcb\xf1\xfa\xba\x81\x9f"
-	// shrunkPayload is the length of what is left of a payload after it was loaded: two
-	// numbers, the second of them 0.
-	shrunkPayload = 16
+	// receivedSessions is the length of dragonboat's empty list of sessions, which begins the
+	// payload: two numbers, the second of them 0. Nothing else is left after the payload was loaded.
+	receivedSessions = 16
 )
 
 var errNotWhole = errors.New("the file is incomplete")
 
 // checkReceived refuses a snapshot that came from another node and is to be loaded, but
 // is not whole, or was loaded before into a state that is gone. root is the directory
-// above those of snapshots.
-func checkReceived(fsys raftvfs.FS, root string, ss raftpb.Snapshot) error {
+// above those of snapshots. If the snapshot is a receipt, its tables are checked too.
+func (in *intake) checkReceived(fsys raftvfs.FS, root string, ss raftpb.Snapshot) error {
 	// The path that was written down may be of another directory or host.
 	path, rest := "", ss.Filepath
 	for range 4 { // snapshot-part-N, snapshot-shard-replica, snapshot-index and the file
 		path, rest = fsys.PathJoin(fsys.PathBase(rest), path), fsys.PathDir(rest)
 	}
 	path = fsys.PathJoin(root, path)
-	shrunk, err := readReceived(fsys, path)
+	head, err := readReceived(fsys, path)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: the state lacks a snapshot that another node sent, and %s can't be read (%w); %s", ErrDisagree, path, err, remedy)
-	case shrunk:
+		return unreadable(path, err)
+	case len(head) == receivedSessions && binary.LittleEndian.Uint64(head[8:]) == 0:
 		return fmt.Errorf("%w: the state lacks a snapshot that it once loaded, up to entry %d: it is an older copy, or lost; %s",
 			ErrDisagree, ss.OnDiskIndex, remedy)
+	case len(head) < receivedSessions || !isReceipt(head[receivedSessions:]):
+		return nil
 	}
-	return nil
+	c, err := decodeReceipt(head[receivedSessions:])
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	in.recorded = c.index
+	return in.files.verify(c)
 }
 
-// readReceived checks a snapshot's file, and reports whether its content was dropped
-// after it was loaded.
-func readReceived(fsys raftvfs.FS, path string) (shrunk bool, err error) {
+// unreadable is the error for a damaged or missing file of a received snapshot.
+func unreadable(path string, err error) error {
+	return fmt.Errorf("%w: the state lacks a snapshot that another node sent, and %s can't be read (%w); %s", ErrDisagree, path, err, remedy)
+}
+
+// readReceived checks a snapshot's file, and returns the payload of its first block.
+func readReceived(fsys raftvfs.FS, path string) (head []byte, err error) {
 	f, err := fsys.Open(path)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	info, err := f.Stat()
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	in := bufio.NewReader(f)
 	header := make([]byte, receivedHeader)
 	if _, err := io.ReadFull(in, header); err != nil {
-		return false, fmt.Errorf("%w: %w", errNotWhole, err)
+		return nil, fmt.Errorf("%w: %w", errNotWhole, err)
 	}
 	if !wholeHeader(header) {
-		return false, fmt.Errorf("%w: its header is damaged", errNotWhole)
+		return nil, fmt.Errorf("%w: its header is damaged", errNotWhole)
 	}
 	left := info.Size() - receivedHeader - receivedTail
 	tail := binary.LittleEndian.AppendUint64(nil, uint64(max(left, 0)))
@@ -74,20 +86,31 @@ func readReceived(fsys raftvfs.FS, path string) (shrunk bool, err error) {
 	for first := true; left > 0; first = false {
 		block = block[:min(left, int64(cap(block)))]
 		if _, err := io.ReadFull(in, block); err != nil {
-			return false, fmt.Errorf("%w: %w", errNotWhole, err)
+			return nil, fmt.Errorf("%w: %w", errNotWhole, err)
 		}
 		left -= int64(len(block))
-		payload := block[:max(0, len(block)-crc32.Size)]
-		if crc32.ChecksumIEEE(payload) != binary.BigEndian.Uint32(block[len(payload):]) {
-			return false, fmt.Errorf("%w: a block is damaged", errNotWhole)
+		payload, ok := blockPayload(block)
+		if !ok {
+			return nil, fmt.Errorf("%w: a block is damaged", errNotWhole)
 		}
-		shrunk = first && left == 0 && len(payload) == shrunkPayload && binary.LittleEndian.Uint64(payload[8:]) == 0
+		if first {
+			head = slices.Clone(payload)
+		}
 	}
 	end, err := io.ReadAll(in)
 	if err == nil && string(end) != string(tail)+receivedMagic {
 		err = fmt.Errorf("%w: its end is missing", errNotWhole)
 	}
-	return shrunk, err
+	return head, err
+}
+
+// blockPayload returns a block without its checksum, and whether that matches.
+func blockPayload(block []byte) ([]byte, bool) {
+	n := len(block) - crc32.Size
+	if n < 0 {
+		return nil, false
+	}
+	return block[:n], crc32.ChecksumIEEE(block[:n]) == binary.BigEndian.Uint32(block[n:])
 }
 
 // wholeHeader checks a header: its length, itself, and its CRC-32 or 0 for none.

@@ -15,11 +15,9 @@ import (
 // Stop stops one replica for good, and returns when its machine is no longer called. Calls that wait get
 // ErrStopped or ErrTimeout.
 func (h *Host) Stop(r *Replica) error {
-	h.inbox.receiving.Lock()
 	h.mu.Lock()
 	delete(h.replicas, r.shardID)
 	h.mu.Unlock()
-	h.inbox.receiving.Unlock()
 	h.inbox.empty.Delete(r.shardID)
 	r.close()
 	// Dragonboat has already stopped a replica that was removed from its group.
@@ -53,6 +51,9 @@ func (h *Host) Wipe(ctx context.Context, shardID, replicaID uint64) error {
 	err := h.cfg.DB.DeleteRange(prefix, keys.PrefixEnd(prefix), pebble.NoSync)
 	if err == nil {
 		err = h.cfg.Syncer.Sync()
+	}
+	if err == nil {
+		err = h.staging(shardID, replicaID).removeExcept(0)
 	}
 	if err == nil {
 		err = h.removeLog(ctx, shardID, replicaID)

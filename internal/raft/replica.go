@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
@@ -28,8 +27,7 @@ type Replica struct {
 	leads     Leadership
 	oracle    Oracle
 	syncer    *Syncer
-	fs        vfs.FS
-	tempDir   string
+	intake    *intake
 	log       *slog.Logger
 	fatal     func(error)
 	observer  Observer
@@ -372,4 +370,5 @@ func (r *Replica) close() {
 	r.lost()
 	r.wake()
 	r.wg.Wait()
+	r.intake.close()
 }

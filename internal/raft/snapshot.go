@@ -3,7 +3,6 @@ package raft
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -96,11 +95,7 @@ func readSnapshot(db *pebble.DB, fs vfs.FS, dir string, prefix []byte, r io.Read
 	if err := unpackSnapshot(db, fs, path, prefix, r, stop); err != nil {
 		return errors.Join(err, fs.Remove(path))
 	}
-	span := pebble.KeyRange{Start: prefix, End: keys.PrefixEnd(prefix)}
-	if _, err := db.IngestAndExcise(context.Background(), []string{path}, nil, nil, span); err != nil {
-		return fmt.Errorf("take in snapshot: %w", err)
-	}
-	return nil
+	return ingest(db, prefix, []string{path})
 }
 
 func unpackSnapshot(db *pebble.DB, fs vfs.FS, path string, prefix []byte, r io.Reader, stop <-chan struct{}) (err error) {
@@ -150,7 +145,12 @@ func (c checkedReader) appendNext(p []byte, n int) ([]byte, error) {
 	return p, nil
 }
 
-func copyRecords(w *sstable.Writer, prefix []byte, r io.Reader, stop <-chan struct{}) error {
+// recordWriter takes records in key order.
+type recordWriter interface {
+	Set(key, value []byte) error
+}
+
+func copyRecords(w recordWriter, prefix []byte, r io.Reader, stop <-chan struct{}) error {
 	in := checkedReader{bufio.NewReaderSize(r, 256<<10), crc32.New(castagnoli)}
 	magic, err := in.appendNext(nil, len(snapshotMagic))
 	if err != nil {

@@ -236,7 +236,7 @@ func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) er
 	s.r.lost()
 	s.r.machine.BeginReload()
 	defer endOnPanic(s.r.fatal, "write state of a snapshot")
-	if err := readSnapshot(s.db, s.r.fs, s.r.tempDir, s.r.prefix, r, stop); err != nil {
+	if err := s.r.loadSnapshot(s.db, r, stop); err != nil {
 		// The old state is still there, whole.
 		if rerr := s.r.machine.Reload(); rerr != nil {
 			return errors.Join(err, rerr)

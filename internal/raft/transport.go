@@ -78,6 +78,7 @@ type wired struct {
 	wire    Wire
 	log     *slog.Logger
 	durable *durableLogs
+	pacing  *pacing
 	handle  raftio.MessageHandler
 	chunk   raftio.ChunkHandler
 }
@@ -140,7 +141,7 @@ func (t wired) GetConnection(ctx context.Context, target string) (raftio.IConnec
 	if err != nil {
 		return nil, err
 	}
-	return &messageConn{WireConn: c, acks: make(acks), durable: t.durable}, nil
+	return &messageConn{WireConn: c, acks: make(acks), durable: t.durable, pacing: t.pacing}, nil
 }
 
 // GetSnapshotConnection opens a stream for one snapshot.
@@ -149,7 +150,7 @@ func (t wired) GetSnapshotConnection(ctx context.Context, target string) (raftio
 	if err != nil {
 		return nil, err
 	}
-	return chunkConn{c}, nil
+	return chunkConn{c, t.pacing}, nil
 }
 
 // messageConn carries batches of messages. It is used by one goroutine.
@@ -158,11 +159,12 @@ type messageConn struct {
 
 	acks    acks
 	durable *durableLogs
+	pacing  *pacing
 }
 
 // SendMessageBatch sends one batch. An error makes dragonboat close the connection.
 func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
-	if b.Requests = c.acks.news(b.Requests); len(b.Requests) == 0 {
+	if b.Requests = c.acks.news(c.pacing.audible(b.Requests)); len(b.Requests) == 0 {
 		return nil
 	}
 	if err := c.durable.await(b.Requests); err != nil {
@@ -176,7 +178,11 @@ func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
 }
 
 // chunkConn carries the parts of a snapshot.
-type chunkConn struct{ WireConn }
+type chunkConn struct {
+	WireConn
+
+	pacing *pacing
+}
 
 // SendChunk returns when the other host has taken the part.
 func (c chunkConn) SendChunk(part raftpb.Chunk) error {
@@ -184,7 +190,10 @@ func (c chunkConn) SendChunk(part raftpb.Chunk) error {
 	if err != nil {
 		return fmt.Errorf("encode part of snapshot: %w", err)
 	}
-	return c.Send(frame)
+	if err = c.Send(frame); err != nil || part.IsLastChunk() {
+		c.pacing.sent(member{part.ShardID, part.ReplicaID}, err)
+	}
+	return err
 }
 
 // registryFactory makes the address book that dragonboat asks. Members are named

@@ -1,0 +1,180 @@
+// Package diskspace shares a node's free disk space between its Raft log and temporary work
+// (docs/design/disk-space.md).
+package diskspace
+
+import (
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+const (
+	minReserve = 64 << 20
+	maxReserve = 1 << 30
+	// slack is how much the state may grow on a disk that is short, so that a small shard can always catch up.
+	slack = 1 << 20
+)
+
+// Reserve returns the free space below which a node raises NOSPACE on a volume of a size.
+func Reserve(size uint64) uint64 { return min(max(size/20, minReserve), maxReserve) }
+
+// MiB returns a size in mebibytes, rounded up.
+func MiB(bytes uint64) uint64 { return (bytes + 1<<20 - 1) >> 20 }
+
+// limit returns how many of the free bytes work may write if it deletes replaced bytes at its end.
+func limit(free, reserve, replaced uint64) uint64 {
+	return max(min(less(free, reserve/2), less(free+replaced, reserve)), min(free/2, replaced+slack))
+}
+
+// required returns the least free space for which limit allows size.
+func required(size, reserve, replaced uint64) uint64 {
+	free := max(size+reserve/2, less(size+reserve, replaced))
+	if size <= replaced+slack {
+		return min(free, 2*size)
+	}
+	return free
+}
+
+// less subtracts, down to 0.
+func less(a, b uint64) uint64 { return a - min(a, b) }
+
+// ShortError is returned for work that does not fit. Its fields are in bytes.
+type ShortError struct {
+	// Required is the free space that the work needs, including its part of the reserve.
+	Required uint64
+	// Free is the free space that no other work has claimed.
+	Free uint64
+}
+
+// Error gives both sizes.
+func (e *ShortError) Error() string {
+	return fmt.Sprintf("it needs %d MiB, and %d MiB are free", MiB(e.Required), e.Free>>20)
+}
+
+// Budget is the space for the temporary work of one node. Its zero value has no limit, and neither
+// has a file system that cannot report its size.
+type Budget struct {
+	// Usage reports the size of the volume and its free space.
+	Usage func() (vfs.DiskUsage, error)
+	// Unclaimed returns the size of the temporary files that belong to no claim; may be nil.
+	Unclaimed func() uint64
+
+	mu sync.Mutex
+	// claimed and written are the sums over all claims; protected by mu.
+	claimed, written uint64
+	// sampled is the size of the temporary files at the last call of Full, if the disk was low.
+	sampled atomic.Uint64
+}
+
+func (b *Budget) usage() (u vfs.DiskUsage, known bool) {
+	if b.Usage == nil {
+		return u, false
+	}
+	u, err := b.Usage()
+	return u, err == nil
+}
+
+// Temporary returns the size of all temporary files.
+func (b *Budget) Temporary() uint64 {
+	b.mu.Lock()
+	written := b.written
+	b.mu.Unlock()
+	if b.Unclaimed == nil {
+		return written
+	}
+	return written + b.Unclaimed()
+}
+
+// Low reports whether less than the reserve is free.
+func (b *Budget) Low() bool {
+	u, known := b.usage()
+	return known && u.AvailBytes < Reserve(u.TotalBytes)
+}
+
+// Full reports whether writes must stop: the reserve would not be free even without the temporary
+// files, or less than a quarter of it is free.
+func (b *Budget) Full() (vfs.DiskUsage, bool) {
+	if !b.Low() {
+		b.sampled.Store(0)
+		return vfs.DiskUsage{}, false
+	}
+	// Temporary files come and go while the volume is measured, and their space returns with a delay.
+	before := b.Temporary()
+	before = max(before, b.sampled.Swap(before))
+	u, known := b.usage()
+	reserve := Reserve(u.TotalBytes)
+	return u, known && (u.AvailBytes+max(before, b.Temporary()) < reserve || u.AvailBytes < reserve/4)
+}
+
+// Check returns a *ShortError unless work fits that writes size bytes and then deletes replaced bytes.
+func (b *Budget) Check(size, replaced uint64) error {
+	c := b.Claim(replaced)
+	defer c.Release()
+	return c.Resize(size)
+}
+
+// Claim returns an empty claim for work that deletes replaced bytes at its end.
+func (b *Budget) Claim(replaced uint64) *Claim { return &Claim{budget: b, replaced: replaced} }
+
+// Claim is the space reserved for one piece of work.
+type Claim struct {
+	budget   *Budget
+	replaced uint64
+	// size and written are protected by the budget's mu. Invariant: written <= size.
+	size, written uint64
+}
+
+// Resize reserves size bytes in all, or returns a *ShortError and changes nothing.
+func (c *Claim) Resize(size uint64) error {
+	b := c.budget
+	u, known := b.usage()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	size = max(size, c.written)
+	promised := b.claimed - b.written - (c.size - c.written)
+	free := less(min(u.AvailBytes, math.MaxInt64)+c.written, promised)
+	if reserve := Reserve(u.TotalBytes); known && size > limit(free, reserve, c.replaced) {
+		return &ShortError{Required: required(size, reserve, c.replaced), Free: free}
+	}
+	c.set(size, c.written)
+	return nil
+}
+
+// Squeezed reports whether the work has written files, and the volume has since filled up so far
+// that they no longer fit.
+func (c *Claim) Squeezed() bool {
+	u, known := c.budget.usage()
+	c.budget.mu.Lock()
+	defer c.budget.mu.Unlock()
+	return known && c.written > limit(min(u.AvailBytes, math.MaxInt64)+c.written, Reserve(u.TotalBytes), c.replaced)
+}
+
+// Wrote records that the work's files have reached a total size.
+func (c *Claim) Wrote(total uint64) {
+	c.budget.mu.Lock()
+	defer c.budget.mu.Unlock()
+	c.set(max(c.size, total), total)
+}
+
+// Trim gives back the space that has not been written.
+func (c *Claim) Trim() {
+	c.budget.mu.Lock()
+	defer c.budget.mu.Unlock()
+	c.set(c.written, c.written)
+}
+
+// Release empties the claim, after its files were deleted or became permanent.
+func (c *Claim) Release() {
+	c.budget.mu.Lock()
+	defer c.budget.mu.Unlock()
+	c.set(0, 0)
+}
+
+func (c *Claim) set(size, written uint64) {
+	c.budget.claimed += size - c.size
+	c.budget.written += written - c.written
+	c.size, c.written = size, written
+}

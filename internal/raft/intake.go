@@ -1,0 +1,246 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/diskspace"
+	"github.com/latchkey-db/latchkey/internal/keys"
+)
+
+const (
+	// transferTimeout is how long a transfer may receive nothing before it is abandoned.
+	transferTimeout = time.Minute
+	// A deferred snapshot is measured again after deferPause or after deferFactor times the duration
+	// of its transfer, whichever is longer.
+	deferPause  = time.Minute
+	deferFactor = 20
+)
+
+// intake receives the snapshots of one replica (docs/design/disk-space.md).
+type intake struct {
+	r     *Replica
+	files staging
+	log   *slog.Logger
+	// recorded is the index of the receipt that the replica must load at its start, or 0.
+	recorded uint64
+	// busy says that sweep has something to watch, and sweeping that it runs.
+	busy, sweeping atomic.Bool
+	// needed is the free space that the last snapshot lacked. It is void after the replica has applied neededFor.
+	needed, neededFor atomic.Uint64
+
+	// turn protects the fields below. It is a channel because it is held during disk writes, which
+	// take fake time in simulations.
+	turn chan struct{}
+	// current is the incomplete transfer, and staged are those whose receipts dragonboat has taken.
+	current *transfer
+	staged  []*transfer
+	// expected is the size of the last snapshot that did not fit, until one is received.
+	expected uint64
+	deferred *deferral
+	warned   time.Time
+	closed   bool
+}
+
+// deferral is a period in which the replica asks for no snapshot.
+type deferral struct {
+	until time.Time
+	// index is the applied index at which the snapshot is no longer needed.
+	index uint64
+	// fits reports whether the deferral may end early; nil if it may not.
+	fits func() bool
+}
+
+func newIntake(r *Replica) *intake {
+	return &intake{
+		r: r, files: r.host.staging(r.shardID, r.replicaID), turn: make(chan struct{}, 1),
+		log: r.log.With(slog.Uint64("shard", r.shardID)),
+	}
+}
+
+func (in *intake) lock() { in.turn <- struct{}{} }
+
+func (in *intake) unlock() {
+	in.busy.Store(in.current != nil || len(in.staged) > 0 || in.deferred != nil)
+	<-in.turn
+}
+
+// receive takes one chunk, and reports whether its sender may continue. After the last chunk it
+// passes the receipt to store.
+func (in *intake) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
+	in.lock()
+	defer in.unlock()
+	if in.closed || part.ChunkId == 0 && !in.begin(part) {
+		return false
+	}
+	t := in.current
+	if t == nil || part.Index != t.first.Index || part.From != t.first.From || part.ChunkId != t.next {
+		return false
+	}
+	err := t.add(part)
+	if err == nil && !part.IsLastChunk() {
+		return true
+	}
+	if ended := t.end(err); err == nil {
+		err = ended
+	}
+	switch {
+	case err != nil:
+		in.failed(t, err)
+	case t.tables.measuring:
+		in.lacksSpace(t)
+	default:
+		if first, last := t.receiptChunks(); store(first) && store(last) {
+			in.current, in.staged, in.expected = nil, append(in.staged, t), 0
+			return true
+		}
+	}
+	in.abandon()
+	return false
+}
+
+// begin starts a transfer, which replaces an incomplete one. It refuses a snapshot that is no newer
+// than a staged one, whose tables Raft may depend on.
+func (in *intake) begin(part raftpb.Chunk) bool {
+	if in.deferred != nil || slices.ContainsFunc(in.staged, func(t *transfer) bool { return t.first.Index >= part.Index }) {
+		return false
+	}
+	in.abandon()
+	cfg, prefix := &in.r.host.cfg, in.r.prefix
+	replaced, _ := cfg.DB.EstimateDiskUsage(prefix, keys.PrefixEnd(prefix)) // an unknown size is 0
+	part.Data = nil
+	t := &transfer{first: part, began: time.Now(), tables: tableWriter{
+		files: in.files, format: cfg.DB.TableFormat(), claim: cfg.Budget.Claim(replaced), receipt: receipt{index: part.Index},
+	}}
+	// With the known size claimed at once, shards that compete for space take turns.
+	if t.tables.claim.Resize(in.expected) == nil {
+		t.tables.expected = in.expected
+	}
+	t.start(prefix)
+	in.current = t
+	return true
+}
+
+// abandon ends the incomplete transfer, if there is one, and deletes its tables.
+func (in *intake) abandon() {
+	if t := in.current; t != nil {
+		_ = t.end(errAbandoned) // its result no longer matters
+		in.discard(t)
+		in.current = nil
+	}
+}
+
+func (in *intake) discard(t *transfer) {
+	if err := t.tables.discard(); err != nil {
+		in.log.Warn("cannot delete the tables of a Raft snapshot; the next start retries", slog.Any("error", err))
+	}
+}
+
+// failed reports a damaged stream, which may be resent at once, or a write error, which defers the snapshot.
+func (in *intake) failed(t *transfer, err error) {
+	in.warn("cannot receive a Raft snapshot; retrying", slog.Any("error", err))
+	if !errors.Is(err, errBadSnapshot) {
+		in.setDeferred(&deferral{until: time.Now().Add(deferPause), index: t.first.OnDiskIndex})
+	}
+}
+
+// lacksSpace defers a snapshot that was only measured.
+func (in *intake) lacksSpace(t *transfer) {
+	size, claim := t.tables.size, t.tables.claim
+	check := func() error {
+		defer claim.Release()
+		return claim.Resize(size)
+	}
+	var short *diskspace.ShortError
+	if errors.As(check(), &short) {
+		in.needed.Store(short.Required)
+		in.neededFor.Store(t.first.OnDiskIndex)
+		in.warn("not enough disk space for a Raft snapshot; this replica catches up when space is added",
+			slog.Uint64("snapshot_bytes", size), slog.Uint64("needed_bytes", short.Required), slog.Uint64("free_bytes", short.Free))
+	}
+	in.expected = size
+	in.setDeferred(&deferral{
+		until: time.Now().Add(max(deferPause, deferFactor*time.Since(t.began))),
+		index: t.first.OnDiskIndex,
+		fits:  func() bool { return check() == nil },
+	})
+}
+
+// NeededBytes returns the most free space that a replica needs for a snapshot that did not fit, or 0.
+func (h *Host) NeededBytes() (needed uint64) {
+	for _, r := range h.running() {
+		if r.Applied() < r.intake.neededFor.Load() {
+			needed = max(needed, r.intake.needed.Load())
+		}
+	}
+	return needed
+}
+
+// warn logs at most once per deferPause.
+func (in *intake) warn(msg string, args ...any) {
+	if in.warned.IsZero() || time.Since(in.warned) >= deferPause {
+		in.warned = time.Now()
+		in.log.Warn(msg, args...)
+	}
+}
+
+func (in *intake) setDeferred(d *deferral) {
+	in.deferred = d
+	in.r.host.pacing.mute(in.r.shardID, d != nil)
+}
+
+// tick starts a sweep if one is due. It does not wait.
+func (in *intake) tick() {
+	if in.busy.Load() && in.sweeping.CompareAndSwap(false, true) {
+		_ = in.r.Go(func(context.Context) { // a replica that has stopped needs none
+			defer in.sweeping.Store(false)
+			in.sweep()
+		})
+	}
+}
+
+// sweep deletes the tables that are no longer needed, and ends a deferral that is over.
+func (in *intake) sweep() {
+	in.lock()
+	defer in.unlock()
+	// A stalled transfer also gives way to the log.
+	if t := in.current; t != nil {
+		if idle := time.Since(t.heard); idle > transferTimeout || idle > LeadershipTick && t.tables.claim.Squeezed() {
+			in.abandon()
+		}
+	}
+	applied := in.r.Applied()
+	if d := in.deferred; d != nil && (applied >= d.index || time.Now().After(d.until) || d.fits != nil && d.fits()) {
+		in.setDeferred(nil)
+	}
+	// Raft may have recorded a receipt without loading it, so the state must be durable first.
+	for len(in.staged) > 0 && applied >= in.staged[0].first.OnDiskIndex && in.syncState() == nil {
+		in.discard(in.staged[0])
+		in.staged = slices.Delete(in.staged, 0, 1)
+	}
+}
+
+func (in *intake) syncState() error {
+	defer endOnPanic(in.r.fatal, "sync state")
+	return in.r.syncer.Sync()
+}
+
+// close abandons the incomplete transfer. Staged tables stay for the next start or for Wipe.
+func (in *intake) close() {
+	in.lock()
+	defer in.unlock()
+	in.closed = true
+	in.abandon()
+	in.setDeferred(nil)
+	for _, t := range in.staged {
+		t.tables.claim.Release()
+	}
+	in.staged = nil
+}

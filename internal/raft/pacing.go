@@ -1,0 +1,82 @@
+package raft
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// The pause of Resend after a failed transfer doubles between these bounds.
+const (
+	firstResendPause = 250 * time.Millisecond
+	maxResendPause   = time.Minute
+)
+
+// pacing keeps a snapshot that cannot be received from being sent in a loop. Rejecting each attempt
+// is not enough: after a failed transfer dragonboat pauses the messages of all shards to that host.
+type pacing struct {
+	// muting says that muted is not empty.
+	muting atomic.Bool
+
+	mu sync.Mutex
+	// muted holds the shards whose local replica defers a snapshot; protected by mu.
+	muted map[uint64]bool
+	// failed holds the remote replicas whose last transfer failed; protected by mu.
+	failed map[member]backoff
+}
+
+type backoff struct {
+	since time.Time
+	pause time.Duration
+}
+
+// mute sets whether a shard's heartbeat responses and rejections are dropped. A leader sends no
+// snapshot to a replica that does not respond.
+func (p *pacing) mute(shardID uint64, on bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.muted == nil {
+		p.muted = make(map[uint64]bool)
+	}
+	if p.muted[shardID] = on; !on {
+		delete(p.muted, shardID)
+	}
+	p.muting.Store(len(p.muted) > 0)
+}
+
+// audible removes the messages of muted shards that would trigger a snapshot.
+func (p *pacing) audible(messages []raftpb.Message) []raftpb.Message {
+	if !p.muting.Load() {
+		return messages
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(messages, func(m raftpb.Message) bool {
+		return p.muted[m.ShardID] && (m.Type == raftpb.HeartbeatResp || m.Type == raftpb.ReplicateResp && m.Reject)
+	})
+}
+
+// sent records the end of a transfer to a remote replica.
+func (p *pacing) sent(to member, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil {
+		delete(p.failed, to)
+		return
+	}
+	if p.failed == nil {
+		p.failed = make(map[member]backoff)
+	}
+	p.failed[to] = backoff{time.Now(), min(max(2*p.failed[to].pause, firstResendPause), maxResendPause)}
+}
+
+// paused reports whether a transfer to a remote replica has failed too recently for another.
+func (p *pacing) paused(to member) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	b, ok := p.failed[to]
+	return ok && time.Since(b.since) < b.pause
+}
