@@ -14,6 +14,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
@@ -167,6 +168,9 @@ var sentinels = []struct{ is, wire error }{
 func toStatus(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err
+	}
+	if short := (*diskspace.ShortError)(nil); errors.As(err, &short) {
+		return status.Error(codes.ResourceExhausted, "latchkey: "+err.Error())
 	}
 	var wide *router.WideError
 	if errors.As(err, &wide) {

@@ -10,6 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
+
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 )
 
 func TestStatus(t *testing.T) {
@@ -204,4 +206,11 @@ func TestDowngrade(t *testing.T) {
 	diff(t, &pb.DowngradeResponse{Header: header(1), Version: "3.7"}, got)
 	_, err = r.maintenance.Downgrade(t.Context(), &pb.DowngradeRequest{Action: 9})
 	wantStatus(t, err, codes.Unknown, "etcdserver: unknown method")
+}
+
+func TestDefragmentWithoutSpace(t *testing.T) {
+	r := start(t, nil)
+	r.fail = &diskspace.ShortError{Required: 90 << 20, Free: 70 << 20}
+	_, err := r.maintenance.Defragment(t.Context(), &pb.DefragmentRequest{})
+	wantStatus(t, err, codes.ResourceExhausted, "latchkey: it needs 90 MiB, and 70 MiB are free")
 }

@@ -57,7 +57,7 @@ var allowed = map[string][]string{
 		"internal/bootstrap", "internal/diskspace", "internal/lockmetrics", "internal/share", "internal/tracing",
 	},
 
-	"api":             {"internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics"},
+	"api":             {"internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},

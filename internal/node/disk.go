@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -135,6 +136,14 @@ func (n *Node) reclaimLogs(ctx context.Context) error {
 func (n *Node) defragment(ctx context.Context) error {
 	if err := n.reclaimLogs(ctx); err != nil {
 		return err
+	}
+	// Pebble may write all retained data before it deletes the old tables.
+	stored := n.state.Metrics().Table.Local.LiveSize
+	retained, _ := n.router.Sizes()
+	claim := n.space.Claim(stored)
+	defer claim.Release()
+	if err := claim.Resize(min(stored, uint64(retained))); err != nil {
+		return fmt.Errorf("not enough disk space to defragment: %w; delete keys and compact the history, or add space", err)
 	}
 	return n.state.Compact(ctx, []byte{0}, []byte{0xff}, true)
 }

@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -12,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/diskspace"
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 )
 
 func TestNearlyFullDiskStopsWrites(t *testing.T) {
@@ -66,4 +69,45 @@ func TestTemporaryFilesAreCounted(t *testing.T) {
 	_, err = f.Write(make([]byte, 12345))
 	check(t, errors.Join(err, f.Close()))
 	until(t, "the file to be counted", func() bool { return c.node.space.Temporary() == 12345 })
+}
+
+// volumeFS is a file system with a set amount of free space.
+type volumeFS struct {
+	vfs.FS
+
+	free atomic.Uint64
+}
+
+func (v *volumeFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: v.free.Load()}, nil
+}
+
+// Work that would leave less than the reserve is refused, and raises no alarm.
+func TestWorkThatDoesNotFitIsRefused(t *testing.T) {
+	fs := &volumeFS{FS: vfs.NewMem()}
+	fs.free.Store(65 << 20)
+	c := &crashable{t: t, node: startNode(t, fs, raftvfs.NewMem())}
+	defer c.stop()
+	n := c.node
+	for i := range 8 {
+		value := make([]byte, 1<<19)
+		_, _ = rand.Read(value)
+		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte{'a' + byte(i)}, Value: value})
+		check(t, err)
+	}
+	if err := n.resharding.Split(t.Context(), [][]byte{[]byte("d")}, nil); !errors.Is(err, reshard.ErrNoRoom) || !strings.Contains(err.Error(), "needs 73 MiB") {
+		t.Errorf("split: %v", err)
+	}
+	other := n.space.Claim(1 << 30)
+	fs.free.Store(200 << 20)
+	check(t, other.Resize(160<<20))
+	fs.free.Store(165 << 20)
+	if err := n.defragment(t.Context()); err == nil || !strings.Contains(err.Error(), "needs 9 MiB") {
+		t.Errorf("defragment: %v", err)
+	}
+	other.Release()
+	check(t, n.defragment(t.Context()))
+	if alarms := n.cluster.Alarms(); len(alarms) > 0 {
+		t.Errorf("alarms: %v", alarms)
+	}
 }

@@ -3,11 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
-	"math"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/remote"
@@ -23,14 +19,8 @@ func (n *Node) startResharding(o *Options) {
 		Cluster: n.cluster, Replicas: n.replicas,
 		Leaders:  &remote.Leaders{Mesh: n.peers.mesh, Shard: n.replicas.Get, NodeOf: n.membership.NodeOf},
 		Election: n.electionTimeout, Timeout: requestTimeout(o.Config), Log: n.log,
-		Spacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
-		FreeDisk: func() (uint64, error) {
-			disk, err := o.StateFS.GetDiskUsage(n.dir.State())
-			if errors.Is(err, vfs.ErrUnsupported) {
-				return math.MaxUint64, nil
-			}
-			return disk.AvailBytes, err
-		},
+		Spacing:    cmp.Or(o.ReshardSpacing, reshardSpacing),
+		CheckSpace: func(bytes uint64) error { return n.space.Check(bytes, 0) },
 	})
 }
 

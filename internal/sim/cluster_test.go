@@ -82,9 +82,9 @@ type cluster struct {
 	stalls atomic.Pointer[staller]
 	// routerDelay is how long a starting node runs its data shards without a router. Set it while no node starts.
 	routerDelay time.Duration
-	// atStep is called between the steps of a reshard; nil for nothing. usedDisk is taken from the free space.
+	// atStep is called between the steps of a reshard; nil for nothing. diskFull refuses the space for one.
 	atStep   atomic.Pointer[func(ctx context.Context, at string)]
-	usedDisk atomic.Uint64
+	diskFull atomic.Bool
 	// made is set when the first shards have their shapes.
 	made atomic.Bool
 	// unswept keeps the shards from taking over compactions.

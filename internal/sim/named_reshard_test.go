@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -57,9 +56,9 @@ func TestBadReshardsChangeNothing(t *testing.T) {
 		p.splitting("b").ends(shardmap.ErrIsSplit)
 		p.splitting("x", "x").ends(shardmap.ErrBadKey)
 		p.merging("x").ends(shardmap.ErrNoSplit)
-		c.usedDisk.Store(math.MaxUint64 - 1<<20)
+		c.diskFull.Store(true)
 		c.splitB().ends(reshard.ErrNoRoom)
-		c.usedDisk.Store(0)
+		c.diskFull.Store(false)
 		if next := p.cluster.State().Cluster.NextShard; next != firstTarget {
 			c.tb.Errorf("shards were created up to %d", next)
 		}

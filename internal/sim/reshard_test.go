@@ -3,10 +3,10 @@ package sim
 import (
 	"context"
 	"errors"
-	"math"
 	"math/rand/v2"
 	"slices"
 
+	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -19,7 +19,12 @@ func (p *process) startResharding() {
 	p.resharding = reshard.Start(reshard.Config{
 		Cluster: p.cluster, Replicas: p.local, Leaders: p.leaders(), Log: p.data.Log(),
 		Election: p.election(), Timeout: c.options.timeout(), Spacing: c.options.spacing,
-		FreeDisk: func() (uint64, error) { return math.MaxUint64 - c.usedDisk.Load(), nil },
+		CheckSpace: func(bytes uint64) error {
+			if c.diskFull.Load() {
+				return &diskspace.ShortError{Required: bytes}
+			}
+			return nil
+		},
 		Stall: func(ctx context.Context, at string) {
 			if hook := c.atStep.Load(); hook != nil {
 				(*hook)(ctx, at)

@@ -29,8 +29,8 @@ type Config struct {
 	// Spacing is the least time between two pauses of the same keys. A new shard restarts its lease clock,
 	// so it needs time to checkpoint leases that nobody renews.
 	Spacing time.Duration
-	// FreeDisk returns the bytes available to the node's data directory.
-	FreeDisk func() (uint64, error)
+	// CheckSpace returns an error with the space needed unless the node's disk budget allows so many more bytes.
+	CheckSpace func(bytes uint64) error
 	// Stall, if not nil, is called by the worker between its steps. Tests block in it.
 	Stall func(ctx context.Context, at string)
 	Log   *slog.Logger

@@ -49,9 +49,6 @@ func (e *ElsewhereError) Error() string {
 	return fmt.Sprintf("this node does not hold the shards; send the request to one of the members %x", e.Nodes)
 }
 
-// diskReserve is the space that a reshard leaves free, in bytes.
-const diskReserve = 32 << 20
-
 // Progress is the state of a reshard.
 type Progress struct {
 	// Sources and Targets are shard IDs in key order.
@@ -199,13 +196,9 @@ func (d *Driver) check(state *system.State, p shardmap.Plan) error {
 	if err := d.checkNodes(state, p); err != nil {
 		return err
 	}
-	free, err := d.c.FreeDisk()
-	if err != nil {
-		return fmt.Errorf("check free disk space: %w", err)
-	}
 	// The copy is stored twice for a while: in the targets' state and in their Raft logs.
-	if need := 2*uint64(d.size(p.Sources)) + diskReserve; free < need {
-		return fmt.Errorf("%w: it needs %d MiB, and %d MiB are free; compact the history or add space", ErrNoRoom, need>>20, free>>20)
+	if err := d.c.CheckSpace(2 * uint64(d.size(p.Sources))); err != nil {
+		return fmt.Errorf("%w: %w; compact the history or add space", ErrNoRoom, err)
 	}
 	return nil
 }
