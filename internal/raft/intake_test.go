@@ -338,3 +338,15 @@ func TestPartsOfSnapshotsWaitForTheStart(t *testing.T) {
 		t.Error("a chunk was taken for a replica that does not run")
 	}
 }
+
+func TestDiskFillsDuringTheLastTable(t *testing.T) {
+	free := diskspace.Reserve(0) + 2*ballastBytes
+	budget := &diskspace.Budget{Usage: func() (pvfs.DiskUsage, error) {
+		defer func() { free = 0 }()
+		return pvfs.DiskUsage{AvailBytes: free}, nil
+	}}
+	w := tableWriter{files: staging{fs: pvfs.NewMem(), dir: "state"}, claim: budget.Claim(0)}
+	if err := w.finish(w.Set([]byte("k"), nil)); err != nil || !w.measuring || len(stagedFiles(w.files.fs)) > 0 {
+		t.Errorf("the snapshot was kept: %v, %v", stagedFiles(w.files.fs), err)
+	}
+}

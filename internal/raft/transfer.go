@@ -159,6 +159,10 @@ func (w *tableWriter) finish(err error) error {
 	if err != nil || w.measuring || len(w.receipt.tables) == 0 {
 		return err
 	}
+	// Concurrent transfers may have been admitted for the same free space.
+	if w.measuring = w.claim.Squeezed(); w.measuring {
+		return w.discard()
+	}
 	w.claim.Trim()
 	return w.files.syncNames()
 }
