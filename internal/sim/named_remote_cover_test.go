@@ -143,6 +143,10 @@ func TestBackupCoversRemoteShards(t *testing.T) {
 		if err := c.at(4).router.WriteSnapshot(c.ctx, &want); err != nil {
 			c.tb.Fatal(err)
 		}
+		var sized sizedBuffer
+		if err := gate.router.WriteSnapshot(c.ctx, &sized); err != nil || sized.size != int64(want.Len()) || !bytes.Equal(sized.Bytes(), want.Bytes()) {
+			c.tb.Errorf("%d bytes were announced and %d written (%v), want %d", sized.size, sized.Len(), err, want.Len())
+		}
 		got := &pausingWriter{pause: func() {
 			gate.compact(c.tb, gate.put(c.tb, "b/3", "overwritten"))
 			c.at(4).splitting("b/2").commits()
@@ -199,4 +203,16 @@ func TestSizesAndCompactionsCoverRemoteShards(t *testing.T) {
 			c.tb.Errorf("%d bytes after a physical compaction", left)
 		}
 	})
+}
+
+// sizedBuffer is a destination that asks for a backup's size first, as the API does.
+type sizedBuffer struct {
+	bytes.Buffer
+
+	size int64
+}
+
+func (b *sizedBuffer) Announce(size int64) error {
+	b.size = size
+	return nil
 }
