@@ -56,6 +56,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Shards of {{ $labels.job }} lack replicas. See latchkey placement status."
+      - alert: LatchkeySnapshotDoesNotFit
+        expr: latchkey_disk_snapshot_needed_bytes{job=~".*latchkey.*"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot catch up until {{ $value | humanize1024 }}B of its disk are free."
       - alert: LatchkeyCertificateExpiring
         expr: latchkey_certificate_expiry_timestamp_seconds{job=~".*latchkey.*"} - time() < 14 * 86400
         for: 15m

@@ -177,3 +177,16 @@ tests:
             exp_annotations:
               summary: The peer certificate of a expires within 14 days or has expired.
       - {alertname: LatchkeyCertificateExpiring, eval_time: 45m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_disk_snapshot_needed_bytes{job="latchkey", instance="a"}', values: 209715200x10 0x5}
+    alert_rule_test:
+      - {alertname: LatchkeySnapshotDoesNotFit, eval_time: 4m, exp_alerts: []}
+      - alertname: LatchkeySnapshotDoesNotFit
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a cannot catch up until 200MiB of its disk are free.
+      - {alertname: LatchkeySnapshotDoesNotFit, eval_time: 12m, exp_alerts: []}
