@@ -179,6 +179,7 @@ func TestCatchUpOnASmallVolume(t *testing.T) {
 
 func TestCatchUpWaitsForSpace(t *testing.T) {
 	onBothLayouts(t, func(t *testing.T, shards int) {
+		t.Helper()
 		c := newSmallVolume(t, shards)
 		c.stop()
 		c.fill(100)

@@ -2,7 +2,6 @@ package harness
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -181,12 +180,15 @@ func (p *Process) RunUntil(done func(context.Context, *clientv3.Client) bool) (i
 		served <- ctx.Err() == nil
 	}()
 	select {
-	case <-p.waited:
+	case err := <-p.waited:
 		cancel()
 		<-served
+		if err == nil {
+			p.T.Fatalf("server ended without an error:\n%s", p.Log)
+		}
 		code := p.Cmd.ProcessState.ExitCode()
 		p.Cmd = nil
-		return cmp.Or(code, -1), p.Log.String()
+		return code, p.Log.String()
 	case ok := <-served:
 		if !ok {
 			p.Kill()

@@ -48,7 +48,10 @@ func deleteLongKeys(t *testing.T, megabytes int, fill string) {
 	p.Kill()
 	back, _ := recovered(t, p.Dir)
 	wantKeys(t, back, kept)
-	p.Start()
+	p.Launch() // the full size takes longer than Start waits
+	for _, err = c.Get(ctx, "kept0"); err != nil && ctx.Err() == nil; {
+		_, err = c.Get(ctx, "kept0")
+	}
 	wantKeys(t, p, kept)
 	past, err := c.Get(ctx, "a", clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithRev(before.Header.Revision))
 	if err != nil || past.Count != int64(count) {

@@ -71,11 +71,9 @@ func (m *Mesh) judgeAddress(ctx context.Context, conn net.Conn, g *greeting) *de
 		return nil
 	}
 	who := caller{from, g.Node}
-	warn := func(message, remedy string, err error) {
-		if ctx.Err() == nil {
-			m.cfg.Log.Warn(message, slog.String("peer", fmt.Sprintf("%x", g.Node)), slog.String("address", from.String()),
-				slog.String("common_name", cert.Subject.CommonName), slog.String("error", err.Error()), slog.String("remedy", remedy))
-		}
+	about := func(remedy string, err error) *slog.Logger {
+		return m.cfg.Log.With(slog.String("peer", fmt.Sprintf("%x", g.Node)), slog.String("address", from.String()),
+			slog.String("common_name", cert.Subject.CommonName), slog.String("error", err.Error()), slog.String("remedy", remedy))
 	}
 	switch m.cfg.Addresses() {
 	case SkipAddresses:
@@ -84,15 +82,15 @@ func (m *Mesh) judgeAddress(ctx context.Context, conn net.Conn, g *greeting) *de
 			return nil
 		}
 		m.wg.Go(func() { // DNS must not delay a caller that is admitted anyway
-			if err := m.matchAddress(ctx, cert, from); err != nil {
-				warn("admitted a peer whose certificate does not name its address",
-					addressRemedy+"; if no node logs this warning, enforce the check with --peer-verify-client-san", err)
+			if err := m.matchAddress(ctx, cert, from); err != nil && ctx.Err() == nil {
+				about(addressRemedy+"; if no node logs this warning, enforce the check with --peer-verify-client-san", err).
+					Warn("admitted a peer whose certificate does not name its address")
 			}
 		})
 	case EnforceAddresses:
 		if err := m.matchAddress(ctx, cert, from); err != nil {
-			if m.warned.allow(who) {
-				warn("rejected a peer whose certificate does not name its address", addressRemedy, err)
+			if ctx.Err() == nil && m.warned.allow(who) {
+				about(addressRemedy, err).Warn("rejected a peer whose certificate does not name its address")
 			}
 			return refuse(RefusedAddress, "its certificate does not name %s, the address that it connects from; "+
 				"add that address to the certificate, or pass --peer-skip-client-san-verification to all nodes", from)

@@ -145,7 +145,7 @@ func (in *intake) discard(t *transfer) {
 
 // failed reports a damaged stream, which may be resent at once, or a write error, which defers the snapshot.
 func (in *intake) failed(t *transfer, err error) {
-	in.warn("cannot receive a Raft snapshot; retrying", slog.Any("error", err))
+	in.limited().Warn("cannot receive a Raft snapshot; retrying", slog.Any("error", err))
 	if !errors.Is(err, errBadSnapshot) {
 		in.setDeferred(&deferral{until: time.Now().Add(deferPause), index: t.first.OnDiskIndex})
 	}
@@ -162,7 +162,7 @@ func (in *intake) lacksSpace(t *transfer) {
 	if errors.As(check(), &short) {
 		in.needed.Store(short.Required)
 		in.neededFor.Store(t.first.OnDiskIndex)
-		in.warn("not enough disk space for a Raft snapshot; this replica catches up when space is added",
+		in.limited().Warn("not enough disk space for a Raft snapshot; this replica catches up when space is added",
 			slog.Uint64("snapshot_bytes", size), slog.Uint64("needed_bytes", short.Required), slog.Uint64("free_bytes", short.Free))
 	}
 	in.expected = size
@@ -183,12 +183,13 @@ func (h *Host) NeededBytes() (needed uint64) {
 	return needed
 }
 
-// warn logs at most once per deferPause.
-func (in *intake) warn(msg string, args ...any) {
-	if in.warned.IsZero() || time.Since(in.warned) >= deferPause {
-		in.warned = time.Now()
-		in.log.Warn(msg, args...)
+// limited returns the logger once per deferPause, and otherwise one that discards.
+func (in *intake) limited() *slog.Logger {
+	if !in.warned.IsZero() && time.Since(in.warned) < deferPause {
+		return slog.New(slog.DiscardHandler)
 	}
+	in.warned = time.Now()
+	return in.log
 }
 
 func (in *intake) setDeferred(d *deferral) {

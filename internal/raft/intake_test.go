@@ -195,6 +195,7 @@ func TestSnapshotWaitsForSpace(t *testing.T) {
 }
 
 func waitForSpace(t *testing.T, voter bool) {
+	t.Helper()
 	c := newLaggingCluster(t)
 	defer c.close()
 	nd, maxStreams := c.odd, int64(1)

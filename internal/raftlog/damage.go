@@ -107,10 +107,13 @@ func (l *Log) Damage() error { return l.damage }
 func (l *Log) Contiguous(shardID, replicaID, after uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for r := l.replicas[member{shardID, replicaID}]; r != nil; after++ {
+	r := l.replicas[member{shardID, replicaID}]
+	if r == nil {
+		return after
+	}
+	for ; ; after++ {
 		if _, ok := r.find(after + 1); !ok {
-			break
+			return after
 		}
 	}
-	return after
 }
