@@ -22,6 +22,9 @@ const (
 	// of its transfer, whichever is longer.
 	deferPause  = time.Minute
 	deferFactor = 20
+	// A deferral ends when the snapshot fits with one part in blockMargin to spare, because files take whole
+	// blocks. Otherwise a transfer could fail at its last table and be requested again at once.
+	blockMargin = 64
 )
 
 // intake receives the snapshots of one replica (docs/design/disk-space.md).
@@ -156,7 +159,7 @@ func (in *intake) lacksSpace(t *transfer) {
 	size, claim := t.tables.size, t.tables.claim
 	check := func() error {
 		defer claim.Release()
-		return claim.Resize(size)
+		return claim.Resize(size + size/blockMargin)
 	}
 	var short *diskspace.ShortError
 	if errors.As(check(), &short) {

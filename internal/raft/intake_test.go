@@ -78,7 +78,9 @@ func shortOfSpace(nd *testNode, w *warnings) *atomic.Uint64 {
 	var free atomic.Uint64
 	free.Store(diskspace.Reserve(0) + ballastBytes - 1<<19)
 	b := &diskspace.Budget{}
-	b.Usage = func() (pvfs.DiskUsage, error) { return pvfs.DiskUsage{AvailBytes: free.Load() - b.Temporary()}, nil }
+	b.Usage = func() (pvfs.DiskUsage, error) {
+		return pvfs.DiskUsage{AvailBytes: free.Load() - b.Temporary()*257/256}, nil // files take whole blocks
+	}
 	nd.budget, nd.log = b, slog.New(slog.NewTextHandler(w, nil))
 	return &free
 }
@@ -219,7 +221,7 @@ func waitForSpace(t *testing.T, voter bool) {
 	if n := c.net.streams.Load() - before; n >= maxStreams || warned.Load() != 1 || nd.host.NeededBytes() <= free.Load() {
 		t.Errorf("%d more transfers, %d warnings, %d bytes needed", n, warned.Load(), nd.host.NeededBytes())
 	}
-	free.Store(nd.host.NeededBytes() + 1<<10)
+	free.Store(nd.host.NeededBytes())
 	await(t, func() bool { return nd.m.get("x") == c.count && nd.host.NeededBytes() == 0 })
 	c.tidy(nd)
 }
