@@ -224,7 +224,8 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := copyOf(t, p.Dir).Dir
 			damage(t, newestLog(t, dir, "raft/data/log"), damages[name])
-			if out, err := runLatchkey(t, "recover", dir, "--output", filepath.Join(t.TempDir(), "b")); err == nil || !strings.Contains(out, "--drop-damaged") {
+			if out, err := runLatchkey(t, "recover", dir, "--output", filepath.Join(t.TempDir(), "b")); err == nil ||
+				!strings.Contains(out, "--drop-damaged") || strings.Contains(out, "empty directory") {
 				t.Errorf("without the flag: %v: %s", err, out)
 			}
 			back, out := recovered(t, dir, "--drop-damaged")
@@ -243,6 +244,20 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 				t.Errorf("recovered %d keys, want a prefix of the writes with at least %d", len(got), least)
 			}
 		})
+	}
+}
+
+func TestRecoverWithoutSpace(t *testing.T) {
+	p, small := harness.NewProcess(t), t.TempDir()
+	putKeys(t, p, map[string]string{}, "k", 8, 400_000)
+	succeed(t, p.Terminate())
+	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", small).CombinedOutput(); err != nil {
+		t.Fatalf("mount a volume, which needs root: %v: %s", err, out)
+	}
+	defer exec.Command("umount", small).Run()
+	out, err := runLatchkey(t, "recover", p.Dir, "--output", filepath.Join(small, "backup"))
+	if left, _ := os.ReadDir(small); err == nil || !strings.Contains(out, " MiB ") || strings.Contains(out, "omit") || len(left) > 0 {
+		t.Errorf("%v, leaving %v: %s", err, left, out)
 	}
 }
 

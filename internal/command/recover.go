@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
@@ -51,6 +54,12 @@ func runRecover(ctx context.Context, paths []string, output string, options reco
 	if _, err := os.Lstat(output); err == nil {
 		return fmt.Errorf("%s already exists; choose another --output", output)
 	}
+	if !signal.Ignored(syscall.SIGHUP) { // clean up if the terminal closes, unless under nohup
+		var stop context.CancelFunc
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
+	}
+	defer func() { err = explainRecover(ctx, err, paths, output, options) }()
 	work, err := os.MkdirTemp(filepath.Dir(output), filepath.Base(output)+".work-")
 	if err != nil {
 		return err
@@ -64,12 +73,7 @@ func runRecover(ctx context.Context, paths []string, output string, options reco
 	defer progress.stop()
 	options.Progress = progress.set
 	found, err := recovery.Recover(ctx, directories, options)
-	switch {
-	case err != nil && ctx.Err() != nil:
-		return errInterrupted
-	case !options.DropDamaged && recovery.Salvageable(err):
-		return fmt.Errorf("%w; or pass --drop-damaged to use what is readable", err)
-	case err != nil:
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, found.Close()) }()
@@ -82,6 +86,41 @@ func runRecover(ctx context.Context, paths []string, output string, options reco
 		return err
 	}
 	return errors.Join(syncDir(filepath.Dir(output)), sayRecovered(s.Out, output, found))
+}
+
+// explainRecover replaces the advice in an error if that is meant for a running cluster or blames a directory wrongly.
+func explainRecover(ctx context.Context, err error, paths []string, output string, options recovery.Options) error {
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return errInterrupted
+	case errors.Is(err, syscall.ENOSPC):
+		return fmt.Errorf("not enough disk space next to %s: the command needs about %d MiB for a copy of the state, and the size of the "+
+			"current keys and values for the backup; choose another --output", output, sizeInMiB(paths))
+	case !options.DropDamaged && recovery.Salvageable(err):
+		return fmt.Errorf("%s; omit this directory if the others have its data, or pass --drop-damaged to use what is readable", withoutAdvice(err))
+	}
+	return err
+}
+
+func withoutAdvice(err error) string {
+	reason, _, _ := strings.Cut(err.Error(), "; ")
+	return reason
+}
+
+// sizeInMiB returns the size of the readable files below directories, rounded up.
+func sizeInMiB(dirs []string) int64 {
+	var size int64
+	for _, dir := range dirs {
+		_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, _ error) error { // the callback returns no error
+			if info != nil && !info.IsDir() {
+				size += info.Size()
+			}
+			return nil
+		})
+	}
+	return size>>20 + 1
 }
 
 // writeFile writes a file that nobody else reads, durably.
@@ -136,8 +175,7 @@ func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error
 		say("Shard %d was split or merged, but not all of its successors survive: later writes to its keys may be missing.", id)
 	}
 	for _, d := range found.Damaged {
-		reason, _, _ := strings.Cut(d.Reason.Error(), "; ") // without the remedy
-		say("DAMAGED: shard %d in %s may lack acknowledged writes, and does not count toward a majority: %s.", d.ShardID, d.Path, reason)
+		say("DAMAGED: shard %d in %s may lack acknowledged writes, and does not count toward a majority: %s.", d.ShardID, d.Path, withoutAdvice(d.Reason))
 	}
 	for _, l := range found.Lost {
 		end := "the end"

@@ -98,7 +98,7 @@ func (o *opened) openState(ctx context.Context, fail func(error)) (err error) {
 	options.MemTableSize = memtableBytes
 	options.EventListener = &pebble.EventListener{
 		BackgroundError: func(err error) {
-			fail(fmt.Errorf("write %s: %w; choose an --output with more free space", copied, err))
+			fail(fmt.Errorf("write %s: %w", copied, err))
 		},
 		DataCorruption: func(pebble.DataCorruptionInfo) {}, // the read returns the error; the default panics
 	}
