@@ -3,7 +3,6 @@
 package node
 
 import (
-	"bytes"
 	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/tls"
@@ -11,6 +10,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -95,7 +95,7 @@ func predateAddressCheck(t *testing.T, m *machine) {
 	check(t, errors.Join(err, f.Close()))
 	f, err = m.state.Create(path, vfs.WriteCategoryUnspecified)
 	check(t, err)
-	_, err = f.Write(bytes.Replace(identity, []byte(`"checks_addresses": true,`), nil, 1))
+	_, err = f.Write(regexp.MustCompile(`"checks_addresses": true,|,\s*"checksum": "\w+"`).ReplaceAll(identity, nil))
 	check(t, errors.Join(err, f.Close()))
 }
 
