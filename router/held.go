@@ -36,11 +36,11 @@ type held struct {
 // held returns the replica of a shard. Its errors are definite refusals.
 func (h *Holding) held(shardID uint64) (held, error) {
 	rt := h.r.routes()
-	d, ok := rt.shards[shardID].(*localShard)
+	d := rt.replicaOf(shardID)
 	switch {
 	case rt.retired(shardID):
 		return held{}, shard.ErrFrozen
-	case !ok || !d.Shape().HasShape() || h.r.suspect():
+	case d == nil || !d.Shape().HasShape() || h.r.suspect():
 		return held{}, raft.ErrNotLeader
 	}
 	return held{rt, d}, nil

@@ -222,8 +222,8 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 	if err != nil {
 		return 0, nil, err
 	}
-	local, ok := d.(*localShard)
-	if owner, err := r.span(keys.Point(key)); err != nil || owner != d || !ok {
+	local := d.replica()
+	if owner, err := r.span(keys.Point(key)); err != nil || owner != d || local == nil {
 		return 0, nil, err
 	}
 	a, err := r.access(ctx)

@@ -17,7 +17,7 @@ import (
 // revokeTogether revokes a lease that may have keys on several shards.
 func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id int64) (*pb.LeaseRevokeResponse, error) {
 	for {
-		if local, ok := d.(*localShard); !ok || len(local.Holders(id)) == 0 {
+		if local := d.replica(); local == nil || len(local.Holders(id)) == 0 {
 			resp, err := write[shard.Revoked](ctx, r, d, a.command(shard.KindLeaseRevokeHere, &pb.LeaseRevokeRequest{ID: id}, id))
 			if err != nil || !resp.Elsewhere {
 				return resp.LeaseRevokeResponse, err

@@ -7,7 +7,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/shard"
@@ -136,10 +135,5 @@ func (r *Router) RangeLocal(ctx context.Context, req *pb.RangeRequest) (*pb.Rang
 	if err != nil {
 		return nil, err
 	}
-	if s, remote := d.(*remoteShard); remote {
-		return s.readRange(ctx, req, holder.Read_FRESHNESS_STALE)
-	}
-	v := d.newestView()
-	defer v.Close()
-	return v.Range(ctx, req)
+	return d.rangeStale(ctx, req)
 }

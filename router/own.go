@@ -41,7 +41,7 @@ func (r *routing) rangeInShard(
 	if err != nil {
 		return nil, r.refusal(ctx, check, err)
 	}
-	if s, remote := d.(*remoteShard); remote {
+	if s := d.remote(); s != nil {
 		resp, err = as[*pb.RangeResponse](s.readChecked(ctx, q, holder.Read_FRESHNESS_CONFIRMED, check))
 	} else {
 		resp, err = r.rangeInReplica(ctx, reading{d, []keys.Span{span}}, q, prove, check)

@@ -53,8 +53,8 @@ func newPromiser(r *Router) *promiser {
 
 // watch adds to the pieces in a shard, or takes from them.
 func (c *promiser) watch(s dataShard, pieces int) {
-	d, local := s.(*localShard)
-	if !local {
+	d := s.replica()
+	if d == nil {
 		return
 	}
 	c.mu.Lock()
@@ -67,7 +67,7 @@ func (c *promiser) watch(s dataShard, pieces int) {
 // Numbered has the shards of which there are pieces promise a revision that another one with
 // pieces is about to write, so that they do so while it is being written.
 func (r *Router) Numbered(shardID uint64, rev int64) {
-	if d, local := r.routes().shards[shardID].(*localShard); local {
+	if d := r.routes().replicaOf(shardID); d != nil {
 		r.promiser.ahead(d, rev)
 	}
 }

@@ -67,8 +67,7 @@ func (r *routing) onlyRemote(spans []keys.Span) *remoteShard {
 	if err != nil || len(reads) != 1 {
 		return nil
 	}
-	s, _ := reads[0].d.(*remoteShard)
-	return s
+	return reads[0].d.remote()
 }
 
 // readChecked is read for a client, whose permissions check tests.
@@ -109,6 +108,10 @@ func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Fre
 // readRange is read for a range request.
 func (s *remoteShard) readRange(ctx context.Context, req *pb.RangeRequest, f holder.Read_Freshness) (*pb.RangeResponse, error) {
 	return as[*pb.RangeResponse](s.read(ctx, readRequest{keys: req}, f))
+}
+
+func (s *remoteShard) rangeStale(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.readRange(ctx, req, holder.Read_FRESHNESS_STALE)
 }
 
 // as narrows a response to the type that its request implies.

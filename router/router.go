@@ -146,7 +146,7 @@ func (r *Router) Resume(ctx context.Context) error {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	if d, err := r.routes().whole(); err == nil && !d.Shape().Ordered {
-		if _, remote := d.(*remoteShard); !remote {
+		if d.replica() != nil {
 			return nil
 		}
 		err := r.confirm(ctx, d)

@@ -57,16 +57,15 @@ func (r *Router) routes() *routing {
 		return old
 	}
 	next := &routing{Router: r, layout: layout, pieces: layout.State.Map, shards: make(map[uint64]dataShard, len(layout.Shards))}
-	var known map[uint64]dataShard
-	if old != nil {
-		known = old.shards
-		for _, d := range known {
-			raiseTo(&r.authEpoch, int64(d.Fence().Epoch))
-		}
+	if old == nil {
+		old = new(routing)
+	}
+	for _, d := range old.shards {
+		raiseTo(&r.authEpoch, int64(d.Fence().Epoch))
 	}
 	for id, d := range layout.Shards {
-		s, ok := known[id].(*localShard)
-		if !ok || s.Data != d {
+		s := old.replicaOf(id)
+		if s == nil || s.Data != d {
 			s = r.newLocalShard(d)
 		}
 		next.shards[id], next.local = s, append(next.local, s)
@@ -75,14 +74,22 @@ func (r *Router) routes() *routing {
 		if next.shards[p.Shard] != nil || r.holders == nil {
 			continue
 		}
-		s, ok := known[p.Shard].(*remoteShard)
-		if !ok {
+		s := old.shards[p.Shard]
+		if s == nil || s.replica() != nil {
 			s = r.newRemoteShard(layout.State, p.Shard)
 		}
 		next.shards[p.Shard] = s
 	}
 	r.current.Store(next)
 	return next
+}
+
+// replicaOf returns this node's replica of a shard, or nil.
+func (r *routing) replicaOf(shardID uint64) *localShard {
+	if d := r.shards[shardID]; d != nil {
+		return d.replica()
+	}
+	return nil
 }
 
 // partial reports whether this node reaches some shard remotely.

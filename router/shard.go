@@ -15,6 +15,7 @@ import (
 // dataShard is all that the router uses of a data shard: a localShard or a remoteShard. Values are comparable,
 // and equal for one shard within a routing.
 type dataShard interface {
+	shardLocation
 	shardStatus
 	shardLeadership
 	shardWriter
@@ -23,12 +24,22 @@ type dataShard interface {
 	shardWatcher
 }
 
+// shardLocation tells how this node reaches a shard.
+type shardLocation interface {
+	// replica returns this node's replica, or nil if it has none.
+	replica() *localShard
+	// remote returns the client of the other nodes' replicas, or nil if reads use this node's replica.
+	remote() *remoteShard
+}
+
 // shardStatus describes a shard without contacting another node.
 type shardStatus interface {
 	ShardID() uint64
 	Shape() *shard.Shape
 	Fence() shard.Fence
 	Rev() int64
+	// reached is the highest revision whose auth epoch barrier Fence includes. It is at most Rev.
+	reached() int64
 	Resolved() int64
 	ResolvedOf(spans ...keys.Span) int64
 	Compacted() int64
@@ -73,6 +84,8 @@ type shardReader interface {
 	viewAt(ctx context.Context, spans []keys.Span, rev int64, newest bool) (shardView, error)
 	// newestView opens the newest state as it is, without waiting for key locks.
 	newestView() shardView
+	// rangeStale reads the nearest replica, however stale it is.
+	rangeStale(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
 	// Retain keeps a local replica for a long read.
 	Retain() (release func())
 	AwaitSwept(ctx context.Context, rev int64) error

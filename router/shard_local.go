@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -37,6 +39,12 @@ func (r *Router) newLocalShard(d *shard.Data) *localShard {
 	s.shared = newProofs(r, s)
 	return s
 }
+
+func (s *localShard) replica() *localShard { return s }
+
+func (s *localShard) remote() *remoteShard { return nil }
+
+func (s *localShard) reached() int64 { return s.Rev() }
 
 func (s *localShard) size() int64 { return s.Size() + s.LeaseSize() }
 
@@ -113,6 +121,12 @@ func (s *localShard) viewAt(ctx context.Context, spans []keys.Span, rev int64, n
 }
 
 func (s *localShard) newestView() shardView { return s.View() }
+
+func (s *localShard) rangeStale(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	v := s.View()
+	defer v.Close()
+	return v.Range(ctx, req)
+}
 
 func (s *localShard) changesAbove(ctx context.Context, rev int64, n int) (changes []int64, err error) {
 	v := s.View()

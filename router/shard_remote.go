@@ -147,6 +147,10 @@ func (s *remoteShard) query(ctx context.Context, leaderless bool, q *holder.Quer
 	return a, err
 }
 
+func (s *remoteShard) replica() *localShard { return nil }
+
+func (s *remoteShard) remote() *remoteShard { return s }
+
 // ShardID returns the shard's ID.
 func (s *remoteShard) ShardID() uint64 { return s.id }
 
@@ -159,6 +163,9 @@ func (s *remoteShard) Fence() shard.Fence { return shard.Fence{Epoch: uint64(s.a
 
 // Rev returns the highest revision that the shard is known to have reached.
 func (s *remoteShard) Rev() int64 { return max(s.rev.Load(), s.report().Rev) }
+
+// reached leaves out reports, which come without the auth epoch barrier.
+func (s *remoteShard) reached() int64 { return s.rev.Load() }
 
 // Resolved returns a revision up to which no change will come, apart from those to locked keys.
 func (s *remoteShard) Resolved() int64 { return s.resolved.Load() }

@@ -362,10 +362,7 @@ func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *s
 
 // remote reports whether a participant has no replica on this node.
 func (t *coordinated) remote() bool {
-	return slices.ContainsFunc(t.participants, func(p participant) bool {
-		_, remote := p.d.(*remoteShard)
-		return remote
-	})
+	return slices.ContainsFunc(t.participants, func(p participant) bool { return p.d.remote() != nil })
 }
 
 // fetchAnswer reads what the response will need from remote participants, while their keys are still locked.

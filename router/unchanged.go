@@ -44,8 +44,8 @@ func (r *routing) unchangedTxn(
 // comparesIn returns what evaluates compares on what this node has of d, which owns all keys.
 func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, known bool) {
 	return func(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
-		local, ok := d.(*localShard)
-		if !ok || !d.Shape().Ordered {
+		local := d.replica()
+		if local == nil || !d.Shape().Ordered {
 			return false, false
 		}
 		v := local.View()
@@ -114,12 +114,9 @@ func (r *routing) absent(ctx context.Context, span keys.Span) bool {
 
 // absentIn reports whether this node knows no key of a part.
 func absentIn(ctx context.Context, p part) bool {
-	local, ok := p.d.(*localShard)
-	if !ok {
+	if p.d.remote() != nil {
 		return false
 	}
-	v := local.View()
-	defer v.Close()
-	found, err := v.Range(ctx, &pb.RangeRequest{Key: p.span.Start, RangeEnd: p.span.RangeEnd(), CountOnly: true})
+	found, err := p.d.rangeStale(ctx, &pb.RangeRequest{Key: p.span.Start, RangeEnd: p.span.RangeEnd(), CountOnly: true})
 	return err == nil && found.Count == 0
 }

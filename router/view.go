@@ -189,18 +189,14 @@ func (r *routing) openAlone(ctx context.Context, d dataShard, f fresh) (*view, e
 			return nil, err
 		}
 	}
-	reached := d.Rev
-	if s, remote := d.(*remoteShard); remote {
-		reached = s.rev.Load // Rev includes reports, which come without the auth epoch barrier
-	}
-	if !f.serializable || reached() < r.shown.Load() {
+	if !f.serializable || d.reached() < r.shown.Load() {
 		if err := r.confirm(ctx, d); err != nil {
 			return nil, err
 		}
 	}
-	local, ok := d.(*localShard)
-	if !ok {
-		return r.open(ctx, []reading{{d: d}}, reached(), -1)
+	local := d.replica()
+	if local == nil {
+		return r.open(ctx, []reading{{d: d}}, d.reached(), -1)
 	}
 	l := r.viewOfNewest(local)
 	if d.Shape().Ordered {
@@ -224,7 +220,7 @@ func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) 
 		if err := read.d.recovered(ctx); err != nil {
 			return nil, err
 		}
-		if _, remote := read.d.(*remoteShard); remote {
+		if read.d.remote() != nil {
 			floor = r.system.State().Order.Compacted // its holders may have compacted since their last status
 		}
 	}

@@ -137,7 +137,7 @@ func presentOf(parts []part) int64 {
 	var now atomic.Int64
 	var wg sync.WaitGroup
 	for _, p := range parts {
-		if _, remote := p.d.(*remoteShard); remote {
+		if p.d.remote() != nil {
 			wg.Go(func() { raiseTo(&now, p.d.present()) })
 		} else {
 			raiseTo(&now, p.d.present())
