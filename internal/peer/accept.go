@@ -3,8 +3,10 @@ package peer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"sync"
 	"time"
 )
@@ -71,7 +73,7 @@ func (m *Mesh) accept(conn net.Conn) {
 		m.replace(g.Node, &cancel)
 		defer m.replaced(g.Node, &cancel)
 	}
-	_ = serve(ctx, g, s) // the caller finds out when the connection is closed
+	m.logEnd(route{g.Node, g.Host}, g.Purpose, "inbound", serve(ctx, g, s))
 }
 
 // inbound is the called side's end of a stream.
@@ -80,13 +82,14 @@ type inbound struct{ *stream }
 // receive hands the messages of a stream to fn until ctx ends, which closes the connection, the
 // stream breaks, the caller is silent for too long or fn fails.
 func (s *inbound) receive(ctx context.Context, fn func([]byte) error) error {
+	s.extend = func() { _ = s.conn.SetReadDeadline(time.Now().Add(2 * s.timeout)) } // if this fails, so does the read
 	for {
-		if err := s.conn.SetReadDeadline(time.Now().Add(2 * s.timeout)); err != nil {
-			return err
-		}
 		b, err := s.stream.receive()
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
+		}
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			return fmt.Errorf("%w: %w", errSilent, err)
 		}
 		if err == nil && len(b) > 0 {
 			err = fn(b)

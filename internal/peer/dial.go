@@ -71,9 +71,15 @@ func (m *Mesh) openAt(ctx context.Context, u string, g greeting) (*channel, erro
 		ch.close()
 		return nil, err
 	}
-	ch.silence = time.AfterFunc(ch.timeout, func() { ch.cancel(errSilent) })
+	ch.watchSilence()
 	ch.beating.Go(func() { ch.beat(ch.ctx) })
 	return ch, nil
+}
+
+// watchSilence ends the stream when no byte has arrived for the timeout.
+func (ch *channel) watchSilence() {
+	ch.silence = time.AfterFunc(ch.timeout, func() { ch.cancel(errSilent) })
+	ch.extend = func() { ch.silence.Reset(ch.timeout) }
 }
 
 // connect shakes hands on a new connection.
@@ -142,7 +148,6 @@ func (ch *channel) receive() ([]byte, error) {
 		if err != nil {
 			return nil, ch.cause(err)
 		}
-		ch.silence.Reset(ch.timeout)
 		if len(b) > 0 {
 			return b, nil
 		}

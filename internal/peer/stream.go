@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"sync"
 	"time"
@@ -28,6 +30,9 @@ type stream struct {
 
 	// in is read by one goroutine.
 	in *bufio.Reader
+	// extend postpones the deadline for silence. It is called before each read from conn, so a message may take
+	// any time while its bytes keep arriving.
+	extend func()
 
 	mu sync.Mutex
 	// out is where small messages are put together; protected by mu, which is held while
@@ -36,10 +41,26 @@ type stream struct {
 }
 
 func (m *Mesh) stream(conn net.Conn, node uint64) *stream {
-	return &stream{
-		conn: conn, traffic: m.cfg.Traffic(node), maxFrame: m.cfg.MaxFrame, timeout: m.cfg.Timeout,
-		in: bufio.NewReaderSize(conn, largeMessage),
+	s := &stream{conn: conn, traffic: m.cfg.Traffic(node), maxFrame: m.cfg.MaxFrame, timeout: m.cfg.Timeout, extend: func() {}}
+	s.in = bufio.NewReaderSize(s, largeMessage)
+	return s
+}
+
+// Read fills the buffer s.in from the connection.
+func (s *stream) Read(b []byte) (int, error) {
+	s.extend()
+	return s.conn.Read(b)
+}
+
+// logEnd logs why a stream ended, unless one side closed it between two messages.
+func (m *Mesh) logEnd(r route, p purpose, direction string, err error) {
+	for _, orderly := range []error{nil, io.EOF, errClosed, errChunk, net.ErrClosed, context.Canceled} {
+		if errors.Is(err, orderly) {
+			return
+		}
 	}
+	m.cfg.Log.Info("peer stream broke", slog.String("node", fmt.Sprintf("%x", r.node)), slog.String("stream", string(p)),
+		slog.String("host", r.host), slog.String("direction", direction), slog.String("error", err.Error()))
 }
 
 // send sends a message. It waits while the other side takes none. It may be called by several
@@ -77,8 +98,8 @@ func (s *stream) receive() ([]byte, error) {
 		return nil, fmt.Errorf("%w: %d bytes", errStream, n)
 	}
 	b := make([]byte, n)
-	if _, err := io.ReadFull(s.in, b); err != nil {
-		return nil, fmt.Errorf("receive message: %w", err)
+	if got, err := io.ReadFull(s.in, b); err != nil {
+		return nil, fmt.Errorf("receive message: after %d of %d bytes: %w", got, n, err)
 	}
 	s.traffic.Received(len(b))
 	return b, nil

@@ -12,6 +12,12 @@ import (
 // snapshotTimeout bounds how long the other node may take for one part of a snapshot.
 const snapshotTimeout = time.Minute
 
+// route names the Raft host of one name on another node.
+type route struct {
+	node uint64
+	host string
+}
+
 // Wire carries the frames of one Raft host to the hosts of that name on other nodes.
 type Wire struct {
 	m    *Mesh
@@ -133,6 +139,7 @@ func (w *Wire) ConnectSnapshot(ctx context.Context, node uint64) (*Snapshot, err
 			b, err := ch.receive()
 			if err != nil {
 				ch.cancel(err)
+				w.m.logEnd(route{node, w.host}, carriesSnapshot, "outbound", err)
 				return
 			}
 			select {
