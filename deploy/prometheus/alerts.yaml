@@ -62,6 +62,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot catch up until {{ $value | humanize1024 }}B of its disk are free."
+      - alert: LatchkeyPeerConnectFailing
+        expr: latchkey_peer_connect_failing{job=~".*latchkey.*"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot open new connections to member {{ $labels.To }}. Check DNS and peer certificates before any restart."
       - alert: LatchkeyCertificateExpiring
         expr: latchkey_certificate_expiry_timestamp_seconds{job=~".*latchkey.*"} - time() < 14 * 86400
         for: 15m

@@ -162,6 +162,19 @@ tests:
             exp_annotations:
               summary: Shard 3 of latchkey has no leader. See latchkey placement status.
 
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_peer_connect_failing{job="latchkey", instance="a", To="b2"}', values: 1x10 0x5}
+    alert_rule_test:
+      - {alertname: LatchkeyPeerConnectFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: LatchkeyPeerConnectFailing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, To: b2, severity: warning}
+            exp_annotations:
+              summary: a cannot open new connections to member b2. Check DNS and peer certificates before any restart.
+      - {alertname: LatchkeyPeerConnectFailing, eval_time: 12m, exp_alerts: []}
+
   # The peer certificate of a has 14 days left after 10 minutes, and is renewed after 40. Node b has no TLS.
   - interval: 1m
     input_series:

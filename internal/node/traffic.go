@@ -13,6 +13,7 @@ import (
 type traffic struct {
 	sent, received, failures prometheus.Counter
 	roundTrips               prometheus.Observer
+	connectFailing           prometheus.Gauge
 }
 
 var _ peer.Traffic = traffic{}
@@ -33,12 +34,16 @@ func newTraffic(registry *prometheus.Registry) func(node uint64) peer.Traffic {
 		Namespace: "etcd", Subsystem: "network", Name: "peer_round_trip_time_seconds",
 		Help: "Peer round-trip time in seconds.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 	}, []string{"To"})
-	registry.MustRegister(roundTrips)
+	connectFailing := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Namespace: "latchkey", Subsystem: "peer", Name: "connect_failing",
+		Help: "1 if new connections to the peer fail although an existing one works.",
+	}, []string{"To"})
+	registry.MustRegister(roundTrips, connectFailing)
 	return func(node uint64) peer.Traffic {
 		name := strconv.FormatUint(node, 16)
 		return traffic{
 			sent: sent.WithLabelValues(name), received: received.WithLabelValues(name), failures: failures.WithLabelValues(name),
-			roundTrips: roundTrips.WithLabelValues(name),
+			roundTrips: roundTrips.WithLabelValues(name), connectFailing: connectFailing.WithLabelValues(name),
 		}
 	}
 }
@@ -51,6 +56,15 @@ func (t traffic) Received(bytes int) { t.received.Add(float64(bytes)) }
 
 // SendFailed counts a stream that failed.
 func (t traffic) SendFailed() { t.failures.Inc() }
+
+// ConnectFailing records whether new connections fail.
+func (t traffic) ConnectFailing(failing bool) {
+	if failing {
+		t.connectFailing.Set(1)
+	} else {
+		t.connectFailing.Set(0)
+	}
+}
 
 // RoundTrip measures the answer to a ping.
 func (t traffic) RoundTrip(took time.Duration) { t.roundTrips.Observe(took.Seconds()) }

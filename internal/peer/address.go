@@ -30,7 +30,7 @@ const (
 	EnforceAddresses
 )
 
-// Resolver is the part of net.Resolver that the address check uses.
+// Resolver is the part of net.Resolver that a mesh uses.
 type Resolver interface {
 	LookupAddr(ctx context.Context, addr string) ([]string, error)
 	LookupHost(ctx context.Context, host string) ([]string, error)
@@ -121,7 +121,8 @@ func (m *Mesh) matchAddress(ctx context.Context, cert *x509.Certificate, from ne
 		return mismatch
 	}
 	// The lookups run concurrently, so that one that hangs does not use up the time of one that matches.
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+	// With the default timeout they outlast one silent name server, and end before the handshake does.
+	ctx, cancel := context.WithTimeout(ctx, 2*m.cfg.Timeout)
 	defer cancel()
 	var lookups sync.WaitGroup
 	var mu sync.Mutex

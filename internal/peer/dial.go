@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"sync"
 	"syscall"
 	"time"
@@ -56,11 +55,15 @@ func (m *Mesh) open(ctx context.Context, g greeting) (*channel, error) {
 
 // openAt opens a stream to a node at one of its URLs.
 func (m *Mesh) openAt(ctx context.Context, u string, g greeting) (*channel, error) {
+	e, err := m.resolve(ctx, u, g.uncached)
+	if err != nil {
+		return nil, err
+	}
 	ch := &channel{}
 	ch.ctx, ch.cancel = context.WithCancelCause(ctx)
 	ch.unhook = context.AfterFunc(m.ctx, func() { ch.cancel(errClosed) })
 	ch.silence = time.AfterFunc(m.cfg.handshake(), func() { ch.cancel(errSlow) })
-	err := m.connect(ch, u, g)
+	err = m.connect(ch, e, g)
 	if err != nil && ch.ctx.Err() != nil {
 		err = context.Cause(ch.ctx)
 	}
@@ -83,8 +86,8 @@ func (ch *channel) watchSilence() {
 }
 
 // connect shakes hands on a new connection.
-func (m *Mesh) connect(ch *channel, u string, g greeting) error {
-	conn, err := m.dial(ch.ctx, u)
+func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
+	conn, err := m.dial(ch.ctx, e)
 	if err != nil {
 		return fmt.Errorf("dial: %w", err)
 	}
@@ -101,21 +104,10 @@ func (m *Mesh) connect(ch *channel, u string, g greeting) error {
 	return nil
 }
 
-// dial opens a connection to a peer URL.
-func (m *Mesh) dial(ctx context.Context, address string) (net.Conn, error) {
-	if m.cfg.Redirect != nil {
-		address = m.cfg.Redirect(address)
-	}
-	u, err := url.Parse(address)
-	if err != nil {
-		return nil, fmt.Errorf("parse peer URL: %w", err)
-	}
-	network, target := "tcp", u.Host
-	if u.Scheme == "unix" || u.Scheme == "unixs" {
-		network, target = "unix", u.Host+u.Path
-	}
-	d := net.Dialer{Timeout: m.cfg.dialing(), KeepAlive: m.cfg.Timeout}
-	conn, err := d.DialContext(ctx, network, target)
+// dial opens a connection to a peer.
+func (m *Mesh) dial(ctx context.Context, e endpoint) (net.Conn, error) {
+	u := e.url
+	conn, err := m.dialAny(ctx, e.network, e.addresses)
 	if err != nil || u.Scheme == "http" || u.Scheme == "unix" {
 		return conn, err
 	}

@@ -48,7 +48,7 @@ func TestConnectionIsTriedAnew(t *testing.T) {
 	address := unheard(t)
 	silent, cancel := context.WithTimeout(t.Context(), c.Timeout)
 	defer cancel()
-	if conn, err := m.dial(silent, "http://"+address); err == nil {
+	if conn, err := m.dialAny(silent, "tcp", []string{address}); err == nil {
 		conn.Close()
 		t.Fatal("connected; the run shows nothing")
 	}

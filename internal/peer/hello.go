@@ -94,6 +94,8 @@ type greeting struct {
 	Probe bool `json:"probe,omitempty"`
 	// seen, if not nil, receives the called node's ID and decision (probe.go).
 	seen *decision
+	// uncached makes the connection fail if DNS does.
+	uncached bool
 }
 
 // decision answers a greeting.

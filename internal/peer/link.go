@@ -145,11 +145,7 @@ func (l *link) run() {
 			}
 		}
 		l.report.report(err)
-		t := time.NewTimer(wait)
-		select {
-		case <-t.C:
-		case <-l.ctx.Done():
-			t.Stop()
+		if !pause(l.ctx, wait) {
 			return
 		}
 		wait = min(2*wait, longestPause)
@@ -224,6 +220,8 @@ func (l *link) converse(ch *channel) error {
 			}
 		}
 	})
+	sending.Go(func() { l.m.keepStreams(ch.ctx, l.node) })
+	sending.Go(func() { l.m.probeConnections(ch.ctx, l.node) })
 	defer sending.Wait()
 	defer ch.close()
 	for {

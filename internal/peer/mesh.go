@@ -60,7 +60,7 @@ type Config struct {
 	TLS func() (*tls.Config, error)
 	// Addresses returns how to treat a caller whose certificate does not name its address; nil is SkipAddresses.
 	Addresses func() AddressCheck
-	// Resolver looks up the names in callers' certificates; nil is net.DefaultResolver.
+	// Resolver looks up the names in peer URLs and callers' certificates; nil is net.DefaultResolver.
 	Resolver Resolver
 	// Traffic returns what is told of the traffic with a node; nil if nobody wants to know.
 	Traffic func(node uint64) Traffic
@@ -100,6 +100,12 @@ func (c *Config) handshake() time.Duration { return 3 * c.Timeout }
 // that a link is back, while a new one sends a packet at once.
 func (c *Config) dialing() time.Duration { return 2 * c.Timeout / 5 }
 
+// slowLookup is how long a connection waits for DNS before it uses cached addresses.
+func (c *Config) slowLookup() time.Duration { return c.Timeout / 50 }
+
+// ownStream is how long a sender of Raft messages waits for a new stream before it shares an open one.
+func (c *Config) ownStream() time.Duration { return c.Timeout / 10 }
+
 // Handler answers a call of another node. It may block; ctx ends when nobody waits for
 // the answer any more.
 type Handler func(ctx context.Context, from uint64, request []byte) (answer []byte)
@@ -114,7 +120,9 @@ type Mesh struct {
 	// rejections limits the log of failed TLS handshakes, and warned that of callers' addresses.
 	rejections rate.Sometimes
 	warned     throttle
-	// wg counts the goroutines of links and listeners.
+	pool       pool
+	names      names
+	// wg counts the goroutines of links, listeners, pooled streams and lookups.
 	wg sync.WaitGroup
 
 	mu sync.Mutex
@@ -156,6 +164,7 @@ func New(cfg Config) *Mesh {
 		inbound: make(map[uint64]int), callers: make(map[uint64]*context.CancelFunc),
 		streams: make(map[uint64]map[*context.CancelFunc]struct{}), unproved: newUnproved(),
 		rejections: rate.Sometimes{Interval: rejectionLogInterval},
+		names:      names{running: make(map[string]*lookup), cached: make(map[string][]string)},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
@@ -227,11 +236,22 @@ func (m *Mesh) link(node uint64) *link {
 	return l
 }
 
+// spawn runs fn in a goroutine that Close waits for. It returns false if the mesh is closed.
+func (m *Mesh) spawn(fn func()) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.closed {
+		m.wg.Go(fn)
+	}
+	return !m.closed
+}
+
 // Reach has the node be reached before the first call.
 func (m *Mesh) Reach(node uint64) { m.link(node) }
 
 // Forget ends all streams with a node that Config.Admit admits no more, in both directions.
 func (m *Mesh) Forget(node uint64) {
+	m.pool.forget(node)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if l := m.links[node]; l != nil {

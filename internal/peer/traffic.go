@@ -10,6 +10,8 @@ type Traffic interface {
 	Received(bytes int)
 	// SendFailed tells of a stream to the node that could not be opened, or broke.
 	SendFailed()
+	// ConnectFailing reports whether new connections to the node fail although an existing one works.
+	ConnectFailing(failing bool)
 	// RoundTrip tells how long the node took to answer a ping.
 	RoundTrip(took time.Duration)
 }
@@ -30,6 +32,9 @@ func (uncounted) Received(int) {}
 
 // SendFailed does nothing.
 func (uncounted) SendFailed() {}
+
+// ConnectFailing does nothing.
+func (uncounted) ConnectFailing(bool) {}
 
 // RoundTrip does nothing.
 func (uncounted) RoundTrip(time.Duration) {}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -89,32 +90,53 @@ func (w *Wire) serveSnapshot(ctx context.Context, g *greeting, s *inbound) error
 
 // Messages is a stream of frames to another node. Frames may be lost.
 type Messages struct {
-	ch      *channel
-	reading sync.WaitGroup
+	stream *pooled
+	ctx    context.Context //nolint:containedctx // ends with this use of the stream
+	cancel context.CancelFunc
+	// release returns the stream to the pool, once.
+	release func()
+	// sending counts the calls of Send in flight.
+	sending atomic.Int32
 }
 
-// Connect opens a stream of frames to a node, which lasts as long as ctx at the most.
+// Connect returns a stream of frames to a node, which lasts as long as ctx at the most. It needs no new
+// connection if the node is reached and both wires listen.
 func (w *Wire) Connect(ctx context.Context, node uint64) (*Messages, error) {
-	ch, err := w.m.open(ctx, greeting{To: node, Purpose: carriesMessages, Host: w.host})
+	r := route{node, w.host}
+	stream, err := w.m.acquireStream(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	s := &Messages{ch: ch}
-	s.reading.Go(func() {
-		_, err := ch.receive()
-		ch.cancel(err)
+	s := &Messages{stream: stream}
+	s.ctx, s.cancel = context.WithCancel(ctx)
+	s.release = sync.OnceFunc(func() {
+		if s.sending.Load() > 0 {
+			stream.cancel(errClosed) // nothing else interrupts a write
+		}
+		w.m.pool.release(r, stream)
 	})
+	context.AfterFunc(s.ctx, s.release)
 	return s, nil
 }
 
 // Send sends a frame. It waits while the other node takes none, and fails once the stream is
 // broken.
-func (s *Messages) Send(frame []byte) error { return s.ch.send(frame) }
+func (s *Messages) Send(frame []byte) error {
+	if s.ctx.Err() != nil {
+		return errClosed
+	}
+	s.sending.Add(1)
+	defer s.sending.Add(-1)
+	if s.ctx.Err() != nil { // release may have missed this call
+		return errClosed
+	}
+	return s.stream.send(frame)
+}
 
-// Close ends the stream.
+// Close ends the stream. Its connection may stay open for the next Connect.
 func (s *Messages) Close() {
-	s.ch.close()
-	s.reading.Wait()
+	s.cancel()
+	s.release()
 }
 
 // Snapshot is a stream of the parts of a snapshot to another node.
