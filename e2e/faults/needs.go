@@ -63,10 +63,10 @@ func (n *need) missing() string {
 func Kinds() []string { return slices.Sorted(maps.Keys(faults)) }
 
 // Choose returns those of some kinds of faults that this machine allows, and why each
-// other was left out. No kinds are all of them.
+// other was left out. The default is every kind except ShardOutage, which few layouts allow.
 func Choose(kinds []string) (chosen, left []string, err error) {
 	if len(kinds) == 0 {
-		kinds = Kinds()
+		kinds = slices.DeleteFunc(Kinds(), func(kind string) bool { return kind == ShardOutage })
 	}
 	for _, kind := range kinds {
 		f, ok := faults[kind]

@@ -2,6 +2,7 @@ package faults
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -20,6 +21,9 @@ type Nemesis struct {
 	// Longest is how long a fault lasts at the most, Rest how long the cluster is left
 	// alone between two.
 	Longest, Rest time.Duration
+	// Survival, if not nil, checks leases during CutLink and ShardOutage. These faults then last several
+	// lease TTLs, regardless of Longest.
+	Survival *LeaseSurvival
 }
 
 // fault is one kind.
@@ -53,6 +57,8 @@ var faults = map[string]fault{
 	"isolate": {[]*need{links}, func(n *Nemesis, node int, _ *rand.Rand) (func() error, error) {
 		return n.Gear.Network.Heal, n.Gear.Network.Isolate(node)
 	}},
+	CutLink:     {[]*need{links}, (*Nemesis).cutLink},
+	ShardOutage: {nil, (*Nemesis).stopShard},
 	"one-way": {[]*need{links}, func(n *Nemesis, node int, _ *rand.Rand) (func() error, error) {
 		return n.Gear.Network.Heal, n.Gear.Network.Cut(node, (node+1)%len(n.Cluster.Nodes))
 	}},
@@ -132,16 +138,19 @@ func (n *Nemesis) Each(ctx context.Context, seed uint64) error {
 
 // strike has one fault befall a node, and returns when the cluster is whole again.
 func (n *Nemesis) strike(ctx context.Context, kind string, rnd *rand.Rand) error {
-	node, began := rnd.IntN(len(n.Cluster.Nodes)), time.Now()
-	end, err := faults[kind].begin(n, node, rnd)
+	node := rnd.IntN(len(n.Cluster.Nodes))
+	var end func() error
+	err := n.sustain(ctx, kind, rnd, func() (err error) {
+		end, err = faults[kind].begin(n, node, rnd)
+		return err
+	})
+	if errors.Is(err, errNoTarget) {
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("%s of node %d: %w", kind, node+1, err)
 	}
 	n.Report.fault(kind)
-	sleep(ctx, n.Longest/10+time.Duration(rnd.Int64N(int64(n.Longest)*9/10)))
-	if kind == "kill-all" || kind == "power-cut-all" {
-		n.Report.outages.Add(int64(time.Since(began)))
-	}
 	if err := end(); err != nil {
 		return fmt.Errorf("end %s of node %d: %w", kind, node+1, err)
 	}
@@ -149,6 +158,22 @@ func (n *Nemesis) strike(ctx context.Context, kind string, rnd *rand.Rand) error
 	defer cancel()
 	if err := n.Cluster.AwaitHealthy(heal); err != nil {
 		return fmt.Errorf("after %s of node %d: %w", kind, node+1, err)
+	}
+	return nil
+}
+
+// sustain calls begin to inject a fault, and waits until it is time to end it.
+func (n *Nemesis) sustain(ctx context.Context, kind string, rnd *rand.Rand, begin func() error) error {
+	if n.Survival != nil && (kind == CutLink || kind == ShardOutage) {
+		return n.Survival.during(ctx, n, kind, begin)
+	}
+	began := time.Now()
+	if err := begin(); err != nil {
+		return err
+	}
+	sleep(ctx, n.Longest/10+time.Duration(rnd.Int64N(int64(n.Longest)*9/10)))
+	if kind == "kill-all" || kind == "power-cut-all" || kind == ShardOutage {
+		n.Report.outages.Add(int64(time.Since(began)))
 	}
 	return nil
 }

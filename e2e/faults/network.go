@@ -104,12 +104,15 @@ func (n *Network) Cut(from, to int) error {
 	return ip("-n", n.namespaces[from], "route", "add", "blackhole", n.addr(to)+"/32")
 }
 
+// CutBoth cuts the link between two nodes in both directions.
+func (n *Network) CutBoth(a, b int) error { return errors.Join(n.Cut(a, b), n.Cut(b, a)) }
+
 // Isolate cuts a node off from all others, which clients can still reach.
 func (n *Network) Isolate(node int) error {
 	var errs []error
 	for other := range n.namespaces {
 		if other != node {
-			errs = append(errs, n.Cut(node, other), n.Cut(other, node))
+			errs = append(errs, n.CutBoth(node, other))
 		}
 	}
 	return errors.Join(errs...)

@@ -19,7 +19,7 @@ import (
 // Report collects what a run did and what was wrong.
 type Report struct {
 	Operations atomic.Int64
-	// outages is the total duration of the faults that stop all nodes, each until its nodes are started again.
+	// outages is the total duration of the faults that stop all nodes or a shard, each until its nodes are started again.
 	outages atomic.Int64
 
 	mu         sync.Mutex

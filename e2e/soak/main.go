@@ -70,7 +70,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	f.IntVar(&o.factor, "factor", 0, "replication factor; with one, replicas are also moved continuously (default: every node)")
 	f.BoolVar(&o.learner, "learner", false, "add a learner, and promote and compare it at the end")
 	f.BoolVar(&o.reshard, "reshard", false, "split and merge shards continuously, and print the counts and disk use every minute")
-	f.DurationVar(&o.longest, "longest", 15*time.Second, "how long a fault lasts at the most")
+	f.DurationVar(&o.longest, "longest", 15*time.Second, "maximum duration of a fault, except cut-link and shard-outage")
 	f.DurationVar(&o.rest, "rest", 3*time.Second, "pause between two faults")
 	f.StringVar(&o.binary, "binary", "", "server to break (default: the one of this module)")
 	f.StringVar(&o.dir, "dir", "", "where data and logs go and stay (default: a directory that is removed, but for the logs of a run that fails)")
@@ -114,6 +114,7 @@ var errNoFault = errors.New("no fault is left")
 
 // choose returns the kinds of faults of a run and tells which were left out.
 func choose(o options, out io.Writer) (kinds []string, err error) {
+	kinds = faults.Kinds()
 	if o.kinds != "" {
 		kinds = strings.Split(o.kinds, ",")
 	}
@@ -121,13 +122,17 @@ func choose(o options, out io.Writer) (kinds []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	kinds = slices.DeleteFunc(kinds, func(kind string) bool {
+		need := o.lacks(kind)
+		if need != "" {
+			left = append(left, fmt.Sprintf("%s (needs %s)", kind, need))
+		}
+		return need != ""
+	})
 	if len(left) > 0 {
 		if _, err := fmt.Fprintf(out, "left out: %s\n", strings.Join(left, ", ")); err != nil {
 			return nil, err
 		}
-	}
-	if o.nodes == 1 { // a sole voter cannot be removed
-		kinds = slices.DeleteFunc(kinds, func(kind string) bool { return kind == "replace" || kind == "lose" })
 	}
 	if len(kinds) == 0 {
 		return nil, errNoFault
@@ -135,12 +140,31 @@ func choose(o options, out io.Writer) (kinds []string, err error) {
 	return kinds, nil
 }
 
+// lacks returns the requirement of a fault that the layout does not meet, or "".
+func (o options) lacks(kind string) string {
+	switch kind {
+	case "replace", "lose":
+		if o.nodes == 1 { // a sole voter cannot be removed
+			return "2 nodes"
+		}
+	case faults.CutLink:
+		if o.nodes < 3 {
+			return "3 nodes"
+		}
+	case faults.ShardOutage:
+		if victims := (o.factor + 1) / 2; victims == 0 || 2*victims >= o.nodes || o.shards == 1 && !o.reshard {
+			return "a layout such as -shards 4 -nodes 6 -factor 3"
+		}
+	}
+	return ""
+}
+
 func soak(ctx context.Context, o options, out io.Writer) (err error) {
 	kinds, err := choose(o, out)
 	if err != nil {
 		return err
 	}
-	n := &faults.Nemesis{Report: &faults.Report{}, Kinds: kinds, Longest: o.longest, Rest: o.rest}
+	n := &faults.Nemesis{Report: &faults.Report{}, Kinds: kinds, Longest: o.longest, Rest: o.rest, Survival: &faults.LeaseSurvival{}}
 	layout := faults.Options{Binary: o.binary, Nodes: o.nodes, Later: 1, Dir: o.dir}
 	if o.learner {
 		layout.Later++
@@ -219,6 +243,7 @@ func work(ctx context.Context, o options, n *faults.Nemesis, out io.Writer) (err
 	if o.factor > 0 {
 		fmt.Fprintln(&text, moves)
 	}
+	fmt.Fprintln(&text, n.Survival)
 	fmt.Fprintf(&text, "lost behind unchecked tokens: %d\n", sets.Lost)
 	fmt.Fprintf(&text, "operations=%d faults=%v violations=%d\n", n.Report.Operations.Load(), n.Report.Faults(), len(n.Report.Violations()))
 	if _, werr := io.WriteString(out, text.String()); werr != nil {
