@@ -1,14 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"sync"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 )
@@ -17,31 +15,54 @@ const (
 	nodes       = 3
 	writeEvery  = 10 * time.Millisecond
 	settle      = 2 * time.Second
-	observe     = 4 * time.Second
 	startWithin = time.Minute
 	patience    = 5 * time.Second
 	// hitFrom is the shortest time between two writes that counts as an outage.
 	hitFrom = 200 * time.Millisecond
+	// syncDelay is added to each fsync of a slow disk.
+	syncDelay = 700 * time.Millisecond
+	// slowFrom is the lowest latency of a slow write.
+	slowFrom = syncDelay / 2
+	// stableFor is how long latency must be normal at the end of a round to count as recovered.
+	stableFor = 2 * time.Second
+
+	slowDisk = "slow-disk"
 )
 
-// lose runs a cluster, takes the node that leads away, and returns for how long so many
-// clients could not write.
-func (s server) lose(ctx context.Context, way, dir string, clients int) (o outcome, err error) {
+// knownWays describes the values of -ways.
+var knownWays = map[string]struct {
+	// gear are the kinds of package faults that need the same network and disks.
+	gear []string
+	// observe is the default for -observe.
+	observe time.Duration
+	// partial means that every node still serves, so the latency of all writes can return to normal.
+	partial bool
+}{
+	"holder":       {},
+	"none":         {observe: 4 * time.Second},
+	"kill":         {observe: 4 * time.Second},
+	"freeze":       {observe: 4 * time.Second},
+	"stop":         {observe: 4 * time.Second},
+	"isolate":      {observe: 4 * time.Second, gear: []string{"isolate"}},
+	faults.CutLink: {observe: 8 * time.Second, gear: []string{faults.CutLink}, partial: true},
+	slowDisk:       {observe: 13 * time.Second, gear: []string{"slow-fsync"}, partial: true},
+}
+
+// lose starts a cluster and measures one fault.
+func (s server) lose(ctx context.Context, way, dir string, opts options) (o outcome, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return o, err
 	}
-	layout := faults.Options{Binary: s.binary, Nodes: nodes, Dir: dir, Args: s.args}
-	if way == "isolate" {
-		if layout.Network, err = faults.NewNetwork(nodes); err != nil {
-			return o, err
-		}
-		defer func() { err = errors.Join(err, layout.Network.Close()) }()
-	}
-	c, err := faults.New(layout)
+	gear, err := faults.NewGear(knownWays[way].gear, nodes, dir)
 	if err != nil {
 		return o, err
 	}
-	defer func() { err = errors.Join(err, c.Close(), os.RemoveAll(dir)) }()
+	defer func() { err = errors.Join(err, gear.Close(), os.RemoveAll(dir)) }()
+	c, err := faults.New(faults.Options{Binary: s.binary, Nodes: nodes, Dir: dir, Args: s.args, Network: gear.Network, Disks: gear.Disks})
+	if err != nil {
+		return o, err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
 	start, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
 	if err := c.Start(start); err != nil {
@@ -51,7 +72,34 @@ func (s server) lose(ctx context.Context, way, dir string, clients int) (o outco
 		o.longest, err = pass(ctx, c)
 		return o, err
 	}
-	writers, stop, err := write(ctx, c, clients)
+	if knownWays[way].partial && s.shards > 1 {
+		if err := s.awaitSpread(start, c); err != nil {
+			return o, err
+		}
+	}
+	return s.measure(ctx, way, c, gear, opts)
+}
+
+// awaitSpread waits until as many nodes as possible lead a data shard. Before that, a fault might miss the
+// data leaders.
+func (s server) awaitSpread(ctx context.Context, c *faults.Cluster) error {
+	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		leaders := 0
+		for _, n := range c.Nodes {
+			if led, err := n.ShardsLed(ctx); err == nil && led > 0 {
+				leaders++
+			}
+		}
+		if leaders >= min(s.shards, nodes) {
+			return nil
+		}
+	}
+	return fmt.Errorf("wait for balanced leaders: %w", ctx.Err())
+}
+
+// measure injects a fault while clients write.
+func (s server) measure(ctx context.Context, way string, c *faults.Cluster, gear *faults.Gear, opts options) (o outcome, err error) {
+	writers, stop, err := write(ctx, c, opts.clients)
 	if err != nil {
 		return o, err
 	}
@@ -63,22 +111,32 @@ func (s server) lose(ctx context.Context, way, dir string, clients int) (o outco
 	for _, w := range writers {
 		w.reset()
 	}
-	if err := take(way, c, layout.Network, leader); err != nil {
+	if err := take(ctx, way, c, gear, leader); err != nil {
 		return o, errors.Join(err, stop())
 	}
+	began, observe := time.Now(), cmp.Or(opts.observe, knownWays[way].observe)
 	time.Sleep(observe)
-	for _, w := range writers {
-		longest := w.longest()
-		o.longest = max(o.longest, longest)
-		if longest >= hitFrom {
+	pauses := make([]time.Duration, len(writers))
+	for i, w := range writers {
+		pauses[i] = w.longest()
+	}
+	err = stop() // records the writes in flight
+	for i, w := range writers {
+		normal := w.normalAfter(began)
+		if way == slowDisk {
+			pauses[i] = normal
+		}
+		o.longest, o.normal = max(o.longest, pauses[i]), max(o.normal, normal)
+		if pauses[i] >= hitFrom {
 			o.hit++
 		}
 	}
-	return o, errors.Join(stop(), c.Nodes[leader].Thaw())
+	o.unrecovered = o.normal > max(0, observe-stableFor)
+	return o, errors.Join(err, c.Nodes[leader].Thaw())
 }
 
-// take takes a node away.
-func take(way string, c *faults.Cluster, n *faults.Network, node int) error {
+// take injects a fault at the leader, node.
+func take(ctx context.Context, way string, c *faults.Cluster, gear *faults.Gear, node int) error {
 	switch way {
 	case "none":
 		return nil
@@ -87,7 +145,12 @@ func take(way string, c *faults.Cluster, n *faults.Network, node int) error {
 	case "freeze":
 		return c.Nodes[node].Freeze()
 	case "isolate":
-		return n.Isolate(node)
+		return gear.Network.Isolate(node)
+	case faults.CutLink:
+		return gear.Network.CutBoth(c.LeaderLink(ctx, node))
+	case slowDisk:
+		gear.Disks.DelaySyncs(node, syncDelay)
+		return nil
 	case "stop":
 		_, err := c.Nodes[node].Terminate()
 		return err
@@ -117,77 +180,4 @@ func (s server) leading(ctx context.Context, c *faults.Cluster) (int, error) {
 		}
 	}
 	return 0, errors.New("nobody leads")
-}
-
-// writer writes a key of its own and keeps the longest time between two answers.
-type writer struct {
-	mu sync.Mutex
-	// last is the moment of the last write that was acknowledged, gap the longest time
-	// between two; protected by mu.
-	last time.Time
-	gap  time.Duration
-}
-
-func (w *writer) acked() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	now := time.Now()
-	w.gap = max(w.gap, now.Sub(w.last))
-	w.last = now
-}
-
-func (w *writer) reset() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.gap = 0
-}
-
-// longest returns the longest gap, one that has not ended among them.
-func (w *writer) longest() time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return max(w.gap, time.Since(w.last))
-}
-
-// write starts writers whose keys are spread evenly.
-func write(ctx context.Context, c *faults.Cluster, count int) (writers []*writer, stop func() error, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	var clients []*clientv3.Client
-	stop = func() error {
-		cancel()
-		wg.Wait()
-		var errs []error
-		for _, c := range clients {
-			errs = append(errs, c.Close())
-		}
-		return errors.Join(errs...)
-	}
-	for i := range count {
-		client, err := faults.Dial(c.Endpoints()...)
-		if err != nil {
-			return nil, stop, errors.Join(err, stop())
-		}
-		clients = append(clients, client)
-		w := &writer{last: time.Now()}
-		writers = append(writers, w)
-		key := string(rune('a'+i*26/count)) + "/outage"
-		wg.Go(func() {
-			t := time.NewTicker(writeEvery)
-			defer t.Stop()
-			for ctx.Err() == nil {
-				// One write does not wait for another: a single one that is lost, as those that
-				// were on their way to the leader may be, is no outage.
-				wg.Go(func() {
-					try, done := context.WithTimeout(ctx, patience)
-					defer done()
-					if _, err := client.Put(try, key, ""); err == nil {
-						w.acked()
-					}
-				})
-				<-t.C
-			}
-		})
-	}
-	return writers, stop, nil
 }

@@ -9,6 +9,9 @@
 // reports the time until the next waiter acquires it. With -ways none, it measures the gaps
 // caused by load alone.
 //
+// With -ways cut-link,slow-disk, which need root, one link of the leader is cut or its fsyncs are delayed.
+// The command then also reports the time until latency is normal again.
+//
 // For each fault and server, the output has the median, the 90th percentile, the number of
 // affected clients, and the ratio to the first server.
 package main
@@ -37,6 +40,8 @@ type options struct {
 	servers []server
 	// clients is how many write at a time.
 	clients int
+	// observe is how long a fault lasts, or 0 for its default.
+	observe time.Duration
 }
 
 // server is one command to measure.
@@ -54,11 +59,17 @@ func parse(args []string, out io.Writer) (options, error) {
 	f := flag.NewFlagSet("outage", flag.ContinueOnError)
 	f.SetOutput(out)
 	f.IntVar(&o.rounds, "rounds", 20, "`number` of rounds")
-	ways := f.String("ways", "kill,freeze,isolate,stop", "comma-separated `ways` to lose the leader; or holder, or none")
+	ways := f.String("ways", "kill,freeze,isolate,stop", "comma-separated `ways` to lose the leader; also cut-link, slow-disk, holder or none")
+	f.DurationVar(&o.observe, "observe", 0, "how long each fault lasts (default 4s; 8s for cut-link, 13s for slow-disk)")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
 	o.ways = strings.Split(*ways, ",")
+	for _, way := range o.ways {
+		if _, ok := knownWays[way]; !ok {
+			return o, fmt.Errorf("unknown way %q; -h lists the ways", way)
+		}
+	}
 	for _, arg := range f.Args() {
 		name, command, ok := strings.Cut(arg, "=")
 		s := server{name: name, shards: 1}
@@ -89,6 +100,9 @@ func parse(args []string, out io.Writer) (options, error) {
 type outcome struct {
 	longest time.Duration
 	hit     int
+	// normal is the time until latency was normal again. It is a lower bound if unrecovered is set.
+	normal      time.Duration
+	unrecovered bool
 }
 
 func run(ctx context.Context, args []string, out io.Writer) (err error) {
@@ -105,7 +119,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	for round := range o.rounds {
 		for _, way := range o.ways {
 			for _, s := range o.servers {
-				got, err := s.lose(ctx, way, filepath.Join(dir, s.name), o.clients)
+				got, err := s.lose(ctx, way, filepath.Join(dir, s.name), o)
 				if err != nil {
 					return fmt.Errorf("%s of %s in round %d: %w", way, s.name, round+1, err)
 				}
@@ -129,12 +143,29 @@ func table(o options, seen map[string][]outcome) string {
 				hit += g.hit
 			}
 			median := quantile(got, 0.5)
-			fmt.Fprintf(&b, "%-8s %-10s median=%v p90=%v hit=%.1f of %d ratio=%.2f\n", way, s.name,
+			fmt.Fprintf(&b, "%-9s %-10s median=%v p90=%v hit=%.1f of %d ratio=%.2f", way, s.name,
 				median.Round(time.Millisecond), quantile(got, 0.9).Round(time.Millisecond),
 				float64(hit)/float64(len(got)), o.clients, median.Seconds()/base.Seconds())
+			if knownWays[way].partial {
+				b.WriteString(recovery(got))
+			}
+			b.WriteByte('\n')
 		}
 	}
 	return b.String()
+}
+
+// recovery formats the median time until latency was normal, and the number of rounds that ended earlier.
+func recovery(got []outcome) string {
+	var times []float64
+	unrecovered := 0
+	for _, g := range got {
+		times = append(times, float64(g.normal))
+		if g.unrecovered {
+			unrecovered++
+		}
+	}
+	return fmt.Sprintf(" normal=%v unrecovered=%d of %d", time.Duration(rig.Median(times)).Round(time.Millisecond), unrecovered, len(got))
 }
 
 func quantile(got []outcome, q float64) time.Duration {
