@@ -17,6 +17,7 @@ import (
 // interceptors are the steps that every call passes before its service.
 type interceptors struct {
 	cluster  Cluster
+	leases   Leases
 	streams  *streams
 	metrics  *promgrpc.ServerMetrics
 	clients  *clientMetrics
@@ -86,8 +87,11 @@ func (i *interceptors) admitUnary(
 	if i.cluster.IsLearner() && !forLearner(req) {
 		return nil, errForLearner
 	}
-	if _, err := i.admit(ctx, "unary"); err != nil {
+	if err := i.admit(ctx, "unary"); err != nil {
 		return nil, err
+	}
+	if requiresLeader(ctx) && i.cluster.Leader() == 0 {
+		return nil, errNoLeader
 	}
 	return handler(ctx, req)
 }
@@ -98,11 +102,15 @@ func (i *interceptors) admitStream(
 	if i.cluster.IsLearner() && info.FullMethod != pb.Maintenance_Snapshot_FullMethodName {
 		return errForLearner
 	}
-	needsLeader, err := i.admit(ss.Context(), "stream")
-	if err != nil {
+	if err := i.admit(ss.Context(), "stream"); err != nil {
 		return err
 	}
-	ctx, done, err := i.streams.open(ss.Context(), needsLeader)
+	needsLeader, renews := requiresLeader(ss.Context()), info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
+	if needsLeader && i.cluster.Leader() == 0 && (!renews || !knowsDataLeader(i.leases)) {
+		return errNoLeader
+	}
+	// A keepalive stream watches the leaders itself.
+	ctx, done, err := i.streams.open(ss.Context(), needsLeader && !renews)
 	if err != nil {
 		return err
 	}
@@ -121,21 +129,21 @@ func forLearner(req any) bool {
 	return false
 }
 
-// admit judges a call of a kind by its metadata, and counts it. It reports whether the client wants to be
-// served only while there is a leader.
-func (i *interceptors) admit(ctx context.Context, kind string) (needsLeader bool, err error) {
+// admit judges a call of a kind by its metadata, and counts it.
+func (i *interceptors) admit(ctx context.Context, kind string) error {
 	version := noVersion
 	if values := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey); len(values) > 0 {
 		version = values[0]
 	}
 	if !utf8.ValidString(version) {
-		return false, errInvalidClientAPIVersion
+		return errInvalidClientAPIVersion
 	}
 	i.clients.count(kind, version)
+	return nil
+}
+
+// requiresLeader reports whether the client wants to be served only while there is a leader.
+func requiresLeader(ctx context.Context) bool {
 	leader := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
-	needsLeader = len(leader) > 0 && leader[0] == rpctypes.MetadataHasLeader
-	if needsLeader && i.cluster.Leader() == 0 {
-		return false, errNoLeader
-	}
-	return needsLeader, nil
+	return len(leader) > 0 && leader[0] == rpctypes.MetadataHasLeader
 }

@@ -5,9 +5,26 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/shardwait"
 )
+
+// clientv3 sends keepalives in bursts, half a second apart, and waits another half second before it reopens a
+// stream. A short lease may not survive both pauses, so a timeout ends its stream just after a burst.
+const (
+	// shortTTL is the longest such TTL, in seconds.
+	shortTTL = 2
+	// maxBurstWait bounds the wait for the next burst, and burstTime is how long that burst is served.
+	maxBurstWait = 600 * time.Millisecond
+	burstTime    = 100 * time.Millisecond
+)
+
+// errRequeued ends a renewal whose keepalives wait in another lane.
+var errRequeued = errors.New("the renewal was queued again")
 
 // keepAlive is one LeaseKeepAlive stream. Its handler passes each request to a worker at once, so that a lease
 // is renewed when its keepalive has been read, whatever other leases of the stream wait for.
@@ -21,6 +38,8 @@ type keepAlive struct {
 	// failed receives the first error of a worker.
 	failed  chan error
 	workers sync.WaitGroup
+	// short is set once the stream has renewed a lease of at most shortTTL.
+	short atomic.Bool
 
 	// sendMu is held to send: gRPC allows one sender at a time.
 	sendMu sync.Mutex
@@ -45,6 +64,24 @@ func (k *keepAlive) run() error {
 
 	in := receive(k.service.streams, k.stream.Recv)
 	defer in.close()
+	if requiresLeader(ctx) {
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		defer cancel()
+		watching.Go(func() { k.fail(k.awaitLeaderLoss(ctx)) })
+	}
+	err := k.read(ctx, in)
+	if errors.Is(err, io.EOF) {
+		return k.finish()
+	}
+	if timedOut(err) && k.short.Load() {
+		k.serveLastBurst(ctx, in)
+	}
+	return err
+}
+
+// read starts renewals until the stream has to end. It returns io.EOF if the client has closed its side.
+func (k *keepAlive) read(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest]) error {
 	for {
 		requests := in.requests
 		if k.queue.full() {
@@ -55,12 +92,41 @@ func (k *keepAlive) run() error {
 			k.start(ctx, r.GetID())
 		case <-k.queue.room:
 		case err := <-in.ended:
-			return k.finish(err)
+			if errors.Is(err, io.EOF) {
+				return err
+			}
+			return toStatus(err)
 		case err := <-k.failed:
 			return err
 		case <-ctx.Done():
 			return endOf(ctx)
 		}
+	}
+}
+
+// serveLastBurst serves the client's next burst of keepalives.
+func (k *keepAlive) serveLastBurst(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest]) {
+	end := time.After(maxBurstWait)
+	for first := true; !k.queue.full(); first = false {
+		select {
+		case r := <-in.requests:
+			if first {
+				end = time.After(burstTime)
+			}
+			k.start(ctx, r.GetID())
+		case <-end:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// fail ends the stream with an error, unless there is an earlier one.
+func (k *keepAlive) fail(err error) {
+	select {
+	case k.failed <- err:
+	default:
 	}
 }
 
@@ -80,10 +146,7 @@ func (k *keepAlive) start(ctx context.Context, id int64) {
 }
 
 // finish answers what was read before the client ended its side.
-func (k *keepAlive) finish(err error) error {
-	if !errors.Is(err, io.EOF) {
-		return toStatus(err)
-	}
+func (k *keepAlive) finish() error {
 	close(k.work)
 	k.workers.Wait()
 	select {
@@ -94,18 +157,27 @@ func (k *keepAlive) finish(err error) error {
 	}
 }
 
-// serve is a worker. It starts with r, continues with the queue of that shard, and then waits for more work.
+// serve is a worker. It starts with r, continues with the queue of its lane, and then waits for more work.
 func (k *keepAlive) serve(ctx context.Context, r renewal) {
+	renewing := shardwait.With(ctx, func(shards []uint64) error {
+		if successor, ok := k.queue.move(&r, shards); ok {
+			k.workers.Go(func() { k.serve(ctx, successor) })
+		}
+		if r.requests == 0 {
+			return errRequeued
+		}
+		return nil
+	})
 	for ok := true; ok; {
-		if err := k.answer(ctx, r); err != nil {
-			select {
-			case k.failed <- err:
-			default:
-			}
+		if err := k.answer(renewing, r); err != nil && r.requests > 0 {
+			k.fail(err)
 			return
 		}
 		if r, ok = k.queue.next(r); ok {
 			continue
+		}
+		if !k.queue.rest() {
+			return
 		}
 		select {
 		case r, ok = <-k.work:
@@ -120,8 +192,13 @@ func (k *keepAlive) answer(ctx context.Context, r renewal) error {
 	// The header is from before the renewal, so the response proves that the lease lived at its revision.
 	header := k.service.headers.current()
 	resp, err := k.service.renew(ctx, r.id)
-	if err != nil {
+	switch {
+	case err != nil && knowsDataLeader(k.service.leases):
+		return err
+	case err != nil:
 		return orNoLeader(k.service.headers.cluster, err)
+	case resp.TTL > 0 && resp.TTL <= shortTTL:
+		k.short.Store(true)
 	}
 	resp.Header = header
 	k.sendMu.Lock()

@@ -1,30 +1,38 @@
 package api
 
-import "sync"
+import (
+	"fmt"
+	"sync"
+)
 
 // Bounds of one LeaseKeepAlive stream.
 const (
 	// maxKeepAliveWorkers is the number of concurrent renewals that all shards share.
 	maxKeepAliveWorkers = 512
-	// reservedKeepAliveWorkers is the number that each shard gets even if other shards occupy the shared ones.
+	// reservedKeepAliveWorkers is the number that each lane gets even if other lanes occupy the shared ones.
 	reservedKeepAliveWorkers = 32
 	// maxQueuedLeases is the number of leases that may wait for a worker, at about 40 bytes each. At the
 	// bound the stream is not read.
 	maxQueuedLeases = 1 << 16
+	// maxCrossShardLanes bounds the lanes of renewals that need several shards. Further sets of shards share one lane.
+	maxCrossShardLanes = 256
 )
 
 // renewal is a lease to renew on behalf of one or more keepalives, all of which were read before it starts.
 type renewal struct {
-	id       int64
-	shard    *shardRenewals
+	id   int64
+	lane *renewalLane
+	// requests is 0 after the keepalives were returned to the queue.
 	requests int
 }
 
-// shardRenewals is one shard's part of a renewalQueue, whose mutex protects it.
-type shardRenewals struct {
+// renewalLane holds the renewals that need the same shards. The queue's mutex protects it.
+type renewalLane struct {
+	// name is the lane's key in renewalQueue.crossShard, or empty for the lane of a single shard.
+	name string
 	// waiting lists leases, oldest first.
 	waiting []int64
-	// busy counts the workers of this shard. Invariant: it is positive while waiting is not empty.
+	// busy counts the workers of this lane. Invariant: it is positive while waiting is not empty.
 	busy int
 }
 
@@ -34,20 +42,24 @@ type renewalQueue struct {
 	// room, of capacity 1, signals that the queue is no longer full.
 	room chan struct{}
 
-	mu     sync.Mutex
-	shards map[uint64]*shardRenewals
+	mu sync.Mutex
+	// shards has the lanes of the owning shards, in which all renewals start.
+	shards     map[uint64]*renewalLane
+	crossShard map[string]*renewalLane
 	// requests counts each lease's keepalives that no renewal has taken yet.
 	requests map[int64]int
-	// renewing holds the leases that have a worker. They are in no shard's list.
-	renewing map[int64]bool
+	// renewing holds the leases that have a worker, with the round in which they got it. They are in no lane's list.
+	renewing map[int64]int
+	// round is 1 plus the number of calls of stalled.
+	round int
 	// busy and idle count workers.
 	busy, idle int
 }
 
 func newRenewalQueue() *renewalQueue {
 	return &renewalQueue{
-		room: make(chan struct{}, 1), shards: make(map[uint64]*shardRenewals),
-		requests: make(map[int64]int), renewing: make(map[int64]bool),
+		room: make(chan struct{}, 1), shards: make(map[uint64]*renewalLane), crossShard: make(map[string]*renewalLane),
+		requests: make(map[int64]int), renewing: make(map[int64]int), round: 1,
 	}
 }
 
@@ -63,13 +75,13 @@ func (q *renewalQueue) add(shardID uint64, id int64) (r renewal, ok bool) {
 	defer q.mu.Unlock()
 	s := q.shards[shardID]
 	if s == nil {
-		s = new(shardRenewals)
+		s = new(renewalLane)
 		q.shards[shardID] = s
 	}
-	if q.requests[id]++; q.requests[id] == 1 && !q.renewing[id] {
+	if q.requests[id]++; q.requests[id] == 1 && q.renewing[id] == 0 {
 		s.waiting = append(s.waiting, id)
 	}
-	if len(s.waiting) == 0 || (q.busy >= maxKeepAliveWorkers && s.busy >= reservedKeepAliveWorkers) {
+	if len(s.waiting) == 0 || !q.hasRoom(s) {
 		return r, false
 	}
 	q.busy++
@@ -77,36 +89,98 @@ func (q *renewalQueue) add(shardID uint64, id int64) (r renewal, ok bool) {
 	return q.pop(s), true
 }
 
-// next ends a renewal and returns the next one of its shard. If there is none, the worker is idle.
+func (q *renewalQueue) hasRoom(s *renewalLane) bool {
+	return q.busy < maxKeepAliveWorkers || s.busy < reservedKeepAliveWorkers
+}
+
+// move transfers a running renewal to the lane of the shards that it turns out to need. If that lane has no room,
+// the keepalives wait there and r.requests becomes 0. Otherwise move may return a successor in the old lane, for
+// the caller to start.
+func (q *renewalQueue) move(r *renewal, shards []uint64) (successor renewal, ok bool) {
+	name := fmt.Sprint(shards)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.crossShard[name] == nil && len(q.crossShard) >= maxCrossShardLanes {
+		name = "overflow"
+	}
+	if q.crossShard[name] == nil {
+		q.crossShard[name] = &renewalLane{name: name}
+	}
+	from, to := r.lane, q.crossShard[name]
+	if from == to {
+		return successor, false
+	}
+	if !q.hasRoom(to) {
+		delete(q.renewing, r.id)
+		q.requests[r.id] += r.requests
+		to.waiting, r.requests = append(to.waiting, r.id), 0
+		return successor, false
+	}
+	q.busy++
+	to.busy++
+	r.lane = to
+	return q.vacate(from)
+}
+
+// next ends a renewal and returns the next one of its lane, if there is one.
 func (q *renewalQueue) next(done renewal) (r renewal, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	s := done.shard
-	delete(q.renewing, done.id)
-	if q.requests[done.id] > 0 {
-		s.waiting = append(s.waiting, done.id)
+	if done.requests > 0 {
+		delete(q.renewing, done.id)
+		if q.requests[done.id] > 0 {
+			done.lane.waiting = append(done.lane.waiting, done.id)
+		}
 	}
+	return q.vacate(done.lane)
+}
+
+// vacate passes a worker's slot to the next lease of a lane, or frees it.
+func (q *renewalQueue) vacate(s *renewalLane) (r renewal, ok bool) {
 	if len(s.waiting) > 0 {
 		return q.pop(s), true
 	}
 	q.busy--
-	s.busy--
-	q.idle++
+	if s.busy--; s.busy == 0 {
+		delete(q.crossShard, s.name)
+	}
 	return r, false
 }
 
-func (q *renewalQueue) pop(s *shardRenewals) renewal {
+// stalled reports whether a renewal has been running since the previous call.
+func (q *renewalQueue) stalled() (found bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, round := range q.renewing {
+		found = found || round < q.round
+	}
+	q.round++
+	return found
+}
+
+func (q *renewalQueue) pop(s *renewalLane) renewal {
 	if len(q.requests) >= maxQueuedLeases {
 		select {
 		case q.room <- struct{}{}:
 		default:
 		}
 	}
-	r := renewal{id: s.waiting[0], shard: s, requests: q.requests[s.waiting[0]]}
+	r := renewal{id: s.waiting[0], lane: s, requests: q.requests[s.waiting[0]]}
 	s.waiting = s.waiting[1:]
 	delete(q.requests, r.id)
-	q.renewing[r.id] = true
+	q.renewing[r.id] = q.round
 	return r
+}
+
+// rest counts the calling worker as idle. It returns false if there are enough idle workers.
+func (q *renewalQueue) rest() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.idle >= maxKeepAliveWorkers {
+		return false
+	}
+	q.idle++
+	return true
 }
 
 // claimIdle reserves an idle worker for the caller, if there is one.

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -19,6 +20,8 @@ type leaseService struct {
 	admit   *admission
 	streams *streams
 	gate    *gate
+	// election is the election timeout.
+	election time.Duration
 	// shardOfLease may be nil.
 	shardOfLease func(id int64) uint64
 }

@@ -106,6 +106,9 @@ type measuredLeases struct {
 	times requestTimes
 }
 
+// KnowsDataLeader passes on the optional method of the wrapped Leases.
+func (m measuredLeases) KnowsDataLeader() bool { return knowsDataLeader(m.Leases) }
+
 // LeaseGrant is the leases'.
 func (m measuredLeases) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	return timed(ctx, m.times, "LeaseGrant", r, m.Leases.LeaseGrant)

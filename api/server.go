@@ -120,7 +120,7 @@ func NewServer(c Config) (*Server, error) {
 		return nil, err
 	}
 	steps := &interceptors{
-		cluster: c.Cluster, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
+		cluster: c.Cluster, leases: c.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
 		requests: newRequestLog(s.log, services.gate, c.SlowRequest), hints: hints{leaders: c.Leaders, gate: services.gate},
 	}
 	s.grpc = grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams), grpc.NumStreamWorkers(streamWorkers))...)

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/shardwait"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -411,13 +412,7 @@ func (r *routing) everyKeyOf(ctx context.Context, a access, home dataShard, id i
 		return err
 	}
 	holders = slices.DeleteFunc(holders, func(d dataShard) bool { return a.covers(d, right) })
-	g, confirming := errgroup.WithContext(ctx)
-	for _, d := range holders {
-		if d != home {
-			g.Go(func() error { return r.confirm(confirming, d) })
-		}
-	}
-	if err := g.Wait(); err != nil {
+	if err := r.confirmOthers(ctx, home, holders); err != nil {
 		return err
 	}
 	for _, d := range holders {
@@ -426,6 +421,27 @@ func (r *routing) everyKeyOf(ctx context.Context, a access, home dataShard, id i
 		}
 	}
 	return nil
+}
+
+// confirmOthers confirms the shards that may have keys of a lease, except its owner.
+func (r *routing) confirmOthers(ctx context.Context, home dataShard, holders []dataShard) error {
+	needed := []uint64{home.ShardID()}
+	for _, d := range holders {
+		if d != home {
+			needed = append(needed, d.ShardID())
+		}
+	}
+	if len(needed) == 1 {
+		return nil
+	}
+	if err := shardwait.Announce(ctx, needed); err != nil {
+		return err
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	for _, id := range needed[1:] {
+		g.Go(func() error { return r.confirm(ctx, r.shards[id]) })
+	}
+	return g.Wait()
 }
 
 // mayUse checks the sender's right to use leases in a command for d: all that hangs on

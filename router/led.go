@@ -31,6 +31,16 @@ func (r *Router) Leaderless() (shards []uint64) {
 	return shards
 }
 
+// KnowsDataLeader reports whether this node knows the leader of at least one data shard.
+func (r *Router) KnowsDataLeader() bool {
+	for _, d := range r.routes().shards {
+		if hasLeader(d) {
+			return true
+		}
+	}
+	return false
+}
+
 // whileLed calls wait if led reports a leader of d, and cancels it when that ends. A shard without a leader is no error.
 func whileLed(ctx context.Context, d dataShard, led func(dataShard) bool, wait func(context.Context) error) error {
 	if !led(d) {

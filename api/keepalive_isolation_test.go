@@ -1,0 +1,229 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/shardwait"
+)
+
+// keysElsewhere has one shard own all leases. Their keys are on the shards of twoShards.
+type keysElsewhere struct{ *twoShards }
+
+func (s keysElsewhere) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	if err := shardwait.Announce(ctx, []uint64{0, shardBySign(id)}); err != nil {
+		return nil, err
+	}
+	return s.twoShards.LeaseRenew(ctx, id)
+}
+
+func TestKeepAlivePassesLeasesWithKeysOnADeadShard(t *testing.T) {
+	const leases, repeats = 3 * maxKeepAliveWorkers, 2
+	s := &twoShards{outcomes: make(chan error)}
+	stream := keepAliveStream(t, start(t, func(c *Config) { s.Leases, c.Leases = c.Leases, keysElsewhere{s} }))
+	for i := range int64(leases * repeats) {
+		send(t, stream, -1-i%leases)
+	}
+	send(t, stream, 1)
+	wantKeepAlive(t, stream, 1)
+	if n := s.renewals.Load(); n > maxKeepAliveWorkers+1 {
+		t.Errorf("%d renewals are in flight", n)
+	}
+	close(s.outcomes)
+	responses := make(map[int64]int)
+	for range leases * repeats {
+		got, err := stream.Recv()
+		check(t, err)
+		if responses[got.GetID()]++; responses[got.GetID()] > repeats {
+			t.Fatalf("lease %d got more responses than it had keepalives", got.GetID())
+		}
+	}
+}
+
+// ledShards knows a data leader until it is isolated.
+type ledShards struct {
+	twoShards
+
+	isolated atomic.Bool
+}
+
+func (s *ledShards) KnowsDataLeader() bool { return !s.isolated.Load() }
+
+func TestKeepAliveRequiresOnlyADataLeader(t *testing.T) {
+	s := new(ledShards)
+	r := start(t, func(c *Config) {
+		s.Leases, c.Leases, c.ShardOfLease, c.ElectionTimeout = c.Leases, s, shardBySign, 200*time.Millisecond
+	})
+	open := func() pb.Lease_LeaseKeepAliveClient {
+		stream, err := r.lease.LeaseKeepAlive(requireLeader(t.Context()))
+		check(t, err)
+		return stream
+	}
+	renew := func(stream pb.Lease_LeaseKeepAliveClient) {
+		send(t, stream, 1)
+		wantKeepAlive(t, stream, 1)
+	}
+	old := open()
+	renew(old)
+	watch, err := r.watch.Watch(requireLeader(t.Context()))
+	check(t, err)
+	(&watcher{t, watch}).create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
+
+	r.leader.Store(0)
+	_, err = watch.Recv()
+	wantStatus(t, err, codes.Unavailable, "etcdserver: no leader")
+	renew(old)
+	late := open()
+	renew(late)
+
+	send(t, late, -1) // another node may reach this shard
+	_, err = late.Recv()
+	wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
+
+	s.isolated.Store(true)
+	for _, stream := range []pb.Lease_LeaseKeepAliveClient{old, open()} {
+		_, err = stream.Recv()
+		wantStatus(t, err, codes.Unavailable, "etcdserver: no leader")
+	}
+}
+
+// shortLeases renews positive IDs and measures the longest pause between renewals. Negative IDs time out.
+type shortLeases struct {
+	Leases
+
+	ttl     int64
+	timeout time.Duration
+
+	mu      sync.Mutex
+	last    time.Time
+	longest time.Duration
+}
+
+func (*shortLeases) KnowsDataLeader() bool { return true }
+
+func (s *shortLeases) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	if id < 0 {
+		select {
+		case <-time.After(s.timeout):
+		case <-ctx.Done():
+		}
+		return nil, raft.ErrTimeout
+	}
+	s.note()
+	return &pb.LeaseKeepAliveResponse{ID: id, TTL: s.ttl}, nil
+}
+
+func (s *shortLeases) note() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.longest, s.last = max(s.longest, time.Since(s.last)), time.Now()
+	return s.longest
+}
+
+// pipeEnd is one side of a stream without a network, for fake time.
+type pipeEnd[In, Out any] struct {
+	ctx context.Context //nolint:containedctx // the stream's lifetime
+	in  <-chan *In
+	out chan<- *Out
+}
+
+func (p pipeEnd[In, Out]) Recv() (*In, error) {
+	select {
+	case m := <-p.in:
+		return m, nil
+	case <-p.ctx.Done():
+		return nil, context.Cause(p.ctx)
+	}
+}
+
+func (p pipeEnd[In, Out]) Send(m *Out) error {
+	select {
+	case p.out <- m:
+		return nil
+	case <-p.ctx.Done():
+		return context.Cause(p.ctx)
+	}
+}
+
+type clientEnd struct {
+	grpc.ClientStream
+	pipeEnd[pb.LeaseKeepAliveResponse, pb.LeaseKeepAliveRequest]
+}
+
+func (e clientEnd) Context() context.Context { return e.ctx }
+
+type serverEnd struct {
+	grpc.ServerStream
+	pipeEnd[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
+}
+
+func (e serverEnd) Context() context.Context { return e.ctx }
+
+// pipedLeases connects clientv3 to a service, and counts the streams that time out.
+type pipedLeases struct {
+	pb.LeaseClient
+
+	service  *leaseService
+	timeouts atomic.Int64
+}
+
+func (p *pipedLeases) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	ctx, end := context.WithCancelCause(metadata.NewIncomingContext(ctx, md))
+	requests, responses := make(chan *pb.LeaseKeepAliveRequest), make(chan *pb.LeaseKeepAliveResponse)
+	var client clientEnd
+	var server serverEnd
+	client.ctx, client.in, client.out = ctx, responses, requests
+	server.ctx, server.in, server.out = ctx, requests, responses
+	go func() {
+		err := p.service.LeaseKeepAlive(server)
+		if errors.Is(err, rpctypes.ErrGRPCTimeout) {
+			p.timeouts.Add(1)
+		}
+		end(err)
+	}()
+	return client, nil
+}
+
+// A dead shard ends clientv3's stream again and again, just before a healthy lease's keepalive is due.
+func TestShortLeasesSurviveOnAStreamWithADeadShard(t *testing.T) {
+	for _, run := range []struct {
+		ttl          int64
+		systemLeader uint64
+	}{{1, testMember}, {2, testMember}, {3, testMember}, {1, 0}, {2, 0}, {3, 0}} {
+		n := newNode(t)
+		n.leader.Store(run.systemLeader)
+		synctest.Test(t, func(t *testing.T) {
+			s := &shortLeases{ttl: run.ttl, timeout: 7*time.Second - time.Millisecond, last: time.Now()}
+			remote := &pipedLeases{service: &leaseService{
+				leases: s, headers: headers{cluster: n, revision: n.Revision}, streams: newStreams(slog.Default()),
+				gate: &gate{users: n}, shardOfLease: shardBySign, election: time.Second,
+			}}
+			client := clientv3.NewLeaseFromLeaseClient(remote, clientv3.NewCtxClient(t.Context(), clientv3.WithZapLogger(zap.NewNop())), time.Hour)
+			defer client.Close()
+			for _, id := range []clientv3.LeaseID{1, -1} {
+				_, err := client.KeepAlive(clientv3.WithRequireLeader(t.Context()), id)
+				check(t, err)
+			}
+			time.Sleep(time.Minute)
+			if pause, limit := s.note(), time.Duration(run.ttl)*700*time.Millisecond; pause > limit || remote.timeouts.Load() < 5 {
+				t.Errorf("%+v: the longest pause was %v, want at most %v; %d streams timed out", run, pause, limit, remote.timeouts.Load())
+			}
+		})
+	}
+}

@@ -1,0 +1,52 @@
+package api
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// clientv3's keepalive stream always requires a leader. Lease clocks run without the system shard, so for this
+// stream the leader of any data shard counts too.
+
+// dataLeaders is an optional extension of Leases, which the router implements.
+type dataLeaders interface {
+	KnowsDataLeader() bool
+}
+
+func knowsDataLeader(l Leases) bool {
+	shards, ok := l.(dataLeaders)
+	return ok && shards.KnowsDataLeader()
+}
+
+// leaderChecks is how often a keepalive stream checks for a leader in one election timeout.
+const leaderChecks = 2
+
+// awaitLeaderLoss returns the error that ends a stream which requires a leader.
+//
+// A node without a system leader may be on the small side of a partition. It therefore sends the client elsewhere as soon
+// as a renewal stalls. It reports a timeout then, because "no leader" would close the channels of healthy leases.
+func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
+	const patience = noLeaderPatience * leaderChecks
+	s := k.service
+	ticker := time.NewTicker(s.election / leaderChecks)
+	defer ticker.Stop()
+	// A stream that starts without a system leader gets no patience.
+	for missed := patience; ; missed++ {
+		switch {
+		case s.headers.cluster.Leader() != 0:
+			missed = 0
+		case missed < patience:
+		case !knowsDataLeader(s.leases):
+			return errNoLeader
+		case k.queue.stalled():
+			return rpctypes.ErrGRPCTimeout
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return endOf(ctx)
+		}
+	}
+}
