@@ -3,6 +3,7 @@ package raft
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -41,6 +42,10 @@ func (r *Replica) keepLogShort(retained uint64) {
 	if index == 0 || r.slowestFollower() < index && retained < r.host.cfg.keptBytes() {
 		return
 	}
+	if applied <= r.cut.Load() {
+		r.lengthen() // the shard is idle, and the entries that its last cut kept have become old
+		return
+	}
 	if !r.cutting.CompareAndSwap(false, true) {
 		return
 	}
@@ -48,8 +53,10 @@ func (r *Replica) keepLogShort(retained uint64) {
 		defer r.cutting.Store(false)
 		ctx, cancel := context.WithTimeoutCause(ctx, cutTimeout, ErrTimeout)
 		defer cancel()
-		if r.cutTo(ctx, index) == nil {
+		if err := r.cutTo(ctx, index); err == nil {
 			r.cut.Store(applied)
+		} else if errors.Is(err, dragonboat.ErrRejected) {
+			r.lengthen()
 		}
 	})
 	if err != nil {
@@ -60,10 +67,10 @@ func (r *Replica) keepLogShort(retained uint64) {
 // dueForCut returns the index up to which the log should be cut now, or 0.
 func (r *Replica) dueForCut(applied, retained uint64) (index uint64) {
 	cfg, last := &r.host.cfg, r.cut.Load()
-	if applied <= last {
+	if applied == 0 {
 		return 0
 	}
-	if applied-last >= cmp.Or(cfg.SnapshotEntries, snapshotEntries) {
+	if applied > last && applied-last >= cmp.Or(cfg.SnapshotEntries, snapshotEntries) {
 		index = applied - min(applied, cmp.Or(cfg.KeptEntries, keptEntries))
 	}
 	if limit := cfg.logBytes(); retained > limit {
@@ -88,9 +95,13 @@ func (r *Replica) slowestFollower() uint64 {
 	return r.host.inbox.followers.slowest(r.shardID, r.Serving())
 }
 
-// lengthen adds an entry that does nothing to the log, if this replica leads.
+// lengthen adds a no-op entry to the log, because dragonboat cuts a log only once per applied index. The entry begins
+// a term that has already begun. A follower may propose it too: its host's log may be full while the leader's is not.
 func (r *Replica) lengthen() {
-	if term := r.Serving(); term != 0 {
+	r.mu.Lock()
+	term, led := r.applied.term, r.known.ReplicaID != 0
+	r.mu.Unlock()
+	if led && term != 0 {
 		_, _ = r.nh.Propose(r.session, appendBegin(nil, term), r.host.attempt()) // the next attempt tells
 	}
 }

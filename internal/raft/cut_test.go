@@ -87,3 +87,51 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 		await(t, func() bool { return slow.m.get(cell) == 100 })
 	})
 }
+
+// startShard starts another shard on some nodes, and returns its leader.
+func (c *cluster) startShard(id uint64, nodes ...*testNode) (leader *Replica) {
+	c.t.Helper()
+	members := make(map[uint64]string)
+	for _, nd := range nodes {
+		members[nd.id] = nodeHostID(nd.id)
+	}
+	var replicas []*Replica
+	for _, nd := range nodes {
+		r, err := nd.host.Start(ReplicaConfig{ShardID: id, ReplicaID: nd.id, Members: members, Machine: newRegister(c.t, nd.db, Prefix(id, nd.id))})
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		replicas = append(replicas, r)
+	}
+	await(c.t, func() bool {
+		for _, leader = range replicas {
+			if leader.Serving() != 0 {
+				return true
+			}
+		}
+		return false
+	})
+	return leader
+}
+
+// Shards are written in turn. Node 1 holds all of them, so its log fills while those of their leaders may not.
+func TestIdleShardsDoNotPinTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := makeCluster(t, 3, cluster{disk: 16 << 20})
+		defer c.close()
+		host := c.nodes[0].host
+		limit := host.cfg.logBytes()
+		for id := uint64(2); id < 12; id++ {
+			r := c.startShard(id, c.nodes[0], c.nodes[1+id%2])
+			for range 24 {
+				if _, err := r.Propose(t.Context(), kindAdd, make([]byte, limit/20)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(5 * LeadershipTick)
+			if size := host.logs.log.Retained(); size > limit {
+				t.Fatalf("after shard %d the log retains %d bytes; the limit is %d", id, size, limit)
+			}
+		}
+	})
+}
