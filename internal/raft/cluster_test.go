@@ -149,6 +149,8 @@ type network struct {
 	// slow is how long a part of a snapshot takes, and streams counts the snapshots that were begun.
 	slow    time.Duration
 	streams atomic.Int64
+	// throttle, if set, is called with the size of each batch of messages before it arrives.
+	throttle atomic.Pointer[func(to string, bytes int)]
 	// chunks, if set, sees each part of a snapshot, and decides whether it arrives.
 	chunks atomic.Pointer[func(*raftpb.Chunk) bool]
 }
@@ -252,6 +254,9 @@ type messageStream struct {
 func (messageStream) Close() {}
 
 func (c messageStream) Send(frame []byte) error {
+	if throttle := c.from.net.throttle.Load(); throttle != nil {
+		(*throttle)(c.to, len(frame))
+	}
 	var b raftpb.MessageBatch
 	raftpb.MustUnmarshal(&b, frame)
 	var kept []raftpb.Message

@@ -28,6 +28,8 @@ type follower struct {
 	match uint64
 	// since is when it began to answer without a gap.
 	since time.Time
+	// rejections counts the Replicate messages that it has rejected, in all terms.
+	rejections uint64
 }
 
 // note takes note of the answers of followers in a batch of messages.
@@ -55,7 +57,10 @@ func (f *followers) note(b *raftpb.MessageBatch) {
 			if now.Sub(last.at) > f.gap {
 				since = now
 			}
-			f.heard[id] = follower{m.Term, now, match, since}
+			if m.Reject {
+				last.rejections++
+			}
+			f.heard[id] = follower{m.Term, now, match, since, last.rejections}
 		}
 		f.mu.Unlock()
 	}

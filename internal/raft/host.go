@@ -195,11 +195,10 @@ func prepareLog(cfg HostConfig) error {
 }
 
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
-	var transport config.TransportFactory = noPeers{}
+	h.inbox = &inbox{TransportFactory: noPeers{}, followers: followers{gap: h.election() / 2}, receive: h.receive}
 	if h.cfg.Wire != nil {
-		transport = wired{wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing}
+		h.inbox.TransportFactory = wired{wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers}
 	}
-	h.inbox = &inbox{TransportFactory: transport, followers: followers{gap: h.election() / 2}, receive: h.receive}
 	return config.NodeHostConfig{
 		DeploymentID:        h.cfg.DeploymentID,
 		NodeHostID:          h.cfg.NodeHostID,

@@ -54,7 +54,14 @@ var pendingProposalShards uint64
 //go:linkname maxEntriesToApplySize github.com/lni/dragonboat/v4/internal/raft.maxEntriesToApplySize
 var maxEntriesToApplySize uint64
 
+// maxEntrySize bounds the entries of one Replicate message. A leader reads that much of its log for each heartbeat
+// response of a lagging follower, on a worker that other shards share. Dragonboat's own value is 64 MiB.
+//
+//go:linkname maxEntrySize github.com/lni/dragonboat/v4/internal/raft.maxEntrySize
+var maxEntrySize uint64
+
 func init() {
+	maxEntrySize = 16 << 20
 	maxEntriesToApplySize = 1 << 20
 	entrySliceSize = 16
 	minEntrySliceSize = 4

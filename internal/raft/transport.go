@@ -75,12 +75,13 @@ type WireConn interface {
 
 // wired is dragonboat's transport over a wire.
 type wired struct {
-	wire    Wire
-	log     *slog.Logger
-	durable *durableLogs
-	pacing  *pacing
-	handle  raftio.MessageHandler
-	chunk   raftio.ChunkHandler
+	wire      Wire
+	log       *slog.Logger
+	durable   *durableLogs
+	pacing    *pacing
+	followers *followers
+	handle    raftio.MessageHandler
+	chunk     raftio.ChunkHandler
 }
 
 var (
@@ -141,7 +142,7 @@ func (t wired) GetConnection(ctx context.Context, target string) (raftio.IConnec
 	if err != nil {
 		return nil, err
 	}
-	return &messageConn{WireConn: c, acks: make(acks), durable: t.durable, pacing: t.pacing}, nil
+	return &messageConn{out: newOutbox(c, t.followers), acks: make(acks), durable: t.durable, pacing: t.pacing}, nil
 }
 
 // GetSnapshotConnection opens a stream for one snapshot.
@@ -155,8 +156,7 @@ func (t wired) GetSnapshotConnection(ctx context.Context, target string) (raftio
 
 // messageConn carries batches of messages. It is used by one goroutine.
 type messageConn struct {
-	WireConn
-
+	out     *outbox
 	acks    acks
 	durable *durableLogs
 	pacing  *pacing
@@ -170,12 +170,11 @@ func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
 	if err := c.durable.await(b.Requests); err != nil {
 		return err
 	}
-	frame, err := b.Marshal()
-	if err != nil {
-		return fmt.Errorf("encode messages: %w", err)
-	}
-	return c.Send(frame)
+	return c.out.send(b)
 }
+
+// Close drops the unsent entries and ends the stream.
+func (c *messageConn) Close() { c.out.close() }
 
 // chunkConn carries the parts of a snapshot.
 type chunkConn struct {

@@ -1,0 +1,77 @@
+package raft
+
+import (
+	"slices"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// backlog is a contiguous run of a leader's entries for one follower, of which a prefix has been sent. A leader
+// only appends to its log, so Replicate messages of one term can be joined and split at any index.
+type backlog struct {
+	// unsent is a valid Replicate message with the rest of the run. It owns its slice of entries.
+	unsent raftpb.Message
+	// bytes is the size of the unsent entries.
+	bytes int
+	// start is the index before the run's first entry.
+	start uint64
+	// rejections is the follower's count when the run began. After another rejection the run may have a gap.
+	rejections uint64
+}
+
+// newBacklog returns an empty run that m continues.
+func newBacklog(m raftpb.Message, rejections uint64) *backlog {
+	m.Entries = nil
+	return &backlog{unsent: m, start: m.LogIndex, rejections: rejections}
+}
+
+// end returns the index of the run's last entry.
+func (b *backlog) end() uint64 { return b.unsent.LogIndex + uint64(len(b.unsent.Entries)) }
+
+// add appends the entries of m that are new, until they reach limit bytes. m.LogIndex must be within the run.
+func (b *backlog) add(m *raftpb.Message, limit int) {
+	b.unsent.Commit = max(b.unsent.Commit, m.Commit)
+	fresh := m.Entries[min(b.end()-m.LogIndex, uint64(len(m.Entries))):]
+	fresh = fresh[:countUpTo(fresh, limit)]
+	b.unsent.Entries = append(b.unsent.Entries, fresh...)
+	b.bytes += entryBytes(fresh)
+}
+
+// take removes entries until they reach limit bytes, and returns them as a message, which may be empty.
+func (b *backlog) take(limit int) raftpb.Message {
+	m := b.unsent
+	m.Entries = slices.Clone(m.Entries[:countUpTo(m.Entries, limit)])
+	b.dropTo(m.LogIndex + uint64(len(m.Entries)))
+	return m
+}
+
+// dropTo removes the unsent entries up to an index.
+func (b *backlog) dropTo(index uint64) {
+	m := &b.unsent
+	if index = min(index, b.end()); index <= m.LogIndex {
+		return
+	}
+	dropped := m.Entries[:index-m.LogIndex]
+	m.LogIndex, m.LogTerm, m.Entries = index, dropped[len(dropped)-1].Term, m.Entries[len(dropped):]
+	b.bytes -= entryBytes(dropped)
+	clear(dropped)
+	if len(m.Entries) == 0 {
+		m.Entries = nil
+	}
+}
+
+// countUpTo returns the length of the shortest prefix that reaches limit bytes, or of all entries.
+func countUpTo(entries []raftpb.Entry, limit int) (n int) {
+	for ; n < len(entries) && limit > 0; n++ {
+		limit -= entries[n].SizeUpperLimit()
+	}
+	return n
+}
+
+// entryBytes includes a fixed overhead per entry, so a bound on it also bounds the count.
+func entryBytes(entries []raftpb.Entry) (bytes int) {
+	for i := range entries {
+		bytes += entries[i].SizeUpperLimit()
+	}
+	return bytes
+}

@@ -1,0 +1,169 @@
+package raft
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+const (
+	// pieceBytes is the size of the entries in one frame, which its last entry may exceed. receiveQueueLen pieces
+	// fill a replica's receive queue by bytes and by count alike.
+	pieceBytes = 256 << 10
+	// maxBacklogBytes bounds the unsent entries of one connection. Beyond it each follower may queue one piece.
+	maxBacklogBytes = 128 << 20
+)
+
+// outbox adds flow control to one connection. Dragonboat sends a lagging follower many megabytes in one message, and
+// repeats it after each heartbeat until it is acknowledged. The outbox sends such entries once, in pieces, and
+// lets heartbeats, votes and the entries of other shards pass between the pieces.
+//
+// It only drops, delays, splits and joins messages. The follower rejects a gap, and the leader then sends again.
+type outbox struct {
+	conn      WireConn
+	followers *followers
+	wg        sync.WaitGroup
+
+	// turn is a FIFO lock that is held while a frame is built and sent. It protects the fields below.
+	turn chan struct{}
+	// backlogs holds a run by shard, from the first message that had to wait. A host has one replica of a shard.
+	backlogs map[uint64]*backlog
+	// waiting lists the shards that may have unsent entries, in the order of their next pieces.
+	waiting []uint64
+	// draining says that drain runs.
+	draining bool
+	// err is why nothing more is sent.
+	err error
+}
+
+func newOutbox(conn WireConn, f *followers) *outbox {
+	return &outbox{conn: conn, followers: f, turn: make(chan struct{}, 1), backlogs: make(map[uint64]*backlog)}
+}
+
+func (o *outbox) lock()   { o.turn <- struct{}{} }
+func (o *outbox) unlock() { <-o.turn }
+
+// send sends a batch with up to pieceBytes of its entries, and queues the others. It overwrites batch.Requests.
+func (o *outbox) send(batch raftpb.MessageBatch) error {
+	o.lock()
+	defer o.unlock()
+	now, room := batch.Requests[:0], pieceBytes
+	for i := range batch.Requests {
+		if m := &batch.Requests[i]; o.admitLocked(m, room) {
+			room -= entryBytes(m.Entries)
+			now = append(now, *m)
+		}
+	}
+	o.writeLocked(batch, now)
+	if len(o.waiting) > 0 && !o.draining {
+		o.draining = true
+		header := batch
+		header.Requests = nil
+		o.wg.Go(func() { o.drain(header) })
+	}
+	return o.err
+}
+
+// admitLocked reports whether m goes into a frame that has room bytes left, and removes its duplicate entries if so.
+// Otherwise m has been queued or dropped.
+func (o *outbox) admitLocked(m *raftpb.Message, room int) bool {
+	if b := o.backlogs[m.ShardID]; b != nil && m.Term > b.unsent.Term {
+		delete(o.backlogs, m.ShardID)
+	}
+	if m.Type != raftpb.Replicate {
+		return true
+	}
+	b := o.backlogLocked(m.ShardID)
+	related := b != nil && m.Term == b.unsent.Term && m.To == b.unsent.To && m.LogIndex >= b.start
+	switch {
+	case related && m.LogIndex <= b.end():
+	case related && b.bytes > 0:
+		return false // after a gap; its rejection would discard the entries before the gap
+	case entryBytes(m.Entries) <= room:
+		delete(o.backlogs, m.ShardID)
+		return true
+	default:
+		f, _ := o.followers.of(m.ShardID, m.To, m.Term)
+		b = newBacklog(*m, f.rejections)
+		o.backlogs[m.ShardID] = b
+	}
+	b.add(m, max(maxBacklogBytes-o.queuedLocked(), pieceBytes-b.bytes))
+	if b.bytes <= room {
+		*m = b.take(b.bytes) // even without entries it gets a response, which reveals a loss
+		return true
+	}
+	if !slices.Contains(o.waiting, m.ShardID) {
+		o.waiting = append(o.waiting, m.ShardID)
+	}
+	return false
+}
+
+// backlogLocked returns a shard's run after applying the follower's responses to it, or nil.
+func (o *outbox) backlogLocked(shardID uint64) *backlog {
+	b := o.backlogs[shardID]
+	if b == nil {
+		return nil
+	}
+	f, sameTerm := o.followers.of(shardID, b.unsent.To, b.unsent.Term)
+	if f.rejections != b.rejections {
+		delete(o.backlogs, shardID)
+		return nil
+	}
+	if sameTerm {
+		b.dropTo(f.match)
+	}
+	return b
+}
+
+func (o *outbox) queuedLocked() (bytes int) {
+	for _, id := range o.waiting {
+		if b := o.backlogs[id]; b != nil {
+			bytes += b.bytes
+		}
+	}
+	return bytes
+}
+
+// drain sends one piece of each waiting shard in turn, until none is left.
+func (o *outbox) drain(header raftpb.MessageBatch) {
+	for more := true; more; {
+		o.lock()
+		id := o.waiting[0]
+		o.waiting = o.waiting[1:]
+		if b := o.backlogLocked(id); b != nil && b.bytes > 0 {
+			o.writeLocked(header, []raftpb.Message{b.take(pieceBytes)})
+			if b.bytes > 0 {
+				o.waiting = append(o.waiting, id)
+			}
+		}
+		more = len(o.waiting) > 0 && o.err == nil
+		o.draining = more
+		o.unlock()
+	}
+}
+
+// writeLocked sends messages as one frame, and records a failure in o.err.
+func (o *outbox) writeLocked(batch raftpb.MessageBatch, messages []raftpb.Message) {
+	if o.err != nil || len(messages) == 0 {
+		return
+	}
+	batch.Requests = messages
+	frame, err := batch.Marshal()
+	if err != nil {
+		o.err = fmt.Errorf("encode messages: %w", err)
+		return
+	}
+	o.err = o.conn.Send(frame)
+}
+
+// close drops the queued entries and closes the connection. It waits for the frame in flight, which ends with the
+// connection's context at the latest.
+func (o *outbox) close() {
+	o.lock()
+	o.err = ErrStopped
+	o.unlock()
+	o.wg.Wait()
+	o.conn.Close()
+}
