@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // healthChecks serves /health, /livez and /readyz.
@@ -73,12 +74,11 @@ func newHealthChecks(c *Config) (*healthChecks, error) {
 
 // install adds the end points to mux.
 func (h *healthChecks) install(mux *http.ServeMux) {
-	local := healthCheck{"serializable_read", func(ctx context.Context) error { return h.read(ctx, true) }}
 	mux.Handle("/health", onlyGet(h.serveHealth))
-	h.installGroup(mux, "livez", []healthCheck{local})
+	h.installGroup(mux, "livez", []healthCheck{{"serializable_read", h.checkAlive}})
 	h.installGroup(mux, "readyz", []healthCheck{
 		{"data_corruption", h.checkCorruption},
-		local,
+		{"serializable_read", h.readLocal},
 		{"linearizable_read", h.checkCurrent},
 		{"non_learner", h.checkLearner},
 	})
@@ -87,7 +87,7 @@ func (h *healthChecks) install(mux *http.ServeMux) {
 // checkCurrent fails unless this node serves a linearizable read and its replicas have caught up since its start.
 // Otherwise a rolling restart would go on to the next node while this one cannot yet complete a quorum.
 func (h *healthChecks) checkCurrent(ctx context.Context) error {
-	if err := h.read(ctx, false); err != nil {
+	if err := h.readLinearizable(ctx); err != nil {
 		return err
 	}
 	if own, ok := h.own.(interface{ AwaitCaughtUp(context.Context) error }); ok {
@@ -148,21 +148,39 @@ func (h *healthChecks) fault(ctx context.Context, excluded []string, serializabl
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
-	if err := h.read(ctx, serializable); err != nil {
+	read := h.readLinearizable
+	if serializable {
+		read = h.checkAlive
+	}
+	if err := read(ctx); err != nil {
 		return "RANGE ERROR:" + err.Error()
 	}
 	return ""
 }
 
-// read proves that the store can be read, a serializable read on this node alone: what
-// that could not read a new process would not either.
-func (h *healthChecks) read(ctx context.Context, serializable bool) error {
-	if serializable {
-		if err := h.own.ReadOwn(ctx); err != nil {
-			return errors.New(text(toStatus(err)))
-		}
-		return nil
+var errLoadingSnapshot = errors.New("a replica is loading a snapshot")
+
+// checkAlive is readLocal for liveness probes. It passes while a snapshot loads, which a restart would only delay.
+func (h *healthChecks) checkAlive(ctx context.Context) error {
+	if err := h.readLocal(ctx); !errors.Is(err, errLoadingSnapshot) {
+		return err
 	}
+	return nil
+}
+
+// readLocal reads this node's replicas without contacting another node.
+func (h *healthChecks) readLocal(ctx context.Context) error {
+	switch err := h.own.ReadOwn(ctx); {
+	case errors.Is(err, mvcc.ErrReplaced):
+		return errLoadingSnapshot
+	case err != nil:
+		return errors.New(text(toStatus(err)))
+	}
+	return nil
+}
+
+// readLinearizable reads one key with a quorum.
+func (h *healthChecks) readLinearizable(ctx context.Context) error {
 	key := []byte{0}
 	if own, ok := h.own.(interface{ OwnKey() []byte }); ok {
 		key = own.OwnKey()

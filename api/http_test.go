@@ -170,3 +170,12 @@ func TestHealthTimeout(t *testing.T) {
 	wantHTTP(t, r, "/readyz?exclude=linearizable_read", 200, "ok\n")
 	wantHTTP(t, r, "/readyz/linearizable_read", 503, "[-]linearizable_read failed: context deadline exceeded\n\n")
 }
+
+// A restart would only begin the load again.
+func TestNodeIsLiveWhileASnapshotLoads(t *testing.T) {
+	r := start(t, nil)
+	r.set(func() { r.broken = mvcc.ErrReplaced })
+	wantHTTP(t, r, "/livez", 200, "ok\n")
+	wantHTTP(t, r, "/health?serializable=true", 200, `{"health":"true","reason":""}`)
+	wantHTTP(t, r, "/readyz/serializable_read", 503, "[-]serializable_read failed: a replica is loading a snapshot\n\n")
+}
