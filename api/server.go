@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/latchkey-db/latchkey/internal/accept"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
@@ -211,8 +212,8 @@ func (s *Server) Serve(l net.Listener, t Traffic) error {
 	})
 }
 
-// serve runs accept on l, whose connections the server can find to close them.
-func (s *Server) serve(l net.Listener, accept func(net.Listener) error) error {
+// serve calls run with l, whose connections the server can find to close them.
+func (s *Server) serve(l net.Listener, run func(net.Listener) error) error {
 	s.mu.Lock()
 	if s.stopped {
 		s.mu.Unlock()
@@ -223,7 +224,7 @@ func (s *Server) serve(l net.Listener, accept func(net.Listener) error) error {
 	s.mu.Unlock()
 	defer s.serving.Done()
 
-	err := accept(&trackedListener{Listener: l, server: s})
+	err := run(&trackedListener{Listener: accept.Retrying(l, s.log), server: s})
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -19,8 +19,6 @@ import (
 const (
 	// handshakeTimeout bounds a TLS handshake.
 	handshakeTimeout = 10 * time.Second
-	// acceptPause is how long accepting rests where the process is out of files.
-	acceptPause = 100 * time.Millisecond
 	// rejectionLogInterval limits a listener's warnings about failed handshakes.
 	rejectionLogInterval = 10 * time.Second
 )
@@ -103,13 +101,6 @@ func (f *fork) run() error {
 	defer func() { _ = f.close() }()
 	for {
 		raw, err := f.listener.Accept()
-		if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ECONNABORTED) {
-			select {
-			case <-time.After(acceptPause):
-				continue
-			case <-f.done:
-			}
-		}
 		if err != nil {
 			return err
 		}

@@ -49,7 +49,9 @@ var allowed = map[string][]string{
 	"e2e/server":         {},
 	"e2e/upgrade":        {},
 
+	"internal/accept": {},
 	"internal/node": {
+		"internal/accept",
 		"internal/placement/driver", "internal/placement/reports", "internal/placement/sample",
 		"internal/admin", "internal/mount", "internal/periodic", "internal/placement/reshard", "internal/replicas",
 		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
@@ -57,7 +59,7 @@ var allowed = map[string][]string{
 		"internal/bootstrap", "internal/diskspace", "internal/lockmetrics", "internal/share", "internal/tracing",
 	},
 
-	"api":             {"internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
+	"api":             {"internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/accept"
 )
 
 // probeHeaderTimeout bounds how long a request for metrics or health may take to come.
@@ -41,11 +42,11 @@ func (n *Node) openProbes(*Options) error {
 		if l.traffic != api.MetricsTraffic {
 			continue
 		}
-		served := l.Listener
+		served := accept.Retrying(l, n.log)
 		if l.secure {
 			config := n.tls.Clone()
 			config.NextProtos = []string{"http/1.1"}
-			served = tls.NewListener(l, config)
+			served = tls.NewListener(served, config)
 		}
 		p.wg.Go(func() {
 			if err := p.server.Serve(served); err != http.ErrServerClosed { //nolint:errorlint // as it is documented
