@@ -12,7 +12,7 @@ import (
 // A shard has one move at a time. Its leader takes the steps in the Raft group and reports them:
 //
 //	MoveReplica  the new replica is Joining
-//	AdvanceMove  it votes; the old replica is Leaving
+//	AdvanceMove  it has caught up; the old replica is Leaving
 //	AdvanceMove  the group has committed the removal; the old replica leaves the record
 //
 // CancelMove makes the joining replica the leaving one. A replica never stops leaving and its ID is never
@@ -31,7 +31,8 @@ type MoveRecord struct {
 }
 
 // Holders returns the nodes whose replica of a shard votes and stays, in rising order. While no factor is
-// set, that includes a new member whose replicas are still catching up.
+// set, that includes a new member whose replicas are still catching up. During a move it includes the new
+// replica once the old one is leaving, which may be one request timeout before its promotion.
 func (s *State) Holders(shardID uint64) (nodes []uint64) {
 	h := s.Shard(shardID)
 	for id, node := range h.Replicas {

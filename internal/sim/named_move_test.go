@@ -297,6 +297,7 @@ func TestLeavingReplicaYieldsPastADeadVoter(t *testing.T) {
 		time.Sleep(c.options.timeout())
 		heal()
 		c.awaitMove(shardA)
+		c.revive(c.nodes[3]) // it failed before its promotion
 		c.heldBy(shardA, 2, 3, 4)
 	})
 }

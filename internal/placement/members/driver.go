@@ -149,19 +149,18 @@ func (d *Driver) drive(ctx context.Context, g Group, term uint64) {
 	}
 	followers := slices.Sorted(maps.Keys(have.NonVoting))
 	resend(g, followers)
-	p := plan{
-		wanted: d.wanted(ctx, state, g.ShardID()), have: have, self: g.ReplicaID(),
-		live: func(replica uint64) bool { return d.live(ctx, state, g, replica) },
-	}
+	p := plan{wanted: d.wanted(ctx, state, g.ShardID()), have: have, self: g.ReplicaID(), live: d.liveOnce(ctx, state, g)}
 	if h.Move.Running && d.move(ctx, g, p, h, state.Placement.Factor) {
 		return
 	}
 	removing := g.ShardID() == placement.SystemShard && d.tellGone(ctx, state, p)
+	p.holdSwap(h, d.leavingFor(h), d.c.Linger)
 	s, done := p.next()
 	switch {
-	case s.do == remove && s.replica == h.Leaving && !h.Move.Cancelled && d.lingers(h):
 	case s.do != nothing:
-		d.make(ctx, g, s, p.wanted[s.replica].host, have.Version)
+		if d.make(ctx, g, s, p.wanted[s.replica].host, have.Version) && s.do == promote && h.Leaving != 0 {
+			d.drive(ctx, g, term) // the old replica's removal must not wait for the next interval
+		}
 	case len(have.NonVoting) > 0 && g.CutLog(ctx) != nil:
 		// Tried again: this leader may have to send its log to one that joined, which must not get it from the beginning.
 	case done && !h.Move.Running && !removing:
@@ -192,12 +191,23 @@ func (d *Driver) wanted(ctx context.Context, state *system.State, shardID uint64
 	return wanted
 }
 
+// liveOnce returns live for one plan. It asks about each replica once, so that the plan's decisions agree.
+func (d *Driver) liveOnce(ctx context.Context, state *system.State, g Group) func(replica uint64) bool {
+	known := make(map[uint64]bool)
+	return func(replica uint64) bool {
+		if _, ok := known[replica]; !ok {
+			known[replica] = d.live(ctx, state, g, replica)
+		}
+		return known[replica]
+	}
+}
+
 // live reports whether a replica has caught up, over Raft and by what its node says.
 func (d *Driver) live(ctx context.Context, state *system.State, g Group, replica uint64) bool {
 	node := state.Shard(g.ShardID()).Replicas[replica]
 	return raft.Live(ctx, g, replica, func(ctx context.Context) (uint64, error) {
-		if state.Nodes[node].Leaving && state.Placement.Factor != 0 {
-			// The node declines to respond, so that it gets no leadership. Its replicas vote until they have moved.
+		if state.Nodes[node].Leaving && state.Placement.Factor != 0 || replica == state.Shard(g.ShardID()).Leaving {
+			// The node may decline to respond, so that it gets no leadership. Its replicas vote until they have moved.
 			match, _ := g.Follows(replica)
 			return match, nil
 		}
@@ -250,8 +260,8 @@ func (d *Driver) tellGone(ctx context.Context, state *system.State, p plan) (lea
 	return leaving
 }
 
-// make makes one step.
-func (d *Driver) make(ctx context.Context, g Group, s step, host string, version uint64) {
+// make makes one step, and reports whether it has applied.
+func (d *Driver) make(ctx context.Context, g Group, s step, host string, version uint64) bool {
 	var err error
 	switch s.do {
 	case add:
@@ -268,7 +278,8 @@ func (d *Driver) make(ctx context.Context, g Group, s step, host string, version
 	log := d.c.Log.With(slog.Uint64("shard", g.ShardID()), slog.String("step", s.do.String()), slog.Uint64("replica", s.replica))
 	if err != nil {
 		log.Debug("membership change failed; retrying", slog.Any("error", err))
-		return
+		return false
 	}
 	log.Info("members changed")
+	return true
 }

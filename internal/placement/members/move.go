@@ -30,12 +30,58 @@ func (d *Driver) move(ctx context.Context, g Group, p plan, h system.ShardRecord
 	return false
 }
 
-// lingers reports whether requests may still be in flight on the node of a shard's leaving replica.
-func (d *Driver) lingers(h system.ShardRecord) bool {
+// leavingFor returns how long this node has known of a shard's leaving replica.
+func (d *Driver) leavingFor(h system.ShardRecord) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	l := d.leaving[h.ID]
-	return l.replica != h.Leaving || time.Since(l.since) < d.c.Linger
+	if l := d.leaving[h.ID]; l.replica == h.Leaving {
+		return time.Since(l.since)
+	}
+	return 0
+}
+
+// replacementLingers bounds how long a leaving replica waits for the promotion of its replacement, in units of
+// Config.Linger. The move can no longer be cancelled, and a failed replacement is repaired only after it ends.
+const replacementLingers = 3
+
+// holdSwap delays the last two steps of a move while requests may be in flight on the old replica's node, and then
+// puts the promotion before the removal. age is the time since the old replica was marked as leaving.
+func (p plan) holdSwap(h system.ShardRecord, age, linger time.Duration) {
+	if h.Leaving == 0 || h.Move.Cancelled {
+		return
+	}
+	replacement := replicaOn(h, h.Move.To)
+	_, unpromoted := p.have.NonVoting[replacement]
+	if age < linger || unpromoted && age < replacementLingers*linger {
+		p.hold(h.Leaving)
+	}
+	if age < linger && unpromoted && p.promotesLate(h.Leaving) {
+		p.hold(replacement)
+	}
+}
+
+func (p plan) hold(replica uint64) {
+	w := p.wanted[replica]
+	w.held = true
+	p.wanted[replica] = w
+}
+
+// promotesLate reports whether an old voter's replacement should get its vote only just before that voter's removal.
+// An additional voter raises the quorum of an odd group, so losing a zone with both replicas would stop the shard.
+// The promotion cannot wait if the other voters have no live majority of their own.
+func (p plan) promotesLate(old uint64) bool {
+	_, votes := p.have.Voters[old]
+	return votes && len(p.have.Voters)%2 == 1 && p.keepsMajority(old)
+}
+
+// replicaOn returns a shard's replica on a node, or 0.
+func replicaOn(h system.ShardRecord, node uint64) uint64 {
+	for id, on := range h.Replicas {
+		if on == node {
+			return id
+		}
+	}
+	return 0
 }
 
 // advances reports whether the group has done what the record of a running move asks. Marking the old
@@ -46,7 +92,8 @@ func (p plan) advances(h system.ShardRecord, factor int) bool {
 		return removed
 	}
 	if _, votes := p.have.Voters[h.Joining]; h.Joining != 0 && !votes {
-		return false
+		_, added := p.have.NonVoting[h.Joining]
+		return added && p.live(h.Joining) && p.promotesLate(replicaOn(h, h.Move.From))
 	}
 	var old uint64
 	voters, expected := 0, 0

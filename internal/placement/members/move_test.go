@@ -21,7 +21,9 @@ func TestMoveAdvances(t *testing.T) {
 		dead []uint64
 		want bool
 	}{
-		{"the new replica does not vote", replace, catchingUp, nil, false},
+		{"the new replica lags", replace, catchingUp, []uint64{4}, false},
+		{"it has caught up", replace, catchingUp, nil, true},
+		{"it must vote first, because another voter is dead", replace, catchingUp, []uint64{2}, false},
 		{"it votes", replace, all, nil, true},
 		{"the old one is dead", replace, all, []uint64{3}, true},
 		{"the others have no live majority", replace, all, []uint64{2, 4}, false},

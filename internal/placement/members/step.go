@@ -13,7 +13,7 @@ type want struct {
 	host string
 	// votes says that it is to be a voter, leaving that it is to go.
 	votes, leaving bool
-	// held says that it is leaving, but must not be removed yet. The steps of other replicas go ahead.
+	// held says that it must not be promoted or removed yet. The steps of other replicas go ahead.
 	held bool
 }
 
@@ -68,7 +68,7 @@ func (p plan) next() (s step, done bool) {
 			return step{add, id}, false
 		case w.votes:
 			done = false
-			if p.live(id) && p.gainsMajority() {
+			if !w.held && p.live(id) && p.gainsMajority() {
 				return step{promote, id}, false
 			}
 		}
