@@ -303,22 +303,9 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 // start makes impossible is dropped: clients ask again.
 func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 	if w.progressAsked > 0 {
-		rev, ok, later := w.group.Progress()
-		if !ok {
-			if more, err := w.sendBatch(ctx); more || err != nil || later {
-				return more, err
-			}
-			// What a watch had to read may have been no event: a hold of another key has just gone.
-			if rev, ok, later = w.group.Progress(); later {
-				return false, nil
-			}
+		if more, err := w.answerProgress(ctx); more || err != nil {
+			return more, err
 		}
-		for ; ok && w.progressAsked > 0; w.progressAsked-- {
-			if err := w.stream.Send(w.progressAt(rev, noWatch)); err != nil {
-				return false, err
-			}
-		}
-		w.progressAsked = 0
 	}
 	if w.tickDue {
 		w.tickDue = false
@@ -331,6 +318,27 @@ func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 	if w.due {
 		return false, w.notify()
 	}
+	return false, nil
+}
+
+// answerProgress is sendProgress for the client's requests. They stay pending while a shard is behind.
+func (w *watchStream) answerProgress(ctx context.Context) (more bool, err error) {
+	rev, ok, later := w.group.Progress()
+	if !ok {
+		if more, err := w.sendBatch(ctx); more || err != nil || later {
+			return more, err
+		}
+		// What a watch had to read may have been no event: a hold of another key has just gone.
+		if rev, ok, later = w.group.Progress(); later {
+			return false, nil
+		}
+	}
+	for ; ok && w.progressAsked > 0; w.progressAsked-- {
+		if err := w.stream.Send(w.progressAt(rev, noWatch)); err != nil {
+			return false, err
+		}
+	}
+	w.progressAsked = 0
 	return false, nil
 }
 

@@ -344,3 +344,20 @@ func TestWatchCanceled(t *testing.T) {
 	_, err = stream.Recv()
 	wantStatus(t, err, codes.Canceled, "context canceled")
 }
+
+// stuckWatches never has progress for a whole stream, as if one of its watchers were on a dead shard.
+type stuckWatches struct{ Watches }
+
+type stuckGroup struct{ WatchGroup }
+
+func (s stuckWatches) NewWatchGroup() WatchGroup { return stuckGroup{s.Watches.NewWatchGroup()} }
+
+func (stuckGroup) Progress() (rev int64, ok, later bool) { return 0, false, true }
+
+func TestProgressNoticesPassAStuckProgressRequest(t *testing.T) {
+	w := openWatch(t, start(t, func(c *Config) { c.ProgressInterval, c.Watches = time.Millisecond, stuckWatches{c.Watches} }))
+	w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
+	w.request(&pb.WatchProgressRequest{})
+	w.create(&pb.WatchCreateRequest{Key: []byte("k"), ProgressNotify: true}, 1, 1)
+	w.want(&pb.WatchResponse{Header: header(1), WatchId: 1})
+}
