@@ -54,6 +54,8 @@ type Config struct {
 	// ShardOfLease returns the shard that owns a lease, so that keepalives of different shards do not wait for
 	// each other. If it is nil, all leases are on one shard.
 	ShardOfLease func(id int64) uint64
+	// ShardOfKey returns the shard that owns a key, so that the lock API can keep its limits per shard. It may be nil.
+	ShardOfKey func(key []byte) uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
 	// Mounts are further services, served by gRPC and under /api/v1.

@@ -73,9 +73,9 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 	a := s.newAttempt(r)
 	if !a.try {
 		// A node without room for another waiter still grants free locks.
-		weight := int64(len(names))
-		if a.try = !s.waiting.TryAcquire(weight); !a.try {
-			defer s.waiting.Release(weight)
+		limit := s.admit(s.waiting, names...)
+		if a.try = limit == nil; !a.try {
+			defer limit.Release(int64(len(names)))
 		}
 	}
 	grants, err := a.acquire(ctx, names)

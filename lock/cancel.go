@@ -18,6 +18,9 @@ const (
 	cancelPause   = time.Second
 )
 
+// maxRetrying bounds those retries at one node.
+const maxRetrying = MaxWaiters
+
 // cancel removes a failed attempt from all queues. It returns an error if it may still be listed.
 func (a *attempt) cancel(ctx context.Context, cause error) error {
 	stopping, retries := a.parksForStop(ctx, cause), a.expectsRetry(ctx, cause)
@@ -26,17 +29,19 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 		if !t.wrote {
 			continue
 		}
-		if !stopping && retries && a.s.parked.TryAcquire(1) {
-			g.Go(func() error { return t.park(ctx) })
-			continue
+		if !stopping && retries {
+			if limit := a.s.admit(a.s.parked, t.name); limit != nil {
+				g.Go(func() error { return t.park(ctx, limit) })
+				continue
+			}
 		}
 		if stopping {
 			t.leaving = parking
 		}
 		g.Go(func() error {
-			err := a.s.depart(ctx, t.withdraw)
+			err := a.s.depart(ctx, t.key, t.withdraw)
 			if err != nil {
-				a.s.retryLater(t.withdraw)
+				t.withdrawLater()
 			}
 			return err
 		})
@@ -75,26 +80,27 @@ func (t *ticket) withdraw(ctx context.Context) error {
 
 // depart runs the cleanup of a failed call within maxDeparture. It runs with the server's permissions,
 // because the caller may have hung up or its token may have expired.
-func (s *Service) depart(ctx context.Context, cleanup func(context.Context) error) error {
-	return s.cleanUp(context.WithoutCancel(ctx), cleanup)
+func (s *Service) depart(ctx context.Context, key string, cleanup func(context.Context) error) error {
+	return s.cleanUp(context.WithoutCancel(ctx), key, cleanup)
 }
 
-func (s *Service) cleanUp(ctx context.Context, cleanup func(context.Context) error) error {
+func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(s.host.AsServer(ctx), maxDeparture)
 	defer cancel()
+	leaving := s.limitsOf(key).leaving
 	select {
-	case s.leaving <- struct{}{}:
-		defer func() { <-s.leaving }()
+	case leaving <- struct{}{}:
+		defer func() { <-leaving }()
 		return cleanup(ctx)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// retryLater retries a failed cleanup in the background. It counts as a waiter, which bounds the backlog.
-func (s *Service) retryLater(cleanup func(context.Context) error) {
-	if s.waiting.TryAcquire(1) {
-		s.background(s.waiting, func() { s.persist(cancelPause, cleanup) })
+// withdrawLater retries a failed withdrawal in the background.
+func (t *ticket) withdrawLater() {
+	if limit := t.s.admit(t.s.retrying, t.name); limit != nil {
+		t.s.background(limit, func() { t.s.persist(cancelPause, t.key, t.withdraw) })
 	}
 }
 
@@ -113,14 +119,14 @@ func (s *Service) background(limit *semaphore.Weighted, work func()) {
 }
 
 // persist runs a cleanup after a delay and retries it. It reports whether the cleanup has succeeded.
-func (s *Service) persist(delay time.Duration, cleanup func(context.Context) error) bool {
+func (s *Service) persist(delay time.Duration, key string, cleanup func(context.Context) error) bool {
 	for range cancelRetries {
 		select {
 		case <-time.After(delay):
 		case <-s.ctx.Done():
 			return false
 		}
-		if s.cleanUp(s.ctx, cleanup) == nil {
+		if s.cleanUp(s.ctx, key, cleanup) == nil {
 			return true
 		}
 		delay = cancelPause

@@ -104,7 +104,7 @@ func runAtVersion(t *testing.T, m placement.Map, version uint32, test func(*env)
 
 // config is that of a service of a node which is alone.
 func (e *env) config() Config {
-	return Config{Store: e, Node: e, Patience: time.Second, Now: time.Now}
+	return Config{Store: e, Node: e, Patience: time.Second, Now: time.Now, ShardOf: e.router.ShardOfKey}
 }
 
 // runBoth runs a test on one shard and on several.

@@ -114,6 +114,7 @@ func TestKeepPositionAtANodeWithTooManyParked(t *testing.T) {
 	runAll(t, func(e *env) {
 		e.take(ask("a"))
 		e.parked.TryAcquire(maxParked - 1)
+		e.limitsOf("l/").reserve.TryAcquire(shardReserve)
 		e.hangUp(keeping("b"))
 		e.hangUp(keeping("c"))
 		e.queued("l", 2)
@@ -142,6 +143,7 @@ func TestKeepPositionAtANodeWithTooManyWaiters(t *testing.T) {
 		e.hangUp(keeping("b"))
 		later := e.acquire(ask("c"))
 		e.waiting.TryAcquire(MaxWaiters - 1)
+		e.limitsOf("l/").reserve.TryAcquire(shardReserve)
 		e.refused(e.acquire(keeping("b")), ErrTooManyWaiters)
 		e.refused(e.acquire(keeping("d")), ErrTooManyWaiters) // a new request does not enter the queue
 		e.queued("l", 3)

@@ -19,7 +19,7 @@ const (
 	// than that causes no search.
 	lookEvery = 300 * time.Millisecond
 	// maxProof bounds the time that it takes to prove that places are there, and provedAtATime
-	// how many are proved side by side.
+	// how many are proved concurrently on one shard.
 	maxProof      = 5 * time.Second
 	provedAtATime = 64
 )
@@ -120,20 +120,31 @@ func (s *Service) proved(found []deadlock.Deadlock) map[deadlock.Place]*mvccpb.K
 	defer cancel()
 	var mu sync.Mutex
 	proved := make(map[deadlock.Place]*mvccpb.KeyValue, len(wanted))
-	g := errgroup.Group{}
-	g.SetLimit(provedAtATime)
+	byShard := make(map[uint64][]deadlock.Place)
 	for p := range wanted {
-		g.Go(func() error {
-			resp, err := s.node.Prove(ctx, &pb.RangeRequest{Key: []byte(p.Key)})
-			if err == nil && len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Created {
-				mu.Lock()
-				defer mu.Unlock()
-				proved[p] = resp.Kvs[0]
+		id := s.shardOf([]byte(p.Key))
+		byShard[id] = append(byShard[id], p)
+	}
+	var shards sync.WaitGroup
+	for _, places := range byShard {
+		shards.Go(func() {
+			var g errgroup.Group
+			g.SetLimit(provedAtATime)
+			for _, p := range places {
+				g.Go(func() error {
+					resp, err := s.node.Prove(ctx, &pb.RangeRequest{Key: []byte(p.Key)})
+					if err == nil && len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Created {
+						mu.Lock()
+						defer mu.Unlock()
+						proved[p] = resp.Kvs[0]
+					}
+					return nil // what is not proved is looked for again
+				})
 			}
-			return nil // what is not proved is looked for again
+			_ = g.Wait()
 		})
 	}
-	_ = g.Wait()
+	shards.Wait()
 	return proved
 }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
@@ -37,17 +39,17 @@ func (a *attempt) expectsRetry(ctx context.Context, cause error) bool {
 	}
 }
 
-// park is withdraw, but keeps the position for parkTime. It takes over the caller's unit of Service.parked.
-func (t *ticket) park(ctx context.Context) error {
+// park is withdraw, but keeps the position for parkTime. It takes over the caller's unit of limit.
+func (t *ticket) park(ctx context.Context, limit *semaphore.Weighted) error {
 	s, key := t.s, t.key
 	t.leaving = parking
 	var again func(context.Context) error
-	err := s.depart(ctx, t.withdraw)
+	err := s.depart(ctx, key, t.withdraw)
 	if err != nil {
 		again = t.withdraw
 	}
-	s.background(s.parked, func() {
-		if again == nil || s.persist(cancelPause, again) {
+	s.background(limit, func() {
+		if again == nil || s.persist(cancelPause, key, again) {
 			s.expireParked(key)
 		}
 	})
@@ -59,7 +61,7 @@ func (t *ticket) park(ctx context.Context) error {
 func (s *Service) expireParked(key string) {
 	var mod int64
 	wait := parkTime
-	s.persist(0, func(ctx context.Context) error {
+	s.persist(0, key, func(ctx context.Context) error {
 		e, _, err := s.load(ctx, key)
 		if e == nil || len(active(e.Calls)) == len(e.Calls) {
 			return err
@@ -73,7 +75,7 @@ func (s *Service) expireParked(key string) {
 	if mod == 0 {
 		return
 	}
-	s.persist(wait, func(ctx context.Context) error {
+	s.persist(wait, key, func(ctx context.Context) error {
 		load := func() (*Standing, error) {
 			e, _, err := s.load(ctx, key)
 			return e, err

@@ -172,7 +172,7 @@ func (s *Service) stay(ctx context.Context, prefix string, e *entered) (*pb.Resp
 // quit gives a place up for a caller that has failed, and may be gone.
 func (s *Service) quit(ctx context.Context, p Place) {
 	// If this fails too, the entry ends with its lease.
-	_ = s.depart(ctx, func(ctx context.Context) error {
+	_ = s.depart(ctx, p.Key, func(ctx context.Context) error {
 		_, err := s.remove(ctx, []byte(p.Key), p.Token)
 		return err
 	})

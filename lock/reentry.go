@@ -40,7 +40,7 @@ func (t *ticket) take(ctx context.Context) (*Grant, error) {
 		return nil, err
 	}
 	if t.reenters(own) {
-		if err := t.s.depart(ctx, t.withdraw); err != nil {
+		if err := t.s.depart(ctx, t.key, t.withdraw); err != nil {
 			return nil, err
 		}
 		*t = *t.newTicket(t.name)

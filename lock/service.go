@@ -87,10 +87,9 @@ type Service struct {
 	// now tells the time, which is passed on and decides nothing.
 	now func() time.Time
 
-	// leaving has room for those who give up a place at a time.
-	leaving chan struct{}
-	// waiting enforces MaxWaiters, and parked enforces maxParked.
-	waiting, parked *semaphore.Weighted
+	shardOf func(key []byte) uint64
+	// waiting enforces MaxWaiters, parked maxParked, and retrying maxRetrying.
+	waiting, parked, retrying *semaphore.Weighted
 
 	// ctx ends with the service, by stop.
 	ctx  context.Context //nolint:containedctx // the lifetime of what follows queues, which belongs to no call
@@ -109,9 +108,11 @@ type Service struct {
 	looking bool
 	// silent are the nodes that have a question to answer.
 	silent map[uint64]bool
+	// limits are by shard.
+	limits map[uint64]*shardLimits
 }
 
-// maxLeaving is how many callers give up their places at a time. Where thousands are lost at
+// maxLeaving is how many callers give up their places on one shard at a time. Where thousands are lost at
 // once the others wait, so that they are not turned away by a shard that has too many
 // requests, and leave nothing behind.
 const maxLeaving = 256
@@ -131,6 +132,8 @@ type Config struct {
 	Patience time.Duration
 	// Now tells the time of day.
 	Now func() time.Time
+	// ShardOf returns the shard of a key. If it is nil, all shards share the service's limits.
+	ShardOf func(key []byte) uint64
 }
 
 // New returns a service over a node's keyspace.
@@ -140,9 +143,13 @@ func New(c Config) *Service {
 	if !ok {
 		host = routerHost{}
 	}
+	if c.ShardOf == nil {
+		c.ShardOf = func([]byte) uint64 { return 0 }
+	}
 	return &Service{
 		commands: lockcmd.StoreOf(c.Store), host: host, waiting: semaphore.NewWeighted(MaxWaiters), parked: semaphore.NewWeighted(maxParked),
-		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now, leaving: make(chan struct{}, maxLeaving),
+		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now,
+		retrying: semaphore.NewWeighted(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}
 }

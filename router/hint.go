@@ -39,6 +39,15 @@ func (r *Router) ShardOfLease(id int64) uint64 {
 	return d.ShardID()
 }
 
+// ShardOfKey returns the shard that owns a key in this node's map, or 0 if none does.
+func (r *Router) ShardOfKey(key []byte) uint64 {
+	d, err := r.routes().span(keys.Point(key))
+	if err != nil {
+		return 0
+	}
+	return d.ShardID()
+}
+
 // leaderAt returns the remote leader of a position's shard, and the positions of its piece of the map.
 func (r *Router) leaderAt(position []byte) (node uint64, piece keys.Span) {
 	rt := r.routes()

@@ -1,0 +1,81 @@
+package lock
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/lock/deadlock"
+	"github.com/latchkey-db/latchkey/placement"
+)
+
+// apart has the lock "l" on one shard, and "z" on another, which these tests treat as dead.
+var apart = placement.FirstMap([][]byte{[]byte("m")})
+
+func TestWaitersPassThoseOfADeadShard(t *testing.T) {
+	run(t, apart, func(e *env) {
+		admitted := 0
+		for e.admit(e.waiting, "z") != nil {
+			admitted++
+		}
+		if admitted != MaxWaiters+shardReserve || e.admit(e.waiting, "l", "z") != nil {
+			e.t.Errorf("admitted %d waiters, or a lock set that needs the dead shard", admitted)
+		}
+		held, next := e.take(ask("a")), e.acquire(ask("b"))
+		e.release(held)
+		e.granted(next)
+	})
+}
+
+func TestDeparturesPassThoseOfADeadShard(t *testing.T) {
+	run(t, apart, func(e *env) {
+		var stuck sync.WaitGroup
+		defer stuck.Wait()
+		for range maxLeaving {
+			stuck.Go(func() {
+				_ = e.depart(e.t.Context(), "z/1", func(ctx context.Context) error {
+					<-ctx.Done()
+					return ctx.Err()
+				})
+			})
+		}
+		synctest.Wait()
+		e.take(ask("a"))
+		impatient := ask("b")
+		impatient.Wait = time.Second
+		e.acquire(impatient)
+		time.Sleep(2 * impatient.Wait)
+		e.queued("l", 1)
+	})
+}
+
+// deadProofs never proves a key of the lock "z".
+type deadProofs struct{ Node }
+
+func (n deadProofs) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if r.Key[0] == 'z' || ctx.Err() != nil {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return n.Node.Prove(ctx, r)
+}
+
+func TestDeadlockProofsPassThoseOfADeadShard(t *testing.T) {
+	run(t, apart, func(e *env) {
+		e.node = deadProofs{e.node}
+		put, err := e.router.Put(e.t.Context(), &pb.PutRequest{Key: []byte("l/1")})
+		check(e.t, err)
+		waits := []deadlock.Wait{{Place: deadlock.Place{Key: "l/1", Created: put.Header.Revision}}}
+		for i := range 100 * provedAtATime {
+			waits = append(waits, deadlock.Wait{Place: deadlock.Place{Key: fmt.Sprint("z/", i)}})
+		}
+		if len(e.proved([]deadlock.Deadlock{{Proof: waits}})) != 1 {
+			e.t.Error("the entry on the healthy shard was not proved")
+		}
+	})
+}
