@@ -3,10 +3,12 @@ package router
 import (
 	"context"
 	"errors"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -42,7 +44,7 @@ func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*p
 }
 
 // AwaitCompacted waits until the space of the newest compaction that this node knows is free on every
-// shard that has a leader, and returns that compaction's revision, or 0.
+// shard that can apply it, and returns that compaction's revision, or 0.
 func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	rev := r.system.State().Order.Compacted
 	for _, d := range r.routes().shards {
@@ -51,9 +53,14 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	if rev <= 0 {
 		return 0, nil
 	}
+	// A transaction whose primary shard is down keeps its key locks, which hold back the compaction of a healthy shard.
+	overdue := time.Now().Add(r.election + reports.Interval)
+	follows := func(d dataShard) bool {
+		return hasLeader(d) && (d.Compacted() >= rev || time.Now().Before(overdue) || len(r.Leaderless()) == 0)
+	}
 	return rev, r.reroute(ctx, func(rt *routing) error {
 		for _, d := range rt.shards {
-			if err := whileLed(ctx, d, hasLeader, func(ctx context.Context) error { return rt.awaitSweptOf(ctx, d, rev) }); err != nil {
+			if err := whileLed(ctx, d, follows, func(ctx context.Context) error { return rt.awaitSweptOf(ctx, d, rev) }); err != nil {
 				return err
 			}
 		}

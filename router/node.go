@@ -67,9 +67,21 @@ func (r *Router) ReadOwn(ctx context.Context) error {
 func (r *Router) DBSize() int64 {
 	var size int64
 	for _, d := range r.routes().shards {
-		size += d.size()
+		if r.compactedWhileDown(d) {
+			_, current := d.sizes()
+			size += current
+		} else {
+			size += d.size()
+		}
 	}
 	return size
+}
+
+// compactedWhileDown reports whether a compaction covers all history of a shard that has no leader to apply it. That
+// history does not count: nobody can read it, and it would displace the history of the other shards.
+func (r *Router) compactedWhileDown(d dataShard) bool {
+	rev := r.system.State().Order.Compacted
+	return rev > 0 && d.Compacted() < rev && d.Rev() <= rev && !hasLeader(d)
 }
 
 // Sizes returns the logical sizes in bytes of all retained versions, and of the current ones, as
@@ -78,6 +90,9 @@ func (r *Router) DBSize() int64 {
 func (r *Router) Sizes() (retained, current int64) {
 	for _, d := range r.routes().shards {
 		all, live := d.sizes()
+		if r.compactedWhileDown(d) {
+			all = live
+		}
 		retained, current = retained+all, current+live
 	}
 	return retained, current

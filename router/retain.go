@@ -3,7 +3,10 @@ package router
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // Retaining returns the highest revision at which a compaction keeps the last n revisions
@@ -40,6 +43,9 @@ func newestChanges(ctx context.Context, d dataShard, newest []int64, n int) ([]i
 		lowest = newest[n-1]
 	}
 	changes, err := d.changesAbove(ctx, lowest, n)
+	if errors.Is(err, raft.ErrTimeout) {
+		return newest, nil // leaving out an unavailable shard only keeps more history
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -155,10 +155,10 @@ func (r *Router) ChangeUsers(ctx context.Context, req *pb.InternalRaftRequest) e
 // ErrShardDown is returned for a change of users or roles while a shard has no leader. Nothing was changed.
 var ErrShardDown = errors.New("router: users and roles cannot change while a shard has no leader")
 
-// mayChangeUsers confirms the leader of every shard, if they can fail independently of the system shard.
+// mayChangeUsers confirms the leader of every shard, if they can fail or have failed independently.
 // No node serves under new users until all shards are fenced, so one that is down would stop the others.
 func (r *routing) mayChangeUsers(ctx context.Context) error {
-	if !r.partialCluster() {
+	if down := len(r.Leaderless()); !r.partialCluster() && (down == 0 || down == len(r.shards)) {
 		return nil
 	}
 	err := r.confirmAll(ctx)

@@ -4,9 +4,11 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/invariant"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -113,7 +115,7 @@ func (g *WatchGroup) Ready() <-chan struct{} { return g.wake }
 func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	g.follow()
 	parts := g.partsOf(o)
-	now := max(g.r.shown.Load(), presentOf(parts))
+	now := max(g.r.shown.Load(), g.r.presentOf(parts))
 	// The stores may be further by the time that they have the watcher.
 	o.After = now
 	compacted := g.r.system.State().Order.Compacted
@@ -130,21 +132,32 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 }
 
 // presentOf returns the highest present revision of some shards. It asks remote shards concurrently.
-func presentOf(parts []part) int64 {
+func (r *Router) presentOf(parts []part) int64 {
 	if len(parts) == 1 {
-		return parts[0].d.present()
+		return r.presentUnlessDown(parts[0].d)
 	}
 	var now atomic.Int64
 	var wg sync.WaitGroup
 	for _, p := range parts {
 		if p.d.remote() != nil {
-			wg.Go(func() { raiseTo(&now, p.d.present()) })
+			wg.Go(func() { raiseTo(&now, r.presentUnlessDown(p.d)) })
 		} else {
 			raiseTo(&now, p.d.present())
 		}
 	}
 	wg.Wait()
 	return now.Load()
+}
+
+// presentUnlessDown does not ask a remote shard whose leader has stopped reporting, because the stream's other watchers
+// would wait too.
+func (r *Router) presentUnlessDown(d dataShard) int64 {
+	if d.replica() == nil && !hasLeader(d) {
+		if report, ok := r.reports.Shard(d.ShardID()); ok && time.Since(report.At) > 2*reports.Interval {
+			return max(d.Resolved(), d.Rev(), r.system.State().Order.Compacted)
+		}
+	}
+	return d.present()
 }
 
 func (g *WatchGroup) partsOf(o mvcc.WatchOptions) []part {

@@ -211,7 +211,7 @@ func appendRefs(refs []lease.Ref) []byte {
 // AttachedAt returns the keys that hung on a lease at revision rev, which has been
 // promised, in order. Errors are those of mvcc.View.
 func (d *Data) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) {
-	if err := d.AwaitSettled(ctx, func() bool { return d.store.HeldFrom() >= rev }); err != nil {
+	if err := d.AwaitSettled(ctx, func() bool { return d.leaseSettled(id, rev) }); err != nil {
 		return nil, err
 	}
 	var v *mvcc.View
@@ -222,6 +222,18 @@ func (d *Data) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) 
 		return nil, err
 	}
 	return v.AttachedAt(ctx, id, now)
+}
+
+// leaseSettled reports whether no prepared transaction can still change the keys that a lease has at rev.
+func (d *Data) leaseSettled(id, rev int64) (settled bool) {
+	if d.store.HeldFrom() >= rev {
+		return true
+	}
+	d.replica.Between(func() {
+		attached := points(d.leases.Keys(id))
+		settled = !d.transactions.HoldsLease(id) && (len(attached) == 0 || d.store.HeldFrom(attached...) >= rev)
+	})
+	return settled
 }
 
 // LeaseRef returns the grant of a lease that is kept here, false if there is none, as this replica

@@ -58,7 +58,7 @@ func (e *ender) endTogether(t *ends, l *togetherLane) {
 		}
 		if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrStopped) && t.ctx.Err() == nil {
 			e.d.log.Warn("a cross-shard lease revocation is delayed; retrying",
-				slog.String("lease", fmt.Sprintf("%x", uint64(ref.ID))), slog.Any("error", err))
+				slog.String("lease", fmt.Sprintf("%x", uint64(ref.ID))), slog.Any("shards", e.d.leases.Registered(ref.ID)), slog.Any("error", err))
 		}
 		select {
 		case <-time.After(endPause):
