@@ -248,8 +248,13 @@ func (s *Succession) silent(node uint64, within time.Duration) bool {
 // follow keeps who leads a shard, and gives a node up that lost it and was silent for half an
 // election timeout: a majority has missed it.
 func (s *Succession) follow(ctx context.Context, r Candidate) {
+	var ended context.Context
 	for ctx.Err() == nil {
 		known, over := r.LeaderUntil()
+		if over == ended {
+			return // only a stopped replica keeps a context that has ended
+		}
+		ended = over
 		if known.ReplicaID != 0 {
 			s.mu.Lock()
 			last := s.last[r.ShardID()]

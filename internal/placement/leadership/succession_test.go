@@ -340,3 +340,16 @@ func TestSuccessionEnds(t *testing.T) {
 		}
 	})
 }
+
+// A moved replica stops while it is still followed. A busy loop would keep Wait from returning.
+func TestStoppedReplicaIsNotPolled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, seats := bench(t, 20, 1, missesNobody)
+		defer s.Close()
+		seats[0].changed()
+		synctest.Wait()
+		if len(seats[0].stood) > 0 {
+			t.Error("the stopped replica campaigned")
+		}
+	})
+}
