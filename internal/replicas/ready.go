@@ -15,19 +15,18 @@ import (
 // readyPoll is the interval at which a starting node checks its replicas.
 const readyPoll = 5 * time.Millisecond
 
-// partialElections is how many election timeouts a starting node of a partially replicated cluster waits
-// for its own shards.
-const partialElections = 5
+// leaderElections is how many election timeouts a starting node waits for the leaders of its shards.
+const leaderElections = 5
 
 // AwaitLeaders waits until every shard has a leader and a descriptor, and until the local replicas hold
 // all that they showed before a restart. A shard's leader gives it its first descriptor; all shards are
 // handled in each pass, because nodes that waited for each other's shards one by one would deadlock.
 //
 // A node that is being removed does not wait: it hears no leader of the shards that have removed it,
-// and it must still transfer the leaderships that it wins. With partial replication the wait is bounded,
+// and it must still transfer the leaderships that it wins. The wait for a leader is bounded,
 // because a shard without a quorum must not keep the node from serving the others.
 func (s *Set) AwaitLeaders(ctx context.Context) error {
-	deadline := time.Now().Add(partialElections * s.c.Election)
+	deadline := time.Now().Add(leaderElections * s.c.Election)
 	return poll(ctx, func() (bool, error) {
 		state, _ := s.c.State()
 		if state.Nodes[s.c.Self].Leaving {
@@ -42,7 +41,8 @@ func (s *Set) AwaitLeaders(ctx context.Context) error {
 			if err != nil {
 				return false, fmt.Errorf("give shard %d its shape: %w", id, err)
 			}
-			ready = ready && ok && d.Replica().Recovered()
+			down := d.Shape().HasShape() && !hasLeader(d.Replica()) && time.Now().After(deadline)
+			ready = ready && (down || ok && d.Replica().Recovered())
 		}
 		return ready, nil
 	})
