@@ -18,7 +18,7 @@ const module = "github.com/latchkey-db/latchkey"
 // left aside. Imports point down: api, lock -> router -> shard -> {internal/raft,
 // mvcc, lease} -> internal/keys; internal/raft knows no machine that it drives.
 // system, the system shard, stands beside router, which reads the map it keeps but
-// never the other way round, and only internal/node and the commands wire them;
+// never the other way round, and only internal/member, internal/node and the commands wire them;
 // placement is what both know of maps, as pure functions. A package without a row
 // fails.
 var allowed = map[string][]string{
@@ -50,13 +50,16 @@ var allowed = map[string][]string{
 	"e2e/upgrade":        {},
 
 	"internal/accept": {},
+	"internal/member": {
+		"auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
+		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/remote",
+		"internal/replicas", "lock", "lock/deadlock", "placement", "router", "shard", "system",
+	},
 	"internal/node": {
-		"internal/accept",
-		"internal/placement/driver", "internal/placement/reports", "internal/placement/sample",
-		"internal/admin", "internal/mount", "internal/periodic", "internal/placement/reshard", "internal/replicas",
-		"internal/lockcmd", "api", "auth", "lock", "lock/deadlock", "router", "placement", "system", "shard", "mvcc", "lease", "internal/config",
-		"internal/datadir", "internal/etcdlog", "internal/invariant", "internal/keys", "internal/placement/leadership", "internal/placement/members", "internal/peer", "internal/raft", "internal/remote", "internal/restore",
-		"internal/bootstrap", "internal/diskspace", "internal/lockmetrics", "internal/share", "internal/tracing",
+		"api", "auth", "internal/accept", "internal/admin", "internal/bootstrap", "internal/config", "internal/datadir",
+		"internal/diskspace", "internal/etcdlog", "internal/keys", "internal/lockcmd", "internal/lockmetrics", "internal/member", "internal/mount",
+		"internal/peer", "internal/periodic", "internal/placement/reports", "internal/raft", "internal/remote", "internal/replicas", "internal/restore",
+		"internal/share", "internal/tracing", "mvcc", "placement", "router", "shard", "system",
 	},
 
 	"api":             {"internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/share"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -46,6 +48,14 @@ func (n *Node) newAlarmBarrier(timeout time.Duration) *sharedBarrier {
 	}, n.cluster.Replica().Go, timeout)
 }
 
+// clusterService adds the node's read barriers to the member's cluster service.
+type clusterService struct {
+	member.Service
+	node *Node
+}
+
+var _ api.Cluster = clusterService{}
+
 // ConfirmAlarms returns when this node has applied every acknowledged change of the alarms.
 func (s clusterService) ConfirmAlarms(ctx context.Context) error {
 	return s.node.alarmBarrier.await(ctx)
@@ -57,11 +67,11 @@ func (s clusterService) ConfirmSize(ctx context.Context) error { return s.node.r
 // trusted returns an error if a CORRUPT alarm says that this node's data may be wrong. The alarm may have been
 // disarmed at another node, so a refusal needs a read barrier, except for a serializable request.
 func (n *Node) trusted(ctx context.Context, serializable bool) error {
-	if !n.peers.suspect() {
+	if !n.suspect() {
 		return nil
 	}
 	if !serializable {
-		if err := n.alarmBarrier.await(ctx); err != nil || !n.peers.suspect() {
+		if err := n.alarmBarrier.await(ctx); err != nil || !n.suspect() {
 			return err
 		}
 	}

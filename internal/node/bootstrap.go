@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/periodic"
 )
@@ -25,14 +26,14 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 	// A restored directory has its own members, and the flags may list more.
 	others := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool {
 		same := func(first datadir.Member) bool { return config.SameURLs(first.PeerURLs, m.PeerURLs) }
-		return m.Name == c.Name || slices.ContainsFunc(n.membership.first, same)
+		return m.Name == c.Name || slices.ContainsFunc(n.member.Roster.First(), same)
 	})
-	return bootstrap.New(bootstrap.Config{Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.membership.first, Others: others})
+	return bootstrap.New(bootstrap.Config{Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.member.Roster.First(), Others: others})
 }
 
 // checkBootstrap returns when the node may initialize its directory and start Raft.
 func (n *Node) checkBootstrap(ctx context.Context) error {
-	stop := n.sayWaitingForQuorum(ctx)
+	stop := n.member.SayWaitingForQuorum(ctx, n.mesh)
 	defer stop()
 	return n.guard.Check(ctx)
 }
@@ -41,18 +42,18 @@ func (n *Node) checkBootstrap(ctx context.Context) error {
 // token. The bootstrap check misses such a cluster if it is down. The node keeps serving, because it cannot
 // know which of the two the clients use.
 func (n *Node) watchForTwins(ctx context.Context) {
-	periodic.Run(ctx, silentElections*n.electionTimeout, func() {
+	periodic.Run(ctx, member.SilentElections*n.electionTimeout, func() {
 		state := n.cluster.State()
 		var probing sync.WaitGroup
 		for id, m := range state.Nodes {
-			if id == n.membership.self || n.peers.reached(id) {
+			if id == n.member.Roster.Self() || n.mesh.Reached(id) {
 				continue
 			}
 			probing.Go(func() {
 				if n.guard.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
 					n.log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
 						"stop one of the clusters (see docs/troubleshooting.md)",
-						slog.String("member", n.membership.name(id)), slog.Any("peer_urls", m.PeerURLs))
+						slog.String("member", n.member.Roster.Name(id)), slog.Any("peer_urls", m.PeerURLs))
 				}
 			})
 		}

@@ -25,8 +25,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/freeport"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // machine is what a node of a cluster runs on.
@@ -362,26 +363,27 @@ func TestNodesThatDoNotBelong(t *testing.T) {
 
 // Once a node knows its cluster, nobody who proves nothing can have it stop.
 func TestStrangersStopNobody(t *testing.T) {
-	first := []datadir.Member{{ID: 1}, {ID: 2}, {ID: 3}}
 	c := newCluster(t, 1)
 	c.start(c.machines...)
 	n := c.machines[0].node
-	empty, err := system.Open(n.state, []byte("another prefix"))
-	check(t, err)
 	for _, clustered := range []bool{false, true} {
-		machine := empty
-		if clustered {
-			machine = n.membership.system
+		id := datadir.Identity{NodeID: 1, Nodes: []datadir.Member{{ID: 1}, {ID: 2}, {ID: 3}}}
+		if !clustered {
+			id.Replica = 99 // a replica without a state
 		}
-		r := &membership{self: 1, first: first, system: machine, refusals: make(map[uint64]bool)}
 		var err error
+		m, failed := member.New(member.Config{
+			Identity: func() datadir.Identity { return id }, Storage: raft.HostConfig{DB: n.state}, Fail: func(e error) { err = e },
+		})
+		check(t, failed)
 		for _, node := range []uint64{2, 3} {
-			err = r.refused(&peer.RefusedError{Node: node, Kind: peer.RefusedCluster})
+			m.Refused(&peer.RefusedError{Node: node, Kind: peer.RefusedCluster})
 		}
 		if (err != nil) == clustered {
 			t.Errorf("with a cluster (%v): %v", clustered, err)
 		}
-		if err := r.refused(&peer.RefusedError{Node: 2, Kind: peer.RefusedBarred, Proved: true}); !errors.Is(err, ErrRefused) {
+		err = nil
+		if m.Refused(&peer.RefusedError{Node: 2, Kind: peer.RefusedBarred, Proved: true}); !errors.Is(err, ErrRefused) {
 			t.Errorf("barred by a node of the cluster: %v", err)
 		}
 	}

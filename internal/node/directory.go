@@ -1,13 +1,10 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"log/slog"
 	"path/filepath"
 	"runtime"
-	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
@@ -76,20 +73,13 @@ func (n *Node) migrate(id *datadir.Identity, from, to string) error {
 	return nil
 }
 
-// ignoreSplits warns if --initial-splits differs from the split keys that the node already has.
-func (n *Node) ignoreSplits(c *config.Config, splits [][]byte) {
-	if len(c.InitialSplits) > 0 && !slices.EqualFunc(c.InitialSplits, splits, bytes.Equal) {
-		n.log.Warn("ignoring --initial-splits: the data directory has other split keys", slog.String("splits", fmt.Sprintf("%q", splits)))
-	}
-}
-
 // checkForceNewCluster accepts --force-new-cluster if there is no other member to remove.
 func (n *Node) checkForceNewCluster(ctx context.Context) error {
 	// The state may lack membership changes that are only in the log.
 	if err := n.cluster.Replica().AwaitRecovered(ctx); err != nil {
 		return err
 	}
-	if members := len(n.membership.nodes()); members > 1 {
+	if members := len(n.member.Roster.Nodes()); members > 1 {
 		return &config.UsageError{Err: fmt.Errorf("--force-new-cluster is not supported on a cluster of %d members; "+
 			"if its quorum is lost, run \"latchkey recover\" on the remaining data directories and restore the result", members)}
 	}

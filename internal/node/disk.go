@@ -129,7 +129,7 @@ func (n *Node) watchDisk() {
 }
 
 func (n *Node) reclaimLogs(ctx context.Context) error {
-	return errors.Join(n.data.ReclaimLog(ctx), n.system.ReclaimLog(ctx))
+	return errors.Join(n.member.DataHost.ReclaimLog(ctx), n.member.SystemHost.ReclaimLog(ctx))
 }
 
 // defragment frees the space of applied log entries first: rewriting the state needs room.
@@ -152,12 +152,14 @@ func (n *Node) defragment(ctx context.Context) error {
 func (n *Node) measureDisk() {
 	n.metrics.registry.MustRegister(
 		ownGauge("disk_raft_log_bytes", "Size of the Raft logs on disk.",
-			func() float64 { return float64(n.data.LogBytes() + n.system.LogBytes()) }),
+			func() float64 { return float64(n.member.DataHost.LogBytes() + n.member.SystemHost.LogBytes()) }),
 		ownGauge("disk_state_bytes", "Size of the state store on disk.",
 			func() float64 { return float64(n.state.Metrics().DiskSpaceUsage()) }),
 		ownGauge("disk_temporary_bytes", "Size of the temporary files in the data directory.",
 			func() float64 { return float64(n.space.Temporary()) }),
 		ownGauge("disk_snapshot_needed_bytes", "Free space that a deferred Raft snapshot needs; 0 if none is deferred.",
-			func() float64 { return float64(max(n.data.NeededBytes(), n.system.NeededBytes())) }),
+			func() float64 {
+				return float64(max(n.member.DataHost.NeededBytes(), n.member.SystemHost.NeededBytes()))
+			}),
 	)
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
@@ -10,6 +11,9 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/datadir"
 )
 
 func sortedURLs(urls types.URLs) []string {
@@ -51,18 +55,19 @@ func digest(parts ...string) uint64 {
 	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }
 
-// nodeHostID returns the name of a node's host in the registry of members: a UUID
-// that follows from the node's id, so that addresses may change.
-func nodeHostID(host string, nodeID uint64) string {
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("nodehost "+host+" "), nodeID))
-	sum[6] = sum[6]&0x0f | 0x80 // version 8: made by a rule of our own
-	sum[8] = sum[8]&0x3f | 0x80
-	h := hex.EncodeToString(sum[:16])
-	return strings.Join([]string{h[:8], h[8:12], h[12:16], h[16:20], h[20:]}, "-")
-}
-
 // migratedSecret is the peer secret of a cluster from format 1. Its directories hold no token, and
 // a restart need not pass one, so the secret follows from the token's digest.
 func migratedSecret(deployment uint64) string {
 	return peerSecret("", fmt.Sprintf("\x00migrated %x", deployment))
+}
+
+// firstNodes returns the cluster's first nodes by id, as the flags have them.
+func firstNodes(c *config.Config) []datadir.Member {
+	nodes := make([]datadir.Member, 0, len(c.InitialCluster))
+	for name, urls := range c.InitialCluster {
+		u := sortedURLs(urls)
+		nodes = append(nodes, datadir.Member{ID: memberID(u, c.ClusterToken), Name: name, PeerURLs: u})
+	}
+	slices.SortFunc(nodes, func(a, b datadir.Member) int { return cmp.Compare(a.ID, b.ID) })
+	return nodes
 }

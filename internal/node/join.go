@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
@@ -54,7 +55,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 	if err != nil {
 		return datadir.Identity{}, err
 	}
-	mesh := peer.Config{TLS: secure.dialing, Log: n.log, Timeout: silentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
+	mesh := peer.Config{TLS: secure.dialing, Log: n.log, Timeout: member.SilentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
 	mesh.Redirect = o.RedirectPeers
 	// Only the admission tells whether the cluster checks addresses by default.
 	mesh.Addresses = func() peer.AddressCheck { return addressCheck(&c.PeerTLS, false) }
@@ -169,7 +170,7 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 		}
 	}
 	if errors.Is(err, system.ErrInstance) {
-		return nil, fmt.Errorf("%w: %s", peer.ErrBarred, returned)
+		return nil, fmt.Errorf("%w: %s", peer.ErrBarred, member.OtherDirectory)
 	}
 	if err != nil {
 		return nil, err

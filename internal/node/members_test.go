@@ -27,7 +27,7 @@ func someSplits() []string {
 }
 
 // changes returns how a node changes the members, as its API does.
-func (n *Node) changes() clusterService { return clusterService{n.cluster, n, true} }
+func (n *Node) changes() clusterService { return clusterService{n.member.Service(true), n} }
 
 // service returns the changes of a node that runs.
 func (c *cluster) service() clusterService {
@@ -35,7 +35,7 @@ func (c *cluster) service() clusterService {
 	for _, m := range c.machines {
 		if m.node != nil {
 			s := m.node.changes()
-			s.strict = !c.lax
+			s.Service = m.node.member.Service(!c.lax)
 			return s
 		}
 	}

@@ -6,11 +6,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/pkg/v3/runtime"
+
+	"github.com/latchkey-db/latchkey/internal/member"
 )
 
 // know registers what a node knows without being told: its files, and the cluster's nodes.
 // reached reports whether calls to another node are carried now.
-func (m *metrics) know(members *membership, reached func(node uint64) bool) error {
+func (m *metrics) know(members *member.Roster, reached func(node uint64) bool) error {
 	for _, c := range []prometheus.Collector{
 		openFiles("used", "Open file descriptors of this process.", runtime.FDUsage),
 		openFiles("limit", "File descriptor limit of this process.", runtime.FDLimit),
@@ -31,7 +33,7 @@ var (
 
 // knownPeers tells of the nodes that are members now.
 type knownPeers struct {
-	members *membership
+	members *member.Roster
 	reached func(node uint64) bool
 }
 
@@ -43,11 +45,11 @@ func (knownPeers) Describe(to chan<- *prometheus.Desc) {
 
 // Collect tells their values.
 func (k knownPeers) Collect(to chan<- prometheus.Metric) {
-	self := strconv.FormatUint(k.members.self, 16)
-	for _, id := range k.members.nodes() {
+	self := strconv.FormatUint(k.members.Self(), 16)
+	for _, id := range k.members.Nodes() {
 		name := strconv.FormatUint(id, 16)
 		to <- prometheus.MustNewConstMetric(knownDesc, prometheus.GaugeValue, 1, self, name)
-		if id == k.members.self {
+		if id == k.members.Self() {
 			continue
 		}
 		active := 0.0

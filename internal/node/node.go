@@ -1,10 +1,8 @@
-// Package node puts a node together: its data directory, the Raft hosts, the
-// system shard, the data shards, the router and the API. The binary and the
-// tests that need a whole node in their process share it.
+// Package node runs a cluster member as a server: flags, ports, TLS, the data directory, metrics and the API.
+// The binary and the tests that need a whole node in their process share it.
 package node
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -26,13 +24,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/diskspace"
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/mount"
-	"github.com/latchkey-db/latchkey/internal/placement/driver"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
-	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/internal/tracing"
 	"github.com/latchkey-db/latchkey/router"
@@ -73,21 +67,16 @@ type Node struct {
 	// tls is what secure listeners serve with, nil where there is none.
 	tls *tls.Config
 	dir *datadir.Dir
-	// restarted says that an earlier start initialized dir.
-	restarted bool
 	// manifest is the result of currentManifest before state was opened.
-	manifest   string
-	state      *pebble.DB
-	syncer     *raft.Syncer
-	membership *membership
-	peers      *peers
-	guard      *bootstrap.Guard
-	system     *raft.Host
-	data       *raft.Host
-	// replicas is nil before the system shard runs, and owns data from then on.
-	replicas *replicas.Set
-	cluster  *system.Cluster
+	manifest string
+	state    *pebble.DB
+	mesh     *peer.Mesh
+	guard    *bootstrap.Guard
 	tokens   auth.Tokens
+	member   *member.Member
+	// cluster, replicas and router are the member's, once it has started them.
+	cluster  *system.Cluster
+	replicas *replicas.Set
 	router   *router.Router
 	// server is there, and serves, when the node has joined its cluster, or has waited for a
 	// quorum for long.
@@ -100,29 +89,16 @@ type Node struct {
 	tracer     *tracing.Tracer
 	space      *diskspace.Budget
 	disk       *diskWatch
-	sweeping   *sweeping
+	verifier   *verifier
 	journal    *journal
-	// resharding is nil before the data shards run.
-	resharding *reshard.Driver
-	// board holds the reports of all nodes. reporter is nil before the data shards run.
-	board    reports.Board
-	reporter *reports.Reporter
-	// placing is nil before the data shards run.
-	placing *driver.Driver
 	// alarmBarrier is nil before the API is made.
 	alarmBarrier *sharedBarrier
 	// admin is nil before the API is made.
 	admin *admin.Service
-	// members is nil before the node serves.
-	members *members.Driver
-	// leaving is set when the node begins to stop, and removed when it hears that it was removed.
-	leaving, removed atomic.Bool
 	// admitting is the cluster that other nodes join through this one, nil before the system shard runs.
 	admitting atomic.Pointer[system.Cluster]
 	// followers are what follows the members, until giveUp is called.
-	followers sync.WaitGroup
-	// logWrites knows of a disk that hangs.
-	logWrites       raft.LogWrites
+	followers       sync.WaitGroup
 	electionTimeout time.Duration
 	// failed has room for the first failure; it is never closed. giveUp ends the start, and what follows the
 	// members.
@@ -135,6 +111,9 @@ type Node struct {
 	served  chan struct{}
 	serving bool
 }
+
+// ErrRefused is returned for a node that its peers reject.
+var ErrRefused = bootstrap.ErrRefused
 
 // ErrStopped is returned by Start when Options.Stop was closed.
 var ErrStopped = errors.New("stopped during startup")
@@ -179,11 +158,11 @@ func Start(o Options) (n *Node, err error) {
 	dir := func(o *Options) error { return n.openDir(ctx, o) }
 	guard := func(*Options) error { return n.checkBootstrap(ctx) }
 	shards := func(o *Options) error { return n.openShards(ctx, o) }
-	verify := func(o *Options) error { return n.peers.verify(ctx, o) }
+	verify := func(o *Options) error { return n.verify(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
-		dir, n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.loadBackup, n.openMesh, n.openProbes,
-		guard, n.openHosts, n.finishDir, shards, verify, n.openServer, others,
+		dir, n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.loadBackup, n.newMember, n.openMesh, n.openProbes,
+		guard, n.openHosts, shards, verify, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
 			return n, n.explain(err)
@@ -196,8 +175,6 @@ func Start(o Options) (n *Node, err error) {
 		})
 	}
 	n.watchDisk()
-	n.sweeping = &sweeping{compacted: n.cluster.Compacted, sweep: n.router.SweepTo, log: n.log}
-	n.sweeping.start()
 	n.journal = n.openJournal()
 	n.journal.start()
 	if err = n.serve(); err != nil {
@@ -207,70 +184,8 @@ func Start(o Options) (n *Node, err error) {
 	return n, nil
 }
 
-// startWithOthers begins what the node does with the others while it serves, and waits until it may serve.
-func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
-	n.resume(ctx)
-	n.peers.start(o.Config)
-	n.members = n.driveMembers(o.Config)
-	n.followers.Go(func() { n.announceZone(ctx, n.record(o)) })
-	n.followers.Go(func() { n.followLayout(ctx) })
-	n.followers.Go(func() { n.shareLockMetrics(ctx) })
-	n.followers.Go(func() { n.handOverWhenLeaving(ctx) })
-	n.followers.Go(func() { n.watchForTwins(ctx) })
-	return n.awaitShapes(ctx)
-}
-
-// diskStuck reports whether a write of a log hangs for longer than it takes others to miss a
-// leader.
-func (n *Node) diskStuck() bool { return n.logWrites.Stuck(2 * n.electionTimeout) }
-
-// unfit reports whether this node must take over nothing.
-func (n *Node) unfit() bool { return n.leaving.Load() || n.membership.leaving() || n.diskStuck() }
-
-func (n *Node) openHosts(o *Options) error {
-	n.electionTimeout = o.Config.ElectionTimeout
-	id := n.dir.Identity()
-	n.syncer = raft.NewSyncer(n.state)
-	n.space = n.newBudget(o.StateFS)
-	disk, _ := o.StateFS.GetDiskUsage(n.dir.State()) // an unknown size is 0
-	open := func(name string, logs uint64) (*raft.Host, error) {
-		c := raft.HostConfig{
-			Dir: n.dir.Raft(name), Made: id.Whole, Name: name, NodeHostID: nodeHostID(name, id.NodeID), Address: name,
-			// The wire calls hosts by their NodeHostIDs.
-			Resolve:      func(target string) (string, bool) { return target, true },
-			DeploymentID: id.DeploymentID, LogShards: logs, HeartbeatTicks: 1,
-			DB: n.state, Syncer: n.syncer, StateFS: o.StateFS, StateDir: n.dir.State(), TempDir: n.dir.Temp(), Budget: n.space, RaftFS: o.RaftFS,
-			SnapshotEntries: cmp.Or(o.SnapshotEntries, o.Config.SnapshotCount),
-			KeptEntries:     cmp.Or(o.KeptEntries, o.Config.SnapshotCatchUpEntries), DiskBytes: disk.TotalBytes,
-			Observer: n.metrics, Log: o.Log, Fatal: o.Fatal, LogWrites: &n.logWrites,
-		}
-		n.peers.connectHost(&c, o.Config)
-		return raft.OpenHost(c)
-	}
-	var err error
-	if n.system, err = open("system", 1); err != nil {
-		return err
-	}
-	n.data, err = open("data", id.LogShards)
-	return err
-}
-
-// finishDir says that the first start has made all files: from here on shards put into
-// them what must not be lost.
-func (n *Node) finishDir(*Options) error {
-	n.restarted = n.dir.Identity().Whole
-	return n.dir.Finish()
-}
-
 // requestTimeout is etcd's: five seconds and what two elections take.
 func requestTimeout(c *config.Config) time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
-
-// resume has clients shown no less than before the start.
-func (n *Node) resume(ctx context.Context) {
-	if err := n.router.Resume(ctx); err != nil {
-		n.log.Warn("serializable reads may return older revisions than before the restart", slog.String("error", err.Error()))
-	}
-}
 
 // openServer makes the API, unless it was made early.
 func (n *Node) openServer(o *Options) error {
@@ -278,16 +193,12 @@ func (n *Node) openServer(o *Options) error {
 		return nil
 	}
 	c := o.Config
-	n.router = router.New(router.Config{
-		System: n.cluster, Order: n.cluster, UserStore: n.cluster, Leaders: n.peers.leaders(), Self: n.membership.self, Replicas: n.replicas,
-		Holders: remote.Holders{Mesh: n.peers.mesh}, Reports: &n.board, Election: c.ElectionTimeout, Suspect: n.peers.singledOut,
-		WideWrites: c.WritesOverShards, Timeout: requestTimeout(c), Compactor: n.defragment,
-	})
-	n.replicas.Connect(n.router)
+	n.member.StartRouter()
+	n.router = n.member.Router
 	if err := n.metrics.follow(n.cluster, n.replicas); err != nil {
 		return err
 	}
-	if err := n.metrics.know(n.membership, n.peers.reached); err != nil {
+	if err := n.metrics.know(n.member.Roster, n.mesh.Reached); err != nil {
 		return err
 	}
 	n.measureDisk()
@@ -296,15 +207,15 @@ func (n *Node) openServer(o *Options) error {
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
-		Cluster: n.cluster, Replicas: n.replicas, Driver: n.placing, Board: &n.board, Reporter: n.reporter, Election: c.ElectionTimeout,
+		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
 	})
 	if err := n.metrics.registry.Register(n.admin); err != nil {
 		return fmt.Errorf("register shard metrics: %w", err)
 	}
 	n.server, err = api.NewServer(api.Config{
 		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, Leaderless: n.router.Leaderless,
-		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.cluster, n, c.StrictReconfigCheck}, Maintenance: view,
-		Users: n.router, Peers: n.peers.waiting(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
+		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.member.Service(c.StrictReconfigCheck), n}, Maintenance: view,
+		Users: n.router, Peers: n.member.LockPeers(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
 		Log: o.Log, Metrics: n.metrics.registry,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,
@@ -314,7 +225,7 @@ func (n *Node) openServer(o *Options) error {
 		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(),
 	})
 	if err == nil {
-		n.answerAll()
+		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)
 	}
 	return err
 }
@@ -385,18 +296,17 @@ func (n *Node) Failed() <-chan error { return n.failed }
 
 // removedDrain bounds how long calls of clients may finish at a node that was removed: those that it has to ask others for can't. A removal
 // that was asked for at the node itself is answered.
-const removedDrain = 10 * memberPoll
+const removedDrain = 200 * time.Millisecond
 
 // Stop ends the node: what it leads is handed over, and calls that run may finish while
 // ctx lasts.
 func (n *Node) Stop(ctx context.Context) error {
-	n.leaving.Store(true)
-	if n.removed.Load() {
+	if n.member.Removed() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, removedDrain)
 		defer cancel()
 	}
-	n.peers.leave(ctx)
+	n.member.Leave(ctx)
 	n.stopServing(ctx)
 	if n.cluster != nil {
 		// Numbers are resumed by the next term: this process hands out no more.
@@ -432,42 +342,27 @@ func (n *Node) close() error {
 			}
 		}
 	}
-	if n.peers == nil {
+	if n.mesh == nil {
 		for _, l := range n.peerListeners {
 			errs = append(errs, l.Close())
 		}
 	}
-	if n.sweeping != nil {
-		n.sweeping.close()
-	}
 	if n.journal != nil {
 		n.journal.close()
-	}
-	if n.members != nil {
-		n.members.Close()
 	}
 	if n.admin != nil {
 		n.admin.Close()
 	}
-	n.stopPlacement()
 	n.giveUp(ErrStopped)
 	n.followers.Wait()
-	if n.peers != nil {
-		n.peers.stop()
+	if n.verifier != nil {
+		n.verifier.close()
 	}
-	if n.router != nil {
-		n.router.Close()
+	if n.member != nil {
+		n.member.Close()
 	}
-	if n.peers != nil {
-		n.peers.disconnect()
-	}
-	if n.replicas != nil {
-		n.replicas.Close()
-	} else if n.data != nil {
-		n.data.Close()
-	}
-	if n.system != nil {
-		n.system.Close()
+	if n.mesh != nil && n.member.Network == nil {
+		n.mesh.Close()
 	}
 	if n.state != nil {
 		errs = append(errs, n.closeState())

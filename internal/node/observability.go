@@ -36,10 +36,10 @@ func (n *Node) shareLockMetrics(ctx context.Context) {
 		}
 		ctx, cancel := context.WithTimeout(ctx, reports.Interval)
 		defer cancel()
-		others := slices.DeleteFunc(slices.Collect(maps.Keys(state.Nodes)), func(node uint64) bool { return node == n.membership.self })
+		others := slices.DeleteFunc(slices.Collect(maps.Keys(state.Nodes)), func(node uint64) bool { return node == n.member.Roster.Self() })
 		var sending sync.WaitGroup
 		for node, batch := range n.metrics.locks.Flush(others, n.lockMeasurer) {
-			sending.Go(func() { _ = remote.SendLockMetrics(ctx, n.peers.mesh, node, batch) }) // a lost batch only lowers the counts
+			sending.Go(func() { _ = remote.SendLockMetrics(ctx, n.member.Network, node, batch) }) // a lost batch only lowers the counts
 		}
 		sending.Wait()
 	})
@@ -49,7 +49,7 @@ func (n *Node) shareLockMetrics(ctx context.Context) {
 func (n *Node) lockMeasurer(key string) uint64 {
 	layout := n.replicas.Layout()
 	id := layout.State.Map.Owner(keys.Position([]byte(key)))
-	if report, _ := n.board.Shard(id); layout.Shards[id] == nil && report.Node != n.membership.self {
+	if report, _ := n.member.Board.Shard(id); layout.Shards[id] == nil && report.Node != n.member.Roster.Self() {
 		return report.Node
 	}
 	return 0

@@ -38,7 +38,7 @@ func splitWithoutThird(t *testing.T) (c *cluster, rewind func()) {
 	c.stop(c.machines[2])
 	rewind = c.machines[0].markSystem(t)
 	until(t, "the split", func() bool {
-		_ = n.resharding.Split(t.Context(), [][]byte{[]byte("m")}, nil) // a slow machine may abort it
+		_ = n.member.Resharding.Split(t.Context(), [][]byte{[]byte("m")}, nil) // a slow machine may abort it
 		return len(n.replicas.Serving()) == 2
 	})
 	write("new")
@@ -56,7 +56,7 @@ func splitWithoutThird(t *testing.T) (c *cluster, rewind func()) {
 // machine and drops its system state, which the log then rebuilds.
 func (m *machine) markSystem(t *testing.T) (rewind func()) {
 	t.Helper()
-	dir, prefix := "/"+m.name+"/raft/system/log", raft.Prefix(placement.SystemShard, m.node.membership.replica)
+	dir, prefix := "/"+m.name+"/raft/system/log", raft.Prefix(placement.SystemShard, m.node.cluster.Replica().ReplicaID())
 	names, err := m.raft.List(dir)
 	check(t, err)
 	files := make(map[string][]byte)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/restore"
 )
 
@@ -41,7 +42,7 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	if id.Restore == nil {
 		return nil
 	}
-	n.ignoreSplits(o.Config, id.Restore.Splits)
+	member.IgnoreSplits(n.log, o.Config.InitialSplits, id.Restore.Splits)
 	c := *o.Config
 	c.InitialSplits = id.Restore.Splits
 	o.Config = &c
@@ -63,7 +64,7 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	}
 	n.log.Info("loading the restored backup", slog.Int64("bytes", info.Size()))
 	err = restore.Load(n.state, f, info.Size(), restore.Options{
-		ReplicaID: replicaIn(id), Splits: id.Restore.Splits,
+		ReplicaID: member.ReplicaIn(id), Splits: id.Restore.Splits,
 		Bump: id.Restore.Bump, MarkCompacted: id.Restore.MarkCompacted,
 	})
 	if err != nil {

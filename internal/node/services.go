@@ -168,7 +168,10 @@ func (s services) Status() api.NodeStatus {
 
 // MoveLeader has a node lead the system shard, and the data shards that this one leads.
 func (s services) MoveLeader(ctx context.Context, node uint64) error {
-	return s.node.peers.move(ctx, node)
+	if !s.node.member.MoveLeaders(ctx, node) {
+		return api.ErrNotMoved
+	}
+	return nil
 }
 
 // pebbleLogger passes on what the state's Pebble has to say.

@@ -15,7 +15,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/periodic"
-	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -57,10 +56,9 @@ type verifier struct {
 }
 
 // newVerifier returns the verifier of a node.
-func newVerifier(p *peers) *verifier {
-	n := p.node
+func newVerifier(n *Node) *verifier {
 	return &verifier{
-		self: n.membership.self, shards: n.replicas.Serving, ask: (&remote.Leaders{Mesh: p.mesh}).Fingerprint, alarms: n.cluster.Alarms,
+		self: n.member.Roster.Self(), shards: n.replicas.Serving, ask: n.member.Leaders().Fingerprint, alarms: n.cluster.Alarms,
 		raise: func(ctx context.Context, member uint64) error {
 			_, err := n.cluster.RaiseAlarm(ctx, member, pb.AlarmType_CORRUPT)
 			return err
@@ -69,13 +67,13 @@ func newVerifier(p *peers) *verifier {
 			if state := n.cluster.State(); state.Partial() {
 				return settledReplicas(state, shardID)
 			}
-			return n.membership.started()
+			return n.member.Roster.Started()
 		},
 		compares: func(d *shard.Data) bool {
 			if n.cluster.State().Partial() {
 				return d.Replica().Serving() != 0
 			}
-			return n.cluster.Leader() == n.membership.self
+			return n.cluster.Leader() == n.member.Roster.Self()
 		},
 		log: n.log, stop: func() {},
 	}
@@ -289,18 +287,18 @@ func (v *verifier) compareAll(ctx context.Context, id uint64) (sums map[uint64]u
 
 // suspect reports whether an alarm says that what this node holds may be wrong: it differs from what
 // others hold. A node without others goes on reading, as etcd does.
-func (p *peers) suspect() bool { return p.alarmed(p.node.membership.self) || p.alarmed(wholeCluster) }
+func (n *Node) suspect() bool { return n.alarmed(n.member.Roster.Self()) || n.alarmed(wholeCluster) }
 
 // singledOut reports whether an alarm names this node, which then serves no gateway. Under an alarm for the
 // whole cluster, gateways refuse reads themselves, and their keepalives must still reach the leaders.
-func (p *peers) singledOut() bool { return p.alarmed(p.node.membership.self) }
+func (n *Node) singledOut() bool { return n.alarmed(n.member.Roster.Self()) }
 
 // alarmed reports whether there is a CORRUPT alarm for a member of a cluster with several nodes.
-func (p *peers) alarmed(member uint64) bool {
-	if len(p.node.membership.nodes()) == 1 {
+func (n *Node) alarmed(member uint64) bool {
+	if len(n.member.Roster.Nodes()) == 1 {
 		return false
 	}
-	for _, a := range p.node.cluster.State().Alarms {
+	for _, a := range n.cluster.State().Alarms {
 		if a.Type == pb.AlarmType_CORRUPT && a.Member == member {
 			return true
 		}

@@ -211,7 +211,7 @@ func TestCompactHashCheck(t *testing.T) {
 			c.start(odd)
 			for _, m := range c.machines {
 				for id := range m.node.replicas.Serving() {
-					m.node.peers.verifier.check(t.Context(), id)
+					m.node.verifier.check(t.Context(), id)
 				}
 			}
 			c.named(odd)
@@ -258,7 +258,7 @@ func TestEqualReplicasAreNotNamed(t *testing.T) {
 			for began := time.Now(); ctx.Err() == nil && (compared < minCompared || time.Since(began) < minComparing); {
 				for _, m := range c.machines {
 					for id := range m.node.replicas.Serving() {
-						sums, at, err := m.node.peers.verifier.compare(t.Context(), id)
+						sums, at, err := m.node.verifier.compare(t.Context(), id)
 						if err != nil {
 							t.Errorf("compare shard %d: %v", id, err)
 						}

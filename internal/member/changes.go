@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -21,22 +20,23 @@ const (
 	memberPoll = 20 * time.Millisecond
 )
 
-// clusterService is the system shard with what a node knows of the others: changes of the members are
+// Service is the system shard with what a node knows of the others: changes of the members are
 // judged by who is reached and has caught up.
-type clusterService struct {
+type Service struct {
 	*system.Cluster
-	node *Node
+	member *Member
 	// strict is --strict-reconfig-check.
 	strict bool
 }
 
-var _ api.Cluster = clusterService{}
+// Service returns the member's cluster service. strict is --strict-reconfig-check.
+func (m *Member) Service(strict bool) Service { return Service{m.Cluster, m, strict} }
 
 // IsLearner reports whether this node does not vote.
-func (s clusterService) IsLearner() bool { return s.State().Nodes[s.MemberID()].Learner }
+func (s Service) IsLearner() bool { return s.State().Nodes[s.MemberID()].Learner }
 
 // AddMember takes a member in, whose node is then started.
-func (s clusterService) AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error) {
+func (s Service) AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error) {
 	err = s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
 		if err := s.rules(ctx, state).mayCome(learner); err != nil {
 			return err
@@ -51,7 +51,7 @@ func (s clusterService) AddMember(ctx context.Context, peerURLs []string, learne
 }
 
 // UpdateMember changes a member's peer URLs.
-func (s clusterService) UpdateMember(ctx context.Context, id uint64, peerURLs []string) error {
+func (s Service) UpdateMember(ctx context.Context, id uint64, peerURLs []string) error {
 	return s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
 		if _, known := state.Nodes[id]; !known {
 			return system.ErrNotMember
@@ -72,7 +72,7 @@ func urlTaken(state *system.State, id uint64, peerURLs []string) bool {
 }
 
 // PromoteMember has a learner that has caught up vote, and returns when it does in all shards.
-func (s clusterService) PromoteMember(ctx context.Context, id uint64) error {
+func (s Service) PromoteMember(ctx context.Context, id uint64) error {
 	err := s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
 		m, known := state.Nodes[id]
 		switch {
@@ -95,7 +95,7 @@ func (s clusterService) PromoteMember(ctx context.Context, id uint64) error {
 }
 
 // RemoveMember removes a member, and returns when it has no replicas any more.
-func (s clusterService) RemoveMember(ctx context.Context, id uint64) error {
+func (s Service) RemoveMember(ctx context.Context, id uint64) error {
 	err := s.judged(ctx, func(state *system.State) bool { return state.Removes(id) }, func(state *system.State) error {
 		m, known := state.Nodes[id]
 		switch {
@@ -114,13 +114,13 @@ func (s clusterService) RemoveMember(ctx context.Context, id uint64) error {
 	}
 	return s.await(ctx, func(context.Context) bool {
 		_, removed := s.State().Removed[id]
-		return removed || s.node.removed.Load()
+		return removed || s.member.removed.Load()
 	})
 }
 
 // judged has a change, which known says that all nodes know, judged by the newest members, and again while they have changed before it
 // applied.
-func (s clusterService) judged(ctx context.Context, known func(*system.State) bool, change func(*system.State) error) (err error) {
+func (s Service) judged(ctx context.Context, known func(*system.State) bool, change func(*system.State) error) (err error) {
 	for range judgeAttempts {
 		if _, err := s.Members(ctx, true); err != nil {
 			return err
@@ -137,7 +137,7 @@ func (s clusterService) judged(ctx context.Context, known func(*system.State) bo
 }
 
 // await waits until a change has been carried out, or ctx ends: it goes on then.
-func (s clusterService) await(ctx context.Context, done func(ctx context.Context) bool) error {
+func (s Service) await(ctx context.Context, done func(ctx context.Context) bool) error {
 	for !done(ctx) {
 		t := time.NewTimer(memberPoll)
 		select {
@@ -151,12 +151,12 @@ func (s clusterService) await(ctx context.Context, done func(ctx context.Context
 }
 
 // rules returns what judges changes of these members.
-func (s clusterService) rules(ctx context.Context, state *system.State) *memberRules {
+func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 	return &memberRules{
 		state: state, strict: s.strict,
 		reached: func(id uint64, long bool) bool {
-			since, ok := s.node.peers.mesh.ReachedFor(id)
-			return id == s.MemberID() || ok && (!long || since >= silentElections*s.node.electionTimeout)
+			since, ok := s.member.Network.ReachedFor(id)
+			return id == s.MemberID() || ok && (!long || since >= SilentElections*s.member.c.Election)
 		},
 		caughtUp: func(id uint64) bool {
 			if state.Placement.Factor != 0 {
@@ -168,21 +168,21 @@ func (s clusterService) rules(ctx context.Context, state *system.State) *memberR
 }
 
 // shared returns this node's replicas of the shards that another node is to have, too.
-func (s clusterService) shared(id uint64) []members.Group {
+func (s Service) shared(id uint64) []members.Group {
 	state := s.State()
-	return slices.DeleteFunc(s.node.groups(), func(g members.Group) bool {
+	return slices.DeleteFunc(s.member.groups(), func(g members.Group) bool {
 		replica := state.ReplicaOf(g.ShardID(), id)
 		return state.Partial() && g.ShardID() != placement.SystemShard && (replica == 0 || state.Leaves(g.ShardID(), replica))
 	})
 }
 
 // caughtUp reports whether a node has applied about as much as some replicas of this one.
-func (s clusterService) caughtUp(ctx context.Context, id uint64, groups []members.Group) bool {
+func (s Service) caughtUp(ctx context.Context, id uint64, groups []members.Group) bool {
 	if id == s.MemberID() {
 		return true
 	}
 	for _, g := range groups {
-		index, err := s.node.peers.applied(ctx, id, g.ShardID())
+		index, err := s.member.applied(ctx, id, g.ShardID())
 		if err != nil || !raft.CaughtUp(index, g.Applied()) {
 			return false
 		}
@@ -191,7 +191,7 @@ func (s clusterService) caughtUp(ctx context.Context, id uint64, groups []member
 }
 
 // votes reports whether a node has a voter in each shard that both nodes hold.
-func (s clusterService) votes(ctx context.Context, id uint64) bool {
+func (s Service) votes(ctx context.Context, id uint64) bool {
 	for _, g := range s.shared(id) {
 		have, err := g.Members(ctx)
 		if err != nil {
@@ -205,62 +205,44 @@ func (s clusterService) votes(ctx context.Context, id uint64) bool {
 }
 
 // groups returns this node's replicas.
-func (n *Node) groups() []members.Group {
-	all := []members.Group{n.cluster.Replica()}
-	for _, r := range n.replicas.Groups() {
-		all = append(all, r)
+func (m *Member) groups() []members.Group {
+	all := []members.Group{hooked[members.Group](m.c.Hooks.Group, m.Cluster.Replica())}
+	for _, r := range m.Replicas.Groups() {
+		all = append(all, hooked[members.Group](m.c.Hooks.Group, r))
 	}
 	return all
 }
 
 // driveMembers starts what makes the replicas of the shards that this node leads those of the record.
-func (n *Node) driveMembers(c *config.Config) *members.Driver {
+func (m *Member) driveMembers() *members.Driver {
 	return members.Start(members.Config{
-		Record: n.cluster, Groups: n.groups, Applied: n.peers.applied, Log: n.log,
-		Yield: n.peers.spreader.Yield, Linger: requestTimeout(c),
+		Record: m.Cluster, Groups: m.groups, Applied: m.applied, Log: m.log,
+		Yield: m.spreader.Yield, Linger: m.c.Timeout,
 		Host: func(shardID, node uint64) string {
 			if shardID == placement.SystemShard {
-				return nodeHostID("system", node)
+				return HostID(systemHost, node)
 			}
-			return nodeHostID("data", node)
+			return HostID(dataHost, node)
 		},
 	})
 }
 
 // followMembers reaches the nodes that become members, and forgets those that are removed, until ctx ends.
-func (n *Node) followMembers(ctx context.Context) {
+func (m *Member) followMembers(ctx context.Context) {
 	forgotten := make(map[uint64]bool)
 	for {
-		state, changed := n.cluster.Changes()
-		for _, id := range n.membership.nodes() {
-			n.peers.mesh.Reach(id)
+		state, changed := m.Cluster.Changes()
+		for _, id := range m.Roster.Nodes() {
+			m.Network.Reach(id)
 		}
 		for id := range state.Removed {
 			if !forgotten[id] {
 				forgotten[id] = true
-				n.peers.mesh.Forget(id)
+				m.Network.Forget(id)
 			}
 		}
 		select {
 		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// handOverWhenLeaving hands over what this node leads while it is being removed, until ctx ends.
-func (n *Node) handOverWhenLeaving(ctx context.Context) {
-	for {
-		_, changed := n.cluster.Changes()
-		var again <-chan time.Time
-		if n.membership.leaving() {
-			n.peers.spreader.Drain(ctx)
-			again = time.After(n.electionTimeout) // what could not be handed over is tried again
-		}
-		select {
-		case <-changed:
-		case <-again:
 		case <-ctx.Done():
 			return
 		}

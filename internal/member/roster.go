@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/bootstrap"
-	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/leadership"
@@ -16,26 +15,12 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// ErrRefused is returned for a node that the others do not let in.
-var ErrRefused = bootstrap.ErrRefused
+// OtherDirectory says what to do about a node that was a member with another data directory.
+const OtherDirectory = "it was a member with another data directory; put that directory back, " + datadir.Lost
 
-// returned says what to do about a node that was a member with another data directory.
-const returned = "it was a member with another data directory; put that directory back, " + datadir.Lost
-
-// firstNodes returns the cluster's first nodes by id, as the flags have them.
-func firstNodes(c *config.Config) []datadir.Member {
-	nodes := make([]datadir.Member, 0, len(c.InitialCluster))
-	for name, urls := range c.InitialCluster {
-		u := sortedURLs(urls)
-		nodes = append(nodes, datadir.Member{ID: memberID(u, c.ClusterToken), Name: name, PeerURLs: u})
-	}
-	slices.SortFunc(nodes, func(a, b datadir.Member) int { return cmp.Compare(a.ID, b.ID) })
-	return nodes
-}
-
-// membership is what a node knows of the cluster's nodes, and who may talk to it. Methods may be called from any
+// Roster is what a node knows of the cluster's nodes, and who may talk to it. Methods may be called from any
 // goroutine.
-type membership struct {
+type Roster struct {
 	self uint64
 	// replica is the id of this node's replicas at its start.
 	replica uint64
@@ -58,23 +43,32 @@ type membership struct {
 	refusals map[uint64]bool
 }
 
-var _ leadership.Members = (*membership)(nil)
+var _ leadership.Members = (*Roster)(nil)
 
-// newMembership returns what a node's directory says. alone is the node as its flags have it, for one whose directory
+// newRoster returns what a node's directory says. alone is the node as its flags have it, for one whose directory
 // names no others.
-func newMembership(id datadir.Identity, alone datadir.Member) *membership {
+func newRoster(id datadir.Identity, alone datadir.Member) *Roster {
 	first := id.Nodes
 	if len(first) == 0 {
 		first = []datadir.Member{alone}
 	}
-	return &membership{
-		self: id.NodeID, instance: id.Instance, replica: replicaIn(id), joined: id.Replica != 0, first: first,
+	return &Roster{
+		self: id.NodeID, instance: id.Instance, replica: ReplicaIn(id), joined: id.Replica != 0, first: first,
 		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool),
 	}
 }
 
-// replicaIn returns the id of the replicas of a directory's node.
-func replicaIn(id datadir.Identity) uint64 {
+// Self returns this node's ID.
+func (r *Roster) Self() uint64 { return r.self }
+
+// First returns the cluster's first nodes, or the members when this node joined.
+func (r *Roster) First() []datadir.Member { return r.first }
+
+// State returns the latest local state of the system shard, also before its replica has started.
+func (r *Roster) State() *system.State { return r.system.State() }
+
+// ReplicaIn returns the id of the replicas of a directory's node.
+func ReplicaIn(id datadir.Identity) uint64 {
 	if id.Replica != 0 {
 		return id.Replica
 	}
@@ -88,7 +82,7 @@ func replicaOf(first []datadir.Member, node uint64) uint64 {
 
 // born returns the first nodes by the ids of their replicas: what each shard began with. It is nil for a node
 // that joined, whose replicas are added to shards that are there.
-func (r *membership) born() map[uint64]uint64 {
+func (r *Roster) born() map[uint64]uint64 {
 	if r.joined {
 		return nil
 	}
@@ -99,11 +93,11 @@ func (r *membership) born() map[uint64]uint64 {
 	return members
 }
 
-// nodes returns the members' ids, in rising order where the state has a cluster.
-func (r *membership) nodes() []uint64 { return r.nodesOf(r.system.State()) }
+// Nodes returns the members' ids, in rising order where the state has a cluster.
+func (r *Roster) Nodes() []uint64 { return r.nodesOf(r.system.State()) }
 
 // nodesOf is nodes for who has read a state already: a later one may have others.
-func (r *membership) nodesOf(state *system.State) (nodes []uint64) {
+func (r *Roster) nodesOf(state *system.State) (nodes []uint64) {
 	if state.Cluster.ID != 0 {
 		for _, n := range state.SortedNodes() {
 			nodes = append(nodes, n.ID)
@@ -117,7 +111,7 @@ func (r *membership) nodesOf(state *system.State) (nodes []uint64) {
 }
 
 // reachable returns the members and the nodes that are let in since they know more of them.
-func (r *membership) reachable() []uint64 {
+func (r *Roster) reachable() []uint64 {
 	state := r.system.State()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,13 +125,13 @@ func (r *membership) reachable() []uint64 {
 }
 
 // knowsMore returns what a node has said that knows more of the members than a state, false if none has. r.mu must be held.
-func (r *membership) knowsMore(state *system.State, node uint64) (h peer.Hello, ok bool) {
+func (r *Roster) knowsMore(state *system.State, node uint64) (h peer.Hello, ok bool) {
 	h, ok = r.newer[node]
 	return h, ok && h.Version > state.Cluster.Members
 }
 
-// started returns the members that have started at some time, and so have replicas.
-func (r *membership) started() []uint64 {
+// Started returns the members that have started at some time, and so have replicas.
+func (r *Roster) Started() []uint64 {
 	state := r.system.State()
 	return slices.DeleteFunc(r.nodesOf(state), func(id uint64) bool {
 		n, ok := state.Nodes[id]
@@ -146,7 +140,7 @@ func (r *membership) started() []uint64 {
 }
 
 // Voters returns the nodes that vote and stay, in rising order.
-func (r *membership) Voters() []uint64 {
+func (r *Roster) Voters() []uint64 {
 	state := r.system.State()
 	if state.Cluster.ID == 0 {
 		return r.nodesOf(state)
@@ -159,7 +153,7 @@ func (r *membership) Voters() []uint64 {
 }
 
 // VotersOf returns the nodes that may lead a shard, in rising order.
-func (r *membership) VotersOf(shardID uint64) []uint64 {
+func (r *Roster) VotersOf(shardID uint64) []uint64 {
 	state := r.system.State()
 	if state.Cluster.ID == 0 {
 		return r.nodesOf(state)
@@ -168,7 +162,7 @@ func (r *membership) VotersOf(shardID uint64) []uint64 {
 }
 
 // NodeOf returns the node that a shard's replica is on, 0 for none.
-func (r *membership) NodeOf(shardID, replicaID uint64) uint64 {
+func (r *Roster) NodeOf(shardID, replicaID uint64) uint64 {
 	if state := r.system.State(); state.Cluster.ID != 0 {
 		return state.Shard(shardID).Replicas[replicaID]
 	}
@@ -176,7 +170,7 @@ func (r *membership) NodeOf(shardID, replicaID uint64) uint64 {
 }
 
 // ReplicaOf returns the id of a shard's replica on a node, 0 for none.
-func (r *membership) ReplicaOf(shardID, node uint64) uint64 {
+func (r *Roster) ReplicaOf(shardID, node uint64) uint64 {
 	if state := r.system.State(); state.Cluster.ID != 0 {
 		return state.ReplicaOf(shardID, node)
 	}
@@ -186,8 +180,8 @@ func (r *membership) ReplicaOf(shardID, node uint64) uint64 {
 	return replicaOf(r.first, node)
 }
 
-// name returns a node's name, or its id where it has none yet.
-func (r *membership) name(node uint64) string {
+// Name returns a node's name, or its id where it has none yet.
+func (r *Roster) Name(node uint64) string {
 	name := r.system.State().Nodes[node].Name
 	if at := replicaOf(r.first, node); name == "" && at > 0 {
 		name = r.first[at-1].Name
@@ -196,11 +190,11 @@ func (r *membership) name(node uint64) string {
 }
 
 // leaving reports whether this node is being removed.
-func (r *membership) leaving() bool { return r.system.State().Nodes[r.self].Leaving }
+func (r *Roster) leaving() bool { return r.system.State().Nodes[r.self].Leaving }
 
-// urls returns where a node is reached: where the cluster says, and before there is one
+// URLs returns where a node is reached: where the cluster says, and before there is one
 // where the flags say.
-func (r *membership) urls(node uint64) []string {
+func (r *Roster) URLs(node uint64) []string {
 	state := r.system.State()
 	if known, ok := state.Nodes[node]; ok {
 		return known.PeerURLs
@@ -217,15 +211,15 @@ func (r *membership) urls(node uint64) []string {
 	return nil
 }
 
-// says is what this node says of the members to another.
-func (r *membership) says(other uint64) peer.Membership {
+// Says is what this node says of the members to another.
+func (r *Roster) Says(other uint64) peer.Membership {
 	state := r.system.State()
 	return peer.Membership{Version: state.Cluster.Members, URLs: state.Nodes[r.self].PeerURLs, Other: state.Nodes[other].Instance}
 }
 
-// admit judges another node. A node that was announced with another data directory is
+// Admit judges another node. A node that was announced with another data directory is
 // turned away for good: it may have voted, and does not know it any more. So is one that was removed.
-func (r *membership) admit(h peer.Hello) error {
+func (r *Roster) Admit(h peer.Hello) error {
 	self := replicas.Node{ID: r.self, Instance: r.instance, Joined: r.joined}
 	for _, m := range r.first {
 		self.First = append(self.First, m.ID)
@@ -235,7 +229,7 @@ func (r *membership) admit(h peer.Hello) error {
 	case errors.Is(err, system.ErrRemoved):
 		return peer.ErrRemoved
 	case errors.Is(err, system.ErrInstance):
-		return fmt.Errorf("%w: %s", peer.ErrBarred, returned)
+		return fmt.Errorf("%w: %s", peer.ErrBarred, OtherDirectory)
 	case err != nil:
 		return fmt.Errorf("node %x is not a member of the cluster; start a newly added member with an empty directory and --initial-cluster-state=existing", h.Node)
 	case newer:
@@ -250,7 +244,7 @@ func (r *membership) admit(h peer.Hello) error {
 // is no hope: it says so for good, or so many take this node for one of another cluster
 // that the rest is no quorum. A node that knows its cluster knows its secret: there, who can't
 // prove to know it too is somebody else at another node's address.
-func (r *membership) refused(e *peer.RefusedError) error {
+func (r *Roster) refused(e *peer.RefusedError) error {
 	if !e.Proved && r.system.State().Cluster.ID != 0 {
 		return nil
 	}
@@ -264,8 +258,8 @@ func (r *membership) refused(e *peer.RefusedError) error {
 	if e.Kind == peer.RefusedRemoved {
 		return fmt.Errorf("%w: %w", peer.ErrRemoved, e)
 	}
-	if all := len(r.nodes()); e.Kind == peer.RefusedBarred || all-len(r.refusals) <= all/2 {
-		return fmt.Errorf("%w: %w", ErrRefused, e)
+	if all := len(r.Nodes()); e.Kind == peer.RefusedBarred || all-len(r.refusals) <= all/2 {
+		return fmt.Errorf("%w: %w", bootstrap.ErrRefused, e)
 	}
 	return nil
 }

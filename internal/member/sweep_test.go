@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -29,7 +29,7 @@ func TestSweepOfADeadShardDelaysNoLaterCompaction(t *testing.T) {
 			},
 			log: slog.New(slog.DiscardHandler),
 		}
-		s.start()
+		go s.run(t.Context())
 		for _, next := range []int64{5, 5, 9} {
 			mu.Lock()
 			close(changed)
@@ -37,7 +37,6 @@ func TestSweepOfADeadShardDelaysNoLaterCompaction(t *testing.T) {
 			mu.Unlock()
 			synctest.Wait()
 		}
-		s.close()
 		if want := []int64{5, 9}; !slices.Equal(swept, want) {
 			t.Errorf("swept to %v, want %v", swept, want)
 		}

@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -21,15 +21,6 @@ type sweeping struct {
 	compacted func() (rev int64, changed <-chan struct{})
 	sweep     func(ctx context.Context, rev int64) error
 	log       *slog.Logger
-
-	wg     sync.WaitGroup
-	cancel context.CancelFunc
-}
-
-func (s *sweeping) start() {
-	var ctx context.Context
-	ctx, s.cancel = context.WithCancel(context.Background())
-	s.wg.Go(func() { s.run(ctx) })
 }
 
 // run abandons a sweep as soon as there is a newer compaction. A sweep does not end while a shard has no leader,
@@ -69,9 +60,4 @@ func (s *sweeping) sweepTo(ctx context.Context, rev int64) {
 		case <-ctx.Done():
 		}
 	}
-}
-
-func (s *sweeping) close() {
-	s.cancel()
-	s.wg.Wait()
 }

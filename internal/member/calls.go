@@ -1,0 +1,62 @@
+package member
+
+import (
+	"context"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/lock/deadlock"
+)
+
+// shardServer returns the server of the peer calls that need no router.
+func (m *Member) shardServer() remote.Server {
+	return remote.Server{System: m.Cluster.Here(), SystemLog: m.Cluster.Replica(), Shard: m.Replicas.Get, Unfit: m.unfit, Report: m.Board.Receive}
+}
+
+// Answer serves all peer calls. The arguments are those of remote.Server.
+func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetrics func(batch []byte) error) {
+	s := m.shardServer()
+	s.Waits, s.LockMetrics = waits, lockMetrics
+	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding())
+	if m.Placing != nil {
+		s.Placement = m.Placing.Serve
+	}
+	m.handle(s)
+}
+
+func (m *Member) handle(s remote.Server) {
+	s.Missed = m.succession.Misses
+	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return s.Handle(ctx, request) })
+}
+
+// Leaders returns the client of data shards on other nodes.
+func (m *Member) Leaders() *remote.Leaders {
+	return &remote.Leaders{Mesh: m.Network, Shard: m.Replicas.Get, NodeOf: m.Roster.NodeOf}
+}
+
+// appliedElections is how many election timeouts another node has to say how far it is.
+const appliedElections = 2
+
+// applied asks another node how far its replica of a shard has applied.
+func (m *Member) applied(ctx context.Context, node, shardID uint64) (uint64, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, appliedElections*m.c.Election, raft.ErrTimeout)
+	defer cancel()
+	return m.Leaders().Applied(ctx, node, shardID)
+}
+
+// LockPeers returns the other nodes for deadlock detection.
+func (m *Member) LockPeers() lock.Peers { return lockPeers{m} }
+
+type lockPeers struct{ m *Member }
+
+// Nodes returns the other members.
+func (p lockPeers) Nodes() []uint64 {
+	return slices.DeleteFunc(p.m.Roster.Nodes(), func(node uint64) bool { return node == p.m.Roster.self })
+}
+
+// Waits returns the waits of some clients on another node.
+func (p lockPeers) Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error) {
+	return remote.Waits(ctx, p.m.Network, node, clients)
+}

@@ -1,0 +1,93 @@
+package member
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// SilentElections is how many election timeouts a peer may be silent before its streams and their calls are
+// abandoned. With the default flags that is etcd's five seconds. Failover does not wait for it.
+const SilentElections = 5
+
+// Config describes a member. Fields without a stated default are required.
+type Config struct {
+	// Identity returns that of the data directory, which may change until Open.
+	Identity func() datadir.Identity
+	// Name, ClientURLs and Zone are announced to the cluster. PeerURLs apply if the identity lists no nodes.
+	Name, Zone           string
+	ClientURLs, PeerURLs []string
+
+	// Storage has the state store, file systems, log sizes and observers of both Raft hosts. The member fills in
+	// their identities, timing and transport. RaftDir returns a host's directory.
+	Storage raft.HostConfig
+	RaftDir func(host string) string
+	// CheckSpace returns an error if a reshard's copy of that size does not fit on the disk.
+	CheckSpace func(bytes uint64) error
+	// Defragment is router.Config.Compactor.
+	Defragment func(context.Context) error
+
+	// Tick is Raft's unit of time. Heartbeat and Election are rounded down to multiples of it.
+	Tick, Heartbeat, Election time.Duration
+	// Timeout bounds a request.
+	Timeout time.Duration
+	// ReshardSpacing is reshard.Config.Spacing.
+	ReshardSpacing time.Duration
+
+	// Splits, Factor and FirstRevision apply if this member creates the cluster. See system.Config.
+	Splits        [][]byte
+	Factor        int
+	FirstRevision func() int64
+	// WideWrites allows cross-shard transactions.
+	WideWrites bool
+
+	// Tokens, if not nil, follows logins.
+	Tokens auth.Sessions
+	// Observer, if not nil, observes the data replicas.
+	Observer shard.Observer
+	// Suspect, if not nil, is router.Config.Suspect.
+	Suspect func() bool
+	// Fail receives an error after which the member must stop. It must end the context of the start, and not block.
+	Fail func(error)
+	Log  *slog.Logger
+
+	Hooks Hooks
+}
+
+// Hooks let a simulation observe and script a member. The server sets none.
+type Hooks struct {
+	// ManualLeaders turns off leader balancing and fast failover, and ManualPlacement the placement driver.
+	ManualLeaders, ManualPlacement bool
+	// Oracle, Replicas, Group and Sweep wrap the oracle client, the router's layouts, a group whose members are
+	// changed, and the adoption of a compaction.
+	Oracle   func(Oracle) Oracle
+	Replicas func(router.Replicas) router.Replicas
+	Group    func(members.Group) members.Group
+	Sweep    func(Sweep) Sweep
+	// ReshardStep is reshard.Config.Stall.
+	ReshardStep func(ctx context.Context, at string)
+}
+
+// Oracle is the client of the revision oracle.
+type Oracle interface {
+	raft.Oracle
+	router.Order
+}
+
+// Sweep applies a compaction to the local shards.
+type Sweep func(ctx context.Context, rev int64) error
+
+// hooked returns v, wrapped by hook unless that is nil.
+func hooked[T any](hook func(T) T, v T) T {
+	if hook == nil {
+		return v
+	}
+	return hook(v)
+}

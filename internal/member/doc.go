@@ -1,0 +1,16 @@
+// Package member assembles a cluster member from a peer network, file systems and timeouts: the Raft hosts, the
+// system shard, the data replicas, the router, and the background work on leaders, members and placement. The
+// server and the simulator both use it.
+//
+// A member starts in steps, between which its owner does its own work:
+//
+//	New          reads the member records, which the network needs to admit peers
+//	Open         opens the Raft hosts on a network
+//	StartSystem  starts the system shard's replica
+//	Join         waits for a quorum and starts the data replicas
+//	StartRouter  creates the router
+//	Answer       serves the peer calls that need the router
+//	Run          starts the background work
+//
+// Close may follow any step.
+package member

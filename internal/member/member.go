@@ -1,0 +1,121 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/placement/driver"
+	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Member is one member of a cluster. Each exported field is set by the step that its comment names, and is
+// read-only afterwards.
+type Member struct {
+	// Roster is set by New.
+	Roster *Roster
+	// Network, SystemHost and DataHost are set by Open.
+	Network              peer.Network
+	SystemHost, DataHost *raft.Host
+	// Cluster and Replicas are set by StartSystem. Replicas then owns DataHost.
+	Cluster  *system.Cluster
+	Replicas *replicas.Set
+	// Resharding, Reporter and Placing are set by Join.
+	Resharding *reshard.Driver
+	Reporter   *reports.Reporter
+	Placing    *driver.Driver
+	// Router is set by StartRouter.
+	Router *router.Router
+	// Board holds the reports of all nodes.
+	Board reports.Board
+
+	c   Config
+	log *slog.Logger
+	// restarted says that an earlier start initialized the data directory.
+	restarted bool
+	// storedCluster says that the state store had the cluster ID at startup.
+	storedCluster bool
+	syncer        *raft.Syncer
+	logWrites     raft.LogWrites
+	succession    *leadership.Succession
+	spreader      *leadership.Spreader
+	members       *members.Driver
+	// leaving is set when the member begins to stop, and removed when it learns of its removal.
+	leaving, removed atomic.Bool
+
+	// ctx ends the background goroutines.
+	ctx        context.Context //nolint:containedctx // lives as long as the member
+	stop       context.CancelFunc
+	background sync.WaitGroup
+}
+
+// New reads the member records from the state store.
+func New(c Config) (*Member, error) {
+	id := c.Identity()
+	m := &Member{c: c, log: c.Log, Roster: newRoster(id, datadir.Member{ID: id.NodeID, Name: c.Name, PeerURLs: c.PeerURLs})}
+	var err error
+	if m.Roster.system, err = system.Open(c.Storage.DB, raft.Prefix(placement.SystemShard, m.Roster.replica)); err != nil {
+		return nil, err
+	}
+	m.succession = leadership.NewSuccession(id.NodeID, m.Roster, c.Heartbeat, c.Election,
+		func(ctx context.Context, node, missing uint64) (bool, error) {
+			return remote.Missed(ctx, m.Network, node, missing)
+		})
+	m.ctx, m.stop = context.WithCancel(context.Background())
+	return m, nil
+}
+
+// Refused is peer.Config.Refused.
+func (m *Member) Refused(e *peer.RefusedError) {
+	err := m.Roster.refused(e)
+	if errors.Is(err, peer.ErrRemoved) {
+		m.removed.Store(true)
+	}
+	if err != nil {
+		m.c.Fail(err)
+	}
+}
+
+// Gone is peer.Config.Gone.
+func (m *Member) Gone(node uint64) { m.succession.Lost(node) }
+
+// Removed reports whether a peer has told this member of its removal.
+func (m *Member) Removed() bool { return m.removed.Load() }
+
+// Close stops whatever has started, and closes the network and the hosts. The state store stays open.
+func (m *Member) Close() {
+	if m.members != nil {
+		m.members.Close()
+	}
+	m.stopPlacement()
+	m.stop()
+	m.background.Wait()
+	m.stopLeading()
+	if m.Router != nil {
+		m.Router.Close()
+	}
+	if m.Network != nil {
+		m.Network.Close()
+	}
+	if m.Replicas != nil {
+		m.Replicas.Close()
+	} else if m.DataHost != nil {
+		m.DataHost.Close()
+	}
+	if m.SystemHost != nil {
+		m.SystemHost.Close()
+	}
+}
