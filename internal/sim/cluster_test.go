@@ -3,7 +3,6 @@ package sim
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"runtime"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
-	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -38,9 +36,10 @@ type options struct {
 	snapshotEntries uint64
 	// narrow has the cluster do without transactions over several shards.
 	narrow bool
-	// reshards runs the drivers of reshards, with spacing as their reshard.Config.Spacing.
-	reshards bool
-	spacing  time.Duration
+	// scripted leaves the choice of leaders to the test and to Raft's own timeouts.
+	scripted bool
+	// spacing is reshard.Config.Spacing.
+	spacing time.Duration
 	// hides, if not nil, says which replicas a node's router must not use.
 	hides func(node, shardID uint64) bool
 	// tick is Raft's, 0 for the short one of most tests.
@@ -85,8 +84,6 @@ type cluster struct {
 	// atStep is called between the steps of a reshard; nil for nothing. diskFull refuses the space for one.
 	atStep   atomic.Pointer[func(ctx context.Context, at string)]
 	diskFull atomic.Bool
-	// made is set when the first shards have their shapes.
-	made atomic.Bool
 	// unswept keeps the shards from taking over compactions.
 	unswept atomic.Bool
 	// ctx ends, and wg is waited for, when the cluster is closed.
@@ -124,7 +121,6 @@ func newCluster(tb testing.TB, o options) *cluster {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, time.Minute)
 	defer cancel()
-	c.bootstrap(ctx, processes)
 	var served errgroup.Group
 	for _, p := range processes {
 		served.Go(func() error { return p.serve(ctx) })
@@ -132,77 +128,21 @@ func newCluster(tb testing.TB, o options) *cluster {
 	if err := served.Wait(); err != nil {
 		tb.Fatal(err)
 	}
-	c.shape(ctx)
-	c.made.Store(true)
+	c.awaitFormed(ctx)
 	if c.monitor != nil {
 		c.wg.Go(c.monitor.run)
 	}
 	return c
 }
 
-// bootstrap makes the cluster, at the leader of the system shard, and announces each node
-// there.
-func (c *cluster) bootstrap(ctx context.Context, processes []*process) {
+// awaitFormed waits until every node knows the final cluster version and serves from all its replicas.
+func (c *cluster) awaitFormed(ctx context.Context) {
 	c.tb.Helper()
-	var records []system.NodeRecord
-	for _, n := range c.nodes {
-		records = append(records, n.record())
-	}
-	var splits [][]byte
-	for _, s := range c.options.splits {
-		splits = append(splits, []byte(s))
-	}
-	for _, self := range records {
-		for announced := false; !announced; {
-			for _, p := range processes {
-				if p.cluster.Replica().Serving() == 0 {
-					continue
-				}
-				attempt, cancel := context.WithTimeout(ctx, time.Second)
-				_, err := p.cluster.Bootstrap(attempt, self, records, splits)
-				cancel()
-				announced = announced || err == nil
-			}
-			if !announced && !pause(ctx, time.Millisecond) {
-				c.tb.Fatal("no system shard")
-			}
-		}
-	}
-}
-
-// takeFirstShape gives the data shards what they own.
-func (c *cluster) shape(ctx context.Context) {
-	c.tb.Helper()
-	state := c.nodes[0].running().cluster.State()
-	if state.Partial() {
-		for _, n := range c.nodes {
-			for id := range state.Shards {
-				for state.ReplicaOf(id, n.id) != 0 && n.running().shards()[id] == nil {
-					if !pause(ctx, time.Millisecond) {
-						c.tb.Fatal("a shard has no shape")
-					}
-				}
-			}
-		}
-		return
-	}
-	for id := range state.Shards {
-		shape := shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(id)}
-		for {
-			d := c.leader(ctx, id).shards()[id]
-			if d.Shape().HasShape() {
-				break
-			}
-			if err := d.GiveShape(ctx, shape); err != nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrNotApplied) {
-				c.tb.Fatal(err)
-			}
-		}
-	}
-	for _, n := range c.nodes {
-		for _, d := range n.running().shards() {
-			for !d.Shape().HasShape() {
+	for _, p := range c.alive() {
+		for id := range p.State().Shards {
+			for p.State().Cluster.Version != system.Version || p.ReplicaOf(id, p.node.id) != 0 && p.shards()[id] == nil {
 				if !pause(ctx, time.Millisecond) {
-					c.tb.Fatal("a shard has no shape")
+					c.tb.Fatalf("node %d does not serve shard %d", p.node.id, id)
 				}
 			}
 		}

@@ -1,10 +1,11 @@
 // Package sim tests whole clusters in one process, in fake time, under injected faults.
 //
-// Nodes consist of the real Raft hosts, shards and router, on file systems that lose unsynced
+// Nodes are the server's own members (package member), on file systems that lose unsynced
 // writes. The network delays, drops, duplicates and reorders messages.
 //
 //	network_test.go   Raft messages in transit
 //	wire_test.go      calls between nodes
+//	config_test.go    a member's configuration and hooks
 //	node_test.go      starting and crashing a node
 //	cluster_test.go   the cluster and its faults
 //	truth_test.go     the reference history of events

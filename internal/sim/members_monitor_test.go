@@ -11,6 +11,7 @@ import (
 
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
 )
@@ -173,10 +174,10 @@ func (m *monitor) look() {
 		if p == nil || !p.enter() {
 			continue
 		}
-		for id := range p.machine.State().Removed {
+		for id := range p.State().Removed {
 			gone[id] = true
 		}
-		for id := range p.machine.State().Retired {
+		for id := range p.State().Retired {
 			m.retired[id] = true
 		}
 		for _, r := range p.replicas() {
@@ -264,9 +265,9 @@ func (m *monitor) majority(shard uint64, w *watched) {
 // hostOf returns the host that runs a node's replica of a shard.
 func hostOf(shard uint64, n *node) string {
 	if shard == placement.SystemShard {
-		return hostID("system", n.id)
+		return member.HostID("system", n.id)
 	}
-	return hostID("data", n.id)
+	return member.HostID("data", n.id)
 }
 
 // lasts reports whether the disks of a shard's replica on a host are there.
@@ -331,8 +332,8 @@ func (c *cluster) membersSaid() string {
 		if p == nil {
 			continue
 		}
-		state := p.machine.State()
-		fmt.Fprintf(&b, "\n  asks %v, was told of %v", p.known(), n.told)
+		state := p.State()
+		fmt.Fprintf(&b, "\n  asks %v, was told of %v", p.Nodes(), n.told)
 		for _, m := range state.SortedNodes() {
 			fmt.Fprintf(&b, "\n  knows %d instance %q leaving %v learner %v", m.ID, m.Instance, m.Leaving, m.Learner)
 		}

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -80,7 +79,7 @@ func (o *operator) add(p *process) {
 		return
 	}
 	urls := []string{address("peer", o.rnd.Uint64())}
-	if _, err := p.cluster.AddMember(ctx, urls, o.rnd.IntN(3) == 0, state.Cluster.Members); err != nil {
+	if _, err := p.member.Service(false).AddMember(ctx, urls, o.rnd.IntN(3) == 0); err != nil {
 		return
 	}
 	if o.rnd.IntN(6) > 0 {
@@ -104,31 +103,15 @@ func (o *operator) join(urls []string, instance string) {
 	})
 }
 
-// caughtUp reports whether a node answers and has applied about as much as another.
-func (p *process) caughtUp(ctx context.Context, node uint64) bool {
-	if node == p.node.id {
-		return true
-	}
-	for _, r := range p.replicas() {
-		if p.cluster.State().Partial() && p.ReplicaOf(r.ShardID(), node) == 0 {
-			continue
-		}
-		index, err := p.applied(ctx, node, r.ShardID())
-		if err != nil || !raft.CaughtUp(index, r.Applied()) {
-			return false
-		}
-	}
-	return true
-}
-
 // promote has a learner vote.
 func (o *operator) promote(p *process) {
 	ctx, cancel := o.patience()
 	defer cancel()
 	state := p.cluster.State()
 	for _, n := range state.SortedNodes() {
-		if n.Learner && !n.Leaving && n.Instance != "" && p.caughtUp(ctx, n.ID) {
-			if p.cluster.PromoteMember(ctx, n.ID, state.Cluster.Members) == nil {
+		if n.Learner && !n.Leaving && n.Instance != "" {
+			o.change(ctx, n.ID, p.member.Service(false).PromoteMember)
+			if now, ok := p.State().Nodes[n.ID]; ok && !now.Learner {
 				o.promoted++
 			}
 		}
@@ -141,7 +124,7 @@ func (o *operator) removeAny(p *process) {
 	o.remove(p, members[o.rnd.IntN(len(members))].ID)
 }
 
-// remove removes a member, if a majority of the other voters is there and has caught up.
+// remove removes a member, if the member rules allow it.
 func (o *operator) remove(p *process, id uint64) {
 	ctx, cancel := o.patience()
 	defer cancel()
@@ -154,29 +137,24 @@ func (o *operator) remove(p *process, id uint64) {
 		o.gone(state)
 		return
 	}
-	all, live := 0, 0
-	for _, n := range state.SortedNodes() {
-		if n.Learner || n.ID == id {
-			continue
-		}
-		all++
-		if !n.Leaving && p.caughtUp(ctx, n.ID) {
-			live++
-		}
-	}
-	if m.Leaving || !m.Learner && live <= all/2 {
+	if m.Leaving {
 		return
 	}
-	if p.cluster.RemoveMember(ctx, id, state.Cluster.Members) == nil {
+	o.change(ctx, id, p.member.Service(false).RemoveMember)
+	if now, ok := p.State().Nodes[id]; !ok || now.Leaving {
 		o.removed++
 	}
-	// It is carried out while other things go on, or before.
-	for range 200 * o.rnd.IntN(2) {
-		if state = p.cluster.State(); state.Removed[id].ID != 0 || !pause(ctx, 10*time.Millisecond) {
-			break
-		}
+	o.gone(p.State())
+}
+
+// change requests a change of a member. Half of the time it hangs up early, so that changes overlap.
+func (o *operator) change(ctx context.Context, id uint64, request func(context.Context, uint64) error) {
+	if o.rnd.IntN(2) == 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, 100*time.Millisecond)
+		defer cancel()
 	}
-	o.gone(state)
+	_ = request(ctx, id) // the records show the outcome
 }
 
 // gone notes that the node whose disks were lost has been removed.
@@ -246,7 +224,7 @@ func (o *operator) stopForgotten() {
 		if p == nil {
 			continue
 		}
-		known := p.known()
+		known := p.Nodes()
 		if !slices.ContainsFunc(members, func(n *node) bool { return !n.lost && n.id != stray.id && slices.Contains(known, n.id) }) {
 			o.stop[i]()
 		}

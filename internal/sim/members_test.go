@@ -26,6 +26,7 @@ func TestMembers(t *testing.T) {
 }
 
 // runMembers lets clients use a cluster whose members change while it is being broken, and checks everything.
+// With options.spacing it also reshards.
 func runMembers(t *testing.T, o options, f faults, ch chaos, clients int, length time.Duration) {
 	t.Helper()
 	t.Logf("seed %d, %d nodes at first", o.seed, o.members)
@@ -39,7 +40,7 @@ func runMembers(t *testing.T, o options, f faults, ch chaos, clients int, length
 		w.wg.Go(func() { every(c.rnd, 2*time.Second, w.stop, func() { w.compact(c.rnd) }) })
 		op := &operator{w: w, c: c, rnd: rand.New(rand.NewPCG(o.seed, 20))}
 		w.wg.Go(func() { op.run(200*time.Millisecond + o.spacing/2) }) // each change aborts a reshard
-		if o.reshards {
+		if o.spacing > 0 {
 			rnd := rand.New(rand.NewPCG(o.seed, 21))
 			w.wg.Go(func() { every(rnd, 200*time.Millisecond, w.stop, func() { w.reshardOnce(rnd) }) })
 		}
@@ -56,7 +57,7 @@ func runMembers(t *testing.T, o options, f faults, ch chaos, clients int, length
 			return closed(ended)
 		})
 		op.finish()
-		if o.reshards {
+		if o.spacing > 0 {
 			c.awaitTidy()
 			t.Logf("%d reshards committed", c.newestState().Cluster.Epoch-1)
 		}

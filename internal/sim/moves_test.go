@@ -26,7 +26,7 @@ func TestRandomMoves(t *testing.T) {
 	for round := range uint64(testenv.Sized(1, 20)) {
 		o := options{
 			seed: first + round, splits: []string{"b"}, snapshotEntries: 100, tick: 50 * time.Millisecond,
-			members: 5, factor: 3, reshards: true,
+			members: 5, factor: 3,
 		}
 		t.Logf("seed %d", o.seed)
 		synctest.Test(t, func(t *testing.T) {
@@ -132,7 +132,7 @@ func (c *cluster) storesTheRecords() bool {
 				want[id] = replica
 			}
 		}
-		stored, err := p.data.Stored()
+		stored, err := p.member.DataHost.Stored()
 		return err != nil || !maps.Equal(stored, want) || len(p.shards()) != len(want)
 	})
 }

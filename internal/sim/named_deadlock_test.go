@@ -9,27 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/lock"
-	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
-
-// lockPeers are the other nodes of a process.
-type lockPeers struct{ p *process }
-
-func (l lockPeers) Nodes() (others []uint64) {
-	for id := uint64(1); id <= nodes; id++ {
-		if id != l.p.node.id {
-			others = append(others, id)
-		}
-	}
-	return others
-}
-
-func (l lockPeers) Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error) {
-	return remote.Waits(ctx, mesh(l), node, clients)
-}
 
 // Clients take two locks at a time in any order, through any nodes, while nodes are cut off and heal,
 // and messages are lost and late. They wait for as long as it takes: only the end of deadlocks has them
@@ -41,7 +23,7 @@ func TestDeadlocksUnderFaults(t *testing.T) {
 		for i := range services {
 			p := c.node(uint64(i + 1))
 			services[i] = lock.New(lock.Config{
-				Store: routed{p.router}, Node: routed{p.router}, Peers: lockPeers{p}, Patience: time.Second, Now: time.Now,
+				Store: routed{p.router}, Node: routed{p.router}, Peers: p.member.LockPeers(), Patience: time.Second, Now: time.Now,
 			})
 			p.waits = services[i].Waits
 			defer services[i].Close()

@@ -19,7 +19,7 @@ func copysets(t *testing.T, size int, fn func(c *cluster)) {
 	t.Helper()
 	untilShown(t, options{
 		seed: testenv.Seed(t), splits: []string{"b"}, snapshotEntries: never, tick: 50 * time.Millisecond,
-		members: size, factor: 3, reshards: true,
+		members: size, factor: 3,
 	}, fn)
 }
 
@@ -101,7 +101,7 @@ func (c *cluster) awaitKeys(node, id uint64, n int) {
 // storedReplica returns the ID of the replica of a shard that a node has on disk, or 0.
 func (c *cluster) storedReplica(node, id uint64) uint64 {
 	c.tb.Helper()
-	stored, err := c.at(node).data.Stored()
+	stored, err := c.at(node).member.DataHost.Stored()
 	if err != nil {
 		c.tb.Fatal(err)
 	}

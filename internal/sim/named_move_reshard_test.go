@@ -36,7 +36,7 @@ func TestReshardsWithinACopyset(t *testing.T) {
 		for node := uint64(1); node <= 3; node++ {
 			c.moveReplica(left, node+3, node)
 		}
-		if err := c.node(1).resharding.AutoMerge(c.ctx, []byte("b"), nil); !errors.Is(err, reshard.ErrManual) {
+		if err := c.node(1).member.Resharding.AutoMerge(c.ctx, []byte("b"), nil); !errors.Is(err, reshard.ErrManual) {
 			t.Fatalf("an automatic merge of an initial split: %v", err)
 		}
 		c.node(1).merging("b").commits()

@@ -10,6 +10,7 @@ import (
 
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
@@ -90,17 +91,21 @@ func (c *cluster) deafenSystem(end chan struct{}) {
 	c.tb.Helper()
 	const id = 99
 	var replicas []*raft.Replica
+	targets := make(map[uint64]string)
+	for _, n := range c.nodes {
+		targets[n.id] = member.HostID("system", n.id)
+	}
 	for _, n := range c.nodes {
 		p := n.running()
 		machine, err := system.Open(p.db, raft.Prefix(id, n.id))
 		if err != nil {
 			c.tb.Fatal(err)
 		}
-		config := raft.ReplicaConfig{ShardID: id, ReplicaID: n.id, Members: n.targets("system"), Machine: machine, Bind: func(*raft.Replica) {}}
+		config := raft.ReplicaConfig{ShardID: id, ReplicaID: n.id, Members: targets, Machine: machine, Bind: func(*raft.Replica) {}}
 		if n.id == 1 {
 			config.Leads = stopper{end}
 		}
-		r, err := p.system.Start(config)
+		r, err := p.member.SystemHost.Start(config)
 		if err != nil {
 			c.tb.Fatal(err)
 		}

@@ -146,9 +146,9 @@ func (l *countedLeaders) Leader(shardID uint64) router.Leader {
 func TestCallsWaitForALeader(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t, p := c.tb, c.node(2)
-		leaders := &countedLeaders{Leaders: p.leaders()}
+		leaders := &countedLeaders{Leaders: p.member.Leaders()}
 		r := router.New(router.Config{
-			System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: leaders, Replicas: p.local, Timeout: callTimeout,
+			System: p.cluster, Order: p.cluster, UserStore: p.cluster, Leaders: leaders, Replicas: p.local, Timeout: callTimeout,
 		})
 		defer r.Close()
 		c.net.sever(around(2)...)

@@ -27,7 +27,7 @@ func driven(t *testing.T, size int, splits []string, fn func(c *cluster)) {
 	t.Helper()
 	untilShown(t, options{
 		seed: testenv.Seed(t), splits: splits, snapshotEntries: never, tick: 100 * time.Millisecond,
-		members: size, factor: 3, reshards: true, driver: true,
+		members: size, factor: 3, driver: true,
 	}, func(c *cluster) {
 		c.setPlacement(func(p *system.PlacementRecord) { p.Window = 1 })
 		fn(c)
@@ -36,7 +36,7 @@ func driven(t *testing.T, size int, splits []string, fn func(c *cluster)) {
 
 func (c *cluster) setPlacement(edit func(*system.PlacementRecord)) {
 	c.tb.Helper()
-	if err := c.leader(c.ctx, shardmap.SystemShard).placing.Set(c.ctx, edit); err != nil {
+	if err := c.leader(c.ctx, shardmap.SystemShard).member.Placing.Set(c.ctx, edit); err != nil {
 		c.tb.Fatal(err)
 	}
 }
@@ -45,7 +45,7 @@ func (c *cluster) setPlacement(edit func(*system.PlacementRecord)) {
 func (c *cluster) awaitPlacement(what string, ok func(*system.State) bool) *system.State {
 	c.tb.Helper()
 	for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Second) {
-		state, status := c.records(), c.alive()[0].placing.Status(c.ctx, time.Second)
+		state, status := c.records(), c.alive()[0].member.Placing.Status(c.ctx, time.Second)
 		if ok(state) && !status.GetStale() && len(status.GetRunning())+len(status.GetPlan()) == 0 {
 			return state
 		}
@@ -140,7 +140,7 @@ func TestPlanOmitsTheRunningSplit(t *testing.T) {
 		}))
 		c.setPlacement(func(p *system.PlacementRecord) { p.Auto, p.SplitBytes = true, 64<<10 })
 		c.eventually("the driver splits the shard", copied.Load)
-		if status := c.node(1).placing.Status(c.ctx, time.Second); len(status.GetRunning()) != 1 || len(status.GetPlan()) != 0 {
+		if status := c.node(1).member.Placing.Status(c.ctx, time.Second); len(status.GetRunning()) != 1 || len(status.GetPlan()) != 0 {
 			c.tb.Errorf("running %v, planned %v", status.GetRunning(), status.GetPlan())
 		}
 	})
@@ -168,7 +168,7 @@ func TestReplayedWritesAreNoLoad(t *testing.T) {
 		c.lead(shardA, 4)
 		var report reports.Shard
 		c.eventually("the new leader reports", func() bool {
-			report, _ = c.node(1).board.Shard(shardA)
+			report, _ = c.node(1).member.Board.Shard(shardA)
 			return report.Node == 4
 		})
 		if report.Writes != 0 {
@@ -183,7 +183,7 @@ func TestOperatorRequestsOnAnyNode(t *testing.T) {
 		c.setPlacement(func(p *system.PlacementRecord) { p.Paused = true })
 		c.putAtLeader(2, "a")
 		c.putAtLeader(3, "x")
-		d := c.node(6).placing
+		d := c.node(6).member.Placing
 		want := func(what string, got, want error) {
 			c.tb.Helper()
 			if !errors.Is(got, want) {

@@ -95,7 +95,7 @@ func TestGatewayLeavesAStalledLeaderlessHolder(t *testing.T) {
 
 // The gateway has not heard of a revocation. It learns of later revisions from reports, which carry no auth epoch.
 func TestRemoteStreamShowsNothingAfterARevocation(t *testing.T) {
-	o := options{seed: testenv.Seed(t), snapshotEntries: never, tick: 200 * time.Millisecond, members: 5, factor: 3, reshards: true}
+	o := options{seed: testenv.Seed(t), snapshotEntries: never, tick: 200 * time.Millisecond, members: 5, factor: 3}
 	untilShown(t, o, func(c *cluster) {
 		c.lead(1, 1)
 		c.lead(shardA, 1)

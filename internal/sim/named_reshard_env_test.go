@@ -24,7 +24,7 @@ const firstTarget = shardD + 1
 // resharding is bubble for a cluster that can reshard.
 func resharding(t *testing.T, fn func(c *cluster)) {
 	t.Helper()
-	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never, reshards: true}, fn)
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never}, fn)
 }
 
 // operation is a reshard that runs while the test goes on.
@@ -38,11 +38,11 @@ func (p *process) splitting(at ...string) operation {
 	for _, key := range at {
 		split = append(split, []byte(key))
 	}
-	return operation{p.node.c, meanwhile(func() (none struct{}, err error) { return none, p.resharding.Split(p.ctx, split, nil) })}
+	return operation{p.node.c, meanwhile(func() (none struct{}, err error) { return none, p.member.Resharding.Split(p.ctx, split, nil) })}
 }
 
 func (p *process) merging(at string) operation {
-	return operation{p.node.c, meanwhile(func() (none struct{}, err error) { return none, p.resharding.Merge(p.ctx, []byte(at), nil) })}
+	return operation{p.node.c, meanwhile(func() (none struct{}, err error) { return none, p.member.Resharding.Merge(p.ctx, []byte(at), nil) })}
 }
 
 // ends waits for the operation, which must end with an error that is want.

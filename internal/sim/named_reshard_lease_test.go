@@ -103,7 +103,7 @@ func TestGrantCounterSurvivesASplit(t *testing.T) {
 
 // Each reshard restarts the lease clock. A lease that nobody renews expires all the same.
 func TestReshardsDoNotKeepADeadLeaseAlive(t *testing.T) {
-	bubbleOf(t, options{seed: testenv.Seed(t), snapshotEntries: never, reshards: true, spacing: time.Second}, func(c *cluster) {
+	bubbleOf(t, options{seed: testenv.Seed(t), snapshotEntries: never, spacing: time.Second}, func(c *cluster) {
 		p, began := c.node(1), time.Now()
 		p.grant(c.tb, 1, 3)
 		for {
@@ -205,7 +205,7 @@ func TestCoordinatorOfARetiredPrimaryDoesNotRepeat(t *testing.T) {
 // Without cross-shard transactions, the owner of a revoked lease freezes only after all shards have deleted
 // its keys. Afterwards the cluster runs such transactions.
 func TestFreezeWaitsForHalfRevokedLeases(t *testing.T) {
-	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never, reshards: true, narrow: true}, func(c *cluster) {
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never, narrow: true}, func(c *cluster) {
 		t, p, id := c.tb, c.node(1), c.leaseAt(shardA)
 		c.place(shardB, c.nodes[2])
 		p.grant(t, id, 60)

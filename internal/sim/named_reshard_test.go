@@ -22,7 +22,7 @@ import (
 // The first split starts the oracle above the only shard's revision and keeps its history and compaction. A
 // merge leads back to one shard.
 func TestFirstSplitAndMergeBack(t *testing.T) {
-	bubbleOf(t, options{seed: testenv.Seed(t), snapshotEntries: never, reshards: true}, func(c *cluster) {
+	bubbleOf(t, options{seed: testenv.Seed(t), snapshotEntries: never}, func(c *cluster) {
 		t, p := c.tb, c.node(2)
 		gone := p.put(t, "a", "0")
 		old := p.put(t, "a", "1")
@@ -350,7 +350,7 @@ func TestSourceIsWipedAfterTheTargetsServe(t *testing.T) {
 		t := c.tb
 		c.node(1).put(t, "b/x", "1")
 		stores := func(node uint64) bool {
-			stored, err := c.node(node).data.Stored()
+			stored, err := c.node(node).member.DataHost.Stored()
 			return err != nil || stored[shardB] != 0
 		}
 		c.hideTargets()
@@ -426,7 +426,7 @@ func TestBackupKeepsRetiredShards(t *testing.T) {
 // and a removal does not wait for retired shards.
 func TestReshardsAndMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, options{seed: 1, splits: fourShards, snapshotEntries: never, tick: 20 * time.Millisecond, members: 3, reshards: true})
+		c := newCluster(t, options{seed: 1, splits: fourShards, snapshotEntries: never, tick: 20 * time.Millisecond, members: 3})
 		defer c.close()
 		p := c.node(1)
 		p.put(t, "b/x", "1")

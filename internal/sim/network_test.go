@@ -10,7 +10,7 @@ import (
 
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/peer"
 )
 
 // link is a direction between two nodes.
@@ -39,8 +39,8 @@ type fate struct {
 type network struct {
 	mu  sync.Mutex
 	rnd *rand.Rand
-	// ends are the hosts that listen, by address.
-	ends map[string]*transport
+	// ends are the hosts that listen.
+	ends map[endpoint]*transport
 	// cut links carry nothing; deaf ones nothing of Raft. Both by direction.
 	cut, deaf map[link]bool
 	faults    faults
@@ -53,7 +53,7 @@ type network struct {
 }
 
 func newNetwork(rnd *rand.Rand) *network {
-	return &network{rnd: rnd, ends: make(map[string]*transport), cut: make(map[link]bool), deaf: make(map[link]bool)}
+	return &network{rnd: rnd, ends: make(map[endpoint]*transport), cut: make(map[link]bool), deaf: make(map[link]bool)}
 }
 
 func (n *network) setFaults(f faults) {
@@ -147,41 +147,47 @@ func (n *network) passes(l link) bool {
 	return !n.cut[l]
 }
 
+// connects reports whether the link between two nodes works in both directions.
+func (n *network) connects(a, b uint64) bool { return n.passes(link{a, b}) && n.passes(link{b, a}) }
+
 // parcel is messages on their way.
 type parcel struct {
 	data []byte
 	at   time.Time
 }
 
-// transport is one host's end of the network, a raft.Wire.
-type transport struct {
-	net    *network
-	p      *process
+// endpoint names a Raft host.
+type endpoint struct {
 	node   uint64
 	system bool
-	// host is the host's id, address where others reach it.
-	host, address string
+}
+
+// transport is one host's end of the network, a peer.HostWire.
+type transport struct {
+	net *network
+	p   *process
+	endpoint
 	// dead is set when the host's process has died.
 	dead    *atomic.Bool
-	message func(from string, frame []byte)
-	chunk   func(from string, frame []byte) bool
+	message func(from uint64, frame []byte)
+	chunk   func(from uint64, frame []byte) bool
 	ctx     context.Context
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 }
 
-func (t *transport) Listen(message func(from string, frame []byte), chunk func(from string, frame []byte) bool) {
+func (t *transport) Listen(message func(from uint64, frame []byte), chunk func(from uint64, frame []byte) bool) {
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
 	t.message, t.chunk = message, chunk
-	t.net.ends[t.address] = t
+	t.net.ends[t.endpoint] = t
 }
 
 func (t *transport) StopListening() {
 	t.net.mu.Lock()
-	if t.net.ends[t.address] == t {
-		delete(t.net.ends, t.address)
+	if t.net.ends[t.endpoint] == t {
+		delete(t.net.ends, t.endpoint)
 	}
 	t.net.mu.Unlock()
 	t.cancel()
@@ -189,21 +195,21 @@ func (t *transport) StopListening() {
 }
 
 // arrive hands a parcel to whoever listens at an address now.
-func (n *network) arrive(from *transport, address string, data []byte) {
+func (n *network) arrive(from *transport, address endpoint, data []byte) {
 	n.mu.Lock()
 	to := n.ends[address]
 	n.mu.Unlock()
 	if to == nil || to.dead.Load() || !letIn(from.p, to.p) {
 		return
 	}
-	to.message(from.host, data)
+	to.message(from.node, data)
 }
 
-func (t *transport) Connect(_ context.Context, target string) (raft.WireConn, error) {
+func (t *transport) Connect(_ context.Context, node uint64) (peer.Sender, error) {
 	if t.dead.Load() {
 		return nil, errCut
 	}
-	c := &connection{t: t, to: target, queue: make(chan parcel, 4096), closed: make(chan struct{})}
+	c := &connection{t: t, to: endpoint{node, t.system}, queue: make(chan parcel, 4096), closed: make(chan struct{})}
 	t.wg.Go(c.run)
 	return c, nil
 }
@@ -211,7 +217,7 @@ func (t *transport) Connect(_ context.Context, target string) (raft.WireConn, er
 // connection carries messages in order, but for those that the network reorders.
 type connection struct {
 	t      *transport
-	to     string
+	to     endpoint
 	queue  chan parcel
 	closed chan struct{}
 	// at is when the last parcel arrives.
@@ -243,7 +249,7 @@ func (c *connection) Send(frame []byte) error {
 	n := c.t.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := link{c.t.node, nodeOf(c.to)}
+	l := link{c.t.node, c.to.node}
 	if n.cut[l] || n.deaf[l] {
 		return nil
 	}
@@ -304,14 +310,14 @@ func (c *connection) later(b raftpb.MessageBatch, m raftpb.Message) {
 
 var errCut = errors.New("sim: the link is cut")
 
-func (t *transport) ConnectSnapshot(_ context.Context, target string) (raft.WireConn, error) {
-	return &snapshotConnection{t, target}, nil
+func (t *transport) ConnectSnapshot(_ context.Context, node uint64) (peer.Sender, error) {
+	return &snapshotConnection{t, endpoint{node, t.system}}, nil
 }
 
 // snapshotConnection carries the chunks of a snapshot one by one.
 type snapshotConnection struct {
 	t  *transport
-	to string
+	to endpoint
 }
 
 func (*snapshotConnection) Close() {}
@@ -319,7 +325,7 @@ func (*snapshotConnection) Close() {}
 func (c *snapshotConnection) Send(part []byte) error {
 	n := c.t.net
 	n.mu.Lock()
-	l := link{c.t.node, nodeOf(c.to)}
+	l := link{c.t.node, c.to.node}
 	lost := n.cut[l] || n.deaf[l] || c.t.dead.Load()
 	way := n.way()
 	n.mu.Unlock()
@@ -334,7 +340,7 @@ func (c *snapshotConnection) Send(part []byte) error {
 	if to == nil || to.dead.Load() || !letIn(c.t.p, to.p) {
 		return errCut
 	}
-	if !to.chunk(c.t.host, part) {
+	if !to.chunk(c.t.node, part) {
 		return errCut
 	}
 	return nil

@@ -1,14 +1,10 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,15 +14,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/placement/driver"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -73,32 +64,20 @@ func newNode(c *cluster, id, replica uint64) *node {
 	}
 }
 
-// record is what the node says of itself.
-func (n *node) record() system.NodeRecord {
-	return system.NodeRecord{ID: n.id, Name: address("node", n.id), PeerURLs: n.urls, Instance: n.instance}
-}
-
 // process is a node that runs.
 type process struct {
-	node    *node
-	db      *pebble.DB
-	system  *raft.Host
-	data    *raft.Host
-	machine *system.Machine
+	node   *node
+	db     *pebble.DB
+	member *member.Member
+	*member.Roster
+	// cluster, local and router are the member's.
 	cluster *system.Cluster
 	local   *replicas.Set
 	router  *router.Router
-	// server answers calls of other nodes.
-	server atomic.Pointer[remote.Server]
-	// board holds the reports of all nodes. reporter is nil until the data shards run.
-	board    reports.Board
-	reporter *reports.Reporter
-	// placing is nil without options.driver.
-	placing *driver.Driver
-	// resharding is nil unless the cluster reshards.
-	resharding *reshard.Driver
-	// driver and leaving go on where the members change.
-	driver *members.Driver
+	// handler serves calls of other nodes.
+	handler atomic.Pointer[func(context.Context, uint64, []byte) []byte]
+	// since is when the process started.
+	since time.Time
 	// ctx ends when the process has died.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -147,72 +126,12 @@ func (n *node) running() *process {
 	return n.process
 }
 
-func hostID(name string, id uint64) string {
-	kind := 1
-	if name == "system" {
-		kind = 2
-	}
-	return fmt.Sprintf("%08x-%04x-4000-800%d-%012d", id>>32, id>>16&0xffff, kind, id&0xffff)
-}
-
 func address(name string, id uint64) string { return fmt.Sprintf("%s-%d", name, id) }
-
-// nodeOf returns the node with a host at an address.
-func nodeOf(address string) uint64 {
-	id, err := strconv.ParseUint(address[strings.LastIndexByte(address, '-')+1:], 10, 64)
-	if err != nil {
-		panic(err)
-	}
-	return id
-}
-
-// born returns the first nodes by the ids of their replicas, none for a node that joined.
-func (n *node) born() map[uint64]uint64 {
-	first := make(map[uint64]uint64)
-	for id := uint64(1); n.told == nil && id <= n.c.options.size(); id++ {
-		first[id] = id
-	}
-	return first
-}
-
-// targets are the first members of a shard whose replicas are on hosts of that name.
-func (n *node) targets(name string) map[uint64]string {
-	targets := make(map[uint64]string)
-	for id, node := range n.born() {
-		targets[id] = hostID(name, node)
-	}
-	return targets
-}
 
 const (
 	tick          = 10 * time.Millisecond
 	electionTicks = 10
 )
-
-func (p *process) open(name string) (*raft.Host, error) {
-	n := p.node
-	level := slog.LevelError + 4
-	if os.Getenv("RAFTLOG") != "" {
-		level = slog.LevelDebug
-	}
-	return raft.OpenHost(raft.HostConfig{
-		Dir: "/" + name, Name: name, NodeHostID: hostID(name, n.id), Address: address(name, n.id),
-		Resolve: func(target string) (string, bool) {
-			for _, id := range p.reachable() {
-				if hostID(name, id) == target {
-					return address(name, id), true
-				}
-			}
-			return "", false
-		},
-		DeploymentID: 7, LogShards: 1, Tick: cmp.Or(n.c.options.tick, tick), HeartbeatTicks: 2, ElectionTicks: electionTicks,
-		DB: p.db, Syncer: raft.NewSyncer(p.db), StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft,
-		Wire:            &transport{net: n.c.net, p: p, node: n.id, system: name == "system", host: hostID(name, n.id), address: address(name, n.id), dead: &p.dead},
-		Stall:           func(shardID uint64, at string) { n.c.stall(n.id, shardID, at) },
-		SnapshotEntries: n.c.options.snapshotEntries, KeptEntries: n.c.options.snapshotEntries / 10, KeptBytes: 1,
-		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With(slog.Uint64("node", n.id)),
-	})
-}
 
 // errRuns is returned for a node that is to be started and runs.
 var errRuns = errors.New("sim: the node runs")
@@ -221,149 +140,106 @@ var errRuns = errors.New("sim: the node runs")
 func (n *node) start() (*process, error) {
 	n.life <- struct{}{}
 	defer func() { <-n.life }()
-	p := &process{node: n, gone: make(chan struct{})}
-	p.ctx, p.cancel = context.WithCancel(n.c.ctx)
-	n.mu.Lock()
-	runs := n.opened != nil
-	if !runs {
-		n.opened = p
-	}
-	n.mu.Unlock()
-	if runs {
+	if n.latest() != nil {
 		return nil, errRuns
 	}
+	p := &process{node: n, gone: make(chan struct{}), since: time.Now()}
+	p.ctx, p.cancel = context.WithCancel(n.c.ctx)
 	var err error
 	options := raft.StateOptions(slowTables{n.state, &n.slowFlush}, quiet{})
 	options.MemTableSize = stateMemtable
-	p.db, err = pebble.Open("state", options)
-	if err != nil {
+	if p.db, err = pebble.Open("state", options); err != nil {
 		return nil, err
 	}
-	if p.machine, err = system.Open(p.db, raft.Prefix(placement.SystemShard, n.replica)); err != nil {
+	if p.member, err = member.New(p.config()); err != nil {
 		return nil, err
 	}
-	if p.system, err = p.open("system"); err != nil {
+	p.Roster = p.member.Roster
+	n.mu.Lock()
+	n.opened = p
+	n.mu.Unlock()
+	if err := p.member.Open(mesh{p}); err != nil {
 		return nil, err
 	}
-	if p.data, err = p.open("data"); err != nil {
+	if err := p.member.StartSystem(); err != nil {
 		return nil, err
 	}
-	c := system.Config{
-		Host: p.system, Machine: p.machine, Self: n.id, ReplicaID: n.replica, Members: n.born(), Targets: n.targets("system"),
-		Timeout: n.c.options.timeout(), Factor: n.c.options.factor,
-	}
-	c.Witness = func(ctx context.Context, node uint64) (raft.Voted, error) { return remote.Witness(ctx, mesh{p}, node) }
-	if n.c.monitor != nil || n.c.options.reshards {
-		c.Remote = func() system.Leader { return remote.SystemLeader(mesh{p}, p.cluster) }
-	}
-	if p.cluster, err = system.Start(c); err != nil {
-		return nil, err
-	}
-	p.local = replicas.New(replicas.Config{
-		Host: p.data, State: p.cluster.Changes, Self: n.id, First: n.born(), Oracle: oracle{p},
-		HostID:   func(node uint64) string { return hostID("data", node) },
-		Election: p.election(), Linger: 2 * n.c.options.timeout(), Fail: func(err error) { n.c.tb.Error(err) }, Log: p.data.Log(),
-	})
 	p.mu.Lock()
-	p.started = true
-	p.mu.Unlock()
-	p.answer()
+	defer p.mu.Unlock()
+	p.cluster, p.local, p.started = p.member.Cluster, p.member.Replicas, true
 	return p, nil
+}
+
+// latest returns the node's process even if it does not serve yet, or nil.
+func (n *node) latest() *process {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.opened
 }
 
 // callTimeout bounds calls of most tests.
 const callTimeout = 3 * time.Second
 
-// serve starts the data shards, once the node knows the map, and the router.
+// serve completes the start, and returns when the process serves clients. If that is before it has found a quorum,
+// the start goes on in the background.
 func (p *process) serve(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stop := context.AfterFunc(p.ctx, cancel)
-	defer stop()
 	p.mu.Lock()
-	ending := p.ending
-	if !ending {
-		p.begun.Add(1)
-	}
-	p.mu.Unlock()
-	if ending {
+	if p.ending {
+		p.mu.Unlock()
 		return errCut
 	}
-	defer p.begun.Done()
-	if p.node.c.monitor != nil {
-		p.wg.Go(p.knock)
-	}
-	for p.cluster.State().Cluster.ID == 0 {
-		if !pause(ctx, time.Millisecond) {
-			return context.Cause(ctx)
+	starting, cancel := context.WithCancel(p.ctx)
+	defer context.AfterFunc(ctx, cancel)()
+	served := make(chan error, 2)
+	p.begun.Go(func() {
+		defer cancel()
+		early := func() error {
+			p.startRouter()
+			served <- p.publish()
+			return nil
 		}
-	}
-	if p.node.c.monitor != nil {
-		if err := p.announce(ctx); err != nil {
-			return err
+		if p.node.c.monitor != nil {
+			early = nil // these tests check that a former member never serves
+			p.wg.Go(p.knock)
 		}
-	}
-	if err := p.local.Start(); err != nil {
-		return err
-	}
-	p.startReporting()
-	if delay := p.node.c.routerDelay; delay > 0 {
-		time.Sleep(delay)
-	}
-	p.router = router.New(router.Config{
-		System: p.cluster, Order: oracle{p}, UserStore: p.cluster, Leaders: p.leaders(), Replicas: p.routerReplicas(), Timeout: p.node.c.options.timeout(),
-		Holders: remote.Holders{Mesh: mesh{p}}, Reports: &p.board, Election: p.election(),
-		Self: p.node.id, WideWrites: !p.node.c.options.narrow,
+		err := p.member.Join(starting, early)
+		if err == nil {
+			p.startRouter()
+			err = p.member.Run(starting)
+		}
+		if err == nil {
+			err = p.publish()
+		}
+		served <- err
 	})
-	p.local.Connect(p.router)
-	p.answer()
-	p.wg.Go(p.sweep)
-	if p.node.c.options.reshards {
-		p.startResharding()
+	p.mu.Unlock()
+	return <-served
+}
+
+func (p *process) startRouter() {
+	if p.router != nil {
+		return
 	}
-	if p.node.c.options.driver {
-		p.startPlacing()
-	}
-	if p.node.c.monitor != nil {
-		if err := p.local.AwaitLeaders(ctx); err != nil {
-			return err
+	time.Sleep(p.node.c.routerDelay)
+	p.member.StartRouter()
+	p.router = p.member.Router
+	p.member.Answer(func(clients []string) []deadlock.Wait {
+		if p.waits == nil {
+			return nil
 		}
-		p.changeMembers()
-	}
-	if p.node.c.made.Load() {
-		if err := p.local.AwaitState(ctx); err != nil {
-			return err
-		}
-	}
+		return p.waits(clients)
+	}, nil)
+}
+
+// publish offers the process to clients, unless it has died.
+func (p *process) publish() error {
 	p.node.mu.Lock()
 	defer p.node.mu.Unlock()
 	if p.node.opened != p {
-		return errCut // it has died meanwhile
+		return errCut
 	}
 	p.node.process = p
 	return nil
-}
-
-// sweep has the shards take over the cluster's compactions.
-func (p *process) sweep() {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	p.wg.Go(func() {
-		<-p.gone
-		cancel()
-	})
-	for ctx.Err() == nil {
-		rev, changed := p.cluster.Compacted()
-		var again <-chan time.Time
-		if rev > 0 && (p.node.c.unswept.Load() || p.router.SweepTo(ctx, rev) != nil) {
-			again = time.After(100 * time.Millisecond)
-		}
-		select {
-		case <-changed:
-		case <-again:
-		case <-ctx.Done():
-		}
-	}
 }
 
 // close ends what runs of the process.
@@ -376,23 +252,7 @@ func (p *process) close() error {
 	p.ending = true
 	p.mu.Unlock()
 	p.begun.Wait()
-	if p.placing != nil {
-		p.placing.Close()
-	}
-	if p.driver != nil {
-		p.driver.Close()
-	}
-	if p.resharding != nil {
-		p.resharding.Close()
-	}
-	if p.reporter != nil {
-		p.reporter.Close()
-	}
-	if p.router != nil {
-		p.router.Close()
-	}
-	p.local.Close()
-	p.system.Close()
+	p.member.Close()
 	p.wg.Wait()
 	p.mu.Lock()
 	p.closing = true
@@ -416,6 +276,12 @@ func (n *node) die(powerCut bool, rnd *rand.Rand) error {
 	close(p.gone)
 	p.cancel()
 	if !powerCut {
+		// The kernel closes the ports of a dead process, which its peers notice.
+		for _, q := range n.c.alive() {
+			if n.c.ctx.Err() == nil && n.c.at(n.id) == nil && n.c.net.connects(n.id, q.node.id) {
+				q.member.Gone(n.id)
+			}
+		}
 		return p.close()
 	}
 	// The state is taken first: the log may be ahead of it, as it is on a disk, never

@@ -20,7 +20,7 @@ import (
 func TestRandomPlacement(t *testing.T) {
 	first := testenv.Seed(t)
 	for round := range uint64(testenv.Sized(1, 40)) {
-		o := options{seed: first + round, snapshotEntries: 400, tick: 20 * time.Millisecond, members: 7, factor: 3, driver: true, reshards: true}
+		o := options{seed: first + round, snapshotEntries: 400, tick: 20 * time.Millisecond, members: 7, factor: 3, driver: true}
 		if o.seed%3 != 0 {
 			o.splits = fourShards
 		}
@@ -94,15 +94,15 @@ func (w *workload) disturbPlacement(rnd *rand.Rand) {
 	switch n := rnd.IntN(10); {
 	case n < 4:
 		holders := state.Holders(r.Shard)
-		_ = p.placing.Move(ctx, r.Shard, holders[rnd.IntN(len(holders))], node, func() {})
+		_ = p.member.Placing.Move(ctx, r.Shard, holders[rnd.IntN(len(holders))], node, func() {})
 	case n < 6:
-		_ = p.placing.Drain(ctx, node, !state.Nodes[node].Draining)
+		_ = p.member.Placing.Drain(ctx, node, !state.Nodes[node].Draining)
 	case n < 7:
-		_ = p.placing.Set(ctx, func(s *system.PlacementRecord) { s.Factor = 3 + rnd.IntN(2) })
+		_ = p.member.Placing.Set(ctx, func(s *system.PlacementRecord) { s.Factor = 3 + rnd.IntN(2) })
 	case n < 9 && len(ranges) < 6:
-		_ = p.placing.Split(ctx, [][]byte{[]byte(splitKeys[rnd.IntN(len(splitKeys))])}, nil)
+		_ = p.member.Placing.Split(ctx, [][]byte{[]byte(splitKeys[rnd.IntN(len(splitKeys))])}, nil)
 	default:
-		_ = p.placing.Merge(ctx, r.Keys.Start, nil)
+		_ = p.member.Placing.Merge(ctx, r.Keys.Start, nil)
 	}
 }
 
@@ -139,7 +139,7 @@ func (c *cluster) awaitPlaced(lost uint64) {
 
 func (p *process) storesItsReplicas() bool {
 	state := p.cluster.State()
-	stored, err := p.data.Stored()
+	stored, err := p.member.DataHost.Stored()
 	for id := range state.Shards {
 		if stored[id] != state.ReplicaOf(id, p.node.id) {
 			return false

@@ -12,7 +12,7 @@ import (
 // hiding keeps some of a node's replicas from its router, which must then reach those shards remotely. The
 // replicas still vote and may lead, as a leaving replica does.
 type hiding struct {
-	set   *replicas.Set
+	set   router.Replicas
 	hides func(shardID uint64) bool
 
 	mu          sync.Mutex
@@ -29,15 +29,6 @@ func (h *hiding) Layout() *replicas.Layout {
 		h.real, h.shown = layout, &shown
 	}
 	return h.shown
-}
-
-// routerReplicas returns the replicas that the process's router may use.
-func (p *process) routerReplicas() router.Replicas {
-	hides := p.node.c.options.hides
-	if hides == nil {
-		return p.local
-	}
-	return &hiding{set: p.local, hides: func(shardID uint64) bool { return hides(p.node.id, shardID) }}
 }
 
 // hideOnOne hides each shard on one of three nodes, and hideOnTwo on two.

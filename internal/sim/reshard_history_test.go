@@ -46,7 +46,7 @@ func (p *process) everything(tb testing.TB, from, last int64) (all []proto.Messa
 
 // Reshards change nothing that can be read at any retained revision, also on a node that restarts.
 func TestReshardsKeepTheHistory(t *testing.T) {
-	bubbleOf(t, options{seed: testenv.Seed(t), snapshotEntries: never, reshards: true}, func(c *cluster) {
+	bubbleOf(t, options{seed: testenv.Seed(t), snapshotEntries: never}, func(c *cluster) {
 		t, p := c.tb, c.node(1)
 		w, rnd, from := newWorkload(t, c), rand.New(rand.NewPCG(c.options.seed, 7)), int64(1)
 		for round := range testenv.Sized(5, 30) {

@@ -39,7 +39,7 @@ func runResharded(t *testing.T, o options, f faults, ch chaos, length time.Durat
 	t.Helper()
 	t.Logf("seed %d, splits %q", o.seed, o.splits)
 	// The workload's leases last up to three seconds, and a new shard restarts their clock.
-	o.reshards, o.spacing = true, 1500*time.Millisecond
+	o.spacing = 1500*time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, o)
 		defer c.close()
@@ -100,7 +100,7 @@ func TestRandomReshardsAndMembers(t *testing.T) {
 	first := testenv.Seed(t)
 	for round := range uint64(testenv.Sized(1, 20)) {
 		o := options{seed: first + round, splits: fourShards, snapshotEntries: 400, tick: 20 * time.Millisecond, members: 1 + int((first+round)%3)}
-		o.reshards, o.spacing = true, 1500*time.Millisecond
+		o.spacing = 1500*time.Millisecond
 		runMembers(t, o, faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60},
 			chaos{transfers: 300 * time.Millisecond, campaigns: 2 * time.Second, cuts: 2 * time.Second, deaths: 3 * time.Second}, 3, 8*time.Second)
 	}
@@ -111,7 +111,7 @@ func TestWorkerDiesAtEachStep(t *testing.T) {
 	for i, step := range []string{"started", "copied keys", "caught up", "frozen", "sealed", "committed"} {
 		t.Run(step, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, options{seed: testenv.Seed(t) + uint64(i), splits: fourShards, snapshotEntries: 400, reshards: true})
+				c := newCluster(t, options{seed: testenv.Seed(t) + uint64(i), splits: fourShards, snapshotEntries: 400})
 				defer c.close()
 				w := newWorkload(t, c)
 				w.start(2)
@@ -163,7 +163,7 @@ func TestWritesAreThrottledForTheCopy(t *testing.T) {
 			return n, nil
 		})
 		time.Sleep(200 * time.Millisecond)
-		err := p.resharding.Split(c.ctx, [][]byte{[]byte("b/m")}, func(p reshard.Progress) {
+		err := p.member.Resharding.Split(c.ctx, [][]byte{[]byte("b/m")}, func(p reshard.Progress) {
 			throttled.CompareAndSwap(false, p.Throttled)
 		})
 		done.Store(true)

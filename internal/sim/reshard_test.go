@@ -6,33 +6,11 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
 )
-
-// startResharding starts the process's driver of reshards.
-func (p *process) startResharding() {
-	c := p.node.c
-	p.resharding = reshard.Start(reshard.Config{
-		Cluster: p.cluster, Replicas: p.local, Leaders: p.leaders(), Log: p.data.Log(),
-		Election: p.election(), Timeout: c.options.timeout(), Spacing: c.options.spacing,
-		CheckSpace: func(bytes uint64) error {
-			if c.diskFull.Load() {
-				return &diskspace.ShortError{Required: bytes}
-			}
-			return nil
-		},
-		Stall: func(ctx context.Context, at string) {
-			if hook := c.atStep.Load(); hook != nil {
-				(*hook)(ctx, at)
-			}
-			c.stall(p.node.id, 0, at)
-		},
-	})
-}
 
 // splitKeys are where random reshards split: between the workload's directories, inside them, and among the
 // keys of leases.
@@ -48,13 +26,13 @@ func (w *workload) reshardOnce(rnd *rand.Rand) {
 	ranges := p.cluster.State().Map.Ranges()
 	var err error
 	if len(ranges) > 1 && rnd.IntN(6) < len(ranges) {
-		err = p.resharding.Merge(p.ctx, ranges[1+rnd.IntN(len(ranges)-1)].Keys.Start, nil)
+		err = p.member.Resharding.Merge(p.ctx, ranges[1+rnd.IntN(len(ranges)-1)].Keys.Start, nil)
 	} else {
 		var at [][]byte
 		for _, i := range rnd.Perm(len(splitKeys))[:1+rnd.IntN(2)] {
 			at = append(at, []byte(splitKeys[i]))
 		}
-		err = p.resharding.Split(p.ctx, at, nil)
+		err = p.member.Resharding.Split(p.ctx, at, nil)
 	}
 	expected := []error{
 		nil, reshard.ErrAborted, reshard.ErrBusy, reshard.ErrMembers, reshard.ErrLearner, shardmap.ErrIsSplit, shardmap.ErrNoSplit, raft.ErrTimeout, raft.ErrStopped,
@@ -84,7 +62,7 @@ func (c *cluster) awaitTidy() {
 	c.eventually("all nodes have exactly the shards of the map", func() bool {
 		epoch := c.newestState().Cluster.Epoch
 		return !slices.ContainsFunc(c.alive(), func(p *process) bool {
-			stored, err := p.data.Stored()
+			stored, err := p.member.DataHost.Stored()
 			for _, d := range p.shards() {
 				if d.Frozen() {
 					return true

@@ -20,10 +20,11 @@ func (c *cluster) unshown(format string, args ...any) {
 	panic(unshown(fmt.Sprintf(format, args...)))
 }
 
-// untilShown runs a test on a cluster of its own, in a bubble, with the next seed where a
+// untilShown runs a scripted test on a cluster of its own, in a bubble, with the next seed where a
 // run was unshown. The test fails when it was unshown in all of mostRuns.
 func untilShown(t *testing.T, o options, fn func(c *cluster)) {
 	t.Helper()
+	o.scripted = true
 	for range mostRuns {
 		reason := shown(t, o, fn)
 		if reason == "" || t.Failed() {

@@ -8,11 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/placement"
-	"github.com/latchkey-db/latchkey/router"
-	"github.com/latchkey-db/latchkey/system"
 )
 
 // call is one call from a node to another, as tests that interfere see it.
@@ -99,15 +95,18 @@ func pause(ctx context.Context, d time.Duration) bool {
 // mesh makes calls between nodes.
 type mesh struct{ p *process }
 
-var _ remote.Mesh = mesh{}
+var _ peer.Network = mesh{}
 
 // methodNames are the names by which tests know the methods (remote/system.go, remote/data.go).
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
-	1: "SystemPropose", 2: "SystemConfirm", 5: "Witness", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", promises: "Promises", waits: "Waits", open: "Open",
+	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 4: "Prove", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", promises: "Promises", waits: "Waits", open: "Open",
 	49: "Write", 50: "Query", 51: "Piece",
 	reportMethod: "Report", placementMethod: "Placement",
 }
+
+// These methods are about no single data shard.
+const askMethod, missedMethod, reportMethod, placementMethod = 3, 28, 43, 46
 
 // promises is about several shards, and waits about none.
 const promises, waits = 40, 41
@@ -125,8 +124,11 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 	if request[0] == holderMethod {
 		name = "Holder" + methodNames[request[1+n]]
 	}
+	count := 0
 	switch {
-	case request[0] == reportMethod, request[0] == placementMethod:
+	case request[0] == askMethod:
+		count, shardID = int(shardID), placement.SystemShard
+	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod:
 		shardID = 0
 	case name != "" && request[0] < 16:
 		shardID = placement.SystemShard
@@ -135,8 +137,8 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 	case request[0] == promises, request[0] == waits, request[0] == open:
 		shardID = 0
 	}
-	arrived, err := m.p.carry(ctx, call{link: link{to: node}, name: name, shard: shardID}, func(ctx context.Context, to *process) error {
-		answer = to.server.Load().Handle(ctx, request)
+	arrived, err := m.p.carry(ctx, call{link: link{to: node}, name: name, shard: shardID, count: count}, func(ctx context.Context, to *process) error {
+		answer = (*to.handler.Load())(ctx, m.p.node.id, request)
 		return nil
 	})
 	switch {
@@ -149,99 +151,22 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 	}
 }
 
-// leaders finds the leaders of data shards on other nodes.
-func (p *process) leaders() *remote.Leaders {
-	return &remote.Leaders{Mesh: mesh{p}, Shard: p.local.Get, NodeOf: p.NodeOf}
-}
+func (m mesh) Handle(h func(context.Context, uint64, []byte) []byte) { m.p.handler.Store(&h) }
 
-// oracle asks the leader of the system shard, on whichever node it is.
-type oracle struct{ p *process }
+// The simulated network has no connections to open or close.
+func (mesh) Reach(uint64)  {}
+func (mesh) Forget(uint64) {}
+func (mesh) Close()        {}
 
-var (
-	_ raft.Oracle  = oracle{}
-	_ router.Order = oracle{}
-)
-
-// oracleAttempt bounds one question to the oracle.
-func (p *process) oracleAttempt() time.Duration {
-	return max(200*time.Millisecond, 4*electionTicks*p.node.c.options.tick)
-}
-
-// at calls the oracle once.
-func (o oracle) at(ctx context.Context, c call, fn func(context.Context, *system.Cluster) error) error {
-	c.to, c.shard = o.p.cluster.Leader(), placement.SystemShard
-	switch c.to {
-	case 0:
-		return raft.ErrNotLeader
-	case o.p.node.id:
-		c.from = c.to
-		if d := o.p.node.c.interfere.Load(); d != nil && !pause(ctx, (*d)(c).after) {
-			return context.Cause(ctx)
-		}
-		return fn(ctx, o.p.cluster)
+func (m mesh) ReachedFor(node uint64) (time.Duration, bool) {
+	c := m.p.node.c
+	to := c.answering(node)
+	if to == nil || !c.net.connects(m.p.node.id, node) {
+		return 0, false
 	}
-	arrived, err := o.p.carry(ctx, c, func(ctx context.Context, to *process) error { return fn(ctx, to.cluster) })
-	if errors.Is(err, errLost) && !arrived {
-		return raft.ErrNotLeader
-	}
-	return err
+	return min(time.Since(m.p.since), time.Since(to.since)), true
 }
 
-// Ask asks for numbers once.
-func (o oracle) Ask(ctx context.Context, count int, by raft.Leading) (b raft.Block, err error) {
-	if o.p.unnamed.Load() {
-		by = raft.Leading{}
-	}
-	voted := o.p.cluster.Voted(ctx)
-	err = o.at(ctx, call{name: "Ask", count: count}, func(ctx context.Context, c *system.Cluster) error {
-		b, err = c.Here().Ask(ctx, count, by, voted)
-		return err
-	})
-	return b, err
-}
-
-// Prove asks about claims once.
-func (o oracle) Prove(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error) {
-	err = o.at(ctx, call{name: "Prove"}, func(ctx context.Context, c *system.Cluster) error {
-		since, proved, err = c.Prove(ctx, claims)
-		return err
-	})
-	return since, proved, err
-}
-
-// IsOracle reports whether the process is the oracle.
-func (o oracle) IsOracle() bool { return o.p.cluster.IsOracle() }
-
-// Newest asks for the newest number until there is an answer.
-func (o oracle) Newest(ctx context.Context) (raft.Block, error) {
-	for {
-		attempt, cancel := context.WithTimeout(ctx, o.p.oracleAttempt())
-		b, err := o.Ask(attempt, 0, raft.Leading{})
-		cancel()
-		if err == nil {
-			return b, nil
-		}
-		if !pause(ctx, time.Millisecond) {
-			return b, context.Cause(ctx)
-		}
-	}
-}
-
-// Compact makes rev the compaction revision.
-func (o oracle) Compact(ctx context.Context, rev int64) (done bool, err error) {
-	for {
-		err = o.at(ctx, call{name: "Compact"}, func(ctx context.Context, c *system.Cluster) error {
-			done, err = c.Compact(ctx, rev)
-			return err
-		})
-		if !errors.Is(err, raft.ErrNotLeader) {
-			if err != nil {
-				err = raft.ErrTimeout
-			}
-			return done, err
-		}
-		if !pause(ctx, time.Millisecond) {
-			return false, context.Cause(ctx)
-		}
-	}
+func (m mesh) HostWire(host string) peer.HostWire {
+	return &transport{net: m.p.node.c.net, p: m.p, endpoint: endpoint{m.p.node.id, host == "system"}, dead: &m.p.dead}
 }

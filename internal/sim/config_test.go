@@ -1,0 +1,142 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/bootstrap"
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/diskspace"
+	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// identity is what the node's data directory would say.
+func (n *node) identity() datadir.Identity {
+	id := datadir.Identity{NodeID: n.id, Instance: n.instance, DeploymentID: 7, LogShards: 1}
+	listed := n.told
+	if listed != nil {
+		id.Replica = n.replica
+	}
+	for first := uint64(1); n.told == nil && first <= n.c.options.size(); first++ {
+		listed = append(listed, first)
+	}
+	for _, node := range listed {
+		m := datadir.Member{ID: node, Name: address("node", node), PeerURLs: []string{address("peer", node)}}
+		if node == n.id {
+			m.PeerURLs = n.urls
+		}
+		id.Nodes = append(id.Nodes, m)
+	}
+	return id
+}
+
+// config describes the process's member.
+func (p *process) config() member.Config {
+	n, c, o := p.node, p.node.c, &p.node.c.options
+	level := slog.LevelError + 4
+	if os.Getenv("RAFTLOG") != "" {
+		level = slog.LevelDebug
+	}
+	var splits [][]byte
+	for _, s := range o.splits {
+		splits = append(splits, []byte(s))
+	}
+	return member.Config{
+		Identity: n.identity, Name: address("node", n.id),
+		Storage: raft.HostConfig{
+			DB: p.db, StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft,
+			SnapshotEntries: o.snapshotEntries, KeptEntries: o.snapshotEntries / 10, KeptBytes: 1,
+			Stall: func(shardID uint64, at string) { c.stall(n.id, shardID, at) },
+		},
+		RaftDir: func(host string) string { return "/" + host },
+		CheckSpace: func(bytes uint64) error {
+			if c.diskFull.Load() {
+				return &diskspace.ShortError{Required: bytes}
+			}
+			return nil
+		},
+		Tick: cmp.Or(o.tick, tick), Heartbeat: 2 * cmp.Or(o.tick, tick), Election: p.election(), Timeout: o.timeout(), ReshardSpacing: o.spacing,
+		Splits: splits, Factor: o.factor, WideWrites: !o.narrow, Fail: p.fail, Hooks: p.hooks(),
+		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With(slog.Uint64("node", n.id)),
+	}
+}
+
+// fail ends a process that its peers reject. Any other failure fails the test.
+func (p *process) fail(err error) {
+	switch {
+	case errors.Is(err, peer.ErrRemoved):
+		p.sendAway(system.ErrRemoved)
+	case errors.Is(err, bootstrap.ErrRefused):
+		p.sendAway(system.ErrInstance)
+	default:
+		p.node.c.tb.Error(err)
+	}
+}
+
+func (p *process) hooks() member.Hooks {
+	c := p.node.c
+	h := member.Hooks{
+		ManualLeaders: c.options.scripted, ManualPlacement: !c.options.driver,
+		Oracle: func(o member.Oracle) member.Oracle { return oracle{o, p} },
+		Sweep: func(sweep member.Sweep) member.Sweep {
+			return func(ctx context.Context, rev int64) error {
+				for c.unswept.Load() {
+					if !pause(ctx, 100*time.Millisecond) {
+						return context.Cause(ctx)
+					}
+				}
+				return sweep(ctx, rev)
+			}
+		},
+		ReshardStep: func(ctx context.Context, at string) {
+			if hook := c.atStep.Load(); hook != nil {
+				(*hook)(ctx, at)
+			}
+			c.stall(p.node.id, 0, at)
+		},
+	}
+	if hides := c.options.hides; hides != nil {
+		h.Replicas = func(set router.Replicas) router.Replicas {
+			return &hiding{set: set, hides: func(shardID uint64) bool { return hides(p.node.id, shardID) }}
+		}
+	}
+	if c.monitor != nil {
+		h.Group = func(g members.Group) members.Group { return watchedGroup{g, p} }
+	}
+	return h
+}
+
+// oracle lets tests interfere with the requests to an oracle on the same node, which bypass the network.
+type oracle struct {
+	member.Oracle
+	p *process
+}
+
+func (o oracle) delay(ctx context.Context, count int) {
+	if d, id := o.p.node.c.interfere.Load(), o.p.node.id; d != nil && o.IsOracle() {
+		pause(ctx, (*d)(call{link: link{id, id}, name: "Ask", shard: placement.SystemShard, count: count}).after)
+	}
+}
+
+func (o oracle) Ask(ctx context.Context, count int, by raft.Leading) (raft.Block, error) {
+	if o.p.unnamed.Load() {
+		by = raft.Leading{}
+	}
+	o.delay(ctx, count)
+	return o.Oracle.Ask(ctx, count, by)
+}
+
+func (o oracle) Newest(ctx context.Context) (raft.Block, error) {
+	o.delay(ctx, 0)
+	return o.Oracle.Newest(ctx)
+}
