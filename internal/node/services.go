@@ -128,6 +128,14 @@ func (s services) ReadOwn(ctx context.Context) error {
 	return s.Router.ReadOwn(ctx)
 }
 
+// AwaitCaughtUp waits for this node's replicas that have a leader, including those that the router does not use yet.
+func (s services) AwaitCaughtUp(ctx context.Context) error {
+	if err := s.node.replicas.AwaitServing(ctx); err != nil {
+		return err
+	}
+	return s.Router.AwaitCaughtUp(ctx)
+}
+
 // OwnKey returns the key that health checks read: the lowest of a shard that this node holds, or of any shard if it
 // holds none. It prefers a shard with a leader. If all nodes read the same shard, its failure would take all of them
 // out of a load balancer.

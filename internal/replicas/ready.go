@@ -61,6 +61,36 @@ func (s *Set) led(state *system.State) bool {
 	return true
 }
 
+// AwaitServing waits until the layout includes each replica that this node holds and that has a leader. A shard that
+// was created while the node was down counts on its vote, but enters the layout only after receiving its data.
+// Once all replicas have served, later reshards and moves cause no wait.
+func (s *Set) AwaitServing(ctx context.Context) error {
+	if s.servedAll.Load() {
+		return nil
+	}
+	var awaited uint64
+	err := poll(ctx, func() (bool, error) {
+		state, _ := s.c.State()
+		all := true
+		for id := range state.Shards {
+			if !state.Active(id) || s.Serving()[id] != nil || !slices.Contains(state.Holders(id), s.c.Self) {
+				continue
+			}
+			if d := s.Get(id); d == nil || hasLeader(d.Replica()) {
+				awaited = id
+				return false, nil
+			}
+			all = false
+		}
+		s.servedAll.CompareAndSwap(false, all)
+		return true, nil
+	})
+	if err != nil {
+		return fmt.Errorf("shard %d has not caught up: %w", awaited, err)
+	}
+	return nil
+}
+
 // hasLeader reports whether a replica serves as leader or knows another that leads.
 func hasLeader(r *raft.Replica) bool {
 	leader := r.Leader().ReplicaID

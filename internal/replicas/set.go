@@ -49,6 +49,8 @@ type Set struct {
 	running atomic.Pointer[map[uint64]*shard.Data]
 	// layout is nil until Start.
 	layout atomic.Pointer[Layout]
+	// servedAll says that AwaitServing has found all of the node's shards in the layout.
+	servedAll atomic.Bool
 
 	// changed is closed, and replaced, when a replica starts or reaches a new phase, or the layout changes.
 	changed atomic.Pointer[chan struct{}]
