@@ -220,7 +220,10 @@ func (c *cluster) measures(names []string) {
 				sums[name] += value
 			}
 		}
-		return !slices.ContainsFunc(names, func(name string) bool { return sums[name] == 0 })
+		return !slices.ContainsFunc(names, func(name string) bool {
+			sum, exported := sums[name]
+			return !exported || sum == 0 && name != "latchkey_peer_connect_failing" // 0 in a healthy cluster
+		})
 	})
 }
 
