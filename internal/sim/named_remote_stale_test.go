@@ -101,6 +101,9 @@ func TestRemoteStreamShowsNothingAfterARevocation(t *testing.T) {
 		c.lead(shardA, 1)
 		c.at(1).enableUsers(c.tb)
 		stale := c.at(5)
+		if _, err := stale.router.ConfirmUsers(c.ctx); err != nil {
+			c.tb.Fatal(err)
+		}
 		u := stale.as(c.tb, "u")
 		if _, err := stale.putting(u, "a/x", "public").wait(); err != nil || len(stale.shards()) > 0 {
 			c.tb.Fatalf("a put through a node with %d replicas: %v", len(stale.shards()), err)
