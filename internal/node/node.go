@@ -213,7 +213,7 @@ func (n *Node) openServer(o *Options) error {
 		return fmt.Errorf("register shard metrics: %w", err)
 	}
 	n.server, err = api.NewServer(api.Config{
-		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, Leaderless: n.router.Leaderless,
+		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, ShardOfKey: n.router.ShardOfKey, Leaderless: n.router.Leaderless,
 		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.member.Service(c.StrictReconfigCheck), n}, Maintenance: view,
 		Users: n.router, Peers: n.member.LockPeers(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
