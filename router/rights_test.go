@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/shardwait"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -213,4 +214,27 @@ func TestRightLostBetweenPrepareAndDecide(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The keepalive stream schedules a renewal by the shards that it announces.
+func TestRenewalAnnouncesTheShardsOfItsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, c := newRights(t)
+		defer s.close(t)
+		ctx := by(t, c, "u")
+		l, err := s.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 100})
+		for _, key := range []string{"a", "y"} {
+			_, failed := s.Put(ctx, &pb.PutRequest{Key: []byte(key), Lease: l.GetID()})
+			err = errors.Join(err, failed)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		var announced []uint64
+		full := errors.New("no room")
+		_, err = s.LeaseRenew(shardwait.With(ctx, func(shards []uint64) error { announced = shards; return full }), l.ID)
+		if len(announced) != 2 || !errors.Is(err, full) {
+			t.Errorf("announced %v: %v", announced, err)
+		}
+	})
 }

@@ -14,6 +14,12 @@ import (
 
 // clientv3 renews all its leases over one stream, and repeats an unanswered keepalive twice a second.
 func TestLeasesSurviveTheOutageOfAnotherShard(t *testing.T) {
+	t.Run("with a system quorum", func(t *testing.T) { leasesSurvive(t, 2) })
+	t.Run("without a system quorum", func(t *testing.T) { leasesSurvive(t, 3) })
+}
+
+func leasesSurvive(t *testing.T, stopped int) {
+	t.Helper()
 	c, first, second := startCopysets(t)
 	n := second[0].node
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{n.Addrs()[0].String()}})
@@ -25,7 +31,11 @@ func TestLeasesSurviveTheOutageOfAnotherShard(t *testing.T) {
 		if !onDead && len(healthy) == 100 {
 			continue
 		}
-		_, err := n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: 5})
+		ttl := int64(2) // the minimum with default flags
+		if onDead {
+			ttl = 15
+		}
+		_, err := n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl})
 		check(t, err)
 		renewals, err := client.KeepAlive(t.Context(), clientv3.LeaseID(id))
 		check(t, err)
@@ -35,7 +45,7 @@ func TestLeasesSurviveTheOutageOfAnotherShard(t *testing.T) {
 			healthy = append(healthy, renewals)
 		}
 	}
-	c.stop(first[:2]...)
+	c.stop(first[:stopped]...)
 	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); {
 		for i, renewals := range healthy {
 			if <-renewals == nil {
