@@ -137,7 +137,7 @@ func (s *shortLeases) note() time.Duration {
 
 // pipeEnd is one side of a stream without a network, for fake time.
 type pipeEnd[In, Out any] struct {
-	ctx context.Context //nolint:containedctx // the stream's lifetime
+	ctx context.Context
 	in  <-chan *In
 	out chan<- *Out
 }

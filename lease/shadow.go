@@ -40,6 +40,8 @@ type Ref struct {
 type shadow struct {
 	incarnation uint64
 	keys        keySet
+	// used is set when a key is detached, and cleared by CheckIdle. It is a hint and not replicated.
+	used bool
 }
 
 // Register notes that a shard may have keys of lease id and returns the lease's

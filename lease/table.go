@@ -88,6 +88,8 @@ type attachment struct {
 	// others are the shards that may have keys of the lease beside its home, in order; nil for
 	// none, as of most leases. What it points to is replaced, never changed.
 	others *[]uint64
+	// dropped counts the calls of Unregister since the table was loaded. It is not replicated.
+	dropped uint64
 }
 
 // shards returns the shards that may have keys of the lease beside its home. a may be nil.
@@ -323,6 +325,9 @@ func (t *Table) Detach(id int64, key []byte) {
 	if keys := t.keysLocked(id); keys != nil {
 		keys.remove(key)
 		t.touchLocked(id)
+	}
+	if s := t.shadows[id]; s != nil {
+		s.used = true
 	}
 }
 

@@ -314,7 +314,8 @@ func (r *routing) life(ctx context.Context, d dataShard, req *pb.LeaseTimeToLive
 		if err != nil {
 			return life, 0, err
 		}
-		if life.Incarnation != before.Incarnation {
+		// A shard whose registration was dropped meanwhile may have had keys at that revision.
+		if life.Incarnation != before.Incarnation || life.Term != before.Term || life.Unregistered != before.Unregistered {
 			continue
 		}
 		life.Keys, err = r.attachedKeys(ctx, d, life, now.Newest)

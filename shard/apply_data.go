@@ -121,7 +121,7 @@ func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 	case KindCompact:
 		result, err = apply(c, want, new(pb.CompactionRequest), r.compact)
 	case KindLeaseGrant, KindLeaseGrants, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseAging, kindLeaseFresh,
-		kindLeaseRegister, kindLeaseDrop, kindLeaseForget, kindDropTombstones:
+		kindLeaseRegister, kindLeaseDrop, kindLeaseForget, kindDropTombstones, kindLeaseRelease, kindLeaseUnregister:
 		return r.runLease(c, want)
 	case KindFreeze, KindThaw, KindCopy, KindActivate:
 		err = r.runReshard(c)
@@ -173,6 +173,10 @@ func (r *dataRun) runLease(c raft.Command, want bool) (result any, err error) {
 		result, err = r.register(c.Payload)
 	case kindLeaseDrop:
 		result, err = r.drop(c)
+	case kindLeaseRelease:
+		result, err = r.release(c.Payload)
+	case kindLeaseUnregister:
+		err = r.unregister(c.Payload)
 	case kindLeaseForget:
 		err = r.forget(c.Payload)
 	case kindDropTombstones:

@@ -35,7 +35,7 @@ func numbers(k Kind, payload []byte) (int, error) {
 		})
 		return n, err
 	}
-	if fenced(k) || k == kindGuarded || k == kindPrepare || k == kindDecide || k == KindFreeze {
+	if fenced(k) || k == kindGuarded || k == kindPrepare || k == kindDecide || k == KindFreeze || k == kindLeaseUnregister {
 		return 1, nil
 	}
 	return 0, nil

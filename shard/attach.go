@@ -175,6 +175,7 @@ func (d *Data) Register(ctx context.Context, id int64, shardID uint64) (uint64, 
 	if err := d.awaitNeed(ctx, &need{leases: []int64{id}}); err != nil {
 		return 0, err
 	}
+	d.ender.unmark(id)
 	payload := binary.AppendUvarint(binary.AppendVarint(nil, id), shardID)
 	result, err := d.replica.Propose(ctx, raft.Kind(kindLeaseRegister), payload)
 	if err != nil {

@@ -88,6 +88,9 @@ const (
 	KindActivate Kind = 32
 	// KindLeaseGrants carries a lockcmd.Grants.
 	KindLeaseGrants Kind = 33
+	// kindLeaseRelease deletes shadows without keys. kindLeaseUnregister then drops their registrations at the owner.
+	kindLeaseRelease    Kind = 34
+	kindLeaseUnregister Kind = 35
 )
 
 // Data is a replica of a data shard: versioned keys and leases.

@@ -33,6 +33,9 @@ type ender struct {
 	// it; closed too.
 	ends   *ends
 	closed bool
+	// sinceIdle counts the ticks since the last search for idle registrations, which continues at idleCursor. Both outlast
+	// a term, so that frequent elections do not starve the search. Protected by mu.
+	sinceIdle, idleCursor int
 }
 
 // ends is what a leader has to do in one term.
@@ -54,6 +57,7 @@ type ends struct {
 	// being taken away.
 	ticks              int
 	droppingTombstones bool
+	idle               idleRounds
 }
 
 // lane is the leases whose keys one shard has still to delete, in the order in which
@@ -74,7 +78,7 @@ func (e *ender) began(records []lease.Record) {
 	if e.closed {
 		return
 	}
-	t := &ends{lanes: make(map[uint64]*lane), together: make(map[string]*togetherLane), left: make(map[lease.Ref]int)}
+	t := &ends{lanes: make(map[uint64]*lane), together: make(map[string]*togetherLane), left: make(map[lease.Ref]int), idle: newIdleRounds()}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	e.ends = t
 	for _, rec := range records {
@@ -142,6 +146,7 @@ func (e *ender) tick() {
 	}
 	e.startLocked()
 	e.forgetLocked()
+	e.tickIdleLocked()
 	if e.ends.ticks++; e.ends.ticks >= tombstoneTicks && !e.ends.droppingTombstones {
 		e.ends.ticks = 0
 		e.dropTombstonesLocked()

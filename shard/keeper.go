@@ -445,6 +445,8 @@ type LeaseLife struct {
 	Keys [][]byte
 	// Holders are the shards that may have keys of the lease, other than its home.
 	Holders []uint64
+	// If Term and Unregistered are the same in two responses, no shard has left Holders between them.
+	Term, Unregistered uint64
 }
 
 // TimeToLive returns a lease's life, or false if there is none. ErrNotLeader
@@ -462,7 +464,8 @@ func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, 
 		k.mu.Unlock()
 		return LeaseLife{}, false, raft.ErrNotLeader
 	}
-	remaining, ticking := k.clock.Remaining(k.now(), id)
+	clock, term := k.clock, k.term
+	remaining, ticking := clock.Remaining(k.now(), id)
 	k.mu.Unlock()
 	rec, ok := d.leases.Get(id)
 	if ok && rec.Ending {
@@ -472,6 +475,11 @@ func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, 
 		return LeaseLife{}, false, nil
 	}
 	life := LeaseLife{Record: rec, Remaining: remaining, Holders: d.leases.Registered(id)}
+	// The count is read after the holders, and is comparable only within a term.
+	life.Term, life.Unregistered = term, d.leases.Unregistered(id)
+	if !k.runs(clock) {
+		return LeaseLife{}, false, raft.ErrNotLeader
+	}
 	if keys {
 		life.Keys = d.leases.Keys(id)
 	}

@@ -54,7 +54,9 @@ var operations = map[Kind]string{
 	kindLeaseDrop: "LeaseRevoke", kindLeaseEnd: "LeaseRevoke", KindLeaseRevokeHere: "LeaseRevoke", kindDecide: "Txn", KindLock: "Txn",
 	// etcd has none of these.
 	kindGuarded: "", kindFence: "", kindFirstShape: "", kindOrder: "", kindSweep: "", kindAttached: "",
-	kindLeaseRegister: "", kindLeaseForget: "", kindDropTombstones: "",
+	kindLeaseRelease:    "LeaseRelease",
+	kindLeaseUnregister: "LeaseUnregister",
+	kindLeaseRegister:   "", kindLeaseForget: "", kindDropTombstones: "",
 	kindPrepare: "", kindPrepareUnnumbered: "", kindFinish: "", kindAbort: "", kindForgetCommitted: "",
 	KindFreeze: "", KindThaw: "", KindCopy: "", KindActivate: "",
 }

@@ -20,7 +20,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 11
+	Version = 12
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -49,6 +49,8 @@ const (
 	places = 10
 	// grantsApart is the first version whose data shards apply lockcmd.Grants.
 	grantsApart = 11
+	// unregisters is the first version whose data shards drop idle lease registrations.
+	unregisters = 12
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -77,6 +79,9 @@ func (s *State) Places() bool { return s.allows(places) }
 
 // GrantsApart reports whether all nodes can grant leases without pairing them with the previous grant.
 func (s *State) GrantsApart() bool { return s.allows(grantsApart) }
+
+// Unregisters reports whether all nodes can drop idle lease registrations.
+func (s *State) Unregisters() bool { return s.allows(unregisters) }
 
 // checkVersion returns an error if this program does not speak the cluster version.
 func (s *State) checkVersion() error {

@@ -30,11 +30,12 @@ const (
 	methodDrop       byte = 25
 	methodApplied    byte = 26
 	// methodFingerprint is answered by every replica, too.
-	methodFingerprint byte = 27
-	methodFinish      byte = 29
-	methodAbort       byte = 30
-	methodSettled     byte = 31
-	methodRenewAhead  byte = 32
+	methodFingerprint   byte = 27
+	methodFinish        byte = 29
+	methodAbort         byte = 30
+	methodSettled       byte = 31
+	methodRenewAhead    byte = 32
+	methodReleaseLeases byte = 33
 	// methodOpen is about a transaction, and answered by the node that coordinates it.
 	methodOpen byte = 42
 	// methodMissed is about a node, and answered by every other.
@@ -309,14 +310,30 @@ func (l *shardCalls) Register(ctx context.Context, id int64, shardID uint64) (in
 // Drop deletes the keys of leases whose end is decided. What was deleted twice was deleted
 // once, so that the call may be repeated.
 func (l *shardCalls) Drop(ctx context.Context, ended []lease.Ref) error {
-	_, err := l.call(ctx, true, methodDrop, func(dst []byte) []byte {
-		dst = binary.AppendUvarint(dst, uint64(len(ended)))
-		for _, e := range ended {
-			dst = binary.AppendUvarint(binary.AppendVarint(dst, e.ID), e.Incarnation)
-		}
-		return dst
-	})
+	_, err := l.call(ctx, true, methodDrop, func(dst []byte) []byte { return appendRefs(dst, ended) })
 	return err
+}
+
+// ReleaseLeases has the shard forget idle leases.
+func (l *shardCalls) ReleaseLeases(ctx context.Context, refs []lease.Ref) ([]lease.Ref, error) {
+	r, err := l.call(ctx, true, methodReleaseLeases, func(dst []byte) []byte { return appendRefs(dst, refs) })
+	if err != nil {
+		return nil, err
+	}
+	released := cutRefs(&r)
+	return released, r.done()
+}
+
+func appendRefs(dst []byte, refs []lease.Ref) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(refs)))
+	for _, ref := range refs {
+		dst = binary.AppendUvarint(binary.AppendVarint(dst, ref.ID), ref.Incarnation)
+	}
+	return dst
+}
+
+func cutRefs(r *reader) []lease.Ref {
+	return list(r, r.count(2), func() lease.Ref { return lease.Ref{ID: r.varint(), Incarnation: r.uvarint()} })
 }
 
 func appendLife(dst []byte, l *shard.LeaseLife) []byte {
@@ -336,7 +353,7 @@ func appendLife(dst []byte, l *shard.LeaseLife) []byte {
 	for _, h := range l.Holders {
 		dst = binary.AppendUvarint(dst, h)
 	}
-	return dst
+	return binary.AppendUvarint(binary.AppendUvarint(dst, l.Term), l.Unregistered)
 }
 
 func cutLife(r *reader) (l shard.LeaseLife) {
@@ -348,6 +365,9 @@ func cutLife(r *reader) (l shard.LeaseLife) {
 	}
 	if n := r.count(1); n > 0 {
 		l.Holders = list(r, n, r.uvarint)
+	}
+	if len(r.rest) > 0 { // absent before cluster version 12
+		l.Term, l.Unregistered = r.uvarint(), r.uvarint()
 	}
 	return l
 }

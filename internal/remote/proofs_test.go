@@ -29,6 +29,7 @@ var proofs = map[byte]string{
 	methodAwaitEnded:    "a proof of leadership",
 	methodRegister:      "the log",
 	methodDrop:          "the log",
+	methodReleaseLeases: "the log, in the term in which the leader checked its pending writes",
 	methodFinish:        "the log",
 	methodAbort:         "the log",
 	methodSettled:       "the log, or that it is committed, which holds for ever",

@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
@@ -312,8 +311,19 @@ var leaderCalls = map[byte]func(d router.Leader, r *reader) func(ctx context.Con
 	methodSettled: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		return outcome(r, d.Settled)
 	},
+	methodReleaseLeases: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+		refs := cutRefs(r)
+		return func(ctx context.Context, dst []byte) ([]byte, error) {
+			releaser, ok := d.(router.LeaseReleaser)
+			if !ok {
+				return appendRefs(dst, nil), nil
+			}
+			released, err := releaser.ReleaseLeases(ctx, refs)
+			return appendRefs(dst, released), err
+		}
+	},
 	methodDrop: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
-		ended := list(r, r.count(2), func() lease.Ref { return lease.Ref{ID: r.varint(), Incarnation: r.uvarint()} })
+		ended := cutRefs(r)
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.Drop(ctx, ended) }
 	},
 }

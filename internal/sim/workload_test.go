@@ -79,6 +79,9 @@ func (w *workload) start(clients int) {
 	for i := range clients {
 		w.wg.Go(func() { w.leaseClient(clients + i) })
 	}
+	for i := range sessionClients {
+		w.wg.Go(func() { w.sessionClient(i) })
+	}
 	w.wg.Go(w.watchClient)
 }
 

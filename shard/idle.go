@@ -1,0 +1,147 @@
+package shard
+
+import (
+	"context"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/lease"
+)
+
+// A lease's owner drops the registrations of shards that have no keys of it any more, so that the lease does not
+// depend on them. docs/design/leases.md explains why the order of the steps is safe.
+
+const (
+	// idleTicks is the interval between two rounds.
+	idleTicks = 10
+	// maxIdleScan bounds the leases of one round, and thus of one request and one command, at up to 21 bytes each.
+	maxIdleScan = 8192
+)
+
+// IdleShards is an optional extension of OtherShards. Without it, registrations last as long as their leases.
+type IdleShards interface {
+	// Unregisters reports whether all nodes can drop registrations.
+	Unregisters() bool
+	// Successors returns the active descendants of a shard that is known to be retired, and otherwise nil.
+	Successors(shardID uint64) []uint64
+	// ReleaseLeases calls Data.ReleaseLeases at the leader of exactly that shard.
+	ReleaseLeases(ctx context.Context, shardID uint64, refs []lease.Ref) (released []lease.Ref, err error)
+}
+
+// idleRounds is a leader's search for idle registrations in one term. The ender's mutex protects it.
+type idleRounds struct {
+	// marks has an entry for each shard that is being asked: the leases without a Register call since the round began.
+	marks map[uint64]map[int64]bool
+	// proposing admits one Unregister at a time. Without an oracle, more would occupy all of the replica's requests
+	// for revisions, which are what clears abandoned writes from its queue.
+	proposing chan struct{}
+}
+
+func newIdleRounds() idleRounds {
+	return idleRounds{marks: make(map[uint64]map[int64]bool), proposing: make(chan struct{}, 1)}
+}
+
+// idleRound is the part of a round that concerns one registered shard.
+type idleRound struct {
+	term, shardID uint64
+	refs          []lease.Ref
+}
+
+// tickIdleLocked starts a round if one is due. e.mu must be held.
+func (e *ender) tickIdleLocked() {
+	t, connected := e.ends, e.d.others.Load()
+	if e.sinceIdle++; e.sinceIdle < idleTicks || connected == nil || !e.d.Shape().Ordered {
+		return
+	}
+	e.sinceIdle = 0
+	var byShard map[uint64][]lease.Ref
+	byShard, e.idleCursor = e.d.leases.ScanRegistered(e.idleCursor, maxIdleScan)
+	others, ok := (*connected).(IdleShards)
+	term := e.d.replica.Serving()
+	if len(byShard) == 0 || term == 0 || !ok || !others.Unregisters() {
+		return
+	}
+	for shardID, refs := range byShard {
+		if t.idle.marks[shardID] != nil {
+			continue
+		}
+		marks := make(map[int64]bool, len(refs))
+		for _, ref := range refs {
+			marks[ref.ID] = true
+		}
+		t.idle.marks[shardID] = marks
+		e.wg.Go(func() {
+			e.dropIdle(t, others, idleRound{term, shardID, refs})
+			e.mu.Lock()
+			defer e.mu.Unlock()
+			delete(t.idle.marks, shardID)
+		})
+	}
+}
+
+// unmark keeps the running rounds from dropping a registration of a lease.
+func (e *ender) unmark(id int64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.ends == nil {
+		return
+	}
+	for _, marks := range e.ends.idle.marks {
+		delete(marks, id)
+	}
+}
+
+// dropIdle carries out a round. After a failure the registrations stay until a later one.
+func (e *ender) dropIdle(t *ends, others IdleShards, round idleRound) {
+	refs, successors := round.refs, others.Successors(round.shardID)
+	if len(successors) == 0 {
+		var err error
+		if refs, err = others.ReleaseLeases(t.ctx, round.shardID, refs); err != nil || len(refs) == 0 {
+			return
+		}
+		e.d.replica.Stall("released")
+	}
+	successors = slices.DeleteFunc(successors, func(id uint64) bool { return id == e.d.replica.ShardID() })
+	select {
+	case t.idle.proposing <- struct{}{}:
+		defer func() { <-t.idle.proposing }()
+	case <-t.ctx.Done():
+		return
+	}
+	fill := func() ([]byte, bool) {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		marks := t.idle.marks[round.shardID]
+		marked := slices.DeleteFunc(slices.Clone(refs), func(r lease.Ref) bool { return !marks[r.ID] })
+		return encodeUnregister(round.shardID, successors, marked), e.ends == t && len(marked) > 0
+	}
+	settled := make(chan struct{})
+	p := raft.Proposal{Kind: raft.Kind(kindLeaseUnregister), Term: round.term, Numbers: 1}
+	if e.d.replica.SubmitLater(p, fill, func(any, error) { close(settled) }) != nil {
+		return
+	}
+	// No timeout: while the command is queued, a later round must not set the marks that fill reads.
+	select {
+	case <-settled:
+	case <-t.ctx.Done():
+	}
+}
+
+// ReleaseLeases forgets those of another shard's leases that are idle here, and returns them. A write can attach keys to
+// them again only through a Register call that starts after this call did. It is idempotent. Errors are those of
+// Replica.Submit and ErrFrozen.
+func (d *Data) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error) {
+	// The pending writes say nothing about a later term.
+	term := d.replica.Serving()
+	if term == 0 {
+		return nil, raft.ErrNotLeader
+	}
+	idle := slices.DeleteFunc(slices.Clone(refs), func(r lease.Ref) bool { return !d.leases.CheckIdle(r.ID) || d.pending.has(r.ID) })
+	if len(idle) == 0 {
+		return nil, nil
+	}
+	d.replica.Stall("idle")
+	result, err := d.replica.Submit(ctx, raft.Proposal{Kind: raft.Kind(kindLeaseRelease), Payload: appendRefs(idle), Term: term})
+	released, _ = result.([]lease.Ref)
+	return released, err
+}
