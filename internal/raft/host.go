@@ -80,6 +80,8 @@ type HostConfig struct {
 	// its processor for any time, with a name of the place and no lock of the replica held.
 	// It is there for tests alone: simulations sleep in it.
 	Stall func(shardID uint64, at string)
+	// BeforeSync, if not nil, is called with no lock held before a step of Raft is fsynced. Simulations sleep in it.
+	BeforeSync func()
 	// LogWrites is told of the writes of the log; may be nil.
 	LogWrites *LogWrites
 	// Log receives what operators should see.

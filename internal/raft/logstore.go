@@ -105,11 +105,24 @@ func (s *logStore) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	if slices.ContainsFunc(updates, replicates) {
 		runtime.Gosched()
 	}
-	if err := s.write(func() error { return s.ILogDB.SaveRaftState(updates, worker) }); err != nil {
+	err := s.write(func() error {
+		if s.cfg.BeforeSync != nil && slices.ContainsFunc(updates, syncs) {
+			s.cfg.BeforeSync()
+		}
+		return s.ILogDB.SaveRaftState(updates, worker)
+	})
+	if err != nil {
 		return err
 	}
 	s.durable.saved(updates)
 	return nil
+}
+
+// syncs reports whether a step appends entries or casts a vote, and so needs an fsync.
+func syncs(u raftpb.Update) bool {
+	return len(u.EntriesToSave) > 0 || slices.ContainsFunc(u.Messages, func(m raftpb.Message) bool {
+		return m.Type == raftpb.RequestVote || m.Type == raftpb.RequestVoteResp && !m.Reject
+	})
 }
 
 // replicates reports whether a step says something to followers.

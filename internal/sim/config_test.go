@@ -56,7 +56,7 @@ func (p *process) config() member.Config {
 		Storage: raft.HostConfig{
 			DB: p.db, StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft,
 			SnapshotEntries: o.snapshotEntries, KeptEntries: o.snapshotEntries / 10, KeptBytes: 1,
-			Stall: func(shardID uint64, at string) { c.stall(n.id, shardID, at) },
+			Stall: func(shardID uint64, at string) { c.stall(n.id, shardID, at) }, BeforeSync: p.awaitDisk,
 		},
 		RaftDir: func(host string) string { return "/" + host },
 		CheckSpace: func(bytes uint64) error {

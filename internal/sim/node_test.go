@@ -43,6 +43,8 @@ type node struct {
 	raft  *raftvfs.MemFS
 	// slowFlush is how long the state store takes to create a table.
 	slowFlush atomic.Int64
+	// slowSync is how long an fsync of a Raft log takes.
+	slowSync atomic.Int64
 
 	mu sync.Mutex
 	// process is the one that runs, nil while there is none; protected by mu.
