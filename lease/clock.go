@@ -265,6 +265,8 @@ func (c *Clock) Withdraw(id int64) {
 	}
 	t.ending = false
 	c.schedule(pos)
+	// It goes after the leases that are due by now, so that those which cannot end do not starve them.
+	c.ends.refile(t, max(t.deadline, c.time))
 }
 
 // End says that the end of lease id is decided: it is never due any more.

@@ -301,3 +301,20 @@ func (c *Clock) needsFresh(id int64) bool {
 	t := c.timers.get(id)
 	return t != nil && t.aged
 }
+
+// A transaction whose primary shard is down can keep more leases from expiring than one command takes.
+func TestWithdrawnLeasesDoNotBlockOthers(t *testing.T) {
+	const step = 200 * time.Millisecond
+	c := NewClock(step)
+	c.Start(0, []Record{{ID: 1, TTL: 1}, {ID: 2, TTL: 2}})
+	for now := step; now < 4*time.Second; now += step {
+		c.Advance(now)
+		for _, id := range c.Due(1) {
+			if id == 2 {
+				return
+			}
+			c.Withdraw(id)
+		}
+	}
+	t.Error("the second lease never became due")
+}
