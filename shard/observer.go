@@ -54,9 +54,7 @@ var operations = map[Kind]string{
 	kindLeaseDrop: "LeaseRevoke", kindLeaseEnd: "LeaseRevoke", KindLeaseRevokeHere: "LeaseRevoke", kindDecide: "Txn", KindLock: "Txn",
 	// etcd has none of these.
 	kindGuarded: "", kindFence: "", kindFirstShape: "", kindOrder: "", kindSweep: "", kindAttached: "",
-	kindLeaseRelease:    "LeaseRelease",
-	kindLeaseUnregister: "LeaseUnregister",
-	kindLeaseRegister:   "", kindLeaseForget: "", kindDropTombstones: "",
+	kindLeaseRegister: "", kindLeaseRelease: "", kindLeaseUnregister: "", kindLeaseForget: "", kindDropTombstones: "",
 	kindPrepare: "", kindPrepareUnnumbered: "", kindFinish: "", kindAbort: "", kindForgetCommitted: "",
 	KindFreeze: "", KindThaw: "", KindCopy: "", KindActivate: "",
 }
