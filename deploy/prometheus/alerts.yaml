@@ -62,6 +62,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot catch up until {{ $value | humanize1024 }}B of its disk are free."
+      - alert: LatchkeyPeerLinkDown
+        expr: latchkey_peer_detours{job=~".*latchkey.*"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reaches a peer only through other members. Its log names the peer."
       - alert: LatchkeyPeerConnectFailing
         expr: latchkey_peer_connect_failing{job=~".*latchkey.*"} > 0
         for: 5m

@@ -164,6 +164,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'latchkey_peer_detours{job="latchkey", instance="a"}', values: 1x10 0x5}
+    alert_rule_test:
+      - {alertname: LatchkeyPeerLinkDown, eval_time: 4m, exp_alerts: []}
+      - alertname: LatchkeyPeerLinkDown
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a reaches a peer only through other members. Its log names the peer.
+      - {alertname: LatchkeyPeerLinkDown, eval_time: 12m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - {series: 'latchkey_peer_connect_failing{job="latchkey", instance="a", To="b2"}', values: 1x10 0x5}
     alert_rule_test:
       - {alertname: LatchkeyPeerConnectFailing, eval_time: 4m, exp_alerts: []}

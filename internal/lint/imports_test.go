@@ -52,14 +52,19 @@ var allowed = map[string][]string{
 	"internal/accept": {},
 	"internal/member": {
 		"auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
-		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/remote",
-		"internal/replicas", "lock", "lock/deadlock", "placement", "router", "shard", "system",
+		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/relay",
+		"internal/remote", "internal/replicas", "lock", "lock/deadlock", "placement", "router", "shard",
+		"system",
+	},
+	"internal/relay": {
+		"internal/peer",
 	},
 	"internal/node": {
 		"api", "auth", "internal/accept", "internal/admin", "internal/bootstrap", "internal/config", "internal/datadir",
 		"internal/diskspace", "internal/etcdlog", "internal/keys", "internal/lockcmd", "internal/lockmetrics", "internal/member", "internal/mount",
-		"internal/peer", "internal/periodic", "internal/placement/reports", "internal/raft", "internal/remote", "internal/replicas", "internal/restore",
-		"internal/share", "internal/tracing", "mvcc", "placement", "router", "shard", "system",
+		"internal/peer", "internal/periodic", "internal/placement/reports", "internal/raft", "internal/relay", "internal/remote", "internal/replicas",
+		"internal/restore", "internal/share", "internal/tracing", "mvcc", "placement", "router", "shard",
+		"system",
 	},
 
 	"api":             {"internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},

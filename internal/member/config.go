@@ -65,12 +65,16 @@ type Config struct {
 type Hooks struct {
 	// ManualLeaders turns off leader balancing and fast failover, and ManualPlacement the placement driver.
 	ManualLeaders, ManualPlacement bool
+	// DirectLinks turns off the relay.
+	DirectLinks bool
 	// Oracle, Replicas, Group and Sweep wrap the oracle client, the router's layouts, a group whose members are
 	// changed, and the adoption of a compaction.
 	Oracle   func(Oracle) Oracle
 	Replicas func(router.Replicas) router.Replicas
 	Group    func(members.Group) members.Group
 	Sweep    func(Sweep) Sweep
+	// Frame sees each frame of Raft messages before it takes a route, and returns the frame to send.
+	Frame func(frame []byte) []byte
 	// ReshardStep is reshard.Config.Stall.
 	ReshardStep func(ctx context.Context, at string)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/relay"
 )
 
 // The names of a node's Raft hosts.
@@ -22,6 +23,11 @@ const (
 func (m *Member) Open(network peer.Network) (err error) {
 	id := m.c.Identity()
 	m.Network, m.restarted, m.syncer = network, id.Whole, raft.NewSyncer(m.c.Storage.DB)
+	if !m.c.Hooks.DirectLinks {
+		credential := func(node uint64) uint64 { return m.Roster.credential(m.Roster.State(), node) }
+		m.relay = relay.New(network, relay.Config{Self: id.NodeID, Credential: credential, Election: m.c.Election, Log: m.log})
+		m.Network = m.relay
+	}
 	open := func(name string, logs uint64) (*raft.Host, error) {
 		c := m.c.Storage
 		c.Dir, c.Made, c.LogShards, c.DeploymentID = m.c.RaftDir(name), id.Whole, logs, id.DeploymentID
@@ -30,7 +36,7 @@ func (m *Member) Open(network peer.Network) (err error) {
 		c.Resolve = func(target string) (string, bool) { return target, true }
 		c.Tick, c.HeartbeatTicks, c.ElectionTicks = m.c.Tick, uint64(m.c.Heartbeat/m.c.Tick), uint64(m.c.Election/m.c.Tick)
 		c.Syncer, c.LogWrites, c.Log = m.syncer, &m.logWrites, m.log
-		c.Wire = &wire{m.Network.HostWire(name), &hosts{name: name, nodes: m.Roster.reachable}, m.succession.Heard, m.diskStuck}
+		c.Wire = &wire{m.Network.HostWire(name), &hosts{name: name, nodes: m.Roster.reachable}, m.succession.Heard, m.diskStuck, m.c.Hooks.Frame}
 		return raft.OpenHost(c)
 	}
 	if m.SystemHost, err = open(systemHost, 1); err != nil {
@@ -68,6 +74,7 @@ type wire struct {
 	heard func(node uint64)
 	// stuck says whether this node's disk hangs.
 	stuck func() bool
+	hook  func(frame []byte) []byte
 }
 
 var _ raft.Wire = (*wire)(nil)
@@ -118,7 +125,7 @@ func (w *wire) Connect(ctx context.Context, host string) (raft.WireConn, error) 
 	if err != nil {
 		return nil, err
 	}
-	return quietConn{s, w.stuck}, nil
+	return quietConn{s, w.stuck, w.hook}, nil
 }
 
 // quietConn says nothing while this node's disk hangs, so that others are elected for all
@@ -127,6 +134,7 @@ type quietConn struct {
 	raft.WireConn
 
 	stuck func() bool
+	hook  func(frame []byte) []byte
 }
 
 // Send sends a frame, or drops it.
@@ -134,7 +142,7 @@ func (c quietConn) Send(frame []byte) error {
 	if c.stuck() {
 		return nil
 	}
-	return c.WireConn.Send(frame)
+	return c.WireConn.Send(hooked(c.hook, frame))
 }
 
 // ConnectSnapshot opens a stream for a snapshot.

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/relay"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/placement"
@@ -48,6 +49,7 @@ type Member struct {
 	restarted bool
 	// storedCluster says that the state store had the cluster ID at startup.
 	storedCluster bool
+	relay         *relay.Network
 	syncer        *raft.Syncer
 	logWrites     raft.LogWrites
 	succession    *leadership.Succession
@@ -91,6 +93,12 @@ func (m *Member) Refused(e *peer.RefusedError) {
 
 // Gone is peer.Config.Gone.
 func (m *Member) Gone(node uint64) { m.succession.Lost(node) }
+
+// Unhurried is peer.Config.Unhurried.
+func Unhurried(request, answer []byte) bool { return remote.Unhurried(relay.Unwrap(request), answer) }
+
+// Detours returns the number of peers that the member reaches through others. It may be called after Open.
+func (m *Member) Detours() int { return m.relay.Detours() }
 
 // Removed reports whether a peer has told this member of its removal.
 func (m *Member) Removed() bool { return m.removed.Load() }

@@ -2,6 +2,8 @@ package member
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -238,6 +240,16 @@ func (r *Roster) Admit(h peer.Hello) error {
 		r.newer[h.Node] = h
 	}
 	return nil
+}
+
+// credential is relay.Config.Credential under a state.
+func (r *Roster) credential(state *system.State, node uint64) uint64 {
+	other := state.Nodes[node].Instance
+	if other == "" {
+		return 0
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%x %s %s", state.Cluster.ID, min(r.instance, other), max(r.instance, other)))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // refused notes that another node does not let this one in, and returns an error if there

@@ -57,6 +57,8 @@ func (n *Node) openHosts(*Options) error {
 	if err := n.member.Open(n.mesh); err != nil {
 		return err
 	}
+	n.metrics.registry.MustRegister(ownGauge("peer_detours", "Peers that this node reaches through other members because the direct link is down.",
+		func() float64 { return float64(n.member.Detours()) }))
 	return n.dir.Finish()
 }
 

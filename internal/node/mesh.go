@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/relay"
 )
 
 // maxPeerFrame bounds a message between nodes: what Raft sends at a time, and requests.
@@ -29,7 +29,7 @@ func (n *Node) openMesh(o *Options) error {
 		ClusterID:  func() uint64 { return roster.State().Cluster.ID },
 		Membership: func(other uint64) peer.Membership { return n.guard.Describe(roster.Says(other)) },
 		URLs:       roster.URLs, Admit: roster.Admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
-		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: remote.Unhurried,
+		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
 		TLS:       secure.dialing,
 		Addresses: func() peer.AddressCheck { return addressCheck(settings, n.guard.ChecksAddresses()) },
 		Traffic:   newTraffic(n.metrics.registry),

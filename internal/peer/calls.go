@@ -86,8 +86,12 @@ func (c *callServer) call(number uint64, body []byte) error {
 	c.m.mu.Lock()
 	handler := c.m.handler
 	c.m.mu.Unlock()
+	calls, bytes := maxRunning, maxHeld
+	if c.m.cfg.Urgent != nil && c.m.cfg.Urgent(body) {
+		calls, bytes = calls+calls/4, bytes+bytes/4
+	}
 	c.mu.Lock()
-	refused := handler == nil || len(c.running) >= maxRunning || c.held > 0 && c.held+len(body) > maxHeld
+	refused := handler == nil || len(c.running) >= calls || c.held > 0 && c.held+len(body) > bytes
 	switch {
 	case c.running[number] != nil:
 		c.mu.Unlock()

@@ -56,6 +56,8 @@ type Config struct {
 	// Unhurried, if not nil, reports whether nobody waits for an answer to a request: it may go with others,
 	// within maxUnhurried.
 	Unhurried func(request, answer []byte) bool
+	// Urgent, if not nil, reports whether a request may use a reserve beyond the bounds on running calls.
+	Urgent func(request []byte) bool
 	// TLS is asked for each connection to a URL of https or unixs; nil refuses those.
 	TLS func() (*tls.Config, error)
 	// Addresses returns how to treat a caller whose certificate does not name its address; nil is SkipAddresses.

@@ -14,6 +14,7 @@ import (
 )
 
 // Codes of answers. The numbers are spoken between versions, so that they never change.
+// Package relay reserves the codes and methods from 200 to 209.
 const (
 	codeOK    byte = 0
 	codeOther byte = 255

@@ -36,7 +36,7 @@ type options struct {
 	snapshotEntries uint64
 	// narrow has the cluster do without transactions over several shards.
 	narrow bool
-	// scripted leaves the choice of leaders to the test and to Raft's own timeouts.
+	// scripted leaves the choice of leaders to the test and to Raft's own timeouts, and relays nothing.
 	scripted bool
 	// spacing is reshard.Config.Spacing.
 	spacing time.Duration
@@ -84,6 +84,8 @@ type cluster struct {
 	// atStep is called between the steps of a reshard; nil for nothing. diskFull refuses the space for one.
 	atStep   atomic.Pointer[func(ctx context.Context, at string)]
 	diskFull atomic.Bool
+	// stopped is a shard whose Raft messages are all lost, or 0.
+	stopped atomic.Uint64
 	// unswept keeps the shards from taking over compactions.
 	unswept atomic.Bool
 	// ctx ends, and wg is waited for, when the cluster is closed.
@@ -224,17 +226,20 @@ func (n *node) restart(ctx context.Context) error {
 	return p.serve(ctx)
 }
 
-func (c *cluster) way() time.Duration {
+func (c *cluster) way(l link) time.Duration {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
-	return c.net.way()
+	return c.net.way(l)
 }
 
-// lostAfter is how long it takes until a lost call is taken for lost.
-func (c *cluster) lostAfter() time.Duration {
+// awaitLoss waits until a caller notices that its call was lost. If the network was silent, the caller cannot know
+// whether the call arrived.
+func (c *cluster) awaitLoss(ctx context.Context) (silent bool) {
 	c.net.mu.Lock()
-	defer c.net.mu.Unlock()
-	return time.Duration(1+c.net.rnd.IntN(20)) * time.Millisecond
+	soon, silence := time.Duration(1+c.net.rnd.IntN(20))*time.Millisecond, time.Until(c.net.silentUntil)
+	c.net.mu.Unlock()
+	pause(ctx, max(soon, silence))
+	return silence > 0
 }
 
 func (c *cluster) setInterfere(f func(call) interference) { c.interfere.Store(&f) }

@@ -86,7 +86,7 @@ func (p *process) fail(err error) {
 func (p *process) hooks() member.Hooks {
 	c := p.node.c
 	h := member.Hooks{
-		ManualLeaders: c.options.scripted, ManualPlacement: !c.options.driver,
+		ManualLeaders: c.options.scripted, DirectLinks: c.options.scripted, ManualPlacement: !c.options.driver,
 		Oracle: func(o member.Oracle) member.Oracle { return oracle{o, p} },
 		Sweep: func(sweep member.Sweep) member.Sweep {
 			return func(ctx context.Context, rev int64) error {
@@ -98,6 +98,7 @@ func (p *process) hooks() member.Hooks {
 				return sweep(ctx, rev)
 			}
 		},
+		Frame: c.inspect,
 		ReshardStep: func(ctx context.Context, at string) {
 			if hook := c.atStep.Load(); hook != nil {
 				(*hook)(ctx, at)

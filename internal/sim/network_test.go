@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,6 +47,10 @@ type network struct {
 	faults    faults
 	// far is how much longer every way is than usual.
 	far time.Duration
+	// slow is the extra delay of single links.
+	slow map[link]time.Duration
+	// silentUntil is when callers notice that a call was lost. Afterwards they notice at once.
+	silentUntil time.Time
 	// decide says what becomes of a message; nil lets all pass.
 	decide func(l link, system bool, m *raftpb.Message) fate
 	// snapshots counts the parts of snapshots that have arrived.
@@ -67,6 +72,12 @@ func (n *network) setFar(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.far = d
+}
+
+func (n *network) setLinks(slow map[link]time.Duration, silentUntil time.Time) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.slow, n.silentUntil = slow, silentUntil
 }
 
 func (n *network) setDecide(f func(l link, system bool, m *raftpb.Message) fate) {
@@ -116,8 +127,8 @@ func around(id uint64) []link {
 const latency = 100 * time.Microsecond
 
 // way returns how long something takes. n.mu must be held.
-func (n *network) way() time.Duration {
-	return latency + n.far + time.Duration(n.rnd.IntN(200))*time.Microsecond
+func (n *network) way(l link) time.Duration {
+	return latency + n.far + n.slow[l] + time.Duration(n.rnd.IntN(200))*time.Microsecond
 }
 
 // happens draws whether something of a chance in thousandths happens. n.mu must be
@@ -253,9 +264,6 @@ func (c *connection) Send(frame []byte) error {
 	if n.cut[l] || n.deaf[l] {
 		return nil
 	}
-	if m := c.t.p.node.c.monitor; m != nil {
-		m.sent(&b)
-	}
 	var kept []raftpb.Message
 	var delay time.Duration
 	for i := range b.Requests {
@@ -283,7 +291,7 @@ func (c *connection) Send(frame []byte) error {
 		return nil
 	}
 	b.Requests = kept
-	if at := time.Now().Add(n.way() + delay); at.After(c.at) {
+	if at := time.Now().Add(n.way(l) + delay); at.After(c.at) {
 		c.at = at
 	}
 	select {
@@ -291,6 +299,21 @@ func (c *connection) Send(frame []byte) error {
 	default: // full, as a socket's buffer may be
 	}
 	return nil
+}
+
+// inspect shows a frame to the monitor and removes the stopped shard's messages, whatever route the frame takes.
+func (c *cluster) inspect(frame []byte) []byte {
+	stopped := c.stopped.Load()
+	if c.monitor == nil && stopped == 0 {
+		return frame
+	}
+	var b raftpb.MessageBatch
+	raftpb.MustUnmarshal(&b, frame)
+	if c.monitor != nil {
+		c.monitor.sent(&b)
+	}
+	b.Requests = slices.DeleteFunc(b.Requests, func(m raftpb.Message) bool { return m.ShardID == stopped })
+	return raftpb.MustMarshal(&b)
 }
 
 // later sends one message of a batch apart, behind others. The network's mu must be
@@ -327,7 +350,7 @@ func (c *snapshotConnection) Send(part []byte) error {
 	n.mu.Lock()
 	l := link{c.t.node, c.to.node}
 	lost := n.cut[l] || n.deaf[l] || c.t.dead.Load()
-	way := n.way()
+	way := n.way(l)
 	n.mu.Unlock()
 	if lost {
 		return errCut

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/relay"
 	"github.com/latchkey-db/latchkey/placement"
 )
 
@@ -43,22 +44,20 @@ func (p *process) carry(ctx context.Context, c call, fn func(context.Context, *p
 	s := p.node.c
 	c.from = p.node.id
 	var f interference
-	// Reports are background traffic, which a test of some other call does not expect.
-	if d := s.interfere.Load(); d != nil && c.name != "Report" {
+	// Reports and probes are background traffic, which a test of some other call does not expect.
+	if d := s.interfere.Load(); d != nil && c.name != "Report" && c.name != "Relay" {
 		f = (*d)(c)
 	}
 	n := s.net
 	if f.refuse || p.dead.Load() || !n.passes(c.link) || n.drawn(func(f faults) int { return f.loseCall }) {
-		pause(ctx, s.lostAfter())
-		return false, errLost
+		return s.awaitLoss(ctx), errLost
 	}
-	if !pause(ctx, s.way()+f.before+n.dawdle()) {
+	if !pause(ctx, s.way(c.link)+f.before+n.dawdle()) {
 		return false, context.Cause(ctx)
 	}
 	to := s.answering(c.to)
 	if to == nil || !letIn(p, to) || !to.enter() {
-		pause(ctx, s.lostAfter())
-		return false, errLost
+		return s.awaitLoss(ctx), errLost
 	}
 	err = fn(ctx, to)
 	to.leave()
@@ -71,10 +70,10 @@ func (p *process) carry(ctx context.Context, c call, fn func(context.Context, *p
 		})
 	}
 	if f.forget || to.dead.Load() || p.dead.Load() || !n.passes(link{c.to, c.from}) || n.drawn(func(f faults) int { return f.loseAnswer }) {
-		pause(ctx, s.lostAfter())
+		s.awaitLoss(ctx)
 		return true, errLost
 	}
-	if !pause(ctx, s.way()+f.after+n.dawdle()) {
+	if !pause(ctx, s.way(link{c.to, c.from})+f.after+n.dawdle()) {
 		return true, context.Cause(ctx)
 	}
 	return true, err
@@ -117,8 +116,11 @@ const holderMethod = 48
 // open is about a transaction, which the node coordinates.
 const open = 42
 
-// Call makes one call. Behind the method's number comes the shard's id, where it is for one.
-func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []byte, err error) {
+// describe names a call. The shard's ID follows the method's number, if the method is about a shard.
+func describe(request []byte) (call, error) {
+	if request = relay.Unwrap(request); request == nil {
+		return call{name: "Relay"}, nil
+	}
 	name := methodNames[request[0]]
 	shardID, n := binary.Uvarint(request[1:])
 	if request[0] == holderMethod {
@@ -133,17 +135,28 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 	case name != "" && request[0] < 16:
 		shardID = placement.SystemShard
 	case name == "" || n <= 0:
-		return nil, fmt.Errorf("sim: a call of method %d", request[0])
+		return call{}, fmt.Errorf("sim: a call of method %d", request[0])
 	case request[0] == promises, request[0] == waits, request[0] == open:
 		shardID = 0
 	}
-	arrived, err := m.p.carry(ctx, call{link: link{to: node}, name: name, shard: shardID, count: count}, func(ctx context.Context, to *process) error {
+	return call{name: name, shard: shardID, count: count}, nil
+}
+
+func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []byte, err error) {
+	c, err := describe(request)
+	if err != nil {
+		return nil, err
+	}
+	c.to = node
+	arrived, err := m.p.carry(ctx, c, func(ctx context.Context, to *process) error {
 		answer = (*to.handler.Load())(ctx, m.p.node.id, request)
 		return nil
 	})
 	switch {
 	case !errors.Is(err, errLost):
 		return answer, err
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
 	case arrived:
 		return nil, peer.ErrLost
 	default:
