@@ -10,6 +10,7 @@
 //	cluster_test.go   the cluster and its faults
 //	truth_test.go     the reference history of events
 //	checks_test.go    checks of responses, watches and leases
+//	liveness_test.go  the check that available shards serve
 //
 // LATCHKEY_TEST_SEED replays a test's random choices, but not goroutine scheduling.
 package sim

@@ -1,0 +1,51 @@
+package sim
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// backend completes a router to the API's interfaces.
+type backend struct{ *router.Router }
+
+func (b backend) NewWatchGroup() api.WatchGroup          { return b.Router.NewWatchGroup() }
+func (backend) Status() api.NodeStatus                   { return api.NodeStatus{} }
+func (backend) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
+
+// serveAPI serves the process's gRPC API in memory, and returns one connection to it.
+func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
+	c, b := p.node.c, backend{p.router}
+	tokens, _, err := auth.NewTokens("simple", time.Minute)
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+	server, err := api.NewServer(api.Config{
+		Store: b, Leases: p.router, Watches: b, Maintenance: b, Users: p.router, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
+		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, Leaderless: p.router.Leaderless, Tokens: tokens, DisableGateway: true,
+		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
+	})
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+	l := bufconn.Listen(1 << 20)
+	c.wg.Go(func() { _ = server.Serve(l, api.AllTraffic) })
+	conn, err = grpc.NewClient("passthrough:///sim", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+	return conn, func() {
+		_ = conn.Close()
+		server.Stop(c.ctx)
+	}
+}
