@@ -91,7 +91,7 @@ func (s Service) PromoteMember(ctx context.Context, id uint64) error {
 	if err != nil {
 		return err
 	}
-	return s.await(ctx, func(ctx context.Context) bool { return s.votes(ctx, id) })
+	return s.await(ctx, func(ctx context.Context) bool { return s.Votes(ctx, id) })
 }
 
 // RemoveMember removes a member, and returns when it has no replicas any more.
@@ -190,8 +190,8 @@ func (s Service) caughtUp(ctx context.Context, id uint64, groups []members.Group
 	return true
 }
 
-// votes reports whether a node has a voter in each shard that both nodes hold.
-func (s Service) votes(ctx context.Context, id uint64) bool {
+// Votes reports whether a node has a voter in each shard that both nodes hold.
+func (s Service) Votes(ctx context.Context, id uint64) bool {
 	for _, g := range s.shared(id) {
 		have, err := g.Members(ctx)
 		if err != nil {

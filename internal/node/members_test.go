@@ -75,7 +75,7 @@ func (c *cluster) grow(name string) {
 	c.t.Helper()
 	m, _ := c.add(name, false)
 	c.start(m)
-	until(c.t, "the new node to vote", func() bool { return c.service().votes(c.t.Context(), m.idOf()) })
+	until(c.t, "the new node to vote", func() bool { return c.service().Votes(c.t.Context(), m.idOf()) })
 }
 
 // admits gives a machine the flags with which its node joins.
@@ -294,11 +294,11 @@ func TestLearner(t *testing.T) {
 		t.Error("the node does not know that it is a learner")
 	}
 	silent := func() float64 { return measured(t, m.node)["latchkey_replicas_without_vote"] }
-	if n := silent(); c.service().votes(t.Context(), id) || n != 3 { // of the system shard and two others
+	if n := silent(); c.service().Votes(t.Context(), id) || n != 3 { // of the system shard and two others
 		t.Errorf("a learner votes, or has %v replicas without a vote", n)
 	}
 	until(t, "the promotion", func() bool { return c.service().PromoteMember(t.Context(), id) == nil })
-	if !c.service().votes(t.Context(), id) || m.node.changes().IsLearner() {
+	if !c.service().Votes(t.Context(), id) || m.node.changes().IsLearner() {
 		t.Error("a promoted learner does not vote, or does not know it")
 	}
 	until(t, "the node to know that it votes", func() bool { return silent() == 0 })
