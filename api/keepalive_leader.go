@@ -40,7 +40,7 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 		case missed < patience:
 		case !knowsDataLeader(s.leases):
 			return errNoLeader
-		case k.queue.stalled():
+		case missed > patience && k.queue.stalled(): // a new stream lasts for two checks
 			return rpctypes.ErrGRPCTimeout
 		}
 		select {
