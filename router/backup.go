@@ -32,7 +32,7 @@ func (r *Router) WriteSnapshot(ctx context.Context, w io.Writer) error {
 
 // tryWriteSnapshot opens its views of all shards before it writes anything.
 func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer) error {
-	s, err := r.backupState(ctx)
+	s, err := r.direct.backupState(ctx)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ type held struct {
 
 // held returns the replica of a shard. Its errors are definite refusals.
 func (h *Holding) held(shardID uint64) (held, error) {
-	rt := h.r.routes()
+	rt := h.r.routes().direct
 	d := rt.replicaOf(shardID)
 	switch {
 	case rt.retired(shardID):
@@ -58,7 +58,7 @@ func (h *Holding) Status(shardID uint64) holder.Status {
 func (h held) status() holder.Status {
 	known := h.d.Leader()
 	s := holder.Status{
-		Serves: true, Leader: h.d.leaderNode(), Term: known.Term,
+		Serves: true, Leader: h.d.leaderNode(), Term: known.Term, Slow: h.layout.Bypassed[h.d.ShardID()],
 		Applied: h.d.Applied(), Revision: h.d.Rev(), Resolved: h.d.Resolved(), AuthEpoch: h.d.Fence().Epoch,
 	}
 	if known.ReplicaID == h.d.ReplicaID() {

@@ -135,7 +135,7 @@ func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 // at as it is here.
 func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) error {
 	for {
-		l, err := r.openView(ctx, []keys.Span{{}}, fresh{serializable: len(r.shards) == 1 && !r.layout.State.Resharded(), rev: rev})
+		l, err := r.direct.openView(ctx, []keys.Span{{}}, fresh{serializable: len(r.shards) == 1 && !r.layout.State.Resharded(), rev: rev})
 		if err != nil {
 			return err
 		}

@@ -60,7 +60,7 @@ func (q readRequest) answer(ctx context.Context, l *view) (response, error) {
 
 // onlyRemote returns the remote shard that owns all keys in spans, or nil.
 func (r *routing) onlyRemote(spans []keys.Span) *remoteShard {
-	if !r.partial() {
+	if !r.partial() && r == r.direct {
 		return nil
 	}
 	reads, err := r.readings(spans)

@@ -43,6 +43,8 @@ type routing struct {
 	shards map[uint64]dataShard
 	// local are those with a replica on this node, for questions about the node itself.
 	local []*localShard
+	// direct is the same routing without bypasses, for work that needs this node's own replicas.
+	direct *routing
 }
 
 // routes returns the current routing.
@@ -58,7 +60,7 @@ func (r *Router) routes() *routing {
 	}
 	next := &routing{Router: r, layout: layout, pieces: layout.State.Map, shards: make(map[uint64]dataShard, len(layout.Shards))}
 	if old == nil {
-		old = new(routing)
+		old = &routing{direct: new(routing)}
 	}
 	for _, d := range old.shards {
 		raiseTo(&r.authEpoch, int64(d.Fence().Epoch))
@@ -74,32 +76,37 @@ func (r *Router) routes() *routing {
 		if next.shards[p.Shard] != nil || r.holders == nil {
 			continue
 		}
-		s := old.shards[p.Shard]
+		s := old.direct.shards[p.Shard]
 		if s == nil || s.replica() != nil {
 			s = r.newRemoteShard(layout.State, p.Shard)
 		}
 		next.shards[p.Shard] = s
 	}
+	next.direct = next
+	next = next.withBypasses()
 	r.current.Store(next)
 	return next
 }
 
 // replicaOf returns this node's replica of a shard, or nil.
 func (r *routing) replicaOf(shardID uint64) *localShard {
-	if d := r.shards[shardID]; d != nil {
+	if d := r.direct.shards[shardID]; d != nil {
 		return d.replica()
 	}
 	return nil
 }
 
-// partial reports whether this node reaches some shard remotely.
+// partial reports whether this node lacks a replica of some shard.
 func (r *routing) partial() bool { return len(r.local) < len(r.shards) }
 
 // partialCluster reports whether some node does.
 func (r *routing) partialCluster() bool { return r.partial() || r.system.State().Partial() }
 
 // replaced reports whether a shard has been retired, or has come to or left this node, since d was made.
-func (r *Router) replaced(d dataShard) bool { return r.routes().shards[d.ShardID()] != d }
+func (r *Router) replaced(d dataShard) bool {
+	rt := r.routes()
+	return rt.shards[d.ShardID()] != d && rt.direct.shards[d.ShardID()] != d
+}
 
 // span returns the shard that owns all keys of s. One without keys is anybody's: that is
 // whoever owns its start.

@@ -23,6 +23,8 @@ type localShard struct {
 	shared *proofs
 	// caughtUp is set by AwaitCaughtUp.
 	caughtUp atomic.Bool
+	// bypass serves clients while the replica is bypassed. It is set at the first bypass and never replaced.
+	bypass atomic.Pointer[remoteShard]
 }
 
 var _ dataShard = (*localShard)(nil)
@@ -90,8 +92,8 @@ func (s *localShard) proofs() *proofs { return s.shared }
 func (s *localShard) Resolve(rev int64) { s.Data.Resolve(rev) }
 
 func (s *localShard) recovered(ctx context.Context) error {
-	if s.Recovered() {
-		return nil
+	if err := s.awaitFloor(ctx); err != nil || s.Recovered() {
+		return err
 	}
 	ctx, cancel := s.r.bounded(ctx)
 	defer cancel()
@@ -123,6 +125,9 @@ func (s *localShard) viewAt(ctx context.Context, spans []keys.Span, rev int64, n
 func (s *localShard) newestView() shardView { return s.View() }
 
 func (s *localShard) rangeStale(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := s.awaitFloor(ctx); err != nil {
+		return nil, err
+	}
 	v := s.View()
 	defer v.Close()
 	return v.Range(ctx, req)
@@ -141,14 +146,25 @@ func (s *localShard) changesAbove(ctx context.Context, rev int64, n int) (change
 	return changes, err
 }
 
-func (s *localShard) allLeases(context.Context) ([]lease.Record, error) { return s.Leases(), nil }
+func (s *localShard) allLeases(ctx context.Context) ([]lease.Record, error) {
+	if err := s.awaitFloor(ctx); err != nil {
+		return nil, err
+	}
+	return s.Leases(), nil
+}
 
-func (s *localShard) ownedLease(_ context.Context, id int64) (ownedLease, error) {
+func (s *localShard) ownedLease(ctx context.Context, id int64) (ownedLease, error) {
+	if err := s.awaitFloor(ctx); err != nil {
+		return ownedLease{}, err
+	}
 	ref, exists := s.LeaseRef(id)
 	return ownedLease{ref, exists, s.Holders(id)}, nil
 }
 
-func (s *localShard) everyKey(_ context.Context, id int64, check func(key []byte) error) (err error) {
+func (s *localShard) everyKey(ctx context.Context, id int64, check func(key []byte) error) (err error) {
+	if err := s.awaitFloor(ctx); err != nil {
+		return err
+	}
 	passes := func(key []byte) bool {
 		err = check(key)
 		return err == nil

@@ -42,6 +42,8 @@ type remoteShard struct {
 	locator *holder.Locator
 	feed    *watchfeed.Feed
 	shared  *proofs
+	// bypassed is the local replica in whose place s serves, or nil.
+	bypassed *localShard
 	// rev, resolved, applied and authEpoch are the highest that holders have reported.
 	rev, resolved, applied, authEpoch atomic.Int64
 	// oldest is a revision below which a holder has refused a view as compacted.
@@ -139,7 +141,7 @@ func (s *remoteShard) upTo(ctx context.Context, fn func(context.Context, Leader)
 
 // query sends a query to a holder. With leaderless set, that may be one that knows no leader.
 func (s *remoteShard) query(ctx context.Context, leaderless bool, q *holder.Query) (a *holder.Answer, err error) {
-	q.Applied, q.Shown = uint64(s.applied.Load()), s.r.shown.Load()
+	q.Applied, q.Shown = s.floor(), s.r.shown.Load()
 	err = s.retry(ctx, leaderless, func(ctx context.Context, to holder.Target) error {
 		a, err = s.at(to).Query(ctx, q)
 		return err
@@ -154,18 +156,33 @@ func (s *remoteShard) remote() *remoteShard { return s }
 // ShardID returns the shard's ID.
 func (s *remoteShard) ShardID() uint64 { return s.id }
 
-// Shape returns the shard's descriptor, as the map defines it.
-func (s *remoteShard) Shape() *shard.Shape { return &s.shape }
+// Shape returns the shard's descriptor, as the map or the bypassed replica has it.
+func (s *remoteShard) Shape() *shard.Shape {
+	if s.bypassed != nil {
+		return s.bypassed.Shape()
+	}
+	return &s.shape
+}
 
 // Fence returns the highest auth epoch barrier that a holder has reported. It is at least that of every
 // state that this node has read.
-func (s *remoteShard) Fence() shard.Fence { return shard.Fence{Epoch: uint64(s.authEpoch.Load())} }
+func (s *remoteShard) Fence() shard.Fence {
+	if s.bypassed != nil {
+		raiseTo(&s.authEpoch, int64(s.bypassed.Fence().Epoch))
+	}
+	return shard.Fence{Epoch: uint64(s.authEpoch.Load())}
+}
 
 // Rev returns the highest revision that the shard is known to have reached.
-func (s *remoteShard) Rev() int64 { return max(s.rev.Load(), s.report().Rev) }
+func (s *remoteShard) Rev() int64 { return max(s.reached(), s.report().Rev) }
 
 // reached leaves out reports, which come without the auth epoch barrier.
-func (s *remoteShard) reached() int64 { return s.rev.Load() }
+func (s *remoteShard) reached() int64 {
+	if s.bypassed != nil {
+		return max(s.rev.Load(), s.bypassed.Rev())
+	}
+	return s.rev.Load()
+}
 
 // Resolved returns a revision up to which no change will come, apart from those to locked keys.
 func (s *remoteShard) Resolved() int64 { return s.resolved.Load() }
@@ -220,7 +237,7 @@ func (s *remoteShard) Serving() uint64 { return 0 }
 
 func (s *remoteShard) led() bool {
 	_, _, ok := s.locator.Target()
-	return ok
+	return ok || s.bypassed != nil && s.bypassed.led()
 }
 
 func (s *remoteShard) leaderNode() uint64 {
@@ -291,6 +308,9 @@ func (s *remoteShard) present() int64 {
 // errHolderLeaderless ends a feed whose holder knows no leader.
 var errHolderLeaderless = errors.New("the holder knows no leader")
 
+// errHolderSlow ends a feed whose holder has a slow disk, if there is a better holder.
+var errHolderSlow = errors.New("the holder has a slow disk")
+
 // connectFeed chooses the holder of a feed. The feed stays there when the leader changes.
 func (s *remoteShard) connectFeed(ctx context.Context) (watchfeed.Conn, error) {
 	searching, cancel := s.r.bounded(ctx)
@@ -300,9 +320,10 @@ func (s *remoteShard) connectFeed(ctx context.Context) (watchfeed.Conn, error) {
 		return nil, err
 	}
 	return func(ctx context.Context, q *holder.Query) (*holder.Answer, error) {
-		led := false
+		led, slow := false, false
 		a, err := s.r.holders.Holder(holder.Target{Node: to.Node, Over: ctx}, s.id, func(status *holder.Status) {
 			led = status != nil && status.Leader != 0
+			slow = led && status.Slow
 			s.note(to.Node, status)
 		}).Query(ctx, q)
 		switch {
@@ -310,6 +331,8 @@ func (s *remoteShard) connectFeed(ctx context.Context) (watchfeed.Conn, error) {
 			return nil, context.Cause(ctx)
 		case err == nil && !led:
 			return nil, errHolderLeaderless
+		case err == nil && slow && s.locator.Fast():
+			return nil, errHolderSlow
 		}
 		return a, err
 	}, nil

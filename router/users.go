@@ -120,7 +120,7 @@ func (r *Router) ProveAuthDisabled(ctx context.Context, users *auth.State) (prov
 // may have one when these have none, so it then asks the system shard.
 func (r *routing) confirmEpoch(ctx context.Context, users *auth.State) error {
 	if led := slices.IndexFunc(r.local, (*localShard).led); led >= 0 || !r.partial() {
-		return r.confirm(ctx, r.local[max(led, 0)])
+		return r.confirm(ctx, r.shards[r.local[max(led, 0)].ShardID()])
 	}
 	if err := r.userStore.ConfirmUsers(ctx); err != nil {
 		return err

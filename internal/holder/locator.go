@@ -18,6 +18,8 @@ type Status struct {
 	Revision, Resolved int64
 	// AuthEpoch is the shard's auth epoch barrier. It is read after the call's keys.
 	AuthEpoch uint64
+	// Slow says that the replica is on a slow disk, and that a quorum of the others is not.
+	Slow bool
 }
 
 // Target is a holder to send calls to.
@@ -57,6 +59,8 @@ type Locator struct {
 	target Target
 	retire context.CancelFunc
 	heard  time.Time
+	// slow is the target's last Status.Slow.
+	slow bool
 	// leader leads in term, the highest in which a holder has named one.
 	leader, term uint64
 	// standby is a holder that knows no leader, or the zero value. standbys also keeps the former standbys
@@ -176,14 +180,14 @@ func (l *Locator) Note(node uint64, s Status) {
 	newer, usable := s.Term > l.term, l.usableLocked()
 	l.leader, l.term = s.Leader, s.Term
 	if node != l.target.Node {
-		if !newer && node != s.Leader && !l.heard.IsZero() {
+		if !newer && !l.prefersLocked(node, s) && !l.heard.IsZero() {
 			return
 		}
 		l.retire()
 		l.target.Node = node
 		l.target.Over, l.retire = context.WithCancel(context.Background())
 	}
-	l.heard = time.Now()
+	l.heard, l.slow = time.Now(), s.Slow
 	if !usable {
 		close(l.found)
 		l.found = make(chan struct{})
@@ -195,6 +199,19 @@ func (l *Locator) Note(node uint64, s Status) {
 	if node != s.Leader && (newer || time.Since(l.probed) > l.c.Election/2) {
 		l.probeLocked()
 	}
+}
+
+// prefersLocked reports whether a node is a better holder than the target. The leader is best, and a follower with a
+// slow disk is worst.
+func (l *Locator) prefersLocked(node uint64, s Status) bool {
+	return node == s.Leader || l.slow && !s.Slow && l.target.Node != s.Leader
+}
+
+// Fast reports whether there is a target whose disk is not slow.
+func (l *Locator) Fast() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.usableLocked() && !l.slow
 }
 
 // standByLocked makes a node the standby.

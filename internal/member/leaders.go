@@ -14,11 +14,11 @@ func (m *Member) newSpreader() *leadership.Spreader {
 			report, _ := m.Board.Shard(shardID)
 			return report.Node
 		},
-		Applied: m.applied, Release: m.Cluster.Release, Election: m.c.Election, Log: m.log,
+		Applied: m.applied, Slow: m.peerSlow, Release: m.Cluster.Release, Election: m.c.Election, Log: m.log,
 	})
 }
 
-// startLeading starts leader balancing and fast failover.
+// startLeading starts leader balancing, fast failover and the slow-disk policy.
 func (m *Member) startLeading() {
 	if m.c.Hooks.ManualLeaders {
 		return
@@ -26,6 +26,7 @@ func (m *Member) startLeading() {
 	m.spreader.Start()
 	m.succession.Start(m.candidates())
 	m.background.Go(func() { m.followLayout(m.ctx) })
+	m.background.Go(func() { m.watchDisk(m.ctx) })
 }
 
 // followLayout keeps fast failover in step with the shards that serve, until ctx ends.

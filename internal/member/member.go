@@ -52,6 +52,7 @@ type Member struct {
 	relay         *relay.Network
 	syncer        *raft.Syncer
 	logWrites     raft.LogWrites
+	disk          *leadership.Disk
 	succession    *leadership.Succession
 	spreader      *leadership.Spreader
 	members       *members.Driver
@@ -72,6 +73,7 @@ func New(c Config) (*Member, error) {
 	if m.Roster.system, err = system.Open(c.Storage.DB, raft.Prefix(placement.SystemShard, m.Roster.replica)); err != nil {
 		return nil, err
 	}
+	m.disk = leadership.NewDisk(c.Election)
 	m.succession = leadership.NewSuccession(id.NodeID, m.Roster, c.Heartbeat, c.Election,
 		func(ctx context.Context, node, missing uint64) (bool, error) {
 			return remote.Missed(ctx, m.Network, node, missing)

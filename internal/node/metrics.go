@@ -277,6 +277,16 @@ func newestCompaction(shards map[uint64]*shard.Data) float64 {
 	return float64(rev)
 }
 
+// followDisk exports whether the node routes around its disk.
+func (m *metrics) followDisk(slow func() bool) {
+	m.registry.MustRegister(ownGauge("disk_slow", "1 while this node routes around its disk, which is much slower than its peers'.", func() float64 {
+		if slow() {
+			return 1
+		}
+		return 0
+	}))
+}
+
 func gauge(name, help string, value func() float64) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "etcd", Name: name, Help: help}, value)
 }

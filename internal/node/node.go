@@ -198,6 +198,7 @@ func (n *Node) openServer(o *Options) error {
 	if err := n.metrics.follow(n.cluster, n.replicas); err != nil {
 		return err
 	}
+	n.metrics.followDisk(n.member.DiskSlow)
 	if err := n.metrics.know(n.member.Roster, n.mesh.Reached); err != nil {
 		return err
 	}

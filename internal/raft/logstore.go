@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
@@ -106,8 +107,8 @@ func (s *logStore) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 		runtime.Gosched()
 	}
 	err := s.write(func() error {
-		if s.cfg.BeforeSync != nil && slices.ContainsFunc(updates, syncs) {
-			s.cfg.BeforeSync()
+		if slices.ContainsFunc(updates, syncs) {
+			defer s.cfg.LogWrites.synced(s.beginSync())
 		}
 		return s.ILogDB.SaveRaftState(updates, worker)
 	})
@@ -116,6 +117,22 @@ func (s *logStore) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	}
 	s.durable.saved(updates)
 	return nil
+}
+
+// beginSync returns the start time of a write with an fsync.
+func (s *logStore) beginSync() time.Time {
+	began := time.Now()
+	if s.cfg.BeforeSync != nil {
+		s.cfg.BeforeSync()
+	}
+	return began
+}
+
+// ProbeDisk gives LogWrites a sample of the fsync latency, unless the write fails.
+func (h *Host) ProbeDisk() {
+	if began := h.logs.beginSync(); h.logs.log.Probe() == nil {
+		h.cfg.LogWrites.synced(began)
+	}
 }
 
 // syncs reports whether a step appends entries or casts a vote, and so needs an fsync.

@@ -14,6 +14,8 @@ type LogWrites struct {
 	// began is when each write under way began, by a number; protected by mu.
 	began map[uint64]time.Time
 	next  uint64
+	// sum and squares add up the seconds that fsynced writes have taken since the last Sample; protected by mu.
+	sum, squares float64
 }
 
 // begin notes that a write begins, and returns what ends it. A nil LogWrites notes nothing.
@@ -37,13 +39,38 @@ func (w *LogWrites) begin() (end func()) {
 }
 
 // Stuck reports whether a write has been under way for longer than d.
-func (w *LogWrites) Stuck(d time.Duration) bool {
+func (w *LogWrites) Stuck(d time.Duration) bool { return w.Pending() > d }
+
+// Pending returns the age of the oldest write in flight, or 0.
+func (w *LogWrites) Pending() (age time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, began := range w.began {
-		if time.Since(began) > d {
-			return true
-		}
+		age = max(age, time.Since(began))
 	}
-	return false
+	return age
+}
+
+// synced records the end of a write with an fsync. A nil LogWrites records nothing.
+func (w *LogWrites) synced(began time.Time) {
+	if w == nil {
+		return
+	}
+	took := max(time.Since(began), time.Microsecond).Seconds()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sum += took
+	w.squares += took * took
+}
+
+// Sample returns the mean latency of the fsynced writes that have ended since the last call, or 0 if there were none.
+// Each write is weighted by its duration, so that many fast writes do not hide a slow one.
+func (w *LogWrites) Sample() (latency time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.sum > 0 {
+		latency = time.Duration(w.squares / w.sum * float64(time.Second))
+	}
+	w.sum, w.squares = 0, 0
+	return latency
 }

@@ -110,6 +110,8 @@ func (m *model) step(l *Log) (lazy bool, err error) {
 			state: raftpb.State{Term: ss.Term, Commit: ss.Index}, snapshot: ss, first: ss.Index + 1,
 		}
 		return false, l.ImportSnapshot(ss, k.replicaID)
+	case n < 99:
+		return true, l.Probe()
 	}
 	return false, nil
 }

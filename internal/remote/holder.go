@@ -143,7 +143,7 @@ func appendStatus(dst []byte, s holder.Status) []byte {
 	var room [7 * binary.MaxVarintLen64]byte
 	b := binary.AppendUvarint(binary.AppendUvarint(appendBool(room[:0], s.Serves), s.Leader), s.Term)
 	b = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(b, s.Applied), s.Revision), s.Resolved)
-	return appendBytes(dst, binary.AppendUvarint(b, s.AuthEpoch))
+	return appendBytes(dst, appendBool(binary.AppendUvarint(b, s.AuthEpoch), s.Slow))
 }
 
 func cutStatus(r *reader) holder.Status {
@@ -152,6 +152,7 @@ func cutStatus(r *reader) holder.Status {
 		Serves: part.bool(), Leader: part.uvarint(), Term: part.uvarint(),
 		Applied: part.uvarint(), Revision: part.varint(), Resolved: part.varint(), AuthEpoch: part.uvarint(),
 	}
+	s.Slow = len(part.rest) > 0 && part.bool() // older nodes omit it
 	r.bad = r.bad || part.bad
 	return s
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/placement/leadership"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
@@ -29,6 +30,10 @@ type Server struct {
 	// Unfit, if not nil, reports that the node takes over no leadership: it is about to stop
 	// or can't write.
 	Unfit func() bool
+	// Disk, if not nil, is leadership.Disk.Report.
+	Disk func(compare bool) leadership.DiskReport
+	// TakeOver, if not nil, takes a leader's request that this node campaign for its shard.
+	TakeOver func(shardID uint64, from raft.Leader)
 	// Missed, if not nil, reports whether this node misses another.
 	Missed func(node uint64) bool
 	// Waits tells what clients wait for here; nil until clients are served.
@@ -55,6 +60,10 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.applied
 	case request[0] == methodMissed:
 		serve = s.missed
+	case request[0] == methodDisk:
+		serve = s.disk
+	case request[0] == methodTakeOver:
+		serve = s.takeOver
 	case request[0] == methodOpen:
 		serve = s.open
 	case request[0] == methodPromises:

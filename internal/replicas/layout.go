@@ -20,6 +20,8 @@ type Layout struct {
 	// Shards are the local replicas that the node serves from, by ID. With partial replication, the other
 	// shards of the map are served by other nodes.
 	Shards map[uint64]*shard.Data
+	// Bypassed are the shards whose local replicas this node's own clients should not wait for.
+	Bypassed map[uint64]bool
 	// Current ends when the node has a newer layout.
 	Current context.Context //nolint:containedctx // its lifetime is the layout's
 	replace context.CancelFunc
@@ -106,8 +108,27 @@ func (s *Set) awaitsTargetsLocked(old, state *system.State) bool {
 	return time.Now().Before(s.awaitedUntil)
 }
 
-// switchLocked makes a layout the current one. s.mu must be held.
+// Bypass sets Layout.Bypassed.
+func (s *Set) Bypass(shardIDs []uint64) {
+	bypassed := make(map[uint64]bool)
+	for _, id := range shardIDs {
+		bypassed[id] = true
+	}
+	if maps.Equal(s.Layout().Bypassed, bypassed) {
+		return
+	}
+	s.mu.lock()
+	defer s.mu.unlock()
+	next := NewLayout(s.Layout().State, s.Layout().Shards)
+	next.Bypassed = bypassed
+	s.switchLocked(next)
+}
+
+// switchLocked makes a layout the current one. If its Bypassed is nil, it inherits that. s.mu must be held.
 func (s *Set) switchLocked(next *Layout) {
+	if old := s.Layout(); old != nil && next.Bypassed == nil {
+		next.Bypassed = old.Bypassed
+	}
 	if old := s.layout.Swap(next); old != nil {
 		old.replace()
 	}

@@ -18,6 +18,8 @@ type chaos struct {
 	// thousandths, that a goroutine stands still between two steps of a rule.
 	speeds time.Duration
 	stalls int
+	// disks is how often a disk turns slow for a while.
+	disks time.Duration
 }
 
 // shards returns the ids of all shards that have a replica on a running node, in order.
@@ -70,6 +72,7 @@ func (ch chaos) wreak(w *workload) {
 		})
 	})
 	w.wg.Go(func() { ch.stand(w, source(4)) })
+	w.wg.Go(func() { ch.slowDisks(w, source(60)) })
 	if ch.speeds > 0 || ch.stalls > 0 {
 		s := &randomStalls{chance: ch.stalls, rnd: source(5)}
 		c.setStall(s.stall)

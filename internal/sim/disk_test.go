@@ -1,6 +1,9 @@
 package sim
 
-import "time"
+import (
+	"math/rand/v2"
+	"time"
+)
 
 // slowDisk sets how long each fsync of a node's Raft logs takes, including those in flight. 0 heals the disk. The
 // setting survives restarts.
@@ -20,4 +23,17 @@ func (p *process) awaitDisk() {
 			return
 		}
 	}
+}
+
+// slowDisks slows one disk at a time, for long enough that its node usually routes around it.
+func (ch chaos) slowDisks(w *workload, rnd *rand.Rand) {
+	every(rnd, ch.disks, w.stop, func() {
+		n := w.c.nodes[rnd.IntN(nodes)]
+		w.c.slowDisk(n.id, time.Duration(5+rnd.IntN(10))*tick)
+		time.Sleep(time.Duration(50+rnd.IntN(50)) * tick)
+		if p := n.running(); p != nil {
+			w.tb.Logf("node %d bypasses %d replicas", n.id, len(p.local.Layout().Bypassed))
+		}
+		w.c.slowDisk(n.id, 0)
+	})
 }

@@ -39,7 +39,7 @@ func runResharded(t *testing.T, o options, f faults, ch chaos, length time.Durat
 	t.Helper()
 	t.Logf("seed %d, splits %q", o.seed, o.splits)
 	// The workload's leases last up to three seconds, and a new shard restarts their clock.
-	o.spacing = 1500*time.Millisecond
+	o.spacing = 1500 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, o)
 		defer c.close()
@@ -100,7 +100,7 @@ func TestRandomReshardsAndMembers(t *testing.T) {
 	first := testenv.Seed(t)
 	for round := range uint64(testenv.Sized(1, 20)) {
 		o := options{seed: first + round, splits: fourShards, snapshotEntries: 400, tick: 20 * time.Millisecond, members: 1 + int((first+round)%3)}
-		o.spacing = 1500*time.Millisecond
+		o.spacing = 1500 * time.Millisecond
 		runMembers(t, o, faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60},
 			chaos{transfers: 300 * time.Millisecond, campaigns: 2 * time.Second, cuts: 2 * time.Second, deaths: 3 * time.Second}, 3, 8*time.Second)
 	}

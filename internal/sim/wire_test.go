@@ -100,12 +100,12 @@ var _ peer.Network = mesh{}
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
 	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 4: "Prove", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", 33: "ReleaseLeases", promises: "Promises", waits: "Waits", open: "Open",
-	49: "Write", 50: "Query", 51: "Piece",
+	49: "Write", 50: "Query", 51: "Piece", diskMethod: "Disk", 61: "TakeOver",
 	reportMethod: "Report", placementMethod: "Placement",
 }
 
 // These methods are about no single data shard.
-const askMethod, missedMethod, reportMethod, placementMethod = 3, 28, 43, 46
+const askMethod, missedMethod, reportMethod, placementMethod, diskMethod = 3, 28, 43, 46, 60
 
 // promises is about several shards, and waits about none.
 const promises, waits = 40, 41
@@ -130,7 +130,7 @@ func describe(request []byte) (call, error) {
 	switch {
 	case request[0] == askMethod:
 		count, shardID = int(shardID), placement.SystemShard
-	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod:
+	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, request[0] == diskMethod:
 		shardID = 0
 	case name != "" && request[0] < 16:
 		shardID = placement.SystemShard

@@ -80,6 +80,8 @@ type Config struct {
 	Reported func(shardID uint64) (node uint64)
 	// Applied asks another node how far its replica of a shard has applied. It returns soon, whatever becomes of that node.
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
+	// Slow asks another node whether its disk is slow. Such a node gets a leadership only as a last resort.
+	Slow func(ctx context.Context, node uint64) bool
 	// Release has the system shard's leader give its numbers back before it goes; resume is
 	// called when it has gone or stays.
 	Release func(ctx context.Context) (resume func())
@@ -153,7 +155,7 @@ func (s *Spreader) spread(ctx context.Context) {
 	}
 	// Whether a node is fit is asked only of the one that would get the leadership.
 	for h, ok := b.next(); ok; h, ok = b.next() {
-		if r := data[h.Shard]; r.Steady(s.c.Members.ReplicaOf(h.Shard, h.To)) && s.caughtUp(ctx, h.To, r) {
+		if r := data[h.Shard]; r.Steady(s.c.Members.ReplicaOf(h.Shard, h.To)) && s.caughtUp(ctx, h.To, r) && !s.c.Slow(ctx, h.To) {
 			s.offer(ctx, r, h.To)
 			return
 		}
@@ -263,13 +265,13 @@ func (s *Spreader) others(shardID uint64, count map[uint64]int) []uint64 {
 
 // handOver hands one leadership to the first of some nodes that can take it.
 func (s *Spreader) handOver(ctx context.Context, r *raft.Replica, to []uint64) bool {
-	for range handoverAttempts {
+	for attempt := range handoverAttempts {
 		slices.SortStableFunc(to, func(a, b uint64) int { return rank(s.backoff.active(a)) - rank(s.backoff.active(b)) })
 		for _, node := range to {
 			if ctx.Err() != nil {
 				return false
 			}
-			if s.caughtUp(ctx, node, r) && s.offer(ctx, r, node) {
+			if s.caughtUp(ctx, node, r) && (attempt > 0 || !s.c.Slow(ctx, node)) && s.offer(ctx, r, node) {
 				return true
 			}
 			// Who leads by now may not serve yet, but must not be asked to hand over again.

@@ -41,6 +41,8 @@ type Succession struct {
 	unheard sync.Map
 	// ask asks a node whether it misses another.
 	ask func(ctx context.Context, node, missing uint64) (bool, error)
+	// slow is set while this node's disk is slow.
+	slow atomic.Bool
 
 	stop context.CancelFunc
 	wg   sync.WaitGroup
@@ -102,6 +104,10 @@ func (s *Succession) Heard(node uint64) {
 		n.Store(0)
 	}
 }
+
+// SetSlow makes this node campaign after all others, or in its usual turn again. It must still campaign, because it
+// may have the longest log.
+func (s *Succession) SetSlow(slow bool) { s.slow.Store(slow) }
 
 // Start watches who leads the shards of the replicas.
 func (s *Succession) Start(replicas []Candidate) {
@@ -313,6 +319,9 @@ func (s *Succession) turns(shardID, gone uint64) []time.Duration {
 	}
 	n := uint64(len(left))
 	place := (uint64(at) + n - shardID%n) % n
+	if s.slow.Load() {
+		place += n
+	}
 	turn := s.election / 5
 	return []time.Duration{time.Duration(place) * turn, time.Duration(place+n) * turn}
 }

@@ -1,0 +1,111 @@
+package leadership
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const fastSync, slowSync = time.Millisecond, 700 * time.Millisecond
+
+// observe feeds node 1's disk its own latency and those of nodes 2 and 3, until its state changes. It returns how long
+// that took, or 0 if nothing changed within the limit.
+func observe(d *Disk, limit, own, second, third time.Duration, lagging bool) time.Duration {
+	was := d.Report(false).Slow
+	for began := time.Now(); time.Since(began) < limit; {
+		time.Sleep(max(own, testElection/DiskRounds))
+		d.Heard(2, DiskReport{Latency: second})
+		d.Heard(3, DiskReport{Latency: third})
+		if d.Observe(own, [][]uint64{{1, 2, 3}}, lagging); d.Report(false).Slow != was {
+			return time.Since(began)
+		}
+	}
+	return 0
+}
+
+func TestDiskVerdict(t *testing.T) {
+	for name, c := range map[string]struct {
+		own, second, third time.Duration
+		slow               bool
+	}{
+		"slow alone":             {slowSync, fastSync, fastSync, true},
+		"slower but harmless":    {90 * time.Millisecond, fastSync, fastSync, false},
+		"not much slower":        {slowSync, slowSync / 4, slowSync / 4, false},
+		"no fast quorum":         {slowSync, fastSync, slowSync, false},
+		"a peer without samples": {slowSync, fastSync, 0, false},
+		"one long pause":         {time.Minute, fastSync, fastSync, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if after := observe(NewDisk(testElection), 3*time.Second, c.own, c.second, c.third, false); (after != 0) != c.slow {
+				t.Errorf("%s: slow after %v", name, after)
+			}
+		})
+	}
+}
+
+func TestDiskHysteresis(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := NewDisk(testElection)
+		relapse := func(want time.Duration) {
+			observe(d, time.Hour, slowSync, fastSync, fastSync, false)
+			if hold := observe(d, time.Hour, fastSync, fastSync, fastSync, false); hold != want {
+				t.Errorf("recovered after %v, want %v", hold, want)
+			}
+		}
+		for _, elections := range []int{10, 20, 40, 80, 160, 320, 320} {
+			relapse(time.Duration(elections) * testElection)
+		}
+		time.Sleep(time.Hour)
+		relapse(10 * testElection)
+
+		observe(d, time.Hour, slowSync, fastSync, fastSync, false)
+		if d.FastQuorum([]uint64{1, 2, 3}) == nil || d.FastQuorum([]uint64{1, 2, 4}) != nil {
+			t.Error("the quorum is not judged per shard")
+		}
+		if observe(d, time.Minute, slowSync, slowSync/3, slowSync/3, false) != 0 {
+			t.Error("recovered at three times the peers' latency")
+		}
+		if observe(d, time.Minute, fastSync, fastSync, fastSync, true) != 0 {
+			t.Error("recovered with lagging replicas")
+		}
+		if observe(d, time.Second, slowSync, fastSync, slowSync, true) == 0 {
+			t.Error("still slow without a fast quorum")
+		}
+	})
+}
+
+func TestSlowNodeCampaignsLast(t *testing.T) {
+	slow := NewSuccession(20, threeNodes{10, 20, 30}, testBeat, testElection, missesNobody)
+	fast := NewSuccession(30, threeNodes{10, 20, 30}, testBeat, testElection, missesNobody)
+	slow.SetSlow(true)
+	for id := range uint64(2) {
+		if late, early := slow.turns(id, 10), fast.turns(id, 10); late[0] <= early[0] || slices.Contains(early, late[0]) {
+			t.Errorf("shard %d: the slow node campaigns at %v and the fast one at %v", id, late, early)
+		}
+	}
+}
+
+// matches is a leader whose followers have acknowledged these indexes.
+type matches map[uint64]uint64
+
+func (matches) Applied() uint64 { return 1000 }
+
+func (m matches) Follows(replicaID uint64) (match uint64, ok bool) { return m[replicaID], false }
+
+func TestEvacuation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, fast := Evacuation{Members: threeNodes{10, 20, 30}, Election: testElection}, []uint64{20, 30}
+		if e.Successor(0, matches{2: 1000, 3: 1}, fast) != 0 {
+			t.Error("gave up the leadership although the fast quorum has not caught up")
+		}
+		got := make([]uint64, 8)
+		for i := range got {
+			got[i] = e.Successor(0, matches{2: 1000, 3: 1000}, fast)
+			time.Sleep(testElection)
+		}
+		if want := []uint64{20, 30, 0, 20, 0, 0, 0, 30}; !slices.Equal(got, want) {
+			t.Errorf("successors %v, want %v", got, want)
+		}
+	})
+}

@@ -1,0 +1,68 @@
+package router
+
+import (
+	"context"
+	"maps"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// A node with a slow disk serves its clients from other nodes' replicas. See docs/design/slow-disks.md.
+
+// withBypasses returns the routing for clients, in which the layout's bypassed shards are remote. r.rerouting must be held.
+func (r *routing) withBypasses() *routing {
+	if len(r.layout.Bypassed) == 0 || r.holders == nil {
+		return r
+	}
+	next := *r
+	next.shards = maps.Clone(r.shards)
+	for _, d := range r.local {
+		if !r.layout.Bypassed[d.ShardID()] || !d.Shape().HasShape() {
+			continue
+		}
+		if d.bypass.Load() == nil {
+			s := r.newRemoteShard(r.layout.State, d.ShardID())
+			s.bypassed = d
+			d.bypass.Store(s)
+		}
+		next.shards[d.ShardID()] = d.bypass.Load()
+	}
+	return &next
+}
+
+// floor returns the highest log index that this node has seen on other replicas while it bypassed this one.
+func (s *localShard) floor() uint64 {
+	if remote := s.bypass.Load(); remote != nil {
+		return uint64(remote.applied.Load())
+	}
+	return 0
+}
+
+// awaitFloor precedes each read without a read barrier. One check at the end of a bypass would miss late responses.
+func (s *localShard) awaitFloor(ctx context.Context) error {
+	floor := s.floor()
+	if floor == 0 || s.Applied() >= floor {
+		return nil
+	}
+	ctx, cancel := s.r.bounded(ctx)
+	defer cancel()
+	return s.AwaitApplied(ctx, floor)
+}
+
+// floor returns the log index that a holder must reach before it answers a query.
+func (s *remoteShard) floor() uint64 {
+	if s.bypassed != nil {
+		return max(uint64(s.applied.Load()), s.bypassed.Applied())
+	}
+	return uint64(s.applied.Load())
+}
+
+// Lagging reports whether a local replica is far behind the replicas that have served clients in its place.
+func (r *Router) Lagging() bool {
+	for _, d := range r.routes().local {
+		if floor := d.floor(); floor != 0 && !raft.CaughtUp(d.Applied(), floor) {
+			return true
+		}
+	}
+	return false
+}
