@@ -26,6 +26,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} keeps changing its leader. Check the network, disks and election timeout."
+      - alert: LatchkeyDiskBypassed
+        expr: latchkey_disk_slow{job=~".*latchkey.*"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} routes around its slow disk. Repair it before you stop another node."
       - alert: LatchkeySlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*latchkey.*"}[5m])) > 0.1
         for: 10m

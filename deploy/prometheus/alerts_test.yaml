@@ -51,6 +51,18 @@ tests:
             exp_annotations:
               summary: latchkey keeps changing its leader. Check the network, disks and election timeout.
 
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_disk_slow{job="latchkey", instance="a"}', values: 1x5}
+      - {series: 'latchkey_disk_slow{job="latchkey", instance="b"}', values: 0x5}
+    alert_rule_test:
+      - alertname: LatchkeyDiskBypassed
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a routes around its slow disk. Repair it before you stop another node.
+
   # A tenth of the fsyncs are slow on node a, and none on node b.
   - interval: 1m
     input_series:
