@@ -19,7 +19,7 @@ func (m *Member) shardServer() remote.Server {
 func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetrics func(batch []byte) error) {
 	s := m.shardServer()
 	s.Waits, s.LockMetrics = waits, lockMetrics
-	s.Disk, s.TakeOver = m.disk.Report, m.takeOver
+	s.Disk, s.TakeOver = m.reportDisk, m.takeOver
 	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding())
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve

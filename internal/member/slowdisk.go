@@ -93,7 +93,14 @@ func (w *diskWatch) compare(ctx context.Context, nodes []uint64) {
 func (m *Member) askDisk(ctx context.Context, node uint64, compare bool) (leadership.DiskReport, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.Cluster.Replica().AnswerTimeout())
 	defer cancel()
-	return remote.Disk(ctx, m.Network, node, compare)
+	latency, slow, err := remote.Disk(ctx, m.Network, node, compare)
+	return leadership.DiskReport{Latency: latency, Slow: slow}, err
+}
+
+// reportDisk is remote.Server.Disk.
+func (m *Member) reportDisk(compare bool) (latency time.Duration, slow bool) {
+	report := m.disk.Report(compare)
+	return report.Latency, report.Slow
 }
 
 // peerSlow is leadership.Config.Slow.

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/placement/leadership"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -16,13 +15,13 @@ const (
 )
 
 // Disk calls Server.Disk on another node.
-func Disk(ctx context.Context, mesh Mesh, node uint64, compare bool) (leadership.DiskReport, error) {
+func Disk(ctx context.Context, mesh Mesh, node uint64, compare bool) (latency time.Duration, slow bool, err error) {
 	r, err := ask(ctx, mesh, node, appendBool([]byte{methodDisk}, compare))
 	if err != nil {
-		return leadership.DiskReport{}, err
+		return 0, false, err
 	}
-	report := leadership.DiskReport{Latency: time.Duration(r.varint()), Slow: r.bool()}
-	return report, r.done()
+	latency, slow = time.Duration(r.varint()), r.bool()
+	return latency, slow, r.done()
 }
 
 func (s *Server) disk(_ context.Context, _ byte, r *reader) ([]byte, error) {
@@ -33,8 +32,8 @@ func (s *Server) disk(_ context.Context, _ byte, r *reader) ([]byte, error) {
 	if s.Disk == nil {
 		return nil, raft.ErrStopped
 	}
-	report := s.Disk(compare)
-	return appendBool(binary.AppendVarint([]byte{codeOK}, int64(report.Latency)), report.Slow), nil
+	latency, slow := s.Disk(compare)
+	return appendBool(binary.AppendVarint([]byte{codeOK}, int64(latency)), slow), nil
 }
 
 // TakeOver calls Server.TakeOver on another node.

@@ -38,6 +38,8 @@ var proofs = map[byte]string{
 	methodApplied:       "the asked replica alone: who asks hands over a leadership, which Raft decides",
 	methodFingerprint:   "the asked replica alone, which it is about",
 	methodMissed:        "the asked node's belief: who asks stands for election, which Raft decides",
+	methodDisk:          "nothing: it only steers the choice of leaders and holders",
+	methodTakeOver:      "nothing: a campaign is safe at any time",
 	methodHolder:        "the wrapped call's proof; a query names the index or revision that it reads at, or has the holder prove it",
 	methodPiece:         "the call whose response it continues",
 	methodReport:        "the sender's belief: it guides placement and the quota, and no client's read",

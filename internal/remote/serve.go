@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
-	"github.com/latchkey-db/latchkey/internal/placement/leadership"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
@@ -30,8 +29,8 @@ type Server struct {
 	// Unfit, if not nil, reports that the node takes over no leadership: it is about to stop
 	// or can't write.
 	Unfit func() bool
-	// Disk, if not nil, is leadership.Disk.Report.
-	Disk func(compare bool) leadership.DiskReport
+	// Disk, if not nil, describes this node's disk. With compare set, the caller needs a recent fsync latency.
+	Disk func(compare bool) (latency time.Duration, slow bool)
 	// TakeOver, if not nil, takes a leader's request that this node campaign for its shard.
 	TakeOver func(shardID uint64, from raft.Leader)
 	// Missed, if not nil, reports whether this node misses another.
