@@ -397,7 +397,8 @@ var fixed = map[string]float64{
 	"etcd_server_go_version": 1, "etcd_cluster_version": 1, "etcd_server_quota_backend_bytes": 2 << 30,
 	"etcd_server_snapshot_apply_in_progress_total": 0, // TestSnapshotHealsDeposedLeader moves it
 	"etcd_network_known_peers":                     1,
-	"etcd_disk_defrag_inflight":                    0, "etcd_server_proposals_pending": 0, "latchkey_shards_led": 1,
+	"etcd_disk_defrag_inflight":                    0, "etcd_server_proposals_pending": 0, "latchkey_shards_led": 1, "latchkey_disk_slow": 0,
+	"latchkey_peer_detours":          0,
 	"latchkey_build_info":            1,
 	"latchkey_cluster_version":       system.Version,
 	"latchkey_replicas_without_vote": 0, // TestLearner moves it
