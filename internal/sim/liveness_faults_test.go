@@ -18,8 +18,8 @@ type outage struct {
 	cut []link
 	// slow links add a delay in the given direction.
 	slow map[link]time.Duration
-	// slowDisk is a node whose log writes take slowFsync, or 0.
-	slowDisk uint64
+	// fsync is the duration of a log write on the nodes with slow disks.
+	fsync map[uint64]time.Duration
 	// stopped is a shard whose Raft messages are all lost, or 0. With full replication, no other fault stops only one shard.
 	stopped uint64
 }
@@ -29,13 +29,13 @@ const (
 	liveTick     = 100 * time.Millisecond
 	liveElection = electionTicks * liveTick
 	slowFsync    = 700 * time.Millisecond
-	// workingDelay is the longest delay of a link that counts as working.
+	// workingDelay is the longest delay of a link or disk that counts as working.
 	workingDelay = liveElection / 10
 )
 
 // drawOutage draws faults for a cluster of some nodes with four shards.
 func drawOutage(rnd *rand.Rand, nodes uint64) *outage {
-	o := &outage{nodes: nodes, slow: make(map[link]time.Duration)}
+	o := &outage{nodes: nodes, slow: make(map[link]time.Duration), fsync: make(map[uint64]time.Duration)}
 	anyLink := func() link {
 		from := 1 + rnd.Uint64N(nodes)
 		return link{from, 1 + (from+rnd.Uint64N(nodes-1))%nodes}
@@ -60,10 +60,13 @@ func drawOutage(rnd *rand.Rand, nodes uint64) *outage {
 		}
 	}
 	if rnd.IntN(3) == 0 {
-		o.slowDisk = 1 + rnd.Uint64N(nodes)
+		o.fsync[1+rnd.Uint64N(nodes)] = slowFsync
 	}
 	if rnd.IntN(2) == 0 {
 		o.stopped = placement.SystemShard + rnd.Uint64N(5)
+	}
+	if rnd.IntN(3) == 0 {
+		o.fsync[1+rnd.Uint64N(nodes)] = time.Duration(rnd.Int64N(int64(workingDelay)))
 	}
 	return o
 }
@@ -87,11 +90,12 @@ func (o *outage) reaches(node uint64) []uint64 {
 	return found
 }
 
-// available is the rule of docs/guarantees.md: a shard is available at a node that reaches a majority of its voters.
+// available is the rule of docs/guarantees.md: a shard is available at a node that reaches a majority of its voters
+// with working disks.
 func (o *outage) available(state *system.State, shard, node uint64) bool {
 	voters, reached := state.VotersOf(shard), 0
 	for _, other := range o.reaches(node) {
-		if slices.Contains(voters, other) {
+		if slices.Contains(voters, other) && o.fsync[other] <= workingDelay {
 			reached++
 		}
 	}
@@ -103,6 +107,9 @@ func (o *outage) inflict(c *cluster) {
 	c.net.setLinks(o.slow, time.Now().Add(member.SilentElections*liveElection))
 	c.net.sever(o.cut...)
 	c.stopped.Store(o.stopped)
+	for node, d := range o.fsync {
+		c.slowDisk(node, d)
+	}
 	for _, node := range o.dead {
 		c.cutPower(node)
 	}
