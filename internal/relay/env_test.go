@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -33,25 +32,23 @@ type world struct {
 
 const cut = time.Hour
 
-func inWorld(t *testing.T, size uint64, fn func(t *testing.T, w *world)) {
+func newWorld(t *testing.T, size uint64) *world {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		w := &world{
-			ctx: t.Context(), nodes: make(map[uint64]*Network), ends: make(map[uint64]handler),
-			delay: make(map[[2]uint64]time.Duration), runs: make(map[string]int),
+	w := &world{
+		ctx: t.Context(), nodes: make(map[uint64]*Network), ends: make(map[uint64]handler),
+		delay: make(map[[2]uint64]time.Duration), runs: make(map[string]int),
+	}
+	t.Cleanup(func() {
+		for _, n := range w.nodes {
+			n.Close()
 		}
-		t.Cleanup(func() {
-			for _, n := range w.nodes {
-				n.Close()
-			}
-			w.wg.Wait()
-		})
-		for id := range size {
-			w.start(id+1, size)
-		}
-		time.Sleep(election)
-		fn(t, w)
+		w.wg.Wait()
 	})
+	for id := range size {
+		w.start(id+1, size)
+	}
+	time.Sleep(election)
+	return w
 }
 
 // start starts or restarts a node.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -15,7 +16,8 @@ import (
 )
 
 func TestChainOfRelays(t *testing.T) {
-	inWorld(t, 4, func(t *testing.T, w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 4)
 		w.set(1, 3, cut)
 		w.set(4, 1, cut)
 		w.set(2, 4, cut)
@@ -33,7 +35,8 @@ func TestChainOfRelays(t *testing.T) {
 }
 
 func TestFramesTakeTheDetour(t *testing.T) {
-	inWorld(t, 3, func(t *testing.T, w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
 		var got []string
 		note := func(from uint64, frame []byte) { got = append(got, fmt.Sprintf("%d:%s", from, frame)) }
 		w.nodes[2].HostWire("data").Listen(note, func(from uint64, frame []byte) bool {
@@ -56,7 +59,8 @@ func TestFramesTakeTheDetour(t *testing.T) {
 }
 
 func TestSlowNetworkKeepsDirectRoutes(t *testing.T) {
-	inWorld(t, 3, func(t *testing.T, w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
 		for i := range uint64(9) {
 			w.set(1+i/3, 1+i%3, election*2/5)
 		}
@@ -70,7 +74,8 @@ func TestSlowNetworkKeepsDirectRoutes(t *testing.T) {
 
 func TestRelayNeedsMatchingRecords(t *testing.T) {
 	for _, stranger := range []uint64{1, 2} {
-		inWorld(t, 3, func(t *testing.T, w *world) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 3)
 			w.stranger.Store(stranger)
 			w.set(1, 2, cut)
 			if _, err := w.nodes[1].Call(t.Context(), 2, []byte("a")); err == nil || w.ran("a") > 0 {
@@ -81,7 +86,8 @@ func TestRelayNeedsMatchingRecords(t *testing.T) {
 }
 
 func TestOlderRelease(t *testing.T) {
-	inWorld(t, 3, func(t *testing.T, w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
 		w.nodes[3].Close()
 		end{w: w, id: 3}.Handle(w.echo)
 		w.set(1, 2, cut)
@@ -93,7 +99,8 @@ func TestOlderRelease(t *testing.T) {
 }
 
 func TestCopyDoesNotRunAfterARestart(t *testing.T) {
-	inWorld(t, 3, func(t *testing.T, w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
 		w.set(2, 1, cut)
 		caller, done := w.nodes[1], make(chan error)
 		go func() {
@@ -126,7 +133,8 @@ func TestLateProbeRevivesNoCall(t *testing.T) {
 
 func TestCallsRunOnceUnderRandomFaults(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(testenv.Seed(t), 0))
-	inWorld(t, 4, func(t *testing.T, w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 4)
 		outcomes, detours := make([]error, 3000), 0
 		var calls sync.WaitGroup
 		for i := range outcomes {
@@ -158,7 +166,8 @@ func TestCallsRunOnceUnderRandomFaults(t *testing.T) {
 }
 
 func TestTruncatedRequestsAreRejected(t *testing.T) {
-	inWorld(t, 2, func(t *testing.T, w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 2)
 		for method := methodProbe; method <= methodChunk+1; method++ {
 			for _, request := range [][]byte{{method}, {method, 0x80}, encode(method, 1<<40, 1<<40, 1<<40)} {
 				if answer := w.nodes[1].serve(t.Context(), 2, request); !startsWith(answer, codeUnsent) {

@@ -20,8 +20,9 @@ var dataShards = []uint64{shardA, shardB, shardC, shardD}
 
 // liveClient uses every shard through one node, over one connection, one keepalive stream and one watch stream.
 type liveClient struct {
-	p    *process
-	conn *grpc.ClientConn
+	p       *process
+	conn    *grpc.ClientConn
+	stopAPI func()
 	// available says which shards are available at the node during the outage.
 	available map[uint64]bool
 	// strict is set when the recovery time is over. Requests for available shards that start later must succeed.
@@ -37,9 +38,10 @@ type liveClient struct {
 	checks, all sync.WaitGroup
 }
 
-func newLiveClient(p *process, conn *grpc.ClientConn, o *outage) *liveClient {
-	k := &liveClient{p: p, conn: conn, available: make(map[uint64]bool)}
+func newLiveClient(p *process, o *outage) *liveClient {
+	k := &liveClient{p: p, available: make(map[uint64]bool)}
 	k.ctx, k.cancel = context.WithCancel(p.node.c.ctx)
+	k.conn, k.stopAPI = p.serveAPI()
 	k.lastID.Store(int64(p.node.id) << 32)
 	for _, shard := range p.node.c.shards() {
 		k.available[shard] = o.available(p.State(), shard, p.node.id)
@@ -100,6 +102,7 @@ func (k *liveClient) close() {
 	k.cancel()
 	k.checks.Wait()
 	k.all.Wait()
+	k.stopAPI()
 }
 
 // key returns a key of this client on a shard.

@@ -69,12 +69,13 @@ func (c *cluster) checkLiveness(o *outage) {
 	serving := c.servingNodes(o)
 	c.rnd.Shuffle(len(serving), func(i, j int) { serving[i], serving[j] = serving[j], serving[i] })
 	var clients []*liveClient
+	defer func() {
+		for _, client := range clients {
+			client.close()
+		}
+	}()
 	for _, p := range serving[:min(gateways, len(serving))] {
-		conn, stop := p.serveAPI()
-		defer stop()
-		client := newLiveClient(p, conn, o)
-		defer client.close()
-		clients = append(clients, client)
+		clients = append(clients, newLiveClient(p, o))
 	}
 	time.Sleep(liveElection + time.Duration(c.rnd.Int64N(int64(liveElection))))
 	o.inflict(c)

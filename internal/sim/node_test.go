@@ -191,7 +191,8 @@ func (p *process) serve(ctx context.Context) error {
 		return errCut
 	}
 	starting, cancel := context.WithCancel(p.ctx)
-	defer context.AfterFunc(ctx, cancel)()
+	stop := context.AfterFunc(ctx, cancel)
+	defer stop()
 	served := make(chan error, 2)
 	p.begun.Go(func() {
 		defer cancel()
