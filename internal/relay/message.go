@@ -17,7 +17,8 @@ const (
 	methodForward byte = 202
 	// methodNumbered has a ticket, a sequence number and a request. The response is the request's own, or a failure code.
 	methodNumbered byte = 203
-	// methodMessage and methodChunk have the length and name of a Raft host, and a frame.
+	// methodMessage and methodChunk have a frame's ID, the fragment's offset, the frame's size, the length and name of a
+	// Raft host, and the fragment.
 	methodMessage byte = 204
 	methodChunk   byte = 205
 )

@@ -35,9 +35,10 @@ type Network struct {
 	c      Config
 	direct peer.Network
 	// process distinguishes this process from earlier ones of the node.
-	process uint64
-	handler atomic.Pointer[handler]
-	wg      sync.WaitGroup
+	process   uint64
+	handler   atomic.Pointer[handler]
+	assembler assembler
+	wg        sync.WaitGroup
 
 	// mu protects the fields below.
 	mu      sync.RWMutex

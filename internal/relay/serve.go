@@ -38,7 +38,7 @@ func (n *Network) serve(ctx context.Context, from uint64, request []byte) []byte
 			return l.once(ctx, sequence, func() []byte { return handle(ctx, from, r.rest) })
 		}
 	case methodMessage, methodChunk:
-		if size := r.length(); !r.bad && n.deliver(request[0], string(r.rest[:size]), from, r.rest[size:]) {
+		if n.serveFragment(request[0], from, &r) {
 			return []byte{codeOK}
 		}
 	}

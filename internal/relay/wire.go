@@ -2,14 +2,12 @@ package relay
 
 import (
 	"context"
-	"slices"
 	"sync"
-	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
 
-// wire carries one Raft host's frames. On a detour each frame is a call, and waits for its response.
+// wire carries one Raft host's frames. On a detour they travel as calls.
 type wire struct {
 	n      *Network
 	host   string
@@ -71,17 +69,8 @@ func (w *wire) ConnectSnapshot(ctx context.Context, node uint64) (peer.Sender, e
 	return w.direct.ConnectSnapshot(ctx, node)
 }
 
-// frameTimeout bounds the delivery of a relayed frame to a host that hangs.
-const frameTimeout = time.Minute
-
 func (w *wire) relayed(ctx context.Context, p *path, way *route, method byte) peer.Sender {
-	header := append(encode(method, uint64(len(w.host))), w.host...)
-	return senderFunc(func(frame []byte) error {
-		ctx, cancel := context.WithTimeout(ctx, frameTimeout)
-		defer cancel()
-		_, err := result(p.send(ctx, way, slices.Concat(header, frame)))
-		return err
-	})
+	return senderFunc(func(frame []byte) error { return p.sendFrame(ctx, way, method, w.host, frame) })
 }
 
 // senderFunc is a stream without resources of its own.
