@@ -74,13 +74,17 @@ func (f *followers) of(shardID, replicaID, term uint64) (follower, bool) {
 	return h, ok && h.term == term
 }
 
+// keptGaps is how many gaps a follower may be silent before the log is compacted without regard to it: five election
+// timeouts. A snapshot that saturates a link delays the follower's responses, and a compaction would then require another.
+const keptGaps = 10
+
 // slowest returns the lowest index acknowledged by the replicas of a shard that respond in a term.
 func (f *followers) slowest(shardID, term uint64) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	match := uint64(math.MaxUint64)
 	for m, h := range f.heard {
-		if m.shardID == shardID && h.term == term && time.Since(h.at) <= f.gap {
+		if m.shardID == shardID && h.term == term && time.Since(h.at) <= keptGaps*f.gap {
 			match = min(match, h.match)
 		}
 	}
