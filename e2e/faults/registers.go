@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -42,7 +44,7 @@ type access struct {
 	value, over int64
 }
 
-// answer is what a read saw, or whether a conditional write took place.
+// answer is what a read saw, or whether a conditional write took place, and what it saw if not.
 type answer struct {
 	value   int64
 	done    bool
@@ -59,7 +61,7 @@ var registerModel = porcupine.Model{
 		case !a.write:
 			return o.unknown || o.value == is, is
 		case a.cond && is != a.over:
-			return o.unknown || !o.done, is
+			return o.unknown || !o.done && o.value == is, is
 		default:
 			return o.unknown || o.done, a.value
 		}
@@ -122,25 +124,46 @@ func (g *Registers) access(ctx context.Context, c *clientv3.Client, k int, a acc
 	switch {
 	case !a.write:
 		resp, err := c.Get(ctx, key)
-		if err != nil || len(resp.Kvs) == 0 {
+		if err != nil {
 			return answer{}, err
 		}
-		v, err := strconv.ParseInt(string(resp.Kvs[0].Value), 10, 64)
-		return answer{value: v}, err
+		return registerValue(resp.Kvs)
 	case a.cond:
 		cmp := clientv3.Compare(clientv3.Value(key), "=", strconv.FormatInt(a.over, 10))
 		if a.over == 0 {
 			cmp = clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
 		}
-		resp, err := c.Txn(ctx).If(cmp).Then(clientv3.OpPut(key, value)).Commit()
-		if err != nil {
-			return answer{}, err
+		resp, err := c.Txn(ctx).If(cmp).Then(clientv3.OpPut(key, value)).Else(clientv3.OpGet(key)).Commit()
+		if err != nil || resp.Succeeded {
+			return answer{done: err == nil}, err
 		}
-		return answer{done: resp.Succeeded}, nil
+		return registerValue(resp.Responses[0].GetResponseRange().Kvs)
 	default:
 		_, err := c.Put(ctx, key, value)
 		return answer{done: true}, err
 	}
+}
+
+func registerValue(kvs []*mvccpb.KeyValue) (out answer, err error) {
+	if len(kvs) > 0 {
+		out.value, err = strconv.ParseInt(string(kvs[0].Value), 10, 64)
+	}
+	return out, err
+}
+
+// withoutUnseenWrites drops the writes of unknown outcome whose value no response contains. Each doubles the search, and
+// none can explain a response, because a condition compares only with a value that was read.
+func withoutUnseenWrites(ops []porcupine.Operation) []porcupine.Operation {
+	seen := make(map[int64]bool)
+	for _, op := range ops {
+		o, _ := op.Output.(answer)
+		seen[o.value] = true
+	}
+	return slices.DeleteFunc(slices.Clone(ops), func(op porcupine.Operation) bool {
+		a, _ := op.Input.(access)
+		o, _ := op.Output.(answer)
+		return o.unknown && !seen[a.value]
+	})
 }
 
 // checkTimeout bounds the search for an order of one register's history.
@@ -149,7 +172,7 @@ const checkTimeout = 2 * time.Minute
 // Check looks for an order of each register's history.
 func (g *Registers) Check(context.Context) {
 	for k, ops := range g.ops {
-		switch porcupine.CheckOperationsTimeout(registerModel, ops, checkTimeout) {
+		switch porcupine.CheckOperationsTimeout(registerModel, withoutUnseenWrites(ops), checkTimeout) {
 		case porcupine.Illegal:
 			g.report.Violation("%s: %d operations have no order", registerKey(k), len(ops))
 		case porcupine.Unknown:
