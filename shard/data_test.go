@@ -248,7 +248,7 @@ func TestDataComesWithASnapshot(t *testing.T) {
 		}
 		a.put(t, "k/000", 0)
 		a.put(t, "last", 0)
-		time.Sleep(2 * raft.LeadershipTick) // logs are cut
+		time.Sleep(time.Second + 2*raft.LeadershipTick) // the log is compacted after five election timeouts of silence
 		c.net.heal()
 		for f.data.Store().Rev() < a.data.Store().Rev() {
 			time.Sleep(time.Millisecond)
@@ -294,7 +294,7 @@ func TestCompactionComesWithASnapshot(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		a.put(t, "last", 0)
-		time.Sleep(2 * raft.LeadershipTick) // logs are cut
+		time.Sleep(time.Second + 2*raft.LeadershipTick) // the log is compacted after five election timeouts of silence
 		c.net.heal()
 		for f.data.Store().Rev() < a.data.Store().Rev() {
 			time.Sleep(time.Millisecond)
