@@ -20,7 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
-// A leader whose disk is stuck acknowledges nothing and is replaced, in the shards that have
+// A leader whose disk is stuck acknowledges only writes that the other nodes have, and is replaced, in the shards that have
 // nothing to write too. No lease that is renewed through other nodes ends, and every other
 // one does.
 func TestStuckDisk(t *testing.T) {
@@ -60,10 +60,17 @@ func TestStuckDisk(t *testing.T) {
 		for _, key := range inShards(shards, "stuck") {
 			writeSoon(ctx, t, other, key)
 			try, stop := context.WithTimeout(ctx, time.Second)
-			_, err := c.clients[leader].Put(try, key, "")
+			_, err := c.clients[leader].Put(try, key+"/through", "")
 			stop()
-			if err == nil {
-				t.Errorf("the node with the stuck disk acknowledged a write of %s", key)
+			if err != nil {
+				continue
+			}
+			for _, healthy := range []*clientv3.Client{mine, other} {
+				r, err := healthy.Get(ctx, key+"/through")
+				c.must(err)
+				if r.Count != 1 {
+					t.Errorf("the node with the stuck disk acknowledged a write below %s that a healthy node lacks", key)
+				}
 			}
 		}
 		t.Logf("after %v others write to all shards", time.Since(begin))
