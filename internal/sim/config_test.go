@@ -111,11 +111,18 @@ func (p *process) hooks() member.Hooks {
 			return &hiding{set: set, hides: func(shardID uint64) bool { return hides(p.node.id, shardID) }}
 		}
 	}
+	h.Group = func(g members.Group) members.Group { return fixedGroup{g} }
 	if c.monitor != nil {
 		h.Group = func(g members.Group) members.Group { return watchedGroup{g, p} }
 	}
 	return h
 }
+
+// fixedGroup keeps the membership driver idle in a cluster whose members never change. The driver's reads take a mutex
+// that dragonboat holds during a stalled apply, and fake time stands still while a goroutine waits for a mutex.
+type fixedGroup struct{ members.Group }
+
+func (fixedGroup) Serving() uint64 { return 0 }
 
 // oracle lets tests interfere with the requests to an oracle on the same node, which bypass the network.
 type oracle struct {
