@@ -21,9 +21,11 @@ const settleFactor = 4
 // has this node stand for election for what the other led. Raft waits for each shard
 // until a random timeout has passed, and the last of many shards waits long. Here
 //
-//   - a node whose process is no more (peer.Config.Gone) is not waited for at all, and
+//   - a node whose process is no more (peer.Config.Gone) is not waited for at all,
 //   - a node that leads and has been silent for an election timeout is not waited for any
-//     longer, if so many miss it that they are a majority.
+//     longer, if so many miss it that they are a majority, and
+//   - a node that lost one shard because it was silent is not waited for in the others:
+//     a majority has missed it for an election timeout already.
 //
 // Status for election is safe at any time; a mistake costs a change of leader. Not all
 // may stand at once, since each would vote for itself: nodes take turns, in an order
@@ -249,8 +251,8 @@ func (s *Succession) silent(node uint64, within time.Duration) bool {
 	return n != nil && time.Duration(n.Load())*s.heartbeat >= within
 }
 
-// follow records a shard's latest leader. A change says nothing about the previous leader, even if that seems silent: it may have
-// transferred the shard while this node's link was congested.
+// follow keeps who leads a shard, and gives a node up that lost it and was silent for half an
+// election timeout: a majority has missed it.
 func (s *Succession) follow(ctx context.Context, r Candidate) {
 	var ended context.Context
 	for ctx.Err() == nil {
@@ -261,8 +263,12 @@ func (s *Succession) follow(ctx context.Context, r Candidate) {
 		ended = over
 		if known.ReplicaID != 0 {
 			s.mu.Lock()
+			last := s.last[r.ShardID()]
 			s.last[r.ShardID()] = known.ReplicaID
 			s.mu.Unlock()
+			if node := s.members.NodeOf(r.ShardID(), last); last != known.ReplicaID && s.silent(node, s.election/2) {
+				s.Lost(node)
+			}
 		}
 		select {
 		case <-over.Done():

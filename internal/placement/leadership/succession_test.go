@@ -145,8 +145,9 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// A leader that transfers one shard keeps the others, even if a follower behind a congested link has not heard from it.
-func TestTransferDeposesNoOtherShard(t *testing.T) {
+// A node that lost a shard is given up in the others if it was silent; if it has handed
+// the shard over, or another took it, it keeps the others.
+func TestSilentNodeIsGivenUp(t *testing.T) {
 	for _, silent := range []bool{true, false} {
 		t.Run(fmt.Sprint(silent), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -164,7 +165,7 @@ func TestTransferDeposesNoOtherShard(t *testing.T) {
 				for _, c := range seats[1:] {
 					stood += len(c.stood)
 				}
-				if stood != 0 || len(seats[0].stood) != 0 {
+				if want := map[bool]int{true: 6}[silent]; stood != want || len(seats[0].stood) != 0 {
 					t.Errorf("this node stood in %d shards, %d times in the one that has a leader", stood, len(seats[0].stood))
 				}
 			})
