@@ -50,6 +50,23 @@ func (s lockStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*
 	return s.kv.rangeBy(ctx, r, s.commands.RangeQueueInShard)
 }
 
+// PeekQueue reads a lock's queue as this node knows it.
+func (s lockStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return peekQueue(ctx, s.kv.store, r, least)
+}
+
+// PeekQueue passes on the optional method of the wrapped Store.
+func (m measuredStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return peekQueue(ctx, m.Store, r, least)
+}
+
+func peekQueue(ctx context.Context, store Store, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	if p, ok := store.(lockcmd.Peeker); ok {
+		return p.PeekQueue(ctx, r, least)
+	}
+	return store.Peek(ctx, r, least)
+}
+
 // RangeLocal reads the local replica.
 func (s lockStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return s.commands.RangeLocal(ctx, r)

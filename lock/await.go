@@ -90,20 +90,23 @@ func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 // giveUp ends a wait with reason, or with a NotGrantedError if that is nil. If the entry holds the lock
 // by now, it returns the grant instead.
 func (t *ticket) giveUp(ctx context.Context, reason error) (*Grant, error) {
-	q, err := t.s.read(ctx, t.name, t.entry.Token)
-	if err != nil {
-		return nil, err
-	}
-	position := len(q.Places)
-	if e := q.byToken(t.entry.Token); e != nil {
-		if e.Holds {
-			t.rev = max(t.rev, q.Revision)
-			return t.confirm(ctx)
+	var e *Standing
+	var rev int64
+	err := t.s.query(ctx, query{name: t.name, upTo: t.entry.Token, look: func(x *index) {
+		e, rev = firstWithToken(x.places, t.entry.Token), x.rev
+		if reason == nil && (e == nil || !e.Holds) {
+			reason = x.refusal(t.name, x.ahead(t.entry.Place))
 		}
-		position, t.leaving = e.Position, withOlder
+	}})
+	switch {
+	case err != nil:
+		return nil, err
+	case e == nil:
+	case e.Holds:
+		t.rev = max(t.rev, rev)
+		return t.confirm(ctx)
+	default:
+		t.leaving = withOlder
 	}
-	if reason != nil {
-		return nil, reason
-	}
-	return nil, &NotGrantedError{Queue: *q, Position: position}
+	return nil, reason
 }

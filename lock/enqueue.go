@@ -1,9 +1,9 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -73,34 +73,36 @@ func (t *ticket) admission(rev int64, taken int) *lockcmd.Check {
 
 // survey reads the queue for a try-lock, and refuses the request if it would have to wait.
 func (t *ticket) survey(ctx context.Context) error {
-	q, err := t.s.read(ctx, t.name, 0)
-	if err != nil {
+	var refused error
+	if err := t.s.query(ctx, query{name: t.name, look: func(x *index) { refused = t.examine(x) }}); err != nil {
 		return err
 	}
-	t.found = nil
-	i := slices.IndexFunc(q.Places, func(e Standing) bool { return e.Key == t.key })
-	if i < 0 && t.ownKey() != "" {
-		i = slices.IndexFunc(q.Places, func(e Standing) bool { return t.reenters(&e) })
+	if refused != nil && t.found == nil && t.r.Session != 0 {
+		return cmp.Or(t.s.checkSession(ctx, t.r.Session, 0), refused)
 	}
-	if i >= 0 {
-		t.found, t.key = &q.Places[i], q.Places[i].Key
+	return refused
+}
+
+// examine finds a try-lock's existing entry or the condition for a new one. Otherwise it returns the refusal.
+func (t *ticket) examine(x *index) error {
+	t.found = x.get(t.key)
+	if own := x.get(t.ownKey()); t.found == nil && t.reenters(own) {
+		t.found = own
+	}
+	if t.found != nil {
+		t.key = t.found.Key
 		// The retry of a waiting request goes on, because it has to take that request out of the queue.
 		calls := active(t.found.Calls)
 		if err := t.mayJoin(); err != nil || t.found.Holds || len(calls) == 0 || callIndex(calls, t.request) >= 0 {
 			return err
 		}
-		return &NotGrantedError{Queue: *q, Position: i}
+		return x.refusal(t.name, x.ahead(t.found.Place))
 	}
-	if taken, ok := q.admits(t.r.kind()); ok {
-		t.check = t.admission(q.Revision, taken)
-		return nil
+	if !x.admits(t.r.kind()) {
+		return x.refusal(t.name, x.places.Len())
 	}
-	if t.r.Session != 0 {
-		if err := t.s.checkSession(ctx, t.r.Session, 0); err != nil {
-			return err
-		}
-	}
-	return &NotGrantedError{Queue: *q, Position: len(q.Places)}
+	t.check = t.admission(x.rev, x.permits)
+	return nil
 }
 
 // maxConflicts is how often a try-lock retries a command that runs in steps, where every new key under the

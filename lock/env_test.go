@@ -322,7 +322,7 @@ func (e *env) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.Ra
 	if e.stale != nil {
 		return e.stale, nil
 	}
-	resp, err := e.router.Peek(ctx, r, least)
+	resp, err := e.counted(e.router.Peek(ctx, r, least))
 	if e.peeked != nil {
 		e.peeked()
 	}

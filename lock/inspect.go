@@ -16,9 +16,6 @@ type Queue struct {
 	// Delayed is the guard of a holder that was lost, while it keeps the others waiting; nil
 	// else. Its lease tells for how long.
 	Delayed *Place
-
-	// guarded is set if the queue contains a lock-delay key.
-	guarded bool
 }
 
 // Standing is a place and how it stands.
@@ -47,50 +44,32 @@ func (q *Queue) Holders() []Standing {
 // Waiters returns those who wait, in order.
 func (q *Queue) Waiters() []Standing { return q.Places[len(q.Holders()):] }
 
-// byToken returns the entry with a token, or nil.
-func (q *Queue) byToken(token int64) *Standing {
-	for i := range q.Places {
-		if q.Places[i].Token == token {
-			return &q.Places[i]
-		}
-	}
-	return nil
-}
-
-// admits reports whether a new entry would hold the lock at once, and if so how many permits are taken.
-func (q *Queue) admits(e *Entry) (taken int, ok bool) {
-	for i := range q.Places {
-		other := &q.Places[i]
-		if !e.Sharable() || other.Mode != e.Mode || other.Of != e.Of {
-			return 0, false
-		}
-		taken += other.Permits
-	}
-	return taken, !q.guarded && taken+e.Permits <= e.Of
-}
-
 // Get returns who has a lock and who waits for it.
 func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 	if err := checkNames(name, ""); err != nil {
 		return nil, err
 	}
-	return s.read(ctx, name, 0)
+	prefix := prefixOf([]byte(name))
+	resp, err := s.commands.RangeQueue(ctx, under(prefix))
+	if err != nil {
+		return nil, err
+	}
+	q := standings(entries(prefix, resp.Kvs))
+	q.Name, q.Revision = name, resp.Header.Revision
+	return q, nil
 }
 
-// Validate reports whether a token is that of a holder, and who the holders are.
+// Validate reports whether a token is that of a holder, and who the holders are. The slice is shared
+// and must not be changed.
 func (s *Service) Validate(ctx context.Context, name string, token int64) (valid bool, holders []Standing, err error) {
 	if err := checkToken(name, "", token); err != nil {
 		return false, nil, err
 	}
-	q, err := s.read(ctx, name, 0)
-	if err != nil {
-		return false, nil, err
-	}
-	holders = q.Holders()
-	for i := range holders {
-		valid = valid || holders[i].Token == token
-	}
-	return valid, holders, nil
+	err = s.query(ctx, query{name: name, look: func(x *index) {
+		e := firstWithToken(x.places, token)
+		valid, holders = e != nil && e.Holds, x.allHolders()
+	}})
+	return valid, holders, err
 }
 
 // Remaining returns what the lease of a place has left, 0 if it is over.

@@ -190,7 +190,7 @@ func TestParkedEntryCannotBeRenewed(t *testing.T) {
 		held := e.take(ask("a"))
 		e.hangUp(keeping("b"))
 		e.release(held)
-		q, err := e.read(e.ctx(), "l", 0)
+		q, err := e.Get(e.ctx(), "l")
 		check(t, err)
 		if _, err := e.RenewLock(e.ctx(), "l", "b", q.Places[0].Token, 0); !errors.Is(err, ErrNotHolder) {
 			t.Errorf("a renewal promises a TTL to an entry that ends in seconds: %v", err)

@@ -44,27 +44,6 @@ func asEntryEvent(prefix string, ev *mvccpb.Event) *mvccpb.Event {
 	return ev
 }
 
-// read reads a queue linearizably, up to the entry with a token, or all of it if token is 0.
-func (s *Service) read(ctx context.Context, name string, token int64) (*Queue, error) {
-	return readQueue(ctx, s.commands.RangeQueue, name, token)
-}
-
-// readQueue is read through rangeQueue, which determines the consistency.
-func readQueue(
-	ctx context.Context, rangeQueue func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), name string, token int64,
-) (*Queue, error) {
-	prefix := prefixOf([]byte(name))
-	r := under(prefix)
-	r.MaxCreateRevision = token
-	resp, err := rangeQueue(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	q := standings(entries(prefix, resp.Kvs))
-	q.Name, q.Revision = name, resp.Header.Revision
-	return q, nil
-}
-
 // standings returns the queue that consists of kvs, which are in queue order.
 func standings(kvs []*mvccpb.KeyValue) *Queue {
 	queued := queue.New(kvs)
@@ -77,7 +56,7 @@ func standings(kvs []*mvccpb.KeyValue) *Queue {
 			q.Places = append(q.Places, *e)
 			continue
 		}
-		if q.guarded = true; i == 0 {
+		if i == 0 {
 			q.Delayed = &e.Place
 		}
 	}
@@ -117,18 +96,15 @@ func (s *Service) load(ctx context.Context, key string) (e *Standing, rev int64,
 
 // find reads the entry with a token linearizably. If only its lock-delay key is left it returns that, and
 // otherwise nil. ErrNotHolder means that the token has not been issued yet.
-func (s *Service) find(ctx context.Context, name string, token int64) (*Standing, error) {
-	prefix := prefixOf([]byte(name))
-	r := under(prefix)
-	r.MinCreateRevision, r.MaxCreateRevision = token, token
-	resp, err := s.commands.RangeQueue(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	if token > resp.Header.Revision {
+func (s *Service) find(ctx context.Context, name string, token int64) (e *Standing, err error) {
+	var rev int64
+	err = s.query(ctx, query{name: name, upTo: token, look: func(x *index) {
+		e, rev = cmp.Or(firstWithToken(x.places, token), firstWithToken(x.guards, token)), x.rev
+	}})
+	if err == nil && token > rev {
 		return nil, ErrNotHolder
 	}
-	return withToken(prefix, resp, token), nil
+	return e, err
 }
 
 // hint returns the entry with a token from the local replica, or nil. It may be stale.
@@ -144,7 +120,10 @@ func (s *Service) hint(ctx context.Context, name, client string, token int64) *S
 	r.MinCreateRevision = token
 	resp, err := s.commands.RangeLocal(ctx, r)
 	if err != nil {
-		resp, _ = s.node.Peek(ctx, r, 0) // the queue may span shards
+		// The queue may span shards, which would have to sort all its keys to find the oldest.
+		r = under(prefix)
+		r.Limit = shortQueue
+		resp, _ = s.node.Peek(ctx, r, 0)
 	}
 	return withToken(prefix, resp, token)
 }

@@ -28,11 +28,11 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 	}
 	for {
 		// The lease's clock runs without a quorum of the system shard, so a renewal must not need one.
-		q, err := readQueue(ctx, s.commands.RangeQueueInShard, name, token)
+		var e *Standing
+		err := s.query(ctx, query{name: name, upTo: token, renewal: true, look: func(x *index) { e = firstWithToken(x.places, token) }})
 		if err != nil {
 			return nil, err
 		}
-		e := q.byToken(token)
 		if e == nil || e.Client != client || !e.Holds || parked(e.Calls) {
 			return nil, ErrNotHolder
 		}

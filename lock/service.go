@@ -99,9 +99,11 @@ type Service struct {
 	tracking sync.WaitGroup
 
 	mu sync.Mutex
-	// tracked are the queues that somebody waits in; protected by mu, with what
+	// tracked are the queues that have a tracker; protected by mu, with what
 	// follows.
 	tracked map[queueID]*tracker
+	// idleBytes is the estimated memory of the trackers without users.
+	idleBytes int64
 	// clients are the waiters of clients with a name. While there are any, looking says that
 	// somebody looks out for deadlocks among them.
 	clients map[string][]*waiter

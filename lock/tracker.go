@@ -5,11 +5,14 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -23,18 +26,28 @@ type queueID struct {
 	allKeys bool
 }
 
-// tracker follows the keys of one queue on this node, for all who wait in it here. It
-// begins with the first of them and ends with the last.
+// tracker follows the keys of one queue on this node, for its waiters and queries. It starts with
+// the first of them. It ends with the last, or after idleTime if the queue is long.
 type tracker struct {
 	queueID
 
 	s *Service
 	// stop ends it. The service's mu is held.
 	stop context.CancelFunc
-	// waiting is the number of waiters, named that of those whose clients have a name; seen says that
+	// users counts the waiters and queries, waiting the waiters, and named those whose clients have a name; seen says that
 	// there were such at the last look for deadlocks. The service's mu protects them.
-	waiting, named int
-	seen           bool
+	users, waiting, named int
+	seen                  bool
+	// idle ends a tracker without users, which counts for idleBytes meanwhile. The service's mu protects both.
+	idle      *time.Timer
+	idleBytes int64
+	// long is set if the prefix had more than shortQueue keys at the last count. bytes estimates the queue's memory.
+	long  atomic.Bool
+	bytes atomic.Int64
+	// wake has room for one signal that there is a new barrier, or that positions are due.
+	wake chan struct{}
+	// reading and renewing each admit one query that bypasses the tracker.
+	reading, renewing chan struct{}
 
 	mu sync.Mutex
 	// waiters are by key; protected by mu, with what follows. Two calls of one lease wait
@@ -42,9 +55,19 @@ type tracker struct {
 	waiters map[string][]*waiter
 	// positions is how many waiters want to know where they stand.
 	positions int
+	// No positions are reported before quietUntil. postponed is set if a report is due then.
+	quietUntil time.Time
+	postponed  bool
 	// queue is what this node knows of the queue at revision rev, nil while it is read.
 	queue *queue.Queue
 	rev   int64
+	// kvs are the entries at rev, unless allKeys is set. index is nil until a query needs it.
+	kvs   map[string]*mvccpb.KeyValue
+	index *index
+	// current is the barrier that the tracker works towards, and next the one that queries join.
+	current, next *barrier
+	// err is why the tracker has ended.
+	err error
 }
 
 // waiter is a call that waits for its turn.
@@ -103,44 +126,10 @@ func (w *waiter) tell(t turn) {
 	}
 }
 
-// join has a waiter told of its turn in a queue, until leave is called.
-func (s *Service) join(prefix string, w *waiter) (leave func(), err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err := context.Cause(s.ctx); err != nil {
-		return nil, err
-	}
-	id := queueID{prefix, w.alone}
-	tr := s.tracked[id]
-	if tr == nil {
-		var ctx context.Context
-		tr = &tracker{s: s, queueID: id, waiters: make(map[string][]*waiter)}
-		ctx, tr.stop = context.WithCancel(s.ctx)
-		s.tracked[id] = tr
-		s.tracking.Go(func() { tr.run(ctx) })
-	}
-	tr.waiting++
-	w.tr = tr
-	s.note(w)
-	tr.add(w)
-	return func() { s.leave(tr, w) }, nil
-}
-
-func (s *Service) leave(tr *tracker, w *waiter) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	tr.remove(w)
-	s.forget(w)
-	if tr.waiting--; tr.waiting == 0 {
-		s.drop(tr)
-	}
-}
-
-// drop ends a tracker. mu must be held.
-func (s *Service) drop(tr *tracker) {
-	tr.stop()
-	if s.tracked[tr.queueID] == tr {
-		delete(s.tracked, tr.queueID)
+func (tr *tracker) signal() {
+	select {
+	case tr.wake <- struct{}{}:
+	default:
 	}
 }
 
@@ -151,7 +140,9 @@ func (tr *tracker) add(w *waiter) {
 	if w.moved != nil {
 		tr.positions++
 	}
-	if tr.queue != nil {
+	if tr.err != nil {
+		w.tell(turn{err: tr.err})
+	} else if tr.queue != nil {
 		tr.judge(w)
 		tr.warn()
 		tr.position()
@@ -197,6 +188,7 @@ func (tr *tracker) run(ctx context.Context) {
 	}
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
+	tr.err = err
 	for _, ws := range tr.waiters {
 		for _, w := range ws {
 			w.tell(turn{err: err})
@@ -229,7 +221,11 @@ func (tr *tracker) trackFrom(ctx context.Context, w Watchers) error {
 	// as an event.
 	from := w.Add(only, mvcc.WatchOptions{Key: []byte(tr.prefix), End: end})
 	defer w.Remove(only)
-	resp, err := tr.s.node.Peek(ctx, &pb.RangeRequest{
+	peek := tr.s.node.Peek
+	if p, ok := tr.s.node.(lockcmd.Peeker); ok && !tr.allKeys {
+		peek = p.PeekQueue
+	}
+	resp, err := peek(ctx, &pb.RangeRequest{
 		Key: []byte(tr.prefix), RangeEnd: end, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
 	}, from)
 	if err != nil {
@@ -239,15 +235,32 @@ func (tr *tracker) trackFrom(ctx context.Context, w Watchers) error {
 		resp.Kvs = entries(tr.prefix, resp.Kvs)
 	}
 	tr.load(resp)
-	o := observer{watchers: w}
-	err = o.follow(ctx, func(b *mvcc.WatchBatch) (bool, error) {
-		tr.apply(b.Events)
-		return false, nil
-	})
-	if err == nil {
-		return errOvertaken
+	return tr.follow(ctx, w)
+}
+
+// follow applies the watcher's events until ctx ends or a compaction overtakes it.
+func (tr *tracker) follow(ctx context.Context, w Watchers) error {
+	for ctx.Err() == nil {
+		b, ok, err := w.Poll()
+		switch {
+		case err != nil:
+			return err
+		case ok && b.CompactRev != 0:
+			return errOvertaken
+		case ok:
+			tr.apply(b.Events)
+		}
+		if tr.passBarriers(w); ok {
+			continue
+		}
+		select {
+		case <-w.Ready():
+		case <-tr.wake:
+			tr.reportPostponed()
+		case <-ctx.Done():
+		}
 	}
-	return err
+	return ctx.Err()
 }
 
 // load takes what the queue is at a revision.
@@ -256,6 +269,15 @@ func (tr *tracker) load(resp *pb.RangeResponse) {
 	defer tr.mu.Unlock()
 	tr.queue, tr.rev = queue.New(resp.Kvs), resp.Header.Revision
 	tr.queue.Advance(func(*queue.Key) {})
+	tr.kvs, tr.index = make(map[string]*mvccpb.KeyValue), nil
+	var size int64
+	for _, kv := range resp.Kvs {
+		if size += trackedBytes(kv); !tr.allKeys {
+			tr.kvs[string(kv.Key)] = kv
+		}
+	}
+	tr.bytes.Store(size)
+	tr.long.Store(resp.Count > shortQueue)
 	for _, ws := range tr.waiters {
 		for _, w := range ws {
 			tr.judge(w)
@@ -276,6 +298,7 @@ func (tr *tracker) apply(events []*mvccpb.Event) {
 		}
 		if !tr.allKeys {
 			ev = asEntryEvent(tr.prefix, ev)
+			tr.record(ev)
 		}
 		if ev.Type == mvccpb.Event_DELETE {
 			tr.queue.Delete(string(ev.Kv.Key), ev.Kv.ModRevision)
@@ -312,11 +335,36 @@ func (tr *tracker) warn() {
 	}
 }
 
+// A report of positions walks the queue. If that has more than promptPositions entries, the next report
+// waits for positionPause per entry, so the cost per second does not depend on the queue's length.
+const (
+	promptPositions = 128
+	positionPause   = 100 * time.Microsecond
+)
+
+// reportPostponed reports the positions if a postponed report is due.
+func (tr *tracker) reportPostponed() {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if tr.postponed {
+		tr.position()
+	}
+}
+
 // position tells those who want to know it where they stand. mu must be held.
 func (tr *tracker) position() {
 	if tr.positions == 0 {
+		tr.postponed = false
 		return
 	}
+	if wait := time.Until(tr.quietUntil); wait > 0 {
+		if !tr.postponed {
+			tr.postponed = true
+			time.AfterFunc(wait, tr.signal)
+		}
+		return
+	}
+	tr.postponed = false
 	before := 0
 	for e := tr.queue.First(); e != nil; e = e.Next() {
 		for _, w := range tr.waiters[e.Name] {
@@ -327,6 +375,9 @@ func (tr *tracker) position() {
 		if !e.Guards {
 			before++
 		}
+	}
+	if before > promptPositions {
+		tr.quietUntil = time.Now().Add(time.Duration(before) * positionPause)
 	}
 }
 

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -17,7 +18,7 @@ func (it *item) leasedChild(dir []byte) bool {
 }
 
 // OnlyLeasedChildren makes Range return only leased keys directly under dir. Later requests must stay
-// within dir and have no limit. Counts still include all keys.
+// within dir. Counts still include all keys, and other keys may use up a limit.
 func (v *View) OnlyLeasedChildren(dir []byte) { v.childrenOf = dir }
 
 // Get returns the current version of key without its value, or nil.
@@ -34,13 +35,42 @@ func (w *Writer) Get(key []byte) *mvccpb.KeyValue {
 // EachLeasedChild calls fn in key order for the leased keys directly under dir whose create revisions lie
 // strictly between after and before, until fn returns false. fn must not call the Writer.
 func (w *Writer) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccpb.KeyValue) bool) (err error) {
-	w.ascend(keys.Span{Start: dir, End: keys.PrefixEnd(dir)}, func(it *item) bool {
+	visit := func(it *item) bool {
 		if it.create <= after || it.create >= before || !it.leasedChild(dir) {
 			return true
 		}
 		var kv *mvccpb.KeyValue
 		kv, err = w.kv(it)
 		return err == nil && fn(kv)
-	})
+	}
+	span := keys.Span{Start: dir, End: keys.PrefixEnd(dir)}
+	if after > 0 && w.count(span) > longDirectory {
+		// Replicas differ in whether they have the index, so both paths must visit the same keys in the same order.
+		if w.counters.byCreation.Store(true); w.creations != nil {
+			for _, key := range w.createdAfter(dir, after) {
+				if !visit(w.get(key)) {
+					break
+				}
+			}
+			return err
+		}
+	}
+	w.ascend(span, visit)
 	return err
+}
+
+// longDirectory is the number of keys above which EachLeasedChild finds new keys through the index of creations.
+const longDirectory = 128
+
+// createdAfter returns, in key order, the keys directly under dir that were created after a revision.
+func (r *reader) createdAfter(dir []byte, after int64) (created [][]byte) {
+	r.creations.Ascend(&creation{key: dir, dir: len(dir), create: after}, func(c *creation) bool {
+		inside := bytes.Equal(c.directory(), dir)
+		if inside && c.create > after {
+			created = append(created, c.key)
+		}
+		return inside
+	})
+	slices.SortFunc(created, bytes.Compare)
+	return created
 }

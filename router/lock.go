@@ -107,7 +107,7 @@ func (r *Router) LeaseNear(key []byte) int64 {
 	return lockcmd.DrawLease(0, math.MaxUint64)
 }
 
-// RangeQueue is Range for the leased keys directly under the prefix req.Key. The request has no limit.
+// RangeQueue is Range for the leased keys directly under the prefix req.Key. Other keys count towards a limit.
 func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return routed(ctx, r, req, (*routing).tryRangeQueue)
 }
@@ -127,6 +127,11 @@ func (r *routing) tryRangeQueueInShard(ctx context.Context, req *pb.RangeRequest
 		return r.tryRangeQueue(ctx, req)
 	}
 	return r.rangeInShard(ctx, readRequest{keys: req, queue: true}, r.confirm)
+}
+
+// PeekQueue is Peek for the keys that RangeQueue returns.
+func (r *Router) PeekQueue(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return r.peek(ctx, readRequest{keys: req, queue: true}, least)
 }
 
 // RangeLocal reads the nearest replica of one shard, however stale it is. It checks no permissions.

@@ -90,9 +90,13 @@ func (r *routing) openInShard(ctx context.Context, read reading, prove func(cont
 // revision least or a later one; raft.ErrTimeout says that it could not come to know that.
 // Nobody's rights are asked: what comes of it reaches only who has them.
 func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return r.peek(ctx, readRequest{keys: req}, least)
+}
+
+func (r *Router) peek(ctx context.Context, q readRequest, least int64) (*pb.RangeResponse, error) {
 	for {
-		resp, err := routed(ctx, r, req, func(rt *routing, ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-			return rt.peekOnce(ctx, req, least)
+		resp, err := routed(ctx, r, q, func(rt *routing, ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
+			return rt.peekOnce(ctx, q, least)
 		})
 		if !errors.Is(err, mvcc.ErrReplaced) {
 			return resp, err
@@ -100,10 +104,10 @@ func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*
 	}
 }
 
-func (r *routing) peekOnce(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	span := keys.FromRange(req.Key, req.RangeEnd)
+func (r *routing) peekOnce(ctx context.Context, q readRequest, least int64) (*pb.RangeResponse, error) {
+	span := keys.FromRange(q.keys.Key, q.keys.RangeEnd)
 	if s := r.onlyRemote([]keys.Span{span}); s != nil {
-		resp, err := s.readRange(ctx, req, holder.Read_FRESHNESS_SERIALIZABLE)
+		resp, err := as[*pb.RangeResponse](s.read(ctx, q, holder.Read_FRESHNESS_SERIALIZABLE))
 		if err == nil && resp.GetHeader().GetRevision() < least {
 			return nil, raft.ErrTimeout
 		}
@@ -117,7 +121,7 @@ func (r *routing) peekOnce(ctx context.Context, req *pb.RangeRequest, least int6
 	if l.rev < least {
 		return nil, raft.ErrTimeout
 	}
-	return l.rangeKeys(ctx, req)
+	return as[*pb.RangeResponse](q.answer(ctx, l))
 }
 
 // Divided reports whether the keys of a range lie on several shards.

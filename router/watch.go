@@ -271,8 +271,18 @@ func (g *WatchGroup) Progress() (rev int64, ok, later bool) {
 
 // ProgressOf is Progress of the watcher id alone.
 func (g *WatchGroup) ProgressOf(id int64) (rev int64, ok, later bool) {
+	return g.told(g.progressOf(id, g.progress()))
+}
+
+// Delivered reports whether Poll has returned all of a watcher's events up to an issued revision. If not, Ready tells
+// when to poll and ask again.
+func (g *WatchGroup) Delivered(id, rev int64) bool {
+	reached, ok, _ := g.progressOf(id, &progress{target: rev, rev: -1})
+	return ok && reached >= rev
+}
+
+func (g *WatchGroup) progressOf(id int64, p *progress) (rev int64, ok, later bool) {
 	g.follow()
-	p := g.progress()
 	switch w := g.watches[id]; {
 	case w.feed != nil:
 		p.shared(w.feed, func() (int64, bool) { return w.feed.group.ProgressOf(id) })
@@ -281,7 +291,7 @@ func (g *WatchGroup) ProgressOf(id int64) (rev int64, ok, later bool) {
 	default:
 		p.never = true
 	}
-	return g.told(p.result(true))
+	return p.result(true)
 }
 
 // told takes note of progress that clients are told.

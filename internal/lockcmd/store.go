@@ -17,7 +17,8 @@ type Store interface {
 	// LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its
 	// keys.DelayLease.
 	LeaseNear(key []byte) int64
-	// RangeQueue is Range for a prefix, without a limit. It may omit keys that are not queue entries.
+	// RangeQueue is Range for a prefix. It may omit keys that are not queue entries, but counts them. With a limit,
+	// the response has all entries if its count is within the limit.
 	RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 	// RangeQueueInShard is RangeQueue without the system shard, if the prefix is on one shard. It shows every
 	// acknowledged change of these keys, but its revision may be below those of other shards.
@@ -25,6 +26,12 @@ type Store interface {
 	// RangeLocal reads the local replica of a single shard without waiting and without checking
 	// permissions. The response is only a hint.
 	RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+}
+
+// Peeker is the optional extension of lock.Node and api.Store that reads a queue without the other keys under its prefix.
+type Peeker interface {
+	// PeekQueue is to Peek as RangeQueue is to Range.
+	PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
 }
 
 // Host is the optional extension of lock.Store that describes the server around the lock service.

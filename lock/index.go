@@ -1,0 +1,183 @@
+package lock
+
+import (
+	"slices"
+	"sort"
+
+	"github.com/tidwall/btree"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/lock/queue"
+)
+
+// index is a decoded queue whose lookups and updates take logarithmic time.
+//
+// Invariant: it equals newIndex of the current entries.
+type index struct {
+	// rev is the revision of the queue. The index's owner sets it.
+	rev int64
+	// queue decides which entries hold the lock.
+	queue *queue.Queue
+	// byKey has all entries. Each is also in places, or in guards if it is a lock-delay key.
+	byKey          map[string]*Standing
+	places, guards *btree.BTreeG[*Standing]
+	// kinds counts the places of each kind, and permits is the sum of their permits.
+	kinds   map[entryKind]int
+	permits int
+	// holders caches the result of allHolders, and is nil after a holder has changed.
+	holders []Standing
+}
+
+// entryKind is equal for entries that can hold a lock together.
+type entryKind struct {
+	mode Mode
+	of   int
+}
+
+func inQueueOrder(a, b *Standing) bool {
+	return a.Token < b.Token || a.Token == b.Token && a.Key < b.Key
+}
+
+// newIndex returns the index of entries that are in queue order.
+func newIndex(kvs []*mvccpb.KeyValue) *index {
+	options := btree.Options{NoLocks: true}
+	x := &index{
+		queue: queue.New(nil), byKey: make(map[string]*Standing, len(kvs)), kinds: make(map[entryKind]int),
+		places: btree.NewBTreeGOptions(inQueueOrder, options), guards: btree.NewBTreeGOptions(inQueueOrder, options),
+	}
+	for _, kv := range kvs {
+		x.put(kv)
+	}
+	return x
+}
+
+// put adds or updates an entry. It returns false if the index must be rebuilt, because a write through etcd's
+// API has changed an entry's mode or has turned an old key into an entry.
+func (x *index) put(kv *mvccpb.KeyValue) bool {
+	e := standingOf(kv)
+	e.Released = slices.Clip(e.Released) // callers append to their copies
+	if old := x.byKey[e.Key]; old != nil {
+		if old.Token != e.Token || old.Guards != e.Guards || !old.Alike(&e.Entry) {
+			return false
+		}
+		if e.Holds = old.Holds; e.Holds {
+			x.holders = nil
+		}
+		*old = *e
+		return true
+	}
+	if x.queue.Put(kv); x.queue.Get(e.Key).Next() != nil {
+		return false
+	}
+	if x.byKey[e.Key] = e; e.Guards {
+		x.guards.Set(e)
+	} else {
+		x.places.Set(e)
+		x.count(e, 1)
+	}
+	x.advance()
+	return true
+}
+
+// remove deletes an entry if it exists. It returns false if the index must be rebuilt.
+func (x *index) remove(key string) bool {
+	e := x.byKey[key]
+	if e == nil {
+		return true
+	}
+	if delete(x.byKey, key); e.Guards {
+		x.guards.Delete(e)
+	} else {
+		x.places.Delete(e)
+		x.count(e, -1)
+	}
+	if e.Holds {
+		x.holders = nil
+	}
+	x.queue.Delete(key, e.Token)
+	x.advance()
+	return e.Permits >= 0 // a forged entry may have made room for other holders
+}
+
+func (x *index) count(e *Standing, delta int) {
+	kind := entryKind{e.Mode, e.Of}
+	if x.kinds[kind] += delta; x.kinds[kind] == 0 {
+		delete(x.kinds, kind)
+	}
+	x.permits += delta * e.Permits
+}
+
+func (x *index) advance() {
+	x.queue.Advance(func(k *queue.Key) { x.byKey[k.Name].Holds, x.holders = true, nil })
+}
+
+// ahead returns the number of places ahead of p, which need not be in the queue.
+func (x *index) ahead(p Place) int {
+	probe := &Standing{Place: p}
+	return sort.Search(x.places.Len(), func(i int) bool {
+		e, _ := x.places.GetAt(i)
+		return !inQueueOrder(e, probe)
+	})
+}
+
+// get returns a copy of the place with a key, or nil.
+func (x *index) get(key string) *Standing {
+	if e := x.byKey[key]; e != nil && !e.Guards {
+		return new(*e)
+	}
+	return nil
+}
+
+// firstWithToken returns a copy of the first entry with a token, or nil.
+func firstWithToken(tree *btree.BTreeG[*Standing], token int64) (found *Standing) {
+	tree.Ascend(&Standing{Place: Place{Token: token}}, func(e *Standing) bool {
+		if e.Token == token {
+			found = new(*e)
+		}
+		return false
+	})
+	return found
+}
+
+// admits reports whether a new entry would hold the lock at once.
+func (x *index) admits(e *Entry) bool {
+	n := x.places.Len()
+	compatible := n == 0 || e.Sharable() && x.kinds[entryKind{e.Mode, e.Of}] == n
+	return compatible && x.guards.Len() == 0 && x.permits+e.Permits <= e.Of
+}
+
+// allHolders returns the holders in queue order. Callers share the slice and must not change it.
+func (x *index) allHolders() []Standing {
+	if x.holders == nil {
+		x.holders = x.head(func(e *Standing) bool { return e.Holds })
+	}
+	return x.holders
+}
+
+// head returns copies of the first places, as long as they are wanted.
+func (x *index) head(wanted func(*Standing) bool) []Standing {
+	list := []Standing{}
+	x.places.Scan(func(e *Standing) bool {
+		if !wanted(e) {
+			return false
+		}
+		list = append(list, *e)
+		list[len(list)-1].Position = len(list) - 1
+		return true
+	})
+	return slices.Clip(list)
+}
+
+// refusal returns the error for a request that gives up at a position.
+func (x *index) refusal(name string, position int) *NotGrantedError {
+	q := Queue{Name: name, Revision: x.rev}
+	if x.places.Len() <= shortQueue {
+		q.Places = x.head(func(*Standing) bool { return true })
+	} else {
+		q.Places = x.allHolders()
+	}
+	if first := x.queue.First(); first != nil && first.Guards {
+		q.Delayed = new(x.byKey[first.Name].Place)
+	}
+	return &NotGrantedError{Queue: q, Position: position}
+}

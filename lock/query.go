@@ -1,0 +1,194 @@
+package lock
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+const (
+	// shortQueue is the number of keys up to which a call reads a queue itself. It looks up a longer queue in the tracker.
+	shortQueue = 16
+	// trackerPatience is how long a query waits for the tracker before it may read a long queue itself.
+	trackerPatience = 250 * time.Millisecond
+)
+
+// query is a linearizable lookup in a queue.
+type query struct {
+	name string
+	// upTo, unless 0, says that entries with higher tokens do not matter.
+	upTo int64
+	// renewal makes the query independent of the system shard, and of other queries that wait for a slow tracker.
+	renewal bool
+	// look runs once if the query succeeds. It must not block or keep the index.
+	look func(*index)
+}
+
+// query runs q. Its read checks the caller's permissions, and returns either the whole queue or the revision that the
+// tracker must reach.
+func (s *Service) query(ctx context.Context, q query) error {
+	id := queueID{prefix: prefixOf([]byte(q.name))}
+	r := under(id.prefix)
+	r.Limit, r.CountOnly = shortQueue, s.tracksLong(id)
+	resp, err := s.rangeFor(ctx, q, r)
+	if err != nil {
+		return err
+	}
+	if !r.CountOnly && resp.Count <= shortQueue {
+		q.answer(id.prefix, resp)
+		return nil
+	}
+	tr, err := s.use(id, nil)
+	if err != nil {
+		return s.queryStore(ctx, q) // the service is closed, and calls in flight may finish
+	}
+	defer s.unuse(tr, nil)
+	tr.long.Store(resp.Count > shortQueue)
+	return tr.query(ctx, q, resp.Header.Revision)
+}
+
+func (s *Service) rangeFor(ctx context.Context, q query, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if q.renewal {
+		return s.commands.RangeQueueInShard(ctx, r)
+	}
+	return s.commands.RangeQueue(ctx, r)
+}
+
+// queryStore runs q without a tracker, however long the queue is.
+func (s *Service) queryStore(ctx context.Context, q query) error {
+	prefix := prefixOf([]byte(q.name))
+	r := under(prefix)
+	r.MaxCreateRevision = q.upTo
+	resp, err := s.rangeFor(ctx, q, r)
+	if err == nil {
+		q.answer(prefix, resp)
+	}
+	return err
+}
+
+// answer runs the query on a response that has all entries that matter.
+func (q query) answer(prefix string, resp *pb.RangeResponse) {
+	kvs := slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return q.upTo != 0 && kv.CreateRevision > q.upTo })
+	x := newIndex(entries(prefix, kvs))
+	x.rev = resp.Header.Revision
+	q.look(x)
+}
+
+// query runs q at revision rev or later. While the tracker is late, its queries read the store one at a time.
+func (tr *tracker) query(ctx context.Context, q query, rev int64) error {
+	reached := tr.lookOrWait(q, rev)
+	if reached == nil {
+		return nil
+	}
+	timer := time.NewTimer(trackerPatience)
+	defer timer.Stop()
+	var slot chan struct{}
+	for {
+		select {
+		case <-reached:
+			if tr.lookOrWait(q, rev) == nil {
+				return nil
+			}
+			reached = nil // the tracker cannot get there
+		case <-timer.C:
+			if slot != nil {
+				return raft.ErrTimeout
+			}
+		case slot <- struct{}{}:
+			err := tr.s.queryStore(ctx, q)
+			<-slot
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if slot = tr.reading; q.renewal {
+			slot = tr.renewing
+		}
+		timer.Reset(maxDeparture)
+	}
+}
+
+// barrier is a revision that queries wait for. done is closed when the tracker has reached it or has given up.
+type barrier struct {
+	rev  int64
+	done chan struct{}
+}
+
+// lookOrWait runs q and returns nil if the tracker has reached rev. Otherwise it returns the channel of a barrier.
+func (tr *tracker) lookOrWait(q query, rev int64) <-chan struct{} {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if tr.queue != nil && tr.rev >= rev {
+		if tr.index == nil {
+			byKey := func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) }
+			tr.index = newIndex(entries(tr.prefix, slices.SortedFunc(maps.Values(tr.kvs), byKey)))
+		}
+		tr.index.rev = tr.rev
+		q.look(tr.index)
+		return nil
+	}
+	if tr.next == nil {
+		tr.next = &barrier{done: make(chan struct{})}
+		tr.signal()
+	}
+	tr.next.rev = max(tr.next.rev, rev)
+	return tr.next.done
+}
+
+// deliverer is an optional extension of Watchers, which router.WatchGroup implements.
+type deliverer interface {
+	Delivered(id, rev int64) bool
+}
+
+// passBarriers wakes the queries whose revision the tracker has reached. All polled events must have been applied.
+// The current barrier's revision is fixed, so later queries cannot starve it.
+func (tr *tracker) passBarriers(w Watchers) {
+	d, known := w.(deliverer)
+	for {
+		tr.mu.Lock()
+		if tr.current == nil {
+			tr.current, tr.next = tr.next, nil
+		}
+		b, rev := tr.current, tr.rev
+		tr.mu.Unlock()
+		if b == nil {
+			return
+		}
+		if known && rev < b.rev {
+			if !d.Delivered(only, b.rev) {
+				return
+			}
+			rev = b.rev
+		}
+		tr.mu.Lock()
+		tr.current, tr.rev = nil, rev
+		tr.mu.Unlock()
+		close(b.done)
+	}
+}
+
+// record applies an event to the entries that queries see. mu must be held.
+func (tr *tracker) record(ev *mvccpb.Event) {
+	key, valid := string(ev.Kv.Key), tr.index != nil
+	if old := tr.kvs[key]; old != nil {
+		tr.bytes.Add(-trackedBytes(old))
+	}
+	if ev.Type == mvccpb.Event_DELETE {
+		delete(tr.kvs, key)
+		valid = valid && tr.index.remove(key)
+	} else {
+		tr.kvs[key] = ev.Kv
+		tr.bytes.Add(trackedBytes(ev.Kv))
+		valid = valid && tr.index.put(ev.Kv)
+	}
+	if !valid {
+		tr.index = nil
+	}
+}

@@ -1,0 +1,166 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+const longQueue = 200
+
+// readsAtMost fails the test if more than perEntry keys were read for each entry of a long queue, and restarts the count.
+func (e *env) readsAtMost(perEntry int64, what string) {
+	e.t.Helper()
+	if n := e.keysRead.Swap(0); n > perEntry*longQueue {
+		e.t.Errorf("%d %s read %d keys", longQueue, what, n)
+	}
+}
+
+func (e *env) takeShared(n int, wait time.Duration) (grants []*Grant) {
+	e.t.Helper()
+	for range n {
+		g, err := e.Acquire(e.ctx(), &Request{Name: "l", Mode: Shared, TTL: time.Hour, Wait: wait})
+		check(e.t, err)
+		grants = append(grants, g)
+	}
+	return grants
+}
+
+func TestTimeoutsDoNotReadTheQueue(t *testing.T) {
+	runBoth(t, func(e *env) {
+		held := e.take(ask("holder"))
+		var waiters sync.WaitGroup
+		var moves atomic.Int64
+		for i := range longQueue {
+			waiters.Go(func() {
+				r := ask(fmt.Sprint(i))
+				r.Wait, r.Moved = time.Second, func(_ string, p Position) {
+					if p.Before == longQueue {
+						moves.Add(1)
+					}
+				}
+				_, err := e.Acquire(e.ctx(), r)
+				if not, ok := errors.AsType[*NotGrantedError](err); !ok || not.Position < 1 || not.Queue.Holders()[0].Token != held.Token {
+					e.t.Errorf("waiter %d: %+v", i, err)
+				}
+			})
+		}
+		waiters.Wait()
+		e.readsAtMost(20, "timeouts")
+		e.queued("l", 1)
+		if moves.Load() != 1 {
+			e.t.Error("the last waiter was not told its position")
+		}
+	})
+}
+
+func TestSharedHoldersDoNotReadTheQueue(t *testing.T) {
+	for _, wait := range []time.Duration{0, time.Minute} {
+		runBoth(t, func(e *env) {
+			grants := e.takeShared(longQueue, wait)
+			e.readsAtMost(2, "acquires")
+			for _, g := range grants {
+				_, err := e.RenewLock(e.ctx(), "l", "", g.Token, 0)
+				check(e.t, err)
+				if valid, holders, err := e.Validate(e.ctx(), "l", g.Token); !valid || len(holders) != longQueue {
+					e.t.Fatalf("valid %v with %d holders: %v", valid, len(holders), err)
+				}
+				if not := e.notGranted(&Request{Name: "l", TTL: time.Hour}); not.Position != longQueue {
+					e.t.Fatalf("refused at position %d", not.Position)
+				}
+			}
+			e.readsAtMost(0, "renewals, validations and try-locks")
+			time.Sleep(idleTime + time.Second)
+			if e.tracksLong(queueID{prefix: "l/"}) {
+				e.t.Error("the idle tracker has not ended")
+			}
+		})
+	}
+}
+
+func TestLockRPCTimeoutsDoNotReadTheQueue(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.takeShared(longQueue, 0)
+		e.keysRead.Store(0)
+		for range longQueue {
+			ctx, cancel := context.WithTimeout(e.ctx(), 20*time.Millisecond)
+			_, err := e.Lock(ctx, []byte("l"), 0)
+			if cancel(); !errors.Is(err, context.DeadlineExceeded) {
+				e.t.Fatal(err)
+			}
+		}
+		e.readsAtMost(2, "timeouts")
+	})
+}
+
+// After each random write, including forged entries, a query must agree with a read of the whole queue.
+func TestQueriesAgreeWithTheStore(t *testing.T) {
+	runBoth(t, func(e *env) {
+		random := rand.New(rand.NewPCG(testenv.Seed(e.t), 0))
+		e.grant(1)
+		kinds := []Entry{{Mode: Shared}, {Permits: 2, Of: 9}, {Mode: Exclusive}, {Mode: Exclusive, Guards: true}, {Permits: -3, Of: 9}}
+		for step := range 800 {
+			key, value := fmt.Appendf(nil, "l/%d", 10+random.IntN(50)), kinds[step/400]
+			if random.IntN(15) == 0 {
+				value = kinds[random.IntN(len(kinds))]
+			}
+			value.Metadata = fmt.Sprint(step)
+			op := putOp(&pb.PutRequest{Key: key, Value: value.Value(), Lease: min(random.Int64N(20), 1)})
+			if random.IntN(5) < 2 {
+				op = deleteOp(key)
+			}
+			_, err := e.router.Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{op}})
+			check(e.t, err)
+			var got Queue
+			positions := map[string]int{}
+			check(e.t, e.query(e.ctx(), query{name: "l", renewal: step%2 == 0, look: func(x *index) {
+				got = x.refusal("l", 0).Queue
+				for _, p := range x.places.Items() {
+					positions[p.Key] = x.ahead(p.Place)
+				}
+			}}))
+			want, err := e.Get(e.ctx(), "l")
+			check(e.t, err)
+			same := len(positions) == len(want.Places) && reflect.DeepEqual(got.Holders(), want.Holders()) && reflect.DeepEqual(got.Delayed, want.Delayed)
+			for _, p := range want.Places {
+				same = same && positions[p.Key] == p.Position
+			}
+			if !same {
+				e.t.Fatalf("step %d: got %+v with positions %v, want %+v", step, got, positions, want)
+			}
+		}
+	})
+}
+
+// stalledNode has watchers that deliver nothing.
+type stalledNode struct{ Node }
+
+type stalledWatchers struct{ Watchers }
+
+func (n stalledNode) Watchers() Watchers                     { return stalledWatchers{n.Node.Watchers()} }
+func (stalledWatchers) Poll() (mvcc.WatchBatch, bool, error) { return mvcc.WatchBatch{}, false, nil }
+func (stalledWatchers) Delivered(_, _ int64) bool            { return false }
+
+func TestQueriesBypassAStalledTracker(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.node = stalledNode{e.node}
+		grants := e.takeShared(shortQueue+4, 0)
+		e.release(grants[0])
+		if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); valid || err != nil {
+			e.t.Errorf("a released lock: valid %v, %v", valid, err)
+		}
+		_, err := e.RenewLock(e.ctx(), "l", "", grants[len(grants)-1].Token, 0)
+		check(e.t, err)
+	})
+}
