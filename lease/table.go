@@ -430,12 +430,7 @@ func (t *Table) KeysOf(r Ref) [][]byte {
 // Every reports whether ok holds for every key of lease id, as it does where there
 // are none. It asks in no order, and until the first that is not. ok must not call
 // the table, nor keep or change a key.
-func (t *Table) Every(id int64, ok func(key []byte) bool) bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	keys := t.keysLocked(id)
-	return keys == nil || keys.every(ok)
-}
+func (t *Table) Every(id int64, ok func(key []byte) bool) bool { return t.EveryExcept(id, nil, ok) }
 
 // Len returns the number of leases.
 func (t *Table) Len() int {

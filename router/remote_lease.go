@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -25,9 +26,10 @@ func (s *remoteShard) ownedLease(ctx context.Context, id int64) (ownedLease, err
 	return ownedLease{lease.Ref{ID: id, Incarnation: l.GetIncarnation()}, true, l.GetRegistered()}, nil
 }
 
-func (s *remoteShard) everyKey(ctx context.Context, id int64, check func(key []byte) error) error {
-	attached, err := s.AttachedAt(ctx, id, 0)
-	for _, key := range attached {
+func (s *remoteShard) everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) error {
+	q := &holder.LeaseKeys{Lease: id, Except: keys.AppendSet(nil, except)}
+	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_LeaseKeys{LeaseKeys: q}})
+	for _, key := range a.GetKeys() {
 		if err := check(key); err != nil {
 			return err
 		}
@@ -63,7 +65,8 @@ func (h held) allLeases() *holder.Answer {
 func (h held) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
 	a = new(holder.Answer)
 	if q.GetRevision() == 0 {
-		return a, h.d.everyKey(ctx, q.GetLease(), func(key []byte) error {
+		except, _, _ := keys.CutSet(q.GetExcept()) // an older gateway sends no set, and gets all keys
+		return a, h.d.everyKey(ctx, q.GetLease(), except, func(key []byte) error {
 			a.Keys = append(a.Keys, key)
 			return nil
 		})

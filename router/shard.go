@@ -110,7 +110,8 @@ type shardLeases interface {
 	allLeases(ctx context.Context) ([]lease.Record, error)
 	ownedLease(ctx context.Context, id int64) (ownedLease, error)
 	// everyKey calls check for the keys of a lease, or of all leases for 0, until it fails. check must not call the shard.
-	everyKey(ctx context.Context, id int64, check func(key []byte) error) error
+	// It may skip the keys in except.
+	everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) error
 	AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error)
 }
 

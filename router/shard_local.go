@@ -161,7 +161,7 @@ func (s *localShard) ownedLease(ctx context.Context, id int64) (ownedLease, erro
 	return ownedLease{ref, exists, s.Holders(id)}, nil
 }
 
-func (s *localShard) everyKey(ctx context.Context, id int64, check func(key []byte) error) (err error) {
+func (s *localShard) everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) (err error) {
 	if err := s.awaitFloor(ctx); err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (s *localShard) everyKey(ctx context.Context, id int64, check func(key []by
 		return err == nil
 	}
 	if id != 0 {
-		s.EveryKey(id, passes)
+		s.EveryKeyExcept(id, except, passes)
 		return err
 	}
 	v := s.View()

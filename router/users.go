@@ -252,8 +252,13 @@ func (a access) current() error {
 }
 
 // everyKey checks the sender's right to every key that a shard has of a lease, or of all leases for 0.
+// For one lease, right must be the permission to write.
 func (a access) everyKey(ctx context.Context, d dataShard, lease int64, right func(auth.Identity, []byte, []byte) error) error {
-	return d.everyKey(ctx, lease, func(key []byte) error { return right(a.id, key, nil) })
+	var permitted keys.Set
+	if lease != 0 {
+		permitted, _ = a.users.Writable(a.id)
+	}
+	return d.everyKey(ctx, lease, permitted, func(key []byte) error { return right(a.id, key, nil) })
 }
 
 // covers reports whether the sender has a right to all keys that a shard can have, so that none needs a check.

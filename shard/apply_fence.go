@@ -23,7 +23,7 @@ func (r *dataRun) guarded(c raft.Command, want bool) (result any, rejected, fail
 		return nil, ErrOutdated, nil
 	}
 	for _, id := range g.Leases {
-		if !r.d.leases.Every(id, g.Writable.Contains) {
+		if !r.d.leases.Within(id, g.Writable) {
 			return nil, ErrForbidden, nil
 		}
 	}

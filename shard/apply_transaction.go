@@ -37,7 +37,7 @@ func (r *dataRun) checked(
 	outdated := r.fence.Closed && (g == nil || g.Epoch < r.fence.Epoch)
 	if g != nil && !outdated {
 		for _, id := range g.Leases {
-			if !r.d.leases.Every(id, g.Writable.Contains) {
+			if !r.d.leases.Within(id, g.Writable) {
 				return nil, ErrForbidden, nil
 			}
 		}

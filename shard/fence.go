@@ -190,7 +190,12 @@ func guarded(g *Guard, kind Kind, payload []byte) (Kind, []byte) {
 // applied them: behind a Confirm those are all that were attached before. ok must not call
 // the shard.
 func (d *Data) EveryKey(id int64, ok func(key []byte) bool) (every bool) {
+	return d.EveryKeyExcept(id, nil, ok)
+}
+
+// EveryKeyExcept is EveryKey for the keys outside a set.
+func (d *Data) EveryKeyExcept(id int64, except keys.Set, ok func(key []byte) bool) (every bool) {
 	// While a snapshot takes the place of the state, the leases are there before their keys.
-	d.replica.Between(func() { every = d.leases.Every(id, ok) })
+	d.replica.Between(func() { every = d.leases.EveryExcept(id, except, ok) })
 	return every
 }

@@ -632,7 +632,9 @@ type LeaseKeys struct {
 	// lease is 0 for the keys of all leases.
 	Lease int64 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	// revision is 0 for the current keys.
-	Revision      int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// except is an encoded keys.Set. The holder may omit the current keys in it.
+	Except        []byte `protobuf:"bytes,3,opt,name=except,proto3" json:"except,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -679,6 +681,13 @@ func (x *LeaseKeys) GetRevision() int64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *LeaseKeys) GetExcept() []byte {
+	if x != nil {
+		return x.Except
+	}
+	return nil
 }
 
 // Changes asks for the newest revisions that changed a key.
@@ -1377,10 +1386,11 @@ const file_holder_holder_proto_rawDesc = "" +
 	"\toperation\"8\n" +
 	"\x04Hash\x12\x14\n" +
 	"\x05whole\x18\x01 \x01(\bR\x05whole\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x03R\brevision\"=\n" +
+	"\brevision\x18\x02 \x01(\x03R\brevision\"U\n" +
 	"\tLeaseKeys\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x03R\x05lease\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x03R\brevision\"5\n" +
+	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x16\n" +
+	"\x06except\x18\x03 \x01(\fR\x06except\"5\n" +
 	"\aChanges\x12\x14\n" +
 	"\x05above\x18\x01 \x01(\x03R\x05above\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\"\x81\x01\n" +

@@ -36,8 +36,17 @@ func NewSet(spans ...Span) Set {
 
 // Contains reports whether key lies in s.
 func (s Set) Contains(key []byte) bool {
+	_, ok := s.Find(key)
+	return ok
+}
+
+// Find returns the span of s that contains key, or false.
+func (s Set) Find(key []byte) (Span, bool) {
 	after := sort.Search(len(s), func(i int) bool { return bytes.Compare(s[i].Start, key) > 0 })
-	return after > 0 && s[after-1].Contains(key)
+	if after == 0 {
+		return Span{}, false
+	}
+	return s[after-1], s[after-1].Contains(key)
 }
 
 // Covers reports whether all keys of span lie in s.
