@@ -22,16 +22,17 @@ const module = "github.com/latchkey-db/latchkey"
 // placement is what both know of maps, as pure functions. A package without a row
 // fails.
 var allowed = map[string][]string{
-	"cmd/latchkey": {"internal/command", "internal/config", "internal/datadir", "internal/node", "internal/redact"},
-	"bench":        {"bench/internal/rig", "api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
-	"bench/leases": {"bench/internal/rig", "e2e/faults"},
-	"bench/outage": {"bench/internal/rig", "e2e/faults"},
-	"bench/scale":  {"api/latchkey/v1", "bench/internal/rig", "e2e/faults", "internal/config", "internal/node", "internal/raft"},
-	"bench/split":  {"bench/internal/rig", "api/latchkey/v1", "e2e/faults"},
-	"bench/rounds": {"bench/internal/rig", "e2e/faults", "internal/freeport"},
-	"e2e/faults":   {"api/latchkey/v1", "e2e/faults/syncfs", "internal/etcdlog", "internal/freeport"},
-	"e2e/soak":     {"e2e/faults"},
-	"e2e/harness":  {"api/latchkey/v1", "internal/testenv", "internal/etcdlog", "internal/freeport"},
+	"cmd/latchkey":     {"internal/command", "internal/config", "internal/datadir", "internal/node", "internal/redact"},
+	"bench":            {"bench/internal/rig", "api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
+	"bench/leases":     {"bench/internal/rig", "e2e/faults"},
+	"bench/outage":     {"bench/internal/rig", "e2e/faults"},
+	"bench/neighbours": {"api/latchkey/v1", "bench/internal/rig", "e2e/faults"},
+	"bench/scale":      {"api/latchkey/v1", "bench/internal/rig", "e2e/faults", "internal/config", "internal/node", "internal/raft"},
+	"bench/split":      {"bench/internal/rig", "api/latchkey/v1", "e2e/faults"},
+	"bench/rounds":     {"bench/internal/rig", "e2e/faults", "internal/freeport"},
+	"e2e/faults":       {"api/latchkey/v1", "e2e/faults/syncfs", "internal/etcdlog", "internal/freeport"},
+	"e2e/soak":         {"e2e/faults"},
+	"e2e/harness":      {"api/latchkey/v1", "internal/testenv", "internal/etcdlog", "internal/freeport"},
 
 	"bench/internal/rig": {},
 	"e2e/cases":          {},

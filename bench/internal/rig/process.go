@@ -47,3 +47,17 @@ func RSS(pid int) (float64, error) {
 	pages, err := strconv.ParseFloat(strings.Fields(string(text))[1], 64)
 	return pages * float64(syscall.Getpagesize()) / (1 << 20), err
 }
+
+// PeakRSS returns the most memory that a process has held, in MiB.
+func PeakRSS(pid int) (float64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(string(text), "VmHWM:")
+	var kib float64
+	if _, err := fmt.Sscan(rest, &kib); err != nil {
+		return 0, fmt.Errorf("read peak memory of process %d: %w", pid, err)
+	}
+	return kib / 1024, nil
+}
