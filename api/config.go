@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/lock"
@@ -58,6 +59,8 @@ type Config struct {
 	ShardOfKey func(key []byte) uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
+	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.
+	Budgets *budget.Set
 	// Mounts are further services, served by gRPC and under /api/v1.
 	Mounts []mount.Service
 
@@ -143,6 +146,9 @@ func (c Config) withDefaults() (Config, error) {
 	setDefault(&c.PingInterval, DefaultPingInterval)
 	setDefault(&c.PingTimeout, DefaultPingTimeout)
 	setDefault(&c.SlowRequest, DefaultSlowRequest)
+	if c.Budgets == nil {
+		c.Budgets = budget.NewSet(budget.Limits{})
+	}
 	if c.LockMetrics == nil {
 		c.LockMetrics = lockmetrics.New()
 	}

@@ -14,6 +14,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -153,6 +154,7 @@ var sentinels = []struct{ is, wire error }{
 
 	{raft.ErrTimeout, rpctypes.ErrGRPCTimeout},
 	{raft.ErrStopped, rpctypes.ErrGRPCStopped},
+	{budget.ErrExhausted, errTooManyRequests},
 	{raft.ErrTooManyRequests, errTooManyRequests},
 	{raft.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
 	// The router tries again by itself. Where its time is over the client may:

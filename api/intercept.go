@@ -16,6 +16,7 @@ import (
 
 // interceptors are the steps that every call passes before its service.
 type interceptors struct {
+	gate     *gate
 	cluster  Cluster
 	leases   Leases
 	streams  *streams
@@ -93,7 +94,7 @@ func (i *interceptors) admitUnary(
 	if requiresLeader(ctx) && i.cluster.Leader() == 0 {
 		return nil, errNoLeader
 	}
-	return handler(ctx, req)
+	return handler(i.gate.withClient(ctx, isUrgent(req)), req)
 }
 
 func (i *interceptors) admitStream(
@@ -110,7 +111,7 @@ func (i *interceptors) admitStream(
 		return errNoLeader
 	}
 	// A keepalive stream watches the leaders itself.
-	ctx, done, err := i.streams.open(ss.Context(), needsLeader && !renews)
+	ctx, done, err := i.streams.open(i.gate.withClient(ss.Context(), renews), needsLeader && !renews)
 	if err != nil {
 		return err
 	}

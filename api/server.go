@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	promgrpc "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
@@ -69,6 +70,8 @@ type Server struct {
 	// stopWatching ends, and the one that serves the pipe.
 	background   sync.WaitGroup
 	stopWatching context.CancelFunc
+	// unnamed numbers the connections that have no remote address.
+	unnamed atomic.Uint64
 
 	mu sync.Mutex
 	// conns holds the open connections; mu protects what follows.
@@ -121,7 +124,7 @@ func NewServer(c Config) (*Server, error) {
 		return nil, err
 	}
 	steps := &interceptors{
-		cluster: c.Cluster, leases: c.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
+		gate: services.gate, cluster: c.Cluster, leases: c.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
 		requests: newRequestLog(s.log, services.gate, c.SlowRequest), hints: hints{leaders: c.Leaders, gate: services.gate},
 	}
 	s.grpc = grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams), grpc.NumStreamWorkers(streamWorkers))...)
@@ -329,7 +332,10 @@ func (l *trackedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{Conn: raw, server: l.server}
+	c := &conn{Conn: raw, server: l.server, name: raw.RemoteAddr().String()}
+	if hostOf(c.name) == "" { // the clients of a Unix socket have no addresses
+		c.name = fmt.Sprint(raw.RemoteAddr().Network(), "#", l.server.unnamed.Add(1))
+	}
 	l.server.mu.Lock()
 	defer l.server.mu.Unlock()
 	l.server.conns[c] = struct{}{}
@@ -341,6 +347,10 @@ type conn struct {
 	net.Conn
 
 	server *Server
+	// name identifies the connection in budgets.
+	name string
+	// login is the last valid token that the connection sent.
+	login atomic.Pointer[login]
 	// onlyHTTP2 is set during a TLS handshake where the client offers nothing else.
 	onlyHTTP2 bool
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/share"
@@ -48,6 +49,8 @@ type Config struct {
 	Election time.Duration
 	// Suspect, if not nil, reports whether this node's replicas may be corrupt. It then serves no gateway.
 	Suspect func() bool
+	// Budgets are the node's budgets. If it is nil, nothing is limited.
+	Budgets *budget.Set
 	// Self is this node's member id.
 	Self uint64
 	// Replicas provides this node's replicas of the data shards, which may change.
@@ -80,6 +83,7 @@ type Router struct {
 	order   Order
 	leaders Leaders
 	self    uint64
+	budgets *budget.Set
 	// holders to suspect are those of Config. holding serves other nodes' calls of holders.
 	holders  Holders
 	reports  *reports.Board
@@ -124,6 +128,7 @@ func New(c Config) *Router {
 	if r.holding.r = r; r.suspect == nil {
 		r.suspect = func() bool { return false }
 	}
+	r.budgets = cmp.Or(c.Budgets, new(budget.Set))
 	r.promiser, r.running, r.started = newPromiser(r), newLifetime(), time.Now()
 	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]
 	r.newest.Ask = func(ctx context.Context, _ struct{}) (raft.Block, error) {

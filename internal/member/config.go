@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -47,6 +48,9 @@ type Config struct {
 	FirstRevision func() int64
 	// WideWrites allows cross-shard transactions.
 	WideWrites bool
+
+	// Limits are the sizes of the node's budgets. Zero fields get defaults.
+	Limits budget.Limits
 
 	// Tokens, if not nil, follows logins.
 	Tokens auth.Sessions

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/driver"
@@ -26,8 +27,9 @@ import (
 // Member is one member of a cluster. Each exported field is set by the step that its comment names, and is
 // read-only afterwards.
 type Member struct {
-	// Roster is set by New.
-	Roster *Roster
+	// Roster and Budgets are set by New.
+	Roster  *Roster
+	Budgets *budget.Set
 	// Network, SystemHost and DataHost are set by Open.
 	Network              peer.Network
 	SystemHost, DataHost *raft.Host
@@ -73,6 +75,7 @@ func New(c Config) (*Member, error) {
 	if m.Roster.system, err = system.Open(c.Storage.DB, raft.Prefix(placement.SystemShard, m.Roster.replica)); err != nil {
 		return nil, err
 	}
+	m.Budgets = budget.NewSet(c.Limits)
 	m.disk = leadership.NewDisk(c.Election)
 	m.succession = leadership.NewSuccession(id.NodeID, m.Roster, c.Heartbeat, c.Election,
 		func(ctx context.Context, node, missing uint64) (bool, error) {

@@ -1,0 +1,259 @@
+package budget
+
+import (
+	"cmp"
+	"container/list"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+const (
+	// heldPerFree is how many units a connection may hold for each one that it leaves free.
+	heldPerFree = 3
+	// othersPart is the part of a pool that one user must leave to others.
+	othersPart = 8
+	// lightPart is the part of a pool up to which a client may overtake a large request that waits for room.
+	lightPart = 16
+	// maxSpare bounds the holders that are kept for reuse.
+	maxSpare = 64
+)
+
+// pool is the capacity and the queue for one urgency.
+type pool struct {
+	limit    int64
+	maxQueue int
+	// waited is the total waiting time in nanoseconds.
+	waited atomic.Int64
+
+	// mu protects the following fields, and all holders and waiters.
+	mu   sync.Mutex
+	used int64
+	// holders has the clients that hold or wait, and users the totals of their users.
+	holders map[Client]*holder
+	users   map[string]*load
+	spare   []*holder
+	// waiting has the holders with a waiter, and queued counts the waiters.
+	waiting []*holder
+	queued  int
+	// clock numbers the turns.
+	clock           uint64
+	waits, refusals uint64
+}
+
+// load is the use of a pool by a client or a user.
+type load struct {
+	held   int64
+	queued int
+	// turn is the pool's clock at the last grant, or at the arrival.
+	turn uint64
+}
+
+// holder is a client's state in a pool.
+type holder struct {
+	load
+
+	pool   *pool
+	client Client
+	// account is the user's load, or the embedded one if there is no user.
+	account *load
+	// queue has the client's waiters, oldest first.
+	queue list.List
+}
+
+// waiter is a call of Acquire. grant and err are set before done is closed.
+type waiter struct {
+	holder *holder
+	n      int64
+	// at is nil once the waiter has left the queue.
+	at    *list.Element
+	done  chan struct{}
+	grant Grant
+	err   error
+}
+
+func (p *pool) init(limit int64, maxQueue int) {
+	p.limit, p.maxQueue, p.holders, p.users = limit, maxQueue, make(map[Client]*holder), make(map[string]*load)
+}
+
+// most is the most that one user can hold.
+func (p *pool) most() int64 { return p.limit - p.limit/othersPart }
+
+// enter returns a grant, or else a waiter if wait is set.
+func (p *pool) enter(client Client, n int64, wait bool) (Grant, *waiter) {
+	n = min(n, p.most())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h := p.holderOf(client)
+	if h.queued == 0 && p.fits(h, n) && p.mayPass(h, n, p.starved()) {
+		return p.grant(h, n), nil
+	}
+	if !wait {
+		p.forget(h)
+		return Grant{}, nil
+	}
+	w := &waiter{holder: h, n: n, done: make(chan struct{})}
+	w.at = h.queue.PushBack(w)
+	if h.add(0, 1); h.queued == 1 {
+		p.waiting = append(p.waiting, h)
+	}
+	p.waits++
+	if p.queued > p.maxQueue {
+		p.refuseHeaviest()
+	}
+	return Grant{}, w
+}
+
+func (p *pool) holderOf(client Client) *holder {
+	h := p.holders[client]
+	if h != nil {
+		return h
+	}
+	if last := len(p.spare) - 1; last >= 0 {
+		h, p.spare = p.spare[last], p.spare[:last]
+	} else {
+		h = &holder{pool: p}
+	}
+	p.clock++
+	h.client, h.account, h.turn = client, &h.load, p.clock
+	if client.User != "" {
+		if h.account = p.users[client.User]; h.account == nil {
+			h.account = &load{turn: p.clock}
+			p.users[client.User] = h.account
+		}
+	}
+	p.holders[client] = h
+	return h
+}
+
+// forget drops a holder that neither holds nor waits.
+func (p *pool) forget(h *holder) {
+	if h.held > 0 || h.queued > 0 {
+		return
+	}
+	delete(p.holders, h.client)
+	if h.account.held == 0 && h.account.queued == 0 {
+		delete(p.users, h.client.User)
+	}
+	if len(p.spare) < maxSpare {
+		p.spare = append(p.spare, h)
+	}
+}
+
+// add changes the counts of the client, its user and the pool.
+func (h *holder) add(held int64, queued int) {
+	h.held, h.queued = h.held+held, h.queued+queued
+	h.pool.used, h.pool.queued = h.pool.used+held, h.pool.queued+queued
+	if a := h.account; a != &h.load {
+		a.held, a.queued = a.held+held, a.queued+queued
+	}
+}
+
+func waiterAt(e *list.Element) *waiter {
+	w, _ := e.Value.(*waiter)
+	return w
+}
+
+// before reports whether it is h's turn before other's.
+func (h *holder) before(other *holder) bool {
+	a, b := h.account, other.account
+	if a == b {
+		a, b = &h.load, &other.load
+	}
+	return a.held < b.held || a.held == b.held && a.turn < b.turn
+}
+
+// fits reports whether h may hold n more.
+func (p *pool) fits(h *holder, n int64) bool {
+	left := p.limit - p.used - n
+	if h.client.User != "" {
+		left = min(left, p.most()-h.account.held-n)
+	}
+	return left >= 0 && (h.held == 0 || (h.held+n+heldPerFree-1)/heldPerFree <= left)
+}
+
+// starved returns the first of the waiting clients that hold nothing, or nil.
+func (p *pool) starved() (first *holder) {
+	for _, h := range p.waiting {
+		if h.held == 0 && (first == nil || h.before(first)) {
+			first = h
+		}
+	}
+	return first
+}
+
+// mayPass reports whether h may take n ahead of a starved client. If all could, a large request would never fit.
+func (p *pool) mayPass(h *holder, n int64, starved *holder) bool {
+	return starved == nil || h.held+n <= p.limit/lightPart || !starved.before(h)
+}
+
+func (p *pool) grant(h *holder, n int64) Grant {
+	h.add(n, 0)
+	p.clock++
+	h.turn, h.account.turn = p.clock, p.clock
+	return Grant{holder: h, n: n}
+}
+
+func (p *pool) release(h *holder, n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h.add(-n, 0)
+	p.forget(h)
+	p.dispatch()
+}
+
+// dispatch serves the waiters that fit, in turn.
+func (p *pool) dispatch() {
+	for p.queued > 0 && p.used < p.limit {
+		var next *waiter
+		starved := p.starved()
+		for _, h := range p.waiting {
+			if next != nil && !h.before(next.holder) {
+				continue
+			}
+			if w := waiterAt(h.queue.Front()); p.fits(h, w.n) && p.mayPass(h, w.n, starved) {
+				next = w
+			}
+		}
+		if next == nil {
+			return
+		}
+		next.grant = p.grant(next.holder, next.n)
+		p.finish(next)
+	}
+}
+
+// finish takes a waiter out of the queue and wakes it.
+func (p *pool) finish(w *waiter) {
+	h := w.holder
+	h.queue.Remove(w.at)
+	w.at = nil
+	if h.add(0, -1); h.queued == 0 {
+		i := slices.Index(p.waiting, h)
+		p.waiting = slices.Delete(p.waiting, i, i+1)
+	}
+	p.forget(h)
+	close(w.done)
+}
+
+// abandon ends a wait, unless it has ended.
+func (p *pool) abandon(w *waiter) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if w.at != nil {
+		p.finish(w)
+		p.dispatch()
+	}
+}
+
+func (p *pool) refuseHeaviest() {
+	h := slices.MaxFunc(p.waiting, func(a, b *holder) int {
+		return cmp.Or(cmp.Compare(a.account.queued, b.account.queued), cmp.Compare(a.queued, b.queued),
+			cmp.Compare(a.held, b.held), cmp.Compare(a.turn, b.turn))
+	})
+	w := waiterAt(h.queue.Back())
+	w.err = ErrExhausted
+	p.refusals++
+	p.finish(w)
+	p.dispatch()
+}
