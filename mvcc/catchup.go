@@ -14,9 +14,23 @@ const (
 	// A revision is never split.
 	maxCatchUpRevs  = 1000
 	maxCatchUpBytes = 1 << 20
-	// maxCatchUpScan bounds the changes that one step of catching up looks at.
-	maxCatchUpScan = 10_000
+	// maxQuickBytes bounds the events of a quick read.
+	maxQuickBytes = 32 << 10
 )
+
+// scanLimits bound reads of history, in changes or keys. Tests lower them.
+type scanLimits struct {
+	// step and quick bound the work of a step and of a quick read.
+	step, quick int
+	// sparse is how many changes of other keys end a scan.
+	sparse int
+	// narrow is the number of keys up to which a range's next change is found by seeking.
+	narrow int
+	// slice is the size of a shared slice.
+	slice int
+}
+
+var defaultScanLimits = scanLimits{step: 10_000, quick: 512, sparse: 128, narrow: 32, slice: 8192}
 
 // catchUp reads the next batch of a lagging watcher from history.
 type catchUp struct {
@@ -30,6 +44,18 @@ type catchUp struct {
 	events   []*mvccpb.Event
 	// places are those of the events, if the watcher wants them.
 	places []uint32
+
+	// cache, which may be nil, and slices have the shared scans. No change of any key can appear up to revision final.
+	cache  *HistoryCache
+	slices *sliceList
+	final  int64
+	// quick lowers the limits, and lets them cut a revision. A quick read that ends full must be discarded.
+	quick bool
+	// full says that a limit has ended the read, and wide that the range has too many keys for seeking.
+	full, wide bool
+	// work counts the changes and keys examined. reading is the revision of the last change.
+	work    int
+	reading int64
 
 	// revs, last and bytes describe events: the number of distinct revisions,
 	// the highest, and the size.
@@ -49,6 +75,7 @@ func (c *catchUp) run() (err error) {
 		return err
 	}
 	defer func() { err = closeAfter(c.versions, err) }()
+	defer func(before int) { c.s.counters.scanned.Add(int64(c.work - before)) }(c.work)
 	if c.w.point {
 		return c.runPoint()
 	}
@@ -58,39 +85,20 @@ func (c *catchUp) run() (err error) {
 // room reports whether a change at rev still belongs into the batch. If not, the
 // next batch starts with it.
 func (c *catchUp) room(rev int64) bool {
-	if rev == c.last || c.revs == 0 || c.revs < maxCatchUpRevs && c.bytes < maxCatchUpBytes {
-		return true
+	switch {
+	case c.full:
+	case c.quick:
+		c.full = c.work >= c.s.scanLimits.quick
+	case rev != c.reading:
+		c.full = c.work >= c.s.scanLimits.step || c.revs >= maxCatchUpRevs || c.bytes >= maxCatchUpBytes
 	}
-	c.from = rev
-	return false
-}
-
-// runRange walks history in the order of changes.
-func (c *catchUp) runRange() (err error) {
-	h, err := openHistory(c.s.db, c.s.layout, stamp{rev: c.from}, c.to)
-	if err != nil {
-		return err
+	if c.full {
+		c.from = rev
+		return false
 	}
-	defer func() { err = closeAfter(h, err) }()
-	scanned, seen := 0, int64(0)
-	for h.next() {
-		if scanned++; scanned > maxCatchUpScan && h.at.rev != seen {
-			c.from = h.at.rev
-			return nil
-		}
-		seen = h.at.rev
-		if !c.w.span.Contains(h.key) {
-			continue
-		}
-		if !c.room(h.at.rev) {
-			return nil
-		}
-		if err := c.add(bytes.Clone(h.key), h.at); err != nil {
-			return err
-		}
-	}
-	c.from = c.to + 1
-	return h.err
+	c.work++
+	c.reading = rev
+	return true
 }
 
 // runPoint walks the versions of the one key, oldest first.
@@ -152,7 +160,9 @@ func (c *catchUp) add(key []byte, at stamp) error {
 	if c.w.opts.Places {
 		c.places = append(c.places, at.sub)
 	}
-	c.bytes += size
+	if c.bytes += size; c.quick && c.bytes > maxQuickBytes {
+		c.full = true
+	}
 	if at.rev != c.last {
 		c.last = at.rev
 		c.revs++

@@ -1,8 +1,6 @@
 package mvcc
 
 import (
-	"fmt"
-
 	"github.com/latchkey-db/latchkey/internal/invariant"
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
@@ -16,12 +14,25 @@ type Group struct {
 	notify func()
 	// wake has room for one signal; nil where somebody else is notified.
 	wake chan struct{}
+	// pacer and cache are nil unless the group is paced.
+	pacer Pacer
+	cache *HistoryCache
 
 	// hub.mu guards all below.
 
 	watchers map[int64]*watcher
 	// ready lists the watchers for which Poll has something to do, in turn.
 	ready []*watcher
+	// A paced group lists a lagging watcher in untried instead, for a quick read by Poll. If that does not suffice, the
+	// watcher is deferred, and waits in backlog for the pacer's steps.
+	untried, backlog []*watcher
+	// quickReads counts the recent quick reads, deferred the deferred watchers, and unread the queued batches of steps.
+	quickReads, deferred, unread int
+	// scheduled is set while a step waits or runs. err is the failure of a step.
+	scheduled bool
+	err       error
+	// lagging has all lagging watchers.
+	lagging map[*watcher]struct{}
 	// behind is the number of watchers that have not been handed everything up
 	// to the store's revision.
 	behind int
@@ -117,7 +128,10 @@ func (g *Group) removeLocked(w *watcher) {
 		g.s.hub.removeLocked(w)
 	}
 	w.becomeLocked(watcherRemoved)
-	g.s.hub.queued -= w.events()
+	w.deferLocked(false)
+	for i := range w.queue {
+		w.unqueueLocked(&w.queue[i])
+	}
 	w.queue = nil
 	if w.behind {
 		g.behind--
@@ -135,7 +149,7 @@ func (g *Group) Close() {
 	for _, w := range g.watchers {
 		g.removeLocked(w)
 	}
-	g.ready = nil
+	g.ready, g.untried, g.backlog = nil, nil, nil
 	delete(h.groups, g)
 	delete(h.awaiting, g)
 	delete(h.held, g)
@@ -162,11 +176,14 @@ func (g *Group) resolvedLocked() int64 {
 
 // Await reports whether the store has resolved rev for all that the group watches. If not, the group is woken when it
 // has, or before: of several revisions that are waited for it is woken at the lowest,
-// and who waits for another asks again.
+// and who waits for another asks again. A paced group also waits for the pacer's reads of history.
 func (g *Group) Await(rev int64) bool {
 	h := &g.s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if g.deferred > 0 {
+		return false
+	}
 	if g.closed || g.resolvedLocked() >= rev && g.s.loaded() {
 		return true
 	}
@@ -262,74 +279,6 @@ func (w *watcher) cursorLocked() int64 {
 	default:
 		return w.next
 	}
-}
-
-// Poll returns the next batch of one of the watchers, or false if there is none
-// now. Watchers take turns. Poll never waits for anything but the disk. An error
-// is a fault of storage.
-func (g *Group) Poll() (WatchBatch, bool, error) {
-	h := &g.s.hub
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for len(g.ready) > 0 && g.s.loaded() {
-		w := g.ready[0]
-		g.ready[0] = nil
-		g.ready = g.ready[1:]
-		w.listed = false
-		if w.state == watcherRemoved {
-			continue
-		}
-		b, ok, err := g.pollLocked(w)
-		if w.state != watcherRemoved {
-			w.settleLocked()
-		}
-		if ok || err != nil {
-			return b, ok, err
-		}
-	}
-	return WatchBatch{}, false, nil
-}
-
-// pollLocked returns the next batch of w, if there is one. hub.mu must be held;
-// it is released while history is read.
-func (g *Group) pollLocked(w *watcher) (WatchBatch, bool, error) {
-	if len(w.queue) > 0 {
-		return w.takeLocked(), true, nil
-	}
-	if w.state != watcherLagging {
-		return WatchBatch{}, false, nil
-	}
-	st := g.s.pin()
-	defer st.unpin()
-	have := keptHistory{epoch: st.epoch, compact: st.compact, base: st.base}
-	kept := w.kept != nil
-	if kept {
-		have = *w.kept
-		have.epoch.pins.Add(1)
-		defer have.epoch.pins.Add(-1)
-	}
-	if w.next < have.compact && w.next <= have.base {
-		w.becomeLocked(watcherEnded)
-		return WatchBatch{ID: w.id, CompactRev: st.compact}, true, nil
-	}
-	c := catchUp{s: g.s, compact: have.compact, w: w, from: w.next, to: st.readable(w.span)}
-	if w.next <= c.to {
-		g.s.hub.mu.Unlock()
-		err := c.run()
-		g.s.hub.mu.Lock()
-		if g.s.generation.Load() != st.generation || w.state == watcherRemoved {
-			return WatchBatch{}, false, nil
-		}
-		if err != nil {
-			return WatchBatch{}, false, fmt.Errorf("read history of [%q, %q) from %d: %w", w.opts.Key, w.opts.End, w.next, err)
-		}
-		w.next = c.from
-	}
-	if kept && w.next > c.to {
-		w.keepLocked(g.s.state.Load())
-	}
-	w.placeLocked(g.s.state.Load())
-	return WatchBatch{ID: w.id, Events: c.events, Places: c.places, Rev: st.resolvedOf(w.span)}, len(c.events) > 0, nil
 }
 
 // loaded reports whether the state is that of the content in Pebble.

@@ -34,6 +34,16 @@ type hub struct {
 	// overflowed are the watchers whose queues the running publish has found
 	// full. They are still in points and ranges.
 	overflowed []*watcher
+	// shared belongs to the revision whose events were queued last.
+	shared *sharedEvents
+}
+
+// sharedLocked returns the account of the revision that is being published. h.mu must be held.
+func (h *hub) sharedLocked(rev int64) *sharedEvents {
+	if h.shared == nil || h.shared.rev != rev {
+		h.shared = &sharedEvents{rev: rev}
+	}
+	return h.shared
 }
 
 func (h *hub) init() {
@@ -224,6 +234,8 @@ type liveEvent struct {
 	// plain and full hold the event without and with the previous version, in
 	// slices that can't grow in place.
 	plain, full []*mvccpb.Event
+	// charged is how much of its memory pacers have been charged.
+	charged int
 }
 
 // bytes is what the event counts in a queue.

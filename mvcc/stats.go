@@ -24,6 +24,8 @@ type Stats struct {
 // counters are the parts of Stats that only grow, and what else readers tell the store.
 type counters struct {
 	puts, deletes, ranges, txns, putBytes, swept atomic.Int64
+	// scanned counts the changes and keys that lagging watchers have examined.
+	scanned atomic.Int64
 	// byCreation says that a request would have been answered by the index of creations.
 	byCreation atomic.Bool
 }

@@ -37,6 +37,9 @@ type Store struct {
 	generation atomic.Uint64
 
 	hub hub
+	// slices are the cached slices of the present content's history. hub.mu guards the pointer.
+	slices     *sliceList
+	scanLimits scanLimits
 	// awaiting counts those who wait in AwaitSettled.
 	awaiting atomic.Int64
 	sweep    sweeper
@@ -75,7 +78,7 @@ type epoch struct {
 // Open returns the store that lies below prefix in db, an empty one at revision
 // 1 if there is none. It reads all versions once. The store keeps prefix.
 func Open(db *pebble.DB, prefix []byte) (*Store, error) {
-	s := &Store{db: db, layout: layout{prefix: slices.Clone(prefix)}}
+	s := &Store{db: db, layout: layout{prefix: slices.Clone(prefix)}, scanLimits: defaultScanLimits}
 	s.hub.init()
 	st, err := s.load()
 	if err != nil {
@@ -115,6 +118,7 @@ func (s *Store) Reload() error {
 // install makes st, which load returned, the store's state.
 func (s *Store) install(st *state) {
 	s.cur, s.creations, s.holds, s.live = st.cur.Copy(), creations{}, st.holds.copy(), st.live
+	s.slices = new(sliceList)
 	s.sweep.reset(st.epoch)
 	s.state.Store(st)
 }

@@ -112,6 +112,9 @@ func (c *watchCheck) idle(t fataler, m *model, rev int64) {
 type watchMachine struct {
 	*machine
 	groups []*watchedGroup
+	// pacer is nil unless the groups are paced.
+	pacer *manualPacer
+	cache HistoryCache
 }
 
 type watchedGroup struct {
@@ -171,6 +174,10 @@ func (x *watchMachine) pollOnce(t *rapid.T, g *watchedGroup) bool {
 	b, ok, err := g.g.Poll()
 	if err != nil {
 		t.Fatalf("poll: %v", err)
+	}
+	if !ok && x.pacer != nil && x.woken(g) {
+		x.frontier(t, g)
+		return true
 	}
 	if !ok {
 		for _, c := range g.checks {
@@ -252,7 +259,11 @@ func (x *watchMachine) closeGroup(t *rapid.T) {
 }
 
 func (x *watchMachine) newGroup() *watchedGroup {
-	return &watchedGroup{g: x.s.NewGroup(), checks: make(map[int64]*watchCheck)}
+	g := x.s.NewGroup()
+	if x.pacer != nil {
+		g.Pace(x.pacer, &x.cache)
+	}
+	return &watchedGroup{g: g, checks: make(map[int64]*watchCheck)}
 }
 
 func (x *watchMachine) reload(t *rapid.T) {
@@ -288,6 +299,7 @@ func runWatchMachine(t *rapid.T, more func(x *watchMachine) map[string]func(*rap
 		}
 		x.close()
 	}()
+	x.drawPacing(t)
 	for range 3 {
 		x.groups = append(x.groups, x.newGroup())
 	}
@@ -295,7 +307,7 @@ func runWatchMachine(t *rapid.T, more func(x *watchMachine) map[string]func(*rap
 		"put": x.put, "delete": x.delete, "delete keys": x.deleteKeys, "txn": x.transact, "many": x.many,
 		"compact": x.compactSome, "publish": x.publish, "publish again": x.publish, "sweep": x.sweepSome, "reload": x.reload,
 		"add": x.add, "add again": x.add, "add more": x.add, "remove": x.remove, "poll": x.poll, "poll again": x.poll, "drain": x.drain, "early": x.early,
-		"close group": x.closeGroup,
+		"close group": x.closeGroup, "pace": x.pace,
 	}
 	if more != nil {
 		maps.Copy(actions, more(x))
@@ -306,6 +318,9 @@ func runWatchMachine(t *rapid.T, more func(x *watchMachine) map[string]func(*rap
 		for x.pollOnce(t, g) {
 		}
 		g.g.Close()
+	}
+	if p := x.pacer; p != nil && (p.bytes != 0 || p.memory != 0 || p.untaken != 0) {
+		t.Fatalf("the pacer is left with %+v", p)
 	}
 	h := &x.s.hub
 	if len(h.groups) != 0 || len(h.points) != 0 || h.ranges.Len() != 0 || h.synced != 0 || h.lagging != 0 || len(h.parked) != 0 || h.queued != 0 {

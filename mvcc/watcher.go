@@ -78,6 +78,9 @@ const (
 	keptQueue = 2
 	// eventOverhead is what a queued event counts beside its key and value.
 	eventOverhead = 256
+	// queuedOverhead and referenceBytes are the memory that a watcher needs for a batch and for a shared event.
+	queuedOverhead = 128
+	referenceBytes = 16
 )
 
 // watcher is one watch. hub.mu guards it, except what is immutable.
@@ -96,13 +99,15 @@ type watcher struct {
 	min int64
 	// next is where a lagging or parked watcher goes on to read.
 	next int64
-	// queue holds live events, one revision in a batch. The first batch is the
+	// queue holds the batches to be polled. The first batch is the
 	// oldest. Invariant: all its revisions are below next unless the watcher is synced.
 	queue []queued
 	// bytes is the size of what is in queue.
 	bytes int
-	// listed says that the watcher is in its group's ready list.
+	// listed says that the watcher is in its group's ready or untried list.
 	listed bool
+	// deferred says that only the pacer's steps read its history. Invariant: it is lagging, and in the backlog or being read.
+	deferred bool
 	// behind says that it is counted in its group's number of those behind.
 	behind bool
 	// kept is the history that is kept for a watcher that reads it because of a hold, nil for
@@ -115,13 +120,22 @@ type watcher struct {
 	slot int
 }
 
-// queued is the events of one revision for one watcher.
+// queued is a batch for one watcher: the live events of one revision, or events from history.
 type queued struct {
-	rev    int64
+	// rev is the revision of the first event, and header is WatchBatch.Rev.
+	rev, header int64
+	// shared is nil for events from history.
+	shared *sharedEvents
 	events []*mvccpb.Event
 	// places are those of the events, if the watcher wants them.
 	places []uint32
 	bytes  int
+}
+
+// sharedEvents is the memory of one revision's live events. It is charged once, while any paced watcher has a batch of them.
+type sharedEvents struct {
+	rev            int64
+	batches, bytes int
 }
 
 // place notes the place of an event, if the watcher wants it.
@@ -144,40 +158,68 @@ func (w *watcher) drops(dead bool) bool {
 func (w *watcher) enqueueLocked(e *liveEvent) bool {
 	rev := e.c.it.mod
 	size := e.bytes(w.opts.PrevKV)
-	last := len(w.queue) - 1
-	if last >= 0 && w.queue[last].rev == rev {
-		events, err := e.event(w.opts.PrevKV)
-		if err != nil {
-			w.bytes -= w.queue[last].bytes
-			w.group.s.hub.queued -= len(w.queue[last].events)
-			w.queue = w.queue[:last]
-			w.lagLocked(rev)
-			return false
+	last, pacer := len(w.queue)-1, w.group.pacer
+	continues := last >= 0 && w.queue[last].rev == rev
+	fits := continues || last < 0 || len(w.queue) < maxQueuedBatches && w.bytes+size <= maxQueuedBytes
+	var events []*mvccpb.Event
+	if fits && (pacer == nil || pacer.Admit(size)) {
+		events, _ = e.event(w.opts.PrevKV) // the read from history reports a failure
+	}
+	if events == nil {
+		if continues {
+			w.unqueueLocked(&w.queue[last])
+			w.queue[last], w.queue = queued{}, w.queue[:last]
 		}
-		q := &w.queue[last]
-		q.events = append(q.events, events...)
-		q.place(w, e.c.it.sub)
-		q.bytes += size
-		w.bytes += size
-		w.group.s.hub.queued += len(events)
-		return true
-	}
-	if last >= 0 && (len(w.queue) >= maxQueuedBatches || w.bytes+size > maxQueuedBytes) {
 		w.lagLocked(rev)
 		return false
 	}
-	events, err := e.event(w.opts.PrevKV)
-	if err != nil {
-		w.lagLocked(rev)
-		return false
+	if continues {
+		w.queue[last].events = append(w.queue[last].events, events...)
+	} else {
+		w.queue = append(w.queue, queued{rev: rev, header: rev, events: events, shared: w.group.s.hub.sharedLocked(rev)})
 	}
-	q := queued{rev: rev, events: events, bytes: size}
+	q := &w.queue[len(w.queue)-1]
 	q.place(w, e.c.it.sub)
-	w.queue = append(w.queue, q)
+	q.bytes += size
 	w.bytes += size
-	w.group.s.hub.queued += len(events)
+	w.group.s.hub.queued++
+	if pacer != nil {
+		memory := max(size-e.charged, 0)
+		e.charged += memory
+		q.shared.bytes += memory
+		if !continues {
+			q.shared.batches++
+			memory += queuedOverhead
+		}
+		pacer.Charge(size, memory+referenceBytes)
+	}
 	w.settleLocked()
 	return true
+}
+
+// queueHistoryLocked queues a batch that a step has read. hub.mu must be held.
+func (w *watcher) queueHistoryLocked(b WatchBatch, size int) {
+	w.queue = append(w.queue, queued{rev: b.Events[0].Kv.ModRevision, header: b.Rev, events: b.Events, places: b.Places, bytes: size})
+	w.bytes += size
+	w.group.s.hub.queued += len(b.Events)
+	w.group.unread++
+}
+
+// unqueueLocked settles the accounts for a batch that leaves the queue. hub.mu must be held.
+func (w *watcher) unqueueLocked(q *queued) {
+	g := w.group
+	w.bytes -= q.bytes
+	g.s.hub.queued -= len(q.events)
+	switch {
+	case q.shared == nil:
+		g.takenLocked()
+	case g.pacer != nil:
+		memory := queuedOverhead + referenceBytes*len(q.events)
+		if q.shared.batches--; q.shared.batches == 0 {
+			memory, q.shared.bytes = memory+q.shared.bytes, 0
+		}
+		g.pacer.Charge(-q.bytes, -memory)
+	}
 }
 
 // lagLocked makes the watcher one that reads history from revision next on,
@@ -218,6 +260,7 @@ func (w *watcher) becomeLocked(state watcherState) {
 	switch w.state {
 	case watcherLagging:
 		h.lagging--
+		delete(w.group.lagging, w)
 	case watcherParked:
 		delete(h.parked, w)
 	case watcherSynced, watcherEnded, watcherRemoved:
@@ -225,21 +268,16 @@ func (w *watcher) becomeLocked(state watcherState) {
 	switch state {
 	case watcherLagging:
 		h.lagging++
+		if w.group.lagging == nil {
+			w.group.lagging = make(map[*watcher]struct{})
+		}
+		w.group.lagging[w] = struct{}{}
 	case watcherParked:
 		h.parked[w] = struct{}{}
 	case watcherSynced, watcherEnded, watcherRemoved:
 		w.releaseLocked()
 	}
 	w.state = state
-}
-
-// events returns the number of events in the queue. hub.mu must be held.
-func (w *watcher) events() int {
-	n := 0
-	for i := range w.queue {
-		n += len(w.queue[i].events)
-	}
-	return n
 }
 
 // settleLocked brings the group's accounts in line with the watcher's state.
@@ -255,9 +293,12 @@ func (w *watcher) settleLocked() {
 			g.behind--
 		}
 	}
-	if !w.listed && (len(w.queue) > 0 || w.state == watcherLagging) {
-		w.listed = true
-		g.ready = append(g.ready, w)
+	if !w.listed && (len(w.queue) > 0 || w.state == watcherLagging && !w.deferred) {
+		if w.listed = true; len(w.queue) == 0 && g.pacer != nil {
+			g.untried = append(g.untried, w)
+		} else {
+			g.ready = append(g.ready, w)
+		}
 		g.signal()
 	}
 }
@@ -267,8 +308,7 @@ func (w *watcher) settleLocked() {
 func (w *watcher) takeLocked() WatchBatch {
 	q := w.queue[0]
 	w.queue[0] = queued{}
-	w.bytes -= q.bytes
-	w.group.s.hub.queued -= len(q.events)
+	w.unqueueLocked(&q)
 	switch {
 	case len(w.queue) > 1:
 		w.queue = w.queue[1:]
@@ -277,5 +317,5 @@ func (w *watcher) takeLocked() WatchBatch {
 	default:
 		w.queue = w.queue[:0]
 	}
-	return WatchBatch{ID: w.id, Events: q.events, Places: q.places, Rev: q.rev}
+	return WatchBatch{ID: w.id, Events: q.events, Places: q.places, Rev: q.header}
 }

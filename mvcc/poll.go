@@ -1,0 +1,204 @@
+package mvcc
+
+import "fmt"
+
+// Pacer bounds the memory and the history reads of a group's watchers. Its methods are called with a lock of the
+// store held. They must neither block nor call the store.
+type Pacer interface {
+	// Admit reports whether events of this size may be queued. If not, their watcher reads them from history later.
+	Admit(bytes int) bool
+	// Charge adds to the size of the queued events, and to the memory that they take. The two differ because
+	// watchers share events: one pacer may release memory that another pacer of the node was charged.
+	Charge(bytes, memory int)
+	// Schedule has another goroutine call step once. step reports whether it has produced batches.
+	Schedule(step func() (produced bool))
+	// Taken says that the batches of the last step have been polled or discarded. It may precede the step's return.
+	Taken()
+}
+
+// Pace subjects the group to a pacer. It must be called before Add. Poll then leaves all but short reads of
+// history to the pacer, and may return false while a watcher lags. Ready tells when to poll again.
+func (g *Group) Pace(p Pacer, cache *HistoryCache) { g.pacer, g.cache = p, cache }
+
+// maxQuickReads is how many quick reads of history may delay a paced group's live events.
+const maxQuickReads = 16
+
+// Poll returns the next batch of one of the watchers, or false if there is none
+// now. Watchers take turns. Poll never waits for anything but the disk. An error
+// is a fault of storage.
+func (g *Group) Poll() (WatchBatch, bool, error) {
+	h := &g.s.hub
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g.scheduleLocked()
+	for g.err == nil && g.s.loaded() {
+		w := g.nextLocked()
+		if w == nil {
+			break
+		}
+		if w.listed = false; w.state == watcherRemoved {
+			continue
+		}
+		b, ok, err := g.pollLocked(w)
+		if w.state != watcherRemoved {
+			w.settleLocked()
+		}
+		if ok || err != nil {
+			return b, ok, err
+		}
+	}
+	g.scheduleLocked()
+	return WatchBatch{}, false, g.err
+}
+
+// nextLocked returns the watcher to poll next, or nil. hub.mu must be held.
+func (g *Group) nextLocked() *watcher {
+	switch {
+	case len(g.untried) > 0 && g.quickReads < maxQuickReads:
+		g.quickReads++
+		return pop(&g.untried)
+	case len(g.ready) > 0:
+		g.quickReads = max(g.quickReads-1, 0)
+		return pop(&g.ready)
+	case len(g.untried) > 0:
+		g.signal() // the caller can send what it has, and polls again
+	}
+	g.quickReads = 0
+	return nil
+}
+
+func pop(list *[]*watcher) *watcher {
+	w := (*list)[0]
+	(*list)[0], *list = nil, (*list)[1:]
+	return w
+}
+
+// pollLocked returns the next batch of w, if there is one. hub.mu must be held;
+// it is released while history is read.
+func (g *Group) pollLocked(w *watcher) (WatchBatch, bool, error) {
+	if len(w.queue) > 0 {
+		return w.takeLocked(), true, nil
+	}
+	if w.state != watcherLagging || w.deferred {
+		return WatchBatch{}, false, nil
+	}
+	c := catchUp{quick: g.pacer != nil}
+	b, err := g.readLocked(w, &c)
+	switch {
+	case b.CompactRev != 0:
+		w.becomeLocked(watcherEnded)
+		return b, true, nil
+	case c.quick && c.full && w.state == watcherLagging:
+		w.deferLocked(true)
+		g.backlog = append(g.backlog, w)
+	}
+	return b, len(b.Events) > 0, err
+}
+
+// readLocked reads the next batch of a lagging watcher with c, and advances the watcher. The batch may be empty, or
+// report a compaction. hub.mu must be held; it is released while history is read.
+func (g *Group) readLocked(w *watcher, c *catchUp) (WatchBatch, error) {
+	st := g.s.pin()
+	defer st.unpin()
+	have := keptHistory{epoch: st.epoch, compact: st.compact, base: st.base}
+	kept := w.kept != nil
+	if kept {
+		have = *w.kept
+		have.epoch.pins.Add(1)
+		defer have.epoch.pins.Add(-1)
+	}
+	if w.next < have.compact && w.next <= have.base {
+		return WatchBatch{ID: w.id, CompactRev: st.compact}, nil
+	}
+	c.s, c.w, c.compact, c.from, c.to = g.s, w, have.compact, w.next, st.readable(w.span)
+	c.cache, c.slices = g.cache, g.s.slices
+	if w.next <= c.to {
+		g.s.hub.mu.Unlock()
+		if !c.quick {
+			c.final = min(st.rev, st.resolvedOf())
+		}
+		err := c.run()
+		g.s.hub.mu.Lock()
+		if g.s.generation.Load() != st.generation || w.state == watcherRemoved || c.quick && c.full {
+			return WatchBatch{}, nil
+		}
+		if err != nil {
+			return WatchBatch{}, fmt.Errorf("read history of [%q, %q) from %d: %w", w.opts.Key, w.opts.End, w.next, err)
+		}
+		w.next = c.from
+	}
+	if kept && w.next > c.to {
+		w.keepLocked(g.s.state.Load())
+	}
+	w.placeLocked(g.s.state.Load())
+	return WatchBatch{ID: w.id, Events: c.events, Places: c.places, Rev: st.resolvedOf(w.span)}, nil
+}
+
+// scheduleLocked asks the pacer for a step if the last one's batches have been polled. So a client that has stopped
+// reading causes no reads. hub.mu must be held.
+func (g *Group) scheduleLocked() {
+	if len(g.backlog) > 0 && !g.scheduled && g.unread == 0 && g.err == nil && g.s.loaded() {
+		g.scheduled = true
+		g.pacer.Schedule(g.step)
+	}
+}
+
+// step reads history for the watchers of the backlog in turn, until it has done the work of one batch.
+func (g *Group) step() (produced bool) {
+	h := &g.s.hub
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g.unread++ // Poll may take a batch while the next is read
+	var c catchUp
+	for len(g.backlog) > 0 && !c.full && c.bytes < maxCatchUpBytes && c.work < g.s.scanLimits.step && g.err == nil && g.s.loaded() {
+		w := pop(&g.backlog)
+		if w.state == watcherRemoved {
+			continue
+		}
+		before := c.bytes
+		c = catchUp{work: c.work, bytes: before}
+		var b WatchBatch
+		if b, g.err = g.readLocked(w, &c); w.state == watcherRemoved {
+			continue
+		}
+		if len(b.Events) > 0 {
+			produced = true
+			w.queueHistoryLocked(b, c.bytes-before)
+		}
+		if c.full && w.state == watcherLagging && g.err == nil {
+			g.backlog = append(g.backlog, w)
+		} else {
+			w.deferLocked(false) // Poll reads the rest, or reports the compaction
+		}
+		w.settleLocked()
+	}
+	if g.scheduled = false; produced {
+		g.takenLocked()
+		g.signal()
+	} else {
+		g.unread--
+		g.scheduleLocked()
+	}
+	return produced
+}
+
+// takenLocked counts down the batches of the last step. hub.mu must be held.
+func (g *Group) takenLocked() {
+	if g.unread--; g.unread == 0 {
+		g.pacer.Taken()
+		g.signal() // the next Poll schedules the next step
+	}
+}
+
+// deferLocked sets whether the pacer's steps read the watcher's history. hub.mu must be held.
+func (w *watcher) deferLocked(deferred bool) {
+	switch {
+	case deferred == w.deferred:
+	case deferred:
+		w.group.deferred++
+	default:
+		w.group.deferred--
+		w.group.signal() // for Await
+	}
+	w.deferred = deferred
+}
