@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/lock"
@@ -61,6 +62,8 @@ type Config struct {
 	Leaderless func() []uint64
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.
 	Budgets *budget.Set
+	// Delivery paces event streams. If it is nil, the server adds its own to Budgets.
+	Delivery *delivery.Node
 	// Mounts are further services, served by gRPC and under /api/v1.
 	Mounts []mount.Service
 
@@ -148,6 +151,9 @@ func (c Config) withDefaults() (Config, error) {
 	setDefault(&c.SlowRequest, DefaultSlowRequest)
 	if c.Budgets == nil {
 		c.Budgets = budget.NewSet(budget.Limits{})
+	}
+	if c.Delivery == nil {
+		c.Delivery = delivery.NewNode(c.Budgets)
 	}
 	if c.LockMetrics == nil {
 		c.LockMetrics = lockmetrics.New()

@@ -86,6 +86,7 @@ const severalShards = "latchkey: the request writes to several shards, but cross
 // stream, as text.
 var (
 	reasonCompacted   = rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted)
+	reasonTooMany     = rpctypes.ErrorDesc(errTooManyRequests)
 	reasonEmptyRange  = "mvcc: watcher range is empty"
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )

@@ -179,7 +179,8 @@ func (s *Server) options(steps *interceptors, codec *countingCodec, most uint32)
 	}
 	return append(options,
 		grpc.Creds(peerCredentials{insecure.NewCredentials()}),
-		grpc.ForceServerCodecV2(codec),
+		grpc.ForceServerCodecV2(eventCodec{codec}),
+		grpc.ChainStreamInterceptor(s.paceEvents),
 		grpc.MaxRecvMsgSize(s.config.MaxRequestBytes+messageOverhead),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxConcurrentStreams(most),
@@ -351,9 +352,24 @@ type conn struct {
 	name string
 	// login is the last valid token that the connection sent.
 	login atomic.Pointer[login]
+	// written counts the bytes written.
+	written atomic.Int64
 	// onlyHTTP2 is set during a TLS handshake where the client offers nothing else.
 	onlyHTTP2 bool
 }
+
+// Write writes p in pieces, so that written shows the progress of a slow client.
+func (c *conn) Write(p []byte) (total int, err error) {
+	for total < len(p) && err == nil {
+		var n int
+		n, err = c.Conn.Write(p[total:min(len(p), total+maxWrite)])
+		total += n
+		c.written.Add(int64(n))
+	}
+	return total, err
+}
+
+const maxWrite = 64 << 10
 
 // Close closes the connection and makes the server forget it.
 func (c *conn) Close() error {

@@ -55,6 +55,7 @@ func (s *Server) services() *services {
 			headers:  h,
 			streams:  s.streams,
 			metrics:  s.watches,
+			delivery: c.Delivery,
 			gate:     gate,
 			maxBytes: c.MaxRequestBytes + messageOverhead,
 			interval: c.ProgressInterval,

@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/invariant"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -27,11 +29,12 @@ const (
 type watchService struct {
 	pb.UnsafeWatchServer
 
-	watches Watches
-	headers headers
-	streams *streams
-	metrics *watchMetrics
-	gate    *gate
+	watches  Watches
+	headers  headers
+	streams  *streams
+	metrics  *watchMetrics
+	gate     *gate
+	delivery *delivery.Node
 	// maxBytes is the size from which the events of a watch that asked for it are
 	// sent in fragments.
 	maxBytes int
@@ -50,10 +53,16 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 		watches: make(map[int64]*watch),
 	}
 	defer w.group.Close()
+	if g, ok := w.group.(interface{ Pace(ctx context.Context) }); ok {
+		g.Pace(stream.Context())
+	}
 	s.metrics.streams.Inc()
 	defer func() {
 		s.metrics.streams.Dec()
 		s.metrics.watchers.Sub(float64(len(w.watches)))
+		for _, state := range w.watches {
+			state.grant.Release()
+		}
 	}()
 	w.in = receive(s.streams, stream.Recv)
 	defer w.in.close()
@@ -70,6 +79,8 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 
 // watch is what the stream remembers of one watch.
 type watch struct {
+	// grant is its part of the budget for watchers.
+	grant    budget.Grant
 	fragment bool
 	// notify is set when the client wants to hear of progress while it is idle.
 	notify bool
@@ -207,6 +218,14 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 	if reason != "" {
 		return w.refuse(reason)
 	}
+	grant, err := w.service.delivery.AddWatcher(w.stream.Context(), len(key)+len(end))
+	if err != nil {
+		// An ended stream must not look like a refusal, which clients do not retry.
+		if ctx := w.stream.Context(); ctx.Err() != nil {
+			return endOf(ctx)
+		}
+		return w.refuse(reasonTooMany)
+	}
 	o := mvcc.WatchOptions{Key: key, End: end, Start: r.GetStartRevision(), PrevKV: r.GetPrevKv()}
 	for _, f := range r.GetFilters() {
 		switch f {
@@ -218,7 +237,7 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 	}
 	rev := w.group.Add(id, o)
 	w.service.metrics.watchers.Inc()
-	w.watches[id] = &watch{fragment: r.GetFragment(), notify: r.GetProgressNotify()}
+	w.watches[id] = &watch{grant: grant, fragment: r.GetFragment(), notify: r.GetProgressNotify()}
 	if r.GetProgressNotify() {
 		w.startTicker()
 	}
@@ -252,6 +271,7 @@ func (w *watchStream) cancel(id int64) error {
 		return nil
 	}
 	w.group.Remove(id)
+	w.watches[id].grant.Release()
 	delete(w.watches, id)
 	w.service.metrics.watchers.Dec()
 	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.current(), WatchId: id, Canceled: true})

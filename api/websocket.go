@@ -150,5 +150,7 @@ func (a *socketAnswer) finish() {
 	if len(a.line) > 0 && a.err == nil {
 		a.err = a.c.WriteMessage(websocket.TextMessage, a.line)
 	}
-	a.line = a.line[:0]
+	if a.line = a.line[:0]; cap(a.line) > socketBuffer {
+		a.line = nil // an idle socket must not keep the memory of its largest message
+	}
 }

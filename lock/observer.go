@@ -14,7 +14,7 @@ import (
 // the revision at which that was seen. It returns when ctx ends, or with the error of tell
 // or of a watch. Where the election can't be read it just ends, as etcd does.
 func (s *Service) Observe(ctx context.Context, name []byte, tell func(leader *mvccpb.KeyValue, rev int64) error) error {
-	o := observer{watchers: s.node.Watchers(), tell: tell}
+	o := observer{watchers: s.clientWatchers(ctx), tell: tell}
 	defer o.watchers.Close()
 	prefix := prefixOf(name)
 	for {
@@ -31,6 +31,15 @@ func (s *Service) Observe(ctx context.Context, name []byte, tell func(leader *mv
 			return err
 		}
 	}
+}
+
+// clientWatchers returns watchers whose events count against the budgets of the client of ctx.
+func (s *Service) clientWatchers(ctx context.Context) Watchers {
+	w := s.node.Watchers()
+	if p, ok := w.(interface{ Pace(ctx context.Context) }); ok {
+		p.Pace(ctx)
+	}
+	return w
 }
 
 // observer is one call of Observe.

@@ -71,7 +71,7 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 	if from > 0 {
 		there, start = nil, from
 	}
-	p := &progress{watchers: s.node.Watchers(), tell: tell}
+	p := &progress{watchers: s.clientWatchers(ctx), tell: tell}
 	defer p.watchers.Close()
 	if err := p.send(start-1, there); err != nil {
 		return err

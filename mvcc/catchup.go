@@ -14,8 +14,8 @@ const (
 	// A revision is never split.
 	maxCatchUpRevs  = 1000
 	maxCatchUpBytes = 1 << 20
-	// maxQuickBytes bounds the events of a quick read.
-	maxQuickBytes = 32 << 10
+	// maxSmallBytes bounds the events of a small read.
+	maxSmallBytes = 16 << 10
 )
 
 // scanLimits bound reads of history, in changes or keys. Tests lower them.
@@ -49,8 +49,8 @@ type catchUp struct {
 	cache  *HistoryCache
 	slices *sliceList
 	final  int64
-	// quick lowers the limits, and lets them cut a revision. A quick read that ends full must be discarded.
-	quick bool
+	// A small read has a strict limit on bytes, and a quick one also on work. These can cut a revision, which sets discard.
+	small, quick, discard bool
 	// full says that a limit has ended the read, and wide that the range has too many keys for seeking.
 	full, wide bool
 	// work counts the changes and keys examined. reading is the revision of the last change.
@@ -89,8 +89,9 @@ func (c *catchUp) room(rev int64) bool {
 	case c.full:
 	case c.quick:
 		c.full = c.work >= c.s.scanLimits.quick
+		c.discard = c.full
 	case rev != c.reading:
-		c.full = c.work >= c.s.scanLimits.step || c.revs >= maxCatchUpRevs || c.bytes >= maxCatchUpBytes
+		c.full = c.spent() || c.revs >= maxCatchUpRevs
 	}
 	if c.full {
 		c.from = rev
@@ -99,6 +100,11 @@ func (c *catchUp) room(rev int64) bool {
 	c.work++
 	c.reading = rev
 	return true
+}
+
+// spent reports whether a step must not start another revision.
+func (c *catchUp) spent() bool {
+	return c.work >= c.s.scanLimits.step || c.bytes >= maxCatchUpBytes || c.small && c.bytes >= maxSmallBytes/2
 }
 
 // runPoint walks the versions of the one key, oldest first.
@@ -160,8 +166,8 @@ func (c *catchUp) add(key []byte, at stamp) error {
 	if c.w.opts.Places {
 		c.places = append(c.places, at.sub)
 	}
-	if c.bytes += size; c.quick && c.bytes > maxQuickBytes {
-		c.full = true
+	if c.bytes += size; c.small && c.bytes > maxSmallBytes {
+		c.full, c.discard = true, true
 	}
 	if at.rev != c.last {
 		c.last = at.rev

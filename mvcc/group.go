@@ -176,12 +176,12 @@ func (g *Group) resolvedLocked() int64 {
 
 // Await reports whether the store has resolved rev for all that the group watches. If not, the group is woken when it
 // has, or before: of several revisions that are waited for it is woken at the lowest,
-// and who waits for another asks again. A paced group also waits for the pacer's reads of history.
+// and who waits for another asks again. A paced group also waits until its lagging watchers have been polled.
 func (g *Group) Await(rev int64) bool {
 	h := &g.s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if g.deferred > 0 {
+	if !g.closed && g.deferred+g.unread+len(g.untried) > 0 {
 		return false
 	}
 	if g.closed || g.resolvedLocked() >= rev && g.s.loaded() {

@@ -1,6 +1,9 @@
 package mvcc
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Pacer bounds the memory and the history reads of a group's watchers. Its methods are called with a lock of the
 // store held. They must neither block nor call the store.
@@ -10,8 +13,9 @@ type Pacer interface {
 	// Charge adds to the size of the queued events, and to the memory that they take. The two differ because
 	// watchers share events: one pacer may release memory that another pacer of the node was charged.
 	Charge(bytes, memory int)
-	// Schedule has another goroutine call step once. step reports whether it has produced batches.
-	Schedule(step func() (produced bool))
+	// Schedule has another goroutine call step, which returns the size of the batches that it has produced. If small
+	// is set, that is at most 16 KiB. If the next revision is too large for that, ok is false and step must run again.
+	Schedule(step func(small bool) (bytes int, ok bool))
 	// Taken says that the batches of the last step have been polled or discarded. It may precede the step's return.
 	Taken()
 }
@@ -82,13 +86,13 @@ func (g *Group) pollLocked(w *watcher) (WatchBatch, bool, error) {
 	if w.state != watcherLagging || w.deferred {
 		return WatchBatch{}, false, nil
 	}
-	c := catchUp{quick: g.pacer != nil}
+	c := catchUp{quick: g.pacer != nil, small: g.pacer != nil}
 	b, err := g.readLocked(w, &c)
 	switch {
 	case b.CompactRev != 0:
 		w.becomeLocked(watcherEnded)
 		return b, true, nil
-	case c.quick && c.full && w.state == watcherLagging:
+	case c.discard && w.state == watcherLagging:
 		w.deferLocked(true)
 		g.backlog = append(g.backlog, w)
 	}
@@ -119,7 +123,7 @@ func (g *Group) readLocked(w *watcher, c *catchUp) (WatchBatch, error) {
 		}
 		err := c.run()
 		g.s.hub.mu.Lock()
-		if g.s.generation.Load() != st.generation || w.state == watcherRemoved || c.quick && c.full {
+		if g.s.generation.Load() != st.generation || w.state == watcherRemoved || c.discard {
 			return WatchBatch{}, nil
 		}
 		if err != nil {
@@ -144,42 +148,50 @@ func (g *Group) scheduleLocked() {
 }
 
 // step reads history for the watchers of the backlog in turn, until it has done the work of one batch.
-func (g *Group) step() (produced bool) {
+func (g *Group) step(small bool) (bytes int, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g.unread++ // Poll may take a batch while the next is read
-	var c catchUp
-	for len(g.backlog) > 0 && !c.full && c.bytes < maxCatchUpBytes && c.work < g.s.scanLimits.step && g.err == nil && g.s.loaded() {
+	c := catchUp{s: g.s, small: small}
+	for len(g.backlog) > 0 && !c.full && !c.spent() && g.err == nil && g.s.loaded() {
 		w := pop(&g.backlog)
 		if w.state == watcherRemoved {
 			continue
 		}
-		before := c.bytes
-		c = catchUp{work: c.work, bytes: before}
+		c = catchUp{s: g.s, small: small, work: c.work, bytes: bytes}
 		var b WatchBatch
 		if b, g.err = g.readLocked(w, &c); w.state == watcherRemoved {
 			continue
 		}
 		if len(b.Events) > 0 {
-			produced = true
-			w.queueHistoryLocked(b, c.bytes-before)
+			w.queueHistoryLocked(b, c.bytes-bytes)
+			bytes = c.bytes
 		}
-		if c.full && w.state == watcherLagging && g.err == nil {
+		switch {
+		case c.discard && g.err == nil:
+			g.backlog = slices.Insert(g.backlog, 0, w) // it keeps its turn
+		case c.full && w.state == watcherLagging && g.err == nil:
 			g.backlog = append(g.backlog, w)
-		} else {
+		default:
 			w.deferLocked(false) // Poll reads the rest, or reports the compaction
 		}
 		w.settleLocked()
 	}
-	if g.scheduled = false; produced {
+	if bytes == 0 && c.discard && g.deferred > 0 {
+		g.unread--
+		return 0, false
+	}
+	if g.scheduled = false; bytes > 0 {
 		g.takenLocked()
 		g.signal()
 	} else {
-		g.unread--
+		if g.unread--; g.deferred == 0 {
+			g.signal() // for Await
+		}
 		g.scheduleLocked()
 	}
-	return produced
+	return bytes, true
 }
 
 // takenLocked counts down the batches of the last step. hub.mu must be held.

@@ -12,13 +12,14 @@ import (
 // manualPacer runs steps when the test says so.
 type manualPacer struct {
 	limit, bytes, memory, untaken int
-	steps                         []func() bool
+	steps                         []func(bool) (int, bool)
+	small                         bool
 }
 
-func (p *manualPacer) Admit(bytes int) bool      { return p.bytes+bytes <= p.limit }
-func (p *manualPacer) Charge(bytes, memory int)  { p.bytes, p.memory = p.bytes+bytes, p.memory+memory }
-func (p *manualPacer) Schedule(step func() bool) { p.steps = append(p.steps, step) }
-func (p *manualPacer) Taken()                    { p.untaken-- }
+func (p *manualPacer) Admit(bytes int) bool                 { return p.bytes+bytes <= p.limit }
+func (p *manualPacer) Charge(bytes, memory int)             { p.bytes, p.memory = p.bytes+bytes, p.memory+memory }
+func (p *manualPacer) Schedule(step func(bool) (int, bool)) { p.steps = append(p.steps, step) }
+func (p *manualPacer) Taken()                               { p.untaken-- }
 
 // step runs the next step and reports whether there was one.
 func (p *manualPacer) step() bool {
@@ -26,7 +27,12 @@ func (p *manualPacer) step() bool {
 		return false
 	}
 	step := p.steps[0]
-	if p.steps = p.steps[1:]; step() {
+	p.steps = p.steps[1:]
+	bytes, ok := step(p.small)
+	if !ok {
+		bytes, _ = step(false)
+	}
+	if bytes > 0 {
 		p.untaken++
 	}
 	return true
@@ -38,7 +44,7 @@ func (x *watchMachine) drawPacing(t *rapid.T) {
 		return
 	}
 	draw := func(name string, values ...int) int { return rapid.SampledFrom(values).Draw(t, name) }
-	x.pacer = &manualPacer{limit: draw("limit", 0, 2000, math.MaxInt)}
+	x.pacer = &manualPacer{limit: draw("limit", 0, 2000, math.MaxInt), small: rapid.Bool().Draw(t, "small")}
 	x.s.scanLimits = scanLimits{
 		step: draw("step", 50, 5, 10_000), quick: draw("quick", 0, 4, 50), sparse: 1, narrow: draw("narrow", 0, 2, 100), slice: draw("slice", 40, 3),
 	}

@@ -10,9 +10,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/share"
+	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -51,6 +53,8 @@ type Config struct {
 	Suspect func() bool
 	// Budgets are the node's budgets. If it is nil, nothing is limited.
 	Budgets *budget.Set
+	// Delivery paces the feeds for other nodes. If it is nil, the router has its own, with default limits.
+	Delivery *delivery.Node
 	// Self is this node's member id.
 	Self uint64
 	// Replicas provides this node's replicas of the data shards, which may change.
@@ -84,6 +88,9 @@ type Router struct {
 	leaders Leaders
 	self    uint64
 	budgets *budget.Set
+	// delivery paces the feeds for other nodes, and history has the scans that lagging watchers share.
+	delivery *delivery.Node
+	history  mvcc.HistoryCache
 	// holders to suspect are those of Config. holding serves other nodes' calls of holders.
 	holders  Holders
 	reports  *reports.Board
@@ -129,6 +136,9 @@ func New(c Config) *Router {
 		r.suspect = func() bool { return false }
 	}
 	r.budgets = cmp.Or(c.Budgets, new(budget.Set))
+	if r.delivery = c.Delivery; r.delivery == nil {
+		r.delivery = delivery.NewNode(budget.NewSet(budget.Limits{}))
+	}
 	r.promiser, r.running, r.started = newPromiser(r), newLifetime(), time.Now()
 	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]
 	r.newest.Ask = func(ctx context.Context, _ struct{}) (raft.Block, error) {

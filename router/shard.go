@@ -134,6 +134,7 @@ type shardWatcher interface {
 
 // shardWatchers is a group of watchers of one shard. The methods are those of mvcc.Group.
 type shardWatchers interface {
+	Pace(p mvcc.Pacer, cache *mvcc.HistoryCache)
 	Add(id int64, o mvcc.WatchOptions) (rev int64)
 	Remove(id int64) bool
 	Close()

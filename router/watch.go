@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/invariant"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
@@ -19,6 +20,8 @@ import (
 // One goroutine calls its methods.
 type WatchGroup struct {
 	r *Router
+	// stream is nil unless the group is paced.
+	stream *delivery.Stream
 	// rt is the routing that the watchers were opened under; unfollow cancels the wake-up at its end.
 	rt       *routing
 	unfollow func() bool
@@ -69,7 +72,9 @@ func (r *Router) NewWatchGroup() *WatchGroup {
 
 func (g *WatchGroup) newFeed(d dataShard, m *merged) *feed {
 	f := &feed{g: g, d: d, merged: m}
-	f.group = d.newWatchers(f.notify)
+	if f.group = d.newWatchers(f.notify); g.stream != nil {
+		f.group.Pace(g.stream, &g.r.history)
+	}
 	return f
 }
 
@@ -217,6 +222,7 @@ func (g *WatchGroup) Close() {
 func (g *WatchGroup) Poll() (mvcc.WatchBatch, bool, error) {
 	g.follow()
 	for {
+		g.settle()
 		if len(g.ended) > 0 {
 			b := g.ended[0]
 			g.ended = g.ended[1:]

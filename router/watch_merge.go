@@ -31,6 +31,8 @@ type piece struct {
 	held []*mvccpb.Event
 	// places are those of the events among all changes of their revisions.
 	places []uint32
+	// charged is the size of the batch that held is the rest of, if the group is paced.
+	charged int
 }
 
 // pieceID is the id of the only watcher of a piece's feed.
@@ -72,7 +74,7 @@ func (m *merged) close() {
 	for _, p := range m.pieces {
 		m.g.r.promiser.watch(p.feed.d, -1)
 		p.feed.group.Close()
-		p.held = nil
+		p.hold(nil)
 	}
 }
 
@@ -88,6 +90,7 @@ func (m *merged) poll() (mvcc.WatchBatch, bool, error) {
 			return mvcc.WatchBatch{ID: m.id, CompactRev: max(compacted, m.g.r.system.State().Order.Compacted)}, true, nil
 		}
 		if b, ok := m.take(m.complete()); ok {
+			m.shed()
 			return b, true, nil
 		}
 		if m.await() {
@@ -109,7 +112,7 @@ func (m *merged) fill() (compacted int64, err error) {
 			if !ok {
 				break
 			}
-			p.held = behind(b.Events, m.after)
+			p.hold(behind(b.Events, m.after))
 			p.places = b.Places[len(b.Events)-len(p.held):]
 		}
 	}
@@ -159,9 +162,11 @@ func (m *merged) take(rev int64) (mvcc.WatchBatch, bool) {
 		b.Rev = p.held[0].Kv.ModRevision
 		for p := m.next(b.Rev); p != nil; p = m.next(b.Rev) {
 			e := p.held[0]
-			size += len(e.Kv.Key) + len(e.Kv.Value) + len(e.GetPrevKv().GetValue())
+			size += eventBytes(e)
 			b.Events = append(b.Events, e)
-			p.held, p.places = p.held[1:], p.places[1:]
+			if p.held, p.places = p.held[1:], p.places[1:]; len(p.held) == 0 {
+				p.hold(nil)
+			}
 		}
 		revs++
 		m.after = b.Rev

@@ -12,6 +12,8 @@ const (
 	defaultMemory = 4 << 30
 	// memoryPerCall is the part of the memory limit that allows one call in flight.
 	memoryPerCall = 64 << 10
+	// memoryPerWatcher is the part that allows one watch.
+	memoryPerWatcher = 4 << 10
 )
 
 // Limits are the sizes of a node's budgets. A zero field gets a default that follows from Memory and the cores.
@@ -24,6 +26,8 @@ type Limits struct {
 	CPU int64
 	// Calls is the number of calls in flight.
 	Calls int64
+	// Watchers is the number of watches.
+	Watchers int64
 }
 
 func (l Limits) withDefaults() Limits {
@@ -33,6 +37,7 @@ func (l Limits) withDefaults() Limits {
 	l.Events = cmp.Or(l.Events, l.Memory/8)
 	l.CPU = cmp.Or(l.CPU, int64(runtime.GOMAXPROCS(0)+1)/2)
 	l.Calls = cmp.Or(l.Calls, l.Memory/memoryPerCall)
+	l.Watchers = cmp.Or(l.Watchers, l.Memory/memoryPerWatcher)
 	return l
 }
 

@@ -33,7 +33,7 @@ const (
 	// reconnectPause is the time between the failure of a feed and the next attempt.
 	reconnectPause = 5 * time.Millisecond
 	// maxPatience bounds, in heartbeats, how long a call may take. The limit starts at two and doubles with
-	// each timeout in a row, because a large frame or a long scan of history looks like a stalled holder.
+	// each timeout in a row, because a large frame looks like a stalled holder.
 	maxPatience = 64
 )
 
@@ -58,12 +58,14 @@ type Feed struct {
 	last *holder.Frame
 	// awaiting are the groups to wake when the progress reaches a revision.
 	awaiting map[*Group]int64
+	// queued counts the paced groups that have queued each event.
+	queued map[*mvccpb.Event]int
 }
 
 // New returns a feed without watchers.
 func New(c Config) *Feed {
 	return &Feed{
-		c: c, work: make(chan struct{}, 1),
+		c: c, work: make(chan struct{}, 1), queued: make(map[*mvccpb.Event]int),
 		open: make(map[int64]*watcher), unsent: make(map[*watcher]struct{}), awaiting: make(map[*Group]int64),
 	}
 }

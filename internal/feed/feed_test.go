@@ -18,6 +18,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/testenv"
@@ -30,6 +32,11 @@ type rig struct {
 	db    *pebble.DB
 	store *mvcc.Store
 	feed  *Feed
+	// budgets, node and cache are the holder's.
+	budgets *budget.Set
+	node    *delivery.Node
+	cache   mvcc.HistoryCache
+	sources []*Source
 	// lose decides whether the response to a call is lost; sent counts the bytes of responses.
 	lose func() bool
 	sent atomic.Int64
@@ -52,7 +59,13 @@ func withRig(t *testing.T, lose func() bool, fn func(r *rig)) {
 			t.Fatal(err)
 		}
 		defer db.Close()
-		r := &rig{t: t, db: db, lose: lose}
+		r := &rig{t: t, db: db, lose: lose, budgets: budget.NewSet(budget.Limits{CPU: 1})}
+		r.node = delivery.NewNode(r.budgets)
+		defer func() {
+			for _, s := range r.sources {
+				s.Close()
+			}
+		}()
 		if r.store, err = mvcc.Open(db, []byte("p")); err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +82,8 @@ func withRig(t *testing.T, lose func() bool, fn func(r *rig)) {
 }
 
 func (r *rig) connect(context.Context) (Conn, error) {
-	source := NewSource(r.store, func(rev int64) { go r.store.Resolve(rev) })
+	source := NewSource(r.store, r.node, &r.cache, func(rev int64) { go r.store.Resolve(rev) })
+	r.sources = append(r.sources, source)
 	return func(ctx context.Context, q *holder.Query) (a *holder.Answer, err error) {
 		a = &holder.Answer{Session: 1}
 		if c := q.GetFeedChange(); c != nil {

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"math"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -30,6 +31,13 @@ type Group struct {
 	bytes  int
 	// paused says that the queues together have overflowed, and that no watcher is open at the source.
 	paused bool
+	// pacer may be nil. refused are the watchers whose batches it has refused, in turn.
+	pacer   mvcc.Pacer
+	refused []*watcher
+	// scheduled is set while a step waits. reserved is the watcher of the last step, until its batch is polled or expiry fires.
+	scheduled bool
+	reserved  *watcher
+	expiry    *time.Timer
 }
 
 // watcher is one watch. The feed's mutex protects it.
@@ -45,8 +53,11 @@ type watcher struct {
 	received int64
 	queue    []mvcc.WatchBatch
 	bytes    int
-	// paused says that the queue has overflowed, and ended that a compaction has ended the watcher.
+	// paused says that the queue has overflowed, and ended that a compaction or Remove has ended the watcher.
 	paused, ended bool
+	// refused is the size of the batch that the pacer has refused, or 0. prepaid admits the next batch.
+	refused int
+	prepaid bool
 }
 
 // NewGroup returns a group without watchers. notify must neither block nor call the feed.
@@ -72,6 +83,9 @@ func (w *watcher) advance(rev int64) {
 }
 
 func (w *watcher) receive(b mvcc.WatchBatch) {
+	if !w.admit(b) {
+		return
+	}
 	b.ID = w.id
 	if w.queue = append(w.queue, b); len(w.queue) == 1 {
 		w.g.ready = append(w.g.ready, w)
@@ -79,7 +93,7 @@ func (w *watcher) receive(b mvcc.WatchBatch) {
 	}
 	for _, e := range b.Events {
 		w.bytes += eventBytes(e)
-		w.g.retain(e)
+		w.g.charge(e, 1)
 		w.advance(e.GetKv().GetModRevision())
 	}
 	w.ended = b.CompactRev != 0
@@ -101,30 +115,18 @@ func (w *watcher) dequeue() mvcc.WatchBatch {
 	w.queue[0], w.queue = mvcc.WatchBatch{}, w.queue[1:]
 	for _, e := range b.Events {
 		w.bytes -= eventBytes(e)
-		w.g.release(e)
+		w.g.charge(e, -1)
+	}
+	if !w.prepaid {
+		w.endReservation()
 	}
 	return b
 }
 
 // open has the source open the watcher at its cursor, unless it has ended or must wait for its client.
 func (w *watcher) open() {
-	if !w.ended && !w.paused && !w.g.paused {
+	if !w.ended && !w.paused && w.refused == 0 && !w.g.paused {
 		w.g.f.openLocked(w)
-	}
-}
-
-func (g *Group) retain(e *mvccpb.Event) {
-	g.bytes += referenceBytes
-	if g.queued[e]++; g.queued[e] == 1 {
-		g.bytes += eventBytes(e)
-	}
-}
-
-func (g *Group) release(e *mvccpb.Event) {
-	g.bytes -= referenceBytes
-	if g.queued[e]--; g.queued[e] == 0 {
-		delete(g.queued, e)
-		g.bytes -= eventBytes(e)
 	}
 }
 
@@ -173,6 +175,8 @@ func (g *Group) removeLocked(w *watcher) {
 	for len(w.queue) > 0 {
 		w.dequeue()
 	}
+	w.ended = true
+	w.endReservation()
 	delete(g.watchers, w.id)
 }
 
@@ -183,7 +187,7 @@ func (g *Group) Close() {
 	for _, w := range g.watchers {
 		g.removeLocked(w)
 	}
-	g.ready, g.paused = nil, false
+	g.ready, g.refused, g.paused = nil, nil, false
 	delete(g.f.awaiting, g)
 }
 
@@ -198,6 +202,7 @@ func (g *Group) Empty() bool {
 func (g *Group) Poll() (mvcc.WatchBatch, bool, error) {
 	g.f.mu.Lock()
 	defer g.f.mu.Unlock()
+	g.retryLocked()
 	for len(g.ready) > 0 {
 		w := g.ready[0]
 		g.ready[0], g.ready = nil, g.ready[1:]

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -32,6 +33,8 @@ type Source struct {
 	resolve func(rev int64)
 	// wake has room for one signal that Next may have a frame.
 	wake chan struct{}
+	// stream paces the watchers, so that a frame never waits for a long read of history.
+	stream *delivery.Stream
 
 	// mu protects the fields below, and keeps a frame's progress consistent with its watchers.
 	mu sync.Mutex
@@ -49,9 +52,10 @@ type frontier struct {
 }
 
 // NewSource returns a source without watchers. resolve must not block.
-func NewSource(store *mvcc.Store, resolve func(rev int64)) *Source {
-	s := &Source{resolve: resolve, wake: make(chan struct{}, 1)}
+func NewSource(store *mvcc.Store, node *delivery.Node, cache *mvcc.HistoryCache, resolve func(rev int64)) *Source {
+	s := &Source{resolve: resolve, wake: make(chan struct{}, 1), stream: node.NewFeed()}
 	s.group, s.resolved = store.NewNotifyingGroup(s.signal), store.NewNotifyingGroup(s.signal)
+	s.group.Pace(s.stream, cache)
 	return s
 }
 
@@ -66,6 +70,7 @@ func (s *Source) signal() {
 func (s *Source) Close() {
 	s.group.Close()
 	s.resolved.Close()
+	s.stream.Close()
 }
 
 // Change opens and closes watchers.
@@ -111,6 +116,7 @@ func (s *Source) Next(ctx context.Context, heartbeat time.Duration) (*holder.Fra
 func (s *Source) frame(due bool) (*holder.Frame, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	defer s.stream.Settle()
 	frame, err := s.eventsLocked()
 	if err != nil {
 		return nil, err

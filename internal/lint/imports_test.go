@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 
 	"internal/accept": {},
 	"internal/member": {
-		"internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
+		"internal/delivery", "internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
 		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/relay",
 		"internal/remote", "internal/replicas", "lock", "lock/deadlock", "placement", "router", "shard",
 		"system",
@@ -68,12 +68,12 @@ var allowed = map[string][]string{
 		"system",
 	},
 
-	"api":             {"internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
+	"api":             {"internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
 	"lock/queue":      {},
-	"router":          {"internal/budget", "internal/shardwait", "internal/authepoch", "internal/feed", "internal/holder", "internal/placement/reports", "internal/replicas", "internal/lockcmd", "auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
+	"router":          {"internal/delivery", "internal/budget", "internal/shardwait", "internal/authepoch", "internal/feed", "internal/holder", "internal/placement/reports", "internal/replicas", "internal/lockcmd", "auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
 	"system":          {"internal/share", "internal/reshardcmd", "auth", "internal/placement/shardmap", "internal/invariant", "internal/keys", "internal/raft"},
 	"placement":       {"system", "internal/placement/shardmap", "internal/invariant", "internal/keys"},
 	"shard":           {"internal/authepoch", "internal/reshardcmd", "internal/lockcmd", "mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft"},
@@ -113,7 +113,8 @@ var allowed = map[string][]string{
 	"internal/etcdlog":              {},
 	"internal/etcdsnapshot":         {"internal/backup"},
 	"internal/freeport":             {},
-	"internal/feed":                 {"internal/holder", "mvcc"},
+	"internal/delivery":             {"internal/budget"},
+	"internal/feed":                 {"internal/delivery", "internal/holder", "mvcc"},
 	"internal/holder":               {},
 	"internal/hedge":                {},
 	"internal/fuzztest":             {},

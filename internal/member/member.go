@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/leadership"
@@ -27,9 +28,10 @@ import (
 // Member is one member of a cluster. Each exported field is set by the step that its comment names, and is
 // read-only afterwards.
 type Member struct {
-	// Roster and Budgets are set by New.
-	Roster  *Roster
-	Budgets *budget.Set
+	// Roster, Budgets and Delivery are set by New.
+	Roster   *Roster
+	Budgets  *budget.Set
+	Delivery *delivery.Node
 	// Network, SystemHost and DataHost are set by Open.
 	Network              peer.Network
 	SystemHost, DataHost *raft.Host
@@ -76,6 +78,7 @@ func New(c Config) (*Member, error) {
 		return nil, err
 	}
 	m.Budgets = budget.NewSet(c.Limits)
+	m.Delivery = delivery.NewNode(m.Budgets)
 	m.disk = leadership.NewDisk(c.Election)
 	m.succession = leadership.NewSuccession(id.NodeID, m.Roster, c.Heartbeat, c.Election,
 		func(ctx context.Context, node, missing uint64) (bool, error) {

@@ -100,7 +100,7 @@ func (m *Member) StartRouter() {
 		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, Leaders: m.Leaders(), Self: m.Roster.self,
 		Replicas: hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
 		Holders:  remote.Holders{Mesh: m.Network}, Reports: &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
-		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets,
+		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 	})
 	m.Replicas.Connect(m.Router)
 }

@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -78,8 +80,11 @@ func (w *watcher) on(p *process, stop <-chan struct{}) bool {
 		return true
 	}
 	defer p.leave()
+	stream := p.member.Delivery.NewStream(context.Background(), nil)
+	defer stream.Close()
 	g := p.router.NewWatchGroup()
 	defer g.Close()
+	g.Pace(delivery.With(context.Background(), stream))
 	w.mu.Lock()
 	w.moves++
 	w.where = p.node.id

@@ -1,0 +1,146 @@
+package api
+
+import (
+	"context"
+	"log/slog"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/delivery"
+)
+
+// eventMessageOverhead is the memory of a message in gRPC's write queue, apart from its bytes.
+const eventMessageOverhead = 128
+
+// carriesEvents reports whether a method streams events at the pace of writes, not of its client.
+func carriesEvents(method string) bool {
+	return method == pb.Watch_Watch_FullMethodName || method == latchkeyv1.Locks_Watch_FullMethodName ||
+		method == v3electionpb.Election_Observe_FullMethodName
+}
+
+// paceEvents is the interceptor that subjects event streams to the node's budgets.
+func (s *Server) paceEvents(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if !carriesEvents(info.FullMethod) {
+		return handler(srv, ss)
+	}
+	ctx, paced := ss.Context(), new(eventStream)
+	c := connOf(ctx)
+	if c == nil && s.gateway != nil {
+		if paced.relay = s.gateway.relays.of(ctx); paced.relay != nil {
+			c = paced.relay.conn
+		}
+	}
+	var droppable delivery.Conn
+	if c != nil {
+		droppable = eventConn{c}
+	}
+	paced.account = s.config.Delivery.NewStream(ctx, droppable)
+	defer paced.account.Close()
+	paced.ServerStream = &openStream{ServerStream: ss, ctx: delivery.With(ctx, paced.account)}
+	return handler(srv, paced)
+}
+
+// eventStream bounds the events that wait in the transport. gRPC accepts a message of any size without blocking, so
+// the stream waits for the write after every delivery.SmallBytes.
+type eventStream struct {
+	grpc.ServerStream
+
+	account *delivery.Stream
+	// relay is nil unless the stream serves an HTTP request or a WebSocket.
+	relay *eventRelay
+	// sent counts the messages, and unwritten the bytes since the last wait.
+	sent      int64
+	unwritten int
+}
+
+// SendMsg sends a message within the budget.
+func (s *eventStream) SendMsg(m any) error {
+	size := 0
+	// A client may create many watches before it reads the first response.
+	if resp, ok := m.(*pb.WatchResponse); !ok || len(resp.GetEvents()) > 0 {
+		size = messageSize(m)
+		s.unwritten += size + eventMessageOverhead
+	}
+	if s.relay != nil && size > delivery.SmallBytes {
+		size *= 2 // the gateway decodes and encodes it again
+	}
+	err := s.account.Send(size, func() error { return s.send(m) })
+	if err != nil && s.Context().Err() != nil {
+		return endOf(s.Context())
+	}
+	return err
+}
+
+func (s *eventStream) send(m any) error {
+	message, ok := m.(proto.Message)
+	if s.sent++; !ok || s.unwritten <= delivery.SmallBytes {
+		return s.ServerStream.SendMsg(m)
+	}
+	s.unwritten = 0
+	awaited := &awaitedMessage{Message: message, freed: make(chan struct{})}
+	if err := s.ServerStream.SendMsg(awaited); err != nil {
+		return err
+	}
+	if s.relay != nil {
+		return s.relay.awaitWritten(s.Context(), s.sent)
+	}
+	select {
+	case <-awaited.freed:
+		return nil
+	case <-s.Context().Done():
+		return s.Context().Err()
+	}
+}
+
+// awaitedMessage is a message whose sender waits until gRPC frees its encoding. It is the mem.BufferPool of that
+// one buffer.
+type awaitedMessage struct {
+	proto.Message
+
+	freed chan struct{}
+}
+
+// Get returns an empty buffer. gRPC does not give back buffers of up to 1 KiB, so it is larger.
+func (*awaitedMessage) Get(size int) *[]byte { return new(make([]byte, 0, max(size, 1<<10+1))) }
+
+// Put wakes the sender.
+func (m *awaitedMessage) Put(*[]byte) { close(m.freed) }
+
+// eventCodec adds the encoding of awaited messages to a codec.
+type eventCodec struct{ *countingCodec }
+
+var _ encoding.CodecV2 = eventCodec{}
+
+// Marshal encodes v.
+func (c eventCodec) Marshal(v any) (_ mem.BufferSlice, err error) {
+	m, ok := v.(*awaitedMessage)
+	if !ok {
+		return c.countingCodec.Marshal(v)
+	}
+	buf := m.Get(proto.Size(m.Message))
+	if *buf, err = (proto.MarshalOptions{}).MarshalAppend(*buf, m.Message); err != nil {
+		return nil, err
+	}
+	c.sent.Add(float64(len(*buf)))
+	return mem.BufferSlice{mem.NewBuffer(buf, m)}, nil
+}
+
+// eventConn is a connection as a delivery.Conn.
+type eventConn struct{ conn *conn }
+
+// Written returns the bytes written so far.
+func (c eventConn) Written() int64 { return c.conn.written.Load() }
+
+// Drop closes the connection, and logs that once.
+func (c eventConn) Drop() {
+	if c.conn.Close() == nil {
+		c.conn.server.log.LogAttrs(context.Background(), slog.LevelWarn, "closed a connection that does not read its events",
+			slog.String("client", c.conn.name))
+	}
+}

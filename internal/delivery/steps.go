@@ -1,0 +1,79 @@
+package delivery
+
+import "github.com/latchkey-db/latchkey/internal/budget"
+
+const (
+	// batchBytes is the size at which a step stops reading. Its last revision can exceed that.
+	batchBytes = 1 << 20
+	// stepBytes is what a step takes from the events budget before its result is known.
+	stepBytes = copies * 2 * batchBytes
+)
+
+// Schedule runs a step after the stream's earlier ones, when it is the client's turn. See mvcc.Pacer.
+func (s *Stream) Schedule(step func(small bool) (bytes int, ok bool)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.steps = append(s.steps, step); !s.running {
+		s.running = true
+		s.stepping.Go(s.runSteps)
+	}
+}
+
+// Taken says that the last step's batches have left the queues. The next step starts after they have been sent.
+func (s *Stream) Taken() { s.taken.Store(true) }
+
+func (s *Stream) runSteps() {
+	for step := s.nextStep(); step != nil; step = s.nextStep() {
+		var grant budget.Grant
+		if bytes, reserved := s.runStep(step, &grant); bytes > 0 {
+			grant.Shrink(copies * int64(bytes))
+			s.setReserved(reserved)
+			select {
+			case <-s.settled:
+			case <-s.ctx.Done():
+			}
+			s.setReserved(false)
+		}
+		grant.Release()
+	}
+}
+
+// nextStep returns the next step, or nil if the caller must end.
+func (s *Stream) nextStep() (step func(bool) (int, bool)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.running = len(s.steps) > 0 && s.ctx.Err() == nil; s.running {
+		step, s.steps[0], s.steps = s.steps[0], nil, s.steps[1:]
+	}
+	return step
+}
+
+// runStep runs a step and returns the size of its batches, and whether grant covers them. If memory is short it tries
+// a small step first, and waits for the budget only if the next revision is large.
+func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (bytes int, reserved bool) {
+	for {
+		turn, err := s.node.history.Acquire(s.ctx, 1)
+		if err != nil {
+			return 0, false
+		}
+		if !reserved && !s.feed && s.Admit(batchBytes) {
+			*grant, reserved = s.node.events.TryAcquire(s.ctx, stepBytes)
+		}
+		bytes, ok := step(!reserved && !s.feed)
+		if turn.Release(); ok {
+			return bytes, reserved
+		}
+		if *grant, err = s.node.acquire(s.ctx, stepBytes); err != nil {
+			return 0, false
+		}
+		reserved = true
+	}
+}
+
+func (s *Stream) setReserved(reserved bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.reserved = reserved; reserved && s.interrupt != nil {
+		s.interrupt()
+	}
+}

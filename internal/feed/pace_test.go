@@ -1,0 +1,101 @@
+package feed
+
+import (
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/delivery"
+	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// While all history reads of the holder wait, its feeds deliver live events and report no false progress.
+func TestResumingWatchersDelayNoLiveWatcher(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		const puts = 100
+		for range puts {
+			r.put("old", 1000)
+		}
+		busy, finish := r.node.NewFeed(), make(chan struct{})
+		defer busy.Close()
+		busy.Schedule(func(bool) (int, bool) {
+			<-finish
+			return 0, true
+		})
+		live, resuming := r.watch("live"), r.feed.NewGroup(func() {})
+		for id := range int64(200) {
+			resuming.Add(id, mvcc.WatchOptions{Key: []byte("old"), Start: 1})
+		}
+		synctest.Wait()
+		r.put("live", 1)
+		r.hears(live, 1, 1)
+		if resuming.Await(2) {
+			t.Error("history was read on the path of live events")
+		}
+		for id := range int64(199) {
+			resuming.Remove(id)
+		}
+		synctest.Wait()
+		close(finish)
+		r.hears(resuming, 1, puts)
+		if sent := r.sent.Load(); sent > 2*puts*1000 {
+			t.Errorf("%d bytes were sent for one remaining watcher", sent)
+		}
+	})
+}
+
+func TestRefusedBatchesLeaveNoGap(t *testing.T) {
+	var mu sync.Mutex
+	random := rand.New(rand.NewPCG(testenv.Seed(t), 2))
+	draw := func(n int) int {
+		mu.Lock()
+		defer mu.Unlock()
+		return random.IntN(n)
+	}
+	withRig(t, func() bool { return draw(20) == 0 }, func(r *rig) {
+		const puts, limit = 200, 128 << 10
+		budgets := budget.NewSet(budget.Limits{Events: limit})
+		stream, wake := delivery.NewNode(budgets).NewStream(r.t.Context(), nil), make(chan struct{}, 1)
+		g := r.feed.NewGroup(func() {
+			select {
+			case wake <- struct{}{}:
+			default:
+			}
+		})
+		g.Pace(stream, nil)
+		var got [3]int64
+		for id := range got {
+			g.Add(int64(id), mvcc.WatchOptions{Key: []byte("a"), Start: 1})
+		}
+		wantUsed := func(most int64) {
+			for _, u := range budgets.Snapshot() {
+				if u.Used > most {
+					t.Errorf("in use: %+v", u)
+				}
+			}
+		}
+		for range puts {
+			r.put("a", 1<<draw(17))
+			time.Sleep(time.Millisecond)
+		}
+		wantUsed(limit)
+		for got != [3]int64{puts, puts, puts} {
+			b, ok, _ := g.Poll()
+			for _, e := range b.Events {
+				if got[b.ID]++; e.Kv.Version != got[b.ID] {
+					r.t.Fatalf("got version %d, want %d", e.Kv.Version, got[b.ID])
+				}
+			}
+			if stream.Settle(); !ok {
+				<-wake
+			}
+		}
+		g.Close()
+		stream.Close()
+		wantUsed(0)
+	})
+}
