@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // Grant is an acquired lock.
@@ -79,7 +81,7 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 			defer limit.Release(int64(len(names)))
 		}
 	}
-	grants, err := a.acquire(ctx, names)
+	grants, err := a.acquireInTurn(ctx, names)
 	if err == nil {
 		return grants, nil
 	}
@@ -123,6 +125,26 @@ func (s *Service) newAttempt(r *Request) *attempt {
 
 // attemptIDLength characters carry 80 random bits.
 const attemptIDLength = 16
+
+// maxTrying bounds a node's concurrent shared or semaphore try-locks of one lock. At apply, each decodes the entries
+// that were added since its read, so the cost of a burst grows with the square of this number.
+const maxTrying = 32
+
+// acquireInTurn is acquire within maxTrying. The names are sorted, so waiting for the gates cannot deadlock.
+func (a *attempt) acquireInTurn(ctx context.Context, names []string) ([]*Grant, error) {
+	if a.try && a.r.kind().Sharable() {
+		waiting, cancel := context.WithTimeoutCause(ctx, maxDeparture, raft.ErrTimeout)
+		defer cancel()
+		for _, name := range names {
+			leave, err := a.s.trying.enter(waiting, name, maxTrying)
+			if err != nil {
+				return nil, err
+			}
+			defer leave()
+		}
+	}
+	return a.acquire(ctx, names)
+}
 
 // acquire takes the locks one by one.
 func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error) {

@@ -8,6 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
@@ -87,11 +89,21 @@ func (s *Service) depart(ctx context.Context, key string, cleanup func(context.C
 func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(s.host.AsServer(ctx), maxDeparture)
 	defer cancel()
-	leaving := s.limitsOf(key).leaving
+	limits := s.limitsOf(key)
+	leaveClient, err := limits.leavingClients.enter(ctx, budget.ClientOf(ctx).Account(), maxLeaving)
+	if err != nil {
+		return err
+	}
+	defer leaveClient()
+	leaveLock, err := limits.leavingLocks.enter(ctx, string(keys.Directory([]byte(key))), maxLeavingLock)
+	if err != nil {
+		return err
+	}
+	defer leaveLock()
 	select {
-	case leaving <- struct{}{}:
-		defer func() { <-leaving }()
-		return cleanup(ctx)
+	case limits.leaving <- struct{}{}:
+		defer func() { <-limits.leaving }()
+		return cleanup(budget.WithUrgent(ctx))
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"golang.org/x/sync/semaphore"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
 // shardReserve is how many waiters and background cleanups a shard gets after other shards have used up a limit of the node.
@@ -11,9 +13,11 @@ const shardReserve = 1024
 
 // shardLimits keep the requests for an unavailable shard from crowding out those for the others.
 type shardLimits struct {
-	// leaving enforces maxLeaving.
-	leaving chan struct{}
-	reserve *semaphore.Weighted
+	// leavingClients enforces maxLeaving, leavingLocks maxLeavingLock, and leaving maxLeavingShard.
+	leavingClients gates[budget.Client]
+	leavingLocks   gates[string]
+	leaving        chan struct{}
+	reserve        *semaphore.Weighted
 }
 
 // limitsOf returns the limits of the shard of a key.
@@ -22,7 +26,7 @@ func (s *Service) limitsOf(key string) *shardLimits {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.limits[id] == nil {
-		s.limits[id] = &shardLimits{leaving: make(chan struct{}, maxLeaving), reserve: semaphore.NewWeighted(shardReserve)}
+		s.limits[id] = &shardLimits{leaving: make(chan struct{}, maxLeavingShard), reserve: semaphore.NewWeighted(shardReserve)}
 	}
 	return s.limits[id]
 }

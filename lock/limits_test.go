@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
 )
@@ -51,6 +52,52 @@ func TestDeparturesPassThoseOfADeadShard(t *testing.T) {
 		e.acquire(impatient)
 		time.Sleep(2 * impatient.Wait)
 		e.queued("l", 1)
+	})
+}
+
+func TestWithdrawalsLeaveRoomForOthers(t *testing.T) {
+	for name, of := range map[string]func(i int) (client, key string){
+		"one client": func(i int) (string, string) { return "careless", fmt.Sprint("l/", i) },
+		"one lock":   func(i int) (string, string) { return fmt.Sprint(i), fmt.Sprint("z/", i) },
+	} {
+		run(t, whole, func(e *env) {
+			var stuck sync.WaitGroup
+			defer stuck.Wait()
+			held, waiter := e.take(ask("a")), e.acquire(ask("b"))
+			for i := range 4 * maxLeaving {
+				stuck.Go(func() {
+					client, key := of(i)
+					_ = e.depart(budget.WithClient(e.ctx(), budget.Client{Conn: client}), key, func(ctx context.Context) error {
+						<-ctx.Done()
+						return ctx.Err()
+					})
+				})
+			}
+			synctest.Wait()
+			if waiter.cancel(); !waiter.answered() {
+				e.t.Fatalf("the withdrawals of %s delay another client's", name)
+			}
+			e.release(held)
+			e.empty()
+		})
+	}
+}
+
+func TestSharedTryLocksInFlightAreBounded(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.stuck.Store(true)
+		var all []*acquiring
+		for range 2 * maxTrying {
+			all = append(all, e.acquire(&Request{Name: "l", Mode: Shared, TTL: time.Minute}))
+		}
+		if n := e.txns.Load(); n != maxTrying {
+			e.t.Errorf("%d commands are in flight", n)
+		}
+		e.stuck.Store(false)
+		for _, a := range all {
+			a.cancel()
+		}
+		time.Sleep(2 * maxDeparture)
 	})
 }
 

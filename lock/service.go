@@ -90,6 +90,8 @@ type Service struct {
 	shardOf func(key []byte) uint64
 	// waiting enforces MaxWaiters, parked maxParked, and retrying maxRetrying.
 	waiting, parked, retrying *semaphore.Weighted
+	// trying enforces maxTrying, by lock name.
+	trying gates[string]
 
 	// ctx ends with the service, by stop.
 	ctx  context.Context //nolint:containedctx // the lifetime of what follows queues, which belongs to no call
@@ -114,10 +116,13 @@ type Service struct {
 	limits map[uint64]*shardLimits
 }
 
-// maxLeaving is how many callers give up their places on one shard at a time. Where thousands are lost at
-// once the others wait, so that they are not turned away by a shard that has too many
-// requests, and leave nothing behind.
-const maxLeaving = 256
+// These bound the concurrent cancellations on one shard: for one client, for one lock, and in all. Further ones wait,
+// so that the shard does not reject them. Each bound leaves room in the next for other clients and locks.
+const (
+	maxLeaving      = 256
+	maxLeavingLock  = maxLeaving + 32
+	maxLeavingShard = maxLeavingLock + 32
+)
 
 // maxDeparture is how long that may take each of them. Without a majority nobody can leave, and
 // a server that stops waits for those who try.
