@@ -182,17 +182,23 @@ type turnsTaken struct {
 	mu     sync.Mutex
 	holder string
 	last   int64
+	// left is the last holder, if an earlier request of its own also held the lock. An acquire whose outcome was
+	// unknown can apply after its cancellation, and later requests then reenter its entry.
+	left   string
 	n      int
 	faults []string
 }
 
-func (h *turnsTaken) begin(client string, token int64) {
+func (h *turnsTaken) begin(client string, token int64, holds int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.holder != "" || token <= h.last {
+	if h.holder != "" || token < h.last || token == h.last && h.left != client {
 		h.faults = append(h.faults, fmt.Sprintf("%s has the lock by %d, %q by %d", client, token, h.holder, h.last))
 	}
 	h.holder, h.last = client, token
+	if h.left = ""; holds > 1 {
+		h.left = client
+	}
 	h.n++
 }
 
@@ -222,7 +228,7 @@ func (l *lockClient) turn(ctx context.Context) {
 		if err != nil {
 			continue
 		}
-		l.turns.begin(l.name, g.Token)
+		l.turns.begin(l.name, g.Token, g.Holds)
 		time.Sleep(time.Duration(l.rnd.IntN(1000)) * time.Millisecond)
 		l.turns.end()
 		for l.any().Release(ctx, "a", l.name, g.Token, r.ID) != nil {
