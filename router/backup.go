@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // backupChunk is about how many bytes of keys are read at a time.
@@ -37,14 +38,14 @@ func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer s.close()
-	version := r.system.State().Cluster.Version
-	return backup.Stream(w, func(w io.Writer) error { return s.write(ctx, w, version) })
+	cluster := r.system.State()
+	return backup.Stream(w, func(w io.Writer) error { return s.write(ctx, w, cluster) })
 }
 
 // write writes the backup. Every call writes the same bytes.
-func (s *backupState) write(ctx context.Context, w io.Writer, version uint32) error {
-	b := backup.NewWriter(w, s.rev)
-	b.ClusterVersion(version)
+func (s *backupState) write(ctx context.Context, w io.Writer, cluster *system.State) error {
+	b := backup.NewWriter(w, s.rev, cluster.Quotas.List...)
+	b.ClusterVersion(cluster.Cluster.Version)
 	for _, id := range lease.GrantOrder(s.leases) {
 		b.Lease(&pb.LeaseGrantRequest{ID: id, TTL: s.leases[id].TTL})
 	}

@@ -186,6 +186,9 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 	case kindPlacement:
 		reason, err := r.placement(c.Payload)
 		return reason, nil, err
+	case kindQuota:
+		applied, err := r.quota(c.Payload)
+		return applied, nil, err
 	case kindFenced:
 		return nil, nil, carried(r, c, r.fenced)
 	case kindLimit:

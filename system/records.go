@@ -177,6 +177,8 @@ func (s *State) take(key, value []byte) error {
 		return decode(value, &s.Placement)
 	case retiredTag:
 		return takeByID(s.Retired, value, func(r RetiredRecord) uint64 { return r.ID })
+	case quotasTag:
+		return decode(value, &s.Quotas)
 	case fencedTag:
 		return s.takeFenced(value)
 	case orderTag:

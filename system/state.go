@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/quota"
 )
 
 // State is everything that the system shard says, at one moment. It is
@@ -38,6 +39,8 @@ type State struct {
 	Auth *auth.State
 	// Fenced is an epoch of Auth for which every data shard is known to have the barrier. It may lag.
 	Fenced uint64
+	// Quotas are the tenant quotas.
+	Quotas quota.Table
 }
 
 // ClusterRecord is what concerns the cluster as a whole.
@@ -141,6 +144,7 @@ func (s *State) clone() *State {
 		Order:   s.Order,
 		Auth:    s.Auth,
 		Fenced:  s.Fenced,
+		Quotas:  s.Quotas,
 
 		Placement: s.Placement,
 	}

@@ -20,7 +20,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 12
+	Version = 13
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -51,6 +51,8 @@ const (
 	grantsApart = 11
 	// unregisters is the first version whose data shards drop idle lease registrations.
 	unregisters = 12
+	// limitsTenants is the first version with tenant quotas.
+	limitsTenants = 13
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.

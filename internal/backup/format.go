@@ -6,16 +6,21 @@ import "hash/crc32"
 // of which is the end, whose body is the CRC-32C of all before it. Numbers are unsigned varints,
 // the checksum is big-endian.
 const (
-	magicName = "latchkey backup "
-	magic     = magicName + Version + "\n"
+	magicName   = "latchkey backup "
+	magic       = magicName + Version + "\n"
+	quotasMagic = magicName + quotasVersion + "\n"
 )
 
 // Version is that of the format. Records of letters that are not known are skipped.
 const Version = "1"
 
+// quotasVersion is the format of a backup with tenant quotas, which a reader of Version would silently skip.
+const quotasVersion = "2"
+
 const (
 	letterBump    byte = 'b'
 	letterVersion byte = 'v'
+	letterQuota   byte = 'q'
 	letterLease   byte = 'l'
 	letterAuth    byte = 'a'
 	letterRole    byte = 'r'

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
@@ -15,6 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/quota"
 )
 
 var (
@@ -33,6 +36,7 @@ var (
 type Contents struct {
 	// Revision comes first.
 	Revision func(rev int64) error
+	Quota    func(quota.Quota)
 	Lease    func(*pb.LeaseGrantRequest) error
 	Auth     func(*pb.AuthStatusResponse) error
 	Role     func(*authpb.Role) error
@@ -116,6 +120,8 @@ func (r *reader) head() error {
 	}
 	switch {
 	case bytes.HasPrefix(first, []byte(magic)):
+	case bytes.HasPrefix(first, []byte(quotasMagic)):
+		r.summary.Version = quotasVersion
 	case bytes.HasPrefix(first, []byte(magicName)):
 		return ErrVersion
 	default:
@@ -172,6 +178,8 @@ func (r *reader) record() (end bool, err error) {
 			return false, fmt.Errorf("%w: invalid cluster version", ErrDamaged)
 		}
 		return false, nil
+	case letterQuota:
+		return false, r.quota(body)
 	case letterLease:
 		r.summary.Leases++
 		return false, hand(body, &pb.LeaseGrantRequest{}, r.to.Lease)
@@ -192,6 +200,17 @@ func (r *reader) record() (end bool, err error) {
 		return false, fmt.Errorf("%w: found zeros instead of a record", ErrDamaged)
 	}
 	return false, nil
+}
+
+func (r *reader) quota(body []byte) error {
+	var q quota.Quota
+	if err := json.Unmarshal(body, &q); err != nil || q.Validate() != nil {
+		return fmt.Errorf("%w: invalid quota", ErrDamaged)
+	}
+	if r.to.Quota != nil {
+		r.to.Quota(q)
+	}
+	return nil
 }
 
 // hand gives a message to whom asked for it.

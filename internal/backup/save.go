@@ -5,15 +5,17 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io"
+
+	"github.com/latchkey-db/latchkey/internal/quota"
 )
 
 // Save writes a backup of a revision with its padding and its SHA-256, as clients save what a
 // server sends. records writes what is in it.
-func Save(w io.Writer, rev int64, records func(*Writer) error) error {
+func Save(w io.Writer, rev int64, records func(*Writer) error, quotas ...quota.Quota) error {
 	sum := sha256.New()
 	size := &counter{}
 	out := io.MultiWriter(sum, size, w)
-	b := NewWriter(out, rev)
+	b := NewWriter(out, rev, quotas...)
 	if err := errors.Join(records(b), b.Err()); err != nil {
 		return err
 	}

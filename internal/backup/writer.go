@@ -3,6 +3,7 @@ package backup
 import (
 	"bufio"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"hash"
 	"hash/crc32"
@@ -12,6 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/quota"
 )
 
 // Writer writes a backup, without the padding and the SHA-256. It keeps the first error.
@@ -23,12 +26,21 @@ type Writer struct {
 	err error
 }
 
-// NewWriter begins a backup of a revision.
-func NewWriter(w io.Writer, rev int64) *Writer {
+// NewWriter begins a backup of a revision. It takes the tenant quotas because they decide the format.
+func NewWriter(w io.Writer, rev int64, quotas ...quota.Quota) *Writer {
 	sum := crc32.New(castagnoli)
 	b := &Writer{to: w, sum: sum, out: bufio.NewWriterSize(io.MultiWriter(w, sum), 256<<10)}
-	b.bytes([]byte(magic))
+	if len(quotas) == 0 {
+		b.bytes([]byte(magic))
+	} else {
+		b.bytes([]byte(quotasMagic))
+	}
 	b.bytes(binary.AppendUvarint(nil, uint64(rev)))
+	for _, q := range quotas {
+		body, err := json.Marshal(q)
+		b.err = errors.Join(b.err, err)
+		b.record(letterQuota, body)
+	}
 	return b
 }
 

@@ -48,7 +48,7 @@ func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 			}
 		}
 		return nil
-	})
+	}, r.system.Quotas.List...)
 }
 
 // savePiece writes the keys of a span that one shard owns.

@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/quota"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -50,8 +51,10 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 		}
 		l.shards[id] = &dataShard{id: id, leases: leases, keys: mvcc.NewRestorer(prefix)}
 	}
+	var quotas quota.Table
 	summary, err := backup.Read(r, size, backup.Contents{
 		Revision: l.revision, Lease: l.lease, Auth: l.auth, Role: l.role, User: l.user, Key: l.key,
+		Quota: func(q quota.Quota) { quotas = quotas.With(q) },
 	})
 	if err != nil {
 		return err
@@ -73,6 +76,9 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 		order = system.OrderRecord{Begun: true, Limit: rev, Base: rev, Compacted: compact}
 	}
 	if err := system.Restore(l.batch, raft.Prefix(placement.SystemShard, o.ReplicaID), l.users, order); err != nil {
+		return err
+	}
+	if err := system.RestoreQuotas(l.batch, raft.Prefix(placement.SystemShard, o.ReplicaID), quotas); err != nil {
 		return err
 	}
 	return l.batch.Commit(pebble.NoSync)

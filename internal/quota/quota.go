@@ -1,0 +1,88 @@
+// Package quota defines tenant quotas as the system shard and backups store them. Package tenant enforces them.
+package quota
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+const (
+	// MaxQuotas bounds the quotas of a cluster.
+	MaxQuotas = 1024
+	// MaxPrefix bounds the length of a prefix in bytes.
+	MaxPrefix = 256
+)
+
+// The reasons for which a change is rejected. Nothing was changed.
+var (
+	// ErrInvalid is returned for a bad prefix or limit.
+	ErrInvalid = errors.New("invalid quota")
+	// ErrNotFound is returned for the removal of a quota that does not exist.
+	ErrNotFound = errors.New("no quota has this prefix")
+	// ErrTooMany is returned for a new quota beyond MaxQuotas.
+	ErrTooMany = fmt.Errorf("too many quotas (at most %d); remove one first", MaxQuotas)
+	// ErrVersion is returned while some node does not support quotas.
+	ErrVersion = errors.New("cannot change quotas: a node runs an older version or has never started; upgrade and start all nodes first")
+	// ErrContended is returned if concurrent changes kept overtaking this one.
+	ErrContended = errors.New("the quotas are being changed concurrently; retry")
+)
+
+// Quota limits the keys under a prefix. A limit of 0 means no limit. The JSON form is stored, so a new field
+// needs a new cluster version and a new backup format.
+type Quota struct {
+	Prefix []byte `json:"prefix"`
+	// Bytes limits the total length of the current keys and values.
+	Bytes int64 `json:"bytes,omitempty"`
+	Keys  int64 `json:"keys,omitempty"`
+	// Rate limits the puts per second through all nodes together.
+	Rate int64 `json:"rate,omitempty"`
+	// LogOnly admits the writes that exceed a limit.
+	LogOnly bool `json:"log_only,omitempty"`
+}
+
+// Validate returns an error that wraps ErrInvalid, or nil.
+func (q Quota) Validate() error {
+	switch {
+	case len(q.Prefix) == 0 || len(q.Prefix) > MaxPrefix:
+		return fmt.Errorf("%w: the prefix must have 1 to %d bytes", ErrInvalid, MaxPrefix)
+	case min(q.Bytes, q.Keys, q.Rate) < 0:
+		return fmt.Errorf("%w: a limit is negative", ErrInvalid)
+	case max(q.Bytes, q.Keys, q.Rate) == 0:
+		return fmt.Errorf("%w: it needs a limit on bytes, keys or writes per second; to lift all limits, remove it", ErrInvalid)
+	}
+	return nil
+}
+
+// Table holds all quotas of a cluster. It is immutable.
+type Table struct {
+	// Version counts the changes, including the removal of the last quota.
+	Version uint64 `json:"version"`
+	// List is ordered by prefix.
+	List []Quota `json:"list,omitempty"`
+}
+
+// Find returns the position of a prefix in List, or the position at which it would be inserted.
+func (t Table) Find(prefix []byte) (int, bool) {
+	return slices.BinarySearchFunc(t.List, prefix, func(q Quota, prefix []byte) int { return bytes.Compare(q.Prefix, prefix) })
+}
+
+// Without returns the next version of the table, which lacks the quota of a prefix.
+func (t Table) Without(prefix []byte) Table {
+	next := Table{Version: t.Version + 1}
+	for _, q := range t.List {
+		if !bytes.Equal(q.Prefix, prefix) {
+			next.List = append(next.List, q)
+		}
+	}
+	return next
+}
+
+// With returns the next version of the table, in which q replaces any quota of the same prefix.
+func (t Table) With(q Quota) Table {
+	next := t.Without(q.Prefix)
+	at, _ := next.Find(q.Prefix)
+	next.List = slices.Insert(next.List, at, q)
+	return next
+}
