@@ -44,6 +44,7 @@ type Store struct {
 	awaiting atomic.Int64
 	sweep    sweeper
 	counters counters
+	sizes    atomic.Pointer[SizeObserver]
 }
 
 // state is one published state. It is immutable.
@@ -98,6 +99,7 @@ func (s *Store) BeginReload() { s.generation.Add(1) }
 // where they are: what they have missed they read from history, and those whose
 // next revision is compacted are told so.
 func (s *Store) Reload() error {
+	s.sizes.Store(nil)
 	s.generation.Add(1)
 	st, err := s.load()
 	if err != nil {

@@ -218,6 +218,9 @@ func (w *Writer) before(key []byte, old *item) *item {
 
 // index brings the trees up to version it, which follows old.
 func (w *Writer) index(it, old *item) {
+	if o := w.s.sizes.Load(); o != nil {
+		o.changed(it, old)
+	}
 	if old != nil {
 		w.live -= old.bytes()
 	}
