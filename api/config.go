@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/mount"
+	"github.com/latchkey-db/latchkey/internal/tenant"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -93,6 +94,8 @@ type Config struct {
 	// QuotaBytes bounds the logical size of all retained versions. Zero:
 	// DefaultQuotaBytes; negative: no bound.
 	QuotaBytes int64
+	// Tenants enforces the tenant quotas. It may be nil.
+	Tenants *tenant.Enforcer
 
 	// ElectionTimeout is the time after which a shard without its leader elects
 	// another. The shortest lease and the patience of streams that require a

@@ -5,18 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/tenant"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -175,6 +178,9 @@ func toStatus(err error) error {
 	if short := (*diskspace.ShortError)(nil); errors.As(err, &short) {
 		return status.Error(codes.ResourceExhausted, "latchkey: "+err.Error())
 	}
+	if over := (*tenant.ExceededError)(nil); errors.As(err, &over) {
+		return overQuota(over)
+	}
 	var wide *router.WideError
 	if errors.As(err, &wide) {
 		return unimplemented(severalShards + ": " + wide.Where())
@@ -220,6 +226,20 @@ func wrongField(wrong *lock.FieldError) error {
 func deadlocked(d *latchkeyv1.Deadlock) error {
 	s := status.Newf(codes.Aborted, "latchkey: deadlock: %d clients wait for each other", len(d.GetCycle()))
 	return withDetails(s, d)
+}
+
+// overQuota is the error of a write that a tenant quota rejects. Only that of a rate has a retry delay.
+func overQuota(over *tenant.ExceededError) error {
+	s := status.New(codes.ResourceExhausted, "latchkey: "+over.Error())
+	if over.RetryAfter == 0 {
+		return s.Err()
+	}
+	return withDetails(s, &errdetails.RetryInfo{RetryDelay: durationpb.New(over.RetryAfter)})
+}
+
+// retryDelay returns the delay in an error's details, or 0.
+func retryDelay(err error) time.Duration {
+	return detailOf[*errdetails.RetryInfo](err).GetRetryDelay().AsDuration()
 }
 
 // withDetails returns a status with details, if they can be told.

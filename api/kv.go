@@ -80,15 +80,23 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 
 // Put writes one key.
 func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	if err := s.admit.reserve(ctx, costPut(r)); err != nil {
+	reviewed := s.admit.needsReview(r)
+	if err := s.admit.reserveUnless(ctx, reviewed, costPut(r)); err != nil {
 		return nil, err
 	}
 	if err := checkPut(r); err != nil {
 		return nil, err
 	}
-	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.PutResponse, error) {
+	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (_ *pb.PutResponse, err error) {
 		if err := s.mayWrite(ctx, r, true); err != nil {
 			return nil, err
+		}
+		if reviewed {
+			var p permit
+			if p, err = s.review(ctx, txnOfPut(r), 0); err != nil {
+				return nil, err
+			}
+			defer func() { p.done(thenPath, err) }()
 		}
 		return s.store.Put(ctx, r)
 	})
@@ -119,19 +127,30 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 
 // Txn runs a transaction. What reads only is served under every alarm.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return s.txn(ctx, r, anyPut(r, s.admit.needsReview))
+}
+
+func (s *kvService) txn(ctx context.Context, r *pb.TxnRequest, reviewed bool) (*pb.TxnResponse, error) {
 	cost := costTxn(r)
-	if err := s.admit.reserve(ctx, cost); err != nil {
+	if err := s.admit.reserveUnless(ctx, reviewed, cost); err != nil {
 		return nil, err
 	}
 	if err := s.rules.txn(r); err != nil {
 		return nil, err
 	}
 	readOnly := isReadOnly(r)
-	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.TxnResponse, error) {
+	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (resp *pb.TxnResponse, err error) {
 		if !readOnly {
 			if err := s.mayWrite(ctx, r, cost > 0); err != nil {
 				return nil, err
 			}
+		}
+		if reviewed {
+			var p permit
+			if p, err = s.review(ctx, r, 0); err != nil {
+				return nil, err
+			}
+			defer func() { p.done(resp, err) }()
 		}
 		return s.store.Txn(ctx, r)
 	})

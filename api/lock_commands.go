@@ -26,14 +26,29 @@ func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.
 			cost += keyOverhead + len(op.GetKey()) + len(op.GetValue())
 		}
 	}
-	if err := s.kv.admit.reserve(ctx, cost); err != nil {
+	// Tenant quotas apply only to new queue entries; see rewritesEntry.
+	reviewed := c.GetModRevision() == 0 && s.kv.admit.tenants.Covers(c.GetKey()) && !isBeyondQuota(ctx)
+	if err := s.kv.admit.reserveUnless(ctx, reviewed, cost); err != nil {
 		return nil, err
 	}
 	return checked(ctx, s.kv.gate, needUser, func(ctx context.Context) (*lockcmd.Result, error) {
 		if err := s.kv.mayWrite(ctx, c, cost > 0); err != nil {
 			return nil, err
 		}
-		return s.commands.ApplyLock(ctx, c)
+		if !reviewed {
+			return s.commands.ApplyLock(ctx, c)
+		}
+		p, err := s.kv.review(ctx, c.Txn(), leaseOverhead*len(c.GetGrants()))
+		if err != nil {
+			return nil, err
+		}
+		result, err := s.commands.ApplyLock(ctx, c)
+		if err == nil && result.Status == lockcmd.Applied {
+			p.done(thenPath, nil)
+		} else {
+			p.done(elsePath, err)
+		}
+		return result, err
 	})
 }
 

@@ -28,6 +28,9 @@ var (
 
 // Txn runs a transaction.
 func (s lockStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if isBeyondQuota(ctx) || rewritesEntry(r) {
+		return s.kv.txn(ctx, r, false)
+	}
 	return s.kv.Txn(ctx, r)
 }
 

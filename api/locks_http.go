@@ -212,7 +212,7 @@ func httpCode(err error) int {
 		return http.StatusUnauthorized
 	case errors.Is(err, rpctypes.ErrGRPCCompacted):
 		return http.StatusGone
-	case text(err) == text(errTooManyRequests), errors.Is(err, errTooManyHolds), errors.Is(err, errTooManyWaiters):
+	case text(err) == text(errTooManyRequests), errors.Is(err, errTooManyHolds), errors.Is(err, errTooManyWaiters), retryDelay(err) > 0:
 		return http.StatusTooManyRequests
 	}
 	switch status.Code(err) {

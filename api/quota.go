@@ -3,8 +3,11 @@ package api
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/tenant"
 )
 
 // DefaultQuotaBytes is the quota where none is set, etcd's.
@@ -24,7 +27,12 @@ type admission struct {
 	size func() int64
 	// quota is in bytes; negative means none.
 	quota int64
-	log   *slog.Logger
+	// copying is the size of the stored values that admitted puts with ignore_value are about to copy. No queue
+	// bounds it, because their requests are small.
+	copying atomic.Int64
+	// tenants may be nil.
+	tenants *tenant.Enforcer
+	log     *slog.Logger
 }
 
 type beyondQuotaKey struct{}
@@ -132,17 +140,19 @@ func costPut(r *pb.PutRequest) int {
 }
 
 // costTxn is the cost of a transaction's dearer branch, nested ones included.
-func costTxn(r *pb.TxnRequest) int {
-	return max(costBranch(r.GetSuccess()), costBranch(r.GetFailure()))
+func costTxn(r *pb.TxnRequest) int { return dearestPath(r, costPut) }
+
+func dearestPath(r *pb.TxnRequest, cost func(*pb.PutRequest) int) int {
+	return max(costBranch(r.GetSuccess(), cost), costBranch(r.GetFailure(), cost))
 }
 
-func costBranch(ops []*pb.RequestOp) int {
+func costBranch(ops []*pb.RequestOp, cost func(*pb.PutRequest) int) int {
 	sum := 0
 	for _, op := range ops {
 		if p := op.GetRequestPut(); p != nil {
-			sum += costPut(p)
+			sum += cost(p)
 		} else if t := op.GetRequestTxn(); t != nil {
-			sum += costTxn(t)
+			sum += dearestPath(t, cost)
 		}
 	}
 	return sum

@@ -5,7 +5,7 @@ info:
   description: >-
     Locks with fencing tokens and shard administration, on the client port. docs/lock-api.md and
     docs/sharding.md explain each call. If authentication is enabled, send an auth token in the Authorization
-    header. The shard calls then require the root role.
+    header. The shard, placement and quota calls then require the root role.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -249,6 +249,41 @@ paths:
           description: The status after the change.
           content: {application/json: {schema: {$ref: '#/components/schemas/Placement'}}}
         default: {$ref: '#/components/responses/Failed'}
+  /api/v1/quotas:
+    get:
+      operationId: listQuotas
+      summary: List the tenant quotas with their usage.
+      responses:
+        '200':
+          description: All quotas.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Quotas'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/quotas/set:
+    post:
+      operationId: setQuota
+      summary: Create or change the quota of a prefix.
+      description: Nothing is changed after 400, 404 and 409. After 503 the outcome is unknown.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/SetQuota'}}}
+      responses:
+        '200':
+          description: All quotas.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Quotas'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/quotas/remove:
+    post:
+      operationId: removeQuota
+      summary: Remove the quota of a prefix.
+      description: Nothing is changed after 400, 404 and 409. After 503 the outcome is unknown.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/RemoveQuota'}}}
+      responses:
+        '200':
+          description: All quotas.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Quotas'}}}
+        default: {$ref: '#/components/responses/Failed'}
 components:
   securitySchemes:
     token: {type: apiKey, in: header, name: Authorization}
@@ -267,6 +302,7 @@ components:
         400 for an invalid field, 401 without a valid auth token, 403 if the caller lacks the lock, the session or
         the permission, 404 and 405 for unknown paths and methods, 410 for compacted history, 413 for an oversized
         body, 429 for too many requests, holds or waiters, 503 if the outcome is unknown, 507 if the store is full.
+        A tenant quota returns 429 for its write rate, and 507 for its other limits.
       content: {application/json: {schema: {$ref: '#/components/schemas/Error'}}}
   schemas:
     Acquire:
@@ -523,6 +559,43 @@ components:
       properties:
         node: {type: string, description: A name or a hexadecimal member ID.}
         cancel: {type: boolean, description: Let the node hold replicas again.}
+    SetQuota:
+      type: object
+      description: Give either prefix or prefix_base64. Omitted limits keep their values.
+      additionalProperties: false
+      properties:
+        prefix: {type: string}
+        prefix_base64: {type: string}
+        max_bytes: {type: integer, format: int64, description: 0 means no limit.}
+        max_keys: {type: integer, format: int64, description: 0 means no limit.}
+        max_writes_per_second: {type: integer, format: int64, description: 0 means no limit.}
+        log_only: {type: boolean, description: Log the writes over a limit instead of rejecting them.}
+    RemoveQuota:
+      type: object
+      description: Give either prefix or prefix_base64.
+      additionalProperties: false
+      properties:
+        prefix: {type: string}
+        prefix_base64: {type: string}
+    Quotas:
+      type: object
+      properties:
+        quotas: {type: array, items: {$ref: '#/components/schemas/Quota'}}
+        stale: {type: boolean, description: The node could not confirm that it knows the latest quotas.}
+    Quota:
+      type: object
+      description: prefix is omitted if it is not valid UTF-8.
+      properties:
+        prefix: {type: string}
+        prefix_base64: {type: string}
+        max_bytes: {type: integer, format: int64, description: 0 means no limit.}
+        max_keys: {type: integer, format: int64, description: 0 means no limit.}
+        max_writes_per_second: {type: integer, format: int64, description: 0 means no limit.}
+        log_only: {type: boolean, description: Log the writes over a limit instead of rejecting them.}
+        bytes: {type: integer, format: int64, description: The total length of the current keys and values.}
+        keys: {type: integer, format: int64}
+        writes_per_second: {type: number, format: double, description: 'Recent puts at all nodes, including rejected ones.'}
+        incomplete: {type: boolean, description: A shard did not respond. Its last known usage is included.}
     PlacementSettings:
       type: object
       description: In a request, omitted settings keep their values, and 0 restores the default of a time or a threshold.

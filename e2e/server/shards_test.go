@@ -64,11 +64,11 @@ func (a shardAdmin) await(text, path string) {
 	}))
 }
 
-// command returns a subcommand of latchkey shard, or latchkey placement if that is the first argument.
+// command returns a subcommand of latchkey shard, unless the first argument is placement or quota.
 func (a shardAdmin) command(args ...string) *exec.Cmd {
 	a.t.Helper()
 	bin, err := harness.Server()
-	if args[0] != "placement" {
+	if args[0] != "placement" && args[0] != "quota" {
 		args = append([]string{"shard"}, args...)
 	}
 	cmd := exec.CommandContext(a.Bound(), harness.Must(a.t, bin, err), args...)
@@ -223,6 +223,9 @@ func TestShardCallsNeedRoot(t *testing.T) {
 		{placementPath, ""},
 		{setPath, `{"paused":true}`},
 		{drainPath, `{"node":"n"}`},
+		{quotasPath, ""},
+		{setQuotaPath, `{"prefix":"a","max_keys":1}`},
+		{removeQuotaPath, `{"prefix":"a"}`},
 		{movePath, `{"shard":2,"from":"a","to":"b"}`},
 	} {
 		a.want(401, "user name is empty", call[0], call[1])
@@ -235,7 +238,7 @@ func TestShardCallsNeedRoot(t *testing.T) {
 
 	var got []string
 	for _, r := range records(t, a.Process, "audit") {
-		if slices.Contains([]any{"Split", "Merge", "SetPlacement", "Drain", "MoveReplica"}, r["action"]) {
+		if slices.Contains([]any{"Split", "Merge", "SetPlacement", "Drain", "SetQuota", "RemoveQuota", "MoveReplica"}, r["action"]) {
 			got = append(got, fmt.Sprintf("%v %v@%v %v: %v", r["action"], r["user"], r["remote"], r["target"], r["result"]))
 		}
 	}
@@ -244,6 +247,8 @@ func TestShardCallsNeedRoot(t *testing.T) {
 		`Merge @127.0.0.1 ["m"]: etcdserver: user name is empty`, `Merge app@127.0.0.1 ["m"]: etcdserver: permission denied`,
 		`SetPlacement @127.0.0.1 paused=true: etcdserver: user name is empty`, `SetPlacement app@127.0.0.1 paused=true: etcdserver: permission denied`,
 		`Drain @127.0.0.1 n: etcdserver: user name is empty`, `Drain app@127.0.0.1 n: etcdserver: permission denied`,
+		`SetQuota @127.0.0.1 "a" max_keys=1: etcdserver: user name is empty`, `SetQuota app@127.0.0.1 "a" max_keys=1: etcdserver: permission denied`,
+		`RemoveQuota @127.0.0.1 "a": etcdserver: user name is empty`, `RemoveQuota app@127.0.0.1 "a": etcdserver: permission denied`,
 		`MoveReplica @127.0.0.1 shard 2 from "a" to "b": etcdserver: user name is empty`,
 		`MoveReplica app@127.0.0.1 shard 2 from "a" to "b": etcdserver: permission denied`,
 		`Split root@127.0.0.1 ["m"]: ok`, `SetPlacement root@127.0.0.1 paused=true: ok`,

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"errors"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -11,10 +12,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/quota"
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// refusals are the errors after which the shards are unchanged.
+// refusals are the errors after which nothing has changed.
 var refusals = []struct {
 	is   error
 	code codes.Code
@@ -42,13 +44,18 @@ var refusals = []struct {
 	{system.ErrNotMember, codes.NotFound},
 	{system.ErrMoving, codes.FailedPrecondition},
 	{system.ErrBadMove, codes.FailedPrecondition},
+	{quota.ErrInvalid, codes.InvalidArgument},
+	{quota.ErrNotFound, codes.NotFound},
+	{quota.ErrTooMany, codes.FailedPrecondition},
+	{quota.ErrVersion, codes.FailedPrecondition},
+	{quota.ErrContended, codes.Aborted},
 }
 
 // status translates an error of the driver.
-func (p *placement) status(err error) error {
+func (p mounted) status(err error) error {
 	for _, r := range refusals {
 		if errors.Is(err, r.is) {
-			return status.Error(r.code, "latchkey: "+err.Error())
+			return status.Error(r.code, "latchkey: "+strings.TrimPrefix(err.Error(), "quota: "))
 		}
 	}
 	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {

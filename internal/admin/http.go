@@ -34,10 +34,10 @@ type drainJSON struct {
 	Cancel bool   `json:"cancel"`
 }
 
-// Routes returns the endpoints under /api/v1/shards and /api/v1/placement.
+// Routes returns the endpoints under /api/v1/shards, /api/v1/placement and /api/v1/quotas.
 func (*Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
 	h := handlers{latchkeyv1.NewPlacementClient(conn)}
-	return []mount.Route{
+	return append([]mount.Route{
 		{Method: http.MethodGet, Path: "shards", Response: List{}, Serve: h.list},
 		{Method: http.MethodPost, Path: "shards/split", Request: splitJSON{}, Response: List{}, Serve: h.split},
 		{Method: http.MethodPost, Path: "shards/merge", Request: mergeJSON{}, Response: List{}, Serve: h.merge},
@@ -45,7 +45,7 @@ func (*Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
 		{Method: http.MethodGet, Path: "placement", Response: Status{}, Serve: h.status},
 		{Method: http.MethodPost, Path: "placement/set", Request: settingsJSON{}, Response: Status{}, Serve: h.set},
 		{Method: http.MethodPost, Path: "placement/drain", Request: drainJSON{}, Response: Status{}, Serve: h.drain},
-	}
+	}, quotaHandlers{latchkeyv1.NewQuotasClient(conn)}.routes()...)
 }
 
 type handlers struct{ calls latchkeyv1.PlacementClient }
@@ -72,14 +72,11 @@ func (h handlers) merge(ctx context.Context, decode func(any) error) (any, error
 	if err := decode(&r); err != nil {
 		return nil, err
 	}
-	if (r.Key == "") == (r.KeyBase64 == "") {
-		return nil, invalid("give either key or key_base64")
-	}
-	keys, err := decodeKeys("key", []string{r.Key}, []string{r.KeyBase64})
+	key, err := decodeKey("key", r.Key, r.KeyBase64)
 	if err != nil {
 		return nil, err
 	}
-	return result(h.calls.Merge(ctx, &latchkeyv1.MergeRequest{Key: append(keys[0], keys[1]...)})) // one of them is empty
+	return result(h.calls.Merge(ctx, &latchkeyv1.MergeRequest{Key: key}))
 }
 
 func (h handlers) move(ctx context.Context, decode func(any) error) (any, error) {
@@ -121,6 +118,18 @@ func (h handlers) drain(ctx context.Context, decode func(any) error) (any, error
 	}
 	status, err := h.calls.Drain(ctx, &latchkeyv1.DrainRequest{Node: r.Node, Cancel: r.Cancel})
 	return StatusOf(status), err
+}
+
+// decodeKey returns the key in a field or in its base64 variant.
+func decodeKey(field, text, encoded string) ([]byte, error) {
+	if (text == "") == (encoded == "") {
+		return nil, invalid("give either %[1]s or %[1]s_base64", field)
+	}
+	keys, err := decodeKeys(field, []string{text}, []string{encoded})
+	if err != nil {
+		return nil, err
+	}
+	return append(keys[0], keys[1]...), nil // one of them is empty
 }
 
 // decodeKeys returns the keys of a field and of its base64 variant.

@@ -40,7 +40,7 @@ func (s *Service) status(ctx context.Context) *latchkeyv1.PlacementStatus {
 }
 
 // change runs an audited change for root, with a state that is current.
-func (p *placement) change(ctx context.Context, action, target string, run func() error) error {
+func (p mounted) change(ctx context.Context, action, target string, run func() error) error {
 	return p.host.Audit(ctx, action, target, func() error {
 		if err := p.host.RequireRoot(ctx); err != nil {
 			return err

@@ -1,5 +1,5 @@
-// Package admin is the administrative API: the gRPC service latchkey.v1.Placement and its HTTP form under
-// /api/v1/shards and /api/v1/placement. A node mounts it on package api.
+// Package admin is the administrative API: the gRPC services latchkey.v1.Placement and latchkey.v1.Quotas, and their
+// HTTP form under /api/v1. A node mounts it on package api.
 package admin
 
 import (
@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/internal/tenant"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -29,6 +30,7 @@ type Config struct {
 	// Board and Reporter give the figures of remote and local shards.
 	Board    *reports.Board
 	Reporter *reports.Reporter
+	Tenants  *tenant.Enforcer
 	// Election is Raft's election timeout.
 	Election time.Duration
 }
@@ -58,17 +60,22 @@ func (s *Service) Close() {
 	s.wg.Wait()
 }
 
-// Register adds the Placement service to a gRPC server.
+// Register adds the services to a gRPC server.
 func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {
-	latchkeyv1.RegisterPlacementServer(g, &placement{s: s, host: host})
+	latchkeyv1.RegisterPlacementServer(g, &placement{mounted: mounted{s, host}})
+	latchkeyv1.RegisterQuotasServer(g, &quotas{mounted: mounted{s, host}})
+}
+
+// mounted is the Service on one server.
+type mounted struct {
+	s    *Service
+	host mount.Host
 }
 
 // placement implements latchkey.v1.Placement.
 type placement struct {
 	latchkeyv1.UnsafePlacementServer
-
-	s    *Service
-	host mount.Host
+	mounted
 }
 
 type progressStream = grpc.ServerStreamingServer[latchkeyv1.ReshardProgress]

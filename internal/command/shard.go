@@ -30,8 +30,9 @@ type sharder struct {
 	// moved is the decoded request of shard move.
 	moved latchkeyv1.MoveReplicaRequest
 
-	calls latchkeyv1.PlacementClient
-	out   *printer
+	calls  latchkeyv1.PlacementClient
+	quotas latchkeyv1.QuotasClient
+	out    *printer
 	// notes receives progress and warnings, so that standard output holds only the list.
 	notes io.Writer
 }
@@ -113,6 +114,7 @@ func (sh *sharder) withClient(ctx context.Context, s Streams, run func(context.C
 	}
 	defer func() { _ = etcd.Close() }()
 	sh.calls, sh.out = latchkeyv1.NewPlacementClient(etcd.ActiveConnection()), newPrinter(s.Out, sh.json)
+	sh.quotas = latchkeyv1.NewQuotasClient(etcd.ActiveConnection())
 	return run(ctx)
 }
 

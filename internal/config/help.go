@@ -13,6 +13,7 @@ const helpIntro = `Usage:
   latchkey lock ...     run a command under a lock (lock --help)
   latchkey locks ...    inspect locks and their waiters (locks --help)
   latchkey shard ...    list, split and merge shards (shard --help)
+  latchkey quota ...    limit the keys under a prefix (quota --help)
   latchkey snapshot ... verify and restore backups (snapshot --help)
   latchkey recover ...  build a backup after a loss of quorum (recover --help)
   latchkey completion   print a shell completion script (completion --help)

@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 
 	"internal/accept": {},
 	"internal/member": {
-		"internal/delivery", "internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
+		"internal/tenant", "internal/delivery", "internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
 		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/relay",
 		"internal/remote", "internal/replicas", "lock", "lock/deadlock", "placement", "router", "shard",
 		"system",
@@ -68,7 +68,7 @@ var allowed = map[string][]string{
 		"system",
 	},
 
-	"api":             {"internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
+	"api":             {"internal/tenant", "internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/budget", "internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -91,7 +91,7 @@ var allowed = map[string][]string{
 	"fence/fencesql":            {"fence", "fence/internal/statements"},
 	"fence/internal/statements": {"fence"},
 
-	"internal/admin":                {"api/latchkey/v1", "internal/mount", "internal/placement/driver", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "system"},
+	"internal/admin":                {"internal/quota", "internal/tenant", "api/latchkey/v1", "internal/mount", "internal/placement/driver", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "system"},
 	"internal/placement/driver":     {"api/latchkey/v1", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "system"},
 	"internal/placement/sample":     {"internal/keys", "internal/lockcmd", "internal/placement/reports", "internal/placement/shardmap", "lock/queue", "mvcc", "shard", "system"},
 	"internal/placement/planner":    {"internal/placement/shardmap"},
@@ -146,6 +146,7 @@ var allowed = map[string][]string{
 	"internal/share":                {},
 	"internal/sim":                  {},
 	"internal/quota":                {},
+	"internal/tenant":               {"internal/keys", "internal/periodic", "internal/placement/shardmap", "internal/quota", "internal/raft", "internal/share", "mvcc", "system"},
 	"internal/testenv":              {},
 }
 

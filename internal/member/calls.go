@@ -24,6 +24,7 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
 	}
+	s.Quotas = m.Tenants.Serve
 	m.handle(s)
 }
 

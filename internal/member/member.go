@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/relay"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/internal/tenant"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
@@ -42,8 +43,9 @@ type Member struct {
 	Resharding *reshard.Driver
 	Reporter   *reports.Reporter
 	Placing    *driver.Driver
-	// Router is set by StartRouter.
-	Router *router.Router
+	// Router and Tenants are set by StartRouter.
+	Router  *router.Router
+	Tenants *tenant.Enforcer
 	// Board holds the reports of all nodes.
 	Board reports.Board
 
@@ -121,6 +123,7 @@ func (m *Member) Close() {
 	m.background.Wait()
 	m.stopLeading()
 	if m.Router != nil {
+		m.Tenants.Close()
 		m.Router.Close()
 	}
 	if m.Network != nil {

@@ -103,6 +103,7 @@ func (m *Member) StartRouter() {
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 	})
 	m.Replicas.Connect(m.Router)
+	m.startTenants()
 }
 
 // Run starts the background work, and waits until the member may serve clients or ctx ends.

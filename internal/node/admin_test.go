@@ -18,7 +18,9 @@ type laggingHost struct {
 }
 
 func (h *laggingHost) RegisterService(_ *grpc.ServiceDesc, service any) {
-	h.service = service.(latchkeyv1.PlacementServer)
+	if s, ok := service.(latchkeyv1.PlacementServer); ok {
+		h.service = s
+	}
 }
 
 func (h *laggingHost) RequireRoot(context.Context) error {

@@ -208,10 +208,14 @@ func (n *Node) openServer(o *Options) error {
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
+		Tenants: n.member.Tenants,
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
 	})
 	if err := n.metrics.registry.Register(n.admin); err != nil {
 		return fmt.Errorf("register shard metrics: %w", err)
+	}
+	if err := n.metrics.registry.Register(n.member.Tenants); err != nil {
+		return fmt.Errorf("register quota metrics: %w", err)
 	}
 	n.server, err = api.NewServer(api.Config{
 		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, ShardOfKey: n.router.ShardOfKey, Leaderless: n.router.Leaderless,
@@ -220,7 +224,7 @@ func (n *Node) openServer(o *Options) error {
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
 		Log: o.Log, Metrics: n.metrics.registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,
-		QuotaBytes: c.QuotaBytes, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
+		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(),

@@ -18,15 +18,15 @@ const (
 // The reasons for which a change is rejected. Nothing was changed.
 var (
 	// ErrInvalid is returned for a bad prefix or limit.
-	ErrInvalid = errors.New("invalid quota")
+	ErrInvalid = errors.New("quota: invalid quota")
 	// ErrNotFound is returned for the removal of a quota that does not exist.
-	ErrNotFound = errors.New("no quota has this prefix")
+	ErrNotFound = errors.New("quota: no quota has this prefix")
 	// ErrTooMany is returned for a new quota beyond MaxQuotas.
-	ErrTooMany = fmt.Errorf("too many quotas (at most %d); remove one first", MaxQuotas)
+	ErrTooMany = fmt.Errorf("quota: too many quotas (at most %d); remove one first", MaxQuotas)
 	// ErrVersion is returned while some node does not support quotas.
-	ErrVersion = errors.New("cannot change quotas: a node runs an older version or has never started; upgrade and start all nodes first")
+	ErrVersion = errors.New("quota: a node runs an older version or has never started; upgrade and start all nodes first")
 	// ErrContended is returned if concurrent changes kept overtaking this one.
-	ErrContended = errors.New("the quotas are being changed concurrently; retry")
+	ErrContended = errors.New("quota: too many concurrent changes; retry")
 )
 
 // Quota limits the keys under a prefix. A limit of 0 means no limit. The JSON form is stored, so a new field

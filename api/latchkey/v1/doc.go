@@ -1,4 +1,4 @@
-// Package latchkeyv1 holds Latchkey's own gRPC services: Locks (locks.proto) and Placement (placement.proto).
+// Package latchkeyv1 holds Latchkey's own gRPC services: Locks (locks.proto), Placement (placement.proto) and Quotas (quotas.proto).
 package latchkeyv1
 
-//go:generate go run -C ../../../tools ./protogen ../api latchkey/v1/locks.proto latchkey/v1/placement.proto
+//go:generate go run -C ../../../tools ./protogen ../api latchkey/v1/locks.proto latchkey/v1/placement.proto latchkey/v1/quotas.proto

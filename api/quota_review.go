@@ -1,0 +1,130 @@
+package api
+
+import (
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/tenant"
+)
+
+// From crowdedPercent of the store's quota on, the history of tenants is limited. This lies above the
+// threshold of the default compaction. Every tenant may still have historyPercent of the store's quota.
+const crowdedPercent, historyPercent = 85, 1
+
+// needsReview reports whether the request's size is not enough to admit a put: it has a tenant quota, or
+// it copies a stored value.
+func (a *admission) needsReview(put *pb.PutRequest) bool {
+	return put.GetIgnoreValue() && a.quota >= 0 || a.tenants.Covers(put.GetKey())
+}
+
+// reserveUnless is reserve, except for a write that will be reviewed. That must not raise the alarm before its
+// tenant quota has had the chance to reject it.
+func (a *admission) reserveUnless(ctx context.Context, reviewed bool, cost int) error {
+	if reviewed {
+		return nil
+	}
+	return a.reserve(ctx, cost)
+}
+
+// permit holds the reservations of a reviewed write.
+type permit struct {
+	admit  *admission
+	ticket *tenant.Ticket
+	copied int64
+}
+
+// review admits a valid write of an identified caller against the tenant quotas and then the store's quota. extra
+// is its cost apart from the puts. Unless review fails, the caller must call done.
+func (s *kvService) review(ctx context.Context, txn *pb.TxnRequest, extra int) (p permit, err error) {
+	// The router checks again. This check keeps a caller from using up or probing the quota of another tenant.
+	users, err := s.gate.users.Users(ctx)
+	if err == nil {
+		err = users.Txn(auth.From(ctx), txn)
+	}
+	if err != nil {
+		return p, err
+	}
+	kept, err := s.keptValues(ctx, txn)
+	if err != nil {
+		return p, err
+	}
+	a := s.admit
+	cost := extra + dearestPath(txn, func(put *pb.PutRequest) int { return costPut(put) + kept[put] })
+	if a.tenants != nil {
+		w := tenant.Write{Txn: txn, Kept: kept, Read: s.readAsServer}
+		if a.quota > 0 && a.size()+a.copying.Load()+int64(cost) >= a.quota/100*crowdedPercent {
+			w.HistoryFloor = a.quota / 100 * historyPercent
+		}
+		if p.ticket, err = a.tenants.Admit(ctx, w); err != nil {
+			return p, err
+		}
+	}
+	p.admit, p.copied = a, int64(cost-extra-costTxn(txn))
+	others := a.copying.Add(p.copied) - p.copied
+	if err = a.reserve(ctx, cost); err == nil && p.copied > 0 && !a.fits(cost+int(others)) {
+		err = errTooManyRequests // no alarm: the other writes may fail, or be part of the size already
+	}
+	if err != nil {
+		p.done(nil, err)
+	}
+	return p, err
+}
+
+// done ends the reservations. resp gives the path that the write has taken. The zero permit does nothing.
+func (p permit) done(resp *pb.TxnResponse, err error) {
+	if p.copied > 0 {
+		p.admit.copying.Add(-p.copied)
+	}
+	if err != nil {
+		resp = nil
+	}
+	if p.ticket != nil {
+		p.ticket.Done(resp)
+	}
+}
+
+// thenPath and elsePath describe the outcome of a write that was reviewed in the form of a transaction.
+var thenPath, elsePath = &pb.TxnResponse{Succeeded: true}, &pb.TxnResponse{}
+
+// keptValues returns the lengths of the values that puts with ignore_value would copy. Like the store's size,
+// they may be stale.
+func (s *kvService) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept map[*pb.PutRequest]int, err error) {
+	kept = make(map[*pb.PutRequest]int)
+	anyPut(txn, func(put *pb.PutRequest) bool {
+		if put.GetIgnoreValue() {
+			var resp *pb.RangeResponse
+			resp, err = s.store.Peek(ctx, &pb.RangeRequest{Key: put.GetKey()}, 0)
+			for _, kv := range resp.GetKvs() {
+				kept[put] = len(kv.GetValue())
+			}
+		}
+		return err != nil
+	})
+	return kept, err
+}
+
+func (s *kvService) readAsServer(ctx context.Context, txn *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return s.store.Txn(auth.With(ctx, auth.Server), txn)
+}
+
+// anyPut reports whether a put in any branch satisfies match.
+func anyPut(txn *pb.TxnRequest, match func(*pb.PutRequest) bool) bool {
+	matches := func(op *pb.RequestOp) bool {
+		put, nested := op.GetRequestPut(), op.GetRequestTxn()
+		return put != nil && match(put) || nested != nil && anyPut(nested, match)
+	}
+	return slices.ContainsFunc(txn.GetSuccess(), matches) || slices.ContainsFunc(txn.GetFailure(), matches)
+}
+
+func txnOfPut(put *pb.PutRequest) *pb.TxnRequest {
+	return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}
+}
+
+// rewritesEntry reports whether a transaction of the lock service is a lock command on an existing queue entry.
+// Tenant quotas admit these: they include retries, releases and renewals.
+func rewritesEntry(txn *pb.TxnRequest) bool {
+	return len(txn.GetCompare()) > 0 && txn.GetCompare()[0].GetModRevision() != 0
+}

@@ -1,0 +1,38 @@
+package member
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/tenant"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// startTenants starts the enforcer of tenant quotas.
+func (m *Member) startTenants() {
+	m.Tenants = tenant.Start(tenant.Config{
+		Self: m.Roster.self, State: m.Cluster.State, Log: m.log,
+		Replica: func(id uint64) tenant.Replica {
+			if d := m.Replicas.Get(id); d != nil && d.Shape().HasShape() {
+				return measuredReplica{d}
+			}
+			return nil
+		},
+		Leader: func(id uint64) uint64 {
+			if d := m.Replicas.Serving()[id]; d != nil {
+				return m.Cluster.State().Shards[id].Replicas[d.Replica().Leader().ReplicaID]
+			}
+			report, _ := m.Board.Shard(id)
+			return report.Node
+		},
+		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+			return remote.CallQuotas(ctx, m.Network, node, request)
+		},
+	})
+}
+
+// measuredReplica implements tenant.Replica.
+type measuredReplica struct{ *shard.Data }
+
+// Between runs fn between two applied batches.
+func (r measuredReplica) Between(fn func()) { r.Replica().Between(fn) }

@@ -1,0 +1,171 @@
+// Package tenant measures the usage of tenant quotas and enforces them at the gateway. See docs/design/quotas.md.
+package tenant
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/share"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// interval is the time between two measurements of a shard, and between two exchanges of demand.
+const interval = 500 * time.Millisecond
+
+// Config describes the node that an Enforcer runs on.
+type Config struct {
+	Self uint64
+	// State returns the node's latest system state.
+	State func() *system.State
+	// Replica returns the local replica of a shard, or nil if there is none or it is not active yet.
+	Replica func(shard uint64) Replica
+	// Leader returns the node that probably leads a shard, or 0.
+	Leader func(shard uint64) uint64
+	// Call passes a request to Enforcer.Serve on another node.
+	Call func(ctx context.Context, node uint64, request []byte) ([]byte, error)
+	Log  *slog.Logger
+}
+
+// Enforcer admits the writes of one gateway, and measures the shards that its node leads.
+type Enforcer struct {
+	c     Config
+	table atomic.Pointer[table]
+
+	// mu protects the accounts and the fields below. Nothing blocks while it is held.
+	mu     sync.Mutex
+	meters map[Replica]*meter
+	// polls counts the measurements that have begun.
+	polls uint64
+	// busy holds the periodic calls in flight, so that a slow peer builds no queue.
+	busy map[task]bool
+
+	ctx  context.Context //nolint:containedctx // lives as long as the enforcer
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+}
+
+// task is the measurement of a shard, or the delivery of demand to a node.
+type task struct{ shard, node uint64 }
+
+// table holds the accounts for one version of the quotas and one epoch of the shard map.
+type table struct {
+	version, epoch uint64
+	accounts       map[string]*account
+	index          prefixes[*account]
+}
+
+// Start starts an enforcer. It sends nothing while there are no quotas.
+func Start(c Config) *Enforcer {
+	e := &Enforcer{c: c, meters: make(map[Replica]*meter), busy: make(map[task]bool)}
+	e.table.Store(new(table))
+	e.ctx, e.stop = context.WithCancel(context.Background())
+	e.wg.Go(func() { periodic.Run(e.ctx, interval, e.tick) })
+	return e
+}
+
+// Close stops the enforcer.
+func (e *Enforcer) Close() {
+	e.mu.Lock()
+	e.stop()
+	e.mu.Unlock()
+	e.wg.Wait()
+}
+
+// current returns the table of the latest system state.
+func (e *Enforcer) current() *table {
+	matches := func(t *table, s *system.State) bool {
+		return t.version == s.Quotas.Version && t.epoch == s.Cluster.Epoch
+	}
+	if t := e.table.Load(); matches(t, e.c.State()) {
+		return t
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	old, state := e.table.Load(), e.c.State()
+	if matches(old, state) {
+		return old
+	}
+	t := &table{version: state.Quotas.Version, epoch: state.Cluster.Epoch, accounts: make(map[string]*account)}
+	shards := state.Map.Ranges()
+	for _, q := range state.Quotas.List {
+		a := old.accounts[string(q.Prefix)]
+		if a == nil {
+			a = e.newAccount(q.Prefix)
+		}
+		a.limits = q
+		a.rate.divide(q.Rate)
+		a.follow(shards)
+		t.accounts[string(q.Prefix)] = a
+	}
+	t.index = newPrefixes(t.accounts)
+	e.table.Store(t)
+	return t
+}
+
+func (e *Enforcer) newAccount(prefix []byte) *account {
+	a := &account{prefix: prefix, parts: make(map[uint64]*part), exceeded: make(map[Limit]int64)}
+	a.rate.peers = make(map[uint64]peerDemand)
+	a.refresh.Join, a.refresh.Go = share.Same, e.spawn
+	a.refresh.Ask = func(ctx context.Context, none struct{}) (struct{}, error) {
+		pause(ctx, refreshDelay)
+		e.pollAll(ctx, e.byShard(map[string]*account{string(prefix): a}, false))
+		return none, nil
+	}
+	return a
+}
+
+// spawn runs fn in a goroutine that Close waits for.
+func (e *Enforcer) spawn(fn func(context.Context)) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.ctx.Err() != nil {
+		return raft.ErrStopped
+	}
+	e.wg.Go(func() { fn(e.ctx) })
+	return nil
+}
+
+// tick starts the periodic work.
+func (e *Enforcer) tick() {
+	t := e.current()
+	shards := e.byShard(t.accounts, true)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	maps.DeleteFunc(e.meters, func(_ Replica, m *meter) bool { return m.expire() })
+	for shard, accounts := range shards {
+		e.startLocked(task{shard: shard}, func() { e.poll(e.ctx, shard, accounts) })
+	}
+	r := request{Node: e.c.Self}
+	for _, a := range t.accounts {
+		a.rate.endInterval()
+		a.rate.divide(a.limits.Rate)
+		if a.rate.demand > 0 {
+			r.Demand = append(r.Demand, demand{a.prefix, a.rate.demand})
+		}
+	}
+	for node := range e.c.State().Nodes {
+		if node != e.c.Self && len(r.Demand) > 0 {
+			e.startLocked(task{node: node}, func() { _, _ = e.call(e.ctx, node, r) }) // the next message replaces a lost one
+		}
+	}
+}
+
+// startLocked runs a task in the background, unless it is still running.
+func (e *Enforcer) startLocked(t task, run func()) {
+	if e.busy[t] {
+		return
+	}
+	e.busy[t] = true
+	e.wg.Go(func() {
+		run()
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.busy, t)
+	})
+}

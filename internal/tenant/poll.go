@@ -1,0 +1,163 @@
+package tenant
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+)
+
+const (
+	// pollTimeout bounds a measurement, and retryDelay is the pause between its attempts.
+	pollTimeout = time.Second
+	retryDelay  = 100 * time.Millisecond
+	// refreshDelay precedes a measurement that a write has requested. It bounds their rate, and slows a
+	// client that retries rejected writes without a pause.
+	refreshDelay = 10 * time.Millisecond
+)
+
+// request is the peer message, in JSON. The response is a list with the usage of each of Prefixes.
+type request struct {
+	// Shard and Prefixes request a measurement.
+	Shard    uint64   `json:"shard,omitempty"`
+	Prefixes [][]byte `json:"prefixes,omitempty"`
+	// Node and Demand report the sender's recent puts per second.
+	Node   uint64   `json:"node,omitempty"`
+	Demand []demand `json:"demand,omitempty"`
+}
+
+type demand struct {
+	Prefix []byte  `json:"prefix"`
+	Rate   float64 `json:"rate"`
+}
+
+// Serve handles a request from the enforcer of another node.
+func (e *Enforcer) Serve(ctx context.Context, encoded []byte) ([]byte, error) {
+	var r request
+	if err := json.Unmarshal(encoded, &r); err != nil {
+		return nil, fmt.Errorf("decode quota request: %w", err)
+	}
+	if len(r.Prefixes) > 0 {
+		result, err := e.measureHere(ctx, r.Shard, r.Prefixes)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(result)
+	}
+	t := e.current()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, d := range r.Demand {
+		if a := t.accounts[string(d.Prefix)]; a != nil {
+			a.rate.peers[r.Node] = peerDemand{d.Rate, time.Now()}
+			a.rate.divide(a.limits.Rate)
+		}
+	}
+	return []byte("[]"), nil
+}
+
+func (e *Enforcer) call(ctx context.Context, node uint64, r request) (result []usage, _ error) {
+	if node == e.c.Self {
+		return e.measureHere(ctx, r.Shard, r.Prefixes)
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	encoded, err := json.Marshal(r)
+	if err == nil {
+		encoded, err = e.c.Call(ctx, node, encoded)
+	}
+	if err == nil {
+		err = json.Unmarshal(encoded, &result)
+	}
+	return result, err
+}
+
+// byShard groups accounts by their shards. Writes leave out the silent shards, so that they do not wait for them.
+func (e *Enforcer) byShard(accounts map[string]*account, withSilent bool) map[uint64][]*account {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	shards := make(map[uint64][]*account)
+	for _, a := range accounts {
+		for id, p := range a.parts {
+			if !p.retired && (withSilent || !p.silent) {
+				shards[id] = append(shards[id], a)
+			}
+		}
+	}
+	return shards
+}
+
+func (e *Enforcer) pollAll(ctx context.Context, shards map[uint64][]*account) {
+	var wg sync.WaitGroup
+	for shard, accounts := range shards {
+		wg.Go(func() { e.poll(ctx, shard, accounts) })
+	}
+	wg.Wait()
+}
+
+// poll measures one shard for some accounts.
+func (e *Enforcer) poll(ctx context.Context, shard uint64, accounts []*account) {
+	r, written := request{Shard: shard}, make([]usage, len(accounts))
+	e.mu.Lock()
+	e.polls++
+	number := e.polls
+	for i, a := range accounts {
+		r.Prefixes = append(r.Prefixes, a.prefix)
+		if p := a.parts[shard]; p != nil {
+			written[i] = p.written
+		}
+	}
+	e.mu.Unlock()
+
+	result := e.askLeader(ctx, r)
+	if ctx.Err() != nil {
+		return // this says nothing about the shard
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for i, a := range accounts {
+		if p := a.parts[shard]; p != nil && p.poll < number {
+			if p.silent = result == nil; !p.silent {
+				p.used, p.covered, p.poll = result[i], written[i], number
+			}
+			a.sum()
+		}
+	}
+}
+
+// askLeader returns a measurement, or nil if no leader responds in time.
+func (e *Enforcer) askLeader(ctx context.Context, r request) []usage {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	for ; ctx.Err() == nil; pause(ctx, retryDelay) {
+		for _, node := range e.candidates(r.Shard) {
+			if result, err := e.call(ctx, node, r); err == nil && len(result) == len(r.Prefixes) {
+				return result
+			}
+		}
+	}
+	return nil
+}
+
+// candidates returns the nodes with a replica of a shard, the probable leader first.
+func (e *Enforcer) candidates(shard uint64) (nodes []uint64) {
+	leader := e.c.Leader(shard)
+	if leader != 0 {
+		nodes = append(nodes, leader)
+	}
+	for _, node := range e.c.State().Shards[shard].Replicas {
+		if node != leader {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
