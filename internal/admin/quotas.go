@@ -6,6 +6,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/quota"
+	"github.com/latchkey-db/latchkey/internal/tenant"
 )
 
 // quotas implements latchkey.v1.Quotas.
@@ -19,9 +20,11 @@ func (q *quotas) ListQuotas(ctx context.Context, _ *latchkeyv1.ListQuotasRequest
 	if err := q.host.RequireRoot(ctx); err != nil {
 		return nil, err
 	}
-	current := q.s.catchUp(ctx)
-	list := q.list(ctx)
-	list.Stale = !current
+	if q.s.catchUp(ctx) {
+		return q.list(ctx), nil
+	}
+	list := quotaListOf(q.s.c.Tenants.Known()) // a measurement would only add another timeout
+	list.Stale = true
 	return list, nil
 }
 
@@ -53,8 +56,12 @@ func (q *quotas) RemoveQuota(ctx context.Context, r *latchkeyv1.RemoveQuotaReque
 }
 
 func (q *quotas) list(ctx context.Context) *latchkeyv1.QuotaList {
+	return quotaListOf(q.s.c.Tenants.List(ctx))
+}
+
+func quotaListOf(all []tenant.Status) *latchkeyv1.QuotaList {
 	list := new(latchkeyv1.QuotaList)
-	for _, s := range q.s.c.Tenants.List(ctx) {
+	for _, s := range all {
 		list.Quotas = append(list.Quotas, &latchkeyv1.Quota{
 			Prefix: s.Quota.Prefix, MaxBytes: s.Quota.Bytes, MaxKeys: s.Quota.Keys, MaxWritesPerSecond: s.Quota.Rate, LogOnly: s.Quota.LogOnly,
 			Bytes: s.Bytes, Keys: s.Keys, WritesPerSecond: s.Rate, Incomplete: s.Incomplete,

@@ -24,10 +24,11 @@ type Status struct {
 // List measures all quotas and returns them in the order of their prefixes.
 func (e *Enforcer) List(ctx context.Context) []Status {
 	e.pollAll(ctx, e.byShard(e.current().accounts, true))
-	return e.known()
+	return e.Known()
 }
 
-func (e *Enforcer) known() (list []Status) {
+// Known is List without a new measurement.
+func (e *Enforcer) Known() (list []Status) {
 	t := e.current()
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -59,7 +60,7 @@ func (*Enforcer) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector. It exports only the limits that are set.
 func (e *Enforcer) Collect(out chan<- prometheus.Metric) {
-	for _, s := range e.known() {
+	for _, s := range e.Known() {
 		emit := func(desc *prometheus.Desc, kind prometheus.ValueType, limit Limit, value float64) {
 			out <- prometheus.MustNewConstMetric(desc, kind, value, label(s.Quota.Prefix), string(limit))
 		}
