@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -16,23 +17,28 @@ import (
 // findPast looks up the versions in span as of revision rev. Where little has
 // changed since, they are mostly the current ones.
 func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *pb.RangeRequest) (found, error) {
-	c := newPastCollector(req)
+	c := r.newPastCollector(req)
 	if r.pending == nil {
 		changed, ok, err := r.changedSince(ctx, span, rev, fewChanges+r.count(span)/changesPart)
 		if err != nil {
 			return found{}, err
 		}
 		if ok {
-			err := r.findBehind(ctx, span, rev, changed, &c)
-			return c.found, err
+			return c.result(r.findBehind(ctx, span, rev, changed, &c))
 		}
 	}
+	var stopped error
 	err := r.eachPast(ctx, span, rev, func(v *pastVersion) bool {
-		c.past(v)
-		return true
+		if c.past(v); c.count%ctxInterval == 0 {
+			stopped = r.scanned(ctx, ctxInterval)
+		}
+		return stopped == nil
 	})
-	return c.found, err
+	return c.result(cmp.Or(err, stopped))
 }
+
+// eagerBytes bounds the values that a scan of the past copies. The others are loaded once they are charged.
+const eagerBytes = 256 << 10
 
 // pastCollector gathers the versions that answer a request for the past.
 type pastCollector struct {
@@ -41,16 +47,34 @@ type pastCollector struct {
 	// or no values are.
 	limit      int
 	none, bare bool
+	// ranking, if not nil, takes the versions instead of items.
+	ranking *ranking
+	// copied counts the bytes of copied values. Versions above the revision stored cannot be loaded later.
+	copied int
+	stored int64
 	// block and slab are where the next ones are put.
 	block []item
 	slab  slab
 }
 
-func newPastCollector(req *pb.RangeRequest) pastCollector {
-	return pastCollector{
+func (r *reader) newPastCollector(req *pb.RangeRequest) pastCollector {
+	c := pastCollector{
+		ranking: r.newRanking(req), stored: math.MaxInt64,
 		limit: rangeLimit(req), none: req.CountOnly,
 		bare: req.KeysOnly && req.SortTarget != pb.RangeRequest_VALUE, slab: slab{rest: math.MaxInt},
 	}
+	if r.pending != nil {
+		c.stored = r.pending.base
+	}
+	return c
+}
+
+// result returns the outcome of a scan that ended with err.
+func (c *pastCollector) result(err error) (found, error) {
+	if err == nil && c.ranking != nil {
+		c.items, err = c.ranking.items()
+	}
+	return c.found, err
 }
 
 // full reports whether further versions only count.
@@ -68,15 +92,20 @@ func (c *pastCollector) past(v *pastVersion) {
 	it := &c.block[0]
 	c.block = c.block[1:]
 	*it = newItem(c.slab.clone(v.key), v.at, v.rec)
-	if !c.bare {
+	if !c.bare && (c.copied+len(v.rec.value) <= eagerBytes || v.at.rev > c.stored) {
+		c.copied += len(v.rec.value)
 		it.value = c.slab.clone(v.rec.value)
 	}
-	c.items = append(c.items, it)
+	c.current(it)
 }
 
-// current takes a current version.
+// current takes a version that stays valid.
 func (c *pastCollector) current(it *item) {
-	if !c.full() {
+	switch {
+	case c.full():
+	case c.ranking != nil:
+		c.ranking.offer(it)
+	default:
 		c.items = append(c.items, it)
 	}
 }

@@ -1,13 +1,13 @@
 package mvcc
 
 import (
-	"bytes"
 	"context"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
@@ -27,7 +27,7 @@ func (r *reader) rangeKeys(ctx context.Context, req *pb.RangeRequest) (*pb.Range
 }
 
 func (r *reader) rangeUncounted(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	f, err := r.find(ctx, req)
+	f, err := r.choose(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -35,14 +35,16 @@ func (r *reader) rangeUncounted(ctx context.Context, req *pb.RangeRequest) (*pb.
 	if req.CountOnly {
 		return resp, nil
 	}
-	if r.childrenOf != nil {
-		f.items = slices.DeleteFunc(f.items, func(it *item) bool { return !it.leasedChild(r.childrenOf) })
+	if m := budget.MeterOf(ctx); m != nil {
+		if err := m.Charge(ctx, responseSize(req, f.items)); err != nil {
+			return nil, err
+		}
 	}
-	if hasFilters(req) {
-		f.items = slices.DeleteFunc(f.items, func(it *item) bool { return filtered(req, it) })
-	}
-	if err := r.sort(ctx, req, f.items); err != nil {
-		return nil, err
+	if req.SortTarget == pb.RangeRequest_VALUE && len(f.items) > 1 {
+		if err := r.hold(ctx, f.items); err != nil {
+			return nil, err
+		}
+		sortItems(req, f.items)
 	}
 	if req.Limit > 0 && int64(len(f.items)) > req.Limit {
 		f.items = f.items[:req.Limit]
@@ -50,6 +52,25 @@ func (r *reader) rangeUncounted(ctx context.Context, req *pb.RangeRequest) (*pb.
 	}
 	resp.Kvs, err = r.kvs(ctx, req, f.items)
 	return resp, err
+}
+
+// choose finds and filters the versions of a response. It also sorts them, unless that needs their values.
+func (r *reader) choose(ctx context.Context, req *pb.RangeRequest) (found, error) {
+	defer r.turn.Release()
+	f, err := r.find(ctx, req)
+	if err != nil {
+		return found{}, err
+	}
+	if r.childrenOf != nil {
+		f.items = slices.DeleteFunc(f.items, func(it *item) bool { return !it.leasedChild(r.childrenOf) })
+	}
+	if hasFilters(req) {
+		f.items = slices.DeleteFunc(f.items, func(it *item) bool { return filtered(req, it) })
+	}
+	if req.SortTarget != pb.RangeRequest_VALUE {
+		sortItems(req, f.items)
+	}
+	return f, nil
 }
 
 // find looks up the versions in a request's span, as many as rangeKeys needs.
@@ -74,6 +95,9 @@ func (r *reader) find(ctx context.Context, req *pb.RangeRequest) (found, error) 
 	case r.byCreation(req, span):
 		return found{items: r.firstCreated(span.Start, req), count: r.count(span)}, nil
 	}
+	if k := r.newRanking(req); k != nil {
+		return k.findCurrent(ctx, span)
+	}
 	return r.findCurrent(ctx, span, rangeLimit(req))
 }
 
@@ -83,13 +107,13 @@ func (r *reader) findCurrent(ctx context.Context, span keys.Span, limit int) (fo
 	f := found{count: -1}
 	if limit == 0 {
 		f.count = r.count(span)
-		f.items = make([]*item, 0, f.count)
+		f.items = make([]*item, 0, min(f.count, heavyScan))
 	}
 	var err error
 	r.ascend(span, func(it *item) bool {
 		f.items = append(f.items, it)
 		if len(f.items)%ctxInterval == 0 {
-			err = ctx.Err()
+			err = r.scanned(ctx, ctxInterval)
 		}
 		return err == nil && len(f.items) != limit
 	})
@@ -109,33 +133,16 @@ func (r *reader) findCurrent(ctx context.Context, span keys.Span, limit int) (fo
 // the caller still waits.
 const ctxInterval = 1024
 
-// sort brings items, which are in key order, into the order of req. Equal ones
+// sortItems brings items, which are in key order, into the order of req. Equal ones
 // stay in key order.
-func (r *reader) sort(ctx context.Context, req *pb.RangeRequest, items []*item) error {
-	var compare func(a, b *item) int
+func sortItems(req *pb.RangeRequest, items []*item) {
 	switch {
-	case len(items) < 2 || req.SortTarget == pb.RangeRequest_KEY && req.SortOrder != pb.RangeRequest_DESCEND:
-		return nil
-	case req.SortTarget == pb.RangeRequest_KEY:
+	case len(items) < 2:
+	case req.SortTarget != pb.RangeRequest_KEY:
+		slices.SortStableFunc(items, orderOf(req))
+	case req.SortOrder == pb.RangeRequest_DESCEND:
 		slices.Reverse(items)
-		return nil
-	case req.SortTarget == pb.RangeRequest_VALUE:
-		if err := r.hold(ctx, items); err != nil {
-			return err
-		}
-		compare = func(a, b *item) int { return bytes.Compare(a.value, b.value) }
-	default:
-		compare = keyCompare(req.SortTarget)
 	}
-	if compare == nil {
-		return nil
-	}
-	if req.SortOrder == pb.RangeRequest_DESCEND {
-		ascending := compare
-		compare = func(a, b *item) int { return ascending(b, a) }
-	}
-	slices.SortStableFunc(items, compare)
-	return nil
 }
 
 // hold puts copies that have their values in place of items.

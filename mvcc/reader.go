@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
@@ -35,6 +36,9 @@ type reader struct {
 	childrenOf []byte
 	// counters are the store's.
 	counters *counters
+	// visited counts scanned versions, and turn is the CPU budget of the running scan.
+	visited int
+	turn    budget.Grant
 
 	// Scratch: the outcome of looking for one key, probes for searching the
 	// trees, where the last search in cur ended (the next one is often for the

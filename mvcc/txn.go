@@ -65,12 +65,13 @@ func (r *reader) compare(ctx context.Context, c *pb.Compare) (holds bool, err er
 		}
 		return r.itemHolds(c, it)
 	}
+	defer r.turn.Release()
 	none, n := true, 0
 	r.ascend(keys.FromRange(c.Key, c.RangeEnd), func(it *item) bool {
 		none = false
 		holds, err = r.itemHolds(c, it)
 		if n++; n%ctxInterval == 0 && err == nil {
-			err = ctx.Err()
+			err = r.scanned(ctx, ctxInterval)
 		}
 		return holds && err == nil
 	})

@@ -3,6 +3,7 @@ package budget
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 )
 
@@ -67,7 +68,7 @@ func (b *Budget) Acquire(ctx context.Context, n int64) (Grant, error) {
 	select {
 	case <-w.done:
 	case <-ctx.Done():
-		p.abandon(w)
+		p.abandon(w, errors.Is(context.Cause(ctx), ErrExhausted))
 	}
 	if ctx.Err() != nil {
 		w.grant.Release()
@@ -84,6 +85,16 @@ func (b *Budget) TryAcquire(ctx context.Context, n int64) (Grant, bool) {
 	p, client := b.poolOf(ctx)
 	g, _ := p.enter(client, n, false)
 	return g, g.n > 0
+}
+
+// Contended reports whether a connection other than conn waits for ordinary capacity.
+func (b *Budget) Contended(conn string) bool {
+	if b == nil {
+		return false
+	}
+	b.ordinary.mu.Lock()
+	defer b.ordinary.mu.Unlock()
+	return slices.ContainsFunc(b.ordinary.waiting, func(h *holder) bool { return h.client.Conn != conn })
 }
 
 // Grant is an acquired part of a budget. The zero Grant holds nothing. A Grant has one owner: it is not safe for

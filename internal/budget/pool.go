@@ -236,11 +236,14 @@ func (p *pool) finish(w *waiter) {
 	close(w.done)
 }
 
-// abandon ends a wait, unless it has ended.
-func (p *pool) abandon(w *waiter) {
+// abandon ends a wait, unless it has ended. refused makes it count as a refusal.
+func (p *pool) abandon(w *waiter, refused bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if w.at != nil {
+		if refused {
+			p.refusals++
+		}
 		p.finish(w)
 		p.dispatch()
 	}

@@ -2,6 +2,7 @@ package budget
 
 import (
 	"cmp"
+	"math"
 	"runtime"
 	"slices"
 	"sync"
@@ -11,15 +12,23 @@ const (
 	// defaultMemory stands in for an unknown memory limit.
 	defaultMemory = 4 << 30
 	// memoryPerCall is the part of the memory limit that allows one call in flight.
-	memoryPerCall = 64 << 10
+	memoryPerCall = 128 << 10
 	// memoryPerWatcher is the part that allows one watch.
 	memoryPerWatcher = 4 << 10
+	// memoryPerStream allows one stream, one lock waiter and one connection.
+	memoryPerStream = 64 << 10
+	// minMemory is the lowest memory limit from which defaults follow.
+	minMemory = 64 << 20
+	// reservedFiles is the most files that client connections leave to storage and peers.
+	reservedFiles = 2048
 )
 
 // Limits are the sizes of a node's budgets. A zero field gets a default that follows from Memory and the cores.
 type Limits struct {
 	// Memory is the node's memory limit in bytes.
 	Memory int64
+	// Files is the limit of open files.
+	Files int64
 	// Requests, Responses and Events are in bytes.
 	Requests, Responses, Events int64
 	// CPU is the number of CPU-heavy tasks that run at once.
@@ -28,16 +37,23 @@ type Limits struct {
 	Calls int64
 	// Watchers is the number of watches.
 	Watchers int64
+	// Streams is the number of open streams, and also that of calls that wait for a lock.
+	Streams int64
+	// Connections is the number of client connections.
+	Connections int64
 }
 
 func (l Limits) withDefaults() Limits {
-	l.Memory = cmp.Or(l.Memory, defaultMemory)
-	l.Requests = cmp.Or(l.Requests, l.Memory/16)
+	l.Memory = max(cmp.Or(l.Memory, defaultMemory), minMemory)
+	l.Files = cmp.Or(l.Files, math.MaxInt32)
+	l.Requests = cmp.Or(l.Requests, l.Memory/32)
 	l.Responses = cmp.Or(l.Responses, l.Memory/4)
 	l.Events = cmp.Or(l.Events, l.Memory/8)
-	l.CPU = cmp.Or(l.CPU, int64(runtime.GOMAXPROCS(0)+1)/2)
+	l.CPU = cmp.Or(l.CPU, max(1, int64(runtime.GOMAXPROCS(0))*3/4))
 	l.Calls = cmp.Or(l.Calls, l.Memory/memoryPerCall)
 	l.Watchers = cmp.Or(l.Watchers, l.Memory/memoryPerWatcher)
+	l.Streams = cmp.Or(l.Streams, l.Memory/memoryPerStream)
+	l.Connections = cmp.Or(l.Connections, min(l.Files-min(l.Files/4, reservedFiles), l.Memory/memoryPerStream))
 	return l
 }
 
@@ -46,7 +62,11 @@ type Set struct {
 	// Limits has the defaults filled in.
 	Limits Limits
 	// The budgets that Limits describes.
-	Requests, Responses, Events, CPU, Calls *Budget
+	Requests, Responses, Events, CPU, Calls, Streams *Budget
+	// SmallResponses keeps small responses from waiting for large ones. PeerResponses is for responses to gateways.
+	SmallResponses, PeerResponses *Budget
+	// Waiters is for calls that wait for a lock, and Leaderless for calls that need a shard without a leader.
+	Waiters, Leaderless *Budget
 
 	mu      sync.Mutex
 	sources []func() Usage
@@ -55,12 +75,19 @@ type Set struct {
 // NewSet returns the budgets of a node.
 func NewSet(l Limits) *Set {
 	l = l.withDefaults()
-	s, queue := &Set{Limits: l}, int(l.Calls)
-	s.Requests = s.Add(Config{Name: "requests", Limit: l.Requests, Urgent: l.Requests / 4, Queue: queue})
-	s.Responses = s.Add(Config{Name: "responses", Limit: l.Responses, Urgent: l.Responses / 16, Queue: queue})
+	s, queue := &Set{Limits: l}, int(l.Memory/memoryPerCall)
+	// A queued request already has up to 64 KiB in memory, so that queue is shorter.
+	s.Requests = s.Add(Config{Name: "requests", Limit: l.Requests, Queue: queue / 4})
+	s.Responses = s.Add(Config{Name: "responses", Limit: l.Responses, Queue: queue})
+	s.SmallResponses = s.Add(Config{Name: "small_responses", Limit: max(1, l.Responses/8), Queue: queue})
+	s.PeerResponses = s.Add(Config{Name: "peer_responses", Limit: max(1, l.Responses/2), Queue: queue})
 	s.Events = s.Add(Config{Name: "events", Limit: l.Events, Queue: queue})
-	s.CPU = s.Add(Config{Name: "cpu", Limit: l.CPU, Urgent: 1, Queue: queue})
-	s.Calls = s.Add(Config{Name: "calls", Limit: l.Calls, Urgent: l.Calls / 4, Queue: queue})
+	s.CPU = s.Add(Config{Name: "cpu", Limit: l.CPU, Urgent: max(1, l.CPU/3), Queue: queue})
+	s.Calls = s.Add(Config{Name: "calls", Limit: l.Calls, Urgent: max(1, l.Calls/4), Queue: 2 * queue})
+	// These are held for an unknown time, so waiting for them would be pointless.
+	s.Streams = s.Add(Config{Name: "streams", Limit: l.Streams, Urgent: max(1, l.Streams/2)})
+	s.Waiters = s.Add(Config{Name: "lock_waiters", Limit: l.Streams})
+	s.Leaderless = s.Add(Config{Name: "leaderless_calls", Limit: l.Calls, Urgent: max(1, l.Calls/4)})
 	return s
 }
 

@@ -68,7 +68,7 @@ var allowed = map[string][]string{
 		"system",
 	},
 
-	"api":             {"internal/tenant", "internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
+	"api":             {"internal/periodic", "internal/tenant", "internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/budget", "internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -78,7 +78,7 @@ var allowed = map[string][]string{
 	"placement":       {"system", "internal/placement/shardmap", "internal/invariant", "internal/keys"},
 	"shard":           {"internal/authepoch", "internal/reshardcmd", "internal/lockcmd", "mvcc", "lease", "internal/commit", "internal/invariant", "internal/keys", "internal/raft"},
 	"auth":            {"internal/invariant", "internal/keys"},
-	"mvcc":            {"internal/reshardcmd", "internal/delta", "internal/invariant", "internal/keys"},
+	"mvcc":            {"internal/budget", "internal/reshardcmd", "internal/delta", "internal/invariant", "internal/keys"},
 	"lease":           {"internal/reshardcmd", "internal/invariant", "internal/keys"},
 
 	"latchkeytest": {"internal/config", "internal/etcdlog", "internal/node"},
@@ -105,7 +105,7 @@ var allowed = map[string][]string{
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},
 	"internal/bootstrap":            {"internal/datadir", "internal/peer"},
-	"internal/config":               {"internal/datadir", "internal/invariant", "internal/redact"},
+	"internal/config":               {"internal/budget", "internal/datadir", "internal/invariant", "internal/redact"},
 	"internal/budget":               {},
 	"internal/console":              {},
 	"internal/datadir":              {"internal/invariant"},

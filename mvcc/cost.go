@@ -1,0 +1,109 @@
+package mvcc
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/keys"
+)
+
+// A read is charged to the budget.Meter of its context. Apply has none, so budgets never affect replicated state.
+
+const (
+	// heavyScan is the number of versions from which a request's scans are CPU-heavy work.
+	heavyScan = 8 * ctxInterval
+	// kvOverhead is what a key counts in a response besides its name and value: the mean of its overhead in
+	// memory and on the wire.
+	kvOverhead = 96
+)
+
+// scanned counts n visited versions, and returns an error if the caller has gone. Once the scans are heavy it
+// waits for a turn, which the caller must release.
+func (r *reader) scanned(ctx context.Context, n int) (err error) {
+	if r.visited += n; r.visited >= heavyScan && r.turn == (budget.Grant{}) {
+		if m := budget.MeterOf(ctx); m != nil {
+			r.turn, err = m.Scan(ctx)
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// responseSize returns the bytes that a request needs to answer with items.
+func responseSize(req *pb.RangeRequest, items []*item) (size int64) {
+	values := !req.KeysOnly || req.SortTarget == pb.RangeRequest_VALUE
+	if req.Limit > 0 && int64(len(items)) > req.Limit && req.SortTarget != pb.RangeRequest_VALUE {
+		items = items[:req.Limit]
+	}
+	for _, it := range items {
+		if size += int64(len(it.key)) + kvOverhead; values {
+			size += int64(it.size)
+		}
+	}
+	return size
+}
+
+// Estimate returns the size in bytes of a transaction's response without building it, and whether it takes a
+// large scan. It counts the larger branch. It stops counting above most.
+func (v *View) Estimate(ctx context.Context, req *pb.TxnRequest, most int64) (size int64, heavy bool, err error) {
+	e := estimator{r: &v.reader, most: most}
+	size, err = e.txn(ctx, req)
+	return size, v.visited >= heavyScan, v.settle(err)
+}
+
+type estimator struct {
+	r    *reader
+	most int64
+	// puts are the large puts so far, which later ranges of the transaction may return.
+	puts []*pb.PutRequest
+}
+
+func (e *estimator) txn(ctx context.Context, req *pb.TxnRequest) (larger int64, err error) {
+	for _, c := range req.GetCompare() {
+		if len(c.GetRangeEnd()) > 0 {
+			e.r.visited += e.r.count(keys.FromRange(c.Key, c.RangeEnd))
+		}
+	}
+	for _, ops := range [][]*pb.RequestOp{req.GetSuccess(), req.GetFailure()} {
+		var size int64
+		for _, op := range ops {
+			n, err := e.op(ctx, op)
+			if size += n; err != nil || size > e.most {
+				return size, err
+			}
+		}
+		larger = max(larger, size)
+	}
+	return larger, nil
+}
+
+func (e *estimator) op(ctx context.Context, op *pb.RequestOp) (int64, error) {
+	put, del := op.GetRequestPut(), op.GetRequestDeleteRange()
+	if len(put.GetKey())+len(put.GetValue()) > budget.FreeBytes {
+		defer func() { e.puts = append(e.puts, put) }()
+	}
+	switch {
+	case op.GetRequestRange() != nil:
+		return e.rangeKeys(ctx, op.GetRequestRange())
+	case put.GetPrevKv():
+		return e.rangeKeys(ctx, &pb.RangeRequest{Key: put.Key})
+	case del.GetPrevKv():
+		return e.rangeKeys(ctx, &pb.RangeRequest{Key: del.Key, RangeEnd: del.RangeEnd})
+	}
+	return e.txn(ctx, op.GetRequestTxn())
+}
+
+func (e *estimator) rangeKeys(ctx context.Context, req *pb.RangeRequest) (size int64, err error) {
+	if req.Revision > 0 && req.Revision < e.r.floor {
+		return 0, nil // the transaction fails if it comes here
+	}
+	for _, put := range e.puts {
+		if keys.FromRange(req.Key, req.RangeEnd).Contains(put.Key) {
+			size += int64(len(put.Key) + len(put.Value))
+		}
+	}
+	f, err := e.r.choose(ctx, req)
+	return size + responseSize(req, f.items), err
+}
