@@ -52,6 +52,11 @@ func (q readRequest) answer(ctx context.Context, l *view) (response, error) {
 		}
 		return l.rangeKeys(ctx, q.keys)
 	}
+	if len(q.txn.Success) > 1 || len(q.txn.Failure) > 1 {
+		if err := l.expect(ctx, q.txn); err != nil {
+			return nil, err
+		}
+	}
 	if reads, _ := readOnly(q.txn); !reads {
 		return l.lookOnly(ctx, q.txn)
 	}

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -108,6 +109,8 @@ func (v *remoteView) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Range
 		if v.locked != nil {
 			v.locked[string(encoded)] = a
 		}
+	} else if err := budget.MeterOf(ctx).Charge(ctx, int64(proto.Size(a))); err != nil {
+		return nil, err
 	}
 	resp := new(pb.RangeResponse)
 	return resp, decodeOnly(a, resp)

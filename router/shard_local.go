@@ -2,10 +2,12 @@ package router
 
 import (
 	"context"
+	"math"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -21,6 +23,8 @@ type localShard struct {
 	r      *Router
 	calls  raft.Caller[Leader]
 	shared *proofs
+	// scans limits the writes with large scans.
+	scans *budget.Budget
 	// caughtUp is set by AwaitCaughtUp.
 	caughtUp atomic.Bool
 	// bypass serves clients while the replica is bypassed. It is set at the first bypass and never replaced.
@@ -38,6 +42,7 @@ func (r *Router) newLocalShard(d *shard.Data) *localShard {
 			return l, l != nil
 		}
 	}
+	s.scans = budget.New(budget.Config{Limit: scanningWrites, Queue: math.MaxInt}) // the budget of calls bounds the queue
 	s.shared = newProofs(r, s)
 	return s
 }

@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -301,10 +302,7 @@ func (t *wide) attempt(ctx context.Context, id commit.ID, open uint64) (*pb.TxnR
 	}
 	l := t.open()
 	defer l.close()
-	o, err := l.look(ctx, t.req, missing)
-	if err == nil && t.remote() {
-		err = l.fetchAnswer(o)
-	}
+	o, err := t.evaluate(ctx, l, missing)
 	if errors.Is(err, mvcc.ErrLeaseNotFound) && t.missesMore(missing) || errors.Is(err, mvcc.ErrReplaced) {
 		err = errAgain // homes of leases are to be asked after this attempt was turned away for them
 	}
@@ -320,12 +318,28 @@ func (t *wide) attempt(ctx context.Context, id commit.ID, open uint64) (*pb.TxnR
 	if err != nil {
 		return nil, err
 	}
+	budget.MeterOf(ctx).Commit()
 	resp, err := o.answer(rev)
 	if err != nil {
 		// It has taken place, but what it has seen is gone.
 		return nil, fmt.Errorf("%w (%v)", raft.ErrTimeout, err) //nolint:errorlint // the client hears of an unknown outcome
 	}
 	return resp, nil
+}
+
+// evaluate finds out what the transaction does, and reserves its response.
+func (t *wide) evaluate(ctx context.Context, l *view, missing map[int64]bool) (o outcome, err error) {
+	ctx = budget.WithUrgent(ctx) // others wait for its key locks, so its scans must not queue with ordinary ones
+	m := budget.MeterOf(ctx)
+	m.Restart()
+	if err := l.expect(ctx, t.req); err != nil {
+		return o, err
+	}
+	if o, err = l.look(ctx, t.req, missing); err != nil || !t.remote() {
+		return o, err
+	}
+	m.Restart()
+	return o, l.fetchAnswer(o)
 }
 
 // missesMore notes leases that don't exist, and reports whether one is new.

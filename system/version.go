@@ -53,6 +53,8 @@ const (
 	unregisters = 12
 	// limitsTenants is the first version with tenant quotas.
 	limitsTenants = 13
+	// metersResponses is the first version whose holders keep a response within the room of its gateway.
+	metersResponses = 13
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -78,6 +80,9 @@ func (s *State) Reshards() bool { return s.allows(reshards) }
 
 // Places reports whether all nodes support partial replication.
 func (s *State) Places() bool { return s.allows(places) }
+
+// MetersResponses reports whether all nodes can keep a response within the room of its gateway.
+func (s *State) MetersResponses() bool { return s.allows(metersResponses) }
 
 // GrantsApart reports whether all nodes can grant leases without pairing them with the previous grant.
 func (s *State) GrantsApart() bool { return s.allows(grantsApart) }

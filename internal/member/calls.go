@@ -20,7 +20,7 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 	s := m.shardServer()
 	s.Waits, s.LockMetrics = waits, lockMetrics
 	s.Disk, s.TakeOver = m.reportDisk, m.takeOver
-	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding())
+	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding(), m.Budgets)
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
 	}

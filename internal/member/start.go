@@ -99,7 +99,8 @@ func (m *Member) StartRouter() {
 	m.Router = router.New(router.Config{
 		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, Leaders: m.Leaders(), Self: m.Roster.self,
 		Replicas: hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
-		Holders:  remote.Holders{Mesh: m.Network}, Reports: &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
+		Holders:  remote.Holders{Mesh: m.Network, Meters: func() bool { return m.Cluster.State().MetersResponses() }},
+		Reports:  &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 	})
 	m.Replicas.Connect(m.Router)

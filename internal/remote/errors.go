@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -70,6 +71,9 @@ var known = []struct {
 	{80, auth.ErrInvalidToken},
 	{81, auth.ErrInvalidManagement},
 	{82, auth.ErrVerifyOnly},
+	{90, budget.ErrExhausted},
+	{91, budget.ErrShort},
+	{92, budget.ErrTooLarge},
 }
 
 // failedAnswer returns the answer of a call that failed.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -29,13 +30,17 @@ const (
 )
 
 // Holders reaches the replicas on other nodes.
-type Holders struct{ Mesh Mesh }
+type Holders struct {
+	Mesh Mesh
+	// Meters, if not nil, reports whether all nodes know methodMetered.
+	Meters func() bool
+}
 
 var _ router.Holders = Holders{}
 
 // Holder returns a node's replica of a shard.
 func (h Holders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) router.Holder {
-	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note}
+	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note, meters: h.Meters}
 	return &remoteHolder{shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
 }
 
@@ -48,7 +53,7 @@ func (h *remoteHolder) Write(ctx context.Context, g *shard.Guard, kind shard.Kin
 	if err != nil {
 		return nil, err
 	}
-	return h.write(ctx, shard.Sent{Guard: g, Kind: kind, Request: payload})
+	return h.metered(ctx).write(ctx, shard.Sent{Guard: g, Kind: kind, Request: payload})
 }
 
 // Take has the holder take a step of a transaction, and returns the result.
@@ -74,7 +79,11 @@ func (h *remoteHolder) Query(ctx context.Context, q *holder.Query) (*holder.Answ
 	if err != nil {
 		return nil, fmt.Errorf("encode query: %w", err)
 	}
-	r, err := h.call(ctx, true, methodQuery, func(dst []byte) []byte { return append(dst, encoded...) })
+	to := h
+	if q.GetRead() != nil || q.GetView() != nil {
+		to = h.metered(ctx)
+	}
+	r, err := to.call(ctx, true, methodQuery, func(dst []byte) []byte { return append(dst, encoded...) })
 	if err != nil {
 		return nil, err
 	}
@@ -90,44 +99,57 @@ type envelope struct {
 	mesh    Mesh
 	shardID uint64
 	note    func(*holder.Status)
+	meters  func() bool
 }
 
 // Call returns the wrapped call's response, after it has passed on the status.
 func (e *envelope) Call(ctx context.Context, node uint64, request []byte) ([]byte, error) {
 	head := binary.AppendUvarint([]byte{methodHolder}, e.shardID)
-	answer, err := e.mesh.Call(ctx, node, slices.Concat(head, request))
+	answer, _, err := e.exchange(ctx, node, slices.Concat(head, request))
+	return answer, err
+}
+
+// exchange sends a wrapped request. size is that of a response to methodMetered.
+func (e *envelope) exchange(ctx context.Context, node uint64, request []byte) (answer []byte, size int64, err error) {
+	answer, err = e.mesh.Call(ctx, node, request)
 	if errors.Is(err, peer.ErrUnsent) || errors.Is(err, peer.ErrLost) {
 		e.note(nil)
 	}
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	body, err := open(answer)
 	if err != nil {
 		e.note(nil)
-		return nil, peer.ErrUnsent // the node is starting, and has not looked at the wrapped call
+		return nil, 0, peer.ErrUnsent // the node is starting, and has not looked at the wrapped call
 	}
 	r := reader{rest: body}
 	status, pieces := cutStatus(&r), r.uvarint()
+	if request[0] == methodMetered {
+		size = r.varint()
+	}
 	if r.done() != nil {
-		return nil, peer.ErrLost
+		return nil, 0, peer.ErrLost
 	}
 	if pieces != 0 {
-		if r.rest, err = e.fetch(ctx, node, pieces, r.rest); err != nil {
-			return nil, err
+		if r.rest, err = e.fetch(ctx, node, pieces, append(make([]byte, 0, min(max(size, 0), maxPendingBytes)), r.rest...)); err != nil {
+			return nil, 0, err
 		}
 	}
 	e.note(&status)
-	return r.rest, nil
+	return r.rest, size, nil
 }
 
 // fetch appends the remaining pieces of a response to its first.
-func (e *envelope) fetch(ctx context.Context, node, pieces uint64, first []byte) ([]byte, error) {
-	whole := slices.Clone(first)
+func (e *envelope) fetch(ctx context.Context, node, pieces uint64, whole []byte) ([]byte, error) {
 	for more := true; more; {
 		request := binary.AppendUvarint(binary.AppendUvarint([]byte{methodPiece}, e.shardID), pieces)
 		r, err := ask(ctx, e.mesh, node, binary.AppendUvarint(request, uint64(len(whole))))
 		if ctx.Err() != nil {
+			// An offset beyond the end makes the holder drop the response. If this fails, it does so after pendingIdle.
+			dropping, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
+			_, _ = ask(dropping, e.mesh, node, binary.AppendUvarint(slices.Clone(request), math.MaxUint64))
+			cancel()
 			return nil, context.Cause(ctx)
 		}
 		if more = r.bool(); err != nil || r.done() != nil {

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
@@ -19,61 +20,91 @@ const (
 	// pieceBytes bounds one message of a response. A larger response is fetched in pieces, so that it fits
 	// the transport and does not hold up the other calls on the connection.
 	pieceBytes = 2 << 20
-	// maxPendingBytes bounds the responses that wait to be fetched, unless there is only one.
+	// maxPendingBytes bounds the unmetered responses that wait to be fetched, unless there is only one.
 	maxPendingBytes = 1 << 30
 	// pendingIdle is how long such a response waits for the next fetch.
 	pendingIdle = 30 * time.Second
+	// dropTimeout bounds the call that drops a response whose caller has gone.
+	dropTimeout = 250 * time.Millisecond
 )
 
 // HolderServer answers the calls of Holders.
 type HolderServer struct {
 	holding      *router.Holding
+	budgets      *budget.Set
 	pending      holder.Sessions[pendingAnswer]
 	pendingBytes atomic.Int64
 }
 
 // NewHolderServer returns a server for a node's replicas.
-func NewHolderServer(holding *router.Holding) *HolderServer { return &HolderServer{holding: holding} }
+func NewHolderServer(holding *router.Holding, budgets *budget.Set) *HolderServer {
+	return &HolderServer{holding: holding, budgets: budgets}
+}
 
 // pendingAnswer is a response whose pieces have yet to be fetched.
 type pendingAnswer struct {
-	s    *HolderServer
-	body []byte
+	s     *HolderServer
+	body  []byte
+	meter *budget.Meter
 }
 
 // Close makes room for other responses.
-func (p pendingAnswer) Close() { p.s.pendingBytes.Add(-int64(len(p.body))) }
+func (p pendingAnswer) Close() {
+	p.s.pendingBytes.Add(-int64(len(p.body)))
+	p.meter.Release()
+}
 
-// serve answers methodHolder and methodPiece. Its error says that the wrapped call was not carried out.
+// serve answers methodHolder, methodMetered and methodPiece. Its error says that the wrapped call was not carried out.
 func (s *HolderServer) serve(ctx context.Context, method byte, r *reader) ([]byte, error) {
 	shardID := r.uvarint()
+	var m *budget.Meter
 	switch {
 	case s == nil:
 		return nil, raft.ErrNotLeader
 	case method == methodPiece:
 		return s.piece(r)
-	case len(r.rest) == 0:
+	case method == methodMetered:
+		ctx, m = s.cutTerms(ctx, r)
+	}
+	if r.bad || len(r.rest) == 0 {
 		return nil, errMalformed
 	}
 	wrapped := reader{rest: r.rest[1:]}
 	if wrapped.uvarint() != shardID {
 		return nil, errMalformed
 	}
-	body, status, err := s.carryOut(ctx, shardID, r.rest[0], &wrapped)
+	var body []byte
+	var status holder.Status
+	err := m.Run(ctx, func() (err error) {
+		body, status, err = s.carryOut(ctx, shardID, r.rest[0], new(wrapped))
+		return err
+	})
 	if err != nil {
 		body = failedAnswer(err)
 	}
-	pieces := uint64(0)
-	if size := int64(len(body)); size > pieceBytes {
-		if total := s.pendingBytes.Add(size); total > maxPendingBytes && total > size {
-			s.pendingBytes.Add(-size)
-			body = failedAnswer(raft.ErrTimeout) // a write has been applied, so this must not look like a refusal
-		} else {
-			pieces, body = s.pending.Add(pendingAnswer{s, body}, pendingIdle), body[:pieceBytes]
-		}
+	var size []byte
+	if m != nil {
+		size = binary.AppendVarint(nil, m.Wanted())
 	}
-	answer := appendStatus(append(make([]byte, 0, 64+len(body)), codeOK), status)
-	return append(binary.AppendUvarint(answer, pieces), body...), nil
+	pieces, body := s.divide(ctx, body, m)
+	answer := appendStatus(append(make([]byte, 0, 96+len(body)), codeOK), status)
+	return append(append(binary.AppendUvarint(answer, pieces), size...), body...), nil
+}
+
+// divide returns the ID of a response's remaining pieces or 0, and its first piece. It takes over m, which may be nil.
+func (s *HolderServer) divide(ctx context.Context, body []byte, m *budget.Meter) (pieces uint64, first []byte) {
+	size := int64(len(body))
+	if size <= pieceBytes {
+		m.Release()
+		return 0, body
+	}
+	p := pendingAnswer{s, body, m}
+	if total := s.pendingBytes.Add(size); m == nil && total > maxPendingBytes && total > size || ctx.Err() != nil {
+		p.Close()
+		return 0, failedAnswer(raft.ErrTimeout) // a write has been applied, so this must not look like a refusal
+	}
+	// The first piece is short, because a gateway that gives up before it knows the ID cannot drop the response.
+	return s.pending.Add(p, pendingIdle), body[:1]
 }
 
 func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte, r *reader) (body []byte, status holder.Status, err error) {
@@ -130,6 +161,7 @@ func (s *HolderServer) piece(r *reader) ([]byte, error) {
 	}
 	defer release()
 	if r.done() != nil || offset >= uint64(len(p.body)) {
+		s.pending.Remove(id)
 		return nil, errMalformed
 	}
 	rest := p.body[offset:]

@@ -40,6 +40,7 @@ var proofs = map[byte]string{
 	methodMissed:        "the asked node's belief: who asks stands for election, which Raft decides",
 	methodDisk:          "nothing: it only steers the choice of leaders and holders",
 	methodTakeOver:      "nothing: a campaign is safe at any time",
+	methodMetered:       "that of methodHolder",
 	methodHolder:        "the wrapped call's proof; a query names the index or revision that it reads at, or has the holder prove it",
 	methodPiece:         "the call whose response it continues",
 	methodReport:        "the sender's belief: it guides placement and the quota, and no client's read",

@@ -69,7 +69,7 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.open
 	case request[0] == methodPromises:
 		serve = s.promises
-	case request[0] == methodHolder, request[0] == methodPiece:
+	case request[0] == methodHolder, request[0] == methodMetered, request[0] == methodPiece:
 		serve = s.Holder.serve
 	case request[0] == methodWaits:
 		serve = s.waits

@@ -113,6 +113,9 @@ const promises, waits = 40, 41
 // holderMethod wraps a call from a node without a replica. Tests know it as "Holder" and the wrapped name.
 const holderMethod = 48
 
+// meteredMethod is holderMethod with a length-prefixed field before the wrapped call.
+const meteredMethod = 90
+
 // open is about a transaction, which the node coordinates.
 const open = 42
 
@@ -125,6 +128,10 @@ func describe(request []byte) (call, error) {
 	shardID, n := binary.Uvarint(request[1:])
 	if request[0] == holderMethod {
 		name = "Holder" + methodNames[request[1+n]]
+	}
+	if request[0] == meteredMethod {
+		terms, m := binary.Uvarint(request[1+n:])
+		name = "Holder" + methodNames[request[1+n+m+int(terms)]]
 	}
 	count := 0
 	switch {

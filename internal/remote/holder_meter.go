@@ -1,0 +1,73 @@
+package remote
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+// methodMetered is methodHolder for a response that the gateway must have room for. The request also has that
+// room and the client, and the response the size. A holder answers budget.ErrShort, and does nothing, if the
+// room is too small.
+const methodMetered byte = 90
+
+// unreservedBytes is the room that a gateway offers without a reservation, so that most calls take one round trip.
+const unreservedBytes = 64 << 10
+
+// meteredEnvelope is a Mesh that wraps each request in methodMetered.
+type meteredEnvelope struct {
+	*envelope
+
+	meter *budget.Meter
+}
+
+// metered returns a holder whose calls are charged to the meter of ctx, if there is one.
+func (h *remoteHolder) metered(ctx context.Context) *remoteHolder {
+	m := budget.MeterOf(ctx)
+	e, ok := h.mesh.(*envelope)
+	if m == nil || !ok || e.meters == nil || !e.meters() {
+		return h
+	}
+	charged := *h
+	charged.mesh = meteredEnvelope{e, m}
+	return &charged
+}
+
+// Call returns the wrapped call's response, or an error of the meter.
+func (e meteredEnvelope) Call(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+	client := budget.ClientOf(ctx)
+	for {
+		room := max(e.meter.Room(), unreservedBytes)
+		terms := appendBytes(appendBytes(binary.AppendVarint(nil, room), []byte(client.User)), []byte(client.Conn))
+		head := appendBytes(binary.AppendUvarint([]byte{methodMetered}, e.shardID), terms)
+		answer, size, err := e.exchange(ctx, node, append(head, request...))
+		if err != nil {
+			return nil, err
+		}
+		switch _, failed := open(answer); {
+		case errors.Is(failed, budget.ErrShort):
+			// The margin lets the next attempt succeed although the range grows.
+			if err := e.meter.Expect(ctx, max(size, min(size+size/16, e.meter.Most()))); err != nil {
+				return nil, err
+			}
+			continue
+		case failed == nil:
+			// A write has been applied, so its response must not be refused.
+			if err := e.meter.Charge(ctx, size); err != nil && request[0] == methodQuery {
+				return nil, err
+			}
+		}
+		return answer, nil
+	}
+}
+
+// cutTerms returns the context and the meter of a call of methodMetered.
+func (s *HolderServer) cutTerms(ctx context.Context, r *reader) (context.Context, *budget.Meter) {
+	terms := reader{rest: r.bytes()}
+	m := s.budgets.PeerMeter(terms.varint())
+	client := budget.Client{User: string(terms.bytes()), Conn: string(terms.bytes())}
+	r.bad = r.bad || terms.bad
+	return budget.WithMeter(budget.WithClient(ctx, client), &m), &m
+}

@@ -1,0 +1,103 @@
+package router
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// scanningWrites is how many writes with large scans a node has in one shard's log at a time. Every later
+// command of the shard waits for their scans.
+const scanningWrites = 2
+
+// reservingLeader reserves the response of a write before proposing it, because apply cannot refuse one. The
+// estimate is from the local replica, and misses the writes that apply in between.
+type reservingLeader struct {
+	Leader
+	d *localShard
+}
+
+// reserving returns l, wrapped if ctx has a meter and this node builds the response.
+func reserving(ctx context.Context, l Leader, d dataShard) Leader {
+	if budget.MeterOf(ctx) == nil || d.remote() != nil {
+		return l
+	}
+	return reservingLeader{l, d.replica()}
+}
+
+// Write may also return the errors of budget.Meter, and has then proposed nothing.
+func (l reservingLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+	m, v := budget.MeterOf(ctx), l.d.View()
+	size, heavy, err := v.Estimate(ctx, asTxn(request), m.Most())
+	v.Close()
+	switch {
+	case errors.Is(err, mvcc.ErrReplaced):
+		return nil, raft.ErrNotApplied
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case err != nil:
+		return nil, err
+	}
+	m.Restart()
+	if err := m.Charge(ctx, size); err != nil {
+		return nil, err
+	}
+	if heavy {
+		turn, err := l.d.scans.Acquire(ctx, 1)
+		if err != nil {
+			return nil, err
+		}
+		defer turn.Release()
+	}
+	return l.Leader.Write(ctx, g, kind, request)
+}
+
+// asTxn returns a transaction with the response of a write, or nil if that has no keys.
+func asTxn(request proto.Message) *pb.TxnRequest {
+	switch r := request.(type) {
+	case *pb.TxnRequest:
+		return r
+	case *pb.PutRequest:
+		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: r}}}}
+	case *pb.DeleteRangeRequest:
+		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}}}
+	}
+	return nil
+}
+
+// expect reserves the part of a transaction's response that comes from local replicas, so that a transaction is
+// refused before its first range is built.
+func (l *view) expect(ctx context.Context, req *pb.TxnRequest) error {
+	m := budget.MeterOf(ctx)
+	if m == nil {
+		return nil
+	}
+	var total int64
+	for _, v := range l.views {
+		if local, ok := v.shardView.(*mvcc.View); ok {
+			size, _, err := local.Estimate(ctx, req, m.Most())
+			if err != nil {
+				return err
+			}
+			total += size
+		}
+	}
+	return m.Expect(ctx, total)
+}
+
+// ShardsOfRange returns the shards that own the keys of a range in this node's map.
+func (r *Router) ShardsOfRange(key, end []byte) (shards []uint64) {
+	parts, _ := r.routes().parts(keys.FromRange(key, end)) // an unplaced range has none
+	for _, p := range parts {
+		shards = append(shards, p.d.ShardID())
+	}
+	return shards
+}
