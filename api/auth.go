@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,8 +20,9 @@ type authService struct {
 	headers headers
 	rules   *rules
 	// cost is what a password's hash costs.
-	cost int
-	log  *slog.Logger
+	cost      int
+	passwords passwordWork
+	log       *slog.Logger
 }
 
 var _ pb.AuthServer = (*authService)(nil)
@@ -95,9 +97,9 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 		if err != nil {
 			return nil, toStatus(err)
 		}
-		revision, err := users.Verify(r.GetName(), r.GetPassword())
+		revision, err := s.passwords.verify(ctx, users, r.GetName(), r.GetPassword())
 		if err != nil {
-			if users.Enabled {
+			if errors.Is(err, auth.ErrFailed) || errors.Is(err, auth.ErrNoPasswordUser) {
 				s.log.LogAttrs(ctx, slog.LevelWarn, "authentication failed",
 					slog.String("user", r.GetName()), slog.Any("error", err))
 			}
@@ -127,7 +129,11 @@ func (s *authService) hash(ctx context.Context, password string) (string, error)
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return "", err
 	}
-	hash, err := auth.Hash(password, s.cost)
+	var hash string
+	err := s.passwords.run(ctx, func() (err error) {
+		hash, err = auth.Hash(password, s.cost)
+		return err
+	})
 	return hash, toStatus(err)
 }
 

@@ -17,7 +17,7 @@ const forwardedFor = "x-forwarded-for"
 // withCaller passes an HTTP request's address and trace context on to the gRPC call that serves it.
 func withCaller(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		pairs := []string{forwardedFor, hostOf(r.RemoteAddr), connHeader, r.RemoteAddr}
+		pairs := []string{forwardedFor, hostOf(r.RemoteAddr)}
 		for _, name := range []string{"Traceparent", "Tracestate"} {
 			// gRPC fails a call whose metadata is not printable ASCII.
 			if value := r.Header.Get(name); value != "" && !strings.ContainsFunc(value, func(c rune) bool { return c < ' ' || c > '~' }) {

@@ -36,8 +36,12 @@ func newCountingCodec(registry *prometheus.Registry) (*countingCodec, error) {
 }
 
 // Marshal encodes v and counts it as sent.
-func (c *countingCodec) Marshal(v any) (mem.BufferSlice, error) {
-	out, err := c.CodecV2.Marshal(v)
+func (c *countingCodec) Marshal(v any) (out mem.BufferSlice, err error) {
+	if reserved, ok := v.(*reservedResponse); ok {
+		out, err = reserved.marshal()
+	} else {
+		out, err = c.CodecV2.Marshal(v)
+	}
 	c.sent.Add(float64(out.Len()))
 	return out, err
 }

@@ -59,6 +59,8 @@ type Config struct {
 	ShardOfLease func(id int64) uint64
 	// ShardOfKey returns the shard that owns a key, so that the lock API can keep its limits per shard. It may be nil.
 	ShardOfKey func(key []byte) uint64
+	// ShardsOfRange returns the shards of a key range, so that calls to a failed shard leave room for others. It may be nil.
+	ShardsOfRange func(key, end []byte) []uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.

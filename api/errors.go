@@ -74,6 +74,11 @@ var (
 	errTooManyWaiters = status.Errorf(codes.ResourceExhausted,
 		"latchkey: too many requests are waiting at this node (at most %d); retry later or at another node", lock.MaxWaiters)
 
+	errNotOneMessage = status.Error(codes.Internal, "latchkey: a unary call must have exactly one complete request message")
+	// Not ResourceExhausted, which the gateway sends as 429: a retry cannot succeed.
+	errResponseTooLarge = invalid(
+		"latchkey: the response would be too large for this node, and nothing was changed; request fewer keys or raise --budget-response-bytes")
+
 	errSlowBackup = status.Error(codes.Aborted,
 		"latchkey: the backup was aborted because the client stalled or read less than 64 KiB/s; retry over a faster connection")
 
@@ -158,6 +163,7 @@ var sentinels = []struct{ is, wire error }{
 
 	{raft.ErrTimeout, rpctypes.ErrGRPCTimeout},
 	{raft.ErrStopped, rpctypes.ErrGRPCStopped},
+	{budget.ErrTooLarge, errResponseTooLarge},
 	{budget.ErrExhausted, errTooManyRequests},
 	{raft.ErrTooManyRequests, errTooManyRequests},
 	{raft.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
@@ -287,6 +293,16 @@ func unimplemented(reason string) error {
 // invalid is the answer to a request of the JSON API that can't be read.
 func invalid(reason string) error {
 	return status.Error(codes.InvalidArgument, reason)
+}
+
+// messageTooLarge is gRPC's error for a message above the limit.
+func messageTooLarge(size, most int64) error {
+	return status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, most)
+}
+
+// undecodable is gRPC's error for a malformed message.
+func undecodable(err error) error {
+	return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 }
 
 // unknown is an error that etcd sends without a code of its own.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
@@ -41,6 +42,8 @@ func TestToStatus(t *testing.T) {
 		{raft.ErrNotLeader, codes.Unavailable, "etcdserver: leader changed"},
 		{raft.ErrNotApplied, codes.Unavailable, "etcdserver: leader changed"},
 		{raft.ErrStopped, codes.Unavailable, "etcdserver: server stopped"},
+		{budget.ErrExhausted, codes.Unknown, "etcdserver: too many requests"},
+		{budget.ErrTooLarge, codes.InvalidArgument, text(errResponseTooLarge)},
 		{raft.ErrTooManyRequests, codes.Unknown, "etcdserver: too many requests"},
 		{raft.ErrRequestTooLarge, codes.InvalidArgument, "etcdserver: request is too large"},
 

@@ -15,7 +15,6 @@ import (
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 )
@@ -59,7 +58,7 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 		}},
 	}
 	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, g.marshaler),
-		runtime.WithMetadata(func(_ context.Context, r *http.Request) metadata.MD { return metadata.Pairs(connHeader, r.RemoteAddr) }))
+		runtime.WithMetadata(exchangeMetadata), runtime.WithErrorHandler(gatewayError))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		pbgw.RegisterKVHandler, pbgw.RegisterWatchHandler, pbgw.RegisterLeaseHandler, pbgw.RegisterClusterHandler,
 		pbgw.RegisterMaintenanceHandler, pbgw.RegisterAuthHandler, lockgw.RegisterLockHandler,
@@ -80,15 +79,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) { g.websocke
 // stream is opened: afterwards the gateway could not tell the client that it can't
 // read it.
 func (g *gateway) serve(w http.ResponseWriter, r *http.Request) {
-	var first proto.Message
-	if r.Method == http.MethodPost {
-		switch r.URL.Path {
-		case "/v3/watch":
-			first = &pb.WatchRequest{}
-		case "/v3/lease/keepalive":
-			first = &pb.LeaseKeepAliveRequest{}
-		}
-	}
+	first := firstOfStream(r)
 	if first == nil {
 		r.Body = http.MaxBytesReader(w, r.Body, g.maxBody)
 		g.mux.ServeHTTP(w, r)
@@ -105,6 +96,19 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	r.Body = messages
 	g.mux.ServeHTTP(w, r)
+}
+
+// firstOfStream returns an empty message of the type that a request streams, or nil if its body is one message.
+func firstOfStream(r *http.Request) proto.Message {
+	if r.Method == http.MethodPost {
+		switch r.URL.Path {
+		case "/v3/watch":
+			return &pb.WatchRequest{}
+		case "/v3/lease/keepalive":
+			return &pb.LeaseKeepAliveRequest{}
+		}
+	}
+	return nil
 }
 
 // close closes the gateway's connection, which ends its calls.

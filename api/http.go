@@ -62,13 +62,13 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 	if s.gateway != nil {
 		calls := newInProcess(s.gateway.conn, steps)
 		if s.config.Tracing == nil { // only calls over a connection are traced
-			latchkeyv1.RegisterLocksServer(calls, locks)
+			latchkeyv1.RegisterLocksServer(limitedRegistrar{calls, s.limiter}, locks)
 		}
 		v1 := newLocksAPI(latchkeyv1.NewLocksClient(calls))
 		for _, service := range s.config.Mounts {
 			v1.mount(service.Routes(s.gateway.conn))
 		}
-		control.next = withCaller(beside(mux, v1))
+		control.next = withCaller(s.limiter.limitHTTP(beside(mux, v1), s.gateway.maxBody))
 	}
 	if s.gateway != nil && s.config.CertificateUsers {
 		control.users = s.config.Users
@@ -113,6 +113,12 @@ func (s *Server) counted(h http.Handler) http.Handler {
 			return
 		}
 		defer s.handlers.Done()
+		c := httpConn(r)
+		if !c.begin() {
+			http.Error(w, text(errTooManyRequests), http.StatusTooManyRequests)
+			return
+		}
+		defer c.end()
 		h.ServeHTTP(w, r)
 	})
 }

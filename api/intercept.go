@@ -16,7 +16,7 @@ import (
 
 // interceptors are the steps that every call passes before its service.
 type interceptors struct {
-	gate     *gate
+	limiter  *limiter
 	cluster  Cluster
 	leases   Leases
 	streams  *streams
@@ -94,7 +94,7 @@ func (i *interceptors) admitUnary(
 	if requiresLeader(ctx) && i.cluster.Leader() == 0 {
 		return nil, errNoLeader
 	}
-	return handler(i.gate.withClient(ctx, isUrgent(req)), req)
+	return callOf(ctx).serve(ctx, req, handler)
 }
 
 func (i *interceptors) admitStream(
@@ -110,8 +110,17 @@ func (i *interceptors) admitStream(
 	if needsLeader && i.cluster.Leader() == 0 && (!renews || !knowsDataLeader(i.leases)) {
 		return errNoLeader
 	}
+	c, err := i.limiter.begin(ss.Context())
+	if err != nil {
+		return err
+	}
+	defer c.end()
+	ctx, err := c.admitStream(info.FullMethod)
+	if err != nil {
+		return err
+	}
 	// A keepalive stream watches the leaders itself.
-	ctx, done, err := i.streams.open(i.gate.withClient(ss.Context(), renews), needsLeader && !renews)
+	ctx, done, err := i.streams.open(ctx, needsLeader && !renews)
 	if err != nil {
 		return err
 	}

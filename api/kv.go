@@ -26,7 +26,7 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 		return nil, err
 	}
 	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.RangeResponse, error) {
-		return s.store.Range(ctx, r)
+		return metered(ctx, s.store.Range, r)
 	})
 	if err != nil {
 		return nil, err
@@ -65,11 +65,13 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 		return endOf(ctx)
 	}
 	_, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, s.store.RangeStream(ctx, r, s.rules.maxRequestBytes, func(chunk *pb.RangeResponse) error {
-			if chunk.Header != nil {
-				chunk.Header = s.headers.fill(chunk.Header)
-			}
-			return stream.Send(&pb.RangeStreamResponse{RangeResponse: chunk})
+		return struct{}{}, sendChunks(stream, s.rules.maxRequestBytes, func(send func(*pb.RangeResponse) error) error {
+			return s.store.RangeStream(ctx, r, s.rules.maxRequestBytes, func(chunk *pb.RangeResponse) error {
+				if chunk.Header != nil {
+					chunk.Header = s.headers.fill(chunk.Header)
+				}
+				return send(chunk)
+			})
 		})
 	})
 	if err != nil && ctx.Err() != nil {
@@ -98,7 +100,7 @@ func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse,
 			}
 			defer func() { p.done(thenPath, err) }()
 		}
-		return s.store.Put(ctx, r)
+		return metered(ctx, s.store.Put, r)
 	})
 	if err != nil {
 		return nil, err
@@ -116,7 +118,7 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 		if err := s.mayWrite(ctx, r, false); err != nil {
 			return nil, err
 		}
-		return s.store.DeleteRange(ctx, r)
+		return metered(ctx, s.store.DeleteRange, r)
 	})
 	if err != nil {
 		return nil, err
@@ -152,7 +154,7 @@ func (s *kvService) txn(ctx context.Context, r *pb.TxnRequest, reviewed bool) (*
 			}
 			defer func() { p.done(resp, err) }()
 		}
-		return s.store.Txn(ctx, r)
+		return metered(ctx, s.store.Txn, r)
 	})
 	if err != nil {
 		return nil, err

@@ -195,6 +195,9 @@ func (e *endpoint) answerError(w http.ResponseWriter, err error) {
 	if code == http.StatusUnauthorized {
 		w.Header().Set("Www-Authenticate", "Bearer")
 	}
+	if code == http.StatusTooManyRequests {
+		w.Header().Set("Retry-After", retryAfter)
+	}
 	answerJSON(w, code, errorOf(err))
 }
 

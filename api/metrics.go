@@ -169,7 +169,7 @@ func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,
 		s.upkeep.defragmenting, s.upkeep.defragment, s.upkeep.snapshot,
-		s.clients.requests, s.times.seconds)
+		s.clients.requests, s.times.seconds, budgetMetrics{s.config.Budgets})
 	all = append(all, s.config.LockMetrics.Collectors(s.locks.Waiting)...)
 	for _, m := range all {
 		if err := s.config.Metrics.Register(m); err != nil {

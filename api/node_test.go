@@ -88,7 +88,7 @@ type node struct {
 
 func newNode(tb testing.TB) *node {
 	tb.Helper()
-	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), Logger: quietPebble{}})
+	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), Logger: quietPebble{}, FormatMajorVersion: pebble.FormatNewest})
 	check(tb, err)
 	tb.Cleanup(func() { check(tb, db.Close()) })
 	store, err := mvcc.Open(db, []byte("r"))

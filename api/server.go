@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	promgrpc "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
@@ -57,6 +56,8 @@ type Server struct {
 	health   *health.Server
 	streams  *streams
 	timeline timeline
+	conns    *connections
+	limiter  *limiter
 	// locks are behind Lock and Election.
 	locks *lock.Service
 	log   *slog.Logger
@@ -70,12 +71,9 @@ type Server struct {
 	// stopWatching ends, and the one that serves the pipe.
 	background   sync.WaitGroup
 	stopWatching context.CancelFunc
-	// unnamed numbers the connections that have no remote address.
-	unnamed atomic.Uint64
 
+	// mu protects what follows.
 	mu sync.Mutex
-	// conns holds the open connections; mu protects what follows.
-	conns map[*conn]struct{}
 	// serving counts the running calls of Serve.
 	serving sync.WaitGroup
 	// handlers counts the HTTP requests that are served.
@@ -103,7 +101,7 @@ func NewServer(c Config) (*Server, error) {
 		clients: newClientMetrics(),
 		times:   newRequestTimes(),
 		log:     c.Log,
-		conns:   make(map[*conn]struct{}),
+		conns:   newConnections(c.Budgets),
 		http:    make(map[Traffic]*http.Server),
 	}
 	s.times.measured(&s.config)
@@ -123,12 +121,14 @@ func NewServer(c Config) (*Server, error) {
 	if err := s.registerMetrics(); err != nil {
 		return nil, err
 	}
+	s.limiter = &limiter{config: &s.config, gate: services.gate, codec: codec}
 	steps := &interceptors{
-		gate: services.gate, cluster: c.Cluster, leases: c.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
+		limiter: s.limiter, cluster: c.Cluster, leases: c.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
 		requests: newRequestLog(s.log, services.gate, c.SlowRequest), hints: hints{leaders: c.Leaders, gate: services.gate},
 	}
 	s.grpc = grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams), grpc.NumStreamWorkers(streamWorkers))...)
-	register := func(g *grpc.Server) {
+	register := func(server *grpc.Server) {
+		g := limitedRegistrar{server, s.limiter}
 		services.register(g)
 		for _, service := range c.Mounts {
 			service.Register(g, host{gate: services.gate, requests: steps.requests})
@@ -160,6 +160,13 @@ func NewServer(c Config) (*Server, error) {
 			ErrorLog:          slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
 		}
 	}
+	s.startBackground()
+	return s, nil
+}
+
+// startBackground starts the goroutines that Stop ends.
+func (s *Server) startBackground() {
+	c := &s.config
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stopWatching = cancel
 	s.background.Go(func() { s.streams.watchLeader(ctx, c.Cluster, c.ElectionTimeout) })
@@ -167,7 +174,7 @@ func NewServer(c Config) (*Server, error) {
 		s.background.Go(func() { s.timeline.follow(ctx, source, func() bool { return c.Cluster.Leader() != 0 }) })
 	}
 	s.background.Go(func() { s.served("pipe", s.inner.Serve(s.pipe)) })
-	return s, nil
+	s.background.Go(func() { s.watchBudgets(ctx) })
 }
 
 // options are those of a gRPC server on whose connections at most most calls run at
@@ -228,7 +235,7 @@ func (s *Server) serve(l net.Listener, run func(net.Listener) error) error {
 	s.mu.Unlock()
 	defer s.serving.Done()
 
-	err := run(&trackedListener{Listener: accept.Retrying(l, s.log), server: s})
+	err := run(&trackedListener{Listener: accept.Retrying(l, s.log), conns: s.conns})
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -309,72 +316,7 @@ func (s *Server) awaitHandlers(ctx context.Context) {
 // closeConns closes every open connection, those included that have not shown
 // yet what they speak and so belong to neither server.
 func (s *Server) closeConns() {
-	s.mu.Lock()
-	open := make([]*conn, 0, len(s.conns))
-	for c := range s.conns {
-		open = append(open, c)
-	}
-	s.mu.Unlock()
-	for _, c := range open {
+	for _, c := range s.conns.all() {
 		_ = c.Close()
 	}
-}
-
-// trackedListener tells the server of the connections that it accepts.
-type trackedListener struct {
-	net.Listener
-
-	server *Server
-}
-
-// Accept waits for a connection.
-func (l *trackedListener) Accept() (net.Conn, error) {
-	raw, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	c := &conn{Conn: raw, server: l.server, name: raw.RemoteAddr().String()}
-	if hostOf(c.name) == "" { // the clients of a Unix socket have no addresses
-		c.name = fmt.Sprint(raw.RemoteAddr().Network(), "#", l.server.unnamed.Add(1))
-	}
-	l.server.mu.Lock()
-	defer l.server.mu.Unlock()
-	l.server.conns[c] = struct{}{}
-	return c, nil
-}
-
-// conn is a connection that the server can find to close it.
-type conn struct {
-	net.Conn
-
-	server *Server
-	// name identifies the connection in budgets.
-	name string
-	// login is the last valid token that the connection sent.
-	login atomic.Pointer[login]
-	// written counts the bytes written.
-	written atomic.Int64
-	// onlyHTTP2 is set during a TLS handshake where the client offers nothing else.
-	onlyHTTP2 bool
-}
-
-// Write writes p in pieces, so that written shows the progress of a slow client.
-func (c *conn) Write(p []byte) (total int, err error) {
-	for total < len(p) && err == nil {
-		var n int
-		n, err = c.Conn.Write(p[total:min(len(p), total+maxWrite)])
-		total += n
-		c.written.Add(int64(n))
-	}
-	return total, err
-}
-
-const maxWrite = 64 << 10
-
-// Close closes the connection and makes the server forget it.
-func (c *conn) Close() error {
-	c.server.mu.Lock()
-	delete(c.server.conns, c)
-	c.server.mu.Unlock()
-	return c.Conn.Close()
 }

@@ -64,6 +64,7 @@ func (s *Server) services() *services {
 		cluster: &clusterService{cluster: c.Cluster, headers: h, gate: gate},
 		auth: &authService{
 			users: c.Users, tokens: c.Tokens, gate: gate, headers: h, rules: ru, cost: c.BcryptCost, log: s.log,
+			passwords: passwordWork{cpu: c.Budgets.CPU},
 		},
 		maintenance: &maintenanceService{
 			node: c.Maintenance, cluster: c.Cluster, headers: h, gate: gate, metrics: s.upkeep, quota: c.QuotaBytes,
@@ -82,7 +83,7 @@ func (s *Server) services() *services {
 }
 
 // register adds the services to a gRPC server.
-func (a *services) register(g *grpc.Server) {
+func (a *services) register(g grpc.ServiceRegistrar) {
 	pb.RegisterKVServer(g, a.kv)
 	pb.RegisterWatchServer(g, a.watch)
 	pb.RegisterLeaseServer(g, a.lease)

@@ -9,10 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/budget"
 )
-
-// maxUrgentBytes bounds the size of an urgent request.
-const maxUrgentBytes = 8 << 10
 
 // isUrgent reports whether a unary request is a small renewal, release or revocation.
 func isUrgent(req any) bool {
@@ -27,7 +25,7 @@ func isUrgent(req any) bool {
 	case *pb.TxnRequest:
 		urgent = onlyDeletes(r)
 	}
-	return urgent && messageSize(req) <= maxUrgentBytes
+	return urgent && messageSize(req) <= budget.FreeBytes
 }
 
 func deletesOneKey(r *pb.DeleteRangeRequest) bool {

@@ -30,15 +30,13 @@ func (s *Server) paceEvents(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 		return handler(srv, ss)
 	}
 	ctx, paced := ss.Context(), new(eventStream)
-	c := connOf(ctx)
-	if c == nil && s.gateway != nil {
-		if paced.relay = s.gateway.relays.of(ctx); paced.relay != nil {
-			c = paced.relay.conn
-		}
+	c := callOf(ctx).conn
+	if grpcConn(ctx) == nil && s.gateway != nil {
+		paced.relay = s.gateway.relays.of(ctx)
 	}
 	var droppable delivery.Conn
 	if c != nil {
-		droppable = eventConn{c}
+		droppable = eventConn{c, s.log}
 	}
 	paced.account = s.config.Delivery.NewStream(ctx, droppable)
 	defer paced.account.Close()
@@ -132,7 +130,10 @@ func (c eventCodec) Marshal(v any) (_ mem.BufferSlice, err error) {
 }
 
 // eventConn is a connection as a delivery.Conn.
-type eventConn struct{ conn *conn }
+type eventConn struct {
+	conn *conn
+	log  *slog.Logger
+}
 
 // Written returns the bytes written so far.
 func (c eventConn) Written() int64 { return c.conn.written.Load() }
@@ -140,7 +141,7 @@ func (c eventConn) Written() int64 { return c.conn.written.Load() }
 // Drop closes the connection, and logs that once.
 func (c eventConn) Drop() {
 	if c.conn.Close() == nil {
-		c.conn.server.log.LogAttrs(context.Background(), slog.LevelWarn, "closed a connection that does not read its events",
+		c.log.LogAttrs(context.Background(), slog.LevelWarn, "closed a connection that does not read its events",
 			slog.String("client", c.conn.name))
 	}
 }

@@ -71,9 +71,7 @@ func TestUnreadEventsAreBounded(t *testing.T) {
 }
 
 func (s *Server) hasConn(from net.Addr) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
+	for _, c := range s.conns.all() {
 		if c.name == from.String() {
 			return true
 		}

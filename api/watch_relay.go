@@ -18,8 +18,6 @@ const relayHeader = "latchkey-relay"
 type eventRelay struct {
 	grpc.ClientStream
 
-	// conn is the connection of the HTTP request, or nil.
-	conn *conn
 	// receives counts the calls of RecvMsg, each of which follows the write of the previous message. They signal wake.
 	receives atomic.Int64
 	wake     chan struct{}
@@ -60,7 +58,7 @@ func (rs *eventRelays) intercept( //nolint:revive // the signature is gRPC's
 	if !carriesEvents(method) {
 		return start(ctx, desc, cc, method, opts...)
 	}
-	id, r := strconv.FormatUint(rs.last.Add(1), 10), &eventRelay{conn: connOf(ctx), wake: make(chan struct{}, 1)}
+	id, r := strconv.FormatUint(rs.last.Add(1), 10), &eventRelay{wake: make(chan struct{}, 1)}
 	rs.open.Store(id, r)
 	context.AfterFunc(ctx, func() { rs.open.Delete(id) })
 	if r.ClientStream, err = start(metadata.AppendToOutgoingContext(ctx, relayHeader, id), desc, cc, method, opts...); err != nil {

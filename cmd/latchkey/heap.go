@@ -82,9 +82,13 @@ func limitHeap(container memlimit.Provider, log *slog.Logger) {
 const startupPercent = 25
 
 // manageHeap configures the collector for startup and returns the function that switches it to
-// serving. GOGC takes precedence.
-func manageHeap(log *slog.Logger) (started func()) {
-	limitHeap(memlimit.FromCgroup, log)
+// serving. GOGC takes precedence. memory, unless 0, replaces the container's limit.
+func manageHeap(memory int64, log *slog.Logger) (started func()) {
+	limit := memlimit.Provider(memlimit.FromCgroup)
+	if memory > 0 {
+		limit = memlimit.Limit(uint64(memory))
+	}
+	limitHeap(limit, log)
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
 // Config is what a node was told. Parse returns it complete and checked.
@@ -84,6 +86,8 @@ type Config struct {
 	MaxTxnOps, MaxRequestBytes int
 	// MaxConcurrentStreams bounds the calls of one connection at a time.
 	MaxConcurrentStreams uint32
+	// Budgets are the sizes of the node's budgets. Zero stands for the default.
+	Budgets budget.Limits
 	// PingMinTime is the shortest time that a client may leave between two pings.
 	PingMinTime time.Duration
 	// PingInterval is the silence after which the server pings a client and

@@ -36,6 +36,9 @@ type option struct {
 const (
 	noKey = "-"
 
+	// maxBudget keeps sums of budgets from overflowing.
+	maxBudget = 1 << 50
+
 	// obsolete is the title of the group that the help text leaves out.
 	obsolete = "Obsolete"
 )
@@ -139,6 +142,15 @@ func (c *Config) limitOptions() []option {
 		{name: "max-txn-ops", value: number(&c.MaxTxnOps, 1, math.MaxInt32), help: "Maximum number of operations in a transaction"},
 		{name: "max-request-bytes", value: number(&c.MaxRequestBytes, 1, maxRequestBytes), help: "Maximum request size in bytes"},
 		{name: "max-concurrent-streams", value: number(&c.MaxConcurrentStreams, 0, math.MaxUint32), help: "Maximum number of concurrent streams per client connection"},
+		{name: "memory-limit-bytes", value: number(&c.Budgets.Memory, 0, maxBudget), help: "Memory that the node may use, from which the default budgets follow (0: the lowest of the cgroup limit, GOMEMLIMIT and the physical memory)"},
+		{name: "budget-request-bytes", value: number(&c.Budgets.Requests, 0, maxBudget), help: "Total size of the requests in flight (0: 1/32 of the memory limit)"},
+		{name: "budget-response-bytes", value: number(&c.Budgets.Responses, 0, maxBudget), help: "Memory for large responses in flight, and the size of the largest response (0: 1/4 of the memory limit)"},
+		{name: "budget-event-bytes", value: number(&c.Budgets.Events, 0, maxBudget), help: "Memory for undelivered watch events (0: 1/8 of the memory limit)"},
+		{name: "budget-cpu", value: number(&c.Budgets.CPU, 0, maxBudget), help: "Number of password hashes and large scans that run at once (0: 3/4 of the cores, at least 1)"},
+		{name: "budget-calls", value: number(&c.Budgets.Calls, 0, maxBudget), help: "Number of calls in flight (0: one per 128 KiB of the memory limit)"},
+		{name: "budget-streams", value: number(&c.Budgets.Streams, 0, maxBudget), help: "Number of open streams, and separately of calls that wait for a lock (0: one per 64 KiB of the memory limit)"},
+		{name: "budget-watchers", value: number(&c.Budgets.Watchers, 0, maxBudget), help: "Number of watches (0: one per 4 KiB of the memory limit)"},
+		{name: "budget-connections", value: number(&c.Budgets.Connections, 0, maxBudget), help: "Number of client connections (0: the open file limit less a quarter or 2048, and at most one per 64 KiB of the memory limit)"},
 		{name: "grpc-keepalive-min-time", value: duration(&c.PingMinTime), help: "Minimum interval between client pings; a client that pings more often is disconnected"},
 		{name: "grpc-keepalive-interval", value: duration(&c.PingInterval), help: "Idle time after which the server pings a client"},
 		{name: "grpc-keepalive-timeout", value: duration(&c.PingTimeout), help: "Time to wait for a ping response before closing the connection"},

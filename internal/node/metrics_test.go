@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/system"
@@ -193,7 +194,22 @@ type deed struct {
 }
 
 func deeds() []deed {
-	return slices.Concat(keyDeeds(), leaseDeeds(), watchDeeds(), nodeDeeds())
+	return slices.Concat(keyDeeds(), leaseDeeds(), watchDeeds(), nodeDeeds(), budgetDeeds())
+}
+
+func budgetDeeds() []deed {
+	return []deed{{
+		name: "exhaust a budget",
+		do: func(ctx context.Context, n *measuredNode) error {
+			b := n.member.Budgets.Add(budget.Config{Name: "test", Limit: 1 << 20, Queue: 1})
+			for range 3 { // one holds, one waits and one is refused
+				go func() { _, _ = b.Acquire(ctx, 1<<20) }()
+			}
+			return nil
+		},
+		moves: `latchkey_budget_limit latchkey_budget_used latchkey_budget_waiting latchkey_budget_waits_total
+			latchkey_budget_wait_seconds_total latchkey_budget_refusals_total`,
+	}}
 }
 
 func keyDeeds() []deed {

@@ -222,7 +222,7 @@ func (n *Node) openServer(o *Options) error {
 		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.member.Service(c.StrictReconfigCheck), n}, Maintenance: view,
 		Users: n.router, Peers: n.member.LockPeers(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
-		Log: o.Log, Metrics: n.metrics.registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery,
+		Log: o.Log, Metrics: n.metrics.registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery, ShardsOfRange: n.router.ShardsOfRange,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,

@@ -31,7 +31,7 @@ func (n *Node) openState(o *Options) error {
 	cache := pebble.NewCache(stateCache)
 	defer cache.Unref()
 	options := raft.StateOptions(o.StateFS, pebbleLogger{log: o.Log, fatal: o.Fatal})
-	options.Cache, options.MemTableSize = cache, stateMemtable
+	options.Cache, options.MemTableSize, options.MaxOpenFiles = cache, stateMemtable, stateFiles()
 	options.EventListener = &pebble.EventListener{
 		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged,
 	}

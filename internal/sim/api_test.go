@@ -30,7 +30,7 @@ func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
 		c.tb.Fatal(err)
 	}
 	server, err := api.NewServer(api.Config{
-		Budgets: p.member.Budgets, Delivery: p.member.Delivery, Store: b, Leases: p.router, Watches: b, Maintenance: b, Users: p.router, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
+		Budgets: p.member.Budgets, Delivery: p.member.Delivery, ShardsOfRange: p.router.ShardsOfRange, Store: b, Leases: p.router, Watches: b, Maintenance: b, Users: p.router, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
 		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Tokens: tokens, DisableGateway: true,
 		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
 	})

@@ -1,0 +1,181 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"google.golang.org/grpc"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+// bytesPerCall is the request size that counts as one more call in the budgets of waiting calls.
+const bytesPerCall = 16 << 10
+
+// limiter applies the node's budgets to calls.
+//
+// A call acquires request memory, a place among the calls, response memory and the CPU, in that order.
+type limiter struct {
+	config *Config
+	gate   *gate
+	codec  *countingCodec
+	// outage is nil while every shard has a leader.
+	outage atomic.Pointer[outage]
+	// exchanges has the HTTP requests in flight by ID.
+	exchanges    sync.Map
+	lastExchange atomic.Uint64
+}
+
+// budgetedCall is the context of a call or stream, with its parts of the budgets.
+type budgetedCall struct {
+	context.Context //nolint:containedctx // a derived context
+
+	l *limiter
+	// conn is nil if it is unknown, and exchange is nil unless the call came by HTTP.
+	conn     *conn
+	exchange *exchange
+	// size is that of the request, if it is above budget.FreeBytes.
+	size           int64
+	request, place budget.Grant
+	meter          budget.Meter
+	// returnsKeys says that the store builds the response, and charges it to meter.
+	returnsKeys bool
+}
+
+type callKey struct{}
+
+// Value implements context.Context.
+func (c *budgetedCall) Value(key any) any {
+	if key == (callKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
+}
+
+// callOf returns the call of ctx, or nil.
+func callOf(ctx context.Context) *budgetedCall {
+	c, _ := ctx.Value(callKey{}).(*budgetedCall)
+	return c
+}
+
+// begin starts a call, which the caller must end.
+func (l *limiter) begin(ctx context.Context) (*budgetedCall, error) {
+	c, copies := &budgetedCall{l: l, conn: grpcConn(ctx)}, int64(grpcCopies)
+	if c.conn == nil {
+		if c.exchange = l.exchangeOf(ctx); c.exchange != nil {
+			c.conn, copies = c.exchange.conn, jsonCopies
+		}
+	}
+	if !c.conn.begin() {
+		return nil, errTooManyRequests
+	}
+	c.Context, c.meter = budget.WithClient(ctx, l.gate.clientOf(ctx, c.conn)), l.config.Budgets.Meter(copies)
+	return c, nil
+}
+
+func (c *budgetedCall) end() {
+	c.meter.Release()
+	c.place.Release()
+	c.request.Release()
+	c.conn.end()
+}
+
+// urgent marks the call's context as urgent.
+func (c *budgetedCall) urgent(ctx context.Context) context.Context {
+	if c.conn != nil && !c.conn.holder.Load() {
+		c.conn.holder.Store(true)
+	}
+	return budget.WithUrgent(ctx)
+}
+
+// serve admits a unary call and runs it.
+func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+	if isUrgent(req) {
+		ctx = c.urgent(ctx)
+	}
+	if err := c.takePlace(ctx, req); err != nil {
+		return nil, toStatus(err)
+	}
+	return c.build(ctx, req, handler)
+}
+
+// takePlace counts a call as in flight. Calls that wait for a leader or a lock have budgets of their own, so
+// that they leave room for calls that can proceed.
+func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
+	budgets := c.l.config.Budgets
+	apart := budgets.Leaderless
+	switch {
+	case c.l.lacksLeader(req):
+	case awaitsLock(req):
+		apart = budgets.Waiters
+	default:
+		if c.place, err = budgets.Calls.Acquire(ctx, 1); err != nil || !c.l.lacksLeader(req) {
+			return err
+		}
+		c.place.Release() // the shard failed while the call was queued
+	}
+	c.place, err = apart.Acquire(ctx, 1+c.size/bytesPerCall)
+	c.request.Release()
+	c.exchange.releaseBody()
+	return err
+}
+
+// admitStream counts a stream as open, and returns its context.
+func (c *budgetedCall) admitStream(method string) (ctx context.Context, err error) {
+	ctx = c
+	from := c.l.config.Budgets.Streams
+	switch method {
+	case pb.Lease_LeaseKeepAlive_FullMethodName:
+		ctx = c.urgent(ctx)
+	case latchkeyv1.Locks_AcquireStream_FullMethodName:
+		from = c.l.config.Budgets.Waiters
+	}
+	c.place, err = from.Acquire(ctx, 1)
+	c.exchange.releaseBody()
+	return ctx, toStatus(err)
+}
+
+func awaitsLock(req any) bool {
+	switch r := req.(type) {
+	case *v3lockpb.LockRequest, *v3electionpb.CampaignRequest:
+		return true
+	case *latchkeyv1.AcquireRequest:
+		return r.GetBlockTimeMs() != 0
+	}
+	return false
+}
+
+// limitedRegistrar wraps unary handlers. An interceptor would not do: it runs after the request is in memory, and
+// does not see the response leave.
+type limitedRegistrar struct {
+	grpc.ServiceRegistrar
+
+	l *limiter
+}
+
+// RegisterService adds a service.
+func (r limitedRegistrar) RegisterService(d *grpc.ServiceDesc, service any) {
+	wrapped := *d
+	wrapped.Methods = slices.Clone(d.Methods)
+	for i, m := range d.Methods {
+		wrapped.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, steps grpc.UnaryServerInterceptor) (any, error) {
+			c, err := r.l.begin(ctx)
+			if err != nil {
+				return nil, err
+			}
+			defer c.end()
+			resp, err := m.Handler(srv, c, func(into any) error { return c.receive(into, decode) }, steps)
+			if err != nil {
+				return nil, err
+			}
+			return c.handOver(resp), nil
+		}
+	}
+	r.ServiceRegistrar.RegisterService(&wrapped, service)
+}

@@ -1,0 +1,77 @@
+package api
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+// messageStream is the part of gRPC's transport stream that reads a message's length apart from its body. gRPC
+// does not promise these methods, so TestRequestWaitsUnread checks that they are there.
+type messageStream interface {
+	ReadMessageHeader(header []byte) error
+	Read(n int) (mem.BufferSlice, error)
+	RecvCompress() string
+}
+
+// receive reads the request of a unary call once there is memory for it. Until then flow control keeps all but
+// 64 KiB of it at the client.
+func (c *budgetedCall) receive(into any, decode func(any) error) error {
+	s, ok := grpc.ServerTransportStreamFromContext(c).(messageStream)
+	if !ok || s.RecvCompress() != "" {
+		if err := decode(into); err != nil {
+			return err
+		}
+		return c.reserveRequest(int64(messageSize(into)))
+	}
+	var header [5]byte // a compression flag and the length
+	if err := s.ReadMessageHeader(header[:]); err != nil || header[0] != 0 {
+		return c.unreadable(err)
+	}
+	size := int64(binary.BigEndian.Uint32(header[1:]))
+	if most := int64(c.l.config.MaxRequestBytes + messageOverhead); size > most {
+		return messageTooLarge(size, most)
+	}
+	if err := c.reserveRequest(size); err != nil {
+		return err
+	}
+	if c.size > 0 {
+		defer c.conn.transfer(c.l.config.Budgets.Requests, size, func() {})()
+	}
+	data, err := s.Read(int(size))
+	if err != nil {
+		return c.unreadable(err)
+	}
+	defer data.Free()
+	if err := s.ReadMessageHeader(header[:]); !errors.Is(err, io.EOF) {
+		return c.unreadable(err)
+	}
+	if err := c.l.codec.Unmarshal(data, into); err != nil {
+		return undecodable(err)
+	}
+	return nil
+}
+
+func (c *budgetedCall) reserveRequest(size int64) (err error) {
+	if size <= budget.FreeBytes {
+		return nil
+	}
+	if c.size = size; c.exchange == nil || c.exchange.release == nil {
+		c.request, err = c.l.config.Budgets.Requests.Acquire(c, size)
+	}
+	return toStatus(err)
+}
+
+// unreadable returns the error of a call that did not deliver exactly one message. err may be nil.
+func (c *budgetedCall) unreadable(err error) error {
+	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errNotOneMessage
+	}
+	return cmp.Or(c.Err(), err)
+}

@@ -1,0 +1,130 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+const (
+	// exchangeHeader is the metadata that names an HTTP request to the gRPC call that serves it.
+	exchangeHeader = "latchkey-exchange"
+	// bodyCopies is how many times a JSON body counts: the gateway decodes it and encodes it again.
+	bodyCopies = 2
+	// retryAfter is the Retry-After header of status 429, in seconds.
+	retryAfter = "1"
+)
+
+// exchange is a request to a JSON API. Its body and its response are in memory for longer than its gRPC call runs.
+type exchange struct {
+	conn *conn
+	// served ends when the response has been written.
+	served context.Context //nolint:containedctx // lives as long as the request
+	// release ends the reservation of the body. It is idempotent, and nil if there is none.
+	release func()
+}
+
+// releaseBody ends the reservation of the body. x may be nil.
+func (x *exchange) releaseBody() {
+	if x != nil && x.release != nil {
+		x.release()
+	}
+}
+
+// exchangeOf returns the HTTP request that an internal call serves, or nil.
+func (l *limiter) exchangeOf(ctx context.Context) *exchange {
+	ids := metadata.ValueFromIncomingContext(ctx, exchangeHeader)
+	if len(ids) == 0 {
+		return nil
+	}
+	found, _ := l.exchanges.Load(ids[len(ids)-1]) // earlier values are the client's own claims
+	x, _ := found.(*exchange)
+	return x
+}
+
+// exchangeMetadata passes the ID of an exchange on through the gateway, which builds its own metadata.
+func exchangeMetadata(_ context.Context, r *http.Request) metadata.MD {
+	md, _ := metadata.FromOutgoingContext(r.Context())
+	return metadata.MD{exchangeHeader: md[exchangeHeader]}
+}
+
+// limitHTTP applies the budgets to the requests of the JSON APIs. No body may be larger than maxBody.
+func (l *limiter) limitHTTP(next http.Handler, maxBody int64) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !isAPI(r) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		served, done := context.WithCancel(context.WithoutCancel(r.Context()))
+		defer done()
+		x, id := &exchange{conn: httpConn(r), served: served}, strconv.FormatUint(l.lastExchange.Add(1), 36)
+		r = r.WithContext(metadata.AppendToOutgoingContext(r.Context(), exchangeHeader, id))
+		if err := l.reserveBody(x, r, maxBody); err != nil {
+			w.Header().Set("Retry-After", retryAfter)
+			answerJSON(w, http.StatusTooManyRequests, errorOf(errTooManyRequests))
+			return
+		}
+		defer x.releaseBody()
+		l.exchanges.Store(id, x)
+		defer l.exchanges.Delete(id)
+		next.ServeHTTP(w, r)
+	})
+}
+
+// reserveBody waits for memory for a large body, and then reads it.
+func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error {
+	size := min(r.ContentLength, maxBody)
+	if firstOfStream(r) != nil {
+		return nil
+	}
+	if size < 0 && readAhead(r, budget.FreeBytes+1) > budget.FreeBytes {
+		size = maxBody
+	}
+	if size <= budget.FreeBytes {
+		return nil
+	}
+	client := budget.Client{Conn: r.RemoteAddr}
+	if x.conn != nil {
+		client.Conn = x.conn.name
+	}
+	if token := r.Header.Get("Authorization"); token != "" {
+		client.User = l.gate.userOf(x.conn, strings.TrimPrefix(token, "Bearer "))
+	}
+	requests := l.config.Budgets.Requests
+	g, err := requests.Acquire(budget.WithClient(r.Context(), client), bodyCopies*size)
+	if err != nil {
+		return err
+	}
+	defer x.conn.transfer(requests, size, func() {})()
+	g.Shrink(bodyCopies * readAhead(r, size))
+	x.release = sync.OnceFunc(g.Release)
+	return nil
+}
+
+// readAhead buffers up to n bytes of a request's body, and returns how many there were.
+func readAhead(r *http.Request, n int64) int64 {
+	ahead, _ := io.ReadAll(io.LimitReader(r.Body, n)) // the handler finds the body cut short
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(ahead), r.Body), r.Body}
+	return int64(len(ahead))
+}
+
+// gatewayError sends "too many requests" as status 429. Its gRPC code, Unknown, would make it 500.
+func gatewayError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
+	if text(err) == text(errTooManyRequests) {
+		w.Header().Set("Retry-After", retryAfter)
+		err = &runtime.HTTPStatusError{HTTPStatus: http.StatusTooManyRequests, Err: err}
+	}
+	runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, err)
+}

@@ -1,0 +1,73 @@
+package api
+
+import (
+	"sync"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+const (
+	// checkInterval is how often the server checks its budgets.
+	checkInterval = time.Second
+	// A transfer has stalled if its connection moves less than minProgress bytes in each of maxQuietChecks intervals.
+	minProgress, maxQuietChecks = 64 << 10, 3
+	// Other streams may keep the connection busy. So a transfer has also stalled after graceChecks intervals, plus
+	// one for each bytesPerCheck of its size.
+	graceChecks, bytesPerCheck = 10, 1 << 20
+)
+
+// transfer is a request or a response that holds memory until the client has sent or read it.
+type transfer struct {
+	from *budget.Budget
+	// end releases the memory. It may be called any number of times, from any goroutine.
+	end func()
+	// checksLeft and quietChecks are protected by conn.mu.
+	checksLeft, quietChecks int64
+}
+
+// transfer starts a transfer of size bytes. release is called once when it ends, at the latest when the
+// connection closes. c may be nil.
+func (c *conn) transfer(from *budget.Budget, size int64, release func()) (end func()) {
+	if c == nil {
+		return sync.OnceFunc(release)
+	}
+	t := &transfer{from: from, checksLeft: graceChecks + size/bytesPerCheck}
+	t.end = sync.OnceFunc(func() {
+		c.mu.Lock()
+		delete(c.transfers, t)
+		c.mu.Unlock()
+		release()
+		c.end()
+	})
+	c.begin()
+	c.mu.Lock()
+	if c.transfers == nil {
+		c.transfers = make(map[*transfer]struct{})
+	}
+	c.transfers[t] = struct{}{}
+	closed := c.closed
+	c.mu.Unlock()
+	if closed {
+		t.end()
+	}
+	return t.end
+}
+
+// stallsOthers reports whether a stalled transfer holds memory that another connection waits for. It must be called once
+// per checkInterval.
+func (c *conn) stallsOthers() (stalls bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	moved := c.read.Load() + c.written.Load()
+	quiet := moved-c.moved < minProgress
+	c.moved = moved
+	for t := range c.transfers {
+		t.checksLeft--
+		if t.quietChecks++; !quiet {
+			t.quietChecks = 0
+		}
+		stalls = stalls || (t.quietChecks > maxQuietChecks || t.checksLeft < 0) && t.from.Contended(c.name)
+	}
+	return stalls
+}
