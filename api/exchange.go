@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"math"
 	"net/http"
 	"strconv"
 	"strings"
@@ -120,10 +121,18 @@ func readAhead(r *http.Request, n int64) int64 {
 	return int64(len(ahead))
 }
 
+// retryAfterOf returns the Retry-After header for an error.
+func retryAfterOf(err error) string {
+	if delay := retryDelay(err); delay > 0 {
+		return strconv.Itoa(int(math.Ceil(delay.Seconds())))
+	}
+	return retryAfter
+}
+
 // gatewayError sends "too many requests" as status 429. Its gRPC code, Unknown, would make it 500.
 func gatewayError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
-	if text(err) == text(errTooManyRequests) {
-		w.Header().Set("Retry-After", retryAfter)
+	if text(err) == text(errTooManyRequests) || retryDelay(err) > 0 {
+		w.Header().Set("Retry-After", retryAfterOf(err))
 		err = &runtime.HTTPStatusError{HTTPStatus: http.StatusTooManyRequests, Err: err}
 	}
 	runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, err)

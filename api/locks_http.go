@@ -196,7 +196,7 @@ func (e *endpoint) answerError(w http.ResponseWriter, err error) {
 		w.Header().Set("Www-Authenticate", "Bearer")
 	}
 	if code == http.StatusTooManyRequests {
-		w.Header().Set("Retry-After", retryAfter)
+		w.Header().Set("Retry-After", retryAfterOf(err))
 	}
 	answerJSON(w, code, errorOf(err))
 }

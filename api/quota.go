@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/tenant"
 )
 
@@ -30,7 +31,8 @@ type admission struct {
 	// copying is the size of the stored values that admitted puts with ignore_value are about to copy. No queue
 	// bounds it, because their requests are small.
 	copying atomic.Int64
-	// tenants may be nil.
+	// budgets and tenants may be nil.
+	budgets *budget.Set
 	tenants *tenant.Enforcer
 	log     *slog.Logger
 }

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/tenant"
 )
 
@@ -95,19 +96,36 @@ func (s *kvService) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept ma
 	kept = make(map[*pb.PutRequest]int)
 	anyPut(txn, func(put *pb.PutRequest) bool {
 		if put.GetIgnoreValue() {
-			var resp *pb.RangeResponse
-			resp, err = s.store.Peek(ctx, &pb.RangeRequest{Key: put.GetKey()}, 0)
-			for _, kv := range resp.GetKvs() {
-				kept[put] = len(kv.GetValue())
-			}
+			err = s.admit.withMemory(ctx, func(ctx context.Context) error {
+				resp, err := s.store.Peek(ctx, &pb.RangeRequest{Key: put.GetKey()}, 0)
+				for _, kv := range resp.GetKvs() {
+					kept[put] = len(kv.GetValue())
+				}
+				return err
+			})
 		}
 		return err != nil
 	})
 	return kept, err
 }
 
-func (s *kvService) readAsServer(ctx context.Context, txn *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return s.store.Txn(auth.With(ctx, auth.Server), txn)
+func (s *kvService) readAsServer(ctx context.Context, txn *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
+	err = s.admit.withMemory(ctx, func(ctx context.Context) error {
+		resp, err = s.store.Txn(auth.With(ctx, auth.Server), txn)
+		return err
+	})
+	return resp, err
+}
+
+// withMemory runs a read of a review within the budget for responses: a small write can replace large values.
+func (a *admission) withMemory(ctx context.Context, read func(context.Context) error) error {
+	if a.budgets == nil {
+		return read(ctx)
+	}
+	meter := a.budgets.Meter(1)
+	defer meter.Release()
+	ctx = budget.WithMeter(ctx, &meter)
+	return meter.Run(ctx, func() error { return read(ctx) })
 }
 
 // anyPut reports whether a put in any branch satisfies match.

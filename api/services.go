@@ -41,7 +41,7 @@ func (s *Server) services() *services {
 		envelope:        envelopeOf(c.Cluster.MemberID()),
 		minLeaseTTL:     c.shortestLease(),
 	}
-	admit := &admission{cluster: c.Cluster, size: c.Maintenance.DBSize, quota: c.QuotaBytes, tenants: c.Tenants, log: s.log}
+	admit := &admission{cluster: c.Cluster, size: c.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log}
 	gate := &gate{users: c.Users, tokens: c.Tokens, certificates: c.CertificateUsers, log: s.log}
 	kv := &kvService{store: c.Store, headers: h, rules: ru, admit: admit, gate: gate}
 	leases := &leaseService{
