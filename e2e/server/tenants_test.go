@@ -158,3 +158,14 @@ func TestTheStoreQuotaCountsIgnoredValues(t *testing.T) {
 		t.Errorf("the store has %d bytes", size)
 	}
 }
+
+// TestQuotaGuide runs the quota commands of docs/overload.md.
+func TestQuotaGuide(t *testing.T) {
+	t.Parallel()
+	s := harness.Serve(t)
+	page := harness.OpenPage(t, "overload.md", "localhost:2379", s.Addr)
+	page.Env = append(page.Env, "ETCDCTL_ENDPOINTS="+s.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s")
+	if out := page.Run("quotas"); !regexp.MustCompile(`0 of 500 +enforce\nPREFIX.*\n$`).MatchString(out) {
+		t.Errorf("the commands printed %s", out)
+	}
+}
