@@ -7,6 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
 // manualPacer runs steps when the test says so.
@@ -152,13 +154,46 @@ func TestHistoryDelaysNoLiveWatcher(t *testing.T) {
 func TestHistoryCacheIsBounded(t *testing.T) {
 	var cache HistoryCache
 	var lists [2]sliceList
-	keys := make([]byte, maxSliceBytes)
+	data := make([]byte, maxSliceBytes)
 	for rev := range int64(100) {
-		slice := &historySlice{from: rev, to: rev, keys: keys}
+		slice := &historySlice{from: rev, to: rev, keys: data}
 		cache.add(&lists[rev%2], slice)
 		found, _ := cache.find(&lists[rev%2], rev)
 		if n := len(lists[0].slices) + len(lists[1].slices); found != slice || n*maxSliceBytes > maxHistoryCacheBytes {
 			t.Fatalf("%d slices are cached; the newest: %v", n, found == slice)
 		}
+	}
+}
+
+// One watcher caches history while another key is held. The transaction then commits among the cached revisions.
+func TestSharedScansMissNoLateCommit(t *testing.T) {
+	e, p, cache := memEnv(t), new(manualPacer), new(HistoryCache)
+	e.s.scanLimits.narrow = 0
+	e.put("quiet/0", "")
+	e.apply(func(w *Writer) {
+		w.Hold("txn", 2, nil, keys.NewSet(keys.Point([]byte("held/0"))))
+		w.Reach(10)
+	})
+	e.putMany("busy/", 1000)
+	watch := func(prefix string) WatchBatch {
+		g := e.s.NewGroup()
+		defer g.Close()
+		g.Pace(p, cache)
+		g.Add(1, WatchOptions{Key: []byte(prefix), End: keys.PrefixEnd([]byte(prefix)), Start: 3})
+		b, ok, _ := g.Poll()
+		for !ok && p.step() {
+			b, ok, _ = g.Poll()
+		}
+		return b
+	}
+	watch("quiet/")
+	e.apply(func(w *Writer) {
+		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("held/0")}}}
+		if err := w.Insert("txn", 5, []Placed{{Op: put}}); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if b := watch("held/"); len(b.Events) != 1 {
+		t.Errorf("got %v", b)
 	}
 }
