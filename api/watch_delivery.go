@@ -59,10 +59,8 @@ type eventStream struct {
 
 // SendMsg sends a message within the budget.
 func (s *eventStream) SendMsg(m any) error {
-	size := 0
-	// A client may create many watches before it reads the first response.
-	if resp, ok := m.(*pb.WatchResponse); !ok || len(resp.GetEvents()) > 0 {
-		size = messageSize(m)
+	size := eventsSize(m)
+	if size > 0 {
 		s.unwritten += size + eventMessageOverhead
 	}
 	if s.relay != nil && size > delivery.SmallBytes {
@@ -73,6 +71,20 @@ func (s *eventStream) SendMsg(m any) error {
 		return endOf(s.Context())
 	}
 	return err
+}
+
+// eventsSize estimates the encoded size of a message's events. Other responses of etcd's Watch count as 0, because
+// a client may create many watches before it reads the first response.
+func eventsSize(m any) (size int) {
+	resp, ok := m.(*pb.WatchResponse)
+	if !ok {
+		return messageSize(m)
+	}
+	const numbers = 64 // revisions, versions and leases
+	for _, e := range resp.GetEvents() {
+		size += numbers + len(e.GetKv().GetKey()) + len(e.GetKv().GetValue()) + len(e.GetPrevKv().GetKey()) + len(e.GetPrevKv().GetValue())
+	}
+	return size
 }
 
 func (s *eventStream) send(m any) error {
