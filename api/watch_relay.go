@@ -52,7 +52,7 @@ type eventRelays struct {
 }
 
 // intercept gives each event stream of the gateway a relay, until its request ends.
-func (rs *eventRelays) intercept( //nolint:revive // the signature is gRPC's
+func (rs *eventRelays) intercept(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, start grpc.Streamer, opts ...grpc.CallOption,
 ) (_ grpc.ClientStream, err error) {
 	if !carriesEvents(method) {

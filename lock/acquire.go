@@ -140,7 +140,7 @@ func (a *attempt) acquireInTurn(ctx context.Context, names []string) ([]*Grant, 
 			if err != nil {
 				return nil, err
 			}
-			defer leave()
+			defer leave() //nolint:revive // the attempt keeps the slots of all its locks
 		}
 	}
 	return a.acquire(ctx, names)

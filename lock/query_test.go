@@ -13,6 +13,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -148,9 +150,11 @@ type stalledNode struct{ Node }
 
 type stalledWatchers struct{ Watchers }
 
-func (n stalledNode) Watchers() Watchers                     { return stalledWatchers{n.Node.Watchers()} }
+func (n stalledNode) Watchers() Watchers { return stalledWatchers{n.Node.Watchers()} }
+
 func (stalledWatchers) Poll() (mvcc.WatchBatch, bool, error) { return mvcc.WatchBatch{}, false, nil }
-func (stalledWatchers) Delivered(_, _ int64) bool            { return false }
+
+func (stalledWatchers) Delivered(_, _ int64) bool { return false }
 
 func TestQueriesBypassAStalledTracker(t *testing.T) {
 	run(t, whole, func(e *env) {
@@ -162,5 +166,24 @@ func TestQueriesBypassAStalledTracker(t *testing.T) {
 		}
 		_, err := e.RenewLock(e.ctx(), "l", "", grants[len(grants)-1].Token, 0)
 		check(e.t, err)
+	})
+}
+
+func TestEventStreamsPayForTheirCopyOfTheQueue(t *testing.T) {
+	run(t, whole, func(e *env) {
+		node := delivery.NewNode(budget.NewSet(budget.Limits{Watchers: 40}))
+		errStarted := errors.New("started")
+		watch := func(want error) *delivery.Stream {
+			stream := node.NewStream(e.ctx(), nil)
+			if err := e.Watch(delivery.With(e.ctx(), stream), "l", 0, func(int64, []Event) error { return errStarted }); !errors.Is(err, want) {
+				e.t.Errorf("got %v, want %v", err, want)
+			}
+			return stream
+		}
+		e.takeShared(20, 0)
+		first := watch(errStarted)
+		watch(budget.ErrExhausted).Close()
+		first.Close()
+		watch(errStarted).Close()
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/delivery"
 	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -66,8 +67,13 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 	}
 	v := &viewer{
 		s: s, prefix: prefix, queue: queue.New(nil), places: make(map[string]Event), ends: make(map[string]time.Time), known: resp.Header.Revision,
+		sizes: make(map[string]int64),
 	}
-	there, start := v.see(ctx, putEvents(entries(prefix, resp.Kvs)), resp.Header.Revision), resp.Header.Revision+1
+	initial := putEvents(entries(prefix, resp.Kvs))
+	if err := v.retain(ctx, initial); err != nil {
+		return err
+	}
+	there, start := v.see(ctx, initial, resp.Header.Revision), resp.Header.Revision+1
 	if from > 0 {
 		there, start = nil, from
 	}
@@ -100,6 +106,22 @@ type viewer struct {
 	known int64
 	// ends is when the leases of holders end at the earliest, by key, as far as that is known.
 	ends map[string]time.Time
+	// sizes has the estimated memory of each entry, and bytes their sum.
+	sizes map[string]int64
+	bytes int64
+}
+
+// retain charges the client for the viewer's copy of the queue as it will be after some events.
+func (v *viewer) retain(ctx context.Context, events []*mvccpb.Event) error {
+	for _, ev := range events {
+		key := string(ev.Kv.Key)
+		v.bytes -= v.sizes[key]
+		if delete(v.sizes, key); asEntryEvent(v.prefix, ev).Type == mvccpb.Event_PUT {
+			v.sizes[key] = trackedBytes(ev.Kv)
+			v.bytes += v.sizes[key]
+		}
+	}
+	return delivery.From(ctx).Retain(v.bytes)
 }
 
 // lookAhead is how long before a holder's lease may end the viewer asks whether it was renewed,
@@ -139,6 +161,9 @@ func putEvents(kvs []*mvccpb.KeyValue) []*mvccpb.Event {
 
 // seeAll sees events of any number of revisions.
 func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, tell func(int64, []Event) error) error {
+	if err := v.retain(ctx, events); err != nil {
+		return err
+	}
 	for len(events) > 0 {
 		rev, n := events[0].Kv.ModRevision, 1
 		for n < len(events) && events[n].Kv.ModRevision == rev {

@@ -24,8 +24,8 @@ type Conn interface {
 	Drop()
 }
 
-// Stream is the account of one client stream or feed. It implements mvcc.Pacer. One goroutine calls Settle, Send and
-// Close; the other methods are safe for concurrent use.
+// Stream is the account of one client stream or feed. It implements mvcc.Pacer. One goroutine calls Retain, Settle,
+// Send and Close; the other methods are safe for concurrent use.
 type Stream struct {
 	node   *Node
 	ctx    context.Context //nolint:containedctx // the stream's lifetime and client
@@ -46,6 +46,9 @@ type Stream struct {
 	taken    atomic.Bool
 	settled  chan struct{}
 	stepping sync.WaitGroup
+	// retained is the number of watchers that Retain has acquired, in grants.
+	retained int64
+	grants   []budget.Grant
 
 	// mu protects the fields below.
 	mu sync.Mutex
@@ -92,7 +95,24 @@ func (s *Stream) Close() {
 	s.cancel()
 	s.stepping.Wait()
 	s.Settle()
+	for i := range s.grants {
+		s.grants[i].Release()
+	}
 	s.node.remove(s)
+}
+
+// Retain counts the peak size of the stream's own state against the budget for watchers, until Close. It fails at once
+// if there is no room. s may be nil.
+func (s *Stream) Retain(bytes int64) error {
+	if s == nil || bytes < s.retained*watcherBytes {
+		return nil
+	}
+	more := max(bytes/watcherBytes+1-s.retained, s.retained/8)
+	grant, err := s.node.watchers.Acquire(s.ctx, more)
+	if err == nil {
+		s.retained, s.grants = s.retained+more, append(s.grants, grant)
+	}
+	return err
 }
 
 // Admit reports whether more events may be queued. Any stream may use the first half of the node's limit. The

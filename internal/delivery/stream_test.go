@@ -74,7 +74,7 @@ func (c *slowConn) Written() int64 {
 func (c *slowConn) Drop() { c.drop() }
 
 func TestOnlyAStalledStreamThatBlocksOthersIsDropped(t *testing.T) {
-	for rate, ticks := range map[int64]time.Duration{0: stallTicks, minProgress: maxSendTicks} {
+	for rate, ticks := range map[int64]int{0: stallTicks, minProgress: maxSendTicks} {
 		synctest.Test(t, func(t *testing.T) {
 			n := NewNode(budget.NewSet(budget.Limits{Events: 1 << 20}))
 			connected, drop := context.WithCancel(t.Context())
@@ -93,7 +93,7 @@ func TestOnlyAStalledStreamThatBlocksOthersIsDropped(t *testing.T) {
 			if err := reader.Send(SmallBytes, sent); err != nil || !<-stepped || time.Since(began) > 0 || connected.Err() != nil {
 				t.Fatalf("small events waited for %v: %v, %v", time.Since(began), err, connected.Err())
 			}
-			if err := reader.Send(1<<20, sent); err != nil || time.Since(began) != (ticks+1)*stallTick {
+			if err := reader.Send(1<<20, sent); err != nil || time.Since(began) != time.Duration(ticks+1)*stallTick {
 				t.Errorf("a large message waited for %v: %v", time.Since(began), err)
 			}
 		})

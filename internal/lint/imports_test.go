@@ -70,7 +70,7 @@ var allowed = map[string][]string{
 
 	"api":             {"internal/periodic", "internal/tenant", "internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
 	"api/latchkey/v1": {},
-	"lock":            {"internal/budget", "internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
+	"lock":            {"internal/delivery", "internal/budget", "internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
 	"lock/queue":      {},
 	"router":          {"internal/delivery", "internal/budget", "internal/shardwait", "internal/authepoch", "internal/feed", "internal/holder", "internal/placement/reports", "internal/replicas", "internal/lockcmd", "auth", "placement", "system", "shard", "mvcc", "lease", "internal/backup", "internal/commit", "internal/invariant", "internal/keys", "internal/raft", "internal/share"},
