@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,14 +22,19 @@ const (
 
 // scanned counts n visited versions, and returns an error if the caller has gone. Once the scans are heavy it
 // waits for a turn, which the caller must release.
-func (r *reader) scanned(ctx context.Context, n int) (err error) {
-	if r.visited += n; r.visited >= heavyScan && r.turn == (budget.Grant{}) {
+func (r *reader) scanned(ctx context.Context, n int) error {
+	r.visited += n
+	return cmp.Or(r.willKeep(ctx, 0), ctx.Err())
+}
+
+// willKeep waits for the turn of a scan that will keep n versions, so that it holds none while it waits.
+func (r *reader) willKeep(ctx context.Context, n int) (err error) {
+	if r.visited+n >= heavyScan && r.turn == (budget.Grant{}) {
 		if m := budget.MeterOf(ctx); m != nil {
 			r.turn, err = m.Scan(ctx)
-			return err
 		}
 	}
-	return ctx.Err()
+	return err
 }
 
 // responseSize returns the bytes that a request needs to answer with items.

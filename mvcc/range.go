@@ -87,6 +87,11 @@ func (r *reader) find(ctx context.Context, req *pb.RangeRequest) (found, error) 
 		return found{}, nil
 	}
 	span := keys.FromRange(req.Key, req.RangeEnd)
+	if !req.CountOnly && (req.Limit <= 0 || req.Limit >= heavyScan) && len(req.RangeEnd) > 0 && r.cur.Len() >= heavyScan {
+		if err := r.willKeep(ctx, r.count(span)); err != nil {
+			return found{}, err
+		}
+	}
 	switch {
 	case past:
 		return r.findPast(ctx, span, rev, req)
@@ -107,7 +112,7 @@ func (r *reader) findCurrent(ctx context.Context, span keys.Span, limit int) (fo
 	f := found{count: -1}
 	if limit == 0 {
 		f.count = r.count(span)
-		f.items = make([]*item, 0, min(f.count, heavyScan))
+		f.items = make([]*item, 0, f.count)
 	}
 	var err error
 	r.ascend(span, func(it *item) bool {
