@@ -108,6 +108,7 @@ func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHan
 // takePlace counts a call as in flight. Calls that wait for a leader or a lock have budgets of their own, so
 // that they leave room for calls that can proceed.
 func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
+	c.place.Release() // AcquireStream counts as a stream until its request is known
 	budgets := c.l.config.Budgets
 	apart := budgets.Leaderless
 	switch {
@@ -129,14 +130,10 @@ func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
 // admitStream counts a stream as open, and returns its context.
 func (c *budgetedCall) admitStream(method string) (ctx context.Context, err error) {
 	ctx = c
-	from := c.l.config.Budgets.Streams
-	switch method {
-	case pb.Lease_LeaseKeepAlive_FullMethodName:
+	if method == pb.Lease_LeaseKeepAlive_FullMethodName {
 		ctx = c.urgent(ctx)
-	case latchkeyv1.Locks_AcquireStream_FullMethodName:
-		from = c.l.config.Budgets.Waiters
 	}
-	c.place, err = from.Acquire(ctx, 1)
+	c.place, err = c.l.config.Budgets.Streams.Acquire(ctx, 1)
 	c.exchange.releaseBody()
 	return ctx, toStatus(err)
 }

@@ -11,7 +11,9 @@ import (
 	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/internal/budget"
 )
@@ -136,4 +138,16 @@ func gatewayError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshale
 		err = &runtime.HTTPStatusError{HTTPStatus: http.StatusTooManyRequests, Err: err}
 	}
 	runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, err)
+}
+
+// responseHeaderKey is the context key of the header of a gateway response.
+type responseHeaderKey struct{}
+
+// gatewayStreamError is gatewayError for streams, whose HTTP status can only follow from a gRPC code.
+func gatewayStreamError(ctx context.Context, err error) *status.Status {
+	if header, ok := ctx.Value(responseHeaderKey{}).(http.Header); ok && text(err) == text(errTooManyRequests) {
+		header.Set("Retry-After", retryAfter)
+		err = rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return status.Convert(err)
 }

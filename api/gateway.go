@@ -58,7 +58,7 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 		}},
 	}
 	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, g.marshaler),
-		runtime.WithMetadata(exchangeMetadata), runtime.WithErrorHandler(gatewayError))
+		runtime.WithMetadata(exchangeMetadata), runtime.WithErrorHandler(gatewayError), runtime.WithStreamErrorHandler(gatewayStreamError))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		pbgw.RegisterKVHandler, pbgw.RegisterWatchHandler, pbgw.RegisterLeaseHandler, pbgw.RegisterClusterHandler,
 		pbgw.RegisterMaintenanceHandler, pbgw.RegisterAuthHandler, lockgw.RegisterLockHandler,
@@ -79,6 +79,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) { g.websocke
 // stream is opened: afterwards the gateway could not tell the client that it can't
 // read it.
 func (g *gateway) serve(w http.ResponseWriter, r *http.Request) {
+	r = r.WithContext(context.WithValue(r.Context(), responseHeaderKey{}, w.Header()))
 	first := firstOfStream(r)
 	if first == nil {
 		r.Body = http.MaxBytesReader(w, r.Body, g.maxBody)

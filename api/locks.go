@@ -78,6 +78,9 @@ func (s *locksService) Acquire(ctx context.Context, r *latchkeyv1.AcquireRequest
 func (s *locksService) AcquireStream(
 	r *latchkeyv1.AcquireRequest, stream grpc.ServerStreamingServer[latchkeyv1.AcquireProgress],
 ) error {
+	if err := callOf(stream.Context()).takePlace(stream.Context(), r); err != nil {
+		return toStatus(err)
+	}
 	_, err := locking(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
 		// A stream that fails is one whose context ends.
 		resp, err := s.acquire(ctx, r, func(name string, p lock.Position) {

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
@@ -205,6 +206,27 @@ func TestStuckCallsLeaveRoom(t *testing.T) {
 		check(t, put(pb.NewKVClient(l.dial()), "k"))
 		_, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("k")})
 		check(t, err)
+	})
+}
+
+func TestStreamsAreLimited(t *testing.T) {
+	withLimits(t, budget.Limits{Streams: 1}, func(t *testing.T, l *limited) {
+		time.Sleep(2 * checkInterval)
+		defer l.stall(1, func() {
+			_, _ = latchkeyv1.NewLocksClient(l.dial()).AcquireStream(t.Context(),
+				&latchkeyv1.AcquireRequest{LockKey: "dead", ClientId: "c", LeaseTimeMs: 5000, BlockTimeMs: 5000})
+		})()
+		l.want(l.budgets.Leaderless, true, 0)
+		l.want(l.budgets.Waiters, false, 0)
+		for _, want := range []int{http.StatusOK, http.StatusTooManyRequests} {
+			status, header := l.post(t.Context(), "/v3/watch", `{"create_request":{"key":"bA=="}}`)
+			if status != want || header.Get("Retry-After") == "" != (want == http.StatusOK) {
+				t.Errorf("status %d with %v, want %d", status, header, want)
+			}
+		}
+		if status, _ := l.post(t.Context(), "/v3/lease/keepalive", `{"ID":1}`); status != http.StatusOK {
+			t.Errorf("keepalive: status %d", status)
+		}
 	})
 }
 
