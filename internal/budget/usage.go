@@ -51,8 +51,14 @@ func (b *Budget) Usage() Usage {
 
 // Heaviest computes Usage.Heaviest from the usage of all clients, which it reorders.
 func Heaviest(clients []ClientUsage) []ClientUsage {
+	// A client's weight is its share of the holdings plus its share of the queue.
+	held, waiting := 1.0, 1.0
+	for _, c := range clients {
+		held, waiting = held+float64(c.Held), waiting+float64(c.Waiting)
+	}
+	weight := func(c ClientUsage) float64 { return float64(c.Held)/held + float64(c.Waiting)/waiting }
 	heavier := func(a, b ClientUsage) int {
-		return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(b.Held, a.Held), cmp.Compare(a.Client.Conn, b.Client.Conn))
+		return cmp.Or(cmp.Compare(weight(b), weight(a)), cmp.Compare(a.Client.Conn, b.Client.Conn))
 	}
 	slices.SortFunc(clients, heavier)
 	accounts := make(map[Client]ClientUsage)
