@@ -68,12 +68,11 @@ func (c *budgetedCall) handOver(resp any) any {
 	}
 	held := c.meter
 	c.meter = budget.Meter{}
-	end := c.conn.transfer(held.Budget(), held.Wanted(), held.Release)
 	if c.exchange != nil {
-		context.AfterFunc(c.exchange.served, end)
+		context.AfterFunc(c.exchange.served, c.conn.jsonTransfer(held.Budget(), held.Wanted(), held.Release))
 		return resp
 	}
-	return &reservedResponse{Message: message, end: end}
+	return &reservedResponse{Message: message, end: c.conn.transfer(held.Budget(), held.Wanted(), held.Release)}
 }
 
 // reservedResponse is a response whose reservation ends when gRPC frees its buffer. gRPC does that when it has

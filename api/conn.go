@@ -157,8 +157,8 @@ type conn struct {
 	// calls counts the calls, streams and transfers in flight. lastCall is when one last ended, in nanoseconds
 	// after opened, or 0.
 	calls, lastCall atomic.Int64
-	// read and written count bytes.
-	read, written atomic.Int64
+	// read and written count bytes. offered is written plus the write in progress.
+	read, written, offered atomic.Int64
 
 	// mu protects the fields below.
 	mu        sync.Mutex
@@ -187,6 +187,7 @@ func (c *conn) Read(p []byte) (int, error) {
 
 // Write counts progress, also in the middle of a large write.
 func (c *conn) Write(p []byte) (written int, err error) {
+	c.offered.Add(int64(len(p)))
 	for written < len(p) && err == nil {
 		var n int
 		n, err = c.Conn.Write(p[written:min(len(p), written+minProgress)])

@@ -159,6 +159,21 @@ func TestUnreadResponse(t *testing.T) {
 	}
 }
 
+func TestEncodingIsNoStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, c := budget.New(budget.Config{Limit: 1, Queue: 1}), &conn{name: "reader"}
+		g, _ := b.TryAcquire(t.Context(), 1)
+		defer c.jsonTransfer(b, 40<<20, g.Release)()
+		go func() { _, _ = b.Acquire(t.Context(), 1) }()
+		synctest.Wait()
+		for range 3 * maxQuietChecks {
+			if c.stallsOthers() {
+				t.Fatal("the connection stalls before the server has written")
+			}
+		}
+	})
+}
+
 func TestRequestWaitsUnread(t *testing.T) {
 	withLimits(t, budget.Limits{Requests: 1 << 20}, func(t *testing.T, l *limited) {
 		kv := pb.NewKVClient(l.dial())

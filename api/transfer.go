@@ -22,6 +22,8 @@ type transfer struct {
 	from *budget.Budget
 	// end releases the memory. It may be called any number of times, from any goroutine.
 	end func()
+	// after is the connection's offered bytes up to which the server is still encoding, or -1.
+	after int64
 	// checksLeft and quietChecks are protected by conn.mu.
 	checksLeft, quietChecks int64
 }
@@ -29,10 +31,24 @@ type transfer struct {
 // transfer starts a transfer of size bytes. release is called once when it ends, at the latest when the
 // connection closes. c may be nil.
 func (c *conn) transfer(from *budget.Budget, size int64, release func()) (end func()) {
+	return c.track(&transfer{from: from, after: -1}, size, release)
+}
+
+// jsonTransfer is transfer for a response that has yet to be encoded, which can take seconds on a busy node. The
+// connection does not count as quiet before its next write.
+func (c *conn) jsonTransfer(from *budget.Budget, size int64, release func()) (end func()) {
+	t := &transfer{from: from}
+	if c != nil {
+		t.after = c.written.Load()
+	}
+	return c.track(t, size, release)
+}
+
+func (c *conn) track(t *transfer, size int64, release func()) (end func()) {
 	if c == nil {
 		return sync.OnceFunc(release)
 	}
-	t := &transfer{from: from, checksLeft: graceChecks + size/bytesPerCheck}
+	t.checksLeft = graceChecks + size/bytesPerCheck
 	t.end = sync.OnceFunc(func() {
 		c.mu.Lock()
 		delete(c.transfers, t)
@@ -64,7 +80,7 @@ func (c *conn) stallsOthers() (stalls bool) {
 	c.moved = moved
 	for t := range c.transfers {
 		t.checksLeft--
-		if t.quietChecks++; !quiet {
+		if t.quietChecks++; !quiet || c.offered.Load() <= t.after {
 			t.quietChecks = 0
 		}
 		stalls = stalls || (t.quietChecks > maxQuietChecks || t.checksLeft < 0) && t.from.Contended(c.name)
