@@ -42,7 +42,8 @@ func (c *budgetedCall) receive(into any, decode func(any) error) error {
 		return err
 	}
 	if c.size > 0 {
-		defer c.conn.transfer(c.l.config.Budgets.Requests, size, func() {})()
+		end := c.conn.transfer(c.l.config.Budgets.Requests, size, func() {})
+		defer end()
 	}
 	data, err := s.Read(int(size))
 	if err != nil {

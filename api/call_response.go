@@ -131,7 +131,8 @@ func sendChunks(stream pb.KV_RangeStreamServer, chunkBytes int, read func(send f
 		if last {
 			return stream.SendMsg(c.handOver(resp))
 		}
-		defer c.conn.transfer(c.meter.Budget(), int64(chunkBytes), func() {})()
+		end := c.conn.transfer(c.meter.Budget(), int64(chunkBytes), func() {})
+		defer end()
 		return stream.Send(resp)
 	}
 	return c.meter.Run(stream.Context(), func() error { return read(send) })

@@ -107,7 +107,8 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 	if err != nil {
 		return err
 	}
-	defer x.conn.transfer(requests, size, func() {})()
+	end := x.conn.transfer(requests, size, func() {})
+	defer end()
 	g.Shrink(bodyCopies * readAhead(r, size))
 	x.release = sync.OnceFunc(g.Release)
 	return nil

@@ -37,7 +37,7 @@ type limited struct {
 	listener *bufconn.Listener
 }
 
-func withLimits(t *testing.T, limits budget.Limits, test func(*testing.T, *limited)) {
+func withLimits(t *testing.T, limits budget.Limits, test func(*limited)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := &limited{node: newNode(t), t: t, budgets: budget.NewSet(limits), listener: bufconn.Listen(32 << 10)}
@@ -58,7 +58,7 @@ func withLimits(t *testing.T, limits budget.Limits, test func(*testing.T, *limit
 			}
 			time.Sleep(time.Minute) // transports linger
 		})
-		test(t, l)
+		test(l)
 	})
 }
 
@@ -129,7 +129,8 @@ func TestUnreadResponse(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withLimits(t, budget.Limits{Responses: 7 << 20}, func(t *testing.T, l *limited) {
+			withLimits(t, budget.Limits{Responses: 7 << 20}, func(l *limited) {
+				t := l.t
 				l.fill("l1", 1<<20)
 				l.fill("l2", 1<<20)
 				l.fill("small", 100<<10)
@@ -175,7 +176,8 @@ func TestEncodingIsNoStall(t *testing.T) {
 }
 
 func TestRequestWaitsUnread(t *testing.T) {
-	withLimits(t, budget.Limits{Requests: 1 << 20}, func(t *testing.T, l *limited) {
+	withLimits(t, budget.Limits{Requests: 1 << 20}, func(l *limited) {
+		t := l.t
 		kv := pb.NewKVClient(l.dial())
 		defer l.stall(10, func() {
 			if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}); err != nil {
@@ -194,7 +196,8 @@ func TestRequestWaitsUnread(t *testing.T) {
 }
 
 func TestStuckCallsLeaveRoom(t *testing.T) {
-	withLimits(t, budget.Limits{Calls: 4}, func(t *testing.T, l *limited) {
+	withLimits(t, budget.Limits{Calls: 4}, func(l *limited) {
+		t := l.t
 		conn, ctx := l.dial(), t.Context()
 		kv := pb.NewKVClient(conn)
 		put := func(kv pb.KVClient, key string) error {
@@ -225,7 +228,8 @@ func TestStuckCallsLeaveRoom(t *testing.T) {
 }
 
 func TestStreamsAreLimited(t *testing.T) {
-	withLimits(t, budget.Limits{Streams: 1}, func(t *testing.T, l *limited) {
+	withLimits(t, budget.Limits{Streams: 1}, func(l *limited) {
+		t := l.t
 		time.Sleep(2 * checkInterval)
 		defer l.stall(1, func() {
 			_, _ = latchkeyv1.NewLocksClient(l.dial()).AcquireStream(t.Context(),
@@ -246,7 +250,8 @@ func TestStreamsAreLimited(t *testing.T) {
 }
 
 func TestIdleConnectionsMakeRoom(t *testing.T) {
-	withLimits(t, budget.Limits{Files: 4}, func(t *testing.T, l *limited) {
+	withLimits(t, budget.Limits{Files: 4}, func(l *limited) {
+		t := l.t
 		renew := func(s pb.Lease_LeaseKeepAliveClient) {
 			check(t, s.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
 			_, err := s.Recv()

@@ -73,7 +73,7 @@ func (r *reader) findBehind(ctx context.Context, span keys.Span, rev int64, chan
 	n := 0
 	r.ascend(span, func(it *item) bool {
 		if n++; n%ctxInterval == 0 {
-			err = r.scanned(ctx, ctxInterval)
+			err = r.scanned(ctx)
 		}
 		for err == nil && len(changed) > 0 && bytes.Compare(changed[0], it.key) < 0 {
 			err = then()

@@ -20,10 +20,10 @@ const (
 	kvOverhead = 96
 )
 
-// scanned counts n visited versions, and returns an error if the caller has gone. Once the scans are heavy it
+// scanned counts ctxInterval versions, and returns an error if the caller has gone. Once the scans are heavy it
 // waits for a turn, which the caller must release.
-func (r *reader) scanned(ctx context.Context, n int) error {
-	r.visited += n
+func (r *reader) scanned(ctx context.Context) error {
+	r.visited += ctxInterval
 	return cmp.Or(r.willKeep(ctx, 0), ctx.Err())
 }
 

@@ -30,7 +30,7 @@ func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *p
 	var stopped error
 	err := r.eachPast(ctx, span, rev, func(v *pastVersion) bool {
 		if c.past(v); c.count%ctxInterval == 0 {
-			stopped = r.scanned(ctx, ctxInterval)
+			stopped = r.scanned(ctx)
 		}
 		return stopped == nil
 	})

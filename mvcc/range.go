@@ -118,7 +118,7 @@ func (r *reader) findCurrent(ctx context.Context, span keys.Span, limit int) (fo
 	r.ascend(span, func(it *item) bool {
 		f.items = append(f.items, it)
 		if len(f.items)%ctxInterval == 0 {
-			err = r.scanned(ctx, ctxInterval)
+			err = r.scanned(ctx)
 		}
 		return err == nil && len(f.items) != limit
 	})

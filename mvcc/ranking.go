@@ -109,7 +109,7 @@ func (k *ranking) findCurrent(ctx context.Context, span keys.Span) (f found, err
 	visit := func(it *item) bool {
 		k.offer(it)
 		if n++; n%ctxInterval == 0 && k.err == nil {
-			k.err = r.scanned(ctx, ctxInterval)
+			k.err = r.scanned(ctx)
 		}
 		return k.err == nil && n < f.count && (!byKey || !k.full())
 	}

@@ -71,7 +71,7 @@ func (r *reader) compare(ctx context.Context, c *pb.Compare) (holds bool, err er
 		none = false
 		holds, err = r.itemHolds(c, it)
 		if n++; n%ctxInterval == 0 && err == nil {
-			err = r.scanned(ctx, ctxInterval)
+			err = r.scanned(ctx)
 		}
 		return holds && err == nil
 	})
