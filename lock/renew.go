@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/scope"
 )
 
 // Renew is RenewLock without the lease's ID.
@@ -26,15 +27,13 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 	if err := cmp.Or(checkToken(name, client, token), checkDuration("extend_time_ms", ttl, MaxTTL)); err != nil {
 		return nil, err
 	}
+	if session, err := s.renewUnchanged(ctx, name, client, token, ttl); !errors.Is(err, ErrNotHolder) {
+		return session, err
+	}
 	for {
-		// The lease's clock runs without a quorum of the system shard, so a renewal must not need one.
-		var e *Standing
-		err := s.query(ctx, query{name: name, upTo: token, renewal: true, look: func(x *index) { e = firstWithToken(x.places, token) }})
+		e, err := s.findHolder(ctx, name, client, token)
 		if err != nil {
 			return nil, err
-		}
-		if e == nil || e.Client != client || !e.Holds || parked(e.Calls) {
-			return nil, ErrNotHolder
 		}
 		if ttl == 0 || !e.Own || s.leaseTTL(ttl) == e.TTL {
 			return s.renewHolder(ctx, e, ttl)
@@ -49,6 +48,45 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 			return &Session{life(began, e.TTL), e.Lease}, nil
 		}
 	}
+}
+
+// findHolder returns the entry with which a client holds a lock, or ErrNotHolder.
+func (s *Service) findHolder(ctx context.Context, name, client string, token int64) (e *Standing, err error) {
+	// The lease's clock runs without a quorum of the system shard, so a renewal must not need one.
+	err = s.query(ctx, query{name: name, upTo: token, renewal: true, look: func(x *index) { e = firstWithToken(x.places, token) }})
+	if err == nil && (e == nil || e.Client != client || !e.Holds || parked(e.Calls)) {
+		return nil, ErrNotHolder
+	}
+	return e, err
+}
+
+// renewUnchanged is RenewLock without waiting for unrelated commands to be applied. It finds the holder in a state
+// that may be stale, and verifies that its entry is unchanged. ErrNotHolder only means that it cannot decide.
+func (s *Service) renewUnchanged(ctx context.Context, name, client string, token int64, ttl time.Duration) (*Session, error) {
+	e, err := s.findHolder(scope.With(ctx, new(scope.Scope)), name, client, token)
+	if err != nil {
+		return nil, err
+	}
+	if ttl != 0 && e.Own && s.leaseTTL(ttl) != e.TTL {
+		return nil, ErrNotHolder
+	}
+	var renewing sync.WaitGroup
+	var l Life
+	var failed error
+	renewing.Go(func() { l, failed = s.renewLeases(ctx, e) })
+	now, _, err := s.load(scope.With(ctx, &scope.Scope{Lease: e.Lease, Key: []byte(e.Key)}), e.Key)
+	renewing.Wait()
+	switch {
+	case err != nil:
+		return nil, err
+	case now == nil, now.mod != e.mod, errors.Is(failed, ErrLost):
+		return nil, ErrNotHolder
+	case failed != nil:
+		return nil, failed
+	case !e.Own && ttl > l.TTL:
+		return nil, beyondSession("extend_time_ms", l.TTL)
+	}
+	return &Session{l, e.Lease}, nil
 }
 
 // renewHolder renews a holder's lease without changing its TTL.

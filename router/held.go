@@ -129,7 +129,7 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 	var a *holder.Answer
 	if err = at.reach(ctx, q.GetApplied()); err == nil {
 		for again := true; again; again = errors.Is(err, mvcc.ErrReplaced) && ctx.Err() == nil {
-			a, err = at.answer(ctx, q)
+			a, err = at.answer(withScope(ctx, q.GetScope()), q)
 		}
 	}
 	if errors.Is(err, errMoved) {
@@ -155,6 +155,8 @@ func (h held) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, er
 		return h.read(ctx, q.Read)
 	case *holder.Query_View:
 		return h.view(ctx, q.View)
+	case *holder.Query_ScopedBarrier:
+		return h.scopedBarrier(ctx)
 	case *holder.Query_Lease:
 		return h.lease(ctx, q.Lease)
 	case *holder.Query_AllLeases:

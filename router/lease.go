@@ -191,7 +191,7 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAli
 	if err != nil {
 		return nil, err
 	}
-	if err := r.everyKey(ctx, a, d, id, a.users.Write); err != nil {
+	if err := r.mayRenew(ctx, a, d, id); err != nil {
 		return nil, err
 	}
 	resp := &pb.LeaseKeepAliveResponse{Header: r.header(), ID: id}
@@ -231,7 +231,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := r.everyKey(ctx, a, d, id, a.users.Write); err != nil {
+	if err := r.mayRenew(ctx, a, d, id); err != nil {
 		return 0, nil, err
 	}
 	var ahead shard.Ahead
@@ -387,7 +387,7 @@ func (r *routing) everyKey(ctx context.Context, a access, home dataShard, id int
 	if !a.users.Enabled {
 		return r.holdsOnAll(a)
 	}
-	if err := r.confirm(ctx, home); err != nil {
+	if err := r.confirmScope(ctx, home); err != nil {
 		return err
 	}
 	if a.users.Admin(a.id) != nil {
@@ -440,7 +440,7 @@ func (r *routing) confirmOthers(ctx context.Context, home dataShard, holders []d
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, id := range needed[1:] {
-		g.Go(func() error { return r.confirm(ctx, r.shards[id]) })
+		g.Go(func() error { return r.confirmScope(ctx, r.shards[id]) })
 	}
 	return g.Wait()
 }

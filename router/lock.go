@@ -126,7 +126,7 @@ func (r *routing) tryRangeQueueInShard(ctx context.Context, req *pb.RangeRequest
 	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) {
 		return r.tryRangeQueue(ctx, req)
 	}
-	return r.rangeInShard(ctx, readRequest{keys: req, queue: true}, r.confirm)
+	return r.rangeInShard(ctx, readRequest{keys: req, queue: true}, r.confirmScope)
 }
 
 // PeekQueue is Peek for the keys that RangeQueue returns.

@@ -27,7 +27,7 @@ func (r *routing) tryRangeInShard(ctx context.Context, req *pb.RangeRequest) (re
 	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) && r.layout.State.Resharded() {
 		return r.tryRange(ctx, req) // a split has divided the keys since the caller looked
 	}
-	return r.rangeInShard(ctx, readRequest{keys: req}, r.confirm)
+	return r.rangeInShard(ctx, readRequest{keys: req}, r.confirmScope)
 }
 
 // rangeInShard is RangeInShard behind a proof.

@@ -20,6 +20,8 @@ type proofs struct {
 	promise share.Share[promise, struct{}]
 	// newest is shared wherever the leader is.
 	newest share.Share[spans, newest]
+	// bound serves the scoped barriers of a local replica.
+	bound share.Share[struct{}, uint64]
 }
 
 // promise is what is asked of a leader: that nothing more comes up to a revision in some
@@ -67,6 +69,8 @@ func newProofs(r *Router, d dataShard) *proofs {
 	}
 	p.newest.Join = spans.with
 	p.newest.Ask = func(ctx context.Context, q spans) (newest, error) { return r.newestOnce(ctx, d, q.of) }
+	p.bound.Go, p.bound.Join = r.running.run, share.Same[struct{}]
+	p.bound.Ask = func(ctx context.Context, _ struct{}) (uint64, error) { return commitBound(ctx, d) }
 	return p
 }
 

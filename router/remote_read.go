@@ -191,7 +191,7 @@ func (h held) openFresh(ctx context.Context, q readRequest, f holder.Read_Freshn
 	case holder.Read_FRESHNESS_LINEARIZABLE, holder.Read_FRESHNESS_SERIALIZABLE:
 		return h.openView(ctx, q.spans(), fresh{serializable: f == holder.Read_FRESHNESS_SERIALIZABLE, rev: q.keys.GetRevision()})
 	case holder.Read_FRESHNESS_CONFIRMED:
-		return h.openInShard(ctx, reading{h.d, q.spans()}, h.confirm)
+		return h.openInShard(ctx, reading{h.d, q.spans()}, h.confirmScope)
 	case holder.Read_FRESHNESS_STALE:
 		return h.viewOfNewest(h.d), nil
 	}

@@ -69,6 +69,8 @@ type shardWriter interface {
 	// upTo is call, after which reads see the entry at the index that fn returns. It returns shard.ErrFrozen if
 	// the shard is frozen by then: its leader still leads, but other shards may own its keys.
 	upTo(ctx context.Context, fn func(context.Context, Leader) (index uint64, err error)) error
+	// scopedBarrier is a read barrier for the scope of ctx. After an error the caller needs an ordinary one.
+	scopedBarrier(ctx context.Context) error
 	// proofs returns the read barriers that concurrent requests share.
 	proofs() *proofs
 	// Resolve takes a revision that the leader has closed.

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/scope"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -162,8 +163,12 @@ func (s *localShard) ownedLease(ctx context.Context, id int64) (ownedLease, erro
 	if err := s.awaitFloor(ctx); err != nil {
 		return ownedLease{}, err
 	}
+	var pending []uint64
+	if scope.From(ctx) != nil {
+		pending = s.PendingHolders(id)
+	}
 	ref, exists := s.LeaseRef(id)
-	return ownedLease{ref, exists, s.Holders(id)}, nil
+	return ownedLease{ref, exists, append(pending, s.Holders(id)...)}, nil
 }
 
 func (s *localShard) everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) (err error) {

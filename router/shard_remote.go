@@ -141,7 +141,7 @@ func (s *remoteShard) upTo(ctx context.Context, fn func(context.Context, Leader)
 
 // query sends a query to a holder. With leaderless set, that may be one that knows no leader.
 func (s *remoteShard) query(ctx context.Context, leaderless bool, q *holder.Query) (a *holder.Answer, err error) {
-	q.Applied, q.Shown = s.floor(), s.r.shown.Load()
+	q.Applied, q.Shown, q.Scope = s.floor(), s.r.shown.Load(), encodeScope(ctx)
 	err = s.retry(ctx, leaderless, func(ctx context.Context, to holder.Target) error {
 		a, err = s.at(to).Query(ctx, q)
 		return err

@@ -265,6 +265,7 @@ func (r *dataRun) Publish() {
 	r.d.holding.published(r.held, r.over)
 	r.d.settler.decided(r.decided)
 	r.observe()
+	r.d.backlog.trim(r.d.replica)
 	if r.compacted {
 		r.d.sweeper.start()
 	}

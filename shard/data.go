@@ -109,6 +109,9 @@ type Data struct {
 	ender        *ender
 	settler      *settler
 	holding      holding
+	backlog      backlog
+	// reloading is held while a snapshot's leases are loaded and their keys attached.
+	reloading sync.RWMutex
 	// line is the Prepares under way here, while this node leads.
 	line *line
 	// heldBack counts the commands that wait for transactions to let keys go, and heldBackBytes is their size.
@@ -422,6 +425,8 @@ func (d *Data) BeginReload() {
 // Reload loads keys, leases, fence and shape anew. Readers see fence and shape no
 // later than the keys. A compaction that came with them is swept as any other.
 func (d *Data) Reload() error {
+	d.reloading.Lock()
+	defer d.reloading.Unlock()
 	defer func() {
 		d.sweeper.release()
 		d.sweeper.start()

@@ -196,6 +196,7 @@ func (d *Data) EveryKey(id int64, ok func(key []byte) bool) (every bool) {
 // EveryKeyExcept is EveryKey for the keys outside a set.
 func (d *Data) EveryKeyExcept(id int64, except keys.Set, ok func(key []byte) bool) (every bool) {
 	// While a snapshot takes the place of the state, the leases are there before their keys.
-	d.replica.Between(func() { every = d.leases.EveryExcept(id, except, ok) })
-	return every
+	d.reloading.RLock()
+	defer d.reloading.RUnlock()
+	return d.leases.EveryExcept(id, except, ok)
 }

@@ -131,6 +131,8 @@ func TestKeysOfALeaseAreThereDuringReload(t *testing.T) {
 		var mine bool
 		asked := make(chan struct{})
 		nd.data.replica.Between(func() {
+			nd.data.reloading.Lock()
+			defer nd.data.reloading.Unlock()
 			if err := nd.data.leases.Reload(); err != nil {
 				t.Error(err)
 			}
@@ -147,6 +149,32 @@ func TestKeysOfALeaseAreThereDuringReload(t *testing.T) {
 		if mine {
 			t.Error("a lease with another's key was taken for one without keys")
 		}
+	})
+}
+
+// Reload excludes the readers of a lease's keys, and apply does not.
+func TestKeysOfALeaseWaitOnlyForReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDataCluster(t, 1)
+		defer c.close()
+		nd, _ := c.leader(0)
+		nd.grant(t, 1, 60)
+		nd.put(t, "other", 1)
+		d := nd.data
+		d.replica.Between(func() {
+			if d.EveryKey(1, func([]byte) bool { return false }) {
+				t.Error("the lease's key was not checked")
+			}
+			d.staging.changed = func() {
+				if d.reloading.TryRLock() {
+					t.Error("readers are admitted during a reload")
+				}
+			}
+			d.BeginReload()
+			if err := d.Reload(); err != nil {
+				t.Error(err)
+			}
+		})
 	})
 }
 

@@ -109,6 +109,8 @@ func (k *keeper) Tick() {
 	}
 	k.d.ender.tick()
 	k.d.settler.tick()
+	// A checkpoint turns the lease's next renewal into a write, which would wait for a slow apply.
+	prompt := k.d.replica.ApplyDelay() < raft.LeadershipTick
 	k.mu.Lock()
 	c := k.clock
 	if c == nil || c.Len() == 0 {
@@ -118,7 +120,7 @@ func (k *keeper) Tick() {
 	c.Advance(k.now())
 	// A starting node may lead before it is connected. It cannot yet delete a lease's keys on all shards at one revision.
 	connected := k.d.others.Load() != nil || !k.d.Shape().Ordered
-	expire, age := connected && !k.expiring && c.MayBeDue(), !k.aging && c.MayBeAging()
+	expire, age := connected && !k.expiring && c.MayBeDue(), prompt && !k.aging && c.MayBeAging()
 	k.expiring = k.expiring || expire
 	k.aging = k.aging || age
 	k.mu.Unlock()
@@ -342,9 +344,13 @@ func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
 				return 0, err
 			}
 		case lease.Live, lease.Unknown:
-			if err := d.confirmServing(ctx); err != nil {
+			if err := d.confirmLease(ctx, id); err != nil {
 				return 0, err
 			}
+		}
+		// A follower may have acknowledged an auth epoch barrier before this replica applied it.
+		if err := d.checkEpoch(ctx); err != nil {
+			return 0, err
 		}
 		if !d.keeper.runs(n.clock) {
 			continue // the leases end by another clock, which has not heard of the call

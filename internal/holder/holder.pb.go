@@ -74,7 +74,7 @@ func (x Read_Freshness) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Read_Freshness.Descriptor instead.
 func (Read_Freshness) EnumDescriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{1, 0}
+	return file_holder_holder_proto_rawDescGZIP(), []int{2, 0}
 }
 
 // Query asks a holder about its replica. It changes no replicated state. Fields of type bytes that are
@@ -98,7 +98,10 @@ type Query struct {
 	//	*Query_Swept
 	//	*Query_FeedChange
 	//	*Query_FeedPoll
-	Query         isQuery_Query `protobuf_oneof:"query"`
+	//	*Query_ScopedBarrier
+	Query isQuery_Query `protobuf_oneof:"query"`
+	// scope, if set, limits the state that the query's read barrier must cover.
+	Scope         *Scope `protobuf:"bytes,20,opt,name=scope,proto3" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -235,6 +238,22 @@ func (x *Query) GetFeedPoll() uint64 {
 	return 0
 }
 
+func (x *Query) GetScopedBarrier() bool {
+	if x != nil {
+		if x, ok := x.Query.(*Query_ScopedBarrier); ok {
+			return x.ScopedBarrier
+		}
+	}
+	return false
+}
+
+func (x *Query) GetScope() *Scope {
+	if x != nil {
+		return x.Scope
+	}
+	return nil
+}
+
 type isQuery_Query interface {
 	isQuery_Query()
 }
@@ -278,6 +297,11 @@ type Query_FeedPoll struct {
 	FeedPoll uint64 `protobuf:"varint,11,opt,name=feed_poll,json=feedPoll,proto3,oneof"`
 }
 
+type Query_ScopedBarrier struct {
+	// scoped_barrier is a read barrier for the scope.
+	ScopedBarrier bool `protobuf:"varint,21,opt,name=scoped_barrier,json=scopedBarrier,proto3,oneof"`
+}
+
 func (*Query_Read) isQuery_Query() {}
 
 func (*Query_View) isQuery_Query() {}
@@ -296,6 +320,77 @@ func (*Query_FeedChange) isQuery_Query() {}
 
 func (*Query_FeedPoll) isQuery_Query() {}
 
+func (*Query_ScopedBarrier) isQuery_Query() {}
+
+// Scope is a scope.Scope.
+type Scope struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lease         int64                  `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Restricted    bool                   `protobuf:"varint,3,opt,name=restricted,proto3" json:"restricted,omitempty"`
+	Writable      []byte                 `protobuf:"bytes,4,opt,name=writable,proto3" json:"writable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Scope) Reset() {
+	*x = Scope{}
+	mi := &file_holder_holder_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Scope) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Scope) ProtoMessage() {}
+
+func (x *Scope) ProtoReflect() protoreflect.Message {
+	mi := &file_holder_holder_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Scope.ProtoReflect.Descriptor instead.
+func (*Scope) Descriptor() ([]byte, []int) {
+	return file_holder_holder_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Scope) GetLease() int64 {
+	if x != nil {
+		return x.Lease
+	}
+	return 0
+}
+
+func (x *Scope) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Scope) GetRestricted() bool {
+	if x != nil {
+		return x.Restricted
+	}
+	return false
+}
+
+func (x *Scope) GetWritable() []byte {
+	if x != nil {
+		return x.Writable
+	}
+	return nil
+}
+
 // Read is a whole request whose keys lie on the shard. The holder chooses the revision.
 type Read struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -312,7 +407,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_holder_holder_proto_msgTypes[1]
+	mi := &file_holder_holder_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +419,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[1]
+	mi := &file_holder_holder_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +432,7 @@ func (x *Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Read.ProtoReflect.Descriptor instead.
 func (*Read) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{1}
+	return file_holder_holder_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Read) GetFreshness() Read_Freshness {
@@ -431,7 +526,7 @@ type View struct {
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_holder_holder_proto_msgTypes[2]
+	mi := &file_holder_holder_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -443,7 +538,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[2]
+	mi := &file_holder_holder_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -456,7 +551,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{2}
+	return file_holder_holder_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *View) GetRevision() int64 {
@@ -584,7 +679,7 @@ type Hash struct {
 
 func (x *Hash) Reset() {
 	*x = Hash{}
-	mi := &file_holder_holder_proto_msgTypes[3]
+	mi := &file_holder_holder_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +691,7 @@ func (x *Hash) String() string {
 func (*Hash) ProtoMessage() {}
 
 func (x *Hash) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[3]
+	mi := &file_holder_holder_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +704,7 @@ func (x *Hash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hash.ProtoReflect.Descriptor instead.
 func (*Hash) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{3}
+	return file_holder_holder_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Hash) GetWhole() bool {
@@ -641,7 +736,7 @@ type LeaseKeys struct {
 
 func (x *LeaseKeys) Reset() {
 	*x = LeaseKeys{}
-	mi := &file_holder_holder_proto_msgTypes[4]
+	mi := &file_holder_holder_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -653,7 +748,7 @@ func (x *LeaseKeys) String() string {
 func (*LeaseKeys) ProtoMessage() {}
 
 func (x *LeaseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[4]
+	mi := &file_holder_holder_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -666,7 +761,7 @@ func (x *LeaseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKeys.ProtoReflect.Descriptor instead.
 func (*LeaseKeys) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{4}
+	return file_holder_holder_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LeaseKeys) GetLease() int64 {
@@ -701,7 +796,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_holder_holder_proto_msgTypes[5]
+	mi := &file_holder_holder_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +808,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[5]
+	mi := &file_holder_holder_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +821,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{5}
+	return file_holder_holder_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Changes) GetAbove() int64 {
@@ -758,7 +853,7 @@ type FeedChange struct {
 
 func (x *FeedChange) Reset() {
 	*x = FeedChange{}
-	mi := &file_holder_holder_proto_msgTypes[6]
+	mi := &file_holder_holder_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -770,7 +865,7 @@ func (x *FeedChange) String() string {
 func (*FeedChange) ProtoMessage() {}
 
 func (x *FeedChange) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[6]
+	mi := &file_holder_holder_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,7 +878,7 @@ func (x *FeedChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedChange.ProtoReflect.Descriptor instead.
 func (*FeedChange) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{6}
+	return file_holder_holder_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FeedChange) GetFeed() uint64 {
@@ -833,7 +928,7 @@ type Watcher struct {
 
 func (x *Watcher) Reset() {
 	*x = Watcher{}
-	mi := &file_holder_holder_proto_msgTypes[7]
+	mi := &file_holder_holder_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +940,7 @@ func (x *Watcher) String() string {
 func (*Watcher) ProtoMessage() {}
 
 func (x *Watcher) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[7]
+	mi := &file_holder_holder_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +953,7 @@ func (x *Watcher) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watcher.ProtoReflect.Descriptor instead.
 func (*Watcher) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{7}
+	return file_holder_holder_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Watcher) GetId() int64 {
@@ -940,13 +1035,15 @@ type Answer struct {
 	// retained_bytes and current_bytes are the shard's size after a sweep.
 	RetainedBytes int64 `protobuf:"varint,8,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"`
 	CurrentBytes  int64 `protobuf:"varint,9,opt,name=current_bytes,json=currentBytes,proto3" json:"current_bytes,omitempty"`
+	// confirmed is the result of a scoped barrier.
+	Confirmed     bool `protobuf:"varint,20,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_holder_holder_proto_msgTypes[8]
+	mi := &file_holder_holder_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -958,7 +1055,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[8]
+	mi := &file_holder_holder_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -971,7 +1068,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{8}
+	return file_holder_holder_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Answer) GetResponses() [][]byte {
@@ -1037,6 +1134,13 @@ func (x *Answer) GetCurrentBytes() int64 {
 	return 0
 }
 
+func (x *Answer) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
+}
+
 // Hashed is the answer to Hash.
 type Hashed struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -1049,7 +1153,7 @@ type Hashed struct {
 
 func (x *Hashed) Reset() {
 	*x = Hashed{}
-	mi := &file_holder_holder_proto_msgTypes[9]
+	mi := &file_holder_holder_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1165,7 @@ func (x *Hashed) String() string {
 func (*Hashed) ProtoMessage() {}
 
 func (x *Hashed) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[9]
+	mi := &file_holder_holder_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1178,7 @@ func (x *Hashed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hashed.ProtoReflect.Descriptor instead.
 func (*Hashed) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{9}
+	return file_holder_holder_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Hashed) GetSum() uint32 {
@@ -1113,7 +1217,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_holder_holder_proto_msgTypes[10]
+	mi := &file_holder_holder_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1229,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[10]
+	mi := &file_holder_holder_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1242,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{10}
+	return file_holder_holder_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Lease) GetId() int64 {
@@ -1193,7 +1297,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_holder_holder_proto_msgTypes[11]
+	mi := &file_holder_holder_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1309,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[11]
+	mi := &file_holder_holder_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1322,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{11}
+	return file_holder_holder_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Frame) GetEvents() [][]byte {
@@ -1272,7 +1376,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_holder_holder_proto_msgTypes[12]
+	mi := &file_holder_holder_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1388,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_holder_holder_proto_msgTypes[12]
+	mi := &file_holder_holder_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1401,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_holder_holder_proto_rawDescGZIP(), []int{12}
+	return file_holder_holder_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Batch) GetWatcher() int64 {
@@ -1339,7 +1443,7 @@ var File_holder_holder_proto protoreflect.FileDescriptor
 
 const file_holder_holder_proto_rawDesc = "" +
 	"\n" +
-	"\x13holder/holder.proto\x12\x18latchkey.internal.holder\"\xea\x03\n" +
+	"\x13holder/holder.proto\x12\x18latchkey.internal.holder\"\xca\x04\n" +
 	"\x05Query\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x14\n" +
 	"\x05shown\x18\x02 \x01(\x03R\x05shown\x124\n" +
@@ -1355,8 +1459,17 @@ const file_holder_holder_proto_rawDesc = "" +
 	"\vfeed_change\x18\n" +
 	" \x01(\v2$.latchkey.internal.holder.FeedChangeH\x00R\n" +
 	"feedChange\x12\x1d\n" +
-	"\tfeed_poll\x18\v \x01(\x04H\x00R\bfeedPollB\a\n" +
-	"\x05query\"\xbd\x02\n" +
+	"\tfeed_poll\x18\v \x01(\x04H\x00R\bfeedPoll\x12'\n" +
+	"\x0escoped_barrier\x18\x15 \x01(\bH\x00R\rscopedBarrier\x125\n" +
+	"\x05scope\x18\x14 \x01(\v2\x1f.latchkey.internal.holder.ScopeR\x05scopeB\a\n" +
+	"\x05query\"k\n" +
+	"\x05Scope\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\x03R\x05lease\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x1e\n" +
+	"\n" +
+	"restricted\x18\x03 \x01(\bR\n" +
+	"restricted\x12\x1a\n" +
+	"\bwritable\x18\x04 \x01(\fR\bwritable\"\xbd\x02\n" +
 	"\x04Read\x12F\n" +
 	"\tfreshness\x18\x01 \x01(\x0e2(.latchkey.internal.holder.Read.FreshnessR\tfreshness\x12%\n" +
 	"\rrange_request\x18\x02 \x01(\fH\x00R\frangeRequest\x12%\n" +
@@ -1409,7 +1522,7 @@ const file_holder_holder_proto_rawDesc = "" +
 	"\aprev_kv\x18\x06 \x01(\bR\x06prevKv\x12\x15\n" +
 	"\x06no_put\x18\a \x01(\bR\x05noPut\x12\x1b\n" +
 	"\tno_delete\x18\b \x01(\bR\bnoDelete\x12\x16\n" +
-	"\x06places\x18\t \x01(\bR\x06places\"\xe8\x02\n" +
+	"\x06places\x18\t \x01(\bR\x06places\"\x86\x03\n" +
 	"\x06Answer\x12\x1c\n" +
 	"\tresponses\x18\x01 \x03(\fR\tresponses\x128\n" +
 	"\x06hashed\x18\x02 \x01(\v2 .latchkey.internal.holder.HashedR\x06hashed\x127\n" +
@@ -1419,7 +1532,8 @@ const file_holder_holder_proto_rawDesc = "" +
 	"\asession\x18\x06 \x01(\x04R\asession\x125\n" +
 	"\x05frame\x18\a \x01(\v2\x1f.latchkey.internal.holder.FrameR\x05frame\x12%\n" +
 	"\x0eretained_bytes\x18\b \x01(\x03R\rretainedBytes\x12#\n" +
-	"\rcurrent_bytes\x18\t \x01(\x03R\fcurrentBytes\"a\n" +
+	"\rcurrent_bytes\x18\t \x01(\x03R\fcurrentBytes\x12\x1c\n" +
+	"\tconfirmed\x18\x14 \x01(\bR\tconfirmed\"a\n" +
 	"\x06Hashed\x12\x10\n" +
 	"\x03sum\x18\x01 \x01(\rR\x03sum\x12)\n" +
 	"\x10compact_revision\x18\x02 \x01(\x03R\x0fcompactRevision\x12\x1a\n" +
@@ -1461,43 +1575,45 @@ func file_holder_holder_proto_rawDescGZIP() []byte {
 }
 
 var file_holder_holder_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_holder_holder_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_holder_holder_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_holder_holder_proto_goTypes = []any{
 	(Read_Freshness)(0), // 0: latchkey.internal.holder.Read.Freshness
 	(*Query)(nil),       // 1: latchkey.internal.holder.Query
-	(*Read)(nil),        // 2: latchkey.internal.holder.Read
-	(*View)(nil),        // 3: latchkey.internal.holder.View
-	(*Hash)(nil),        // 4: latchkey.internal.holder.Hash
-	(*LeaseKeys)(nil),   // 5: latchkey.internal.holder.LeaseKeys
-	(*Changes)(nil),     // 6: latchkey.internal.holder.Changes
-	(*FeedChange)(nil),  // 7: latchkey.internal.holder.FeedChange
-	(*Watcher)(nil),     // 8: latchkey.internal.holder.Watcher
-	(*Answer)(nil),      // 9: latchkey.internal.holder.Answer
-	(*Hashed)(nil),      // 10: latchkey.internal.holder.Hashed
-	(*Lease)(nil),       // 11: latchkey.internal.holder.Lease
-	(*Frame)(nil),       // 12: latchkey.internal.holder.Frame
-	(*Batch)(nil),       // 13: latchkey.internal.holder.Batch
-	nil,                 // 14: latchkey.internal.holder.Frame.BehindEntry
+	(*Scope)(nil),       // 2: latchkey.internal.holder.Scope
+	(*Read)(nil),        // 3: latchkey.internal.holder.Read
+	(*View)(nil),        // 4: latchkey.internal.holder.View
+	(*Hash)(nil),        // 5: latchkey.internal.holder.Hash
+	(*LeaseKeys)(nil),   // 6: latchkey.internal.holder.LeaseKeys
+	(*Changes)(nil),     // 7: latchkey.internal.holder.Changes
+	(*FeedChange)(nil),  // 8: latchkey.internal.holder.FeedChange
+	(*Watcher)(nil),     // 9: latchkey.internal.holder.Watcher
+	(*Answer)(nil),      // 10: latchkey.internal.holder.Answer
+	(*Hashed)(nil),      // 11: latchkey.internal.holder.Hashed
+	(*Lease)(nil),       // 12: latchkey.internal.holder.Lease
+	(*Frame)(nil),       // 13: latchkey.internal.holder.Frame
+	(*Batch)(nil),       // 14: latchkey.internal.holder.Batch
+	nil,                 // 15: latchkey.internal.holder.Frame.BehindEntry
 }
 var file_holder_holder_proto_depIdxs = []int32{
-	2,  // 0: latchkey.internal.holder.Query.read:type_name -> latchkey.internal.holder.Read
-	3,  // 1: latchkey.internal.holder.Query.view:type_name -> latchkey.internal.holder.View
-	5,  // 2: latchkey.internal.holder.Query.lease_keys:type_name -> latchkey.internal.holder.LeaseKeys
-	6,  // 3: latchkey.internal.holder.Query.changes:type_name -> latchkey.internal.holder.Changes
-	7,  // 4: latchkey.internal.holder.Query.feed_change:type_name -> latchkey.internal.holder.FeedChange
-	0,  // 5: latchkey.internal.holder.Read.freshness:type_name -> latchkey.internal.holder.Read.Freshness
-	4,  // 6: latchkey.internal.holder.View.hash:type_name -> latchkey.internal.holder.Hash
-	8,  // 7: latchkey.internal.holder.FeedChange.open:type_name -> latchkey.internal.holder.Watcher
-	10, // 8: latchkey.internal.holder.Answer.hashed:type_name -> latchkey.internal.holder.Hashed
-	11, // 9: latchkey.internal.holder.Answer.leases:type_name -> latchkey.internal.holder.Lease
-	12, // 10: latchkey.internal.holder.Answer.frame:type_name -> latchkey.internal.holder.Frame
-	13, // 11: latchkey.internal.holder.Frame.batches:type_name -> latchkey.internal.holder.Batch
-	14, // 12: latchkey.internal.holder.Frame.behind:type_name -> latchkey.internal.holder.Frame.BehindEntry
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	3,  // 0: latchkey.internal.holder.Query.read:type_name -> latchkey.internal.holder.Read
+	4,  // 1: latchkey.internal.holder.Query.view:type_name -> latchkey.internal.holder.View
+	6,  // 2: latchkey.internal.holder.Query.lease_keys:type_name -> latchkey.internal.holder.LeaseKeys
+	7,  // 3: latchkey.internal.holder.Query.changes:type_name -> latchkey.internal.holder.Changes
+	8,  // 4: latchkey.internal.holder.Query.feed_change:type_name -> latchkey.internal.holder.FeedChange
+	2,  // 5: latchkey.internal.holder.Query.scope:type_name -> latchkey.internal.holder.Scope
+	0,  // 6: latchkey.internal.holder.Read.freshness:type_name -> latchkey.internal.holder.Read.Freshness
+	5,  // 7: latchkey.internal.holder.View.hash:type_name -> latchkey.internal.holder.Hash
+	9,  // 8: latchkey.internal.holder.FeedChange.open:type_name -> latchkey.internal.holder.Watcher
+	11, // 9: latchkey.internal.holder.Answer.hashed:type_name -> latchkey.internal.holder.Hashed
+	12, // 10: latchkey.internal.holder.Answer.leases:type_name -> latchkey.internal.holder.Lease
+	13, // 11: latchkey.internal.holder.Answer.frame:type_name -> latchkey.internal.holder.Frame
+	14, // 12: latchkey.internal.holder.Frame.batches:type_name -> latchkey.internal.holder.Batch
+	15, // 13: latchkey.internal.holder.Frame.behind:type_name -> latchkey.internal.holder.Frame.BehindEntry
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_holder_holder_proto_init() }
@@ -1515,13 +1631,14 @@ func file_holder_holder_proto_init() {
 		(*Query_Swept)(nil),
 		(*Query_FeedChange)(nil),
 		(*Query_FeedPoll)(nil),
+		(*Query_ScopedBarrier)(nil),
 	}
-	file_holder_holder_proto_msgTypes[1].OneofWrappers = []any{
+	file_holder_holder_proto_msgTypes[2].OneofWrappers = []any{
 		(*Read_RangeRequest)(nil),
 		(*Read_QueueRequest)(nil),
 		(*Read_TxnRequest)(nil),
 	}
-	file_holder_holder_proto_msgTypes[2].OneofWrappers = []any{
+	file_holder_holder_proto_msgTypes[3].OneofWrappers = []any{
 		(*View_RangeRequest)(nil),
 		(*View_Hash)(nil),
 		(*View_OpenPin)(nil),
@@ -1533,7 +1650,7 @@ func file_holder_holder_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holder_holder_proto_rawDesc), len(file_holder_holder_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

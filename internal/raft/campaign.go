@@ -60,6 +60,7 @@ type inbox struct {
 
 	// followers are told of what comes.
 	followers followers
+	probes    probes
 	// empty holds by shard the replicas that joined and have nothing yet.
 	empty sync.Map
 	// receive takes the chunks of snapshots, and passes their receipts to store.
@@ -78,6 +79,7 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 	b.mu.Unlock()
 	heard := func(batch raftpb.MessageBatch) {
 		b.followers.note(&batch)
+		b.probes.note(batch.Requests)
 		batch.Requests = slices.DeleteFunc(batch.Requests, b.needless)
 		h(batch)
 	}

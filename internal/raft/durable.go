@@ -80,6 +80,24 @@ func (d *durableLogs) pending(m *raftpb.Message) <-chan struct{} {
 	if end := d.ends[m.ShardID]; m.Term <= end.Term && m.Commit <= end.Index {
 		return nil
 	}
+	return d.nextSaveLocked()
+}
+
+// lastIndex returns the index of a shard's last durable entry.
+func (d *durableLogs) lastIndex(shardID uint64) uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.ends[shardID].Index
+}
+
+// nextSave returns a channel that the next save of any shard closes.
+func (d *durableLogs) nextSave() <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.nextSaveLocked()
+}
+
+func (d *durableLogs) nextSaveLocked() <-chan struct{} {
 	if d.changed == nil {
 		d.changed = make(chan struct{})
 	}

@@ -196,10 +196,16 @@ func prepareLog(cfg HostConfig) error {
 	return nameHost(fs, dir, name)
 }
 
+// applyWorkers is the least number of goroutines that apply. Shards whose IDs are equal modulo that number share
+// one, and so wait for each other's expensive commands.
+const applyWorkers = 16
+
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	h.inbox = &inbox{TransportFactory: noPeers{}, followers: followers{gap: h.election() / 2}, receive: h.receive}
 	if h.cfg.Wire != nil {
-		h.inbox.TransportFactory = wired{wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers}
+		h.inbox.TransportFactory = wired{
+			wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers, probes: &h.inbox.probes,
+		}
 	}
 	return config.NodeHostConfig{
 		DeploymentID:        h.cfg.DeploymentID,
@@ -214,7 +220,7 @@ func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 			Engine: config.EngineConfig{
 				ExecShards:     h.cfg.LogShards,
 				CommitShards:   h.cfg.LogShards,
-				ApplyShards:    2 * h.cfg.LogShards,
+				ApplyShards:    max(applyWorkers, 2*h.cfg.LogShards),
 				SnapshotShards: 4,
 				CloseShards:    2,
 			},
@@ -307,6 +313,7 @@ func (h *Host) newReplica(c ReplicaConfig) *Replica {
 	r.over.renew(r.ctx)
 	r.later.renew(r.ctx)
 	r.confirmations.Join, r.confirmations.Ask, r.confirmations.Go = share.Same[struct{}], r.confirmOnce, r.Go
+	r.bounds.Join, r.bounds.Ask, r.bounds.Go = share.Same[struct{}], r.commitBoundOnce, r.Go
 	r.resolving.share.Join = func(a, b int64) int64 { return max(a, b) }
 	r.resolving.share.Ask, r.resolving.share.Go = r.resolveOnce, r.Go
 	return r

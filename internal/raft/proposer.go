@@ -473,6 +473,9 @@ func (r *Replica) arrived(term, number uint64) []*call {
 		if f.term == term && f.number == number {
 			r.flight = append(r.flight[:i], r.flight[i+1:]...)
 			r.batchTookLocked(time.Since(f.proposed))
+			if r.applyingSince.IsZero() {
+				r.applyingSince = f.proposed
+			}
 			if len(f.groups) > 0 {
 				r.applying = append(r.applying, f)
 			}

@@ -46,6 +46,8 @@ type Replica struct {
 	machineMu sync.Mutex
 	// confirmations are those of leadership under way.
 	confirmations share.Share[struct{}, struct{}]
+	// bounds coalesces calls of CommitBound.
+	bounds share.Share[struct{}, uint64]
 	// resolving is what was promised of all keys.
 	resolving resolving
 	// unloaded is closed when dragonboat has closed the state machine.
@@ -130,6 +132,8 @@ type Replica struct {
 	// applying holds the batches with numbers that left flight because they are
 	// being applied, until readers see what they did.
 	applying []*flight
+	// applyingSince is when this leader proposed the oldest batch that is being applied, or zero.
+	applyingSince time.Time
 	// jumps counts the moments at which what was under way was lost sight of.
 	jumps uint64
 	// proposing is true while the proposer's goroutine runs, held while it proposes nothing
@@ -323,7 +327,7 @@ func (r *Replica) advanced(p progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	begun := p.term != r.applied.term
-	r.applied = p
+	r.applied, r.applyingSince = p, time.Time{}
 	for _, f := range r.applying {
 		f.leave()
 	}

@@ -80,6 +80,7 @@ type wired struct {
 	durable   *durableLogs
 	pacing    *pacing
 	followers *followers
+	probes    *probes
 	handle    raftio.MessageHandler
 	chunk     raftio.ChunkHandler
 }
@@ -142,7 +143,7 @@ func (t wired) GetConnection(ctx context.Context, target string) (raftio.IConnec
 	if err != nil {
 		return nil, err
 	}
-	return &messageConn{out: newOutbox(c, t.followers), acks: make(acks), durable: t.durable, pacing: t.pacing}, nil
+	return &messageConn{out: newOutbox(c, t.followers), acks: make(acks), durable: t.durable, pacing: t.pacing, probes: t.probes}, nil
 }
 
 // GetSnapshotConnection opens a stream for one snapshot.
@@ -160,6 +161,7 @@ type messageConn struct {
 	acks    acks
 	durable *durableLogs
 	pacing  *pacing
+	probes  *probes
 }
 
 // SendMessageBatch sends one batch. An error makes dragonboat close the connection.
@@ -170,6 +172,7 @@ func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
 	if err := c.durable.await(b.Requests); err != nil {
 		return err
 	}
+	b.Requests = c.probes.added(b.Requests)
 	return c.out.send(b)
 }
 

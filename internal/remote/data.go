@@ -36,6 +36,7 @@ const (
 	methodSettled       byte = 31
 	methodRenewAhead    byte = 32
 	methodReleaseLeases byte = 33
+	methodCommitBound   byte = 70
 	// methodOpen is about a transaction, and answered by the node that coordinates it.
 	methodOpen byte = 42
 	// methodMissed is about a node, and answered by every other.
@@ -234,6 +235,11 @@ func (l *shardCalls) index(ctx context.Context, method byte, args func([]byte) [
 // Confirm proves that the leader leads.
 func (l *shardCalls) Confirm(ctx context.Context) (index uint64, err error) {
 	return l.index(ctx, methodConfirm, nil)
+}
+
+// CommitBound confirms the leadership without waiting for apply.
+func (l *leader) CommitBound(ctx context.Context) (index uint64, err error) {
+	return l.index(ctx, methodCommitBound, nil)
 }
 
 // Promise is the leader's.

@@ -248,6 +248,9 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 			return dst, d.WriteForwarded(ctx, sent)
 		}
 	},
+	methodCommitBound: func(d *shard.Data, _ *reader) func(context.Context, []byte) ([]byte, error) {
+		return indexed(d.CommitBound)
+	},
 	methodFingerprint: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
 		rev, floor := r.varint(), r.varint()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {

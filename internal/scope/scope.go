@@ -1,0 +1,57 @@
+// Package scope describes the state that a renewal depends on, so that its read barriers need not wait for
+// unrelated commands. See docs/design/renewals.md.
+package scope
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+)
+
+// Scope is a part of a shard's state. Every scope includes the shard's descriptor, reshard phase and auth epoch barrier.
+type Scope struct {
+	// Lease, if not 0, adds the existence and the TTL of a lease.
+	Lease int64
+	// Key, if not empty, adds a key that is attached to Lease.
+	Key []byte
+	// Restricted adds the attachment of keys outside Writable to Lease.
+	Restricted bool
+	Writable   keys.Set
+}
+
+type contextKey struct{}
+
+// With returns a context whose single-shard reads may be stale outside s.
+func With(ctx context.Context, s *Scope) context.Context {
+	return context.WithValue(ctx, contextKey{}, s)
+}
+
+// From returns the scope of ctx, or nil.
+func From(ctx context.Context) *Scope {
+	s, _ := ctx.Value(contextKey{}).(*Scope)
+	return s
+}
+
+// hedgeDelay is how long an ordinary barrier runs alone. It is the cheaper one, because it decodes no entries.
+const hedgeDelay = 25 * time.Millisecond
+
+// Hedge runs an ordinary barrier and, if that is slow, a scoped one too. It returns nil as soon as one succeeds,
+// and otherwise the ordinary barrier's error.
+func Hedge(ctx context.Context, ordinary, scoped func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	passed := make(chan bool, 1)
+	timer := time.AfterFunc(hedgeDelay, func() {
+		err := scoped(ctx)
+		if err == nil {
+			cancel()
+		}
+		passed <- err == nil
+	})
+	err := ordinary(ctx)
+	cancel()
+	if !timer.Stop() && <-passed {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,121 @@
+package shard
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/scope"
+)
+
+// Scoped barriers let renewals pass unrelated commands that wait to be applied. See docs/design/renewals.md.
+
+// Bounds of a backlog. A replica that lags further serves no scoped barriers.
+const (
+	maxBacklogEntries = 4096
+	maxBacklogBytes   = 32 << 20
+)
+
+var errBacklogTooLong = errors.New("too many entries wait to be applied")
+
+// backlog caches the footprints of committed entries that are not applied.
+type backlog struct {
+	mu sync.Mutex
+	// entries have consecutive indexes, and bytes is their size; protected by mu.
+	entries []*footprint
+	bytes   int
+}
+
+// trim frees the footprints of applied entries. Apply calls it, so it does not wait for a scan.
+func (b *backlog) trim(r *raft.Replica) {
+	if b.mu.TryLock() {
+		defer b.mu.Unlock()
+		if len(b.entries) > 0 {
+			b.trimLocked(r.Applied())
+		}
+	}
+}
+
+func (b *backlog) trimLocked(applied uint64) {
+	for len(b.entries) > 0 && b.entries[0].index <= applied {
+		b.bytes -= b.entries[0].bytes
+		b.entries[0], b.entries = nil, b.entries[1:]
+	}
+}
+
+// lastConflict returns the last unapplied entry up to a committed index that conflicts with s, or 0.
+func (b *backlog) lastConflict(r *raft.Replica, upTo uint64, s *scope.Scope) (index uint64, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	applied := r.Applied()
+	b.trimLocked(applied)
+	for next := applied + 1 + uint64(len(b.entries)); next <= upTo; next++ {
+		if upTo-applied > maxBacklogEntries || b.bytes > maxBacklogBytes {
+			return 0, errBacklogTooLong
+		}
+		f, err := readFootprint(r, next)
+		if err != nil {
+			return 0, err
+		}
+		b.entries, b.bytes = append(b.entries, f), b.bytes+f.bytes
+	}
+	for _, f := range slices.Backward(b.entries) {
+		if f.index <= upTo && f.conflicts(s) {
+			return f.index, nil
+		}
+	}
+	return 0, nil
+}
+
+// CommitBound is Replica.CommitBound.
+func (d *Data) CommitBound(ctx context.Context) (index uint64, err error) {
+	return d.replica.CommitBound(ctx)
+}
+
+// AwaitScope completes a scoped barrier: it waits until this replica has applied the entries up to a leader's
+// CommitBound that conflict with s. After an error the caller needs an ordinary barrier.
+func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *scope.Scope) error {
+	if err := d.replica.AwaitCommitted(ctx, bound); err != nil {
+		return err
+	}
+	index, err := d.backlog.lastConflict(d.replica, bound, s)
+	if err == nil {
+		err = d.replica.AwaitApplied(ctx, index)
+	}
+	switch {
+	case err != nil:
+		return err
+	case d.paused():
+		return ErrFrozen
+	case d.transactions.Ends(s.Lease), len(s.Key) > 0 && d.store.HeldFrom(keys.Point(s.Key)) != math.MaxInt64:
+		return errHeld // the footprint of the transaction's next step may not name the lease
+	}
+	return nil
+}
+
+// PendingHolders returns the shards whose registration for a lease an earlier AwaitScope did not wait for.
+// A later call of Holders returns those that have been applied since.
+func (d *Data) PendingHolders(id int64) (shards []uint64) {
+	d.backlog.mu.Lock()
+	defer d.backlog.mu.Unlock()
+	d.backlog.trimLocked(d.replica.Applied())
+	for _, f := range d.backlog.entries {
+		shards = append(shards, f.registered[id]...)
+	}
+	return shards
+}
+
+// confirmLease is confirmServing for a caller that reads only one lease's record and the auth epoch barrier.
+func (d *Data) confirmLease(ctx context.Context, id int64) error {
+	return scope.Hedge(ctx, d.confirmServing, func(ctx context.Context) error {
+		bound, err := d.CommitBound(ctx)
+		if err != nil {
+			return err
+		}
+		return d.AwaitScope(ctx, bound, &scope.Scope{Lease: id})
+	})
+}
