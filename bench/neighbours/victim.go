@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
-	"go.uber.org/zap"
+
+	"github.com/latchkey-db/latchkey/internal/etcdlog"
 )
 
 const (
@@ -34,7 +36,9 @@ type victim struct {
 
 // connect returns a client. A user's password is its name.
 func connect(endpoints []string, user string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: endpoints, Username: user, Password: user, Logger: zap.NewNop(), DialTimeout: 10 * time.Second})
+	return clientv3.New(clientv3.Config{
+		Endpoints: endpoints, Username: user, Password: user, Logger: etcdlog.New(slog.New(slog.DiscardHandler)), DialTimeout: 10 * time.Second,
+	})
 }
 
 // enableAuth adds the users root, victim and neighbour. The last two may use the keys from "a" to "z".

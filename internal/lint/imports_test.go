@@ -26,7 +26,7 @@ var allowed = map[string][]string{
 	"bench":            {"bench/internal/rig", "api/latchkey/v1", "client", "internal/etcdlog", "internal/invariant"},
 	"bench/leases":     {"bench/internal/rig", "e2e/faults"},
 	"bench/outage":     {"bench/internal/rig", "e2e/faults"},
-	"bench/neighbours": {"api/latchkey/v1", "bench/internal/rig", "e2e/faults"},
+	"bench/neighbours": {"internal/etcdlog", "api/latchkey/v1", "bench/internal/rig", "e2e/faults"},
 	"bench/scale":      {"api/latchkey/v1", "bench/internal/rig", "e2e/faults", "internal/config", "internal/node", "internal/raft"},
 	"bench/split":      {"bench/internal/rig", "api/latchkey/v1", "e2e/faults"},
 	"bench/rounds":     {"bench/internal/rig", "e2e/faults", "internal/freeport"},
