@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/shardwait"
 )
 
@@ -49,7 +50,7 @@ func newKeepAlive(s *leaseService, stream pb.Lease_LeaseKeepAliveServer) *keepAl
 	return &keepAlive{
 		service: s,
 		stream:  stream,
-		queue:   newRenewalQueue(),
+		queue:   newRenewalQueue(s.keepalives.Stream(budget.ClientOf(stream.Context()))),
 		work:    make(chan renewal),
 		failed:  make(chan error, 1),
 	}
@@ -59,6 +60,7 @@ func newKeepAlive(s *leaseService, stream pb.Lease_LeaseKeepAliveServer) *keepAl
 // context ends. It returns when the last worker has.
 func (k *keepAlive) run() error {
 	ctx, cancel := context.WithCancel(k.stream.Context())
+	defer k.queue.close()
 	defer k.workers.Wait()
 	defer cancel()
 

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/shardwait"
 )
@@ -212,7 +213,7 @@ func TestShortLeasesSurviveOnAStreamWithADeadShard(t *testing.T) {
 			s := &shortLeases{ttl: run.ttl, timeout: 7*time.Second - time.Millisecond, last: time.Now()}
 			remote := &pipedLeases{service: &leaseService{
 				leases: s, headers: headers{cluster: n, revision: n.Revision}, streams: newStreams(slog.Default()),
-				gate: &gate{users: n}, shardOfLease: shardBySign, election: time.Second,
+				gate: &gate{users: n}, shardOfLease: shardBySign, election: time.Second, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
 			}}
 			client := clientv3.NewLeaseFromLeaseClient(remote, clientv3.NewCtxClient(t.Context(), clientv3.WithZapLogger(zap.NewNop())), time.Hour)
 			defer client.Close()

@@ -3,14 +3,18 @@ package api
 import (
 	"fmt"
 	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
-// Bounds of one LeaseKeepAlive stream.
+// Bounds of one LeaseKeepAlive stream. Its share of the node's budget may lower them.
 const (
 	// maxKeepAliveWorkers is the number of concurrent renewals that all shards share.
 	maxKeepAliveWorkers = 512
 	// reservedKeepAliveWorkers is the number that each lane gets even if other lanes occupy the shared ones.
 	reservedKeepAliveWorkers = 32
+	// minKeepAliveWorkers is the number that each lane gets however small the share is.
+	minKeepAliveWorkers = 2
 	// maxQueuedLeases is the number of leases that may wait for a worker, at about 40 bytes each. At the
 	// bound the stream is not read.
 	maxQueuedLeases = 1 << 16
@@ -39,10 +43,14 @@ type renewalLane struct {
 // renewalQueue schedules the keepalives of one stream, so that a shard that does not respond cannot delay the
 // leases of another. A lease is queued once and occupies one worker, however often its client repeats the keepalive.
 type renewalQueue struct {
-	// room, of capacity 1, signals that the queue is no longer full.
+	// room, of capacity 1, signals that the queue may no longer be full.
 	room chan struct{}
+	// share has the leases that are in requests or renewing.
+	share *budget.KeepaliveStream
 
 	mu sync.Mutex
+	// paused is set while the stream waits for room.
+	paused bool
 	// shards has the lanes of the owning shards, in which all renewals start.
 	shards     map[uint64]*renewalLane
 	crossShard map[string]*renewalLane
@@ -56,17 +64,29 @@ type renewalQueue struct {
 	busy, idle int
 }
 
-func newRenewalQueue() *renewalQueue {
+func newRenewalQueue(share *budget.KeepaliveStream) *renewalQueue {
 	return &renewalQueue{
 		room: make(chan struct{}, 1), shards: make(map[uint64]*renewalLane), crossShard: make(map[string]*renewalLane),
-		requests: make(map[int64]int), renewing: make(map[int64]int), round: 1,
+		requests: make(map[int64]int), renewing: make(map[int64]int), round: 1, share: share,
 	}
 }
 
 func (q *renewalQueue) full() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.requests) >= maxQueuedLeases
+	q.paused = len(q.requests) >= maxQueuedLeases || q.share.Full()
+	return q.paused
+}
+
+// close returns the stream's share. All workers must have ended.
+func (q *renewalQueue) close() {
+	for id := range q.renewing {
+		q.requests[id]++
+	}
+	for id := range q.requests {
+		q.share.End(id)
+	}
+	q.share.Wake(q.idle)
 }
 
 // add queues a keepalive. If the shard may have another worker, it returns a renewal for the caller to start.
@@ -80,17 +100,20 @@ func (q *renewalQueue) add(shardID uint64, id int64) (r renewal, ok bool) {
 	}
 	if q.requests[id]++; q.requests[id] == 1 && q.renewing[id] == 0 {
 		s.waiting = append(s.waiting, id)
+		q.share.Begin(id)
 	}
 	if len(s.waiting) == 0 || !q.hasRoom(s) {
 		return r, false
 	}
-	q.busy++
-	s.busy++
 	return q.pop(s), true
 }
 
 func (q *renewalQueue) hasRoom(s *renewalLane) bool {
-	return q.busy < maxKeepAliveWorkers || s.busy < reservedKeepAliveWorkers
+	if s.busy < minKeepAliveWorkers {
+		return true
+	}
+	workers := min(q.share.Workers(), maxKeepAliveWorkers)
+	return q.busy < workers || s.busy < min(workers, reservedKeepAliveWorkers)
 }
 
 // move transfers a running renewal to the lane of the shards that it turns out to need. If that lane has no room,
@@ -130,6 +153,8 @@ func (q *renewalQueue) next(done renewal) (r renewal, ok bool) {
 		delete(q.renewing, done.id)
 		if q.requests[done.id] > 0 {
 			done.lane.waiting = append(done.lane.waiting, done.id)
+		} else {
+			q.share.End(done.id)
 		}
 	}
 	return q.vacate(done.lane)
@@ -137,11 +162,18 @@ func (q *renewalQueue) next(done renewal) (r renewal, ok bool) {
 
 // vacate passes a worker's slot to the next lease of a lane, or frees it.
 func (q *renewalQueue) vacate(s *renewalLane) (r renewal, ok bool) {
-	if len(s.waiting) > 0 {
-		return q.pop(s), true
+	if q.paused {
+		select {
+		case q.room <- struct{}{}:
+		default:
+		}
 	}
 	q.busy--
-	if s.busy--; s.busy == 0 {
+	s.busy--
+	if len(s.waiting) > 0 && q.hasRoom(s) {
+		return q.pop(s), true
+	}
+	if s.busy == 0 {
 		delete(q.crossShard, s.name)
 	}
 	return r, false
@@ -158,13 +190,10 @@ func (q *renewalQueue) stalled() (found bool) {
 	return found
 }
 
+// pop gives a worker's slot to the oldest lease of a lane.
 func (q *renewalQueue) pop(s *renewalLane) renewal {
-	if len(q.requests) >= maxQueuedLeases {
-		select {
-		case q.room <- struct{}{}:
-		default:
-		}
-	}
+	q.busy++
+	s.busy++
 	r := renewal{id: s.waiting[0], lane: s, requests: q.requests[s.waiting[0]]}
 	s.waiting = s.waiting[1:]
 	delete(q.requests, r.id)
@@ -176,7 +205,7 @@ func (q *renewalQueue) pop(s *renewalLane) renewal {
 func (q *renewalQueue) rest() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.idle >= maxKeepAliveWorkers {
+	if q.idle >= maxKeepAliveWorkers || !q.share.Rest() {
 		return false
 	}
 	q.idle++
@@ -191,5 +220,6 @@ func (q *renewalQueue) claimIdle() bool {
 		return false
 	}
 	q.idle--
+	q.share.Wake(1)
 	return true
 }

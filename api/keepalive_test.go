@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -88,7 +89,7 @@ func TestKeepAlivePassesADeadShard(t *testing.T) {
 // With auth enabled, a lease with a key on a dead shard stalls although its owning shard is healthy.
 func TestStalledLeaseOccupiesOneWorker(t *testing.T) {
 	const repeats = 2 * maxKeepAliveWorkers
-	q := newRenewalQueue()
+	q := newRenewalQueue(budget.NewKeepalives(4096).Stream(budget.Client{}))
 	stalled, _ := q.add(1, 1)
 	for range repeats {
 		if _, ok := q.add(1, 1); ok {
@@ -120,7 +121,7 @@ func TestKeepAliveReportsATimeoutOfOneShard(t *testing.T) {
 }
 
 func TestKeepAliveResumesAfterAFullQueue(t *testing.T) {
-	q := newRenewalQueue()
+	q := newRenewalQueue(budget.NewKeepalives(4096).Stream(budget.Client{}))
 	var started renewal
 	for id := int64(1); !q.full(); id++ {
 		if r, ok := q.add(1, id); ok {
@@ -132,5 +133,47 @@ func TestKeepAliveResumesAfterAFullQueue(t *testing.T) {
 	}
 	if r, _ := q.next(started); r.id != started.id+1 || q.full() || len(q.room) == 0 {
 		t.Errorf("the next lease is %d; full: %t; signals of room: %d", r.id, q.full(), len(q.room))
+	}
+}
+
+// A client with 200 flooding streams gets one client's share of the workers and of the queue.
+func TestKeepAliveStreamsShareTheNodesWorkers(t *testing.T) {
+	const workers = 2048
+	node := budget.NewKeepalives(workers)
+	flood := make([]*renewalQueue, 200)
+	for i := range flood {
+		flood[i] = newRenewalQueue(node.Stream(budget.Client{Conn: "neighbour"}))
+	}
+	for id, read := int64(1), true; read; id++ {
+		read = false
+		for _, q := range flood {
+			if !q.full() {
+				q.add(1, id)
+				read = true
+			}
+		}
+	}
+	busy := 0
+	for _, q := range flood {
+		busy += q.busy
+	}
+	if u := node.Usage(); busy > workers || u.Used > u.Limit+int64(len(flood)) || u.Heaviest[0].Client.Conn != "neighbour" {
+		t.Errorf("%d workers, usage %+v", busy, u)
+	}
+	victim := newRenewalQueue(node.Stream(budget.Client{Conn: "victim"}))
+	for id := range int64(maxKeepAliveWorkers) {
+		if _, ok := victim.add(1, -1-id); !ok || victim.full() || !node.Pending(-1-id) {
+			t.Fatalf("the victim's keepalive %d did not start", id)
+		}
+	}
+	victim.next(renewal{id: -1, lane: victim.shards[1], requests: 1})
+	if node.Pending(-1) {
+		t.Error("a served keepalive is still pending")
+	}
+	for _, q := range append(flood, victim) {
+		q.close()
+	}
+	if u := node.Usage(); u.Used != 0 || len(u.Heaviest) != 0 {
+		t.Errorf("closed streams left %+v", u)
 	}
 }

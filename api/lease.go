@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -20,6 +21,8 @@ type leaseService struct {
 	admit   *admission
 	streams *streams
 	gate    *gate
+	// keepalives is the node's budget for keepalive streams.
+	keepalives *budget.Keepalives
 	// election is the election timeout.
 	election time.Duration
 	// shardOfLease may be nil.

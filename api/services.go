@@ -46,7 +46,7 @@ func (s *Server) services() *services {
 	kv := &kvService{store: c.Store, headers: h, rules: ru, admit: admit, gate: gate}
 	leases := &leaseService{
 		leases: c.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate,
-		shardOfLease: c.ShardOfLease, election: c.ElectionTimeout,
+		shardOfLease: c.ShardOfLease, election: c.ElectionTimeout, keepalives: c.Budgets.Keepalives,
 	}
 	all := &services{
 		kv: kv,

@@ -331,6 +331,14 @@ func (c *Clock) Remaining(now time.Duration, id int64) (time.Duration, bool) {
 	return max(0, t.deadline-c.at(now)), true
 }
 
+// Overdue returns how long before the last firing the deadline of lease id passed, or 0.
+func (c *Clock) Overdue(id int64) time.Duration {
+	if t := c.timers.get(id); t != nil {
+		return max(0, c.time-t.deadline)
+	}
+	return 0
+}
+
 // Len returns the number of leases on the clock. While it is 0 nothing can
 // become due and the clock need not be advanced.
 func (c *Clock) Len() int { return c.timers.len() }

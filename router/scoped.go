@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/scope"
 )
 
-// The gateway's side of scoped barriers. See docs/design/renewals.md.
+// The gateway's side of renewals under load. See docs/design/renewals.md.
 
 // commitBounder is an extension of Leader.
 type commitBounder interface {
@@ -80,6 +80,9 @@ func (r *routing) mayRenew(ctx context.Context, a access, home dataShard, id int
 	}
 	return r.everyKey(ctx, a, home, id, a.users.Write)
 }
+
+// KeepalivePending reports whether this node has read a keepalive for a lease and not yet served it.
+func (r *Router) KeepalivePending(id int64) bool { return r.budgets.Keepalives.Pending(id) }
 
 // encodeScope returns the scope of ctx for a query, or nil.
 func encodeScope(ctx context.Context) *holder.Scope {

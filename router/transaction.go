@@ -368,8 +368,14 @@ func (t *coordinated) guard(leases ...int64) *shard.Guard {
 // take has a participant take a step.
 func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *shard.Guard) (result any, err error) {
 	err = t.r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
-		result, err = l.Take(ctx, g, s)
-		return err
+		take := func() error {
+			result, err = l.Take(ctx, g, s)
+			return err
+		}
+		if s.Prepare == nil || t.end.Decided {
+			return take() // a decision frees key locks, and an expiry has no client
+		}
+		return t.r.inTurn(ctx, d.ShardID(), 0, take)
 	})
 	return result, err
 }

@@ -177,7 +177,7 @@ func (d *Data) Register(ctx context.Context, id int64, shardID uint64) (uint64, 
 	}
 	d.ender.unmark(id)
 	payload := binary.AppendUvarint(binary.AppendVarint(nil, id), shardID)
-	result, err := d.replica.Propose(ctx, raft.Kind(kindLeaseRegister), payload)
+	result, err := d.replica.Submit(ctx, raft.Proposal{Kind: raft.Kind(kindLeaseRegister), Payload: payload, Priority: raft.Ordinary})
 	if err != nil {
 		return 0, err
 	}

@@ -307,6 +307,7 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 	if tap := d.tap.Load(); tap != nil {
 		(*tap)(request)
 	}
+	p.Priority = priorityOf(request)
 	if d.standsBehind(request) {
 		p.Patience = raft.BehindOthers
 	}

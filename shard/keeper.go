@@ -125,6 +125,7 @@ func (k *keeper) Tick() {
 	k.aging = k.aging || age
 	k.mu.Unlock()
 	if expire {
+		yieldToKeepalives()
 		k.expire(c)
 	}
 	if age {
@@ -154,7 +155,7 @@ func (k *keeper) expire(c *lease.Clock) {
 		if k.clock != c {
 			return nil, false
 		}
-		ids = c.Due(most)
+		ids = k.postponeLocked(c, c.Due(most))
 		var payload []byte
 		for _, id := range ids {
 			if rec, ok := k.meantLocked(id); ok {

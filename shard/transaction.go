@@ -75,7 +75,7 @@ func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o 
 	if !d.Shape().Ordered {
 		return o, raft.ErrNotLeader
 	}
-	p.Kind, p.Numbers = raft.Kind(s.kind()), 1
+	p.Kind, p.Numbers, p.Priority = raft.Kind(s.kind()), 1, s.priority()
 	if s.Decision != nil {
 		for _, share := range s.Decision.Shares {
 			if share.ShardID != d.replica.ShardID() {

@@ -17,6 +17,10 @@ const (
 	memoryPerWatcher = 4 << 10
 	// memoryPerStream allows one stream, one lock waiter and one connection.
 	memoryPerStream = 64 << 10
+	// defaultWrites lets three gateways fit into a leader's queue and its batches in flight.
+	defaultWrites = 2048
+	// keepalivesPerCore keeps the run queue short when all keepalive workers are busy.
+	keepalivesPerCore = 1024
 	// minMemory is the lowest memory limit from which defaults follow.
 	minMemory = 64 << 20
 	// reservedFiles is the most files that client connections leave to storage and peers.
@@ -41,6 +45,10 @@ type Limits struct {
 	Streams int64
 	// Connections is the number of client connections.
 	Connections int64
+	// Writes is the number of writes in flight to each shard.
+	Writes int64
+	// Keepalives is the number of keepalives that are served at once.
+	Keepalives int64
 }
 
 func (l Limits) withDefaults() Limits {
@@ -54,6 +62,8 @@ func (l Limits) withDefaults() Limits {
 	l.Watchers = cmp.Or(l.Watchers, l.Memory/memoryPerWatcher)
 	l.Streams = cmp.Or(l.Streams, l.Memory/memoryPerStream)
 	l.Connections = cmp.Or(l.Connections, min(l.Files-min(l.Files/4, reservedFiles), l.Memory/memoryPerStream))
+	l.Writes = cmp.Or(l.Writes, defaultWrites)
+	l.Keepalives = cmp.Or(l.Keepalives, keepalivesPerCore*int64(runtime.GOMAXPROCS(0)))
 	return l
 }
 
@@ -67,6 +77,8 @@ type Set struct {
 	SmallResponses, PeerResponses *Budget
 	// Waiters is for calls that wait for a lock, and Leaderless for calls that need a shard without a leader.
 	Waiters, Leaderless *Budget
+	Writes              *Sharded
+	Keepalives          *Keepalives
 
 	mu      sync.Mutex
 	sources []func() Usage
@@ -88,6 +100,10 @@ func NewSet(l Limits) *Set {
 	s.Streams = s.Add(Config{Name: "streams", Limit: l.Streams, Urgent: max(1, l.Streams/2)})
 	s.Waiters = s.Add(Config{Name: "lock_waiters", Limit: l.Streams})
 	s.Leaderless = s.Add(Config{Name: "leaderless_calls", Limit: l.Calls, Urgent: max(1, l.Calls/4)})
+	s.Writes = &Sharded{config: Config{Name: "writes", Limit: l.Writes, Urgent: l.Writes, Queue: 4 * queue}}
+	s.Keepalives = NewKeepalives(int(l.Keepalives))
+	s.Report(s.Writes.Usage)
+	s.Report(s.Keepalives.Usage)
 	return s
 }
 

@@ -148,6 +148,8 @@ func (c *Config) limitOptions() []option {
 		{name: "budget-event-bytes", value: number(&c.Budgets.Events, 0, maxBudget), help: "Memory for undelivered watch events (0: 1/8 of the memory limit)"},
 		{name: "budget-cpu", value: number(&c.Budgets.CPU, 0, maxBudget), help: "Number of password hashes and large scans that run at once (0: 3/4 of the cores, at least 1)"},
 		{name: "budget-calls", value: number(&c.Budgets.Calls, 0, maxBudget), help: "Number of calls in flight (0: one per 128 KiB of the memory limit)"},
+		{name: "budget-writes", value: number(&c.Budgets.Writes, 0, maxBudget), help: "Number of writes in flight from this node to each shard; every 16 KiB count as another write (0: 2048)"},
+		{name: "budget-keepalives", value: number(&c.Budgets.Keepalives, 0, 1<<24), help: "Number of keepalives that are served at once (0: 1024 per core)"},
 		{name: "budget-streams", value: number(&c.Budgets.Streams, 0, maxBudget), help: "Number of open streams, and separately of calls that wait for a lock (0: one per 64 KiB of the memory limit)"},
 		{name: "budget-watchers", value: number(&c.Budgets.Watchers, 0, maxBudget), help: "Number of watches (0: one per 4 KiB of the memory limit)"},
 		{name: "budget-connections", value: number(&c.Budgets.Connections, 0, maxBudget), help: "Number of client connections (0: the open file limit less a quarter or 2048, and at most one per 64 KiB of the memory limit)"},

@@ -39,3 +39,9 @@ func DelayLease(id int64) (delay int64, ok bool) {
 	at := mix(uint64(id))
 	return LeaseAt(at | 1), at&1 == 0
 }
+
+// DelayedLease is the inverse of DelayLease.
+func DelayedLease(delay int64) (id int64, ok bool) {
+	at := mix(uint64(delay))
+	return LeaseAt(at &^ 1), at&1 == 1
+}

@@ -33,7 +33,23 @@ type Proposal struct {
 	Term uint64
 	// Patience is how long the command may wait for another, to go with it.
 	Patience Patience
+	Priority Priority
 }
+
+// Priority says how much of the leader's queue a command may use. It does not change the order of commands.
+type Priority uint8
+
+const (
+	// Internal is for the server's own commands, such as expiry. They have room when all others are refused.
+	Internal Priority = iota
+	// Release is for a client's releases, cancellations and revocations. They have room when ordinary commands are refused.
+	Release
+	// Ordinary is for a client's other commands.
+	Ordinary
+)
+
+// queueLimit returns the length of the queue at which a command is refused.
+func (p Priority) queueLimit() int { return maxQueue * int(1+Ordinary-p) }
 
 // Writes are the keys that a command may write.
 type Writes struct {

@@ -198,7 +198,7 @@ func prepareLog(cfg HostConfig) error {
 
 // applyWorkers is the least number of goroutines that apply. Shards whose IDs are equal modulo that number share
 // one, and so wait for each other's expensive commands.
-const applyWorkers = 16
+const applyWorkers = 8
 
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	h.inbox = &inbox{TransportFactory: noPeers{}, followers: followers{gap: h.election() / 2}, receive: h.receive}

@@ -35,7 +35,7 @@ const (
 	// manyCommands are a large batch, and what has at most soonApplied left, about, is about to apply.
 	manyCommands = 64
 	soonApplied  = 2 * time.Millisecond
-	// maxQueue bounds the calls that wait, etcd's bound on requests between
+	// maxQueue bounds the ordinary calls that wait, etcd's bound on requests between
 	// commit and apply.
 	maxQueue = 5000
 	// maxQueueBytes bounds the payloads that a large call may queue up with.
@@ -125,7 +125,7 @@ func (r *Replica) SubmitLater(p Proposal, fill func() ([]byte, bool), settled fu
 func (r *Replica) queuedLocked() int { return len(r.queue) + len(r.announcing) + len(r.waiting) }
 
 // fitsQueueLocked reports whether the queue has room for a payload. Small payloads always fit:
-// maxQueue of them take at most another maxQueueBytes. r.mu must be held.
+// each maxQueue of them take at most another maxQueueBytes. r.mu must be held.
 func (r *Replica) fitsQueueLocked(bytes int) bool {
 	if bytes <= maxQueueBytes/maxQueue {
 		return true
@@ -146,7 +146,7 @@ func (r *Replica) submit(c *call) error {
 		return ErrStopped
 	case r.serving == 0, c.Term != 0 && c.Term != r.serving:
 		return ErrNotLeader
-	case r.queuedLocked() >= maxQueue, !r.fitsQueueLocked(len(c.Payload)):
+	case r.queuedLocked() >= c.Priority.queueLimit(), !r.fitsQueueLocked(len(c.Payload)):
 		return ErrTooManyRequests
 	}
 	line := &r.queue
@@ -223,10 +223,10 @@ func (r *Replica) proposer() {
 // roomLocked reports whether a batch may go. One beside another costs as much as that, and what is in it could go with
 // what comes meanwhile. So it goes only where it is large, or the other is not about to apply. r.mu must be held.
 func (r *Replica) roomLocked() bool {
-	switch len(r.flight) {
-	case 0:
+	switch n := len(r.flight); {
+	case n == 0:
 		return true
-	case maxFlight:
+	case n >= maxFlight: // the empty successors of batches in doubt can exceed it
 		return false
 	}
 	last, took := r.flight[len(r.flight)-1], r.took

@@ -1,0 +1,45 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+const (
+	// bytesPerWrite is the size for which a request counts as a further write.
+	bytesPerWrite = 16 << 10
+	// maxTurn is how long a write counts against its shard's window. It may wait much longer for a key lock or for another shard,
+	// and such writes must not fill the window.
+	maxTurn = time.Second
+	// fullQueuePause is the mean pause before a write is offered again to a leader whose queue was full.
+	fullQueuePause = 20 * time.Millisecond
+)
+
+// inTurn runs one attempt at a write of a size in bytes, when its client has room in this gateway's window for the shard.
+// While the turn lasts, it retries if other gateways have filled the leader's queue.
+func (r *Router) inTurn(ctx context.Context, shardID uint64, size int, write func() error) error {
+	turn, err := r.budgets.Writes.Of(shardID).Acquire(ctx, int64(1+size/bytesPerWrite))
+	if err != nil {
+		return err
+	}
+	began, timer := time.Now(), time.AfterFunc(maxTurn, turn.Release)
+	defer func() {
+		if timer.Stop() {
+			turn.Release()
+		}
+	}()
+	for {
+		if err = write(); !errors.Is(err, raft.ErrTooManyRequests) || time.Since(began) >= maxTurn {
+			return err
+		}
+		select {
+		case <-time.After(fullQueuePause/2 + rand.N(fullQueuePause)):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
