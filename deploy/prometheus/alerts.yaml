@@ -86,6 +86,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days or has expired."
+      - alert: LatchkeyBudgetRefusing
+        expr: rate(latchkey_budget_refusals_total{job=~".*latchkey.*"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.budget }} budget of {{ $labels.instance }} keeps refusing clients. The node's console names the heaviest."
+      - alert: LatchkeyBudgetQueueing
+        expr: avg_over_time(latchkey_budget_waiting{job=~".*latchkey.*"}[2m]) >= 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients keep waiting for the {{ $labels.budget }} budget of {{ $labels.instance }}. The node's console names the heaviest."
 
   - name: latchkey-locks
     rules:

@@ -228,3 +228,28 @@ tests:
             exp_annotations:
               summary: a cannot catch up until 200MiB of its disk are free.
       - {alertname: LatchkeySnapshotDoesNotFit, eval_time: 12m, exp_alerts: []}
+
+  # Node a is overloaded for 15 minutes. Node b has a single burst.
+  - interval: 30s
+    input_series:
+      - {series: 'latchkey_budget_refusals_total{job="latchkey", instance="a", budget="calls"}', values: 0+5x30 150x10}
+      - {series: 'latchkey_budget_refusals_total{job="latchkey", instance="b", budget="calls"}', values: 0x2 9000x38}
+      - {series: 'latchkey_budget_waiting{job="latchkey", instance="a", budget="calls"}', values: 8x10 0 8x18 0x10}
+      - {series: 'latchkey_budget_waiting{job="latchkey", instance="b", budget="calls"}', values: 0 9000 0x38}
+    alert_rule_test:
+      - {alertname: LatchkeyBudgetRefusing, eval_time: 4m, exp_alerts: []}
+      - alertname: LatchkeyBudgetRefusing
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, budget: calls, severity: warning}
+            exp_annotations:
+              summary: The calls budget of a keeps refusing clients. The node's console names the heaviest.
+      - {alertname: LatchkeyBudgetRefusing, eval_time: 19m, exp_alerts: []}
+      - {alertname: LatchkeyBudgetQueueing, eval_time: 9m, exp_alerts: []}
+      - alertname: LatchkeyBudgetQueueing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, budget: calls, severity: warning}
+            exp_annotations:
+              summary: Clients keep waiting for the calls budget of a. The node's console names the heaviest.
+      - {alertname: LatchkeyBudgetQueueing, eval_time: 19m, exp_alerts: []}
