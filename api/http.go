@@ -66,7 +66,7 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 		}
 		v1 := newLocksAPI(latchkeyv1.NewLocksClient(calls))
 		for _, service := range s.config.Mounts {
-			v1.mount(service.Routes(s.gateway.conn))
+			v1.mount(service.Routes(s.gateway.conn), s.limiter.gate)
 		}
 		control.next = withCaller(s.limiter.limitHTTP(beside(mux, v1), s.gateway.maxBody))
 	}

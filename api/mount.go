@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/internal/mount"
@@ -28,11 +29,17 @@ func (h host) Audit(ctx context.Context, action, target string, change func() er
 func (host) Status(err error) error { return toStatus(err) }
 
 // mount adds the routes of a mounted service.
-func (a *locksAPI) mount(routes []mount.Route) {
+func (a *locksAPI) mount(routes []mount.Route, g *gate) {
 	for _, route := range routes {
 		a.endpoints = append(a.endpoints, endpoint{
 			method: route.Method, path: locksPath + route.Path, request: route.Request, answer: route.Response, code: mountedCode,
 			serve: func(w http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
+				if route.Local {
+					caller, _ := metadata.FromOutgoingContext(r.Context())
+					if err := g.require(metadata.NewIncomingContext(r.Context(), caller), needRoot); err != nil {
+						return 0, nil, err
+					}
+				}
 				response, err := route.Serve(r.Context(), func(into any) error { return decodeBody(w, r, into) })
 				return http.StatusOK, response, err
 			},

@@ -74,7 +74,7 @@ func TestOpenAPI(t *testing.T) {
 	used := map[string]bool{}
 	served := 0
 	v1 := newLocksAPI(nil)
-	v1.mount(new(admin.Service).Routes(nil))
+	v1.mount(new(admin.Service).Routes(nil), nil)
 	for _, e := range v1.endpoints {
 		item := d.Paths[e.path]
 		op := map[string]*operation{"GET": item.Get, "POST": item.Post}[e.method]

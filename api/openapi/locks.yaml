@@ -249,6 +249,16 @@ paths:
           description: The status after the change.
           content: {application/json: {schema: {$ref: '#/components/schemas/Placement'}}}
         default: {$ref: '#/components/responses/Failed'}
+  /api/v1/budgets:
+    get:
+      operationId: listBudgets
+      summary: List this node's budgets with their heaviest clients.
+      description: It requires the root role. It works without a quorum and while budgets are exhausted.
+      responses:
+        '200':
+          description: All budgets.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Budgets'}}}
+        default: {$ref: '#/components/responses/Failed'}
   /api/v1/quotas:
     get:
       operationId: listQuotas
@@ -577,6 +587,30 @@ components:
       properties:
         prefix: {type: string}
         prefix_base64: {type: string}
+    Budgets:
+      type: object
+      properties:
+        budgets: {type: array, items: {$ref: '#/components/schemas/Budget'}}
+    Budget:
+      type: object
+      description: waits, waited_ms and refusals are totals since the node started.
+      properties:
+        name: {type: string}
+        limit: {type: integer, format: int64, description: 'Bytes for a memory budget, otherwise a count.'}
+        used: {type: integer, format: int64, description: Urgent calls can take it above the limit.}
+        waiting: {type: integer, format: int64}
+        waits: {type: integer, format: int64}
+        waited_ms: {type: integer, format: int64}
+        refusals: {type: integer, format: int64}
+        heaviest: {type: array, items: {$ref: '#/components/schemas/BudgetClient'}, description: 'Up to five, heaviest first.'}
+    BudgetClient:
+      type: object
+      description: user and address are both empty for the server's own work.
+      properties:
+        user: {type: string}
+        address: {type: string, description: The remote address of the client's heaviest connection.}
+        held: {type: integer, format: int64}
+        waiting: {type: integer, format: int64}
     Quotas:
       type: object
       properties:

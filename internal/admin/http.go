@@ -34,8 +34,8 @@ type drainJSON struct {
 	Cancel bool   `json:"cancel"`
 }
 
-// Routes returns the endpoints under /api/v1/shards, /api/v1/placement and /api/v1/quotas.
-func (*Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
+// Routes returns the endpoints under /api/v1/shards, /api/v1/placement, /api/v1/quotas and /api/v1/budgets.
+func (s *Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
 	h := handlers{latchkeyv1.NewPlacementClient(conn)}
 	return append([]mount.Route{
 		{Method: http.MethodGet, Path: "shards", Response: List{}, Serve: h.list},
@@ -45,6 +45,7 @@ func (*Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
 		{Method: http.MethodGet, Path: "placement", Response: Status{}, Serve: h.status},
 		{Method: http.MethodPost, Path: "placement/set", Request: settingsJSON{}, Response: Status{}, Serve: h.set},
 		{Method: http.MethodPost, Path: "placement/drain", Request: drainJSON{}, Response: Status{}, Serve: h.drain},
+		{Method: http.MethodGet, Path: "budgets", Response: budgetsJSON{}, Local: true, Serve: s.listBudgets},
 	}, quotaHandlers{latchkeyv1.NewQuotasClient(conn)}.routes()...)
 }
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
@@ -31,6 +32,7 @@ type Config struct {
 	Board    *reports.Board
 	Reporter *reports.Reporter
 	Tenants  *tenant.Enforcer
+	Budgets  *budget.Set
 	// Election is Raft's election timeout.
 	Election time.Duration
 }
@@ -39,6 +41,7 @@ type Config struct {
 type Service struct {
 	c        Config
 	outcomes outcomes
+	budgets  budgetCache
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
 }

@@ -91,7 +91,7 @@ var allowed = map[string][]string{
 	"fence/fencesql":            {"fence", "fence/internal/statements"},
 	"fence/internal/statements": {"fence"},
 
-	"internal/admin":                {"internal/quota", "internal/tenant", "api/latchkey/v1", "internal/mount", "internal/placement/driver", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "system"},
+	"internal/admin":                {"internal/budget", "internal/quota", "internal/tenant", "api/latchkey/v1", "internal/mount", "internal/placement/driver", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "system"},
 	"internal/placement/driver":     {"api/latchkey/v1", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "system"},
 	"internal/placement/sample":     {"internal/keys", "internal/lockcmd", "internal/placement/reports", "internal/placement/shardmap", "lock/queue", "mvcc", "shard", "system"},
 	"internal/placement/planner":    {"internal/placement/shardmap"},

@@ -12,8 +12,8 @@ import (
 type Service interface {
 	// Register adds the service to a gRPC server. It is called once for each of the server's gRPC servers.
 	Register(g grpc.ServiceRegistrar, host Host)
-	// Routes returns the HTTP endpoints. They call the gRPC service through conn, so that both forms pass
-	// the same checks.
+	// Routes returns the HTTP endpoints. Unless they are Local, they call the gRPC service through conn,
+	// so that both forms pass the same checks.
 	Routes(conn grpc.ClientConnInterface) []Route
 }
 
@@ -33,6 +33,9 @@ type Route struct {
 	Method, Path string
 	// Request and Response are zero values of the bodies' types. Request is nil if there is no body.
 	Request, Response any
+	// Local marks a route that reads only the node's memory and makes no gRPC call. The server requires
+	// the root role for it, and serves it outside the budgets of calls and responses.
+	Local bool
 	// Serve handles a request. decode reads the body into a pointer to a Request. The context carries
 	// the caller's credentials as outgoing metadata.
 	Serve func(ctx context.Context, decode func(into any) error) (response any, err error)

@@ -39,6 +39,8 @@ import { currentLogin, sessionEvents } from "./session.js";
  */
 /** @typedef {{sources: number[], targets: number[], copied_bytes: number, total_bytes: number, throttled: boolean}} Reshard */
 /** @typedef {{shards: Shard[], reshard?: Reshard, stale?: boolean}} Shards */
+/** @typedef {{user: string, address: string, held: number, waiting: number}} BudgetClient */
+/** @typedef {{name: string, limit: number, used: number, waiting: number, refusals: number, heaviest: BudgetClient[]}} Budget */
 /** @typedef {"login" | "denied" | "unavailable" | "unreachable" | "other"} Failure */
 
 // This exceeds the server's default request timeout, so that the server's own error usually arrives first.
@@ -294,4 +296,12 @@ export async function lacksLeader(signal) {
  */
 export function listShards(signal) {
   return call("api/v1/shards", signal);
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<{budgets: Budget[]}>}
+ */
+export function listBudgets(signal) {
+  return call("api/v1/budgets", signal);
 }

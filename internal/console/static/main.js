@@ -1,5 +1,6 @@
 // Switches between the pages and the login, and runs the header.
 
+import { showBudgets } from "./budgets.js";
 import { byId, render } from "./dom.js";
 import { visibleName } from "./format.js";
 import { healthBadge, healthBanners, loadHealth } from "./health.js";
@@ -16,6 +17,8 @@ import { showShards } from "./shards.js";
 
 /** @import { Route } from "./route.js" */
 
+const titles = { locks: "Locks", cluster: "Cluster", load: "Load" };
+
 const pauseButton = byId("pause", HTMLButtonElement);
 const logoutButton = byId("logout", HTMLButtonElement);
 
@@ -28,7 +31,7 @@ const health = new Poller({ load: loadHealth, show: showHealth, intervalMs: 3000
 function showHealth() {
   render(byId("health", HTMLElement), healthBadge(health.result));
   render(byId("banners", HTMLElement), ...healthBanners(health.result),
-    paused && notice("warn", "Updates are paused.", "Locks and shards may have changed since they were loaded."));
+    paused && notice("warn", "Updates are paused.", "Locks, shards and budgets may have changed since they were loaded."));
   render(byId("overview", HTMLElement), ...resultView(health.result, overview));
 }
 
@@ -38,7 +41,7 @@ function show(route) {
   shown = route;
   closeRelease();
   byId("nav", HTMLElement).hidden = byId("tools", HTMLElement).hidden = !route;
-  for (const page of ["locks", "cluster"]) {
+  for (const page of ["locks", "cluster", "load"]) {
     byId(page, HTMLElement).hidden = page !== route?.page;
     byId(`nav-${page}`, HTMLElement).ariaCurrent = page === route?.page ? "page" : null;
   }
@@ -46,8 +49,9 @@ function show(route) {
   showList(locks);
   showLock(locks?.lock ?? "");
   showShards(route?.page === "cluster");
+  showBudgets(route?.page === "load");
   if (locks && !locks.lock && before?.lock) focusList(before.lock);
-  document.title = `${locks ? visibleName(locks.lock) || "Locks" : route ? "Cluster" : "Log in"} · Latchkey`;
+  document.title = `${visibleName(locks?.lock ?? "") || (route ? titles[route.page] : "Log in")} · Latchkey`;
 }
 
 function enter() {

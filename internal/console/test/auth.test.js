@@ -85,3 +85,39 @@ test("the login says that the cluster has no quorum", async (t) => {
   await logIn(page, "root", "root-password");
   await see(page, "No locks are held");
 });
+
+test("root sees the heaviest clients, even with exhausted budgets and no quorum", async (t) => {
+  const [n1, n2] = await startCluster(t, 2, "--bcrypt-cost", "4", "--budget-streams", "1", "--budget-calls", "1");
+  const hog = "<img src=x>";
+  for (const name of ["root", hog]) {
+    await n1.call("/v3/auth/role/add", { name });
+    await n1.call("/v3/auth/user/add", { name, password: "password" });
+    await n1.call("/v3/auth/user/grant", { user: name, role: name });
+  }
+  await n1.call("/v3/auth/role/grant", { name: hog, perm: { permType: "READWRITE", key: base64("a"), range_end: base64("z") } });
+  await n1.call("/v3/auth/enable", {});
+  assert.equal((await n1.send("/api/v1/budgets")).status, 401);
+  n1.token = (await n1.call("/v3/auth/authenticate", { name: hog, password: "password" })).token;
+  assert.equal((await n1.send("/api/v1/budgets")).status, 403);
+
+  await n1.acquire("ledger", "holder");
+  await n1.enqueue("ledger", "waiter");
+  const refused = await n1.send("/api/v1/locks/acquire", { lock_key: "ledger", client_id: "late", lease_time_ms: 60_000, block_time_ms: 60_000 });
+  assert.equal(refused.status, 429);
+
+  const page = await open(t, n1, "#/load");
+  await logIn(page, hog, "password");
+  await see(page, "Budgets need the root role");
+  await button(page, "Log out").click();
+  await logIn(page, "root", "password");
+  const budget = (name, ...columns) => async () =>
+    (await rows(page, "Budgets", 0, ...columns)()).find((row) => row.startsWith(name)).replace(/:\d+/, "");
+  await eventually(budget("lock_waiters", 1, 2, 3, 4), `lock_waiters|1 of 1|0|1|${hog} 127.0.0.1 holds 1`);
+  await checkLooks(page);
+
+  await n2.kill();
+  await eventually(async () => {
+    n1.send("/v3/kv/put", { key: base64("k") }).catch(() => {}); // it waits for a leader, or is refused
+    return /\|1 of 1\|[1-9]/.test(await budget("leaderless_calls", 1, 3)());
+  }, true);
+});
