@@ -22,7 +22,8 @@ const (
 
 // enqueue sends an idempotent write that may create the slot's queue entry, and returns the first
 // definite result. It retries after a transient error. If there is no response, it calls overdue and
-// starts another attempt when that returns.
+// starts another attempt when that returns. After an overloaded server's refusal, it starts no attempt until
+// its backoff has passed.
 //
 // Unlike package hedge, enqueue does not cancel the remaining attempts. A frozen node may execute one
 // much later, and only its response tells the sweeper when to look for the orphan.
@@ -50,22 +51,41 @@ func enqueue[T any](ctx context.Context, sl *slot, send func(context.Context) (T
 	}
 	attempt()
 	due := make(chan struct{}, 1)
-	check := time.AfterFunc(hedge.Jitter(hedge.Delay), func() { overdue(ctx); due <- struct{}{} })
+	check := time.AfterFunc(hedge.Jitter(hedge.Delay), func() {
+		overdue(ctx)
+		<-sl.s.c.hedges.Admit(ctx)
+		due <- struct{}{}
+	})
 	defer check.Stop()
+	var backoff hedge.Backoff
+	var retryAt time.Time
+	var retry <-chan time.Time // nil unless the request is backing off until retryAt
 	for pause := retryPause; ; {
 		select {
 		case r := <-results:
 			if inFlight--; !hedge.Transient(r.err) {
 				return r.value, r.err
 			}
-			if errors.Is(r.err, errReplaced) {
+			if errors.Is(r.err, errReplaced) || retry != nil {
+				continue
+			}
+			if hedge.Overloaded(r.err) {
+				retryAt = time.Now().Add(backoff.After(r.err))
+				retry = time.After(time.Until(retryAt))
 				continue
 			}
 			if sleep(ctx, pause) == nil {
 				attempt()
 			}
 			pause = min(pause+pause/2, maxRetryPause)
+		case <-retry:
+			retry = nil
+			attempt()
 		case <-due:
+			if early := time.Until(retryAt.Add(hedge.Delay)); early > 0 {
+				check.Reset(early)
+				continue
+			}
 			if inFlight < maxAttempts && ctx.Err() == nil {
 				attempt()
 			}

@@ -24,6 +24,8 @@ type Client struct {
 	etcd  *clientv3.Client
 	conns *connections
 	clock clock
+	// hedges limits repeated attempts. Renewals and releases do not use it.
+	hedges *hedge.Budget
 	// attemptTime and auditInterval are the constants of those names, except in tests.
 	attemptTime, auditInterval time.Duration
 	// routes is nil unless the client comes from NewRouting.
@@ -50,7 +52,7 @@ func New(etcd *clientv3.Client) *Client {
 	open, markClosed := context.WithCancelCause(context.Background())
 	return &Client{
 		etcd: etcd, conns: connectionsOf(etcd), clock: systemClock, attemptTime: attemptTime, auditInterval: auditInterval,
-		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed,
+		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed, hedges: hedge.NewBudget(),
 	}
 }
 
@@ -127,7 +129,7 @@ func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*
 	}
 	// A lease granted to a duplicate attempt has no keys and expires by itself.
 	r := &request{c: c}
-	resp, err := hedge.Do(ctx, func(ctx context.Context) (granted, error) {
+	resp, err := hedge.Within(ctx, c.hedges, func(ctx context.Context) (granted, error) {
 		sent := c.clock()
 		resp, err := c.grant(ctx, r, int64((ttl-1)/time.Second)+1, name)
 		if err == nil && c.clock()-sent >= safe(time.Duration(resp.TTL)*time.Second) {

@@ -20,7 +20,7 @@ const (
 // read is a hedged, linearizable range request.
 func (c *Client) read(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	kv := c.kv()
-	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, key, opts...) })
+	return hedge.Within(ctx, c.hedges, func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, key, opts...) })
 }
 
 // get returns a key, or nil if it does not exist.
@@ -75,15 +75,17 @@ func (c *Client) onDelete(ctx context.Context, key string, rev int64, deleted fu
 func (c *Client) onEvent(ctx context.Context, key string, rev int64, notify func(), opts ...clientv3.OpOption) {
 	// Session.Close does not wait for this goroutine, because clientv3 closes the channel asynchronously.
 	go func() {
+		var backoff hedge.Backoff
 		for {
+			var err error
 			for resp := range c.watcher(key).Watch(ctx, key, append(opts, clientv3.WithRev(rev+1))...) {
 				if len(resp.Events) > 0 {
 					notify()
 					return
 				}
-				rev = max(rev, resp.CompactRevision-1)
+				rev, err = max(rev, resp.CompactRevision-1), resp.Err()
 			}
-			if sleep(ctx, pollInterval) != nil {
+			if sleep(ctx, max(pollInterval, backoff.After(err))) != nil {
 				return
 			}
 		}

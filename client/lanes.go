@@ -107,10 +107,10 @@ func (ls *lanes) release(u laneUse, err error) {
 	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if hedge.Transient(err) {
-		u.suspect = true
-	} else if !outcomeUnknown(err) {
+	if !outcomeUnknown(err) || hedge.Overloaded(err) {
 		u.responses++
+	} else if hedge.Transient(err) {
+		u.suspect = true
 	}
 	switch u.waits--; {
 	case u.waits > 0:

@@ -103,6 +103,7 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
+	var backoff hedge.Backoff
 	for {
 		etcd, err := clientv3.New(config)
 		if !hedge.Transient(err) {
@@ -111,7 +112,7 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
-		case <-time.After(hedge.Delay):
+		case <-time.After(backoff.After(err)):
 		}
 	}
 }

@@ -91,7 +91,7 @@ func request[T any](ctx context.Context, c *connection, send func(context.Contex
 	// Hedge late: a page can be expensive, and duplicates would slow it down further.
 	resp, err := hedge.Every(ctx, c.commandTimeout/3, func(ctx context.Context) (T, error) {
 		resp, err := send(ctx)
-		if status.Code(err) == codes.Unavailable {
+		if status.Code(err) == codes.Unavailable || hedge.Overloaded(err) {
 			unavailable.Store(&err)
 		}
 		return resp, err

@@ -19,6 +19,7 @@ const watchKeepAlive = 10 * time.Second
 // revision that it received. It gives up on an unreachable cluster only before the first response.
 func (in *inspector) watch(ctx context.Context, args []string) error {
 	name, began, started := args[0], time.Now(), false
+	var backoff hedge.Backoff
 	for {
 		err := in.follow(ctx, name, func(resp *latchkeyv1.WatchResponse) error {
 			if !started {
@@ -37,7 +38,7 @@ func (in *inspector) watch(ctx context.Context, args []string) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(hedge.Delay):
+		case <-time.After(backoff.After(err)):
 		}
 	}
 }

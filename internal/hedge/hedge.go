@@ -26,24 +26,38 @@ const (
 )
 
 // Do starts attempts at growing intervals until one succeeds, one fails with an error that is not
-// Transient, or ctx ends. It cancels the other attempts without waiting for them.
+// Transient, or ctx ends. It cancels the other attempts without waiting for them. It backs off
+// if a server is Overloaded.
 func Do[T any](ctx context.Context, attempt func(context.Context) (T, error)) (T, error) {
-	return run(ctx, Delay, maxDelay, attempt)
+	return Within(ctx, nil, attempt)
 }
 
-// Every is like Do with a constant interval, for requests that must succeed before a deadline.
+// Within is like Do, but each attempt after the first waits for the budget.
+func Within[T any](ctx context.Context, b *Budget, attempt func(context.Context) (T, error)) (T, error) {
+	return run(ctx, pace{delay: Delay, limit: maxDelay, backoff: new(Backoff), budget: b}, attempt)
+}
+
+// Every is like Do with a constant interval and no backoff, for requests that must succeed before a deadline.
 func Every[T any](ctx context.Context, interval time.Duration, attempt func(context.Context) (T, error)) (T, error) {
-	return run(ctx, interval, interval, attempt)
+	return run(ctx, pace{delay: interval, limit: interval}, attempt)
 }
 
-func run[T any](ctx context.Context, delay, limit time.Duration, attempt func(context.Context) (T, error)) (zero T, _ error) {
+// pace spaces the attempts of one request. backoff and budget may be nil.
+type pace struct {
+	delay, limit time.Duration
+	backoff      *Backoff
+	budget       *Budget
+}
+
+type result[T any] struct {
+	value T
+	err   error
+}
+
+func run[T any](ctx context.Context, p pace, attempt func(context.Context) (T, error)) (zero T, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type result struct {
-		value T
-		err   error
-	}
-	results := make(chan result)
+	results := make(chan result[T])
 	var inFlight []context.CancelFunc
 	for ctx.Err() == nil {
 		if len(inFlight) == maxInFlight {
@@ -54,23 +68,43 @@ func run[T any](ctx context.Context, delay, limit time.Duration, attempt func(co
 		inFlight = append(inFlight, stop)
 		go func() {
 			value, err := attempt(attemptCtx)
-			if Transient(err) || attemptCtx.Err() != nil {
+			if attemptCtx.Err() != nil {
 				return
 			}
 			select {
-			case results <- result{value, err}:
+			case results <- result[T]{value, err}:
 			case <-ctx.Done():
 			}
 		}()
-		select {
-		case r := <-results:
+		if r, done := await(ctx, &p, results); done {
 			return r.value, r.err
-		case <-time.After(Jitter(delay)):
-			delay = min(delay+delay/4, limit)
-		case <-ctx.Done():
 		}
 	}
 	return zero, ctx.Err()
+}
+
+// await returns a definite result, or false when the next attempt is due or ctx has ended.
+func await[T any](ctx context.Context, p *pace, results <-chan result[T]) (_ result[T], done bool) {
+	due := time.After(Jitter(p.delay))
+	p.delay = min(p.delay+p.delay/4, p.limit)
+	var admitted <-chan struct{}
+	for refused := false; ; {
+		select {
+		case r := <-results:
+			if !Transient(r.err) {
+				return r, true
+			}
+			if p.backoff != nil && Overloaded(r.err) && !refused {
+				due, admitted, refused = time.After(p.backoff.After(r.err)), nil, true
+			}
+		case <-due:
+			admitted = p.budget.Admit(ctx)
+		case <-admitted:
+			return result[T]{}, false
+		case <-ctx.Done():
+			return result[T]{}, false
+		}
+	}
 }
 
 // Jitter returns a random duration within a quarter of d. Without it, callers that share a connection
@@ -94,14 +128,15 @@ func Transient(err error) bool {
 		errors.Is(err, ErrRetry) || Overloaded(err) || brokenByProxy(rpctypes.ErrorDesc(err))
 }
 
-// Overloaded reports whether a server has rejected a request because of its load. The code does not tell:
-// etcd sends Unknown, and ResourceExhausted also stands for a full store.
+// Overloaded reports whether a server has rejected a request because of its load or a quota's write rate.
+// The code does not tell: etcd sends Unknown, and ResourceExhausted also stands for a full store.
 func Overloaded(err error) bool {
 	if err == nil {
 		return false
 	}
 	text := rpctypes.ErrorDesc(err)
-	return text == rpctypes.ErrTooManyRequests.Error() || strings.HasPrefix(text, "latchkey: too many requests")
+	return text == rpctypes.ErrTooManyRequests.Error() || strings.HasPrefix(text, "latchkey: too many requests") ||
+		retryDelay(err) > 0
 }
 
 // brokenByProxy recognizes gRPC's errors for a request that a proxy has aborted. Their codes are Internal
