@@ -174,6 +174,8 @@ class Endpoint(http.server.ThreadingHTTPServer):
                     response = forwarded.status_code, forwarded.json()
                 with contextlib.suppress(OSError):
                     self.send_response(response[0])
+                    for header in response[2:]:
+                        self.send_header(*header)
                     self.end_headers()
                     self.wfile.write(json.dumps(response[1]).encode())
 

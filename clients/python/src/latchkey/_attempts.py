@@ -11,6 +11,11 @@ from ._responses import Response
 # Seconds between a failed attempt and the next: at first, and by default at most.
 RETRY_PAUSE = 0.02
 MAX_RETRY_PAUSE = 0.25
+# The same after a refusal. With jitter, it stays below the 5 s for which a server keeps a waiter's position.
+BACKOFF = 0.1
+MAX_BACKOFF = 2.0
+# The longest Retry-After that is honored, in seconds.
+MAX_RETRY_AFTER = 30
 # The attempts that one request has in flight.
 MAX_ATTEMPTS = 4
 
@@ -21,11 +26,21 @@ class Transient(Exception):
     """An attempt failed, and another may succeed."""
 
 
-class Attempts:
-    """Leaving the context cancels the attempts in flight."""
+class Refused(Transient):
+    """The server is overloaded, or a quota's write rate is exceeded."""
 
-    def __init__(self, engine: Engine, max_pause: float = MAX_RETRY_PAUSE) -> None:
-        self._engine = engine
+    def __init__(self, text: str, retry_after: bytes) -> None:
+        super().__init__(text)
+        self.retry_after = min(float(retry_after), MAX_RETRY_AFTER) if retry_after.isdigit() else 0.0
+
+
+class Attempts:
+    """Leaving the context cancels the attempts in flight. A renewal treats a refusal as any failure."""
+
+    def __init__(self, engine: Engine, max_pause: float = MAX_RETRY_PAUSE, renewal: bool = False) -> None:
+        self._engine, self._renewal = engine, renewal
+        self._backoff = BACKOFF
+        self._retry_after: float | None = None  # set by a refusal during the last call of result
         self._pause, self._max_pause = RETRY_PAUSE, max_pause
         self.running: dict[Attempt, int] = {}  # with their endpoints, oldest first
         self.wake = asyncio.Event()
@@ -51,22 +66,41 @@ class Attempts:
 
     async def result(self, timeout: float) -> tuple[int, Response] | None:
         """Return an endpoint and its definite response, or None after a failure, wake or the timeout."""
+        self.failed, self._retry_after = set(), None
+        if won := await self._collect(timeout):
+            return won
+        if self._retry_after is not None and not self._renewal:
+            return await self._back_off(self._retry_after)
+        if self.failed:
+            await asyncio.sleep(self._pause * random.uniform(0.5, 1))
+            self._pause = min(self._pause * 2, self._max_pause)
+        return None
+
+    async def _back_off(self, retry_after: float) -> tuple[int, Response] | None:
+        """Pause after a refusal, unless another attempt gets a definite response."""
+        now = self._engine.loop.time
+        end = now() + max(self._backoff, retry_after) * random.uniform(1, 1.5)
+        self._backoff = min(self._backoff * 2, MAX_BACKOFF)
+        while now() < end:
+            if won := await self._collect(end - now()):
+                return won
+        return None
+
+    async def _collect(self, timeout: float) -> tuple[int, Response] | None:
         timer = self._engine.loop.call_later(timeout, self.wake.set)
         try:
             await self.wake.wait()
         finally:
             timer.cancel()
         self.wake.clear()
-        self.failed = set()
         for task in [task for task in self.running if task.done()]:
             endpoint = self.running.pop(task)
             try:
                 return endpoint, task.result()
-            except Transient:
+            except Transient as error:
                 self.failed.add(endpoint)
-        if self.failed:
-            await asyncio.sleep(self._pause * random.uniform(0.5, 1))
-            self._pause = min(self._pause * 2, self._max_pause)
+                if isinstance(error, Refused):
+                    self._retry_after = error.retry_after
         return None
 
     def _drop(self, task: Attempt) -> None:

@@ -46,6 +46,7 @@ class Connection(asyncio.Protocol):
         self._readable = asyncio.Event()
         self._received = 0
         self.closed = False
+        self.retry_after = b""  # that header of the latest response
         self.expiry: asyncio.TimerHandle | None = None  # set while it is idle
 
     def connection_made(self, transport: Any) -> None:
@@ -87,6 +88,7 @@ class Connection(asyncio.Protocol):
             self._transport.write(self._http.send(part) or b"")
         while not isinstance(event := await self._next_event(), h11.Response):
             pass
+        self.retry_after = dict(event.headers).get(b"retry-after", b"")
         return event.status_code
 
     async def read(self) -> bytes | None:
@@ -147,12 +149,15 @@ class Connections:
             raise
         self._put(connection, self._idle[vital])
 
-    async def post(self, path: str, body: dict[str, Any], token: str | None, use: Use) -> tuple[int, bytes]:
+    async def post(
+        self, path: str, body: dict[str, Any], token: str | None, use: Use
+    ) -> tuple[int, bytes, bytes]:
+        """Return the status, the body and the Retry-After header of the response."""
         async with self.request(path, json.dumps(body).encode(), token, use) as (status, connection):
             parts = []
             while (part := await connection.read()) is not None:
                 parts.append(part)
-            return status, b"".join(parts)
+            return status, b"".join(parts), connection.retry_after
 
     def close_idle(self) -> None:
         for vital in self._idle:

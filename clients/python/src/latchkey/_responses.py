@@ -52,6 +52,16 @@ class Response:
     def too_large(self) -> bool:
         return self.status == 429 and self.message.startswith("grpc: received message larger than max")
 
+    @property
+    def quota_full(self) -> bool:
+        """Whether etcd's gateway reports an exceeded quota other than the write rate."""
+        text = self.message
+        return (
+            self.status == 429
+            and text.startswith("latchkey: quota exceeded")
+            and not text.endswith("retry later")
+        )
+
     def error(self) -> RequestError:
         return (PermissionDenied if self.denied else RequestError)(self.message, self.status)
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 
-from ._attempts import MAX_RETRY_PAUSE, Attempts, Transient
+from ._attempts import MAX_RETRY_PAUSE, Attempts, Refused, Transient
 from ._connections import Connection, Connections, Use
 from ._endpoint import Endpoint
 from ._engine import Engine
@@ -92,7 +92,9 @@ class Transport:
         use = Use.VITAL if holding else Use.ANY
 
         async def renewal() -> Response:
-            return await self._renewals[holding].run(lambda: self._hedge(path, body, max_delay, use), ttl / 4)
+            return await self._renewals[holding].run(
+                lambda: self._hedge(path, body, max_delay, use, renewal=True), ttl / 4
+            )
 
         if not holding:
             return await renewal()
@@ -110,9 +112,11 @@ class Transport:
     def _first_turn(self) -> float:
         return FIRST_TURN + FIRST_TURN_ROUND_TRIPS * self.round_trip
 
-    async def _hedge(self, path: str, body: Json, max_delay: float, use: Use) -> Response:
+    async def _hedge(
+        self, path: str, body: Json, max_delay: float, use: Use, renewal: bool = False
+    ) -> Response:
         endpoint, delay = self.preferred, min(HEDGE_DELAY, max_delay)
-        with Attempts(self.engine, min(MAX_RETRY_PAUSE, max_delay)) as attempts:
+        with Attempts(self.engine, min(MAX_RETRY_PAUSE, max_delay), renewal) as attempts:
             first = attempts.start(endpoint, self.attempt(endpoint, path, body, use))
             while not (won := await attempts.result(delay)):
                 if not attempts.failed:
@@ -184,7 +188,7 @@ class Transport:
     async def _post(self, endpoint: int, path: str, body: Json, token: str | None, use: Use) -> Response:
         sent = clock()
         try:
-            status, raw = await self._pools[endpoint].post(path, body, token, use)
+            status, raw, retry_after = await self._pools[endpoint].post(path, body, token, use)
         except OSError as error:
             raise self._transient(endpoint, f"{type(error).__name__}: {error}") from error
         try:
@@ -192,17 +196,20 @@ class Transport:
         except (ValueError, RecursionError):
             decoded = None
         summary = f"HTTP status {status}: {raw[:200].decode(errors='replace')!r}"
+        refusal = retry_after if status == 429 else None
         if not isinstance(decoded, dict):
-            raise self._transient(endpoint, summary)
+            raise self._transient(endpoint, summary, refusal)
         response = Response(status, decoded, sent)
-        if response.too_large:  # it has the status of an overload, but no retry can succeed
+        if response.too_large or response.quota_full:  # final, even with the status of an overload
             return response
         if status in (429, 500, 502, 503, 504) or "not supported for learner" in response.message:
-            raise self._transient(endpoint, response.message)
+            raise self._transient(endpoint, response.message, refusal)
         if not is_genuine(path, body, status, decoded):
             raise self._transient(endpoint, f"not a Latchkey response to {path}: {summary}")
         return response
 
-    def _transient(self, endpoint: int, text: str) -> Transient:
+    def _transient(self, endpoint: int, text: str, retry_after: bytes | None = None) -> Transient:
         self.last_failure = f"{self._pools[endpoint].url}: {text}"
-        return Transient(self.last_failure)
+        return (
+            Transient(self.last_failure) if retry_after is None else Refused(self.last_failure, retry_after)
+        )

@@ -12,6 +12,9 @@ import java.util.concurrent.TimeUnit;
 final class Attempts implements AutoCloseable {
     private static final int MAX_IN_FLIGHT = 6;
     private static final long FIRST_PAUSE = 20 * Clock.MILLISECOND;
+    private static final long FIRST_REFUSAL_PAUSE = 100 * Clock.MILLISECOND;
+    /** With jitter, this stays below the five seconds for which a server keeps a waiter's position. */
+    private static final long MAX_REFUSAL_PAUSE = 2 * Clock.SECOND;
 
     private final Transport transport;
     private final Signal abort;
@@ -20,6 +23,7 @@ final class Attempts implements AutoCloseable {
     private final Semaphore events = new Semaphore(0);
     private final Runnable waker = events::release;
     private long pause = FIRST_PAUSE;
+    private long refusalPause = FIRST_REFUSAL_PAUSE;
 
     /** One exchange. After it has finished, a null response means that it failed. */
     static final class Attempt {
@@ -28,6 +32,8 @@ final class Attempts implements AutoCloseable {
         final boolean pooled;
         final long started = Clock.now();
         Response response;
+        /** Set if the failure was a refusal. */
+        RefusedException refusal;
         private volatile boolean finished;
         private Future<?> task;
 
@@ -55,6 +61,7 @@ final class Attempts implements AutoCloseable {
             try {
                 attempt.response = transport.endpoint(endpoint).send(request, pooled);
             } catch (IOException | RuntimeException e) {
+                attempt.refusal = e instanceof RefusedException refused ? refused : null;
                 transport.failed(endpoint, e);
             } finally {
                 attempt.finished = true;
@@ -108,6 +115,13 @@ final class Attempts implements AutoCloseable {
         long current = Math.min(pause, limit);
         pause = current * 2;
         return ThreadLocalRandom.current().nextLong(current / 2, current + 1);
+    }
+
+    /** Returns the pause after a refusal, which is at least the delay that the server asks for. */
+    long backoff(RefusedException refusal) {
+        long least = Math.max(refusalPause, refusal.retryAfter);
+        refusalPause = Math.min(refusalPause * 2, MAX_REFUSAL_PAUSE);
+        return ThreadLocalRandom.current().nextLong(least, least * 3 / 2);
     }
 
     @Override

@@ -77,6 +77,9 @@ final class Endpoint {
                     return refusal;
                 }
             } catch (ExecutionException e) {
+                if (e.getCause() instanceof RefusedException refused) {
+                    throw refused;
+                }
                 throw new IOException("log in: " + e.getCause().getMessage(), e);
             } catch (CancellationException e) {
                 throw new IOException("the login timed out", e);
@@ -132,11 +135,11 @@ final class Endpoint {
         Response response = new Response(reply.status(), Json.parse(reply.body()), sent);
         if (!request.isGenuine(response)) {
             String start = new String(reply.body(), 0, Math.min(reply.body().length, 200), StandardCharsets.UTF_8);
-            throw new IOException("not a Latchkey response to " + request.path() + ": HTTP status " + reply.status()
+            throw reply.failure("not a Latchkey response to " + request.path() + ": HTTP status " + reply.status()
                     + ": " + start.replaceAll("[\\s\\p{Cntrl}]+", " "));
         }
         if (response.retryable()) {
-            throw new IOException(response.message());
+            throw reply.failure(response.message());
         }
         return response;
     }

@@ -35,7 +35,11 @@ final class Http {
     private record Clients(HttpClient pooled, HttpClient unpooled) {
     }
 
-    record Reply(int status, byte[] body) {
+    record Reply(int status, byte[] body, String retryAfter) {
+        /** Returns the exception for a reply after which another attempt may succeed. */
+        IOException failure(String message) {
+            return status == 429 ? new RefusedException(message, retryAfter) : new IOException(message);
+        }
     }
 
     Http(SSLContext tls, long connectTimeout) {
@@ -111,6 +115,7 @@ final class Http {
         private final Predicate<byte[]> enough;
         private int status;
         private String length;
+        private String retryAfter;
         private Flow.Subscription subscription;
 
         Body(Predicate<byte[]> enough) {
@@ -119,6 +124,7 @@ final class Http {
 
         Body start(HttpResponse.ResponseInfo info) {
             status = info.statusCode();
+            retryAfter = info.headers().firstValue("Retry-After").orElse("");
             length = info.headers().firstValue("Content-Length").orElse("");
             return this;
         }
@@ -160,7 +166,7 @@ final class Http {
 
         @Override
         public void onComplete() {
-            reply.complete(new Reply(status, bytes.toByteArray()));
+            reply.complete(new Reply(status, bytes.toByteArray(), retryAfter));
         }
 
         private boolean complete() {

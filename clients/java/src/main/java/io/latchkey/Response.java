@@ -19,7 +19,7 @@ record Response(int status, JsonNode body, long sent) {
     }
 
     boolean retryable() {
-        return RETRYABLE.contains(status) || message().contains("not supported for learner");
+        return RETRYABLE.contains(status) && !quotaFull() || message().contains("not supported for learner");
     }
 
     boolean needsLogin() {
@@ -41,6 +41,11 @@ record Response(int status, JsonNode body, long sent) {
             return body;
         }
         throw denied() ? new PermissionDeniedException(message()) : new LatchkeyException(message());
+    }
+
+    /** The gateway reports every quota with status 429, but only the write rate recovers by itself. */
+    private boolean quotaFull() {
+        return message().startsWith("latchkey: quota exceeded") && !message().endsWith("retry later");
     }
 
     private boolean denied() {

@@ -104,7 +104,11 @@ final class Transport {
                     attempts.abort(extra);
                     abortAt = deadline;
                 }
-                if (!due && done == newest) {
+                if (done != null && done.refusal != null && lane != renewals) {
+                    slots.release(attempts); // one tenant's quota must not delay other requests
+                    next = now + attempts.backoff(done.refusal);
+                    due = false;
+                } else if (!due && done == newest) {
                     next = Math.min(next, now + attempts.backoff(Math.min(MAX_RETRY_PAUSE, maxDelay)));
                 } else if (!due && now >= next) {
                     if (now - newest.started >= delay) {
@@ -153,6 +157,8 @@ final class Transport {
                     }
                 } else if (now >= end) {
                     return null;
+                } else if (done == newest && done.refusal != null) {
+                    retryAt = now + attempts.backoff(done.refusal);
                 } else if (done == newest) {
                     retryAt = now + attempts.backoff(attempts.isEmpty() ? MAX_RETRY_PAUSE : shortest);
                 } else if (done == null && now >= next) {

@@ -2,6 +2,7 @@ package io.latchkey;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
@@ -22,6 +23,7 @@ class ResponsesTest {
     private volatile int status = 200;
     private volatile String body = VALID;
     private volatile boolean chunked;
+    private volatile int recoverAfter = Integer.MAX_VALUE;
 
     @Test
     void foreignResponsesAreFailures() throws Exception {
@@ -64,6 +66,49 @@ class ResponsesTest {
         });
     }
 
+    @Test
+    void onlyRenewalsIgnoreRetryAfter() throws Exception {
+        withEndpoint(endpoint -> {
+            Transport transport = new Transport(List.of(endpoint.toString()), null, null, Clock.SECOND,
+                    Transport.REFRESH);
+            try {
+                transport.call(QUERY, transport.closed, Server.PATIENCE.toNanos());
+                takeCount();
+                status = 429;
+                body = "{\"error\":\"etcdserver: too many requests\"}";
+                assertThrows(UnavailableException.class, () -> transport.call(QUERY, transport.closed));
+                assertTrue(takeCount() <= 3, "a call backs off"); // a slow refusal is hedged
+                transport.block(() -> QUERY, transport.closed, Clock.now() + Clock.SECOND / 2);
+                assertTrue(takeCount() <= 3, "a waiter backs off");
+                recoverAfter = 4; // four delays exceed the TTL
+                transport.renew(QUERY, transport.closed, 15 * Clock.SECOND).require();
+            } finally {
+                transport.close();
+            }
+        });
+    }
+
+    @Test
+    void onlyTheWriteRateOfAQuotaIsRetried() throws Exception {
+        withEndpoint(endpoint -> {
+            status = 429;
+            String start = "{\"message\":\"latchkey: quota exceeded: prefix a is limited to 1 ";
+            body = start + "writes per second; retry later\"}";
+            assertEquals(5 * Clock.SECOND,
+                    assertThrows(RefusedException.class, () -> endpoint.send(QUERY, false)).retryAfter);
+            body = start + "keys; delete keys or ask the operator to raise the quota\"}";
+            assertThrows(LatchkeyException.class, endpoint.send(QUERY, false)::require);
+        });
+    }
+
+    private int takeCount() {
+        synchronized (clientPorts) {
+            int count = clientPorts.size();
+            clientPorts.clear();
+            return count;
+        }
+    }
+
     private interface Check {
         void run(Endpoint endpoint) throws Exception;
     }
@@ -74,8 +119,13 @@ class ResponsesTest {
             try (exchange) {
                 synchronized (clientPorts) {
                     clientPorts.add(exchange.getRemoteAddress().getPort());
+                    if (clientPorts.size() > recoverAfter) {
+                        status = 200;
+                        body = VALID;
+                    }
                 }
                 exchange.getRequestBody().readAllBytes();
+                exchange.getResponseHeaders().set("Retry-After", "5");
                 exchange.sendResponseHeaders(status, chunked ? 0 : body.isEmpty() ? -1 : body.length());
                 exchange.getResponseBody().write(body.getBytes(StandardCharsets.UTF_8));
             }

@@ -1,0 +1,43 @@
+"""Refusals by an overloaded server and by tenant quotas."""
+
+import pytest
+from conftest import eventually
+
+import latchkey
+from latchkey import _transport
+
+SESSION, RENEW = "/api/v1/sessions", "/api/v1/locks/renew"
+TOO_MANY = 429, {"error": "etcdserver: too many requests"}
+
+
+@pytest.mark.parametrize(("retry_after", "most"), [("1", 1), ("soon", 3)])
+def test_refused_call_backs_off(endpoint, name, monkeypatch, retry_after, most):
+    monkeypatch.setattr(_transport, "HEDGE_DELAY", 60)
+    endpoint.responses[SESSION] = *TOO_MANY, ("Retry-After", retry_after)
+    with (
+        latchkey.Client(endpoint.address, request_timeout=0.6) as client,
+        pytest.raises(latchkey.Unavailable),
+    ):
+        client.acquire(name, timeout=0)
+    assert endpoint.paths.count(SESSION) <= most
+
+
+def test_renewal_ignores_retry_after(endpoint, name, fast_renewals):
+    endpoint.responses[RENEW] = *TOO_MANY, ("Retry-After", "30")
+    with latchkey.Client(endpoint.address) as client, client.lock(name, ttl=30) as grant:
+        eventually(lambda: endpoint.paths.count(RENEW) > 4)
+        assert grant.held
+
+
+def test_write_rate_is_retried(server, client, name):
+    server.post("/api/v1/quotas/set", prefix=name, max_writes_per_second=2)
+    for i in range(4):
+        assert client.acquire(f"{name}-{i}").held
+
+
+def test_full_quota_is_final(server, client, name):
+    server.post("/api/v1/quotas/set", prefix=name, max_bytes=1)
+    with pytest.raises(latchkey.RequestError, match="raise the quota"):
+        client.acquire(name)
+    with pytest.raises(latchkey.RequestError, match="raise the quota"):
+        client.lead(name, lambda _: None)
