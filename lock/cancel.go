@@ -41,7 +41,7 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 			t.leaving = parking
 		}
 		g.Go(func() error {
-			err := a.s.depart(ctx, t.key, t.withdraw)
+			err := t.withdrawInTurn(ctx)
 			if err != nil {
 				t.withdrawLater()
 			}
@@ -49,6 +49,19 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 		})
 	}
 	return g.Wait()
+}
+
+// withdrawInTurn withdraws the ticket. In a large burst its turn can take longer than maxDeparture, so it retries
+// while the caller waits and the shard completes many other cancellations.
+func (t *ticket) withdrawInTurn(ctx context.Context) error {
+	left := &t.s.limitsOf(t.key).left
+	for {
+		began, before := time.Now(), left.Load()
+		err := t.s.depart(ctx, t.key, t.withdraw)
+		if err == nil || ctx.Err() != nil || time.Since(began) < maxDeparture || left.Load()-before < maxLeaving {
+			return err
+		}
+	}
 }
 
 // isRefusal reports whether an error means that the request has given up waiting.
@@ -103,7 +116,10 @@ func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.
 	select {
 	case limits.leaving <- struct{}{}:
 		defer func() { <-limits.leaving }()
-		return cleanup(budget.WithUrgent(ctx))
+		if err = cleanup(budget.WithUrgent(ctx)); err == nil {
+			limits.left.Add(1)
+		}
+		return err
 	case <-ctx.Done():
 		return ctx.Err()
 	}

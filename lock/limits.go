@@ -2,6 +2,7 @@ package lock
 
 import (
 	"slices"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -18,6 +19,8 @@ type shardLimits struct {
 	leavingLocks   gates[string]
 	leaving        chan struct{}
 	reserve        *semaphore.Weighted
+	// left counts the completed cancellations.
+	left atomic.Int64
 }
 
 // limitsOf returns the limits of the shard of a key.

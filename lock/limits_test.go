@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/placement"
 )
@@ -81,6 +82,34 @@ func TestWithdrawalsLeaveRoomForOthers(t *testing.T) {
 			e.empty()
 		})
 	}
+}
+
+// A burst of timeouts is refused, not failed, even if its withdrawals take longer than maxDeparture together.
+func TestTimeoutsOutlastSlowWithdrawals(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.take(&Request{Name: "l", TTL: time.Hour})
+		e.commands = slowCommands{e.commands}
+		var waiters sync.WaitGroup
+		for range 2*maxLeaving + 1 {
+			waiters.Go(func() {
+				if _, err := e.Acquire(e.ctx(), &Request{Name: "l", TTL: time.Hour, Wait: time.Minute}); !isRefusal(err) {
+					e.t.Errorf("got %v", err)
+				}
+			})
+		}
+		waiters.Wait()
+		e.queued("l", 1)
+	})
+}
+
+type slowCommands struct{ lockcmd.Store }
+
+func (s slowCommands) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	time.Sleep(maxDeparture * 2 / 5)
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return s.Store.ApplyLock(ctx, c)
 }
 
 func TestSharedTryLocksInFlightAreBounded(t *testing.T) {
