@@ -30,7 +30,6 @@ type Grant struct {
 // NotGrantedError reports that a lock was not acquired in time.
 type NotGrantedError struct {
 	// Queue is the queue when the call gave up. Position is the number of entries ahead of the caller.
-	// A queue of more than 16 entries lists only its holders. Queue.Places is shared and must not be changed.
 	Queue    Queue
 	Position int
 }

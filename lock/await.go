@@ -95,7 +95,7 @@ func (t *ticket) giveUp(ctx context.Context, reason error) (*Grant, error) {
 	err := t.s.query(ctx, query{name: t.name, upTo: t.entry.Token, look: func(x *index) {
 		e, rev = firstWithToken(x.places, t.entry.Token), x.rev
 		if reason == nil && (e == nil || !e.Holds) {
-			reason = x.refusal(t.name, x.ahead(t.entry.Place))
+			reason = x.refusal(t.name, x.ahead(t.entry.Place), t.r.HoldersOnly)
 		}
 	}})
 	switch {

@@ -96,10 +96,10 @@ func (t *ticket) examine(x *index) error {
 		if err := t.mayJoin(); err != nil || t.found.Holds || len(calls) == 0 || callIndex(calls, t.request) >= 0 {
 			return err
 		}
-		return x.refusal(t.name, x.ahead(t.found.Place))
+		return x.refusal(t.name, x.ahead(t.found.Place), t.r.HoldersOnly)
 	}
 	if !x.admits(t.r.kind()) {
-		return x.refusal(t.name, x.places.Len())
+		return x.refusal(t.name, x.places.Len(), t.r.HoldersOnly)
 	}
 	t.check = t.admission(x.rev, x.permits)
 	return nil

@@ -169,12 +169,12 @@ func (x *index) head(wanted func(*Standing) bool) []Standing {
 }
 
 // refusal returns the error for a request that gives up at a position.
-func (x *index) refusal(name string, position int) *NotGrantedError {
+func (x *index) refusal(name string, position int, holdersOnly bool) *NotGrantedError {
 	q := Queue{Name: name, Revision: x.rev}
-	if x.places.Len() <= shortQueue {
-		q.Places = x.head(func(*Standing) bool { return true })
-	} else {
+	if holdersOnly {
 		q.Places = x.allHolders()
+	} else {
+		q.Places = x.head(func(*Standing) bool { return true })
 	}
 	if first := x.queue.First(); first != nil && first.Guards {
 		q.Delayed = new(x.byKey[first.Name].Place)

@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -59,8 +60,7 @@ func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 	return q, nil
 }
 
-// Validate reports whether a token is that of a holder, and who the holders are. The slice is shared
-// and must not be changed.
+// Validate reports whether a token is that of a holder, and who the holders are.
 func (s *Service) Validate(ctx context.Context, name string, token int64) (valid bool, holders []Standing, err error) {
 	if err := checkToken(name, "", token); err != nil {
 		return false, nil, err
@@ -69,7 +69,7 @@ func (s *Service) Validate(ctx context.Context, name string, token int64) (valid
 		e := firstWithToken(x.places, token)
 		valid, holders = e != nil && e.Holds, x.allHolders()
 	}})
-	return valid, holders, err
+	return valid, slices.Clone(holders), err
 }
 
 // Remaining returns what the lease of a place has left, 0 if it is over.

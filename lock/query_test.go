@@ -78,7 +78,7 @@ func TestSharedHoldersDoNotReadTheQueue(t *testing.T) {
 				if valid, holders, err := e.Validate(e.ctx(), "l", g.Token); !valid || len(holders) != longQueue {
 					e.t.Fatalf("valid %v with %d holders: %v", valid, len(holders), err)
 				}
-				if not := e.notGranted(&Request{Name: "l", TTL: time.Hour}); not.Position != longQueue {
+				if not := e.notGranted(&Request{Name: "l", TTL: time.Hour}); not.Position != longQueue || len(not.Queue.Places) != longQueue {
 					e.t.Fatalf("refused at position %d", not.Position)
 				}
 			}
@@ -127,7 +127,7 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 			var got Queue
 			positions := map[string]int{}
 			check(e.t, e.query(e.ctx(), query{name: "l", renewal: step%2 == 0, look: func(x *index) {
-				got = x.refusal("l", 0).Queue
+				got = x.refusal("l", 0, step%3 != 0).Queue
 				for _, p := range x.places.Items() {
 					positions[p.Key] = x.ahead(p.Place)
 				}

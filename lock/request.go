@@ -64,6 +64,9 @@ type Request struct {
 	// KeepPosition keeps a waiter's entries for five seconds if the caller hangs up or gets a transient
 	// error, so that a retry finds them. It requires ID, and Client or Session.
 	KeepPosition bool
+	// HoldersOnly makes a NotGrantedError list only the holders, so that its cost does not grow with the number of
+	// waiters. Its Queue.Places is then shared and must not be changed.
+	HoldersOnly bool
 }
 
 // kind returns an entry with the request's mode and permits.
