@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// launcher starts a server with 2,048 files and the soft memory limit that Latchkey derives from a 1 GiB container.
-	launcher = "#!/bin/sh\nulimit -n 2048\nGOMEMLIMIT=819MiB exec '%s' \"$@\"\n"
+	// launcher starts a server with 2,048 files and the memory limits that Latchkey derives from a 1 GiB container.
+	launcher = "#!/bin/sh\nulimit -n 2048\nGOMEMLIMIT=819MiB LATCHKEY_MEMORY_LIMIT_BYTES=1073741824 exec '%s' \"$@\"\n"
 	// fatalMiB is the memory at which a run is cut short, to protect the machine.
 	fatalMiB = 3072
 )
