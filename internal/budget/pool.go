@@ -17,6 +17,9 @@ const (
 	lightPart = 16
 	// maxSpare bounds the holders that are kept for reuse.
 	maxSpare = 64
+	// shortlist is how many waiting clients compete for a turn. Comparing thousands at each release would take longer
+	// than their calls.
+	shortlist = 64
 )
 
 // pool is the capacity and the queue for one urgency.
@@ -36,6 +39,9 @@ type pool struct {
 	// waiting has the holders with a waiter, and queued counts the waiters.
 	waiting []*holder
 	queued  int
+	// unsorted counts the moves since waiting was sorted. It stays in the order of turns, except that a change of a
+	// user's total does not move the user's other connections.
+	unsorted int
 	// clock numbers the turns.
 	clock           uint64
 	waits, refusals uint64
@@ -95,7 +101,7 @@ func (p *pool) enter(client Client, n int64, wait bool) (Grant, *waiter) {
 	w := &waiter{holder: h, n: n, done: make(chan struct{})}
 	w.at = h.queue.PushBack(w)
 	if h.add(0, 1); h.queued == 1 {
-		p.waiting = append(p.waiting, h)
+		p.insert(h)
 	}
 	p.waits++
 	if p.queued > p.maxQueue {
@@ -155,12 +161,36 @@ func waiterAt(e *list.Element) *waiter {
 }
 
 // before reports whether it is h's turn before other's.
-func (h *holder) before(other *holder) bool {
+func (h *holder) before(other *holder) bool { return h.compare(other) < 0 }
+
+func (h *holder) compare(other *holder) int {
 	a, b := h.account, other.account
 	if a == b {
 		a, b = &h.load, &other.load
 	}
-	return a.held < b.held || a.held == b.held && a.turn < b.turn
+	if a.held != b.held {
+		return cmp.Compare(a.held, b.held)
+	}
+	return cmp.Compare(a.turn, b.turn)
+}
+
+func (p *pool) candidates() []*holder { return p.waiting[:min(len(p.waiting), shortlist)] }
+
+func (p *pool) insert(h *holder) {
+	i, _ := slices.BinarySearchFunc(p.waiting, h, (*holder).compare)
+	p.waiting = slices.Insert(p.waiting, i, h)
+}
+
+// move puts a waiting client in its new place, or removes it if it no longer waits.
+func (p *pool) move(h *holder) {
+	i := slices.Index(p.waiting, h)
+	if p.waiting = slices.Delete(p.waiting, i, i+1); h.queued > 0 {
+		p.insert(h)
+	}
+	if p.unsorted++; p.unsorted >= shortlist && len(p.waiting) > shortlist {
+		p.unsorted = 0
+		slices.SortFunc(p.waiting, (*holder).compare)
+	}
 }
 
 // fits reports whether h may hold n more.
@@ -174,7 +204,7 @@ func (p *pool) fits(h *holder, n int64) bool {
 
 // starved returns the first of the waiting clients that hold nothing, or nil.
 func (p *pool) starved() (first *holder) {
-	for _, h := range p.waiting {
+	for _, h := range p.candidates() {
 		if h.held == 0 && (first == nil || h.before(first)) {
 			first = h
 		}
@@ -197,7 +227,9 @@ func (p *pool) grant(h *holder, n int64) Grant {
 func (p *pool) release(h *holder, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	h.add(-n, 0)
+	if h.add(-n, 0); h.queued > 0 {
+		p.move(h)
+	}
 	p.forget(h)
 	p.dispatch()
 }
@@ -207,7 +239,7 @@ func (p *pool) dispatch() {
 	for p.queued > 0 && p.used < p.limit {
 		var next *waiter
 		starved := p.starved()
-		for _, h := range p.waiting {
+		for _, h := range p.candidates() {
 			if next != nil && !h.before(next.holder) {
 				continue
 			}
@@ -228,10 +260,8 @@ func (p *pool) finish(w *waiter) {
 	h := w.holder
 	h.queue.Remove(w.at)
 	w.at = nil
-	if h.add(0, -1); h.queued == 0 {
-		i := slices.Index(p.waiting, h)
-		p.waiting = slices.Delete(p.waiting, i, i+1)
-	}
+	h.add(0, -1)
+	p.move(h)
 	p.forget(h)
 	close(w.done)
 }
