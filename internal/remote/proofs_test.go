@@ -20,6 +20,7 @@ var proofs = map[byte]string{
 	methodForward:       "the log, as its origin applies it",
 	methodProve:         "a proof of leadership in the term that noted who has numbers",
 	methodConfirm:       "a proof of leadership",
+	methodCommitBound:   "a majority's echo of a probe",
 	methodPromise:       "a proof of leadership",
 	methodRaise:         "the log",
 	methodSweepTo:       "the log",

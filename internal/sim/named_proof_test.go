@@ -150,6 +150,7 @@ func TestNoCallOfALeaderIsAnsweredUnproved(t *testing.T) {
 		for name, call := range writeCalls {
 			calls[name] = func(ctx context.Context) error { return call(ctx, p.shards()[shardA]) }
 		}
+		calls["CommitBound"] = func(ctx context.Context) error { return failureOf(p.shards()[shardA].CommitBound(ctx)) }
 		for _, name := range ofSystem {
 			calls["oracle's "+name] = func(ctx context.Context) error { return oracleCalls[name](ctx, p.cluster.Here()) }
 		}

@@ -62,7 +62,8 @@ func TestRenewalsPassUnrelatedCommands(t *testing.T) {
 		p.grant(c.tb, id, 3)
 		locks, g := p.holdLock(u)
 		defer locks.Close()
-		defer c.stopApply(1, 2, 3)()
+		resume := c.stopApply(1, 2, 3)
+		defer resume()
 		put := meanwhile(func() (*pb.PutResponse, error) { return p.router.Put(u, &pb.PutRequest{Key: []byte("a/k"), Lease: id}) })
 		blocks(c.tb, "the put", put)
 		for range 10 {
