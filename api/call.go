@@ -88,14 +88,22 @@ func (c *budgetedCall) end() {
 
 // urgent marks the call's context as urgent.
 func (c *budgetedCall) urgent(ctx context.Context) context.Context {
+	c.markHolder()
+	return budget.WithUrgent(ctx)
+}
+
+func (c *budgetedCall) markHolder() {
 	if c.conn != nil && !c.conn.holder.Load() {
 		c.conn.holder.Store(true)
 	}
-	return budget.WithUrgent(ctx)
 }
 
 // serve admits a unary call and runs it.
 func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+	switch req.(type) {
+	case *pb.LeaseGrantRequest, *latchkeyv1.AcquireRequest, *latchkeyv1.OpenSessionRequest:
+		c.markHolder()
+	}
 	if isUrgent(req) {
 		ctx = c.urgent(ctx)
 	}

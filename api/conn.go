@@ -22,6 +22,8 @@ const (
 	// minIdle is how long a connection must be idle to be evicted. It gives a new connection time for its first
 	// call, and bounds the churn of clients that reconnect at once.
 	minIdle = time.Second
+	// holderIdle replaces minIdle for the connection of a holder, which over HTTP is idle between renewals.
+	holderIdle = time.Minute
 	// evicted is added to the calls of an evicted connection, so that none can begin.
 	evicted = math.MinInt64 / 2
 )
@@ -66,18 +68,28 @@ func (cs *connections) admit(c *conn) bool {
 	return true
 }
 
-// idlestLocked returns the connection to evict, or nil. Those that never made a call go first.
+// idlestLocked returns the connection to evict, or nil. Those that never made a call go first. Those of
+// holders are spared unless they take half of the limit, as a client's leaked connections may.
 func (cs *connections) idlestLocked() (idlest *conn) {
 	now, longest := time.Now(), time.Duration(0)
+	var holder *conn
+	holders, holderLongest := 0, time.Duration(0)
 	for c := range cs.open {
 		last := time.Duration(c.lastCall.Load())
 		switch idle := now.Sub(c.opened) - last; {
 		case c.calls.Load() != 0 || idle < minIdle:
 		case last == 0:
 			return c
+		case idle < holderIdle && c.holder.Load():
+			if holders++; idle > holderLongest {
+				holder, holderLongest = c, idle
+			}
 		case idle > longest:
 			idlest, longest = c, idle
 		}
+	}
+	if idlest == nil && holders > cs.limit/2 {
+		return holder
 	}
 	return idlest
 }
@@ -152,7 +164,7 @@ type conn struct {
 	onlyHTTP2 bool
 	// login is the last valid token that the connection sent.
 	login atomic.Pointer[login]
-	// holder is set once the connection has made an urgent call, so it probably holds leases.
+	// holder is set once the connection has asked for a lease or a lock, or made an urgent call, so it probably holds leases.
 	holder atomic.Bool
 	// calls counts the calls, streams and transfers in flight. lastCall is when one last ended, in nanoseconds
 	// after opened, or 0.
