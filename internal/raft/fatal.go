@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
+	"syscall"
 
 	"github.com/latchkey-db/latchkey/internal/invariant"
 )
@@ -19,6 +21,14 @@ const errDiskAdvice = "check the disk that holds the data directory and its free
 // diskFailed says what could not be written.
 func diskFailed(doing string, err error) error {
 	return fmt.Errorf("%s: %w; %s", doing, err, errDiskAdvice)
+}
+
+// withDiskAdvice adds the advice to a system call's error that lacks it, as those of dragonboat's snapshot files do.
+func withDiskAdvice(err error) error {
+	if !errors.As(err, new(syscall.Errno)) || strings.Contains(err.Error(), errDiskAdvice) {
+		return err
+	}
+	return fmt.Errorf("%w; %s", err, errDiskAdvice)
 }
 
 // endOnPanic is deferred around what writes. It tells fatal of an error that a storage

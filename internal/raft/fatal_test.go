@@ -2,8 +2,10 @@ package raft
 
 import (
 	"errors"
+	"io/fs"
 	"log/slog"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/lni/dragonboat/v4/raftio"
@@ -69,4 +71,20 @@ func TestRaftsErrorIsFatal(t *testing.T) {
 		}
 	}()
 	raftLogger{"dragonboat"}.Panicf("%+v", errNoSpace)
+}
+
+func TestFailedSnapshotFileGivesAdviceOnce(t *testing.T) {
+	defer setRaftLogger(slog.New(slog.DiscardHandler), nil)
+	full := &fs.PathError{Op: "mkdir", Path: "snapshot", Err: syscall.ENOSPC}
+	for _, err := range []error{full, diskFailed("write log", full)} {
+		var told error
+		setRaftLogger(slog.New(slog.DiscardHandler), func(err error) { told = err })
+		func() {
+			defer func() { _ = recover() }()
+			raftLogger{"dragonboat"}.Panicf("%+v", err)
+		}()
+		if !errors.Is(told, full) || strings.Count(told.Error(), errDiskAdvice) != 1 {
+			t.Errorf("got %v, want the error with the advice once", told)
+		}
+	}
 }

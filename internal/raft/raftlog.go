@@ -65,7 +65,7 @@ const forgotten = "invalid commitTo index"
 func (g raftLogger) Panicf(format string, args ...any) {
 	if fatal := *raftFatal.Load(); fatal != nil && len(args) == 1 {
 		if err := storageError(args[0]); err != nil {
-			fatal(err)
+			fatal(withDiskAdvice(err))
 		}
 	}
 	g.log(slog.LevelError, format, args)
