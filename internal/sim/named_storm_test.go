@@ -13,7 +13,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // Many clients make transactions over the same four keys, on as many shards, some through a node that is
@@ -85,9 +87,12 @@ func TestLineOfWaitersIsBounded(t *testing.T) {
 		p := c.node(3)
 		a := c.attempt(1)
 		a.prepared(shardB)
-		puts := make([]*later[*pb.PutResponse], bound+beyond)
+		// One gateway's window would keep these puts from reaching the bound.
+		leader, puts := c.leads(shardB).local.Get(shardB), make([]*later[any], bound+beyond)
 		for i := range puts {
-			puts[i] = p.putting(t.Context(), "b/x", "1")
+			puts[i] = meanwhile(func() (any, error) {
+				return leader.Write(t.Context(), nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x")})
+			})
 		}
 		time.Sleep(10 * time.Millisecond)
 		began := time.Now()
@@ -107,6 +112,28 @@ func TestLineOfWaitersIsBounded(t *testing.T) {
 		}
 		if found, _ := p.read(t, "b/x", ""); many != beyond || found["b/x"].Version != bound {
 			t.Errorf("%d of %d puts were turned away, and b/x has version %d", many, len(puts), found["b/x"].Version)
+		}
+	})
+}
+
+// Writes that wait for a key lock fill only their own client's part of the gateway's window.
+func TestWaitingWritesLeaveRoomForOtherClients(t *testing.T) {
+	coordinated(t, func(c *cluster) {
+		p, a := c.node(3), c.attempt(1)
+		a.prepared(shardB)
+		puts := make([]*later[*pb.PutResponse], 5100)
+		for i := range puts {
+			puts[i] = p.putting(budget.WithClient(c.ctx, budget.Client{Conn: "neighbour"}), "b/x", "1")
+		}
+		time.Sleep(10 * time.Millisecond)
+		began := time.Now()
+		p.put(c.tb, "b/y", "1")
+		if took := time.Since(began); took > 50*time.Millisecond {
+			c.tb.Errorf("another client's put took %v", took)
+		}
+		a.abort(shardB)
+		for _, put := range puts {
+			must(c.tb, put)
 		}
 	})
 }
