@@ -22,8 +22,10 @@ func (m *Member) startTenants() {
 			if d := m.Replicas.Serving()[id]; d != nil {
 				return m.Cluster.State().Shards[id].Replicas[d.Replica().Leader().ReplicaID]
 			}
-			report, _ := m.Board.Shard(id)
-			return report.Node
+			if report, _ := m.Board.Shard(id); m.Board.Up(report.Node) {
+				return report.Node
+			}
+			return 0
 		},
 		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
 			return remote.CallQuotas(ctx, m.Network, node, request)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -35,6 +36,9 @@ type cluster struct {
 	silent          atomic.Bool
 	reads, confirms atomic.Int64
 	historyFloor    int64
+	// lag is the duration of a read barrier. deposed makes the second node the leader.
+	lag     atomic.Int64
+	deposed atomic.Bool
 }
 
 func run(t *testing.T, test func(*cluster), quotas ...quota.Quota) {
@@ -54,7 +58,7 @@ func run(t *testing.T, test func(*cluster), quotas ...quota.Quota) {
 		log := slog.New(slog.NewTextHandler(&c.log, nil))
 		for node := range uint64(3) {
 			e := Start(Config{
-				Self: node + 1, State: c.state.Load, Log: log, Replica: func(uint64) Replica { return c }, Leader: func(uint64) uint64 { return 1 },
+				Self: node + 1, State: c.state.Load, Log: log, Replica: func(uint64) Replica { return c }, Leader: c.leader,
 				Call: func(ctx context.Context, node uint64, r []byte) ([]byte, error) { return c.nodes[node-1].Serve(ctx, r) },
 			})
 			t.Cleanup(e.Close)
@@ -78,12 +82,20 @@ func (c *cluster) set(q quota.Quota) {
 	c.state.Store(&s)
 }
 
-func (c *cluster) Confirm(context.Context) (uint64, error) {
+func (c *cluster) Confirm(ctx context.Context) (uint64, error) {
 	c.confirms.Add(1)
 	if c.silent.Load() {
 		return 0, raft.ErrNotLeader
 	}
-	return 0, nil
+	pause(ctx, time.Duration(c.lag.Load()))
+	return 0, ctx.Err()
+}
+
+func (c *cluster) leader(uint64) uint64 {
+	if c.deposed.Load() {
+		return 2
+	}
+	return 1
 }
 
 func (c *cluster) Between(fn func()) {

@@ -151,7 +151,11 @@ func (e *Enforcer) tick() {
 	}
 	for node := range e.c.State().Nodes {
 		if node != e.c.Self && len(r.Demand) > 0 {
-			e.startLocked(task{node: node}, func() { _, _ = e.call(e.ctx, node, r) }) // the next message replaces a lost one
+			e.startLocked(task{node: node}, func() {
+				ctx, cancel := context.WithTimeout(e.ctx, pollTimeout)
+				defer cancel()
+				_, _ = e.call(ctx, node, r) // the next message replaces a lost one
+			})
 		}
 	}
 }

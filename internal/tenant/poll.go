@@ -5,13 +5,16 @@ import (
 	"encoding/json"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
-	// pollTimeout bounds a measurement, and retryDelay is the pause between its attempts.
+	// pollTimeout bounds the search for a leader, and retryDelay is the pause between its attempts.
 	pollTimeout = time.Second
 	retryDelay  = 100 * time.Millisecond
+	// maxLag bounds the wait for a known leader, whose read barrier takes as long as its apply lags.
+	maxLag = 10 * time.Second
 	// refreshDelay precedes a measurement that a write has requested. It bounds their rate, and slows a
 	// client that retries rejected writes without a pause.
 	refreshDelay = 10 * time.Millisecond
@@ -61,8 +64,6 @@ func (e *Enforcer) call(ctx context.Context, node uint64, r request) (result []u
 	if node == e.c.Self {
 		return e.measureHere(ctx, r.Shard, r.Prefixes)
 	}
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
 	encoded, err := json.Marshal(r)
 	if err == nil {
 		encoded, err = e.c.Call(ctx, node, encoded)
@@ -127,16 +128,30 @@ func (e *Enforcer) poll(ctx context.Context, shard uint64, accounts []*account) 
 	}
 }
 
-// askLeader returns a measurement, or nil if no leader responds in time.
+// askLeader returns a measurement, or nil if no leader responds in time. After pollTimeout it only waits for a call
+// to the node that still leads.
 func (e *Enforcer) askLeader(ctx context.Context, r request) []usage {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	var asked atomic.Uint64 // the node of the call in flight
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithTimeout(ctx, maxLag)
 	defer cancel()
+	watching.Go(func() {
+		defer cancel()
+		for pause(ctx, pollTimeout); ctx.Err() == nil; pause(ctx, retryDelay) {
+			if node := asked.Load(); node == 0 || node != e.c.Leader(r.Shard) {
+				return
+			}
+		}
+	})
 	for ; ctx.Err() == nil; pause(ctx, retryDelay) {
 		for _, node := range e.candidates(r.Shard) {
+			asked.Store(node)
 			if result, err := e.call(ctx, node, r); err == nil && len(result) == len(r.Prefixes) {
 				return result
 			}
 		}
+		asked.Store(0)
 	}
 	return nil
 }

@@ -23,12 +23,20 @@ type Status struct {
 
 // List measures all quotas and returns them in the order of their prefixes.
 func (e *Enforcer) List(ctx context.Context) []Status {
+	ctx, cancel := context.WithTimeout(ctx, 2*pollTimeout) // an operator must be able to set a quota on a lagging shard
+	defer cancel()
+	e.mu.Lock()
+	before := e.polls
+	e.mu.Unlock()
 	e.pollAll(ctx, e.byShard(e.current().accounts, true))
-	return e.Known()
+	return e.statuses(before)
 }
 
 // Known is List without a new measurement.
-func (e *Enforcer) Known() (list []Status) {
+func (e *Enforcer) Known() []Status { return e.statuses(0) }
+
+// statuses reports a quota as incomplete unless all its shards have a measurement with a number above stale.
+func (e *Enforcer) statuses(stale uint64) (list []Status) {
 	t := e.current()
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -36,7 +44,7 @@ func (e *Enforcer) Known() (list []Status) {
 		a := entry.value
 		s := Status{Quota: a.limits, Bytes: a.used.Bytes, Keys: a.used.Keys, Rate: a.rate.total(), exceeded: maps.Clone(a.exceeded)}
 		for _, p := range a.parts {
-			s.Incomplete = s.Incomplete || p.silent || p.poll == 0
+			s.Incomplete = s.Incomplete || p.silent || p.poll <= stale
 		}
 		list = append(list, s)
 	}

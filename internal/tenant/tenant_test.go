@@ -193,3 +193,31 @@ func TestCostFarFromLimitsAndWithoutQuotas(t *testing.T) {
 		}
 	}, quota.Quota{Prefix: app, Keys: 100})
 }
+
+func TestALaggingShardIsMeasured(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.lag.Store(int64(3 * time.Second))
+		for range 20 {
+			c.want("", put("a/1", 10))
+			c.want("", del("a/1"))
+		}
+		for i := range 5 {
+			c.want("", put(fmt.Sprint("a/", i), 10))
+		}
+		c.want(Keys, put("a/5", 10))
+	}, quota.Quota{Prefix: app, Keys: 5})
+}
+
+func TestAMeasurementLeavesAFrozenLeader(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.lag.Store(int64(time.Hour))
+		if !c.nodes[2].List(c.t.Context())[0].Incomplete {
+			c.t.Error("the usage of a frozen shard is complete")
+		}
+		time.AfterFunc(2*time.Second, func() { c.deposed.Store(true) })
+		began := time.Now()
+		if c.want("", put("a/1", 10)); time.Since(began) > 3*time.Second {
+			c.t.Errorf("waited %v for a deposed leader", time.Since(began))
+		}
+	}, quota.Quota{Prefix: app, Keys: 5})
+}
