@@ -13,6 +13,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/lockmetrics"
+	"github.com/latchkey-db/latchkey/internal/tenant"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -108,7 +109,8 @@ func (s *locksService) acquire(
 	asked.Moved = moved
 	var grants []*lock.Grant
 	if len(r.GetKeys()) > 0 {
-		grants, err = s.locks.AcquireAll(ctx, r.GetKeys(), asked)
+		// A rejection undoes the earlier locks, so a set larger than a write rate would otherwise never succeed.
+		grants, err = s.locks.AcquireAll(tenant.WithBatch(ctx), r.GetKeys(), asked)
 	} else {
 		var g *lock.Grant
 		g, err = s.locks.Acquire(ctx, asked)

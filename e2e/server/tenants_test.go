@@ -94,6 +94,19 @@ func TestATenantOverItsQuotaKeepsItsLocks(t *testing.T) {
 	a.DeletePrefix("r/")
 }
 
+func TestALockSetMayExceedTheWriteRate(t *testing.T) {
+	t.Parallel()
+	a := shardAdmin{harness.Serve(t, "--initial-splits", "r/5/0"), t}
+	a.want(200, "", setQuotaPath, `{"prefix":"r/","max_writes_per_second":1}`)
+	names := `"r/0"`
+	for i := 1; i < 64; i++ {
+		names += fmt.Sprintf(`,"r/%d"`, i)
+	}
+	a.want(200, `"acquired":true`, "/api/v1/locks/acquire", `{"client_id":"c","lease_time_ms":600000,"keys":[`+names+`]}`)
+	// The debt lasts a minute. A lock outside the prefix does not exempt the rest of its set.
+	a.want(429, "writes per second", "/api/v1/locks/acquire", `{"client_id":"c","lease_time_ms":600000,"keys":["a","r/a"]}`)
+}
+
 func TestPermissionsAreCheckedBeforeTenantQuotas(t *testing.T) {
 	t.Parallel()
 	a := shardAdmin{harness.Serve(t, "--bcrypt-cost=4"), t}

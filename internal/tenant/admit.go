@@ -28,6 +28,7 @@ type Ticket struct {
 	e     *Enforcer
 	w     Write
 	index prefixes[*account]
+	batch batch
 	// estimated was counted as demand, and reserved was taken from the accounts.
 	estimated, reserved costs
 	// evaluated is the growth of the puts on the evaluated path. It is nil before an evaluation.
@@ -50,7 +51,7 @@ func (e *Enforcer) Covers(key []byte) bool {
 // A write far from all limits waits for nothing. Any other is evaluated, and is rejected for lack of space only
 // after a new measurement.
 func (e *Enforcer) Admit(ctx context.Context, w Write) (*Ticket, error) {
-	t := &Ticket{e: e, w: w, index: e.current().index}
+	t := &Ticket{e: e, w: w, index: e.current().index, batch: batchOf(ctx)}
 	t.estimated = t.estimate(w.Txn)
 	for all := t.estimated; ; {
 		v := t.reserve(all)
@@ -110,12 +111,15 @@ func (t *Ticket) reserve(all costs) (v verdict) {
 		if a.limits.LogOnly {
 			// Without an evaluation the growth is unknown, so only a usage above the limit is reported.
 			least := usage{Keys: 1, Bytes: 1}
-			if over := cmp.Or(a.overRate(), a.overSpace(a.used.minus(least), least, t.w.HistoryFloor)); over != nil {
+			if over := cmp.Or(t.overRate(a), a.overSpace(a.used.minus(least), least, t.w.HistoryFloor)); over != nil {
 				v.records = append(v.records, a.note(over)...)
 				continue // an enforced quota would have taken no tokens
 			}
 		}
 		a.rate.tokens -= float64(c.puts)
+		if t.batch != nil {
+			t.batch[a] = true
+		}
 	}
 	t.reserved = all
 	return v
@@ -126,7 +130,7 @@ func (t *Ticket) check(a *account, growth usage) (over *ExceededError, doubtful 
 	if a.limits.LogOnly {
 		return nil, false
 	}
-	if over := a.overRate(); over != nil {
+	if over := t.overRate(a); over != nil {
 		return over, t.evaluated == nil && branches(t.w.Txn)
 	}
 	if a.unknown && t.refreshes == 0 && max(a.limits.Keys, a.limits.Bytes) > 0 {
@@ -141,6 +145,15 @@ func (t *Ticket) check(a *account, growth usage) (over *ExceededError, doubtful 
 		return nil, false
 	}
 	return over, t.refreshes == 0 || t.refreshes < maxRefreshes && a.overSpace(a.used, growth, t.w.HistoryFloor) == nil
+}
+
+// overRate checks the write rate, unless the account has admitted an earlier write of the batch.
+func (t *Ticket) overRate(a *account) *ExceededError {
+	over := a.overRate() // also refills the bucket, which must precede the charge
+	if t.batch[a] {
+		return nil
+	}
+	return over
 }
 
 // Done replaces the reservations by the cost of the path that the write has taken. resp is nil after an error.
