@@ -103,6 +103,9 @@ func (lockStore) Rejected(err error) bool {
 	}
 }
 
+// Overloaded reports whether an error is "too many requests".
+func (lockStore) Overloaded(err error) bool { return errors.Is(toStatus(err), errTooManyRequests) }
+
 // Transient reports whether an error is a timeout, an overload or an expired login.
 func (lockStore) Transient(err error) bool {
 	err = toStatus(err)

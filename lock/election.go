@@ -17,6 +17,10 @@ type Candidate struct {
 // Campaign returns when the caller's lease leads the election with a value.
 func (s *Service) Campaign(ctx context.Context, name []byte, lease int64, value []byte) (Candidate, error) {
 	prefix := prefixOf(name)
+	return withLease(ctx, s, prefix, lease, func(lease int64) (Candidate, error) { return s.campaignOnLease(ctx, prefix, lease, value) })
+}
+
+func (s *Service) campaignOnLease(ctx context.Context, prefix string, lease int64, value []byte) (Candidate, error) {
 	e, err := s.enter(ctx, prefix, lease, value)
 	if err != nil {
 		return Candidate{}, err
@@ -38,14 +42,12 @@ func (s *Service) Campaign(ctx context.Context, name []byte, lease int64, value 
 
 // Proclaim changes the value of a leader. A lease of 0 is for the service to grant.
 func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.ResponseHeader, error) {
-	lease, err := s.leased(ctx, p.Lease)
-	if err != nil {
-		return nil, err
-	}
 	key := []byte(p.Key)
-	resp, err := s.store.Txn(ctx, &pb.TxnRequest{
-		Compare: created(key, p.Token),
-		Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})},
+	resp, err := withLease(ctx, s, p.Key, p.Lease, func(lease int64) (*pb.TxnResponse, error) {
+		return s.store.Txn(ctx, &pb.TxnRequest{
+			Compare: created(key, p.Token),
+			Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})},
+		})
 	})
 	switch {
 	case err != nil:

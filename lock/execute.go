@@ -24,7 +24,7 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lock
 	if len(c.GetResizes()) > 0 {
 		return &lockcmd.Result{Status: lockcmd.NotResizable}, nil
 	}
-	if err := s.grantLeases(ctx, c.GetGrants()); err != nil {
+	if err := s.grantLeases(ctx, string(c.GetKey()), c.GetGrants()); err != nil {
 		return nil, err
 	}
 	txn, required := c.Txn(), c.GetCheck().GetRequired()
@@ -40,26 +40,39 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lock
 	switch {
 	case err == nil && resp.Succeeded:
 		return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: required}, nil
-	case err != nil && !s.host.Rejected(err):
+	case err != nil && !s.notApplied(err):
 		return nil, err
 	}
 	for _, l := range c.GetGrants() {
-		// The transaction did not apply, so nobody knows this lease. If the revocation fails it expires.
-		_, _ = s.store.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: l.GetId()})
+		s.discardLease(ctx, string(c.GetKey()), l.GetId())
 	}
 	return &lockcmd.Result{Status: lockcmd.Stale}, err
 }
 
+// notApplied reports whether a write that failed with err has certainly changed nothing.
+func (s *Service) notApplied(err error) bool { return s.host.Rejected(err) || s.host.Overloaded(err) }
+
+// discardLease revokes a lease that was granted for a key and that no client has received. If that fails, the lease expires.
+func (s *Service) discardLease(ctx context.Context, key string, id int64) {
+	_ = s.depart(ctx, key, func(ctx context.Context) error {
+		_, err := s.store.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
+		return err
+	})
+}
+
 // grantLeases grants the leases of a command in steps. A lease and its lock-delay lease are granted by one
 // command if the cluster can, because only that makes them a pair.
-func (s *Service) grantLeases(ctx context.Context, leases []*lockcmd.Lease) error {
+func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd.Lease) error {
 	if len(leases) > 1 {
 		if result, err := s.commands.ApplyLock(ctx, &lockcmd.Command{Grants: leases}); err != nil || result.Status == lockcmd.Applied {
 			return err
 		}
 	}
-	for _, l := range leases {
+	for i, l := range leases {
 		if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}); err != nil {
+			for _, granted := range leases[:i] {
+				s.discardLease(ctx, key, granted.GetId())
+			}
 			return err
 		}
 	}

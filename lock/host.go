@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
@@ -19,6 +20,11 @@ func (routerHost) AsServer(ctx context.Context) context.Context { return auth.Wi
 // Rejected reports whether the router refused a request.
 func (routerHost) Rejected(err error) bool {
 	return mvcc.Rejected(err) || errors.Is(err, router.ErrSeveralShards) || errors.Is(err, auth.ErrPermissionDenied)
+}
+
+// Overloaded reports whether a budget or a leader's queue was full.
+func (routerHost) Overloaded(err error) bool {
+	return errors.Is(err, budget.ErrExhausted) || errors.Is(err, raft.ErrTooManyRequests)
 }
 
 // Transient reports whether the router timed out.

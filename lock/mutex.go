@@ -16,6 +16,10 @@ type Held struct {
 // grant.
 func (s *Service) Lock(ctx context.Context, name []byte, lease int64) (Held, error) {
 	prefix := prefixOf(name)
+	return withLease(ctx, s, prefix, lease, func(lease int64) (Held, error) { return s.lockOnLease(ctx, prefix, lease) })
+}
+
+func (s *Service) lockOnLease(ctx context.Context, prefix string, lease int64) (Held, error) {
 	e, err := s.enterExclusively(ctx, prefix, lease)
 	if err != nil {
 		return Held{}, err

@@ -45,25 +45,25 @@ func oldest(prefix string) *pb.RangeRequest {
 	}
 }
 
-// leased returns the caller's lease, or a new one if it names none.
-func (s *Service) leased(ctx context.Context, lease int64) (int64, error) {
+// withLease runs a call on a key or prefix with the caller's lease, or with a new one if that is 0. It revokes the new
+// lease if the call is refused. After other errors the lease stays until it expires, as in etcd.
+func withLease[T any](ctx context.Context, s *Service, key string, lease int64, call func(lease int64) (T, error)) (result T, _ error) {
 	if lease != 0 {
-		return lease, nil
+		return call(lease)
 	}
-	resp, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: DefaultTTL})
+	granted, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: DefaultTTL})
 	if err != nil {
-		return 0, err
+		return result, err
 	}
-	return resp.ID, nil
+	if result, err = call(granted.ID); err != nil && s.notApplied(err) {
+		s.discardLease(ctx, key, granted.ID)
+	}
+	return result, err
 }
 
 // enter puts the caller into a queue, if its lease has no place there: one transaction,
 // which tells whether the caller is the first.
 func (s *Service) enter(ctx context.Context, prefix string, lease int64, value []byte) (entered, error) {
-	lease, err := s.leased(ctx, lease)
-	if err != nil {
-		return entered{}, err
-	}
 	name := prefix + strconv.FormatInt(lease, 16)
 	p := Place{Key: name, Lease: lease}
 	key := []byte(name)

@@ -65,6 +65,9 @@ func TestATenantOverItsQuotaKeepsItsLocks(t *testing.T) {
 		token := regexp.MustCompile(`"fencing_token":\d+`).FindString(granted)
 		leases := len(a.Leases())
 		a.want(507, "is limited to 1 keys", locks+"acquire", strings.Replace(acquire(name, "3"), `"c"`, `"d","block_time_ms":1000`, 1))
+		for _, path := range []string{"/v3/lock/lock", "/v3/election/campaign"} {
+			a.want(429, "is limited to 1 keys", path, `{"name":"YS8x"}`)
+		}
 		if len(a.Leases()) != leases {
 			t.Errorf("%s: a rejected acquire left a lease", name)
 		}

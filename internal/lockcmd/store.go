@@ -42,6 +42,8 @@ type Host interface {
 	// Rejected reports whether an error means that the request was not applied and that a retry would
 	// fail too.
 	Rejected(err error) bool
+	// Overloaded reports whether an error means that the request was not applied because a budget or a queue was full.
+	Overloaded(err error) bool
 	// Transient reports whether clients retry after an error: a timeout, an overload or an expired login.
 	Transient(err error) bool
 	// Stopping reports whether a call's context has ended because the server shuts down.
