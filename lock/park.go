@@ -43,15 +43,21 @@ func (a *attempt) expectsRetry(ctx context.Context, cause error) bool {
 func (t *ticket) park(ctx context.Context, limit *semaphore.Weighted) error {
 	s, key := t.s, t.key
 	t.leaving = parking
-	var again func(context.Context) error
+	var pending *ticket // a settled ticket is not kept in memory
 	err := s.depart(ctx, key, t.withdraw)
 	if err != nil {
-		again = t.withdraw
+		pending = t
+	} else {
+		t.recheckLater()
 	}
 	s.background(limit, func() {
-		if again == nil || s.persist(cancelPause, key, again) {
-			s.expireParked(key)
+		if pending != nil {
+			if !s.persist(cancelPause, key, pending.withdraw) {
+				return
+			}
+			pending.recheckLater()
 		}
+		s.expireParked(key)
 	})
 	return err
 }
