@@ -53,3 +53,19 @@ func TestAcquireThatAppliesAfterItsCancellation(t *testing.T) {
 		})
 	}
 }
+
+func TestLockAdoptsALateAcquire(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.grant(1)
+		late := &lateCommands{Store: e.commands}
+		e.commands = late
+		if _, err := e.Acquire(e.ctx(), &Request{Name: "l", Session: 1}); !errors.Is(err, raft.ErrTimeout) {
+			e.t.Fatalf("got %v", err)
+		}
+		_, err := e.ApplyLock(e.ctx(), late.first)
+		check(e.t, err)
+		e.wantHeld(e.lock("l", 1))
+		time.Sleep(2 * cancelPause)
+		e.queued("l", 1)
+	})
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
 // Held is a lock that its caller has, as a call of etcd's Lock service answers it.
@@ -25,10 +27,32 @@ func (s *Service) lockOnLease(ctx context.Context, prefix string, lease int64) (
 		return Held{}, err
 	}
 	header, err := s.stay(ctx, prefix, &e)
+	if err == nil && e.found != nil && written(e.found) {
+		err = s.adopt(ctx, e.Place)
+	}
 	if err != nil {
 		return Held{}, err
 	}
 	return Held{e.Place, header}, nil
+}
+
+// adopt lists an attempt that nobody can cancel in a holder's entry that the lock API wrote. The entry's other attempts
+// may have failed, and their cancellations would otherwise remove the caller's lock.
+func (s *Service) adopt(ctx context.Context, p Place) error {
+	load := func() (*Standing, error) {
+		e, _, err := s.load(ctx, p.Key)
+		return e, err
+	}
+	return s.update(ctx, nil, load, func(e *Standing) (*lockcmd.Command, error) {
+		switch {
+		case e == nil || e.Token != p.Token:
+			return nil, ErrLost
+		case len(e.Calls) == 0 || isNewest(e.Calls, e.Calls[0].ID, mergedAttempts):
+			return nil, nil
+		}
+		e.Calls = withAttempt(e.Calls, e.Calls[0].ID, mergedAttempts)
+		return e.putCommand(), nil
+	})
 }
 
 // enterExclusively is enter for Lock, which may find an entry that the lock API wrote for the same lease.
