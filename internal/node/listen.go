@@ -66,6 +66,10 @@ func listen(c *config.Config) ([]listener, error) {
 				return nil, fmt.Errorf("%w on %s: %w", ErrListen, u.String(), err)
 			}
 			l.traffic = group.traffic
+			// The other listeners must keep accepting, so that the budget for connections can make room or refuse.
+			if most := maxConns(); most > 0 && l.traffic == api.MetricsTraffic {
+				l.Listener = transport.LimitListener(l.Listener, most)
+			}
 			listeners = append(listeners, l)
 		}
 	}
@@ -83,13 +87,10 @@ func listenOn(c *config.Config, u url.URL) (listener, error) {
 	if err != nil {
 		return listener{}, err
 	}
-	if most := maxConns(); most > 0 {
-		l = transport.LimitListener(l, most)
-	}
 	return listener{Listener: l, secure: u.Scheme == "https" || u.Scheme == "unixs"}, nil
 }
 
-// maxConns is how many connections a listener holds at a time: what the files of
+// maxConns is how many connections a metrics listener holds at a time: what the files of
 // the process allow, and at most half of them where there are few. 0 stands for no
 // bound.
 func maxConns() int {
