@@ -46,6 +46,8 @@ type budgetedCall struct {
 	meter          budget.Meter
 	// returnsKeys says that the store builds the response, and charges it to meter.
 	returnsKeys bool
+	// pinned says that the call counts in conn.pins.
+	pinned bool
 }
 
 type callKey struct{}
@@ -72,9 +74,10 @@ func (l *limiter) begin(ctx context.Context) (*budgetedCall, error) {
 			c.conn, copies = c.exchange.conn, jsonCopies
 		}
 	}
-	if !c.conn.begin() {
+	if !c.pin() {
 		return nil, errTooManyRequests
 	}
+	c.conn.begin()
 	c.Context, c.meter = budget.WithClient(ctx, l.gate.clientOf(ctx, c.conn)), l.config.Budgets.Meter(copies)
 	return c, nil
 }
@@ -84,6 +87,7 @@ func (c *budgetedCall) end() {
 	c.place.Release()
 	c.request.Release()
 	c.conn.end()
+	c.unpin()
 }
 
 // urgent marks the call's context as urgent.
@@ -123,6 +127,7 @@ func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
 	case c.l.lacksLeader(req):
 	case awaitsLock(req):
 		apart = budgets.Waiters
+		c.unpin()
 	default:
 		if c.place, err = budgets.Calls.Acquire(ctx, 1); err != nil || !c.l.lacksLeader(req) {
 			return err

@@ -18,15 +18,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
-const (
-	// minIdle is how long a connection must be idle to be evicted. It gives a new connection time for its first
-	// call, and bounds the churn of clients that reconnect at once.
-	minIdle = time.Second
-	// holderIdle replaces minIdle for the connection of a holder, which over HTTP is idle between renewals.
-	holderIdle = time.Minute
-	// evicted is added to the calls of an evicted connection, so that none can begin.
-	evicted = math.MinInt64 / 2
-)
+// patiencePerConn is how long a listener may wait for room for each connection that it has admitted. So it works off
+// its backlog at 500 connections a second or more.
+const patiencePerConn = 2 * time.Millisecond
 
 // connections are the open client connections of a server.
 type connections struct {
@@ -37,61 +31,50 @@ type connections struct {
 	// mu protects the fields below.
 	mu   sync.Mutex
 	open map[*conn]struct{}
+	// hosts counts the open connections by remote host.
+	hosts map[string]int
 	// refusals counts evicted and rejected connections.
 	refusals uint64
 }
 
 func newConnections(budgets *budget.Set) *connections {
-	cs := &connections{limit: cmp.Or(int(budgets.Limits.Connections), math.MaxInt), open: make(map[*conn]struct{})}
+	cs := &connections{
+		limit: cmp.Or(int(budgets.Limits.Connections), math.MaxInt), open: make(map[*conn]struct{}), hosts: make(map[string]int),
+	}
 	budgets.Report(cs.usage)
 	return cs
 }
 
-// admit adds a connection, in place of an idle one if necessary. It reports whether there was room.
+// admit adds a connection, in place of another if necessary. It reports whether there was room.
 func (cs *connections) admit(c *conn) bool {
-	var idle *conn
+	var victim *conn
 	cs.mu.Lock()
-	if len(cs.open) >= cs.limit {
-		if idle = cs.idlestLocked(); idle == nil || !idle.calls.CompareAndSwap(0, evicted) {
+	if len(cs.open) >= cs.limit || cs.hosts[c.host] >= cs.limit-cs.limit/otherHostsPart {
+		if victim = cs.victimLocked(c.host); victim == nil || !victim.pins.CompareAndSwap(0, evicted) {
 			cs.mu.Unlock()
 			return false
 		}
-		delete(cs.open, idle)
+		cs.removeLocked(victim)
 		cs.refusals++
 	}
 	c.opened = time.Now()
 	cs.open[c] = struct{}{}
+	cs.hosts[c.host]++
 	cs.mu.Unlock()
-	if idle != nil {
-		_ = idle.Close()
+	if victim != nil {
+		_ = victim.Close()
 	}
 	return true
 }
 
-// idlestLocked returns the connection to evict, or nil. Those that never made a call go first. Those of
-// holders are spared unless they take half of the limit, as a client's leaked connections may.
-func (cs *connections) idlestLocked() (idlest *conn) {
-	now, longest := time.Now(), time.Duration(0)
-	var holder *conn
-	holders, holderLongest := 0, time.Duration(0)
-	for c := range cs.open {
-		last := time.Duration(c.lastCall.Load())
-		switch idle := now.Sub(c.opened) - last; {
-		case c.calls.Load() != 0 || idle < minIdle:
-		case last == 0:
-			return c
-		case idle < holderIdle && c.holder.Load():
-			if holders++; idle > holderLongest {
-				holder, holderLongest = c, idle
-			}
-		case idle > longest:
-			idlest, longest = c, idle
-		}
+func (cs *connections) removeLocked(c *conn) {
+	if _, ok := cs.open[c]; !ok {
+		return
 	}
-	if idlest == nil && holders > cs.limit/2 {
-		return holder
+	delete(cs.open, c)
+	if cs.hosts[c.host]--; cs.hosts[c.host] == 0 {
+		delete(cs.hosts, c.host)
 	}
-	return idlest
 }
 
 func (cs *connections) all() []*conn {
@@ -102,18 +85,14 @@ func (cs *connections) all() []*conn {
 
 // usage counts the connections by remote host.
 func (cs *connections) usage() budget.Usage {
-	open, hosts := cs.all(), make(map[string]int64)
-	for _, c := range open {
-		hosts[cmp.Or(hostOf(c.name), "local")]++
-	}
-	clients := make([]budget.ClientUsage, 0, len(hosts))
-	for host, n := range hosts {
-		clients = append(clients, budget.ClientUsage{Client: budget.Client{Conn: host}, Held: n})
-	}
-	u := budget.Usage{Name: "connections", Limit: int64(cs.limit), Used: int64(len(open)), Heaviest: budget.Heaviest(clients)}
 	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	u.Refusals = cs.refusals
+	u := budget.Usage{Name: "connections", Limit: int64(cs.limit), Used: int64(len(cs.open)), Refusals: cs.refusals}
+	clients := make([]budget.ClientUsage, 0, len(cs.hosts))
+	for host, n := range cs.hosts {
+		clients = append(clients, budget.ClientUsage{Client: budget.Client{Conn: cmp.Or(host, "local")}, Held: int64(n)})
+	}
+	cs.mu.Unlock()
+	u.Heaviest = budget.Heaviest(clients)
 	return u
 }
 
@@ -122,27 +101,32 @@ type trackedListener struct {
 	net.Listener
 
 	conns *connections
+	// delay is how long Accept has waited for room, less the time without a backlog and patiencePerConn for each admission.
+	delay time.Duration
 }
 
-// Accept waits for a connection for which there is room. If none can be evicted for minIdle, it closes new
-// connections, so that their clients try another node.
+// Accept waits for a connection for which there is room. Once it has delayed the backlog by minIdle, it closes the
+// connections that find none, so that their clients try another node. It is not safe for concurrent use.
 func (l *trackedListener) Accept() (net.Conn, error) {
 	const pause = minIdle / 20
-	for patience := minIdle; ; {
+	for {
+		began := time.Now()
 		raw, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
+		l.delay = max(l.delay-time.Since(began), 0)
 		c := &conn{Conn: raw, set: l.conns, name: raw.RemoteAddr().String()}
-		if hostOf(c.name) == "" { // the clients of a Unix socket have no addresses
+		if c.host = hostOf(c.name); c.host == "" { // the clients of a Unix socket have no addresses
 			c.name = fmt.Sprint(raw.RemoteAddr().Network(), "#", l.conns.unnamed.Add(1))
 		}
 		admitted := l.conns.admit(c)
-		for ; !admitted && patience > 0; admitted = l.conns.admit(c) {
+		for ; !admitted && l.delay < minIdle; admitted = l.conns.admit(c) {
 			time.Sleep(pause)
-			patience -= pause
+			l.delay += pause
 		}
 		if admitted {
+			l.delay -= patiencePerConn
 			return c, nil
 		}
 		l.conns.mu.Lock()
@@ -158,17 +142,19 @@ type conn struct {
 
 	set *connections
 	// name identifies the connection in budgets.
-	name   string
-	opened time.Time
+	name, host string
+	opened     time.Time
 	// onlyHTTP2 is set during a TLS handshake where the client offers nothing else.
 	onlyHTTP2 bool
 	// login is the last valid token that the connection sent.
 	login atomic.Pointer[login]
 	// holder is set once the connection has asked for a lease or a lock, or made an urgent call, so it probably holds leases.
 	holder atomic.Bool
-	// calls counts the calls, streams and transfers in flight. lastCall is when one last ended, in nanoseconds
-	// after opened, or 0.
+	// calls counts the calls, streams and transfers in flight. lastCall is when the first began or one last
+	// ended, in nanoseconds after opened, or 0.
 	calls, lastCall atomic.Int64
+	// pins counts the calls that keep the connection from being evicted, and watches its event streams.
+	pins, watches atomic.Int64
 	// read and written count bytes. offered is written plus the write in progress.
 	read, written, offered atomic.Int64
 
@@ -180,15 +166,21 @@ type conn struct {
 	moved int64
 }
 
-// begin keeps the connection from being evicted until end. It returns false if it is too late. c may be nil.
-func (c *conn) begin() bool { return c == nil || c.calls.Add(1) > 0 }
+// begin counts the connection as busy until end. c may be nil.
+func (c *conn) begin() {
+	if c != nil && c.calls.Add(1) == 1 {
+		c.touch()
+	}
+}
 
 func (c *conn) end() {
 	if c != nil {
-		c.lastCall.Store(max(1, int64(time.Since(c.opened))))
+		c.touch()
 		c.calls.Add(-1)
 	}
 }
+
+func (c *conn) touch() { c.lastCall.Store(max(1, int64(time.Since(c.opened)))) }
 
 // Read counts progress.
 func (c *conn) Read(p []byte) (int, error) {
@@ -212,7 +204,7 @@ func (c *conn) Write(p []byte) (written int, err error) {
 // Close closes the connection and ends its transfers: gRPC does not free the unsent buffers of a closed connection.
 func (c *conn) Close() error {
 	c.set.mu.Lock()
-	delete(c.set.open, c)
+	c.set.removeLocked(c)
 	c.set.mu.Unlock()
 	c.mu.Lock()
 	c.closed = true

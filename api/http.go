@@ -114,10 +114,7 @@ func (s *Server) counted(h http.Handler) http.Handler {
 		}
 		defer s.handlers.Done()
 		c := httpConn(r)
-		if !c.begin() {
-			http.Error(w, text(errTooManyRequests), http.StatusTooManyRequests)
-			return
-		}
+		c.begin()
 		defer c.end()
 		h.ServeHTTP(w, r)
 	})

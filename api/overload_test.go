@@ -263,6 +263,7 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 				_, err := l.listener.Dial()
 				check(t, err)
 			}
+			time.Sleep(2 * minIdle)
 			s, err := pb.NewLeaseClient(l.dial()).LeaseKeepAlive(t.Context())
 			check(t, err)
 			renew(s)

@@ -37,6 +37,9 @@ func (s *Server) paceEvents(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 	var droppable delivery.Conn
 	if c != nil {
 		droppable = eventConn{c, s.log}
+		c.watches.Add(1)
+		defer c.watches.Add(-1)
+		callOf(ctx).unpin()
 	}
 	paced.account = s.config.Delivery.NewStream(ctx, droppable)
 	defer paced.account.Close()

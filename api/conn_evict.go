@@ -1,0 +1,104 @@
+package api
+
+import (
+	"cmp"
+	"math"
+	"time"
+)
+
+const (
+	// minIdle is how long after its last call a connection can be evicted. It gives a new connection time for its
+	// first call, and bounds the churn of clients that reconnect at once.
+	minIdle = time.Second
+	// holderIdle replaces minIdle for the connection of a holder, which over HTTP is idle between renewals.
+	holderIdle = time.Minute
+	// otherHostsPart is the part of the limit that one host must leave to others, because its connections may all be pinned.
+	otherHostsPart = 16
+	// evicted is added to the pins of an evicted connection, so that no call can begin.
+	evicted = math.MinInt64 / 2
+)
+
+// pin keeps the call's connection from being evicted until unpin. It returns false if it is too late.
+func (c *budgetedCall) pin() bool {
+	c.pinned = c.conn != nil && c.conn.pins.Add(1) > 0
+	return c.pinned || c.conn == nil
+}
+
+// unpin is called when a call ends, or starts a wait of unknown length that its client can resume. It is idempotent.
+func (c *budgetedCall) unpin() {
+	if c.pinned {
+		c.pinned = false
+		c.conn.pins.Add(-1)
+	}
+}
+
+// evictionCost is what a client loses with its connection.
+type evictionCost int
+
+const (
+	costsNothing evictionCost = iota
+	costsWatch
+	// costsWait is a wait for a lock, or an unfinished transfer.
+	costsWait
+	// costsRenewal is the connection on which a holder would renew next.
+	costsRenewal
+)
+
+// evictable is a connection that could make room. The zero value is none.
+type evictable struct {
+	conn *conn
+	cost evictionCost
+	idle time.Duration
+	// siblings counts the connections of its host.
+	siblings int
+}
+
+// or returns the one to evict first: an idle one, or else the cheapest of the host that has most.
+func (e evictable) or(other evictable) evictable {
+	if e.conn == nil || other.conn == nil {
+		return cmp.Or(e, other)
+	}
+	age := cmp.Compare(other.idle, e.idle)
+	if e.cost == costsWait {
+		age = -age // the newest waiter loses least
+	}
+	busy := cmp.Compare(min(e.cost, costsWatch), min(other.cost, costsWatch))
+	if cmp.Or(busy, cmp.Compare(other.siblings, e.siblings), cmp.Compare(e.cost, other.cost), age) <= 0 {
+		return e
+	}
+	return other
+}
+
+// victimLocked returns the connection to evict for a new one from host, or nil. A host with more than half of the limit
+// replaces only its own. Those of holders are spared unless they take half of the limit, as leaked ones may.
+func (cs *connections) victimLocked(host string) *conn {
+	var ordinary, holder evictable
+	now, holders, onlyOwn := time.Now(), 0, cs.hosts[host] > cs.limit/2
+	for c := range cs.open {
+		last := time.Duration(c.lastCall.Load())
+		e := evictable{conn: c, idle: now.Sub(c.opened) - last}
+		if c.pins.Load() != 0 || e.idle < minIdle || onlyOwn && c.host != host {
+			continue
+		}
+		holds := e.idle < holderIdle && c.holder.Load()
+		switch {
+		case last == 0:
+			return c // it never made a call
+		case c.watches.Load() > 0:
+			e.cost = costsWatch
+		case c.calls.Load() > 0:
+			e.cost = costsWait
+		case holds:
+			e.cost = costsRenewal
+		}
+		if e.siblings = cs.hosts[c.host]; holds {
+			holder, holders = holder.or(e), holders+1
+		} else {
+			ordinary = ordinary.or(e)
+		}
+	}
+	if holders > cs.limit/2 {
+		return ordinary.or(holder).conn
+	}
+	return ordinary.conn
+}
