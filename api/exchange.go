@@ -6,9 +6,11 @@ import (
 	"io"
 	"math"
 	"net/http"
+	goruntime "runtime"
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -23,6 +25,9 @@ const (
 	exchangeHeader = "latchkey-exchange"
 	// bodyCopies is how many times a JSON body counts: the gateway decodes it and encodes it again.
 	bodyCopies = 2
+	// An HTTP/1 client's disconnect arrives only after its body. So bodyAhead bytes are read before a request is queued,
+	// as over gRPC, and a request with more is refused after maxUnreadWait.
+	bodyAhead, maxUnreadWait = 64 << 10, 10 * time.Second
 	// retryAfter is the Retry-After header of status 429, in seconds.
 	retryAfter = "1"
 )
@@ -71,12 +76,12 @@ func (l *limiter) limitHTTP(next http.Handler, maxBody int64) http.Handler {
 		defer done()
 		x, id := &exchange{conn: httpConn(r), served: served}, strconv.FormatUint(l.lastExchange.Add(1), 36)
 		r = r.WithContext(metadata.AppendToOutgoingContext(r.Context(), exchangeHeader, id))
+		defer x.releaseBody()
 		if err := l.reserveBody(x, r, maxBody); err != nil {
 			w.Header().Set("Retry-After", retryAfter)
 			answerJSON(w, http.StatusTooManyRequests, errorOf(errTooManyRequests))
 			return
 		}
-		defer x.releaseBody()
 		l.exchanges.Store(id, x)
 		defer l.exchanges.Delete(id)
 		next.ServeHTTP(w, r)
@@ -95,6 +100,16 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 	if size <= budget.FreeBytes {
 		return nil
 	}
+	ctx := r.Context()
+	if r.ProtoMajor == 1 {
+		if read := readAhead(r, bodyAhead+1); read <= bodyAhead {
+			size = read
+		} else {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeoutCause(ctx, maxUnreadWait, budget.ErrExhausted)
+			defer cancel()
+		}
+	}
 	client := budget.Client{Conn: r.RemoteAddr}
 	if x.conn != nil {
 		client.Conn = x.conn.name
@@ -103,7 +118,7 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 		client.User = l.gate.userOf(x.conn, strings.TrimPrefix(token, "Bearer "))
 	}
 	requests := l.config.Budgets.Requests
-	g, err := requests.Acquire(budget.WithClient(r.Context(), client), bodyCopies*size)
+	g, err := requests.Acquire(budget.WithClient(ctx, client), bodyCopies*size)
 	if err != nil {
 		return err
 	}
@@ -111,7 +126,8 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 	defer end()
 	g.Shrink(bodyCopies * readAhead(r, size))
 	x.release = sync.OnceFunc(g.Release)
-	return nil
+	goruntime.Gosched() // lets net/http see a disconnect, which saves decoding the body
+	return r.Context().Err()
 }
 
 // readAhead buffers up to n bytes of a request's body, and returns how many there were.

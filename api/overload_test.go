@@ -353,3 +353,17 @@ func TestUrgentRequests(t *testing.T) {
 		}
 	}
 }
+
+func TestAbandonedHTTPRequestsLeaveTheQueue(t *testing.T) {
+	withLimits(t, budget.Limits{Requests: 1 << 10}, func(l *limited) {
+		defer l.stall(1, func() {
+			_, _ = pb.NewKVClient(l.dial()).Put(l.t.Context(), &pb.PutRequest{Key: make([]byte, 8<<10)})
+		})()
+		whole, part, large := l.postPart(16<<10, 16<<10), l.postPart(1<<20, 1<<10), l.postPart(1<<20, 80<<10)
+		synctest.Wait()
+		check(l.t, errors.Join(whole.Close(), part.Close(), large.Close()))
+		l.want(l.budgets.Requests, true, 1)
+		time.Sleep(10 * time.Second)
+		l.want(l.budgets.Requests, true, 0)
+	})
+}
