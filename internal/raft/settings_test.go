@@ -44,21 +44,45 @@ func TestEntriesInMemoryAreSmall(t *testing.T) {
 	})
 }
 
-// What a replica takes from its start on is small. With dragonboat's own values it takes 0.8 MiB more.
-func TestQueuesAreSmall(t *testing.T) {
-	// It is 0.95 MiB, and up to 1.55 where Pebble takes its memtables from Go's heap, as it does in every second
-	// process with the race detector.
-	const limit = 1700 << 10
-	synctest.Test(t, func(t *testing.T) {
-		var c *cluster
-		took := allocated(func() {
-			c = newCluster(t, 1)
-			c.leader(0)
-		})
-		defer c.close()
-		t.Logf("a host with a replica took %d bytes of memory", took)
-		if took > limit {
-			t.Errorf("want %d at most", limit)
+// allocatedUnder returns the bytes in the heap profile that were allocated during calls of a function.
+func allocatedUnder(function string) (bytes int64) {
+	runtime.GC() // publishes the profile
+	var records []runtime.MemProfileRecord
+	n, ok := 0, false
+	for !ok {
+		records = make([]runtime.MemProfileRecord, n+100)
+		n, ok = runtime.MemProfile(records, true)
+	}
+	for _, r := range records[:n] {
+		for frames, more := runtime.CallersFrames(r.Stack()), true; more; {
+			var frame runtime.Frame
+			if frame, more = frames.Next(); frame.Function == function {
+				bytes += r.AllocBytes
+				break
+			}
 		}
+	}
+	return bytes
+}
+
+// A replica's queues are small. With dragonboat's own values they take 0.8 MiB more. The process's total would
+// include Pebble's memtables, which the race detector's builds put on Go's heap at random.
+func TestQueuesAreSmall(t *testing.T) {
+	const (
+		newReplica = "github.com/lni/dragonboat/v4.newNode"
+		limit      = 256 << 10
+	)
+	defer func(rate int) { runtime.MemProfileRate = rate }(runtime.MemProfileRate)
+	runtime.MemProfileRate = 1
+	before := allocatedUnder(newReplica)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		defer c.close()
+		c.leader(0)
 	})
+	took := allocatedUnder(newReplica) - before
+	t.Logf("a replica took %d bytes of memory", took)
+	if took == 0 || took > limit {
+		t.Errorf("want 1 to %d", limit)
+	}
 }
