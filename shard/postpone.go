@@ -1,0 +1,52 @@
+package shard
+
+import (
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/lease"
+)
+
+// maxPostponement bounds how long a pending keepalive delays an expiry. The keepalive is not authorized yet.
+const maxPostponement = 5 * time.Second
+
+// keepaliveQueue is an extension of OtherShards.
+type keepaliveQueue interface {
+	KeepalivePending(id int64) bool
+}
+
+// postponeLocked returns to the clock those due leases that have a keepalive pending on this node, and returns the
+// others. k.mu must be held.
+func (k *keeper) postponeLocked(c *lease.Clock, due []int64) []int64 {
+	others := k.d.others.Load()
+	if others == nil {
+		return due
+	}
+	queue, ok := (*others).(keepaliveQueue)
+	if !ok {
+		return due
+	}
+	return slices.DeleteFunc(due, func(id int64) bool {
+		// A keepalive also renews the lock-delay lease, which must not end first.
+		main, delays := keys.DelayedLease(id)
+		pending := queue.KeepalivePending(id) || delays && queue.KeepalivePending(main)
+		if !pending || c.Overdue(id) >= maxPostponement {
+			return false
+		}
+		c.Withdraw(id)
+		return true
+	})
+}
+
+// keepaliveHops is the number of goroutines that a keepalive passes between the socket and its stream's queue.
+const keepaliveHops = 3
+
+// yieldToKeepalives lets runnable goroutines go before an expiry. The scheduler favors a goroutine that a timer has
+// woken, so on a saturated node the clock can tick on time while keepalives wait to be read.
+func yieldToKeepalives() {
+	for range keepaliveHops {
+		runtime.Gosched()
+	}
+}
