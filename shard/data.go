@@ -317,7 +317,7 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 		}
 		reads, writes, known := touches(request)
 		p.Writes = raft.Writes{Spans: writes, Unknown: !known}
-		n := need{reads: reads, writes: writes, bytes: len(p.Payload)}
+		n := need{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
 		switch req := request.(type) {
 		case *pb.LeaseRevokeRequest:
 			n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here

@@ -21,6 +21,9 @@ var ErrYounger = errors.New("shard: an older transaction holds keys of it")
 const (
 	maxHeldBack      = 5000
 	maxHeldBackBytes = 256 << 20
+	// heldBackReserve and heldBackReserveBytes are additional room for urgent commands.
+	heldBackReserve      = 5000
+	heldBackReserveBytes = 16 << 20
 )
 
 // Step is a step of a transaction over several shards that its coordinator has a shard take.
@@ -139,6 +142,8 @@ type need struct {
 	end    int64
 	// bytes is the size of the command.
 	bytes int
+	// urgent is set for a release, a cancellation or the end of a lease.
+	urgent bool
 }
 
 // use notes that the command may attach keys to a lease, 0 for none.
@@ -188,9 +193,10 @@ func (d *Data) awaitTurn(ctx context.Context, s *Step, w *inLine) error {
 	if end := s.Prepare.End; !end.IsZero() {
 		n.end, n.writes = end.Lease.ID, points(d.leases.KeysOf(end.Lease))
 	}
+	n.bytes, n.urgent = spanBytes(s.Prepare.Reads)+spanBytes(s.Prepare.Writes), s.priority() != raft.Ordinary
 	var younger bool
 	next := func() bool { return d.line.next(w, func() bool { return d.free(n) }) }
-	err := d.awaitFree(ctx, spanBytes(s.Prepare.Reads)+spanBytes(s.Prepare.Writes), next, func() bool {
+	err := d.awaitFree(ctx, n, next, func() bool {
 		younger = !s.Patient && (d.line.behind(w) || slices.ContainsFunc(d.met(n), func(id commit.ID) bool {
 			h, ok := d.transactions.Held(id)
 			return ok && h.Age.Compare(s.Prepare.Age) < 0
@@ -221,14 +227,18 @@ func points(of [][]byte) []keys.Span {
 
 // awaitFree waits until free, which says that nothing keeps a command from being carried out, or
 // enough returns true.
-func (d *Data) awaitFree(ctx context.Context, bytes int, free, enough func() bool) error {
+func (d *Data) awaitFree(ctx context.Context, n *need, free, enough func() bool) error {
 	if free() {
 		return nil
 	}
-	count, size := d.heldBack.Add(1), d.heldBackBytes.Add(int64(bytes))
+	count, size := d.heldBack.Add(1), d.heldBackBytes.Add(int64(n.bytes))
 	defer d.heldBack.Add(-1)
-	defer d.heldBackBytes.Add(-int64(bytes))
-	if count > maxHeldBack || size > maxHeldBackBytes {
+	defer d.heldBackBytes.Add(-int64(n.bytes))
+	most, mostBytes := int64(maxHeldBack), int64(maxHeldBackBytes)
+	if n.urgent {
+		most, mostBytes = most+heldBackReserve, mostBytes+heldBackReserveBytes
+	}
+	if count > most || size > mostBytes {
 		return raft.ErrTooManyRequests
 	}
 	return d.awaitSettled(ctx, func() bool { return free() || enough() })
@@ -236,7 +246,7 @@ func (d *Data) awaitFree(ctx context.Context, bytes int, free, enough func() boo
 
 // awaitNeed waits until nothing keeps a command from being carried out that needs n.
 func (d *Data) awaitNeed(ctx context.Context, n *need) error {
-	return d.awaitFree(ctx, n.bytes, func() bool { return d.free(n) }, func() bool { return false })
+	return d.awaitFree(ctx, n, func() bool { return d.free(n) }, func() bool { return false })
 }
 
 // awaitSettled is Store.AwaitSettled for a leader: it returns raft.ErrNotLeader when this node
