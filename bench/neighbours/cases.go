@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -32,6 +33,7 @@ var neighbours = map[string]neighbour{
 	"waiters":      {size: 10000, prepare: (*load).grant, call: (*load).waitEtcd, once: true},
 	"api-waiters":  {size: 10000, call: (*load).waitAPI, once: true, lockAPI: true},
 	"api-holders":  {size: 5000, call: (*load).holdShared, once: true, lockAPI: true},
+	"auth-locks":   {size: 5000, prepare: (*load).openSession, call: (*load).lockInSession, once: true, auth: true},
 	"transactions": {size: 100, prepare: fill(100000, 16), call: (*load).putAndNewest},
 	"renewals":     {size: 200, prepare: (*load).grant, call: (*load).renew},
 	"watches":      {size: 5000, prepare: fill(100000, 16), call: (*load).resume, once: true},
@@ -81,6 +83,26 @@ func (l *load) holdShared(ctx context.Context, i int) error {
 	for _, g := range resp.GetGrants() {
 		_, err = locks.Renew(ctx, &latchkeyv1.RenewRequest{LockKey: "n", ClientId: client, FencingToken: g.GetFencingToken()})
 	}
+	return err
+}
+
+// openSession logs in and grants one lease for all goroutines.
+func (l *load) openSession(ctx context.Context) error {
+	login, err := pb.NewAuthClient(l.conn(0)).Authenticate(ctx, &pb.AuthenticateRequest{Name: "neighbour", Password: "neighbour"})
+	if err != nil {
+		return err
+	}
+	l.token = login.GetToken()
+	ctx = metadata.AppendToOutgoingContext(ctx, "token", l.token)
+	resp, err := pb.NewLeaseClient(l.conn(0)).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600})
+	l.ids = []int64{resp.GetID()}
+	return err
+}
+
+// lockInSession adds a lock to the session. The server checks that the user may write all of the session's keys.
+func (l *load) lockInSession(ctx context.Context, i int) error {
+	ctx = metadata.AppendToOutgoingContext(ctx, "token", l.token)
+	_, err := v3lockpb.NewLockClient(l.conn(0)).Lock(ctx, &v3lockpb.LockRequest{Name: fmt.Append(nil, "n", i), Lease: l.ids[0]})
 	return err
 }
 

@@ -23,8 +23,9 @@ type load struct {
 	endpoints []string
 	conns     []*grpc.ClientConn
 	size      int
-	// ids has a value for each goroutine, if the neighbour's prepare sets one.
-	ids []int64
+	// ids and token are the leases and the auth token from the neighbour's prepare.
+	ids   []int64
+	token string
 
 	mu       sync.Mutex
 	outcomes map[string]int

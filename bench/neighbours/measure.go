@@ -92,7 +92,7 @@ func beside(ctx context.Context, c *faults.Cluster, name string, o options) (str
 	if !lines.Scan() {
 		return "", errors.New("the neighbour could not load its data")
 	}
-	v, err := startVictim(ctx, c.Endpoints(), neighbours[name].auth)
+	v, err := startVictim(ctx, c.Endpoints(), o.sessions, neighbours[name].auth)
 	if err != nil {
 		return "", err
 	}

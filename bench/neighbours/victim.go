@@ -15,8 +15,7 @@ import (
 )
 
 const (
-	victimSessions = 20
-	victimTTL      = 5
+	victimTTL = 5
 	// victimPause lies between two cycles of a session, so that the victim adds little load.
 	victimPause = 100 * time.Millisecond
 )
@@ -58,7 +57,7 @@ func enableAuth(ctx context.Context, endpoints []string) (err error) {
 	return errors.Join(err, c.Close())
 }
 
-func startVictim(ctx context.Context, endpoints []string, auth bool) (*victim, error) {
+func startVictim(ctx context.Context, endpoints []string, sessions int, auth bool) (*victim, error) {
 	user := ""
 	if auth {
 		user = "victim"
@@ -69,14 +68,14 @@ func startVictim(ctx context.Context, endpoints []string, auth bool) (*victim, e
 	}
 	v := &victim{client: client}
 	ctx, v.stop = context.WithCancel(ctx)
-	for i := range victimSessions {
+	for i := range sessions {
 		s, err := concurrency.NewSession(client, concurrency.WithTTL(victimTTL))
 		if err != nil {
 			v.close()
 			return nil, err
 		}
 		v.sessions = append(v.sessions, s)
-		v.running.Go(func() { v.cycle(ctx, concurrency.NewMutex(s, fmt.Sprintf("%c-victim", 'a'+i*26/victimSessions))) })
+		v.running.Go(func() { v.cycle(ctx, concurrency.NewMutex(s, fmt.Sprintf("%c-victim", 'a'+i*26/sessions))) })
 	}
 	return v, nil
 }
