@@ -203,6 +203,10 @@ func (k *keepAlive) answer(ctx context.Context, r renewal) error {
 		k.short.Store(true)
 	}
 	resp.Header = header
+	if repeats := r.requests - 1; repeats > 0 {
+		k.queue.addUnsent(repeats)
+		defer k.queue.addUnsent(-repeats)
+	}
 	k.sendMu.Lock()
 	defer k.sendMu.Unlock()
 	for range r.requests {

@@ -228,3 +228,36 @@ func TestShortLeasesSurviveOnAStreamWithADeadShard(t *testing.T) {
 		})
 	}
 }
+
+// A client that repeats keepalives faster than it reads the responses is not read, and then gets all of them.
+func TestUnsentResponsesPauseAKeepAliveStream(t *testing.T) {
+	n := newNode(t)
+	synctest.Test(t, func(t *testing.T) {
+		const keepalives = 100
+		remote := &pipedLeases{service: &leaseService{
+			leases: &shortLeases{ttl: 10}, headers: headers{cluster: n, revision: n.Revision}, streams: newStreams(slog.Default()),
+			gate: &gate{users: n}, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
+		}}
+		stream, err := remote.LeaseKeepAlive(t.Context())
+		check(t, err)
+		for range keepalives {
+			send(t, stream, 1)
+		}
+		synctest.Wait()
+		wantKeepAlive(t, stream, 1)
+		time.Sleep(time.Second)
+		var read atomic.Int64
+		go func() {
+			for read.Load() < keepalives && stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}) == nil {
+				read.Add(1)
+			}
+		}()
+		synctest.Wait()
+		if read.Load() > 2 {
+			t.Errorf("the server read %d more keepalives", read.Load())
+		}
+		for range 2*keepalives - 1 {
+			wantKeepAlive(t, stream, 1)
+		}
+	})
+}

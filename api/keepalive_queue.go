@@ -18,6 +18,9 @@ const (
 	// maxQueuedLeases is the number of leases that may wait for a worker, at about 40 bytes each. At the
 	// bound the stream is not read.
 	maxQueuedLeases = 1 << 16
+	// maxUnsentRepeats is the number of responses to repeated keepalives that may wait to be sent. At the bound the
+	// stream is not read. Repeats that wait for a renewal do not count, because their shard may be down.
+	maxUnsentRepeats = 16
 	// maxCrossShardLanes bounds the lanes of renewals that need several shards. Further sets of shards share one lane.
 	maxCrossShardLanes = 256
 )
@@ -60,6 +63,8 @@ type renewalQueue struct {
 	renewing map[int64]int
 	// round is 1 plus the number of calls of stalled.
 	round int
+	// unsent counts toward maxUnsentRepeats.
+	unsent int
 	// busy and idle count workers.
 	busy, idle int
 }
@@ -74,8 +79,15 @@ func newRenewalQueue(share *budget.KeepaliveStream) *renewalQueue {
 func (q *renewalQueue) full() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.paused = len(q.requests) >= maxQueuedLeases || q.share.Full()
+	q.paused = len(q.requests) >= maxQueuedLeases || q.unsent >= maxUnsentRepeats || q.share.Full()
 	return q.paused
+}
+
+// addUnsent changes the number of unsent repeats. The worker's call of next then resumes the stream.
+func (q *renewalQueue) addUnsent(n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.unsent += n
 }
 
 // close returns the stream's share. All workers must have ended.
