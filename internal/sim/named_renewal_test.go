@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/scope"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/shard"
@@ -218,6 +219,22 @@ func TestCommitBoundNeedsItsOwnEcho(t *testing.T) {
 		end()
 		if index := must(c.tb, unconfirmed); index < c.node(2).replica(shardA).Applied() {
 			c.tb.Errorf("the bound %d is below a follower's applied index", index)
+		}
+	})
+}
+
+// A prepared transaction may already be committed on another shard.
+func TestScopedBarrierFailsOnALockedKey(t *testing.T) {
+	coordinated(t, func(c *cluster) {
+		a := c.attempt(1)
+		a.prepared(shardB)
+		defer a.abort(shardB)
+		d := a.leader(shardB)
+		bound := must(c.tb, meanwhile(func() (uint64, error) { return d.CommitBound(c.ctx) }))
+		for key, locked := range map[string]bool{"b/x": true, "b/y": false} {
+			if err := d.AwaitScope(c.ctx, bound, &scope.Scope{Key: []byte(key)}); (err != nil) != locked {
+				c.tb.Errorf("%s: %v", key, err)
+			}
 		}
 	})
 }
