@@ -36,7 +36,8 @@ func (g *Group) retryLocked() {
 	for len(g.refused) > 0 && (g.refused[0].ended || g.pacer.Admit(max(g.refused[0].refused, maxFrameBytes))) {
 		g.reopenLocked()
 	}
-	if len(g.refused) > 0 && !g.scheduled && g.reserved == nil {
+	// A merged watcher may stop polling after a queued batch, and the reservation would hold up its other shards.
+	if len(g.refused) > 0 && len(g.refused[0].queue) == 0 && !g.scheduled && g.reserved == nil {
 		g.scheduled = true
 		g.pacer.Schedule(g.step)
 	}

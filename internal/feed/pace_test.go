@@ -99,3 +99,26 @@ func TestRefusedBatchesLeaveNoGap(t *testing.T) {
 		wantUsed(0)
 	})
 }
+
+// A merged watcher takes one batch and then waits for another shard. That shard's step must not wait for a
+// reservation whose batch nobody polls.
+func TestUnpolledWatcherReservesNothing(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		budgets := budget.NewSet(budget.Limits{Events: 128 << 10})
+		stream, g := delivery.NewNode(budgets).NewStream(r.t.Context(), nil), r.feed.NewGroup(func() {})
+		defer stream.Close()
+		defer g.Close()
+		g.Pace(stream, nil)
+		g.Add(1, mvcc.WatchOptions{Key: []byte("a"), Start: 1})
+		for _, size := range []int{1, 256 << 10} {
+			r.put("a", size)
+			synctest.Wait()
+		}
+		r.hears(g, 1, 1)
+		synctest.Wait()
+		if used := budgets.Events.Usage().Used; used != 0 {
+			t.Errorf("%d bytes are reserved", used)
+		}
+		r.hears(g, 2, 2)
+	})
+}
