@@ -166,6 +166,9 @@ func (m *Meter) Wanted() int64 { return m.wanted }
 // Most returns the size above which a response is too large.
 func (m *Meter) Most() int64 { return m.most }
 
+// Left returns how much the response can grow before it is too large.
+func (m *Meter) Left() int64 { return m.most - m.used }
+
 // Budget returns the budget of the reservation, or nil if there is none.
 func (m *Meter) Budget() *Budget { return m.from }
 

@@ -146,7 +146,7 @@ func (e *envelope) fetch(ctx context.Context, node, pieces uint64, whole []byte)
 		request := binary.AppendUvarint(binary.AppendUvarint([]byte{methodPiece}, e.shardID), pieces)
 		r, err := ask(ctx, e.mesh, node, binary.AppendUvarint(request, uint64(len(whole))))
 		if ctx.Err() != nil {
-			// An offset beyond the end makes the holder drop the response. If this fails, it does so after pendingIdle.
+			// An offset beyond the end makes the holder drop the response. If this fails, the response expires.
 			dropping, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
 			_, _ = ask(dropping, e.mesh, node, binary.AppendUvarint(slices.Clone(request), math.MaxUint64))
 			cancel()

@@ -49,7 +49,7 @@ func (e meteredEnvelope) Call(ctx context.Context, node uint64, request []byte) 
 		switch _, failed := open(answer); {
 		case errors.Is(failed, budget.ErrShort):
 			// The margin lets the next attempt succeed although the range grows.
-			if err := e.meter.Expect(ctx, max(size, min(size+size/16, e.meter.Most()))); err != nil {
+			if err := e.meter.Expect(ctx, max(size, min(size+size/16, e.meter.Left()))); err != nil {
 				return nil, err
 			}
 			continue

@@ -22,8 +22,9 @@ const (
 	pieceBytes = 2 << 20
 	// maxPendingBytes bounds the unmetered responses that wait to be fetched, unless there is only one.
 	maxPendingBytes = 1 << 30
-	// pendingIdle is how long such a response waits for the next fetch.
-	pendingIdle = 30 * time.Second
+	// pendingIdle is how long such a response waits for the next fetch. meteredIdle is that of a metered one, for whose
+	// memory other calls may wait. It is below the request timeout.
+	pendingIdle, meteredIdle = 30 * time.Second, 5 * time.Second
 	// dropTimeout bounds the call that drops a response whose caller has gone.
 	dropTimeout = 250 * time.Millisecond
 )
@@ -103,8 +104,12 @@ func (s *HolderServer) divide(ctx context.Context, body []byte, m *budget.Meter)
 		p.Close()
 		return 0, failedAnswer(raft.ErrTimeout) // a write has been applied, so this must not look like a refusal
 	}
+	idle := pendingIdle
+	if m != nil {
+		idle = meteredIdle
+	}
 	// The first piece is short, because a gateway that gives up before it knows the ID cannot drop the response.
-	return s.pending.Add(p, pendingIdle), body[:1]
+	return s.pending.Add(p, idle), body[:1]
 }
 
 func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte, r *reader) (body []byte, status holder.Status, err error) {

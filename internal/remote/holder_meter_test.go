@@ -1,0 +1,64 @@
+package remote
+
+import (
+	"context"
+	"encoding/binary"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/holder"
+)
+
+// shortOnce is a holder that asks for room for size bytes, and then succeeds.
+type shortOnce struct {
+	Mesh
+
+	size  int64
+	asked bool
+}
+
+func (s *shortOnce) Call(context.Context, uint64, []byte) ([]byte, error) {
+	body := []byte{codeOK}
+	if !s.asked {
+		body, s.asked = failedAnswer(budget.ErrShort), true
+	}
+	head := binary.AppendUvarint(appendStatus([]byte{codeOK}, holder.Status{}), 0)
+	return append(binary.AppendVarint(head, s.size), body...), nil
+}
+
+func TestLargestResponseFromTwoShards(t *testing.T) {
+	m := budget.NewSet(budget.Limits{Responses: 8 << 20}).Meter(2)
+	defer m.Release()
+	err := m.Run(t.Context(), func() error {
+		for range 2 {
+			e := meteredEnvelope{&envelope{mesh: &shortOnce{size: m.Most() / 2}, note: func(*holder.Status) {}}, &m}
+			if _, err := e.Call(t.Context(), 1, []byte{methodQuery}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// Other gateways must get their turn within the request timeout.
+func TestDeadGatewayFreesItsResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 2 * pieceBytes
+		budgets := budget.NewSet(budget.Limits{Responses: size})
+		m := budgets.PeerMeter(size)
+		if err := m.Charge(t.Context(), size); err != nil {
+			t.Fatal(err)
+		}
+		NewHolderServer(nil, budgets).divide(t.Context(), make([]byte, size), &m)
+		ctx, cancel := context.WithTimeout(t.Context(), 7*time.Second)
+		defer cancel()
+		if _, err := budgets.PeerResponses.Acquire(ctx, size); err != nil {
+			t.Error(err)
+		}
+	})
+}
