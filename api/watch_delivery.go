@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
@@ -36,7 +37,8 @@ func (s *Server) paceEvents(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 	}
 	var droppable delivery.Conn
 	if c != nil {
-		droppable = eventConn{c, s.log}
+		paced.conn = &eventConn{conn: c, log: s.log}
+		droppable = paced.conn
 		c.watches.Add(1)
 		defer c.watches.Add(-1)
 		callOf(ctx).unpin()
@@ -53,6 +55,8 @@ type eventStream struct {
 	grpc.ServerStream
 
 	account *delivery.Stream
+	// conn is nil if it is unknown.
+	conn *eventConn
 	// relay is nil unless the stream serves an HTTP request or a WebSocket.
 	relay *eventRelay
 	// sent counts the messages, and unwritten the bytes since the last wait.
@@ -95,7 +99,9 @@ func (s *eventStream) send(m any) error {
 	if s.sent++; !ok || s.unwritten <= delivery.SmallBytes {
 		return s.ServerStream.SendMsg(m)
 	}
-	s.unwritten = 0
+	if s.unwritten = 0; s.relay != nil && s.conn != nil {
+		s.conn.firstByte.Store(s.conn.Written() + 1)
+	}
 	awaited := &awaitedMessage{Message: message, freed: make(chan struct{})}
 	if err := s.ServerStream.SendMsg(awaited); err != nil {
 		return err
@@ -148,13 +154,18 @@ func (c eventCodec) Marshal(v any) (_ mem.BufferSlice, err error) {
 type eventConn struct {
 	conn *conn
 	log  *slog.Logger
+	// firstByte is the earliest position on the connection, counted from 1, of the last message for the gateway, or 0.
+	firstByte atomic.Int64
 }
 
+// Encoding reports whether the gateway has yet to write the last message. Its JSON can take seconds on a busy node.
+func (c *eventConn) Encoding() bool { return c.conn.offered.Load() < c.firstByte.Load() }
+
 // Written returns the bytes written so far.
-func (c eventConn) Written() int64 { return c.conn.written.Load() }
+func (c *eventConn) Written() int64 { return c.conn.written.Load() }
 
 // Drop closes the connection, and logs that once.
-func (c eventConn) Drop() {
+func (c *eventConn) Drop() {
 	if c.conn.Close() == nil {
 		c.log.LogAttrs(context.Background(), slog.LevelWarn, "closed a connection that does not read its events",
 			slog.String("client", c.conn.name))

@@ -127,7 +127,7 @@ func (n *Node) checkStalls() {
 	n.mu.Lock()
 	if n.checking = n.waiting > 0; n.checking {
 		for s := range n.streams {
-			if s.conn != nil && s.holdsMemory() && s.stall.check(s.sends.Load(), s.conn.Written()) {
+			if s.conn != nil && s.holdsMemory() && s.stall.check(s.sends.Load(), s.conn.Written(), s.conn.Encoding()) {
 				stalled = append(stalled, s.conn)
 			}
 		}
@@ -147,12 +147,12 @@ type stall struct {
 }
 
 // check takes the stream's counters and reports whether it is stalled.
-func (s *stall) check(sends, written int64) bool {
+func (s *stall) check(sends, written int64, encoding bool) bool {
 	if sends != s.sends || sends%2 == 0 {
 		*s = stall{sends: sends, written: written}
 		return false
 	}
-	if s.idle++; written-s.written >= minProgress {
+	if s.idle++; encoding || written-s.written >= minProgress {
 		s.idle = 0
 	}
 	s.ticks, s.written = s.ticks+1, written

@@ -20,6 +20,8 @@ const (
 type Conn interface {
 	// Written returns the number of bytes written so far.
 	Written() int64
+	// Encoding reports whether the server is still encoding the stream's message, so the client has nothing to read.
+	Encoding() bool
 	// Drop closes the connection because its client does not read.
 	Drop()
 }

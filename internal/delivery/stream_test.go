@@ -64,6 +64,7 @@ func TestStepsAreBoundedAndEndWithTheirStream(t *testing.T) {
 type slowConn struct {
 	rate, written int64
 	drop          context.CancelFunc
+	encoding      bool
 }
 
 func (c *slowConn) Written() int64 {
@@ -71,15 +72,18 @@ func (c *slowConn) Written() int64 {
 	return c.written
 }
 
+func (c *slowConn) Encoding() bool { return c.encoding }
+
 func (c *slowConn) Drop() { c.drop() }
 
 func TestOnlyAStalledStreamThatBlocksOthersIsDropped(t *testing.T) {
-	for rate, ticks := range map[int64]int{0: stallTicks, minProgress: maxSendTicks} {
+	for conn, ticks := range map[*slowConn]int{{}: stallTicks, {rate: minProgress}: maxSendTicks, {encoding: true}: maxSendTicks} {
 		synctest.Test(t, func(t *testing.T) {
 			n := NewNode(budget.NewSet(budget.Limits{Events: 1 << 20}))
 			connected, drop := context.WithCancel(t.Context())
 			defer drop()
-			slow, reader := open(t, n, "slow", &slowConn{rate: rate, drop: drop}), open(t, n, "reader", nil)
+			conn.drop = drop
+			slow, reader := open(t, n, "slow", conn), open(t, n, "reader", nil)
 			go slow.Send(1<<20, func() error {
 				<-connected.Done()
 				return nil
