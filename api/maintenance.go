@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
 // What this server says of its version: that of the etcd whose API it speaks.
@@ -39,6 +41,7 @@ type maintenanceService struct {
 	headers headers
 	gate    *gate
 	metrics *maintenanceMetrics
+	hashes  *budget.Budget
 	// quota is what Status shows: the quota in force, negative for none.
 	quota int64
 }
@@ -122,6 +125,11 @@ func (s *maintenanceService) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.H
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return nil, err
 	}
+	turn, err := s.hashes.Acquire(ctx, 1)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	defer turn.Release()
 	hash, err := s.node.Hash(ctx)
 	if err != nil {
 		return nil, toStatus(err)
@@ -134,6 +142,11 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return nil, err
 	}
+	turn, err := s.hashes.Acquire(ctx, 1)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	defer turn.Release()
 	resp, err := s.node.HashKV(ctx, r.GetRevision())
 	if err != nil {
 		return nil, toStatus(err)

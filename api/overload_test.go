@@ -367,3 +367,15 @@ func TestAbandonedHTTPRequestsLeaveTheQueue(t *testing.T) {
 		l.want(l.budgets.Requests, true, 0)
 	})
 }
+
+func TestStoreHashesTakeTurns(t *testing.T) {
+	withLimits(t, budget.Limits{CPU: 1}, func(l *limited) {
+		ctx, node := l.t.Context(), pb.NewMaintenanceClient(l.dial())
+		running, _ := l.budgets.Hashes.TryAcquire(ctx, 1)
+		go node.Hash(ctx, &pb.HashRequest{})
+		go node.HashKV(ctx, &pb.HashKVRequest{})
+		l.want(l.budgets.Hashes, true, 2)
+		running.Release()
+		l.want(l.budgets.Hashes, false, 0)
+	})
+}

@@ -68,6 +68,7 @@ func (s *Server) services() *services {
 		},
 		maintenance: &maintenanceService{
 			node: c.Maintenance, cluster: c.Cluster, headers: h, gate: gate, metrics: s.upkeep, quota: c.QuotaBytes,
+			hashes: c.Budgets.Hashes,
 		},
 		health: s.health,
 		gate:   gate,

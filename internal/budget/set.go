@@ -77,8 +77,10 @@ type Set struct {
 	SmallResponses, PeerResponses *Budget
 	// Waiters is for calls that wait for a lock, and Leaderless for calls that need a shard without a leader.
 	Waiters, Leaderless *Budget
-	Writes              *Sharded
-	Keepalives          *Keepalives
+	// Hashes is for hashes of the store. They take long and may wait for a shard, so they must not hold CPU.
+	Hashes     *Budget
+	Writes     *Sharded
+	Keepalives *Keepalives
 
 	mu      sync.Mutex
 	sources []func() Usage
@@ -95,6 +97,7 @@ func NewSet(l Limits) *Set {
 	s.PeerResponses = s.Add(Config{Name: "peer_responses", Limit: max(1, l.Responses/2), Queue: queue})
 	s.Events = s.Add(Config{Name: "events", Limit: l.Events, Queue: queue})
 	s.CPU = s.Add(Config{Name: "cpu", Limit: l.CPU, Urgent: max(1, l.CPU/3), Queue: queue})
+	s.Hashes = s.Add(Config{Name: "store_hashes", Limit: l.CPU, Queue: queue / 4})
 	s.Calls = s.Add(Config{Name: "calls", Limit: l.Calls, Urgent: max(1, l.Calls/4), Queue: 2 * queue})
 	// These are held for an unknown time, so waiting for them would be pointless.
 	s.Streams = s.Add(Config{Name: "streams", Limit: l.Streams, Urgent: max(1, l.Streams/2)})
