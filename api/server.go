@@ -186,7 +186,7 @@ func (s *Server) options(steps *interceptors, codec *countingCodec, most uint32)
 	}
 	return append(options,
 		grpc.Creds(peerCredentials{insecure.NewCredentials()}),
-		grpc.ForceServerCodecV2(eventCodec{codec}),
+		grpc.ForceServerCodecV2(codec),
 		grpc.ChainStreamInterceptor(s.paceEvents),
 		grpc.MaxRecvMsgSize(s.config.MaxRequestBytes+messageOverhead),
 		grpc.MaxSendMsgSize(math.MaxInt32),

@@ -8,8 +8,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/encoding"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -102,52 +100,19 @@ func (s *eventStream) send(m any) error {
 	if s.unwritten = 0; s.relay != nil && s.conn != nil {
 		s.conn.firstByte.Store(s.conn.Written() + 1)
 	}
-	awaited := &awaitedMessage{Message: message, freed: make(chan struct{})}
-	if err := s.ServerStream.SendMsg(awaited); err != nil {
+	freed := make(chan struct{})
+	if err := s.ServerStream.SendMsg(&reservedResponse{Message: message, end: func() { close(freed) }}); err != nil {
 		return err
 	}
 	if s.relay != nil {
 		return s.relay.awaitWritten(s.Context(), s.sent)
 	}
 	select {
-	case <-awaited.freed:
+	case <-freed:
 		return nil
 	case <-s.Context().Done():
 		return s.Context().Err()
 	}
-}
-
-// awaitedMessage is a message whose sender waits until gRPC frees its encoding. It is the mem.BufferPool of that
-// one buffer.
-type awaitedMessage struct {
-	proto.Message
-
-	freed chan struct{}
-}
-
-// Get returns an empty buffer. gRPC does not give back buffers of up to 1 KiB, so it is larger.
-func (*awaitedMessage) Get(size int) *[]byte { return new(make([]byte, 0, max(size, 1<<10+1))) }
-
-// Put wakes the sender.
-func (m *awaitedMessage) Put(*[]byte) { close(m.freed) }
-
-// eventCodec adds the encoding of awaited messages to a codec.
-type eventCodec struct{ *countingCodec }
-
-var _ encoding.CodecV2 = eventCodec{}
-
-// Marshal encodes v.
-func (c eventCodec) Marshal(v any) (_ mem.BufferSlice, err error) {
-	m, ok := v.(*awaitedMessage)
-	if !ok {
-		return c.countingCodec.Marshal(v)
-	}
-	buf := m.Get(proto.Size(m.Message))
-	if *buf, err = (proto.MarshalOptions{}).MarshalAppend(*buf, m.Message); err != nil {
-		return nil, err
-	}
-	c.sent.Add(float64(len(*buf)))
-	return mem.BufferSlice{mem.NewBuffer(buf, m)}, nil
 }
 
 // eventConn is a connection as a delivery.Conn.
