@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -39,7 +40,12 @@ type exchange struct {
 	served context.Context //nolint:containedctx // lives as long as the request
 	// release ends the reservation of the body. It is idempotent, and nil if there is none.
 	release func()
+	// relay is set if the call is an event stream.
+	relay atomic.Pointer[eventRelay]
 }
+
+// exchangeKey is the key of the exchange in its request's context.
+type exchangeKey struct{}
 
 // releaseBody ends the reservation of the body. x may be nil.
 func (x *exchange) releaseBody() {
@@ -75,7 +81,7 @@ func (l *limiter) limitHTTP(next http.Handler, maxBody int64) http.Handler {
 		served, done := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer done()
 		x, id := &exchange{conn: httpConn(r), served: served}, strconv.FormatUint(l.lastExchange.Add(1), 36)
-		r = r.WithContext(metadata.AppendToOutgoingContext(r.Context(), exchangeHeader, id))
+		r = r.WithContext(metadata.AppendToOutgoingContext(context.WithValue(r.Context(), exchangeKey{}, x), exchangeHeader, id))
 		defer x.releaseBody()
 		if err := l.reserveBody(x, r, maxBody); err != nil {
 			w.Header().Set("Retry-After", retryAfter)

@@ -30,7 +30,6 @@ type gateway struct {
 	marshaler  runtime.Marshaler
 	websockets http.Handler
 	conn       *grpc.ClientConn
-	relays     *eventRelays
 	// maxBody bounds the bytes of a request's body, or of a message in the body of
 	// a stream.
 	maxBody int64
@@ -38,9 +37,8 @@ type gateway struct {
 
 // newGateway returns a gateway to the server that dial connects to.
 func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, log *slog.Logger) (*gateway, error) {
-	relays := new(eventRelays)
 	conn, err := grpc.NewClient("passthrough:///gateway",
-		grpc.WithChainStreamInterceptor(relays.intercept),
+		grpc.WithChainStreamInterceptor(relayEvents),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
@@ -49,7 +47,6 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 		return nil, fmt.Errorf("create gateway connection: %w", err)
 	}
 	g := &gateway{
-		relays:  relays,
 		conn:    conn,
 		maxBody: jsonPerByte * int64(maxMessage),
 		marshaler: &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{

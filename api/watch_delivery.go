@@ -30,8 +30,8 @@ func (s *Server) paceEvents(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 	}
 	ctx, paced := ss.Context(), new(eventStream)
 	c := callOf(ctx).conn
-	if grpcConn(ctx) == nil && s.gateway != nil {
-		paced.relay = s.gateway.relays.of(ctx)
+	if x := callOf(ctx).exchange; x != nil {
+		paced.relay = x.relay.Load()
 	}
 	var droppable delivery.Conn
 	if c != nil {
