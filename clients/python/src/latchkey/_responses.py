@@ -23,6 +23,7 @@ WATCH = "/v3/watch"
 
 # etcd's gateway sends these with status 400, and the lock API with 401.
 _LOGIN_ERRORS = ("etcdserver: user name is empty", "etcdserver: revision of auth store is old")
+_RESOURCE_EXHAUSTED = 8
 
 
 @dataclass(frozen=True)
@@ -54,12 +55,16 @@ class Response:
 
     @property
     def quota_full(self) -> bool:
-        """Whether etcd's gateway reports an exceeded quota other than the write rate."""
-        text = self.message
+        """Whether etcd's gateway reports an exceeded quota other than the write rate.
+
+        Only the rate has a retry delay. Proxies can add or drop Retry-After, so the body decides.
+        """
+        details = self.body.get("details")
         return (
             self.status == 429
-            and text.startswith("latchkey: quota exceeded")
-            and not text.endswith("retry later")
+            and self.body.get("code") == _RESOURCE_EXHAUSTED
+            and self.message.startswith("latchkey: quota exceeded")
+            and not (isinstance(details, list) and any(map(_is_retry_info, details)))
         )
 
     def error(self) -> RequestError:
@@ -119,6 +124,10 @@ def _are_grants(request: Json, grants: object) -> bool:
             for grant in grants
         )
     )
+
+
+def _is_retry_info(detail: object) -> bool:
+    return isinstance(detail, dict) and detail.get("@type") == "type.googleapis.com/google.rpc.RetryInfo"
 
 
 def _is_text(value: object) -> bool:

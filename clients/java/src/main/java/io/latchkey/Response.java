@@ -10,6 +10,7 @@ import java.util.Set;
  */
 record Response(int status, JsonNode body, long sent) {
     private static final Set<Integer> RETRYABLE = Set.of(408, 429, 499, 500, 502, 503, 504);
+    private static final int RESOURCE_EXHAUSTED = 8;
     /** The gateway reports these with status 400. */
     private static final Set<String> NEEDS_LOGIN =
             Set.of("etcdserver: user name is empty", "etcdserver: revision of auth store is old");
@@ -43,9 +44,13 @@ record Response(int status, JsonNode body, long sent) {
         throw denied() ? new PermissionDeniedException(message()) : new LatchkeyException(message());
     }
 
-    /** The gateway reports every quota with status 429, but only the write rate recovers by itself. */
+    /**
+     * The gateway reports every quota with status 429, but only the write rate has a retry delay. Proxies can add or
+     * drop Retry-After, so the body decides.
+     */
     private boolean quotaFull() {
-        return message().startsWith("latchkey: quota exceeded") && !message().endsWith("retry later");
+        return body.path("code").asInt() == RESOURCE_EXHAUSTED && message().startsWith("latchkey: quota exceeded")
+                && !body.path("details").findValuesAsText("@type").contains("type.googleapis.com/google.rpc.RetryInfo");
     }
 
     private boolean denied() {

@@ -92,11 +92,14 @@ class ResponsesTest {
     void onlyTheWriteRateOfAQuotaIsRetried() throws Exception {
         withEndpoint(endpoint -> {
             status = 429;
-            String start = "{\"message\":\"latchkey: quota exceeded: prefix a is limited to 1 ";
-            body = start + "writes per second; retry later\"}";
-            assertEquals(5 * Clock.SECOND,
-                    assertThrows(RefusedException.class, () -> endpoint.send(QUERY, false)).retryAfter);
-            body = start + "keys; delete keys or ask the operator to raise the quota\"}";
+            String start = "{\"code\":8,\"message\":\"latchkey: quota exceeded\"";
+            for (String text : List.of("{\"error\":\"latchkey: quota exceeded\"}", "{\"code\":8,\"message\":\"proxy\"}",
+                    start + ",\"details\":[{\"@type\":\"type.googleapis.com/google.rpc.RetryInfo\"}]}", "<html>")) {
+                body = text;
+                assertEquals(5 * Clock.SECOND,
+                        assertThrows(RefusedException.class, () -> endpoint.send(QUERY, false)).retryAfter);
+            }
+            body = start + "}";
             assertThrows(LatchkeyException.class, endpoint.send(QUERY, false)::require);
         });
     }
