@@ -56,7 +56,7 @@ func (s *kvService) review(ctx context.Context, txn *pb.TxnRequest, extra int) (
 	cost := extra + dearestPath(txn, func(put *pb.PutRequest) int { return costPut(put) + kept[put] })
 	if a.tenants != nil {
 		w := tenant.Write{Txn: txn, Kept: kept, Read: s.readAsServer}
-		if a.quota > 0 && a.size()+a.copying.Load()+int64(cost) >= a.quota/100*crowdedPercent {
+		if a.quota > 0 && a.size()+a.tenants.Unreported()+a.copying.Load()+int64(cost) >= a.quota/100*crowdedPercent {
 			w.HistoryFloor = a.quota / 100 * historyPercent
 		}
 		if p.ticket, err = a.tenants.Admit(ctx, w); err != nil {

@@ -62,6 +62,8 @@ type part struct {
 	poll uint64
 	// silent means that the last measurement failed, and retired that the shard has left the map.
 	silent, retired bool
+	// remote means that the node had no replica of the shard at the last measurement.
+	remote bool
 }
 
 // follow gives the account a part for each shard of a map that can hold its keys.
@@ -127,14 +129,16 @@ func (a *account) awaitedSuccessors(old *part) (next []*part) {
 	return next
 }
 
-// wrote records the growth by a completed put, until a later measurement of its shard includes it.
-func (a *account) wrote(key []byte, growth usage) {
+// wrote records the growth by a completed put, until a later measurement of its shard includes it. It reports
+// whether that shard is remote.
+func (a *account) wrote(key []byte, growth usage) (remote bool) {
 	for _, p := range a.parts {
 		if !p.retired && p.span.Contains(key) {
 			p.written, a.unmeasured = p.written.plus(growth), a.unmeasured.plus(growth)
-			return
+			return p.remote
 		}
 	}
+	return false
 }
 
 // overSpace returns the limit that growth would exceed on top of a usage, or nil. A limit that the write does

@@ -169,9 +169,13 @@ func (t *Ticket) Done(resp *pb.TxnResponse) {
 	}
 	puts := make(map[*account]int64)
 	eachPutOnPath(t.w.Txn, resp, func(put *pb.PutRequest, _ *pb.ResponseOp) {
+		remote := false
 		for a := range t.index.of(put.GetKey()) {
-			a.wrote(put.GetKey(), t.growth(put))
+			remote = a.wrote(put.GetKey(), t.growth(put)) || remote
 			puts[a]++
+		}
+		if remote {
+			t.e.unreported[0].Add(int64(len(put.GetKey()) + len(put.GetValue()) + t.w.Kept[put]))
 		}
 	})
 	for a, c := range t.estimated {

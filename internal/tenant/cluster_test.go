@@ -23,6 +23,7 @@ import (
 )
 
 // cluster is three gateways in fake time. The first leads the only shard, which the cluster itself implements.
+// The third has no replica.
 type cluster struct {
 	t     *testing.T
 	nodes []*Enforcer
@@ -58,7 +59,13 @@ func run(t *testing.T, test func(*cluster), quotas ...quota.Quota) {
 		log := slog.New(slog.NewTextHandler(&c.log, nil))
 		for node := range uint64(3) {
 			e := Start(Config{
-				Self: node + 1, State: c.state.Load, Log: log, Replica: func(uint64) Replica { return c }, Leader: c.leader,
+				Self: node + 1, State: c.state.Load, Log: log, Leader: c.leader,
+				Replica: func(uint64) Replica {
+					if node == 2 {
+						return nil
+					}
+					return c
+				},
 				Call: func(ctx context.Context, node uint64, r []byte) ([]byte, error) { return c.nodes[node-1].Serve(ctx, r) },
 			})
 			t.Cleanup(e.Close)

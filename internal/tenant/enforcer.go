@@ -36,6 +36,8 @@ type Config struct {
 type Enforcer struct {
 	c     Config
 	table atomic.Pointer[table]
+	// unreported holds the parts of Unreported by interval, the current one first. Writers hold mu.
+	unreported [reportLag]atomic.Int64
 
 	// mu protects the accounts and the fields below. Nothing blocks while it is held.
 	mu     sync.Mutex
@@ -137,6 +139,7 @@ func (e *Enforcer) tick() {
 	shards := e.byShard(t.accounts, true)
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.ageUnreportedLocked()
 	maps.DeleteFunc(e.meters, func(_ Replica, m *meter) bool { return m.expire() })
 	for shard, accounts := range shards {
 		e.startLocked(task{shard: shard}, func() { e.poll(e.ctx, shard, accounts) })

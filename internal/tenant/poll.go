@@ -111,7 +111,7 @@ func (e *Enforcer) poll(ctx context.Context, shard uint64, accounts []*account) 
 	}
 	e.mu.Unlock()
 
-	result := e.askLeader(ctx, r)
+	result, remote := e.askLeader(ctx, r), e.c.Replica(shard) == nil
 	if ctx.Err() != nil {
 		return // this says nothing about the shard
 	}
@@ -123,6 +123,7 @@ func (e *Enforcer) poll(ctx context.Context, shard uint64, accounts []*account) 
 			if p.silent = result == nil; !p.silent {
 				p.used, p.covered, p.poll = result[i], written[i], number
 			}
+			p.remote = remote
 			a.sum()
 		}
 	}

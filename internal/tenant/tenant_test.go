@@ -221,3 +221,19 @@ func TestAMeasurementLeavesAFrozenLeader(t *testing.T) {
 		}
 	}, quota.Quota{Prefix: app, Keys: 5})
 }
+
+func TestPutsToARemoteShardCountUntilReported(t *testing.T) {
+	run(t, func(c *cluster) {
+		for node, want := range []int64{0, 0, 100} {
+			c.write(node, put("a/1", 100))
+			time.Sleep(time.Second)
+			if got := c.nodes[node].Unreported(); got != want {
+				c.t.Errorf("gateway %d: %d bytes, want %d", node, got, want)
+			}
+		}
+		time.Sleep(2 * time.Second)
+		if got := c.nodes[2].Unreported(); got != 0 {
+			c.t.Errorf("%d bytes remain", got)
+		}
+	}, quota.Quota{Prefix: app, Bytes: 1000}, quota.Quota{Prefix: []byte("a"), Bytes: 1000})
+}
