@@ -2,13 +2,13 @@ package api
 
 import (
 	"context"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/tenant"
+	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // From crowdedPercent of the store's quota on, the history of tenants is limited. This lies above the
@@ -94,8 +94,8 @@ var thenPath, elsePath = &pb.TxnResponse{Succeeded: true}, &pb.TxnResponse{}
 // they may be stale.
 func (s *kvService) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept map[*pb.PutRequest]int, err error) {
 	kept = make(map[*pb.PutRequest]int)
-	anyPut(txn, func(put *pb.PutRequest) bool {
-		if put.GetIgnoreValue() {
+	mvcc.EachPut(txn, func(put *pb.PutRequest) {
+		if err == nil && put.GetIgnoreValue() {
 			err = s.admit.withMemory(ctx, func(ctx context.Context) error {
 				resp, err := s.store.Peek(ctx, &pb.RangeRequest{Key: put.GetKey()}, 0)
 				for _, kv := range resp.GetKvs() {
@@ -104,7 +104,6 @@ func (s *kvService) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept ma
 				return err
 			})
 		}
-		return err != nil
 	})
 	return kept, err
 }
@@ -129,12 +128,9 @@ func (a *admission) withMemory(ctx context.Context, read func(context.Context) e
 }
 
 // anyPut reports whether a put in any branch satisfies match.
-func anyPut(txn *pb.TxnRequest, match func(*pb.PutRequest) bool) bool {
-	matches := func(op *pb.RequestOp) bool {
-		put, nested := op.GetRequestPut(), op.GetRequestTxn()
-		return put != nil && match(put) || nested != nil && anyPut(nested, match)
-	}
-	return slices.ContainsFunc(txn.GetSuccess(), matches) || slices.ContainsFunc(txn.GetFailure(), matches)
+func anyPut(txn *pb.TxnRequest, match func(*pb.PutRequest) bool) (found bool) {
+	mvcc.EachPut(txn, func(put *pb.PutRequest) { found = found || match(put) })
+	return found
 }
 
 func txnOfPut(put *pb.PutRequest) *pb.TxnRequest {
