@@ -36,7 +36,8 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 			return nil, err
 		}
 		if ttl == 0 || !e.Own || s.leaseTTL(ttl) == e.TTL {
-			return s.renewHolder(ctx, e, ttl)
+			l, now, _, err := s.renewEntry(ctx, e)
+			return renewalResult(now, l, ttl, err)
 		}
 		began := s.now()
 		e.TTL = s.leaseTTL(ttl)
@@ -79,19 +80,14 @@ func (s *Service) renewUnchanged(ctx context.Context, name, client string, token
 	switch {
 	case err != nil:
 		return nil, err
-	case now == nil, now.mod != e.mod, errors.Is(failed, ErrLost):
+	case now == nil, now.mod != e.mod:
 		return nil, ErrNotHolder
-	case failed != nil:
-		return nil, failed
-	case !e.Own && ttl > l.TTL:
-		return nil, beyondSession("extend_time_ms", l.TTL)
 	}
-	return &Session{l, e.Lease}, nil
+	return renewalResult(e, l, ttl, failed)
 }
 
-// renewHolder renews a holder's lease without changing its TTL.
-func (s *Service) renewHolder(ctx context.Context, e *Standing, ttl time.Duration) (*Session, error) {
-	l, e, _, err := s.renewEntry(ctx, e)
+// renewalResult returns RenewLock's result for a renewal that has kept the lease's TTL. ttl is the requested one.
+func renewalResult(e *Standing, l Life, ttl time.Duration, err error) (*Session, error) {
 	switch {
 	case errors.Is(err, ErrLost):
 		return nil, ErrNotHolder
