@@ -139,7 +139,7 @@ func TestGrowingResponsesAllFinish(t *testing.T) {
 					attempts++
 					for part := 0; part < 128 && err == nil; part++ {
 						time.Sleep(time.Millisecond)
-						err = m.Charge(ctx, 128<<10)
+						err = m.Charge(ctx, m.Most()/128)
 					}
 					return err
 				})
@@ -150,4 +150,14 @@ func TestGrowingResponsesAllFinish(t *testing.T) {
 		}
 		wg.Wait()
 	})
+}
+
+// A node with 1 GiB can send these responses, and did so before it had budgets.
+func TestLargestResponses(t *testing.T) {
+	for copies, size := range map[int64]int64{2: 447 << 20, 6: 149 << 20} {
+		m := NewSet(Limits{Memory: 1 << 30}).Meter(copies)
+		if err := m.Charge(t.Context(), size); err != nil {
+			t.Errorf("%d bytes in %d copies: %v", size, copies, err)
+		}
+	}
 }
