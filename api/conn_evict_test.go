@@ -72,6 +72,7 @@ func TestLeakedConnectionsMakeRoom(t *testing.T) {
 func (l *limited) postPart(size, sent int) net.Conn {
 	c, err := l.listener.Dial()
 	check(l.t, err)
+	check(l.t, c.SetWriteDeadline(time.Now().Add(time.Second)))
 	head := "POST /v3/kv/put HTTP/1.1\r\nHost: test\r\nContent-Length: " + strconv.Itoa(size) + "\r\n\r\n"
 	_, _ = c.Write([]byte(head + strings.Repeat(" ", sent)))
 	return c
