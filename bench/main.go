@@ -29,6 +29,8 @@
 //	fanout     one client writes a key that all the others watch; an operation is
 //	           one event delivered, its time from the write to the delivery
 //	events     the same with keys all over the keyspace, and watches of all of it
+//	heartbeat  the clients update -keys keys of 470 bytes in turn by compare-and-swap, beside three
+//	           watchers that ask for previous values and a compaction every 10 s
 package main
 
 import (

@@ -39,6 +39,7 @@ var works = map[string]prepare{
 	"resume":    resume,
 	"fanout":    fanout,
 	"events":    events,
+	"heartbeat": heartbeats,
 }
 
 func workNames() []string { return slices.Sorted(maps.Keys(works)) }
