@@ -20,10 +20,7 @@ const (
 	cancelPause   = time.Second
 )
 
-// rechecks is how often recheckLater looks for a late command. Its pauses double from cancelPause, to a minute in total.
-const rechecks = 6
-
-// maxRetrying bounds the retried cancellations at one node, and separately the rechecked ones.
+// maxRetrying bounds those retries at one node.
 const maxRetrying = MaxWaiters
 
 // cancel removes a failed attempt from all queues. It returns an error if it may still be listed.
@@ -47,8 +44,6 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 			err := t.withdrawInTurn(ctx)
 			if err != nil {
 				t.withdrawLater()
-			} else {
-				t.recheckLater()
 			}
 			return err
 		})
@@ -92,7 +87,6 @@ func (t *ticket) withdraw(ctx context.Context) error {
 		if !listed {
 			return nil, nil
 		}
-		t.unsettled = false
 		e := *found
 		e.Calls = calls
 		return e.holdsCommand(), nil
@@ -134,30 +128,8 @@ func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.
 // withdrawLater retries a failed withdrawal in the background.
 func (t *ticket) withdrawLater() {
 	if limit := t.s.admit(t.s.retrying, t.name); limit != nil {
-		t.s.background(limit, func() {
-			if t.s.persist(cancelPause, t.key, t.withdraw) {
-				t.recheckLater()
-			}
-		})
+		t.s.background(limit, func() { t.s.persist(cancelPause, t.key, t.withdraw) })
 	}
-}
-
-// recheckLater repeats a withdrawal that found nothing after a command with an unknown outcome. The command may
-// still be in the network or in the leader's log, and apply afterwards. The caller must not use the ticket again.
-func (t *ticket) recheckLater() {
-	if !t.unsettled || !t.s.rechecking.TryAcquire(1) {
-		return
-	}
-	t.s.background(t.s.rechecking, func() {
-		for i := 0; t.unsettled; i++ {
-			if i == rechecks || !t.s.persist(cancelPause<<i, t.key, t.withdraw) {
-				return
-			}
-		}
-		if t.leaving == parking {
-			t.s.expireParked(t.key)
-		}
-	})
 }
 
 // background runs work unless the service is closed, and then releases the caller's unit of limit.

@@ -24,8 +24,6 @@ type ticket struct {
 
 	// wrote is set once a command of the ticket may have applied.
 	wrote bool
-	// unsettled is set if a command had an unknown outcome, until a cancellation finds the attempt listed.
-	unsettled bool
 	// entry is the queue entry as last seen, and nil until the attempt is listed in it. rev is the highest
 	// revision seen.
 	entry *Standing
@@ -170,7 +168,6 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	}
 	if err != nil {
 		t.wrote = t.wrote || !t.s.host.Rejected(err)
-		t.unsettled = !t.s.notApplied(err)
 		return 0, err
 	}
 	if result.Status == lockcmd.NotResizable {

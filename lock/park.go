@@ -43,21 +43,15 @@ func (a *attempt) expectsRetry(ctx context.Context, cause error) bool {
 func (t *ticket) park(ctx context.Context, limit *semaphore.Weighted) error {
 	s, key := t.s, t.key
 	t.leaving = parking
-	var pending *ticket // a settled ticket is not kept in memory
+	var again func(context.Context) error
 	err := s.depart(ctx, key, t.withdraw)
 	if err != nil {
-		pending = t
-	} else {
-		t.recheckLater()
+		again = t.withdraw
 	}
 	s.background(limit, func() {
-		if pending != nil {
-			if !s.persist(cancelPause, key, pending.withdraw) {
-				return
-			}
-			pending.recheckLater()
+		if again == nil || s.persist(cancelPause, key, again) {
+			s.expireParked(key)
 		}
-		s.expireParked(key)
 	})
 	return err
 }

@@ -88,8 +88,8 @@ type Service struct {
 	now func() time.Time
 
 	shardOf func(key []byte) uint64
-	// waiting enforces MaxWaiters, parked maxParked, and retrying and rechecking maxRetrying.
-	waiting, parked, retrying, rechecking *semaphore.Weighted
+	// waiting enforces MaxWaiters, parked maxParked, and retrying maxRetrying.
+	waiting, parked, retrying *semaphore.Weighted
 	// trying enforces maxTrying, by lock name.
 	trying gates[string]
 
@@ -156,8 +156,7 @@ func New(c Config) *Service {
 	return &Service{
 		commands: lockcmd.StoreOf(c.Store), host: host, waiting: semaphore.NewWeighted(MaxWaiters), parked: semaphore.NewWeighted(maxParked),
 		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now,
-		retrying: semaphore.NewWeighted(maxRetrying), rechecking: semaphore.NewWeighted(maxRetrying),
-		shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
+		retrying: semaphore.NewWeighted(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}
 }
