@@ -21,14 +21,23 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// Sizes of the state's Pebble. What is hot is small; what is cold is on disk.
+// Sizes of the state's Pebble.
 const (
-	stateCache    = 16 << 20
 	stateMemtable = 8 << 20
+	// Blocks get one part in blockCacheShare of the memory limit, between these bounds.
+	blockCacheShare = 16
+	minBlockCache   = 4 << 20
+	maxBlockCache   = 64 << 20
 )
 
+// stateCache returns the size of Pebble's cache for a memory limit, which is 0 if unknown. Pebble charges two
+// memtables to the cache: the current one, and one that it flushes or keeps for reuse.
+func stateCache(memory int64) int64 {
+	return 2*stateMemtable + min(max(cmp.Or(memory/blockCacheShare, maxBlockCache), minBlockCache), maxBlockCache)
+}
+
 func (n *Node) openState(o *Options) error {
-	cache := pebble.NewCache(stateCache)
+	cache := pebble.NewCache(stateCache(limitsOf(o.Config).Memory))
 	defer cache.Unref()
 	options := raft.StateOptions(o.StateFS, pebbleLogger{log: o.Log, fatal: o.Fatal})
 	options.Cache, options.MemTableSize, options.MaxOpenFiles = cache, stateMemtable, stateFiles()
