@@ -3,6 +3,7 @@ package mvcc
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -100,34 +101,52 @@ type sweepRun struct {
 	batch *pebble.Batch
 	// next follows the last change that was dealt with.
 	next stamp
+	// changes has the storage keys of the versions that the collected changes wrote.
+	changes [][]byte
 	// removed is the logical size of the versions removed and versions their number.
 	removed, versions int64
 	buf               []byte
 }
 
-// run walks history from r.next to the bound, for at most limit changes and the rest
+// run sweeps the next changes and reports whether it reached the bound. It visits them in key order, so that it
+// reads each block once. Any order has the same result, because the iterator does not see the batch.
+func (r *sweepRun) run(limit int) (finished bool, err error) {
+	if finished, err = r.collect(limit); err != nil {
+		return false, err
+	}
+	slices.SortFunc(r.changes, bytes.Compare)
+	iter, err := r.s.db.NewIter(r.s.layout.versionBounds())
+	if err != nil {
+		return false, err
+	}
+	defer func() { err = closeAfter(iter, err) }()
+	versions := newForward(iter)
+	for _, version := range r.changes {
+		if err := r.change(&versions, version); err != nil {
+			return false, err
+		}
+	}
+	return finished, nil
+}
+
+// collect walks history from r.next to the bound, for at most limit changes and the rest
 // of an entry, and reports whether it got there. Each change makes the versions before
 // it superfluous, so that history leads to all there is to remove.
-func (r *sweepRun) run(limit int) (finished bool, err error) {
+func (r *sweepRun) collect(limit int) (finished bool, err error) {
 	l := r.s.layout
 	h, err := openHistory(r.s.db, l, r.next, r.bound)
 	if err != nil {
 		return false, err
 	}
 	defer func() { err = closeAfter(h, err) }()
-	versions, err := r.s.db.NewIter(l.versionBounds())
-	if err != nil {
-		return false, err
-	}
-	defer func() { err = closeAfter(versions, err) }()
 	begun := false // within an entry
-	for h.next() {
-		if limit--; !begun && (limit < 0 || r.batch.Len() >= maxSweepBytes) {
+	for size := 0; h.next(); {
+		if limit--; !begun && (limit < 0 || r.batch.Len()+size >= maxSweepBytes) {
 			return false, nil
 		}
-		if err := r.change(versions, h.key, h.at); err != nil {
-			return false, err
-		}
+		version := l.appendVersion(make([]byte, 0, l.versionLen(h.key)), h.key, h.at.rev, h.at.sub)
+		r.changes = append(r.changes, version)
+		size += 2 * len(version) // a tombstone and its predecessor
 		r.next = h.at.next()
 		if begun = h.left > 0; begun {
 			continue
@@ -141,13 +160,16 @@ func (r *sweepRun) run(limit int) (finished bool, err error) {
 	return h.err == nil, h.err
 }
 
-// change removes what the change of key at at makes superfluous: the version
+// change removes what the change with a storage key makes superfluous: the version
 // before it, and itself if it is a tombstone. What comes before those has gone
 // when their own changes were looked at, or goes with them in this batch.
-func (r *sweepRun) change(versions *pebble.Iterator, key []byte, at stamp) error {
-	r.buf = r.s.layout.appendVersion(r.buf[:0], key, at.rev, at.sub)
-	head := r.buf[:len(r.buf)-stampLen]
-	if !versions.SeekGE(r.buf) || !bytes.Equal(versions.Key(), r.buf) {
+func (r *sweepRun) change(versions *forward, version []byte) error {
+	key, head, at, err := r.s.layout.splitVersion(r.buf[:0], version)
+	if err != nil {
+		return err
+	}
+	r.buf = key
+	if !versions.to(version) || !bytes.Equal(versions.Key(), version) {
 		if err := versions.Error(); err != nil {
 			return err
 		}
@@ -162,7 +184,7 @@ func (r *sweepRun) change(versions *pebble.Iterator, key []byte, at stamp) error
 		return versions.Error()
 	}
 	k := versions.Key()
-	if len(k) != len(r.buf) || !bytes.HasPrefix(k, head) {
+	if len(k) != len(version) || !bytes.HasPrefix(k, head) {
 		return nil
 	}
 	if prev := stampDesc(k[len(head):]); prev.rev < r.bound {
@@ -173,7 +195,7 @@ func (r *sweepRun) change(versions *pebble.Iterator, key []byte, at stamp) error
 
 // remove removes the version that versions stands on, if it is a tombstone or
 // not as dead says.
-func (r *sweepRun) remove(versions *pebble.Iterator, key []byte, at stamp, dead bool) error {
+func (r *sweepRun) remove(versions *forward, key []byte, at stamp, dead bool) error {
 	b, err := versions.ValueAndErr()
 	if err != nil {
 		return err

@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// sweepStep bounds the changes that one step looks at.
-	sweepStep = 1000
+	// sweepStep bounds the changes that one step looks at. Larger steps read fewer blocks, but each shard's
+	// step takes about 200 bytes per change.
+	sweepStep = 8192
 	// sweepPause lies between two steps, so that requests are served between
 	// them, and before another look at versions that readers hold.
 	sweepPause = 5 * time.Millisecond
