@@ -110,6 +110,9 @@ var figures = []group{
 		{key: "fanout-500", title: "event of a key to 500 watches", work: work("fanout", 500), shards: sixteen, metric: p99},
 		{key: "events-20", title: "event to 20 watches over everything, 200 puts/s", work: work("events", 20, "-every", "5ms"), shards: []int{1, 4, 32}, metric: p50},
 	}},
+	{title: "Three nodes, Kubernetes' node heartbeats", nodes: 3, figures: []figure{
+		{key: "heartbeat", title: "100,000 keys, 512 clients", work: work("heartbeat", 512, "-keys", "100000"), shards: []int{1, 4}, metric: rate},
+	}},
 	{title: "One node", nodes: 1, figures: []figure{
 		{key: "alone-put-1", title: "put, 1 client", work: work("put", 1), shards: sixteen, metric: p50},
 		{key: "alone-put-8", title: "put, 8 clients", work: work("put", 8), shards: sixteen, metric: p50},
