@@ -28,9 +28,11 @@ type scanLimits struct {
 	narrow int
 	// slice is the size of a shared slice.
 	slice int
+	// backlog is the length of a queue above which its batches are merged.
+	backlog int
 }
 
-var defaultScanLimits = scanLimits{step: 10_000, quick: 512, sparse: 128, narrow: 32, slice: 8192}
+var defaultScanLimits = scanLimits{step: 10_000, quick: 512, sparse: 128, narrow: 32, slice: 8192, backlog: maxQueuedBatches}
 
 // catchUp reads the next batch of a lagging watcher from history.
 type catchUp struct {

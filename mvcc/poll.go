@@ -10,6 +10,8 @@ import (
 type Pacer interface {
 	// Admit reports whether events of this size may be queued. If not, their watcher reads them from history later.
 	Admit(bytes int) bool
+	// Roomy reports whether there is memory to send a batch above 16 KiB now.
+	Roomy() bool
 	// Charge adds to the size of the queued events, and to the memory that they take. The two differ because
 	// watchers share events: one pacer may release memory that another pacer of the node was charged.
 	Charge(bytes, memory int)
@@ -80,6 +82,9 @@ func pop(list *[]*watcher) *watcher {
 // pollLocked returns the next batch of w, if there is one. hub.mu must be held;
 // it is released while history is read.
 func (g *Group) pollLocked(w *watcher) (WatchBatch, bool, error) {
+	if g.pacer != nil && len(w.queue) > g.s.scanLimits.backlog && w.queue[0].shared != nil {
+		return w.takeBacklogLocked(), true, nil
+	}
 	if len(w.queue) > 0 {
 		return w.takeLocked(), true, nil
 	}

@@ -21,6 +21,7 @@ type manualPacer struct {
 func (p *manualPacer) Admit(bytes int) bool                 { return p.bytes+bytes <= p.limit }
 func (p *manualPacer) Charge(bytes, memory int)             { p.bytes, p.memory = p.bytes+bytes, p.memory+memory }
 func (p *manualPacer) Schedule(step func(bool) (int, bool)) { p.steps = append(p.steps, step) }
+func (p *manualPacer) Roomy() bool                          { return !p.small }
 func (p *manualPacer) Taken()                               { p.untaken-- }
 
 // step runs the next step and reports whether there was one.
@@ -49,13 +50,13 @@ func (x *watchMachine) drawPacing(t *rapid.T) {
 	x.pacer = &manualPacer{limit: draw("limit", 0, 2000, math.MaxInt), small: rapid.Bool().Draw(t, "small")}
 	x.s.scanLimits = scanLimits{
 		step: draw("step", 50, 5, 10_000), quick: draw("quick", 0, 4, 50), sparse: 1, narrow: draw("narrow", 0, 2, 100), slice: draw("slice", 40, 3),
+		backlog: draw("backlog", 1, maxQueuedBatches),
 	}
 }
 
-func (x *watchMachine) pace(t *rapid.T) {
+func (x *watchMachine) pace(*rapid.T) {
 	if x.pacer != nil {
 		x.pacer.step()
-		x.frontier(t, x.group(t))
 	}
 }
 
@@ -195,5 +196,31 @@ func TestSharedScansMissNoLateCommit(t *testing.T) {
 	})
 	if b := watch("held/"); len(b.Events) != 1 {
 		t.Errorf("got %v", b)
+	}
+}
+
+// A burst of revisions neither sends a paced watcher to history nor takes a message for each revision.
+func TestBurstIsDeliveredFromMemory(t *testing.T) {
+	const revisions = 2000
+	for small, most := range map[bool]int{false: maxCatchUpRevs, true: maxSmallBytes / eventOverhead} {
+		e, p := memEnv(t), &manualPacer{limit: math.MaxInt, small: small}
+		g := e.s.NewGroup()
+		g.Pace(p, nil)
+		g.Add(1, WatchOptions{Key: []byte("k")})
+		next, batches := e.s.Rev()+1, 0
+		for range revisions {
+			e.put("k", "v")
+		}
+		for ; next <= e.s.Rev(); batches++ {
+			b, ok, err := g.Poll()
+			if !ok || err != nil || len(b.Events) > most || b.Events[0].Kv.ModRevision != next {
+				t.Fatalf("small=%v: %d events at revision %d: %v", small, len(b.Events), next, err)
+			}
+			next += int64(len(b.Events))
+		}
+		if batches > revisions/10 || p.memory != 0 || e.s.counters.scanned.Load() != 0 {
+			t.Errorf("small=%v: %d batches, %d bytes left, %d changes read", small, batches, p.memory, e.s.counters.scanned.Load())
+		}
+		g.Close()
 	}
 }

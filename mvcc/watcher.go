@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
@@ -42,7 +43,7 @@ type WatchBatch struct {
 	// Places are the places of events among all changes of their revision, over whichever
 	// stores those are; nil unless asked for.
 	Places []uint32
-	// Rev is the revision for the header: that of the events when they are live,
+	// Rev is the revision for the header: that of the last event when they are live,
 	// the store's when they come from history.
 	Rev int64
 	// CompactRev, if not 0, says that history the watcher needed is compacted up
@@ -74,6 +75,9 @@ const (
 	// One batch is queued however large.
 	maxQueuedBatches = 128
 	maxQueuedBytes   = 1 << 20
+	// A pacer bounds the memory of all queues together, so each has room for several applied batches.
+	maxPacedBatches = 4096
+	maxPacedBytes   = 4 << 20
 	// keptQueue is the room, in batches, that an empty queue may hold on to.
 	keptQueue = 2
 	// eventOverhead is what a queued event counts beside its key and value.
@@ -153,6 +157,14 @@ func (w *watcher) drops(dead bool) bool {
 	return w.opts.NoPut
 }
 
+// hasRoom reports whether the queue can take another batch.
+func (w *watcher) hasRoom(size int) bool {
+	if w.group.pacer != nil {
+		return len(w.queue) < maxPacedBatches && w.bytes+size <= maxPacedBytes
+	}
+	return len(w.queue) < maxQueuedBatches && w.bytes+size <= maxQueuedBytes
+}
+
 // enqueueLocked queues e, or makes the watcher a lagging one and returns false;
 // the hub has it still. hub.mu must be held.
 func (w *watcher) enqueueLocked(e *liveEvent) bool {
@@ -160,7 +172,7 @@ func (w *watcher) enqueueLocked(e *liveEvent) bool {
 	size := e.bytes(w.opts.PrevKV)
 	last, pacer := len(w.queue)-1, w.group.pacer
 	continues := last >= 0 && w.queue[last].rev == rev
-	fits := continues || last < 0 || len(w.queue) < maxQueuedBatches && w.bytes+size <= maxQueuedBytes
+	fits := continues || last < 0 || w.hasRoom(size)
 	var events []*mvccpb.Event
 	if fits && (pacer == nil || pacer.Admit(size)) {
 		events, _ = e.event(w.opts.PrevKV) // the read from history reports a failure
@@ -318,4 +330,23 @@ func (w *watcher) takeLocked() WatchBatch {
 		w.queue = w.queue[:0]
 	}
 	return WatchBatch{ID: w.id, Events: q.events, Places: q.places, Rev: q.header}
+}
+
+// takeBacklogLocked is takeLocked for a long queue of a paced group. It merges live batches up to the size of one from
+// history, because a message for each revision cannot keep up with a saturated node. hub.mu must be held.
+func (w *watcher) takeBacklogLocked() WatchBatch {
+	limit, before := maxSmallBytes, w.bytes
+	if w.group.pacer.Roomy() {
+		limit = maxCatchUpBytes
+	}
+	b := w.takeLocked()
+	b.Events = slices.Clip(b.Events) // other watchers share the array
+	for revs := 1; revs < maxCatchUpRevs && len(w.queue) > 0; revs++ {
+		if q := &w.queue[0]; q.shared == nil || before-w.bytes+q.bytes > limit {
+			break
+		}
+		next := w.takeLocked()
+		b.Events, b.Places, b.Rev = append(b.Events, next.Events...), append(b.Places, next.Places...), next.Rev
+	}
+	return b
 }

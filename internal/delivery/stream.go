@@ -128,6 +128,13 @@ func (s *Stream) Admit(bytes int) bool {
 	return all <= n.maxQueued && (s.feed || own*s.siblings.Load()*n.clients.Load() <= n.maxQueued/2)
 }
 
+// Roomy reports whether the events budget has room for a large batch. It reserves nothing.
+func (s *Stream) Roomy() bool {
+	grant, ok := s.node.events.TryAcquire(s.ctx, stepBytes)
+	grant.Release()
+	return ok
+}
+
 // Charge adds to the size and the memory of the queued events. Released memory counts until the next Settle.
 func (s *Stream) Charge(bytes, memory int) {
 	if s.queued.Add(int64(bytes)); memory < 0 {
