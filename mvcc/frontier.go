@@ -32,6 +32,9 @@ func (g *Group) Frontier() (rev int64, behind map[int64]int64, ok bool) {
 		for _, w := range g.ready {
 			note(w)
 		}
+		for _, w := range g.untried { // it may have been synced and have queued events since
+			note(w)
+		}
 		for w := range g.lagging {
 			note(w)
 		}

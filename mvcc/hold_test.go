@@ -15,7 +15,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // heldKeys is a transaction of the model that is not settled.
@@ -286,21 +285,17 @@ func (x *holdMachine) shift(t *rapid.T, i, n int) {
 }
 
 func TestHoldModel(t *testing.T) {
-	for i := range 10 {
-		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			testenv.Check(t, func(t *rapid.T) {
-				runWatchMachine(t, func(w *watchMachine) map[string]func(*rapid.T) {
-					x := &holdMachine{watchMachine: w}
-					x.inserted = x.shift
-					return map[string]func(*rapid.T){
-						"begin": x.begin, "begin again": x.begin, "abort": x.abort, "settle": x.settleOne, "settle again": x.settleOne,
-						"resolve": x.resolve, "hash held": x.hashHeld, "range": x.rangeNow, "stream": x.stream, "read txn": x.readTxn,
-						"hold": x.hold, "release": x.release, "reload": x.reload,
-					}
-				})
-			})
+	checkRounds(t, 10, func(t *rapid.T) {
+		runWatchMachine(t, func(w *watchMachine) map[string]func(*rapid.T) {
+			x := &holdMachine{watchMachine: w}
+			x.inserted = x.shift
+			return map[string]func(*rapid.T){
+				"begin": x.begin, "begin again": x.begin, "abort": x.abort, "settle": x.settleOne, "settle again": x.settleOne,
+				"resolve": x.resolve, "hash held": x.hashHeld, "range": x.rangeNow, "stream": x.stream, "read txn": x.readTxn,
+				"hold": x.hold, "release": x.release, "reload": x.reload,
+			}
 		})
-	}
+	})
 }
 
 // A hold is what it was after a restart, and one of a later form stops the store.

@@ -483,8 +483,19 @@ func (x *machine) check(t *rapid.T) {
 }
 
 func TestModel(t *testing.T) {
-	for i := range 10 {
-		t.Run(fmt.Sprint(i), func(t *testing.T) { testenv.Check(t, checkMachine) })
+	checkRounds(t, 10, checkMachine)
+}
+
+// checkRounds checks a property several times. All rounds have the same seed, so each discards a different number of draws.
+func checkRounds(t *testing.T, rounds int, property func(*rapid.T)) {
+	t.Helper()
+	for i := range rounds {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			testenv.Check(t, func(t *rapid.T) {
+				rapid.SliceOfN(rapid.Bool(), 500*i, 500*i).Draw(t, "discarded")
+				property(t)
+			})
+		})
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 
 // watchCheck follows one watcher and compares what it gets with the model.
@@ -283,9 +282,7 @@ func (x *watchMachine) reload(t *rapid.T) {
 }
 
 func TestWatchModel(t *testing.T) {
-	for i := range 5 {
-		t.Run(fmt.Sprint(i), func(t *testing.T) { testenv.Check(t, checkWatchMachine) })
-	}
+	checkRounds(t, 5, checkWatchMachine)
 }
 
 func checkWatchMachine(t *rapid.T) { runWatchMachine(t, nil) }
@@ -308,6 +305,11 @@ func runWatchMachine(t *rapid.T, more func(x *watchMachine) map[string]func(*rap
 		"compact": x.compactSome, "publish": x.publish, "publish again": x.publish, "sweep": x.sweepSome, "reload": x.reload,
 		"add": x.add, "add again": x.add, "add more": x.add, "remove": x.remove, "poll": x.poll, "poll again": x.poll, "drain": x.drain, "early": x.early,
 		"close group": x.closeGroup, "pace": x.pace,
+		"": func(t *rapid.T) { // runs after every action
+			for _, g := range x.groups {
+				x.frontier(t, g)
+			}
+		},
 	}
 	if more != nil {
 		maps.Copy(actions, more(x))
@@ -326,5 +328,22 @@ func runWatchMachine(t *rapid.T, more func(x *watchMachine) map[string]func(*rap
 	if len(h.groups) != 0 || len(h.points) != 0 || h.ranges.Len() != 0 || h.synced != 0 || h.lagging != 0 || len(h.parked) != 0 || h.queued != 0 {
 		t.Fatalf("%d groups, %d points, %d ranges, %d, %d and %d watchers, %d events after all groups are closed",
 			len(h.groups), len(h.points), h.ranges.Len(), h.synced, h.lagging, len(h.parked), h.queued)
+	}
+}
+
+// A reload lists a watcher for a read of history, but may sync it at once. Its next events hold back the frontier.
+func TestFrontierAfterAReload(t *testing.T) {
+	e := memEnv(t)
+	g := e.s.NewGroup()
+	defer g.Close()
+	g.Pace(&manualPacer{limit: maxQueuedBytes}, nil)
+	g.Add(1, WatchOptions{Key: []byte("k")})
+	e.s.BeginReload()
+	if err := e.s.Reload(); err != nil {
+		t.Fatal(err)
+	}
+	e.put("k", "v")
+	if rev, behind, _ := g.Frontier(); behind[1] != rev-1 {
+		t.Errorf("the frontier is %d with the exceptions %v, but that revision was not polled", rev, behind)
 	}
 }
