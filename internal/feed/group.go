@@ -38,6 +38,8 @@ type Group struct {
 	scheduled bool
 	reserved  *watcher
 	expiry    *time.Timer
+	// needsStep says that the last Poll left a refused watcher waiting. If not, a scheduled step does nothing.
+	needsStep bool
 }
 
 // watcher is one watch. The feed's mutex protects it.

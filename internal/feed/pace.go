@@ -37,7 +37,8 @@ func (g *Group) retryLocked() {
 		g.reopenLocked()
 	}
 	// A merged watcher may stop polling after a queued batch, and the reservation would hold up its other shards.
-	if len(g.refused) > 0 && len(g.refused[0].queue) == 0 && !g.scheduled && g.reserved == nil {
+	g.needsStep = len(g.refused) > 0 && len(g.refused[0].queue) == 0 && g.reserved == nil
+	if g.needsStep && !g.scheduled {
 		g.scheduled = true
 		g.pacer.Schedule(g.step)
 	}
@@ -53,7 +54,7 @@ func (g *Group) reopenLocked() {
 func (g *Group) step(small bool) (bytes int, ok bool) {
 	g.f.mu.Lock()
 	defer g.f.mu.Unlock()
-	if len(g.refused) == 0 || g.refused[0].ended {
+	if !g.needsStep || len(g.refused) == 0 || g.refused[0].ended {
 		g.scheduled = false
 		g.notify()
 		return 0, true

@@ -122,3 +122,38 @@ func TestUnpolledWatcherReservesNothing(t *testing.T) {
 		r.hears(g, 2, 2)
 	})
 }
+
+// The same holds for a step that was scheduled before the watcher found room and was refused again.
+func TestOutdatedStepReservesNothing(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		const limit = 16 << 20
+		budgets := budget.NewSet(budget.Limits{Events: limit})
+		stream, g := delivery.NewNode(budgets).NewStream(r.t.Context(), nil), r.feed.NewGroup(func() {})
+		defer stream.Close()
+		defer g.Close()
+		finish := make(chan struct{})
+		stream.Schedule(func(bool) (int, bool) {
+			<-finish
+			return 0, true
+		})
+		g.Pace(stream, nil)
+		g.Add(1, mvcc.WatchOptions{Key: []byte("a"), Start: 1})
+		refuse := func() {
+			stream.Charge(limit, limit)
+			r.put("a", 2*delivery.SmallBytes)
+			synctest.Wait()
+		}
+		refuse()
+		g.Poll() // schedules the step
+		stream.Charge(-limit, -limit)
+		stream.Settle()
+		r.hears(g, 1, 1)
+		refuse()
+		close(finish)
+		synctest.Wait()
+		if used := budgets.Events.Usage().Used; used != 0 {
+			t.Errorf("%d bytes are reserved", used)
+		}
+		r.hears(g, 2, 2)
+	})
+}
