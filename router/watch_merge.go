@@ -49,18 +49,23 @@ const (
 // is the furthest, so that no piece needs history.
 func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from cursors) (m *merged, rev int64) {
 	m = &merged{id: id, g: g, start: o.Start}
-	o.Places = true
 	for _, p := range parts {
-		f := g.newFeed(p.d, m)
 		g.r.promiser.watch(p.d, 1)
-		m.pieces = append(m.pieces, &piece{feed: f, span: p.span})
-		o.Key, o.End, o.Resume = p.span.Start, p.span.RangeEnd(), from.of(p.span)
-		rev = max(rev, f.group.Add(pieceID, o))
+		added := &piece{span: p.span}
+		m.pieces = append(m.pieces, added)
+		rev = max(rev, added.open(g.newFeed(p.d, m), o, from.of(p.span)))
 	}
 	if m.start == 0 && from == nil {
 		m.after = rev
 	}
 	return m, rev
+}
+
+// open starts the piece's watcher in an empty feed, and returns the revision of its registration.
+func (p *piece) open(f *feed, o mvcc.WatchOptions, resume int64) int64 {
+	p.feed = f
+	o.Key, o.End, o.Resume, o.Places = p.span.Start, p.span.RangeEnd(), resume, true
+	return f.group.Add(pieceID, o)
 }
 
 // future reports whether the watcher starts above rev.

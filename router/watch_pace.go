@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -39,16 +38,20 @@ func (p *piece) hold(events []*mvccpb.Event) {
 	}
 }
 
-// shed discards large held batches if the stream is above its share, by reopening the watcher at its cursors. It runs
-// only after a delivery, so the watcher always advances.
+// shed discards large held batches while the stream is above its share, by reopening their pieces. It runs only after
+// a delivery, so the watcher always advances. Other pieces stay open, because their queued events and kept history may
+// lie below a compaction.
 func (m *merged) shed() {
 	g := m.g
-	if !slices.ContainsFunc(m.pieces, func(p *piece) bool { return p.charged > delivery.SmallBytes }) || g.stream.Admit(0) {
-		return
-	}
-	if from := m.cursors(); from != nil {
-		m.close()
-		o := g.watches[m.id].options
-		g.open(m.id, g.partsOf(o), o, from)
+	for _, p := range m.pieces {
+		if p.charged <= delivery.SmallBytes || g.stream.Admit(0) {
+			continue
+		}
+		// History has no previous values for the events at the compaction revision itself.
+		if from := p.held[0].Kv.ModRevision; from > max(p.feed.d.Compacted(), g.r.system.State().Order.Compacted) {
+			p.feed.group.Close()
+			p.hold(nil)
+			p.open(g.newFeed(p.feed.d, m), g.watches[m.id].options, from)
+		}
 	}
 }

@@ -70,3 +70,53 @@ func TestPacedWatchersMissNothing(t *testing.T) {
 		})
 	}
 }
+
+// A merged watcher above its share must not discard events that it cannot read again.
+func TestSheddingKeepsCompactedEvents(t *testing.T) {
+	for name, c := range map[string]struct {
+		// writes has the keys of revisions 2 and up. Those of "z" are large.
+		writes  string
+		compact int64
+	}{
+		"in another piece":   {"aaaz", 4},
+		"in the large piece": {"azaz", 5},
+		"previous value":     {"zaz", 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newTestCluster(t, two, false)
+				defer s.close(t)
+				const limit = 1 << 20
+				stream, g := delivery.NewNode(budget.NewSet(budget.Limits{Events: limit})).NewStream(t.Context(), nil), s.NewWatchGroup()
+				defer stream.Close()
+				defer g.Close()
+				g.Pace(delivery.With(t.Context(), stream))
+				g.Add(1, mvcc.WatchOptions{Key: []byte("a"), End: []byte{0}, PrevKV: true})
+				for _, key := range c.writes {
+					r := put(string(key))
+					if key == 'z' {
+						r.Value = make([]byte, 2*delivery.SmallBytes)
+					}
+					if _, err := s.Put(t.Context(), r); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if _, err := s.Compact(t.Context(), &pb.CompactionRequest{Revision: c.compact, Physical: true}); err != nil {
+					t.Fatal(err)
+				}
+				stream.Charge(limit, limit)
+				for got := ""; got != c.writes; {
+					b := batch(t, g)
+					if b.CompactRev != 0 {
+						t.Fatalf("compacted after %q", got)
+					}
+					for _, e := range b.Events {
+						if got += string(e.Kv.Key); e.Kv.Version > 1 && e.PrevKv == nil {
+							t.Errorf("no previous value at the end of %q", got)
+						}
+					}
+				}
+			})
+		})
+	}
+}
