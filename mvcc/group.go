@@ -128,6 +128,9 @@ func (g *Group) removeLocked(w *watcher) {
 		g.s.hub.removeLocked(w)
 	}
 	w.becomeLocked(watcherRemoved)
+	if w.deferred {
+		g.pacer.Recheck()
+	}
 	w.deferLocked(false)
 	for i := range w.queue {
 		w.unqueueLocked(&w.queue[i])

@@ -18,6 +18,8 @@ type Pacer interface {
 	// Schedule has another goroutine call step, which returns the size of the batches that it has produced. If small
 	// is set, that is at most 16 KiB. If the next revision is too large for that, ok is false and step must run again.
 	Schedule(step func(small bool) (bytes int, ok bool))
+	// Recheck says that a step that returned false may no longer need to read its large revision.
+	Recheck()
 	// Taken says that the batches of the last step have been polled or discarded. It may precede the step's return.
 	Taken()
 }

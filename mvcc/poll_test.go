@@ -22,6 +22,7 @@ func (p *manualPacer) Admit(bytes int) bool                 { return p.bytes+byt
 func (p *manualPacer) Charge(bytes, memory int)             { p.bytes, p.memory = p.bytes+bytes, p.memory+memory }
 func (p *manualPacer) Schedule(step func(bool) (int, bool)) { p.steps = append(p.steps, step) }
 func (p *manualPacer) Roomy() bool                          { return !p.small }
+func (p *manualPacer) Recheck()                             {}
 func (p *manualPacer) Taken()                               { p.untaken-- }
 
 // step runs the next step and reports whether there was one.

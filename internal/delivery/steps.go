@@ -1,6 +1,10 @@
 package delivery
 
-import "github.com/latchkey-db/latchkey/internal/budget"
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
 
 const (
 	// batchBytes is the size at which a step stops reading. Its last revision can exceed that.
@@ -16,6 +20,14 @@ func (s *Stream) Schedule(step func(small bool) (bytes int, ok bool)) {
 	if s.steps = append(s.steps, step); !s.running {
 		s.running = true
 		s.stepping.Go(s.runSteps)
+	}
+}
+
+// Recheck retries the step that waits for memory, if there is one, as a small step.
+func (s *Stream) Recheck() {
+	select {
+	case s.recheck <- struct{}{}:
+	default:
 	}
 }
 
@@ -51,6 +63,8 @@ func (s *Stream) nextStep() (step func(bool) (int, bool)) {
 // runStep runs a step and returns the size of its batches, and whether grant covers them. If memory is short it tries
 // a small step first, and waits for the budget only if the next revision is large.
 func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (bytes int, reserved bool) {
+	var wait memoryWait
+	defer wait.abandon()
 	for {
 		turn, err := s.node.history.Acquire(s.ctx, 1)
 		if err != nil {
@@ -63,10 +77,43 @@ func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (byte
 		if turn.Release(); ok {
 			return bytes, reserved
 		}
-		if *grant, err = s.node.acquire(s.ctx, stepBytes); err != nil {
-			return 0, false
+		if wait.granted == nil {
+			wait = s.awaitMemory()
 		}
-		reserved = true
+		select {
+		case <-s.recheck: // the wait keeps its position in the budget's queue
+		case *grant, reserved = <-wait.granted:
+			if !reserved {
+				return 0, false
+			}
+		}
+	}
+}
+
+// memoryWait is a step's request to the events budget. granted is closed after the grant, or after a cancellation.
+type memoryWait struct {
+	granted chan budget.Grant
+	cancel  context.CancelFunc
+}
+
+func (s *Stream) awaitMemory() memoryWait {
+	ctx, cancel := context.WithCancel(s.ctx)
+	granted := make(chan budget.Grant, 1)
+	go func() {
+		defer close(granted)
+		if grant, err := s.node.acquire(ctx, stepBytes); err == nil {
+			granted <- grant
+		}
+	}()
+	return memoryWait{granted, cancel}
+}
+
+// abandon ends the request, if there is one, and releases a grant that was not received.
+func (w *memoryWait) abandon() {
+	if w.granted != nil {
+		w.cancel()
+		grant := <-w.granted
+		grant.Release()
 	}
 }
 

@@ -48,6 +48,8 @@ type Stream struct {
 	taken    atomic.Bool
 	settled  chan struct{}
 	stepping sync.WaitGroup
+	// recheck has room for one signal from Recheck.
+	recheck chan struct{}
 	// retained is the number of watchers that Retain has acquired, in grants.
 	retained int64
 	grants   []budget.Grant
@@ -65,7 +67,7 @@ type Stream struct {
 
 // NewStream returns a stream for the client of ctx. conn may be nil.
 func (n *Node) NewStream(ctx context.Context, conn Conn) *Stream {
-	s := &Stream{node: n, conn: conn, settled: make(chan struct{}, 1)}
+	s := &Stream{node: n, conn: conn, settled: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	n.add(s)
 	return s

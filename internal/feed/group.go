@@ -177,6 +177,9 @@ func (g *Group) removeLocked(w *watcher) {
 	for len(w.queue) > 0 {
 		w.dequeue()
 	}
+	if w.refused > 0 {
+		g.pacer.Recheck()
+	}
 	w.ended = true
 	w.endReservation()
 	delete(g.watchers, w.id)

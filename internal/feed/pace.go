@@ -35,6 +35,7 @@ func (w *watcher) admit(b mvcc.WatchBatch) bool {
 func (g *Group) retryLocked() {
 	for len(g.refused) > 0 && (g.refused[0].ended || g.pacer.Admit(max(g.refused[0].refused, maxFrameBytes))) {
 		g.reopenLocked()
+		g.pacer.Recheck()
 	}
 	// A merged watcher may stop polling after a queued batch, and the reservation would hold up its other shards.
 	g.needsStep = len(g.refused) > 0 && len(g.refused[0].queue) == 0 && g.reserved == nil

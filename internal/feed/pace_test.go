@@ -157,3 +157,49 @@ func TestOutdatedStepReservesNothing(t *testing.T) {
 		r.hears(g, 2, 2)
 	})
 }
+
+// A step stops waiting for memory when its watcher no longer needs it, so the stream's later steps run.
+func TestNeedlessStepDelaysNoOther(t *testing.T) {
+	const limit = 16 << 20
+	for _, name := range []string{"local removed", "remote removed", "remote reopened"} {
+		withRig(t, nil, func(r *rig) {
+			budgets := budget.NewSet(budget.Limits{Events: limit})
+			full, _ := budgets.Events.TryAcquire(r.t.Context(), limit)
+			defer full.Release()
+			stream := delivery.NewNode(budgets).NewStream(r.t.Context(), nil)
+			defer stream.Close()
+			stream.Charge(limit, limit)
+			local, remote := r.store.NewGroup(), r.feed.NewGroup(func() {})
+			defer local.Close()
+			defer remote.Close()
+			local.Pace(stream, &r.cache)
+			remote.Pace(stream, nil)
+			add, poll, remove := remote.Add, remote.Poll, remote.Remove
+			if name == "local removed" {
+				add, poll, remove = local.Add, local.Poll, local.Remove
+			}
+			r.put("a", 2*delivery.SmallBytes)
+			add(1, mvcc.WatchOptions{Key: []byte("a"), Start: 1})
+			synctest.Wait()
+			poll()
+			ran := make(chan struct{}, 1)
+			stream.Schedule(func(bool) (int, bool) {
+				ran <- struct{}{}
+				return 0, true
+			})
+			if synctest.Wait(); len(ran) > 0 {
+				t.Errorf("%s: the first step did not wait", name)
+			}
+			if name == "remote reopened" {
+				stream.Charge(-limit, -limit)
+				stream.Settle()
+				poll()
+			} else {
+				remove(1)
+			}
+			if synctest.Wait(); len(ran) == 0 {
+				t.Errorf("%s: the next step still waits", name)
+			}
+		})
+	}
+}
