@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,6 +24,10 @@ const (
 	maxBurstWait = 600 * time.Millisecond
 	burstTime    = 100 * time.Millisecond
 )
+
+// repeatsPerTurn is how many repeated keepalives a stream reads before it yields the processor. They never block, so
+// each flooded stream would otherwise take a whole time slice of 10 ms.
+const repeatsPerTurn = 32
 
 // errRequeued ends a renewal whose keepalives wait in another lane.
 var errRequeued = errors.New("the renewal was queued again")
@@ -91,7 +96,10 @@ func (k *keepAlive) read(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest
 		}
 		select {
 		case r := <-requests:
-			k.start(ctx, r.GetID())
+			if k.start(ctx, r.GetID()); k.queue.repeats >= repeatsPerTurn {
+				k.queue.repeats = 0
+				runtime.Gosched()
+			}
 		case <-k.queue.room:
 		case err := <-in.ended:
 			if errors.Is(err, io.EOF) {

@@ -50,6 +50,8 @@ type renewalQueue struct {
 	room chan struct{}
 	// share has the leases that are in requests or renewing.
 	share *budget.KeepaliveStream
+	// repeats counts keepalives of leases that were already pending. Only the caller of add uses it.
+	repeats int
 
 	mu sync.Mutex
 	// paused is set while the stream waits for room.
@@ -113,6 +115,8 @@ func (q *renewalQueue) add(shardID uint64, id int64) (r renewal, ok bool) {
 	if q.requests[id]++; q.requests[id] == 1 && q.renewing[id] == 0 {
 		s.waiting = append(s.waiting, id)
 		q.share.Begin(id)
+	} else {
+		q.repeats++
 	}
 	if len(s.waiting) == 0 || !q.hasRoom(s) {
 		return r, false
