@@ -1,8 +1,9 @@
 package mvcc
 
 import (
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 )
