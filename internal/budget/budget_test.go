@@ -143,7 +143,7 @@ func TestGrowingResponsesAllFinish(t *testing.T) {
 					}
 					return err
 				})
-				if more := m.Charge(ctx, 1); err != nil || attempts > 9 || !errors.Is(more, ErrTooLarge) {
+				if more := m.Charge(ctx, 128); err != nil || attempts > 9 || !errors.Is(more, ErrTooLarge) {
 					t.Errorf("%v after %d attempts, then %v", err, attempts, more)
 				}
 			})
@@ -154,7 +154,7 @@ func TestGrowingResponsesAllFinish(t *testing.T) {
 
 // A node with 1 GiB can send these responses, and did so before it had budgets.
 func TestLargestResponses(t *testing.T) {
-	for copies, size := range map[int64]int64{2: 447 << 20, 6: 149 << 20} {
+	for copies, size := range map[int64]int64{2: 409 << 20, 6: 136 << 20} {
 		m := NewSet(Limits{Memory: 1 << 30}).Meter(copies)
 		if err := m.Charge(t.Context(), size); err != nil {
 			t.Errorf("%d bytes in %d copies: %v", size, copies, err)

@@ -44,8 +44,8 @@ type Meter struct {
 func (s *Set) Meter(copies int64) Meter {
 	m := Meter{small: s.SmallResponses, large: s.Responses, cpu: s.CPU, copies: copies, most: math.MaxInt32, allowed: math.MaxInt64}
 	if s.Responses != nil {
-		// A response that has the budget to itself may exceed it, by default up to 7/8 of the memory limit.
-		m.most = min(m.most, 7*s.Limits.Responses/2/copies)
+		// A response that has the budget to itself may exceed it, by default up to the heap's 80% of the memory limit.
+		m.most = min(m.most, 16*s.Limits.Responses/5/copies)
 	}
 	return m
 }

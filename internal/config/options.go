@@ -144,7 +144,7 @@ func (c *Config) limitOptions() []option {
 		{name: "max-concurrent-streams", value: number(&c.MaxConcurrentStreams, 0, math.MaxUint32), help: "Maximum number of concurrent streams per client connection"},
 		{name: "memory-limit-bytes", value: number(&c.Budgets.Memory, 0, maxBudget), help: "Memory that the node may use, from which the default budgets follow (0: the lowest of the cgroup limit, GOMEMLIMIT and the physical memory)"},
 		{name: "budget-request-bytes", value: number(&c.Budgets.Requests, 0, maxBudget), help: "Total size of the requests in flight (0: 1/32 of the memory limit)"},
-		{name: "budget-response-bytes", value: number(&c.Budgets.Responses, 0, maxBudget), help: "Memory for large responses in flight; a single response can have 7/4 of this size (0: 1/4 of the memory limit)"},
+		{name: "budget-response-bytes", value: number(&c.Budgets.Responses, 0, maxBudget), help: "Memory for large responses in flight; a single response can have 1.6 times this size (0: 1/4 of the memory limit)"},
 		{name: "budget-event-bytes", value: number(&c.Budgets.Events, 0, maxBudget), help: "Memory for undelivered watch events (0: 1/8 of the memory limit)"},
 		{name: "budget-cpu", value: number(&c.Budgets.CPU, 0, maxBudget), help: "Number of password hashes and large scans that run at once (0: 3/4 of the cores, at least 1)"},
 		{name: "budget-calls", value: number(&c.Budgets.Calls, 0, maxBudget), help: "Number of calls in flight (0: one per 128 KiB of the memory limit)"},
