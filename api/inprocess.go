@@ -61,11 +61,7 @@ func (c *inProcess) Invoke(ctx context.Context, name string, request, answer any
 
 // pass has a call pass the steps.
 func (c *inProcess) pass(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	for i := len(c.steps) - 1; i >= 0; i-- {
-		step, next := c.steps[i], handler
-		handler = func(ctx context.Context, req any) (any, error) { return step(ctx, req, info, next) }
-	}
-	return handler(ctx, req)
+	return chained(c.steps, info, handler)(ctx, req)
 }
 
 func copyMessage(into, from any) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"runtime/debug"
+	"slices"
 	"unicode/utf8"
 
 	promgrpc "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
@@ -27,17 +28,30 @@ type interceptors struct {
 	hints    hints
 }
 
-// unary returns the steps of a call that is no stream. Recovery comes after metrics and log, so that these see
-// what a panic was turned into.
+// unary returns the steps of a unary call.
 func (i *interceptors) unary() []grpc.UnaryServerInterceptor {
+	return append(i.perCall(), i.hints.unary)
+}
+
+// perCall returns the steps that unary calls share with those of lock streams. Recovery comes after metrics and log,
+// so that these see a panic as an error.
+func (i *interceptors) perCall() []grpc.UnaryServerInterceptor {
 	return []grpc.UnaryServerInterceptor{
 		i.metrics.UnaryServerInterceptor(),
 		i.logUnary,
 		i.requests.unary,
 		recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(i.recovered)),
 		i.admitUnary,
-		i.hints.unary,
 	}
+}
+
+// chained returns a handler that passes a call through some steps first.
+func chained(steps []grpc.UnaryServerInterceptor, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) grpc.UnaryHandler {
+	for _, step := range slices.Backward(steps) {
+		next := handler
+		handler = func(ctx context.Context, req any) (any, error) { return step(ctx, req, info, next) }
+	}
+	return handler
 }
 
 // options returns the server options that install the steps.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/callmux"
 	"github.com/latchkey-db/latchkey/internal/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/tenant"
 	"github.com/latchkey-db/latchkey/lock"
@@ -42,11 +43,13 @@ var _ latchkeyv1.LocksServer = (*locksService)(nil)
 // locking makes a call, which may wait as long as streams run and ends with the server as they
 // do.
 func locking[Response any](ctx context.Context, s *locksService, call func(context.Context) (Response, error)) (resp Response, err error) {
-	ctx, done, err := s.streams.open(ctx, false)
-	if err != nil {
-		return resp, err
+	if callmux.From(ctx) == nil { // otherwise it ends with its stream
+		var done func()
+		if ctx, done, err = s.streams.open(ctx, false); err != nil {
+			return resp, err
+		}
+		defer done()
 	}
-	defer done()
 	resp, err = call(ctx)
 	var d *lock.DeadlockError
 	switch {
@@ -107,6 +110,9 @@ func (s *locksService) acquire(
 		return nil, err
 	}
 	asked.Moved = moved
+	if c := callmux.From(ctx); c != nil {
+		asked.Waiting = c.Waiting
+	}
 	var grants []*lock.Grant
 	if len(r.GetKeys()) > 0 {
 		// A rejection undoes the earlier locks, so a set larger than a write rate would otherwise never succeed.

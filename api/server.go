@@ -19,7 +19,9 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/accept"
+	"github.com/latchkey-db/latchkey/internal/callmux"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
@@ -58,6 +60,7 @@ type Server struct {
 	timeline timeline
 	conns    *connections
 	limiter  *limiter
+	mux      *callmux.Server
 	// locks are behind Lock and Election.
 	locks *lock.Service
 	log   *slog.Logger
@@ -135,6 +138,8 @@ func NewServer(c Config) (*Server, error) {
 		}
 	}
 	register(s.grpc)
+	s.mux = newCallMux(&s.config)
+	latchkeyv1.RegisterLockStreamServer(s.grpc, &lockStreamService{mux: s.mux, steps: steps, methods: newStreamMethods(steps, services)})
 	metrics.InitializeMetrics(s.grpc)
 	// All clients of the gateway share one connection, which no client's bound may
 	// hold up.
@@ -290,6 +295,7 @@ func (s *Server) Stop(ctx context.Context) {
 	}
 	s.inner.Stop()
 	s.handlers.Wait()
+	s.mux.Close()
 	s.locks.Close()
 	s.serving.Wait()
 	s.streams.readers.Wait()

@@ -18,7 +18,7 @@ import (
 // services are the gRPC services of a server. Lock, Election and Locks stand on those of keys and
 // leases, by the same values that clients are served by.
 type services struct {
-	kv          pb.KVServer
+	kv          *kvService
 	watch       pb.WatchServer
 	lease       pb.LeaseServer
 	cluster     pb.ClusterServer

@@ -34,6 +34,9 @@ func (t *ticket) await(ctx context.Context, ownKey string) (*Grant, error) {
 		return nil, err
 	}
 	defer leave()
+	if t.r.Waiting != nil {
+		t.r.Waiting(t.key)
+	}
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	waiting, cancel := context.WithDeadline(ctx, t.deadline)

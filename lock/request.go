@@ -67,6 +67,8 @@ type Request struct {
 	// HoldersOnly makes a NotGrantedError list only the holders, so that its cost does not grow with the number of
 	// waiters. Its Queue.Places is then shared and must not be changed.
 	HoldersOnly bool
+	// Waiting, unless nil, is called with the key of each queue entry that has to wait. The call waits for it.
+	Waiting func(key string)
 }
 
 // kind returns an entry with the request's mode and permits.

@@ -68,7 +68,7 @@ var allowed = map[string][]string{
 		"system",
 	},
 
-	"api":             {"internal/periodic", "internal/tenant", "internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
+	"api":             {"internal/callmux", "internal/periodic", "internal/tenant", "internal/delivery", "internal/budget", "internal/accept", "internal/shardwait", "internal/redact", "internal/leaderhint", "internal/console", "internal/mount", "internal/lockcmd", "api/latchkey/v1", "auth", "lock", "lock/deadlock", "router", "shard", "mvcc", "lease", "system", "internal/backup", "internal/invariant", "internal/keys", "internal/raft", "internal/lockjson", "internal/lockmetrics", "internal/diskspace"},
 	"api/latchkey/v1": {},
 	"lock":            {"internal/scope", "internal/delivery", "internal/budget", "internal/raft", "auth", "internal/lockcmd", "lock/deadlock", "lock/queue", "router", "mvcc", "internal/invariant", "internal/keys"},
 	"lock/deadlock":   {},
@@ -114,6 +114,7 @@ var allowed = map[string][]string{
 	"internal/etcdlog":              {},
 	"internal/etcdsnapshot":         {"internal/backup"},
 	"internal/freeport":             {},
+	"internal/callmux":              {"api/latchkey/v1", "internal/budget"},
 	"internal/delivery":             {"internal/budget"},
 	"internal/feed":                 {"internal/delivery", "internal/holder", "mvcc"},
 	"internal/holder":               {},

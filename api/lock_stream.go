@@ -1,0 +1,109 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/callmux"
+	"github.com/latchkey-db/latchkey/internal/leaderhint"
+)
+
+// lockStreamService is the LockStream service.
+type lockStreamService struct {
+	latchkeyv1.UnsafeLockStreamServer
+
+	mux     *callmux.Server
+	steps   *interceptors
+	methods streamMethods
+}
+
+func newCallMux(c *Config) *callmux.Server {
+	shardOf := c.ShardOfKey
+	if shardOf == nil {
+		shardOf = func([]byte) uint64 { return 0 }
+	}
+	return callmux.NewServer(callmux.Config{
+		MemberID: c.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: errTooManyRequests,
+		Barrier: func(ctx context.Context, key []byte) error {
+			_, err := c.Store.RangeInShard(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, CountOnly: true})
+			return err
+		},
+	})
+}
+
+// Open serves a stream.
+func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error {
+	ctx := stream.Context()
+	callOf(ctx).unpin() // only its calls keep the connection from being evicted
+	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx)}
+	return toStatus(s.mux.Serve(ctx, p))
+}
+
+// streamPeer implements callmux.Peer.
+type streamPeer struct {
+	*lockStreamService
+
+	stream     latchkeyv1.LockStream_OpenServer
+	wantsHints bool
+}
+
+// Receive reads a batch. It refuses an oversized one unread, unless that is compressed.
+func (p *streamPeer) Receive() (*latchkeyv1.CallBatch, error) {
+	s, ok := grpc.ServerTransportStreamFromContext(p.stream.Context()).(messageStream)
+	if !ok || s.RecvCompress() != "" {
+		batch, err := p.stream.Recv()
+		return batch, cmp.Or(err, checkBatchSize(int64(proto.Size(batch))))
+	}
+	var header [5]byte // a compression flag and the length
+	if err := s.ReadMessageHeader(header[:]); errors.Is(err, io.EOF) {
+		return nil, err
+	} else if err != nil || header[0] != 0 {
+		return nil, cmp.Or(p.stream.Context().Err(), errBatchFraming)
+	}
+	size := int64(binary.BigEndian.Uint32(header[1:]))
+	if err := checkBatchSize(size); err != nil {
+		return nil, err
+	}
+	data, err := s.Read(int(size))
+	if err != nil {
+		return nil, cmp.Or(p.stream.Context().Err(), errBatchFraming)
+	}
+	defer data.Free()
+	batch := new(latchkeyv1.CallBatch)
+	if err := p.steps.limiter.codec.Unmarshal(data, batch); err != nil {
+		return nil, invalid("latchkey: cannot decode the batch: " + err.Error())
+	}
+	return batch, nil
+}
+
+var errBatchFraming = invalid("latchkey: the batch is truncated, or compressed without grpc-encoding")
+
+func checkBatchSize(size int64) error {
+	if size > callmux.MaxBatchBytes {
+		return messageTooLarge(size, callmux.MaxBatchBytes)
+	}
+	return nil
+}
+
+// Send hands a batch to gRPC.
+func (p *streamPeer) Send(batch *latchkeyv1.ResultBatch, written func()) error {
+	return p.stream.SendMsg(&reservedResponse{Message: batch, end: written})
+}
+
+// WithToken replaces the token in the stream's metadata.
+func (*streamPeer) WithToken(ctx context.Context, token string) context.Context {
+	md, _ := metadata.FromIncomingContext(ctx)
+	md.Set(rpctypes.TokenFieldNameGRPC, token)
+	return metadata.NewIncomingContext(ctx, md)
+}

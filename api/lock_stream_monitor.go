@@ -1,0 +1,68 @@
+package api
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/callmux"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// monitorKeyBytes makes a monitor count as much as a watcher with keys of this length, for the stack of its goroutine.
+const monitorKeyBytes = 7 << 10
+
+// monitor returns nil once a linearizable read has missed an entry.
+func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) error {
+	if err := checkEntry(e); err != nil {
+		return err
+	}
+	place, err := p.steps.limiter.config.Delivery.AddWatcher(c, monitorKeyBytes+len(e.GetKey()))
+	defer place.Release()
+	for gone := false; err == nil && !gone; {
+		gone, err = p.monitorOnce(c, e)
+	}
+	if err != nil && c.Err() != nil {
+		return endOf(c)
+	}
+	return toStatus(err)
+}
+
+// monitorOnce reads an entry. If that exists, it waits until it may have been deleted.
+func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gone bool, _ error) {
+	if c.Err() != nil {
+		return false, c.Err()
+	}
+	watchers := p.steps.limiter.config.Watches.NewWatchGroup()
+	defer watchers.Close()
+	// The watcher starts after an issued revision. A barrier of the shard alone could miss a write at or below that.
+	watchers.Add(1, mvcc.WatchOptions{Key: e.GetKey(), NoPut: true})
+	resp, err := p.methods.read(c, &pb.RangeRequest{Key: e.GetKey(), KeysOnly: true})
+	if err != nil {
+		return false, err
+	}
+	if len(resp.GetKvs()) == 0 || resp.GetKvs()[0].GetCreateRevision() != e.GetFencingToken() {
+		return true, nil
+	}
+	c.Waiting(string(e.GetKey()))
+	return false, awaitEvent(c, watchers)
+}
+
+// awaitEvent returns when a watcher has an event, or may have missed one to a compaction.
+func awaitEvent(ctx context.Context, watchers WatchGroup) error {
+	for {
+		batch, ok, err := watchers.Poll()
+		if err != nil || len(batch.Events) > 0 || batch.CompactRev != 0 {
+			return err
+		}
+		if ok {
+			continue
+		}
+		select {
+		case <-watchers.Ready():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

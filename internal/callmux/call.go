@@ -1,0 +1,99 @@
+package callmux
+
+import (
+	"context"
+	"strings"
+
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+// Call is a call of a stream. It is also the call's context.
+type Call struct {
+	context.Context //nolint:containedctx // a derived context
+
+	Request *latchkeyv1.Call
+	Result  latchkeyv1.CallResult
+
+	s      *stream
+	cancel context.CancelFunc
+	// size is that of the result, and memory its reservation, if any.
+	size   int
+	memory budget.Grant
+}
+
+type callKey struct{}
+
+// Value implements context.Context.
+func (c *Call) Value(key any) any {
+	if key == (callKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
+}
+
+// From returns the call of ctx, or nil if it did not come on a stream.
+func From(ctx context.Context) *Call {
+	c, _ := ctx.Value(callKey{}).(*Call)
+	return c
+}
+
+// Waiting tells the client that the call now waits for events on the shard of key. A further call only changes the key.
+func (c *Call) Waiting(key string) {
+	s, id := c.s, c.Result.Id
+	s.mu.Lock()
+	if _, told := s.waits[id]; !told {
+		s.untold = append(s.untold, id)
+	}
+	s.waits[id] = []byte(key)
+	s.mu.Unlock()
+	signal(s.wake)
+}
+
+// run executes the call and queues its result.
+func (c *Call) run() {
+	s := c.s
+	s.starting.Done()
+	defer s.running.Done()
+	err := s.peer.Run(c)
+	if c.cancel(); err != nil && s.ctx.Err() != nil {
+		return // the stream's own error tells the client why
+	}
+	if err != nil {
+		c.fail(err)
+	}
+	c.Request, c.size = nil, proto.Size(&c.Result)
+	// Only a refusal can be much larger than its request. It has had no effect, so an error can replace it.
+	if len(c.Result.GetAcquire().GetHolders()) > 0 && s.backlog.Load()+int64(c.size) > MaxBatchBytes {
+		var ok bool
+		if c.memory, ok = s.server.config.Responses.TryAcquire(c, int64(c.size)); !ok {
+			c.fail(s.server.config.Overloaded)
+			c.size = proto.Size(&c.Result)
+		}
+	}
+	s.backlog.Add(int64(c.size))
+	s.mu.Lock()
+	delete(s.calls, c.Result.Id)
+	delete(s.waits, c.Result.Id)
+	s.finished = append(s.finished, c)
+	first := len(s.finished) == 1
+	s.mu.Unlock()
+	if first {
+		signal(s.wake)
+	}
+}
+
+// fail sets the status that gRPC would send for a handler's error.
+func (c *Call) fail(err error) {
+	st, ok := status.FromError(err)
+	if !ok {
+		st = status.FromContextError(err)
+	}
+	message := st.Proto()
+	message.Message = strings.ToValidUTF8(message.GetMessage(), "\uFFFD")
+	encoded, _ := proto.Marshal(message) // fails only for invalid UTF-8
+	c.Result.Response, c.Result.Leader = &latchkeyv1.CallResult_Error{Error: encoded}, nil
+}

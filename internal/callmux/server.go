@@ -1,0 +1,62 @@
+package callmux
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+const (
+	// MaxBatchBytes bounds a batch of calls. A batch of results exceeds it by at most one result.
+	MaxBatchBytes = 64 << 10
+	maxBatchCalls = 1024
+	// heartbeatInterval is the longest time between two heartbeats.
+	heartbeatInterval = time.Second
+	// writeTimeout is how long a client may take to read a batch of results.
+	writeTimeout = 10 * time.Second
+)
+
+// Peer is the connection of one stream, and the handler of its calls.
+type Peer interface {
+	// Receive returns the next batch, or io.EOF. It must return after Serve has.
+	Receive() (*latchkeyv1.CallBatch, error)
+	// Send queues a batch without blocking, and calls written when the transport no longer needs its memory.
+	Send(batch *latchkeyv1.ResultBatch, written func()) error
+	// WithToken returns a context whose calls use an auth token.
+	WithToken(ctx context.Context, token string) context.Context
+	// Run executes a call and fills in its result.
+	Run(c *Call) error
+}
+
+// Config describes a node.
+type Config struct {
+	MemberID uint64
+	// ShardOf returns the shard of a key.
+	ShardOf func(key []byte) uint64
+	// Barrier returns nil once the node is up to date with the shard of a key.
+	Barrier func(ctx context.Context, key []byte) error
+	// Responses is charged for refusals that a stream queues beyond one batch. If it is full, they fail with Overloaded.
+	Responses  *budget.Budget
+	Overloaded error
+}
+
+// Server has the state that the streams of a node share.
+type Server struct {
+	config  Config
+	workers workers
+	lag     *lag
+	readers sync.WaitGroup
+}
+
+// NewServer returns a server, which the caller must close.
+func NewServer(c Config) *Server { return &Server{config: c, lag: newLag(c.Barrier)} }
+
+// Close waits for the server's goroutines. All calls of Serve must have returned.
+func (s *Server) Close() {
+	s.readers.Wait()
+	s.lag.close()
+	s.workers.close()
+}

@@ -1,0 +1,145 @@
+package callmux
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+)
+
+// stream is the state of one call of Serve.
+type stream struct {
+	ctx    context.Context //nolint:containedctx // the stream's lifetime
+	server *Server
+	peer   Peer
+	// wake tells the writer that there is something to send, and drained tells the reader that backlog has shrunk.
+	wake, drained chan struct{}
+	// backlog is the size of the results in finished.
+	backlog atomic.Int64
+	// starting counts the calls that no worker has begun, and running those without a result.
+	starting, running sync.WaitGroup
+
+	// mu protects the remaining fields.
+	mu    sync.Mutex
+	calls map[uint64]*Call
+	// waits has the key of each waiting call. untold lists those that the client has yet to hear of.
+	waits    map[uint64][]byte
+	untold   []uint64
+	finished []*Call
+	// closed is set when the stream takes no more calls.
+	closed bool
+}
+
+// Serve runs a stream until it fails, ctx ends, or the client has closed its side and received all results. No call
+// outlives it.
+func (s *Server) Serve(ctx context.Context, peer Peer) error {
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
+	st := &stream{
+		ctx: ctx, server: s, peer: peer, wake: make(chan struct{}, 1), drained: make(chan struct{}, 1),
+		calls: make(map[uint64]*Call), waits: make(map[uint64][]byte),
+	}
+	// The calls must not see the stream's error as their cause: its code would claim that their writes were rejected.
+	writing, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	s.readers.Go(func() {
+		if err := st.read(ctx); err != nil && !errors.Is(err, io.EOF) {
+			fail(err)
+		}
+		st.close()
+	})
+	w := newWriter(st)
+	err := w.run(writing)
+	abort()
+	st.close()
+	st.running.Wait()
+	w.finish()
+	return err
+}
+
+func (s *stream) close() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	signal(s.wake)
+}
+
+// read starts the client's calls. It returns nil if ctx has ended.
+func (s *stream) read(ctx context.Context) error {
+	authenticated, lastID := ctx, uint64(0)
+	for ctx.Err() == nil {
+		if s.backlog.Load() >= MaxBatchBytes {
+			select {
+			case <-s.drained:
+			case <-ctx.Done():
+			}
+			continue
+		}
+		batch, err := s.peer.Receive()
+		if err == nil {
+			lastID, err = checkBatch(batch, lastID)
+		}
+		if err != nil {
+			return err
+		}
+		if batch.GetToken() != "" {
+			authenticated = s.peer.WithToken(ctx, batch.GetToken()) //nolint:fatcontext // derived from ctx, not from itself
+		}
+		for _, c := range s.register(authenticated, batch) {
+			s.server.workers.start(c)
+		}
+		// A flood must not create goroutines faster than the budgets can refuse their calls.
+		s.starting.Wait()
+	}
+	return nil
+}
+
+// checkBatch validates a batch and returns the highest ID so far.
+func checkBatch(batch *latchkeyv1.CallBatch, lastID uint64) (uint64, error) {
+	if n := len(batch.GetCalls()); n > maxBatchCalls {
+		return 0, status.Errorf(codes.ResourceExhausted, "latchkey: a batch has %d calls; send at most %d", n, maxBatchCalls)
+	}
+	for _, c := range batch.GetCalls() {
+		if c.GetId() <= lastID {
+			return 0, status.Errorf(codes.InvalidArgument, "latchkey: call ID %d must be greater than %d", c.GetId(), lastID)
+		}
+		lastID = c.GetId()
+	}
+	return lastID, nil
+}
+
+// register applies a batch's cancellations and returns its calls, which the caller must start.
+func (s *stream) register(ctx context.Context, batch *latchkeyv1.CallBatch) []*Call {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil
+	}
+	calls := make([]*Call, len(batch.GetCalls()))
+	for i, r := range batch.GetCalls() {
+		c := &Call{s: s, Request: r, Result: latchkeyv1.CallResult{Id: r.GetId()}}
+		c.Context, c.cancel = context.WithCancel(ctx) //nolint:fatcontext // one child for each call
+		calls[i], s.calls[r.GetId()] = c, c
+	}
+	s.starting.Add(len(calls))
+	s.running.Add(len(calls))
+	for _, id := range batch.GetCancel() {
+		if c := s.calls[id]; c != nil {
+			c.cancel()
+		}
+	}
+	return calls
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
