@@ -17,6 +17,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/callmux"
 	"github.com/latchkey-db/latchkey/internal/diskspace"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/tenant"
@@ -283,6 +284,17 @@ func precondition(reason string) error {
 // gave, or the context's own error.
 func endOf(ctx context.Context) error {
 	return toStatus(context.Cause(ctx))
+}
+
+// lockStreamStatus returns the status that ends a lock stream.
+func lockStreamStatus(err error) error {
+	switch {
+	case errors.Is(err, callmux.ErrMalformed):
+		return invalid(err.Error())
+	case errors.Is(err, callmux.ErrLimit):
+		return status.Error(codes.ResourceExhausted, err.Error())
+	}
+	return toStatus(err)
 }
 
 // unimplemented is the answer of a call that this server knows but cannot serve.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -47,7 +48,7 @@ func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error 
 	ctx := stream.Context()
 	callOf(ctx).unpin() // only its calls keep the connection from being evicted
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx)}
-	return toStatus(s.mux.Serve(ctx, p))
+	return lockStreamStatus(s.mux.Serve(ctx, p))
 }
 
 // streamPeer implements callmux.Peer.
@@ -82,12 +83,12 @@ func (p *streamPeer) Receive() (*latchkeyv1.CallBatch, error) {
 	defer data.Free()
 	batch := new(latchkeyv1.CallBatch)
 	if err := p.steps.limiter.codec.Unmarshal(data, batch); err != nil {
-		return nil, invalid("latchkey: cannot decode the batch: " + err.Error())
+		return nil, fmt.Errorf("%w: cannot decode a batch: %w", callmux.ErrMalformed, err)
 	}
 	return batch, nil
 }
 
-var errBatchFraming = invalid("latchkey: the batch is truncated, or compressed without grpc-encoding")
+var errBatchFraming = fmt.Errorf("%w: a batch is truncated, or compressed without grpc-encoding", callmux.ErrMalformed)
 
 func checkBatchSize(size int64) error {
 	if size > callmux.MaxBatchBytes {

@@ -2,6 +2,7 @@ package callmux
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -17,6 +18,12 @@ const (
 	heartbeatInterval = time.Second
 	// writeTimeout is how long a client may take to read a batch of results.
 	writeTimeout = 10 * time.Second
+)
+
+// Errors that end a stream.
+var (
+	ErrMalformed = errors.New("latchkey: malformed lock stream")
+	ErrLimit     = errors.New("latchkey: the lock stream exceeds a limit")
 )
 
 // Peer is the connection of one stream, and the handler of its calls.

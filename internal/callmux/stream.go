@@ -3,12 +3,10 @@ package callmux
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -103,11 +101,11 @@ func (s *stream) read(ctx context.Context) error {
 // checkBatch validates a batch and returns the highest ID so far.
 func checkBatch(batch *latchkeyv1.CallBatch, lastID uint64) (uint64, error) {
 	if n := len(batch.GetCalls()); n > maxBatchCalls {
-		return 0, status.Errorf(codes.ResourceExhausted, "latchkey: a batch has %d calls; send at most %d", n, maxBatchCalls)
+		return 0, fmt.Errorf("%w: a batch has %d calls; send at most %d", ErrLimit, n, maxBatchCalls)
 	}
 	for _, c := range batch.GetCalls() {
 		if c.GetId() <= lastID {
-			return 0, status.Errorf(codes.InvalidArgument, "latchkey: call ID %d must be greater than %d", c.GetId(), lastID)
+			return 0, fmt.Errorf("%w: call ID %d must be greater than %d", ErrMalformed, c.GetId(), lastID)
 		}
 		lastID = c.GetId()
 	}

@@ -2,13 +2,11 @@ package callmux
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"runtime"
 	"slices"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -16,8 +14,7 @@ import (
 // finishTimeout is how long a stream that has ended tries to deliver its last results.
 const finishTimeout = time.Second
 
-var errUnread = status.Errorf(codes.ResourceExhausted,
-	"latchkey: the stream's results were not read for %v; receive concurrently with sending", writeTimeout)
+var errUnread = fmt.Errorf("%w: its results were not read for %v; receive concurrently with sending", ErrLimit, writeTimeout)
 
 // writer sends a stream's results. It keeps one message in the transport, and the next grows meanwhile.
 type writer struct {
