@@ -23,8 +23,16 @@ func lock(ctx context.Context, o options, conns []*clientv3.Client) (work, error
 	}
 	return each(o, conns, func(ctx context.Context, i int, _ *clientv3.Client, m *meter) error {
 		mu := lockers[i]
-		for ctx.Err() == nil {
+		for due := time.Now().Add(o.every * time.Duration(i) / time.Duration(o.clients)); ctx.Err() == nil; due = due.Add(o.every) {
 			start := time.Now()
+			if o.every > 0 {
+				start = due // a cycle that begins late counts its delay
+				select {
+				case <-time.After(time.Until(due)):
+				case <-ctx.Done():
+					return nil
+				}
+			}
 			if err := mu.Lock(ctx); err != nil {
 				return err
 			}

@@ -12,7 +12,7 @@
 //	bulk       each client writes -batch keys of its own in a transaction
 //	range      each client reads all of -keys keys in one range, or -limit of them, or
 //	           with -past as they were before each was written anew
-//	lock       each client locks and unlocks a lock of its own
+//	lock       each client locks and unlocks a lock of its own, with -every at a fixed rate
 //	handoff    the clients take turns at -locks locks; an operation is one hand-off,
 //	           its time from the call of Unlock to the return of the next holder's Lock
 //	waiters    all clients but one wait for a lock; then it passes through them, once
@@ -95,7 +95,7 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.IntVar(&o.among, "among", 0, "`number` of writes of a client of which one is a transaction, 0 for none")
 	f.Int64Var(&o.limit, "limit", 0, "`number` of keys that a range asks for, 0 for all")
 	f.BoolVar(&o.past, "past", false, "read at a past revision")
-	f.DurationVar(&o.every, "every", 0, "`time` from one write that is watched to the next, 0 for none")
+	f.DurationVar(&o.every, "every", 0, "`time` between watched writes, or between a client's lock cycles; 0 for no pause")
 	f.DurationVar(&o.duration, "for", 10*time.Second, "how long to measure")
 	f.DurationVar(&o.warmup, "warmup", time.Second, "how long to run before")
 	if err := f.Parse(args); err != nil {
