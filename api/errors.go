@@ -288,11 +288,12 @@ func endOf(ctx context.Context) error {
 
 // lockStreamStatus returns the status that ends a lock stream.
 func lockStreamStatus(err error) error {
+	text := func() string { return strings.Replace(err.Error(), "callmux:", "latchkey:", 1) }
 	switch {
 	case errors.Is(err, callmux.ErrMalformed):
-		return invalid(err.Error())
+		return invalid(text())
 	case errors.Is(err, callmux.ErrLimit):
-		return status.Error(codes.ResourceExhausted, err.Error())
+		return status.Error(codes.ResourceExhausted, text())
 	}
 	return toStatus(err)
 }

@@ -22,8 +22,8 @@ const (
 
 // Errors that end a stream.
 var (
-	ErrMalformed = errors.New("latchkey: malformed lock stream")
-	ErrLimit     = errors.New("latchkey: the lock stream exceeds a limit")
+	ErrMalformed = errors.New("callmux: malformed lock stream")
+	ErrLimit     = errors.New("callmux: the lock stream exceeds a limit")
 )
 
 // Peer is the connection of one stream, and the handler of its calls.
