@@ -61,6 +61,9 @@ func fieldIndex(request reflect.Type, name string) int {
 
 // decodeField decodes one value. If that fails it describes what was expected.
 func decodeField(value json.RawMessage, into any) (want string) {
+	if decodePlain(value, into) {
+		return ""
+	}
 	switch into.(type) {
 	case *string:
 		want = "a string"
@@ -75,6 +78,23 @@ func decodeField(value json.RawMessage, into any) (want string) {
 		return want
 	}
 	return ""
+}
+
+// decodePlain decodes valid JSON without the parser if it is a string without escapes, or an integer.
+func decodePlain(value json.RawMessage, into any) bool {
+	switch field := into.(type) {
+	case *string:
+		if value[0] == '"' && bytes.IndexByte(value, '\\') < 0 {
+			*field = string(value[1 : len(value)-1])
+			return true
+		}
+	case *int64:
+		if n, err := strconv.ParseInt(string(value), 10, 64); err == nil {
+			*field = n
+			return true
+		}
+	}
+	return false
 }
 
 // plainInteger rewrites "5", 5.0 and 5e0 as 5.

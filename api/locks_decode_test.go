@@ -23,6 +23,7 @@ func TestLockJSONVariants(t *testing.T) {
 		"\uFEFF" + `{"lock_key":"l","lease_time_ms":10000,"mode":"shared"}` + "\r\n",
 		`{"lock_key":"l","lease_time_ms":"10000","mode":"shared","of":null,"client_id":null}`,
 		`{"LockKey":"l","LEASE_TIME_MS":10000.0,"mode":"shared"}`,
+		`{ "lock_key" : "\u006c" , "lease_time_ms" : 10000 , "mode" : "shared" }`,
 		`{"lockKey":"l","leaseTimeMs":1e4,"mode":"shared"}`,
 	} {
 		var r acquireJSON
