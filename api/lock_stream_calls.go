@@ -24,7 +24,7 @@ type streamMethods struct {
 	renew        unaryMethod[latchkeyv1.RenewRequest, latchkeyv1.RenewResponse]
 	renewSession unaryMethod[latchkeyv1.RenewSessionRequest, latchkeyv1.Session]
 	txn          unaryMethod[pb.TxnRequest, pb.TxnResponse]
-	read, probe  unaryMethod[pb.RangeRequest, pb.RangeResponse]
+	read         unaryMethod[pb.RangeRequest, pb.RangeResponse]
 }
 
 func newStreamMethods(i *interceptors, s *services) streamMethods {
@@ -35,7 +35,6 @@ func newStreamMethods(i *interceptors, s *services) streamMethods {
 		renewSession: intercepted(i, latchkeyv1.Locks_RenewSession_FullMethodName, s.locks.RenewSession),
 		txn:          intercepted(i, pb.KV_Txn_FullMethodName, s.kv.Txn),
 		read:         intercepted(i, pb.KV_Range_FullMethodName, s.kv.Range),
-		probe:        intercepted(i, pb.KV_Range_FullMethodName, s.kv.rangeInShard),
 	}
 }
 
@@ -94,16 +93,11 @@ func (p *streamPeer) Run(c *callmux.Call) (err error) {
 		}
 	case *latchkeyv1.Call_Monitor:
 		err = p.monitor(c, r.Monitor)
-	case *latchkeyv1.Call_Probe:
-		read := &pb.RangeRequest{Key: r.Probe, CountOnly: true}
-		if err = checkRange(read); err == nil {
-			_, err = p.methods.probe(c, read)
-		}
 	default:
 		err = unimplemented("latchkey: the call has no request that this server knows")
 	}
 	if err == nil && p.wantsHints && p.steps.hints.leaders != nil {
-		c.Result.Leader = p.hint(c, routed)
+		c.Result.Leader = p.steps.hints.of(c, routed).Message()
 	}
 	return err
 }
@@ -125,16 +119,5 @@ func removal(e *latchkeyv1.QueueEntry) *pb.TxnRequest {
 			Key: e.GetKey(), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: e.GetFencingToken()},
 		}},
 		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: e.GetKey()}}}},
-	}
-}
-
-func (p *streamPeer) hint(ctx context.Context, req any) *latchkeyv1.LeaderHint {
-	switch h := p.steps.hints.of(ctx, req); {
-	case h.Leader == 0:
-		return nil
-	case h.Span == nil:
-		return &latchkeyv1.LeaderHint{MemberId: h.Leader}
-	default:
-		return &latchkeyv1.LeaderHint{MemberId: h.Leader, HasSpan: true, Start: []byte(h.Span.Start), End: []byte(h.Span.End)}
 	}
 }

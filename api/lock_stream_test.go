@@ -139,8 +139,8 @@ func monitorCall(e *latchkeyv1.QueueEntry) *latchkeyv1.Call {
 	return &latchkeyv1.Call{Request: &latchkeyv1.Call_Monitor{Monitor: e}}
 }
 
-func probeCall(key string) *latchkeyv1.Call {
-	return &latchkeyv1.Call{Request: &latchkeyv1.Call_Probe{Probe: []byte(key)}}
+func tryCall(name string) *latchkeyv1.Call {
+	return acquireCall(&latchkeyv1.AcquireRequest{LockKey: name, LeaseTimeMs: 5000})
 }
 
 func renewalCall(session int64) *latchkeyv1.Call {
@@ -186,7 +186,7 @@ func TestStreamCallsFailAsUnaryCalls(t *testing.T) {
 			_, want := s.locks.Acquire(l.t.Context(), r)
 			diff(l.t, status.Convert(want).Proto(), status.Convert(s.errorOf(s.start(acquireCall(r)))).Proto())
 		}
-		for _, c := range []*latchkeyv1.Call{removeCall(nil), monitorCall(&latchkeyv1.QueueEntry{Key: []byte("k")}), probeCall("")} {
+		for _, c := range []*latchkeyv1.Call{removeCall(nil), monitorCall(&latchkeyv1.QueueEntry{Key: []byte("k")})} {
 			diff(l.t, codes.InvalidArgument, status.Code(s.errorOf(s.start(c))))
 		}
 		diff(l.t, codes.Unimplemented, status.Code(s.errorOf(s.start(&latchkeyv1.Call{}))))
@@ -215,7 +215,7 @@ func TestStreamChecksEachCallsToken(t *testing.T) {
 	s.result(s.start(renewalCall(session)))
 	check(t, s.Send(&latchkeyv1.CallBatch{Token: "expired"}))
 	entry := &latchkeyv1.QueueEntry{Key: []byte("k"), FencingToken: 1}
-	for _, c := range []*latchkeyv1.Call{renewalCall(session), removeCall(entry), monitorCall(entry), probeCall("k")} {
+	for _, c := range []*latchkeyv1.Call{renewalCall(session), removeCall(entry), monitorCall(entry), tryCall("k")} {
 		wantStatus(t, s.errorOf(s.start(c)), codes.Unauthenticated, "etcdserver: invalid auth token")
 	}
 }
@@ -282,7 +282,7 @@ func TestUnreadStream(t *testing.T) {
 			for err := error(nil); err == nil; {
 				batch := new(latchkeyv1.CallBatch)
 				for range 500 {
-					c := acquireCall(&latchkeyv1.AcquireRequest{LockKey: "b", LeaseTimeMs: 5000})
+					c := tryCall("b")
 					c.Id, batch.Calls = sent.Add(1), append(batch.Calls, c)
 				}
 				err = deaf.Send(batch)
@@ -310,7 +310,7 @@ func TestStreamRenewsBesideFullBudgets(t *testing.T) {
 		for _, c := range []*latchkeyv1.Call{refused, monitorCall(held)} {
 			wantStatus(l.t, s.errorOf(s.start(c)), codes.Unknown, "etcdserver: too many requests")
 		}
-		defer l.stall(1, func() { s.start(probeCall("k"), probeCall("k"), probeCall("k"), probeCall("k"), probeCall("k")) })()
+		defer l.stall(1, func() { s.start(tryCall("k"), tryCall("k"), tryCall("k"), tryCall("k"), tryCall("k")) })()
 		l.want(l.budgets.Calls, true, 2)
 		s.result(s.start(renewalCall(refused.GetAcquire().GetSessionId())))
 		s.result(s.start(removeCall(held)))

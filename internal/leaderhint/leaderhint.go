@@ -96,3 +96,24 @@ func Parse(md metadata.MD) Hint {
 	}
 	return h
 }
+
+// Message encodes the hint for a lock stream. It returns nil for the zero Hint.
+func (h Hint) Message() *latchkeyv1.LeaderHint {
+	switch {
+	case h.Leader == 0:
+		return nil
+	case h.Span == nil || max(len(h.Span.Start), len(h.Span.End)) > maxBound:
+		return &latchkeyv1.LeaderHint{MemberId: h.Leader}
+	default:
+		return &latchkeyv1.LeaderHint{MemberId: h.Leader, HasSpan: true, Start: []byte(h.Span.Start), End: []byte(h.Span.End)}
+	}
+}
+
+// FromMessage is the inverse of Hint.Message.
+func FromMessage(m *latchkeyv1.LeaderHint) Hint {
+	h := Hint{Leader: m.GetMemberId()}
+	if m.GetHasSpan() {
+		h.Span = &Span{Start: string(m.GetStart()), End: string(m.GetEnd())}
+	}
+	return h
+}

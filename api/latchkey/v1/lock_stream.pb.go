@@ -96,7 +96,6 @@ type Call struct {
 	//	*Call_RenewSession
 	//	*Call_Remove
 	//	*Call_Monitor
-	//	*Call_Probe
 	Request       isCall_Request `protobuf_oneof:"request"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -200,15 +199,6 @@ func (x *Call) GetMonitor() *QueueEntry {
 	return nil
 }
 
-func (x *Call) GetProbe() []byte {
-	if x != nil {
-		if x, ok := x.Request.(*Call_Probe); ok {
-			return x.Probe
-		}
-	}
-	return nil
-}
-
 type isCall_Request interface {
 	isCall_Request()
 }
@@ -240,11 +230,6 @@ type Call_Monitor struct {
 	Monitor *QueueEntry `protobuf:"bytes,7,opt,name=monitor,proto3,oneof"`
 }
 
-type Call_Probe struct {
-	// probe returns when the node is up to date with the shard of this key.
-	Probe []byte `protobuf:"bytes,8,opt,name=probe,proto3,oneof"`
-}
-
 func (*Call_Acquire) isCall_Request() {}
 
 func (*Call_Release) isCall_Request() {}
@@ -256,8 +241,6 @@ func (*Call_RenewSession) isCall_Request() {}
 func (*Call_Remove) isCall_Request() {}
 
 func (*Call_Monitor) isCall_Request() {}
-
-func (*Call_Probe) isCall_Request() {}
 
 // QueueEntry identifies a holder or a waiter.
 type QueueEntry struct {
@@ -376,7 +359,7 @@ func (x *ResultBatch) GetHeartbeat() *Heartbeat {
 	return nil
 }
 
-// CallResult ends a call. A successful remove, monitor or probe has no response.
+// CallResult ends a call. A successful remove or monitor has no response.
 type CallResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -666,7 +649,7 @@ const file_latchkey_v1_lock_stream_proto_rawDesc = "" +
 	"\tCallBatch\x12'\n" +
 	"\x05calls\x18\x01 \x03(\v2\x11.latchkey.v1.CallR\x05calls\x12\x16\n" +
 	"\x06cancel\x18\x02 \x03(\x04R\x06cancel\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\x8f\x03\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xf7\x02\n" +
 	"\x04Call\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x127\n" +
 	"\aacquire\x18\x02 \x01(\v2\x1b.latchkey.v1.AcquireRequestH\x00R\aacquire\x127\n" +
@@ -674,8 +657,7 @@ const file_latchkey_v1_lock_stream_proto_rawDesc = "" +
 	"\x05renew\x18\x04 \x01(\v2\x19.latchkey.v1.RenewRequestH\x00R\x05renew\x12G\n" +
 	"\rrenew_session\x18\x05 \x01(\v2 .latchkey.v1.RenewSessionRequestH\x00R\frenewSession\x121\n" +
 	"\x06remove\x18\x06 \x01(\v2\x17.latchkey.v1.QueueEntryH\x00R\x06remove\x123\n" +
-	"\amonitor\x18\a \x01(\v2\x17.latchkey.v1.QueueEntryH\x00R\amonitor\x12\x16\n" +
-	"\x05probe\x18\b \x01(\fH\x00R\x05probeB\t\n" +
+	"\amonitor\x18\a \x01(\v2\x17.latchkey.v1.QueueEntryH\x00R\amonitorB\t\n" +
 	"\arequest\"C\n" +
 	"\n" +
 	"QueueEntry\x12\x10\n" +
@@ -778,7 +760,6 @@ func file_latchkey_v1_lock_stream_proto_init() {
 		(*Call_RenewSession)(nil),
 		(*Call_Remove)(nil),
 		(*Call_Monitor)(nil),
-		(*Call_Probe)(nil),
 	}
 	file_latchkey_v1_lock_stream_proto_msgTypes[4].OneofWrappers = []any{
 		(*CallResult_Acquire)(nil),
