@@ -111,21 +111,11 @@ func (s *Session) askService(ctx context.Context, l line, wait bool, o *options)
 		r.BlockTimeMs, r.KeepPosition = maxBlock.Milliseconds(), true
 	}
 	for {
-		locks, w, overdue := s.c.lockService(), newWaiter(l), l.awaitQuorum
-		if wait {
-			overdue = w.await
-		}
-		resp, err := enqueue(ctx, l.slot, func(ctx context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
-			err = w.attempt(ctx, func(ctx context.Context) error {
-				resp, err = locks.Acquire(ctx, r)
-				return err
-			})
-			return resp, err
-		}, overdue)
+		resp, err := (&acquisition{line: l, request: request{c: s.c}, message: r}).run(ctx)
 		switch {
 		case err != nil:
 			return place{}, deadlockOr(err)
-		case resp.Acquired && len(resp.Grants) == 1:
+		case resp.GetAcquired() && len(resp.Grants) == 1:
 			return place{resp.Grants[0].FencingToken, resp.Revision}, nil
 		case !wait:
 			return place{}, ErrNotAcquired

@@ -21,13 +21,15 @@ const (
 )
 
 // enqueue sends an idempotent write that may create the slot's queue entry, and returns the first
-// definite result. It retries after a transient error. If there is no response, it calls overdue and
-// starts another attempt when that returns. After an overloaded server's refusal, it starts no attempt until
+// definite result. It retries after a transient error. If there is no response within patience, it calls overdue
+// repeatedly, and starts another attempt if that returns true. After an overloaded server's refusal, it starts no attempt until
 // its backoff has passed.
 //
 // Unlike package hedge, enqueue does not cancel the remaining attempts. A frozen node may execute one
 // much later, and only its response tells the sweeper when to look for the orphan.
-func enqueue[T any](ctx context.Context, sl *slot, send func(context.Context) (T, error), overdue func(context.Context)) (zero T, _ error) {
+func enqueue[T any](
+	ctx context.Context, sl *slot, patience time.Duration, send func(context.Context) (T, error), overdue func(context.Context) bool,
+) (zero T, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
@@ -51,8 +53,10 @@ func enqueue[T any](ctx context.Context, sl *slot, send func(context.Context) (T
 	}
 	attempt()
 	due := make(chan struct{}, 1)
-	check := time.AfterFunc(hedge.Jitter(hedge.Delay), func() {
-		overdue(ctx)
+	check := time.AfterFunc(patience, func() {
+		for ctx.Err() == nil && !overdue(ctx) {
+			_ = sleep(ctx, hedge.Delay) // the loop checks the context
+		}
 		<-sl.s.c.hedges.Admit(ctx)
 		due <- struct{}{}
 	})

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/callstream"
 	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
@@ -23,7 +24,9 @@ import (
 type Client struct {
 	etcd  *clientv3.Client
 	conns *connections
-	clock clock
+	// transport has the lock streams to the endpoints.
+	transport *callstream.Transport
+	clock     clock
 	// hedges limits repeated attempts. Renewals and releases do not use it.
 	hedges *hedge.Budget
 	// attemptTime and auditInterval are the constants of those names, except in tests.
@@ -50,8 +53,9 @@ type Client struct {
 // leases expire.
 func New(etcd *clientv3.Client) *Client {
 	open, markClosed := context.WithCancelCause(context.Background())
+	conns := connectionsOf(etcd)
 	return &Client{
-		etcd: etcd, conns: connectionsOf(etcd), clock: systemClock, attemptTime: attemptTime, auditInterval: auditInterval,
+		etcd: etcd, conns: conns, transport: conns.streams, clock: systemClock, attemptTime: attemptTime, auditInterval: auditInterval,
 		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed, hedges: hedge.NewBudget(),
 	}
 }

@@ -103,11 +103,12 @@ func startCluster(t *testing.T, size int, flags ...string) []*testNode {
 	return nodes
 }
 
-// call is a unary call that a client has started.
+// call is a call that a client has started.
 type call struct {
 	method, key string
 	// direct says that it did not use the client's own connection.
-	direct bool
+	direct   bool
+	streamed bool
 	// addr is the node that responded, or empty.
 	addr string
 }
@@ -116,13 +117,19 @@ type call struct {
 type observed struct {
 	*clientv3.Client
 
+	// received, if set, may change or delay the messages of lock streams.
+	received   atomic.Pointer[func(ctx context.Context, addr string, batch *latchkeyv1.ResultBatch)]
+	heartbeats atomic.Int64
+
 	mu    sync.Mutex
 	calls []*call
+	// waiting has the node of each call that waits on a lock stream.
+	waiting map[*call]string
 }
 
 func dial(t *testing.T, c clientv3.Config, nodes ...*testNode) *observed {
 	t.Helper()
-	o := &observed{}
+	o := &observed{waiting: make(map[*call]string)}
 	var own atomic.Pointer[grpc.ClientConn]
 	for _, n := range nodes {
 		c.Endpoints = append(c.Endpoints, n.addr)
@@ -143,6 +150,10 @@ func dial(t *testing.T, c clientv3.Config, nodes ...*testNode) *observed {
 				o.mu.Unlock()
 			}
 			return err
+		}), grpc.WithChainStreamInterceptor(
+		func(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+			s, err := open(ctx, d, cc, method, opts...)
+			return &observedStream{ClientStream: s, o: o, direct: cc != own.Load(), calls: make(map[uint64]*call)}, err
 		}))
 	var err error
 	o.Client, err = clientv3.New(c)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
-
 	"github.com/latchkey-db/latchkey/fence"
 )
 
@@ -19,6 +17,8 @@ type Grant struct {
 	held held
 	// free lets the session ask for the lock again.
 	free func(orphan bool)
+	// watching starts the watch of the key.
+	watching *time.Timer
 }
 
 // held is the context of a grant. Like a lifetime it looks at the clock itself.
@@ -48,14 +48,12 @@ const watchDelay = 10 * time.Millisecond
 func (s *Session) newGrant(sl *slot, p place, free func(orphan bool)) *Grant {
 	ctx, cancel := context.WithCancelCause(s.life)
 	g := &Grant{s: s, name: sl.name, key: sl.key, token: fence.Token(p.token), held: held{ctx, cancel, s.life}, free: free}
-	s.start(func() {
-		if sleep(ctx, watchDelay) != nil {
-			return
-		}
-		s.c.onDelete(ctx, g.key, p.rev, g.taken)
-		if s.c.pollDeleted(ctx, &mvccpb.KeyValue{Key: []byte(g.key), CreateRevision: p.token}) == nil {
-			g.taken()
-		}
+	g.watching = time.AfterFunc(watchDelay, func() {
+		s.start(func() {
+			if s.c.awaitDeleted(ctx, g.key, p) {
+				g.taken()
+			}
+		})
 	})
 	return g
 }
@@ -89,6 +87,7 @@ func (g *Grant) Lost() error {
 // then releases the lock in the background.
 func (g *Grant) Release(ctx context.Context) error {
 	g.held.cancel(ErrReleased)
+	g.watching.Stop()
 	ctx, cancel := g.s.cleanup(ctx)
 	defer cancel()
 	err := g.s.c.remove(ctx, g.key, int64(g.token))

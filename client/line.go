@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/internal/hedge"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
@@ -74,7 +75,7 @@ func (l line) checkFree(ctx context.Context, value string) error {
 // enter creates the session's entry, or finds the one that another attempt has created.
 func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error) {
 	kv := l.s.c.kv()
-	resp, err := enqueue(ctx, l.slot, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	resp, err := enqueue(ctx, l.slot, hedge.Jitter(hedge.Delay), func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return kv.Txn(ctx).
 			If(clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)).
 			Then(clientv3.OpPut(l.key, value, clientv3.WithLease(l.s.id)), clientv3.OpGet(l.key)).
@@ -90,8 +91,11 @@ func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error)
 	return own, nil
 }
 
-// awaitQuorum returns when the cluster serves a read. Until then, more attempts would only pile up.
-func (l line) awaitQuorum(ctx context.Context) { _, _ = l.s.c.get(ctx, l.key) }
+// awaitQuorum returns true when the cluster serves a read. Until then, more attempts would only pile up.
+func (l line) awaitQuorum(ctx context.Context) bool {
+	_, _ = l.s.c.get(ctx, l.key)
+	return true
+}
 
 func (l line) entries(ctx context.Context, opts ...clientv3.OpOption) (_ []*mvccpb.KeyValue, rev int64, _ error) {
 	return l.s.c.entries(ctx, l.name, l.election, opts...)
@@ -149,14 +153,17 @@ func (l line) poll(ctx context.Context, own *mvccpb.KeyValue, at standing) error
 	return l.s.c.pollDeleted(ctx, at.blocker, own)
 }
 
-// watch is like poll, but also uses watches to return without delay.
+// watch is like poll, but returns without delay.
 func (l line) watch(ctx context.Context, own *mvccpb.KeyValue, at standing) {
 	ctx, changed := context.WithCancel(ctx)
 	defer changed()
 	if at.blocker != nil {
-		l.s.c.onDelete(ctx, string(at.blocker.Key), at.rev, changed)
-		l.s.c.onDelete(ctx, l.key, at.rev, changed)
-		_ = l.poll(ctx, own, at) // the caller's next read reports an ended context
+		l.s.start(func() {
+			l.s.c.awaitDeleted(ctx, l.key, place{own.CreateRevision, at.rev})
+			changed()
+		})
+		// The caller's next read reports an ended context.
+		l.s.c.awaitDeleted(ctx, string(at.blocker.Key), place{at.blocker.CreateRevision, at.rev})
 		return
 	}
 	l.s.c.onDelete(ctx, l.name+"/", at.rev, changed, clientv3.WithPrefix())

@@ -13,7 +13,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/latchkey-db/latchkey/internal/callstream"
 	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/leaderhint"
 )
 
 const (
@@ -27,7 +29,8 @@ const (
 // members keeps direct connections to the members that hints have named. A member is used only after it
 // has passed a probe. Probes run in the background, so no request waits for one.
 type members struct {
-	etcd *clientv3.Client
+	etcd  *clientv3.Client
+	conns *connections
 
 	mu sync.Mutex
 	// byID is nil after etcd was closed. Protected by mu, with the mutable fields of its members.
@@ -50,6 +53,7 @@ type link struct {
 	endpoint string
 	conn     *grpc.ClientConn
 	watcher  clientv3.Watcher
+	streams  *callstream.Transport
 }
 
 func (l *link) close() {
@@ -58,9 +62,9 @@ func (l *link) close() {
 	}
 }
 
-func newMembers(etcd *clientv3.Client) *members {
-	ms := &members{etcd: etcd, byID: make(map[uint64]*member)}
-	context.AfterFunc(etcd.Ctx(), func() {
+func newMembers(conns *connections) *members {
+	ms := &members{etcd: conns.etcd, conns: conns, byID: make(map[uint64]*member)}
+	context.AfterFunc(ms.etcd.Ctx(), func() {
 		ms.mu.Lock()
 		defer ms.mu.Unlock()
 		for _, m := range ms.byID {
@@ -184,7 +188,7 @@ func (ms *members) dial(id uint64, endpoint string) *link {
 		return nil
 	}
 	watcher := clientv3.NewWatchFromWatchClient(pb.NewWatchClient(watchConn{ms.etcd.ActiveConnection(), ms, id}), ms.etcd)
-	return &link{endpoint: endpoint, conn: conn, watcher: watcher}
+	return &link{endpoint: endpoint, conn: conn, watcher: watcher, streams: ms.conns.newTransport(leaderhint.Ask(ms.conns.alive), conn)}
 }
 
 // verify reports whether a link leads to the expected member, and whether that reaches a quorum. An

@@ -57,7 +57,7 @@ func TestRenewalAttemptsAreBounded(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	etcd := dial(t, clientv3.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(overload)}}, startCluster(t, 1)...)
+	etcd := dial(t, clientv3.Config{DialOptions: []grpc.DialOption{withoutLockStream(nil), grpc.WithChainUnaryInterceptor(overload)}}, startCluster(t, 1)...)
 	<-open(t, New(etcd.Client), 2*time.Second, "").life.Done()
 	if n := attempts.Load(); n > 50 {
 		t.Errorf("%d attempts within one TTL", n)

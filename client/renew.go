@@ -23,8 +23,8 @@ const (
 	renewalTick = 50 * time.Millisecond
 )
 
-// renewer keeps a session's lease alive. On Latchkey it uses unary calls, so that an idle session takes none
-// of the connection's streams. On etcd it reuses a stream while that works, because clientv3 logs in again for
+// renewer keeps a session's lease alive. On Latchkey it uses the shared lock stream, and hedges with unary
+// calls. On etcd it reuses a stream while that works, because clientv3 logs in again for
 // every new stream.
 type renewer struct {
 	*Session
@@ -51,8 +51,12 @@ func (s *Session) renew() {
 			continue
 		}
 		req := &request{c: s.c, leaseLeader: &s.leader}
+		first, renewed := r.byLockStream(req, interval)
+		if renewed {
+			continue
+		}
 		// Each attempt records its own result. After an error, the renewal is still due.
-		_, _ = hedge.Every(s.life, interval, func(ctx context.Context) (struct{}, error) {
+		_, err := hedge.Every(s.life, interval, func(ctx context.Context) (struct{}, error) {
 			if s.c.plain.Load() {
 				req.begin()
 			} else if err := r.byService(ctx, req); err == nil || outcomeUnknown(err) {
@@ -60,6 +64,9 @@ func (s *Session) renew() {
 			}
 			return struct{}{}, r.byStream(req)
 		})
+		if err == nil {
+			first.overtaken()
+		}
 		_ = sleep(s.life, interval) // the loop checks the session
 	}
 }
@@ -68,6 +75,27 @@ func (s *Session) renew() {
 func (s *Session) untilRenewal() time.Duration {
 	wait := s.life.left() - (safe(s.ttl) - s.ttl/renewals)
 	return wait - (s.c.clock()+wait)%renewalTick
+}
+
+// byLockStream makes a renewal's first attempt if a lock stream is open, and waits for it at most for patience.
+func (r renewer) byLockStream(req *request, patience time.Duration) (_ *streamed, renewed bool) {
+	sent, renewal := r.c.clock(), &latchkeyv1.RenewSessionRequest{SessionId: int64(r.id)}
+	attempt := req.stream(r.life, &latchkeyv1.Call{Request: &latchkeyv1.Call_RenewSession{RenewSession: renewal}}, streamUse{})
+	if attempt == nil {
+		return nil, false
+	}
+	record := func(patience time.Duration) bool {
+		if !attempt.AwaitFor(r.life, patience) {
+			return false
+		}
+		result, _ := attempt.result() // an error has no TTL, and the next attempt deals with it
+		r.life.renewed(sent, time.Duration(result.GetRenewSession().GetTtlMs())*time.Millisecond)
+		return r.untilRenewal() > 0
+	}
+	if renewed = record(patience); !renewed {
+		r.start(func() { record(r.ttl) }) // a late response still counts
+	}
+	return attempt, renewed
 }
 
 // byService renews with a unary call, which needs no login. etcd has no such call.

@@ -46,17 +46,15 @@ var (
 	errWrongEndpoint    = errors.New("the endpoint is neither Latchkey nor etcd; check the list of endpoints")
 )
 
-// lockService returns the lock service for all attempts of one request.
-func (c *Client) lockService() latchkeyv1.LocksClient {
-	return latchkeyv1.NewLocksClient(&request{c: c})
-}
+// kv returns the KV API for all attempts of one request.
+func (c *Client) kv() clientv3.KV { return (&request{c: c}).kv() }
 
-// kv returns the KV API for all attempts of one request. A wrapper is never bypassed.
-func (c *Client) kv() clientv3.KV {
-	if c.wrapped() {
-		return countedKV{c.etcd.KV, &request{c: c}}
+// kv returns the KV API for the request's attempts. A wrapper is never bypassed.
+func (r *request) kv() clientv3.KV {
+	if r.c.wrapped() {
+		return countedKV{r.c.etcd.KV, r}
 	}
-	return clientv3.NewKVFromKVClient(pb.NewKVClient(&request{c: c}), c.etcd)
+	return clientv3.NewKVFromKVClient(pb.NewKVClient(r), r.c.etcd)
 }
 
 // unwrappedLease is the type of clientv3's own Lease.
@@ -84,6 +82,12 @@ func (r *request) begin() (first bool) {
 		r.c.conns.redial(!r.c.wrapped())
 	}
 	return first
+}
+
+func (r *request) untried() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.attempts == 0
 }
 
 // Invoke sends one attempt.

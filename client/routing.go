@@ -19,7 +19,8 @@ import (
 // Routing has no effect on etcd servers or in a clientv3 namespace.
 func NewRouting(etcd *clientv3.Client) *Client {
 	c := New(etcd)
-	c.routes = &routes{members: newMembers(etcd)}
+	c.routes = &routes{members: newMembers(c.conns)}
+	c.transport = c.conns.newTransport(leaderhint.Ask(c.conns.alive), nil)
 	return c
 }
 
@@ -48,15 +49,10 @@ func (c *Client) watcher(key string) clientv3.Watcher {
 func (r *request) route(ctx context.Context, first bool, call rpc) error {
 	routes := r.c.routes
 	key, lease := leaderhint.Subject(call.req)
-	var leader uint64
-	switch {
-	case lease != 0 && r.leaseLeader != nil:
-		leader = r.leaseLeader.Load()
-	case lease == 0 && key != "":
-		leader = routes.leaders.of(key)
-	default:
+	if key == "" && (lease == 0 || r.leaseLeader == nil) {
 		return r.toEndpoints(ctx, call)
 	}
+	leader := r.cachedLeader(key)
 	var trailer metadata.MD
 	ctx, call = leaderhint.Ask(ctx), call.with(grpc.Trailer(&trailer))
 	var direct *link
@@ -81,14 +77,26 @@ func (r *request) route(ctx context.Context, first bool, call rpc) error {
 	if overtaken := r.awaited.Swap(0); overtaken != 0 {
 		routes.members.suspect(overtaken)
 	}
-	// Without a hint, the node that responded leads. If that was a direct attempt, the cache is right.
-	// Otherwise it is unknown which node that was, and the cached leader may be another.
-	switch hint := leaderhint.Parse(trailer); {
-	case hint.Leader == 0 && (direct != nil || leader == 0):
-	case lease != 0:
+	r.learn(key, leaderhint.Parse(trailer), direct != nil || leader == 0)
+	return nil
+}
+
+// cachedLeader returns the leader of a key, or of the request's lease if key is empty. 0 means unknown.
+func (r *request) cachedLeader(key string) uint64 {
+	if key == "" {
+		return r.leaseLeader.Load()
+	}
+	return r.c.routes.leaders.of(key)
+}
+
+// learn updates what cachedLeader returns. Without a hint, the node that responded leads. That confirms the cache if the
+// attempt has followed it. Otherwise it is unknown which node that was, and the cached leader may be another.
+func (r *request) learn(key string, hint leaderhint.Hint, followed bool) {
+	switch {
+	case hint.Leader == 0 && followed:
+	case key == "":
 		r.leaseLeader.Store(hint.Leader)
 	default:
-		routes.leaders.learn(key, hint)
+		r.c.routes.leaders.learn(key, hint)
 	}
-	return nil
 }

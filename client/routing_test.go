@@ -47,33 +47,46 @@ func allAt(calls []call, n *testNode) bool {
 	return len(calls) > 0 && !slices.ContainsFunc(calls, func(c call) bool { return c.addr != n.addr })
 }
 
-// awaitDirect cycles until a whole cycle goes directly to the leader, which it returns.
+// awaitDirect cycles until a whole cycle goes directly to the leader, which it returns. The client needs no hint if its
+// stream to the endpoints happens to reach the leader, so this supplies one.
 func awaitDirect(t *testing.T, etcd *observed, nodes []*testNode, s *Session, name string) (leader *testNode) {
 	t.Helper()
 	eventually(t, "direct calls for "+name, func() bool {
-		leader, _ = leaderOf(t, etcd, nodes, name)
+		var id uint64
+		leader, id = leaderOf(t, etcd, nodes, name)
+		s.c.routes.leaders.learn(name+"/", leaderhint.Hint{Leader: id, Span: &leaderhint.Span{}})
 		calls := cycle(t, etcd, s, name)
 		return allAt(calls, leader) && calls[0].direct
 	})
 	return leader
 }
 
+// dialFollower connects to one node, which does not lead the shard of key at the moment.
+func dialFollower(t *testing.T, nodes []*testNode, key string) *observed {
+	t.Helper()
+	leader, _ := leaderOf(t, dial(t, clientv3.Config{}, nodes...), nodes, key)
+	return dial(t, clientv3.Config{}, nodes[(slices.Index(nodes, leader)+1)%len(nodes)])
+}
+
 func TestRouting(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
 
-	t.Run("finds leaders from one endpoint", func(t *testing.T) {
-		etcd := dial(t, clientv3.Config{}, nodes[0])
-		s := open(t, NewRouting(etcd.Client), longTTL, "")
-		for _, shard := range []string{"a", "h", "x"} {
-			names := 0
-			eventually(t, "a new lock to go to the leader of "+shard, func() bool {
-				names++
-				leader, _ := leaderOf(t, etcd, nodes, shard)
-				return allAt(cycle(t, etcd, s, fmt.Sprint(shard, names)), leader)
-			})
-		}
-	})
+	for name, options := range map[string][]grpc.DialOption{"streams": nil, "unary calls": {withoutLockStream(nil)}} {
+		t.Run("finds leaders from one endpoint with "+name, func(t *testing.T) {
+			etcd := dial(t, clientv3.Config{DialOptions: options}, nodes[0])
+			s := open(t, NewRouting(etcd.Client), longTTL, "")
+			for _, shard := range []string{"a", "h", "x"} {
+				names := 0
+				eventually(t, "a new lock to go to the leader of "+shard, func() bool {
+					names++
+					leader, _ := leaderOf(t, etcd, nodes, shard)
+					calls := cycle(t, etcd, s, fmt.Sprint(shard, names))
+					return allAt(calls, leader) && allStreamed(calls) == (options == nil)
+				})
+			}
+		})
+	}
 
 	t.Run("corrects a stale hint", func(t *testing.T) {
 		etcd := dial(t, clientv3.Config{}, nodes...)
@@ -91,7 +104,7 @@ func TestRouting(t *testing.T) {
 	})
 
 	t.Run("places and renews a session at its lock", func(t *testing.T) {
-		etcd := dial(t, clientv3.Config{}, nodes...)
+		etcd := dialFollower(t, nodes, "h")
 		c := NewRouting(etcd.Client)
 		shards := placement.FirstMap([][]byte{[]byte("g"), []byte("n")})
 		for i := range 30 {
@@ -108,7 +121,7 @@ func TestRouting(t *testing.T) {
 			}
 			leader, _ := leaderOf(t, etcd, nodes, "h")
 			<-time.After(100 * time.Millisecond)
-			return slices.ContainsFunc(etcd.take("RenewSession"), func(c call) bool { return c.direct && c.addr == leader.addr })
+			return slices.ContainsFunc(etcd.take("RenewSession"), func(c call) bool { return c.streamed && c.addr == leader.addr })
 		})
 	})
 
@@ -188,6 +201,8 @@ func TestRoutingIgnoresAnotherCluster(t *testing.T) {
 	c := NewRouting(etcd.Client)
 	s := open(t, c, longTTL, "a")
 	eventually(t, "a failed probe", func() bool {
+		_, id := leaderOf(t, etcd, nodes, "a")
+		c.routes.leaders.learn("a/", leaderhint.Hint{Leader: id})
 		if calls := cycle(t, etcd, s, "a"); slices.ContainsFunc(calls, func(c call) bool { return c.addr == other.addr }) {
 			t.Fatalf("calls went to the other cluster: %+v", calls)
 		}
@@ -244,7 +259,8 @@ func TestHintsShowOnlyReadableSpans(t *testing.T) {
 	app := dial(t, clientv3.Config{Username: "app", Password: "secret"}, nodes...)
 	s := open(t, NewRouting(app.Client), longTTL, "h")
 	eventually(t, "direct calls", func() bool {
-		leader, _ := leaderOf(t, root, nodes, "h")
+		leader, id := leaderOf(t, root, nodes, "h")
+		s.c.routes.leaders.learn("h/", leaderhint.Hint{Leader: id, Span: &leaderhint.Span{}})
 		calls := cycle(t, app, s, "h")
 		return allAt(calls, leader) && calls[0].direct
 	})

@@ -16,7 +16,7 @@ const attemptTime = 40 * time.Second
 
 var errReplaced = fmt.Errorf("a newer attempt waits instead: %w", hedge.ErrRetry)
 
-// waiter is a blocking request to the lock service. Through a proxy, it replaces its attempts periodically.
+// waiter has the unary attempts of a blocking acquire. Through a proxy, it replaces them periodically.
 //
 // An older server ignores keep_position, and removes an entry with its last attempt. So the waiter cancels
 // one round of attempts only after an attempt of the next round has written the entry.
@@ -25,7 +25,7 @@ type waiter struct {
 
 	round atomic.Pointer[round]
 
-	// Only await uses the remaining fields.
+	// Only await and cancelAll use the remaining fields.
 
 	// previous is the round that is being replaced, or nil. written is the entry's revision at its end.
 	previous *round
@@ -59,6 +59,14 @@ func (w *waiter) attempt(ctx context.Context, send func(context.Context) error) 
 		return errReplaced
 	}
 	return err
+}
+
+// cancelAll cancels the attempts so far. It must not overlap with await.
+func (w *waiter) cancelAll() {
+	if w.startRound().cancel(errReplaced); w.previous != nil {
+		w.previous.cancel(errReplaced)
+		w.previous = nil
+	}
 }
 
 // await returns when the request needs another attempt. Calls must not overlap.

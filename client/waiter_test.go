@@ -36,9 +36,9 @@ func startProxy(t *testing.T, n *testNode) (*testNode, *httptest.Server) {
 	return &testNode{addr: s.Listener.Addr().String()}, s
 }
 
-// onAcquire returns a configuration that passes a copy of each acquire request to intercept.
+// onAcquire returns a configuration for unary calls that passes a copy of each acquire request to intercept.
 func onAcquire(intercept func(ctx context.Context, r *latchkeyv1.AcquireRequest, send func() error) error) clientv3.Config {
-	return clientv3.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(
+	return clientv3.Config{DialOptions: []grpc.DialOption{withoutLockStream(nil), grpc.WithChainUnaryInterceptor(
 		func(ctx context.Context, method string, req, resp any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			r, ok := req.(*latchkeyv1.AcquireRequest)
 			if !ok {

@@ -18,10 +18,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
 
-	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 // via returns a client with other endpoints.
@@ -97,24 +98,17 @@ func TestLockClientEndsReconnectBackoff(t *testing.T) {
 func TestLockClientSkipsWrongEndpoint(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(l *locks) {
-		var asked, acquires atomic.Int32
+		var asked atomic.Int32
 		web := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { asked.Add(1); http.NotFound(w, r) }))
 		web.Config.Protocols = new(http.Protocols)
 		web.Config.Protocols.SetUnencryptedHTTP2(true)
 		web.Start()
 		l.Cleanup(web.Close)
-		mixed := l.via([]string{web.URL, l.etcd.Endpoints()[0]}, grpc.WithChainUnaryInterceptor(
-			func(ctx context.Context, method string, req, resp any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-				if method == latchkeyv1.Locks_Acquire_FullMethodName {
-					acquires.Add(1)
-				}
-				return invoke(ctx, method, req, resp, cc, opts...)
-			}))
-		s := mixed.open()
-		eventually(l.T, "requests at the web server", func() bool { l.release(l.acquire(s)); return asked.Load() > 3 })
-		acquires.Store(0)
-		l.release(l.acquire(s))
-		if used := acquires.Load() > 0; used != (l.name == "locks/latchkey") {
+		s := l.via([]string{web.URL, l.etcd.Endpoints()[0]}).open()
+		unary := metadata.AppendToOutgoingContext(l.bounded(), "unary", "1") // a stream stays at one node
+		eventually(l.T, "requests at the web server", func() bool { l.release(must(s.Acquire(unary, l.name))); return asked.Load() > 3 })
+		entry := must(l.etcd.Get(l.bounded(), l.acquire(s).Key())).Kvs[0]
+		if used := len(queue.EntryOf(entry).Calls) > 0; used != (l.name == "locks/latchkey") {
 			l.Errorf("the client uses the lock service: %t", used)
 		}
 

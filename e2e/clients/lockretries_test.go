@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"path"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/client/v3/namespace"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -41,7 +43,7 @@ type delayer struct {
 
 func (l *locks) delaying(match func(any) bool, timeOut bool) (*locks, *delayer) {
 	d := &delayer{match: match, timeOut: timeOut, apply: make(chan func(), 1)}
-	return l.redial(grpc.WithChainUnaryInterceptor(d.intercept)), d
+	return l.redial(grpc.WithChainUnaryInterceptor(d.intercept), grpc.WithChainStreamInterceptor(d.interceptStream)), d
 }
 
 func (d *delayer) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -60,6 +62,62 @@ func (d *delayer) intercept(ctx context.Context, method string, req, reply any, 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+func (d *delayer) interceptStream(
+	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	s, err := open(ctx, desc, cc, method, opts...)
+	if method != latchkeyv1.LockStream_Open_FullMethodName {
+		return s, err
+	}
+	return &delayingStream{ClientStream: s, d: d, cc: cc, late: make(chan *latchkeyv1.CallResult, 8)}, err
+}
+
+// delayingStream holds back a call of a lock stream, and runs it later on another stream.
+type delayingStream struct {
+	grpc.ClientStream
+
+	d  *delayer
+	cc *grpc.ClientConn
+	// late has results to add to the next message.
+	late chan *latchkeyv1.CallResult
+}
+
+func (s *delayingStream) SendMsg(m any) error {
+	batch := m.(*latchkeyv1.CallBatch)
+	batch.Calls = slices.DeleteFunc(batch.Calls, func(c *latchkeyv1.Call) bool {
+		matches := c.GetAcquire() != nil && s.d.match(c.GetAcquire()) || c.GetRemove() != nil && s.d.match(&pb.DeleteRangeRequest{})
+		if !matches || !s.d.armed.Swap(false) {
+			return false
+		}
+		if s.d.timeOut {
+			timeout := must(proto.Marshal(status.Convert(rpctypes.ErrGRPCTimeout).Proto()))
+			s.late <- &latchkeyv1.CallResult{Id: c.GetId(), Response: &latchkeyv1.CallResult_Error{Error: timeout}}
+		}
+		s.d.apply <- func() { s.run(c) }
+		return true
+	})
+	return s.ClientStream.SendMsg(batch)
+}
+
+func (s *delayingStream) run(c *latchkeyv1.Call) {
+	other := must(latchkeyv1.NewLockStreamClient(s.cc).Open(context.Background()))
+	must(0, other.Send(&latchkeyv1.CallBatch{Calls: []*latchkeyv1.Call{c}}))
+	must(0, other.CloseSend())
+	for batch, err := other.Recv(); err == nil; batch, err = other.Recv() {
+		if len(batch.GetResults()) > 0 && !s.d.timeOut {
+			s.late <- batch.GetResults()[0]
+		}
+	}
+}
+
+func (s *delayingStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if batch := m.(*latchkeyv1.ResultBatch); len(s.late) > 0 {
+		batch.Results = append(batch.Results, <-s.late)
+	}
+	return err
 }
 
 func deletes(request any) bool {

@@ -84,7 +84,7 @@ var allowed = map[string][]string{
 	"latchkeytest": {"internal/config", "internal/etcdlog", "internal/node"},
 
 	// What clients and resources import knows nothing of the server.
-	"client":                    {"api/latchkey/v1", "fence", "lock/queue", "internal/hedge", "internal/leaderhint"},
+	"client":                    {"internal/callstream", "api/latchkey/v1", "fence", "lock/queue", "internal/hedge", "internal/leaderhint"},
 	"fence":                     {},
 	"fence/fencegrpc":           {"fence"},
 	"fence/fencepgx":            {"fence", "fence/internal/statements"},
@@ -115,6 +115,7 @@ var allowed = map[string][]string{
 	"internal/etcdsnapshot":         {"internal/backup"},
 	"internal/freeport":             {},
 	"internal/callmux":              {"api/latchkey/v1", "internal/budget"},
+	"internal/callstream":           {"api/latchkey/v1", "internal/hedge"},
 	"internal/delivery":             {"internal/budget"},
 	"internal/feed":                 {"internal/delivery", "internal/holder", "mvcc"},
 	"internal/holder":               {},

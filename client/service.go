@@ -1,0 +1,190 @@
+package client
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/callstream"
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+// acquisition is an acquire through the lock service. Its first attempt goes on a lock stream, and usually is the only
+// one. Hedges are unary calls, which reach other nodes. A waiter that has no attempt on a working stream polls
+// until it gets one.
+type acquisition struct {
+	line
+	request
+
+	message *latchkeyv1.AcquireRequest
+	// unary is nil until the first attempt has turned out to be slow.
+	unary *waiter
+	// checked is the newest attempt on a stream that has had its time to respond. Only run and overdue use it.
+	checked *streamed
+
+	// mu protects the remaining fields.
+	mu sync.Mutex
+	// latest is the newest attempt on a stream, or nil. older are those before it that may be unfinished.
+	latest *streamed
+	older  []*streamed
+	// unclaimed is an attempt that has begun outside send, which its next call takes over.
+	unclaimed *streamed
+	// rejoin lets the next attempt use the stream on which the latest has failed.
+	rejoin bool
+}
+
+// run returns the first definite result.
+func (a *acquisition) run(ctx context.Context) (*latchkeyv1.AcquireResponse, error) {
+	patience := hedge.Jitter(hedge.Delay)
+	first := a.startStreamed(ctx)
+	if first != nil {
+		// The slot has an owner meanwhile, so this attempt needs no tracking unless it outlasts the call.
+		if !first.Await(ctx) {
+			patience = 0
+		} else if result, err := first.result(); !outcomeUnknown(err) && !callstream.NeedsLogin(err) {
+			return result.GetAcquire(), err
+		}
+	}
+	a.unary, a.unclaimed, a.checked = newWaiter(a.line), first, first
+	resp, err := enqueue(ctx, a.slot, patience, a.send, a.overdue)
+	if err == nil {
+		first.overtaken()
+	}
+	return resp, err
+}
+
+// startStreamed starts an attempt on a stream, unless that stream has been tried.
+func (a *acquisition) startStreamed(ctx context.Context) *streamed {
+	use := streamUse{key: a.key[:len(a.name)+1], patient: true}
+	a.mu.Lock()
+	if a.latest != nil && !a.rejoin {
+		use.not = a.latest.Stream()
+	}
+	a.rejoin = false
+	a.mu.Unlock()
+	started := a.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Acquire{Acquire: a.message}}, use)
+	if started != nil {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.latest != nil && !a.latest.Finished() {
+			a.older = append(a.older, a.latest)
+		}
+		a.latest = started
+	}
+	return started
+}
+
+func (a *acquisition) latestAttempt() *streamed {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.latest
+}
+
+func (a *acquisition) allowRejoin() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.rejoin = true
+}
+
+// send makes one attempt.
+func (a *acquisition) send(ctx context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
+	a.mu.Lock()
+	attempt := a.unclaimed
+	a.unclaimed = nil
+	a.mu.Unlock()
+	if attempt == nil {
+		attempt = a.startStreamed(ctx)
+	}
+	if attempt != nil {
+		if resp, err = a.finish(ctx, attempt); !callstream.NeedsLogin(err) {
+			return resp, err
+		}
+		a.c.transport.Await(ctx) // the next stream's login also serves unary calls
+	}
+	err = a.unary.attempt(ctx, func(ctx context.Context) error {
+		resp, err = latchkeyv1.NewLocksClient(&a.request).Acquire(ctx, a.message)
+		return err
+	})
+	return resp, err
+}
+
+// finish waits for an attempt on a stream.
+func (a *acquisition) finish(ctx context.Context, attempt *streamed) (*latchkeyv1.AcquireResponse, error) {
+	select {
+	case <-attempt.Done():
+	case <-ctx.Done():
+		attempt.Cancel()
+		return nil, ctx.Err()
+	}
+	result, err := attempt.result()
+	switch replaced := attempt != a.latestAttempt(); {
+	case replaced && outcomeUnknown(err):
+		return nil, errReplaced
+	case status.Code(err) == codes.Canceled:
+		return nil, hedge.ErrRetry // not by this client
+	case hedge.Overloaded(err):
+		a.allowRejoin()
+	}
+	return result.GetAcquire(), err
+}
+
+// overdue blocks while the attempts in flight suffice, and reports whether to start another. Calls must not overlap.
+func (a *acquisition) overdue(ctx context.Context) bool {
+	latest := a.latestAttempt()
+	if latest != nil && latest != a.checked {
+		// If it has failed, enqueue retries by itself.
+		if a.checked = latest; latest.Await(ctx) {
+			return false
+		}
+	}
+	switch {
+	case a.message.GetBlockTimeMs() == 0:
+		return a.awaitQuorum(ctx)
+	case latest != nil && latest.Waiting():
+		a.cancelAllBut(latest)
+		if latest.AwaitEnd(ctx); !latest.Finished() {
+			return true
+		}
+		a.c.transport.Await(ctx) // as the retry does
+		return false
+	}
+	return a.poll(ctx)
+}
+
+// cancelAllBut ends the attempts that a waiting one has made redundant.
+func (a *acquisition) cancelAllBut(waiting *streamed) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.latest != waiting {
+		return
+	}
+	for _, attempt := range a.older {
+		attempt.Cancel()
+	}
+	// A cancelled unary call never reports its outcome, so it stays unless a proxy would time it out.
+	if a.older = nil; a.c.conns.proxied.Load() {
+		a.unary.cancelAll()
+	}
+}
+
+// poll is overdue for a waiter that no stream has confirmed.
+func (a *acquisition) poll(ctx context.Context) bool {
+	polling, stop := context.WithCancel(ctx)
+	defer stop()
+	a.s.start(func() {
+		for sleep(polling, pollInterval) == nil && a.c.streams(ctx) {
+			if latest := a.latestAttempt(); latest != nil && latest.Waiting() {
+				stop()
+			} else if (latest == nil || !latest.Live()) && a.c.transport.Ready() != nil {
+				a.allowRejoin()
+				stop()
+			}
+		}
+	})
+	a.unary.await(polling)
+	latest := a.latestAttempt()
+	return latest == nil || !latest.Waiting()
+}

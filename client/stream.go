@@ -1,0 +1,117 @@
+package client
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/callstream"
+	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/leaderhint"
+)
+
+// newTransport returns the lock streams to a member, or to the endpoints if direct is nil.
+func (cs *connections) newTransport(ctx context.Context, direct *grpc.ClientConn) *callstream.Transport {
+	c := callstream.Config{
+		Conn: cs.current.Load, Nodes: func() int { return len(cs.etcd.Endpoints()) },
+		Probe: cs.probe, Proxied: func() { cs.proxied.Store(true) },
+	}
+	if direct != nil {
+		c.Conn, c.Nodes = func() *grpc.ClientConn { return direct }, func() int { return 1 }
+	}
+	return callstream.New(ctx, c)
+}
+
+// probe reads a key at any node, bypassing routing and wrappers.
+func (cs *connections) probe(ctx context.Context, key []byte) error {
+	kv := pb.NewKVClient(&request{c: &Client{etcd: cs.etcd, conns: cs}})
+	_, err := hedge.Do(ctx, func(ctx context.Context) (*pb.RangeResponse, error) {
+		return kv.Range(ctx, &pb.RangeRequest{Key: key, CountOnly: true})
+	})
+	return err
+}
+
+// streams reports whether a request may use a lock stream. Its metadata would be lost there.
+func (c *Client) streams(ctx context.Context) bool {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return len(md) == 0 && !c.plain.Load()
+}
+
+// streamed is an attempt on a lock stream.
+type streamed struct {
+	*callstream.Call
+
+	r *request
+	// key selects the shard. It is empty for the request's lease.
+	key string
+	// leader is the cached leader of that shard, or 0. direct says that the stream leads to it.
+	leader uint64
+	direct bool
+}
+
+// streamUse says how a request chooses its stream.
+type streamUse struct {
+	key string
+	// patient allows a brief wait for a stream to open. Renewals and releases never wait, since that needs a login.
+	patient bool
+	// not is a stream that the attempt must not use, or nil.
+	not *callstream.Stream
+}
+
+// stream starts an attempt on a lock stream. It returns nil if the attempt has to be a unary call.
+func (r *request) stream(ctx context.Context, call *latchkeyv1.Call, use streamUse) *streamed {
+	if !r.c.streams(ctx) {
+		return nil
+	}
+	a := &streamed{r: r, key: use.key}
+	if r.c.routes != nil && r.untried() {
+		a.leader = r.cachedLeader(use.key)
+		if l := r.c.routes.members.usable(a.leader); l != nil {
+			a.Call = l.streams.Ready().Start(call)
+			a.direct = a.Call != nil
+		}
+	}
+	for a.Call == nil {
+		s := r.c.transport.Ready()
+		if s == nil && use.patient {
+			s = r.c.transport.Await(ctx)
+		}
+		if s == nil || s == use.not {
+			return nil
+		}
+		if a.Call = s.Start(call); a.Call == nil && !s.Draining() {
+			return nil
+		}
+	}
+	r.begin()
+	return a
+}
+
+// result waits for the attempt and learns from its outcome.
+func (a *streamed) result() (*latchkeyv1.CallResult, error) {
+	result, err := a.Result()
+	c, responded := a.r.c, !outcomeUnknown(err) || hedge.Overloaded(err)
+	switch {
+	case responded && !a.direct:
+		c.conns.progress.Add(1)
+	case !responded && a.direct && hedge.Transient(err):
+		c.routes.members.suspect(a.leader)
+	}
+	if err == nil && c.routes != nil {
+		a.r.learn(a.key, leaderhint.FromMessage(result.GetLeader()), a.direct || a.leader == 0)
+	}
+	return result, err
+}
+
+// overtaken records that the request has succeeded, possibly by another attempt. a may be nil.
+func (a *streamed) overtaken() {
+	if a == nil {
+		return
+	}
+	if a.Overtaken(); a.direct && !a.Finished() && !a.Waiting() {
+		a.r.c.routes.members.suspect(a.leader)
+	}
+}

@@ -1,0 +1,115 @@
+package callstream
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+// Call is a call on a stream. It is safe for concurrent use.
+type Call struct {
+	s       *Stream
+	request *latchkeyv1.Call
+	size    int
+	// before is the stream's progress when the call began.
+	before  uint64
+	waiting atomic.Bool
+	// Only findSlow changes age and closes slow.
+	age  time.Duration
+	slow chan struct{}
+	// done is closed when result or err is set.
+	done   chan struct{}
+	result *latchkeyv1.CallResult
+	err    error
+}
+
+// Stream returns the call's stream.
+func (c *Call) Stream() *Stream { return c.s }
+
+// Done is closed when the call has its result, or its stream has ended.
+func (c *Call) Done() <-chan struct{} { return c.done }
+
+// Finished reports whether Done is closed.
+func (c *Call) Finished() bool { return isClosed(c.done) }
+
+// Result waits for the call. The end of its stream is a transient error.
+func (c *Call) Result() (*latchkeyv1.CallResult, error) {
+	<-c.done
+	return c.result, c.err
+}
+
+// Live reports whether the call is unfinished on a stream that has not failed.
+func (c *Call) Live() bool { return !c.Finished() && !isClosed(c.s.failed) }
+
+// Waiting reports whether the call is Live, and the server has said that it waits.
+func (c *Call) Waiting() bool { return c.waiting.Load() && c.Live() }
+
+// Await waits until the call has finished, and then returns true. It returns false if ctx ends, the call is Waiting,
+// or it is so slow that another node should be tried.
+func (c *Call) Await(ctx context.Context) bool {
+	select {
+	case <-c.done:
+	case <-c.slow:
+	case <-ctx.Done():
+	}
+	return c.Finished()
+}
+
+// AwaitFor reports whether the call finishes within d and before ctx ends.
+func (c *Call) AwaitFor(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-c.done:
+		return true
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return c.Finished()
+}
+
+// AwaitEnd returns when the call is no longer Live or ctx has ended.
+func (c *Call) AwaitEnd(ctx context.Context) {
+	select {
+	case <-c.done:
+	case <-c.s.failed:
+	case <-ctx.Done():
+	}
+}
+
+// Cancel asks the server to end the call. The call still gets a result.
+func (c *Call) Cancel() {
+	s := c.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if id := c.request.GetId(); s.calls[id] != nil {
+		s.queue = append(s.queue, queued{cancel: id})
+		s.signal()
+	}
+}
+
+// Overtaken says that a later attempt has succeeded elsewhere. Unless the stream catches up, new calls go to another node.
+func (c *Call) Overtaken() {
+	stuck := func() bool { return !c.Finished() && !c.waiting.Load() }
+	time.AfterFunc(hedge.Delay, func() {
+		unavailable := c.Finished() && hedge.Transient(c.err) && !hedge.Overloaded(c.err)
+		switch {
+		case (stuck() || unavailable) && c.s.progress.Load() == c.before:
+			c.s.shun()
+		case stuck() && !c.AwaitFor(c.s.ctx, busyPatience) && stuck():
+			c.s.shun() // the node serves other shards, but not this one
+		}
+	})
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,116 @@
+package callstream
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// A stream is checked twice per heartbeat interval. It counts checks instead of time, so that a pause of this process
+// does not look like one of the server.
+const (
+	// silentChecks without a message fail a stream, and deadChecks close it.
+	silentChecks, deadChecks = 5, 120
+	// keepaliveChecks without a call cause an empty batch, and idleChecks close a stream that has no calls left.
+	keepaliveChecks, idleChecks = 20, 600
+	// The heartbeat interval is taken to be within these bounds.
+	minInterval, maxInterval = 100 * time.Millisecond, 10 * time.Second
+	probeTimeout             = 5 * time.Second
+)
+
+func (s *Stream) interval() time.Duration {
+	return min(max(time.Duration(s.heartbeat.Load().GetIntervalMs())*time.Millisecond, minInterval), maxInterval)
+}
+
+// supervise checks the stream until it ends.
+func (s *Stream) supervise() {
+	ticker := time.NewTicker(s.interval() / 2)
+	defer ticker.Stop()
+	probing := make(chan struct{}, 1)
+	var silent, unused streak
+	for {
+		select {
+		case <-ticker.C:
+		case <-s.ctx.Done():
+			return
+		}
+		s.checkUse(&unused)
+		switch checks := silent.next(s.messages.Load()); {
+		case checks >= deadChecks:
+			s.hangUp()
+		case isClosed(s.failed):
+		case checks >= silentChecks:
+			s.shun()
+			s.fail()
+		case len(s.heartbeat.Load().GetLagging()) > 0 && len(probing) == 0:
+			probing <- struct{}{}
+			go func() { s.probe(); <-probing }()
+		}
+	}
+}
+
+// streak counts the checks for which a counter has not changed.
+type streak struct {
+	value  uint64
+	checks int
+}
+
+func (k *streak) next(value uint64) int {
+	if k.checks++; value != k.value {
+		*k = streak{value: value}
+	}
+	return k.checks
+}
+
+// checkUse keeps the stream alive while it is needed, and closes it afterwards.
+func (s *Stream) checkUse(unused *streak) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch checks := unused.next(s.lastID); {
+	case len(s.calls) == 0 && (s.draining.Load() || checks >= idleChecks):
+		s.draining.Store(true)
+		s.hangUp()
+	case checks%keepaliveChecks == keepaliveChecks-1 && len(s.queue) == 0:
+		s.queue = append(s.queue, queued{})
+		s.signal()
+	}
+}
+
+// probe fails the stream if its node lags on a shard that another node can serve.
+func (s *Stream) probe() {
+	ctx, cancel := context.WithTimeout(s.ctx, probeTimeout)
+	defer cancel()
+	var probes sync.WaitGroup
+	for _, key := range s.heartbeat.Load().GetLagging() {
+		probes.Go(func() {
+			if s.t.config.Probe(ctx, key) != nil {
+				return
+			}
+			// If the shard has only just recovered, the next heartbeat says so.
+			select {
+			case <-time.After(s.interval() * 3 / 2):
+			case <-s.ctx.Done():
+			}
+			if len(s.heartbeat.Load().GetLagging()) > 0 {
+				s.shun()
+				s.fail()
+			}
+		})
+	}
+	probes.Wait()
+}
+
+// shun drains the stream, and has the next one go to another node if possible.
+func (s *Stream) shun() {
+	s.t.avoid.Store(s.heartbeat.Load().GetMemberId())
+	s.draining.Store(true)
+}
+
+// fail tells the waiting calls to move. The stream stays open, so their entries keep their positions meanwhile.
+func (s *Stream) fail() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.draining.Store(true); !isClosed(s.failed) {
+		close(s.failed)
+	}
+}

@@ -1,0 +1,209 @@
+package callstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
+
+const (
+	// A batch is closed at batchBytes. With a last call of maxCallBytes, it is still within the server's limit.
+	batchBytes, maxCallBytes, batchCalls = 32 << 10, 16 << 10, 1024
+	// callOverhead covers a call's ID and framing, and those of its cancellation.
+	callOverhead = 32
+	// maxCalls and maxBytes bound the unfinished calls of a stream.
+	maxCalls, maxBytes = 1 << 16, 16 << 20
+	// proxyBytes is how much a stream sends through a proxy. nginx ends a request at 1 MiB by default.
+	proxyBytes = 768 << 10
+)
+
+// Stream is a stream to one node. Once it is *draining* it takes no new calls, and it closes after the last result.
+// Once it has also *failed*, its waiting calls can no longer rely on it.
+type Stream struct {
+	t      *Transport
+	rpc    latchkeyv1.LockStream_OpenClient
+	ctx    context.Context //nolint:containedctx // the stream's lifetime
+	hangUp context.CancelFunc
+	// keep lets the stream outlive its opening, unless that has ended.
+	keep func() bool
+	// proxied is set if the response names an HTTP server.
+	proxied bool
+
+	// messages counts all that were received, and progress those that show the node serving calls.
+	messages, progress atomic.Uint64
+	heartbeat          atomic.Pointer[latchkeyv1.Heartbeat]
+	draining, full     atomic.Bool
+	wake, failed       chan struct{}
+
+	// mu protects the remaining fields. It is acquired after the transport's.
+	mu       sync.Mutex
+	calls    map[uint64]*Call
+	queue    []queued
+	lastID   uint64
+	patience patience
+	// bytes is the size of calls, and sent that of all calls so far.
+	bytes, sent int
+}
+
+// queued is a call, a cancellation, or neither, which only keeps the stream alive.
+type queued struct {
+	call   *Call
+	cancel uint64
+}
+
+// Start sends a call and takes ownership of request. It returns nil if the stream is nil or cannot take the call.
+func (s *Stream) Start(request *latchkeyv1.Call) *Call {
+	if s == nil {
+		return nil
+	}
+	c := &Call{
+		s: s, request: request, size: proto.Size(request) + callOverhead, before: s.progress.Load(),
+		slow: make(chan struct{}), done: make(chan struct{}),
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.size > maxCallBytes || s.draining.Load() {
+		return nil
+	}
+	s.lastID++
+	request.Id, s.calls[s.lastID] = s.lastID, c
+	s.bytes, s.sent = s.bytes+c.size, s.sent+c.size
+	if len(s.calls) >= maxCalls || s.bytes >= maxBytes || s.proxied && s.sent >= proxyBytes {
+		s.full.Store(true)
+		s.draining.Store(true)
+	}
+	s.queue = append(s.queue, queued{call: c})
+	s.timeLocked(c)
+	s.signal()
+	return c
+}
+
+// Draining reports whether the stream has stopped taking calls.
+func (s *Stream) Draining() bool { return s.draining.Load() }
+
+func (s *Stream) signal() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (s *Stream) unfinished() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.calls)
+}
+
+// send writes batches until the stream ends.
+func (s *Stream) send() {
+	for {
+		select {
+		case <-s.wake:
+		case <-s.ctx.Done():
+			return
+		}
+		if s.unfinished() > 1 {
+			runtime.Gosched() // the other callers that the last results woke are about to add their calls
+		}
+		if batch := s.nextBatch(); batch != nil && s.rpc.Send(batch) != nil {
+			return // receive gets the error
+		}
+	}
+}
+
+func (s *Stream) nextBatch() *latchkeyv1.CallBatch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.queue) == 0 {
+		return nil
+	}
+	most := min(len(s.queue), batchCalls)
+	batch, n := &latchkeyv1.CallBatch{Calls: make([]*latchkeyv1.Call, 0, most)}, 0
+	for size := 0; n < most && size < batchBytes; n++ {
+		if q := s.queue[n]; q.call != nil {
+			batch.Calls, size = append(batch.Calls, q.call.request), size+q.call.size
+		} else if q.cancel != 0 {
+			batch.Cancel, size = append(batch.Cancel, q.cancel), size+callOverhead
+		}
+	}
+	if s.queue = slices.Delete(s.queue, 0, n); len(s.queue) > 0 {
+		s.signal()
+	}
+	return batch
+}
+
+// receive delivers results until the stream ends, and then fails the remaining calls.
+func (s *Stream) receive() {
+	batch, err := s.rpc.Recv()
+	for ; err == nil; batch, err = s.rpc.Recv() {
+		s.deliver(batch)
+	}
+	s.hangUp()
+	// The stream's code says nothing about its calls, so it must not be visible in their errors.
+	err = fmt.Errorf("the lock stream ended (%s): %w", err.Error(), hedge.ErrRetry)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.draining.Store(true)
+	for _, c := range s.calls {
+		c.err = err
+		close(c.done)
+	}
+	s.calls, s.queue = nil, nil
+}
+
+func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
+	if s.messages.Add(1); batch.GetHeartbeat() != nil {
+		s.heartbeat.Store(batch.GetHeartbeat())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	served := len(batch.GetWaiting()) > 0
+	for _, id := range batch.GetWaiting() {
+		if c := s.calls[id]; c != nil {
+			c.waiting.Store(true)
+		}
+	}
+	for _, r := range batch.GetResults() {
+		c := s.calls[r.GetId()]
+		if c == nil {
+			continue
+		}
+		delete(s.calls, r.GetId())
+		s.bytes -= c.size
+		if failure, ok := r.GetResponse().(*latchkeyv1.CallResult_Error); !ok {
+			c.result, served = r, true
+		} else if c.err = decodeError(failure.Error); NeedsLogin(c.err) {
+			s.draining.Store(true) // clientv3 logs in for the next stream
+		}
+		close(c.done)
+	}
+	if served {
+		s.progress.Add(1)
+	}
+}
+
+func decodeError(encoded []byte) error {
+	decoded := new(spb.Status)
+	if proto.Unmarshal(encoded, decoded) != nil || decoded.GetCode() == 0 {
+		return fmt.Errorf("the lock stream returned a malformed error: %w", hedge.ErrRetry)
+	}
+	return status.ErrorProto(decoded)
+}
+
+// NeedsLogin reports whether a call has failed because its stream has no valid auth token.
+func NeedsLogin(err error) bool {
+	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) || errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) ||
+		errors.Is(err, rpctypes.ErrGRPCUserEmpty)
+}
