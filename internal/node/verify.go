@@ -295,12 +295,9 @@ func (n *Node) singledOut() bool { return n.alarmed(n.member.Roster.Self()) }
 
 // alarmed reports whether there is a CORRUPT alarm for a member of a cluster with several nodes.
 func (n *Node) alarmed(member uint64) bool {
-	if len(n.member.Roster.Nodes()) == 1 {
-		return false
-	}
 	for _, a := range n.cluster.State().Alarms {
 		if a.Type == pb.AlarmType_CORRUPT && a.Member == member {
-			return true
+			return len(n.member.Roster.Nodes()) != 1
 		}
 	}
 	return false
