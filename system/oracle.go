@@ -183,7 +183,7 @@ func (c *Cluster) Ask(ctx context.Context, count int, by raft.Leading) (raft.Blo
 	if !ok {
 		return raft.Block{}, raft.ErrNotLeader
 	}
-	return l.Ask(ctx, count, by, c.Voted(ctx))
+	return c.askOracle(ctx, l, count, by)
 }
 
 // Prove asks the oracle once, on whichever node it is. See raft.Oracle.
@@ -240,7 +240,7 @@ func (c *Cluster) IsOracle() bool { return c.replica.Serving() != 0 }
 // Newest asks the oracle for the newest number, again while it can't be reached.
 func (c *Cluster) Newest(ctx context.Context) (b raft.Block, err error) {
 	err = c.caller().Again(ctx, func(ctx context.Context, l Leader) error {
-		b, err = l.Ask(ctx, 0, raft.Leading{}, c.Voted(ctx))
+		b, err = c.askOracle(ctx, l, 0, raft.Leading{})
 		return err
 	})
 	return b, err

@@ -13,7 +13,7 @@ import (
 
 // Above three voters, the oracle and the node that asks are no majority. The oracle would then confirm its
 // leadership with all members for each request, which makes its node the busiest. So under partial
-// replication the node that asks first collects the terms of enough other voters, its witnesses.
+// replication the node that asks also collects the terms of enough other voters, its witnesses.
 
 const (
 	// witnessTimeout bounds the wait for witnesses. The oracle then confirms its leadership itself.
@@ -26,8 +26,8 @@ const (
 type witnesses struct {
 	c   *Cluster
 	ask func(ctx context.Context, node uint64) (raft.Voted, error)
-	// shared gives each request the result of a round that started after it.
-	shared share.Share[struct{}, raft.Voted]
+	// shared gives each request the responses, by node, of a round that started after it.
+	shared share.Share[[]uint64, map[uint64]raft.Voted]
 
 	// mu protects times, which has the response times by node.
 	mu    sync.Mutex
@@ -42,7 +42,7 @@ type responseTime struct {
 
 func newWitnesses(c *Cluster, ask func(context.Context, uint64) (raft.Voted, error)) *witnesses {
 	w := &witnesses{c: c, ask: ask, times: make(map[uint64]responseTime)}
-	w.shared.Join, w.shared.Ask = share.Same[struct{}], w.collect
+	w.shared.Join, w.shared.Ask = union, w.collect
 	w.shared.Go = func(fn func(context.Context)) error { return c.replica.Go(fn) }
 	return w
 }
@@ -50,35 +50,81 @@ func newWitnesses(c *Cluster, ask func(context.Context, uint64) (raft.Voted, err
 // Voted returns what a request to the oracle that begins now says about the voters' terms. It is the zero
 // value while some node would not understand that.
 func (c *Cluster) Voted(ctx context.Context) raft.Voted {
-	state := c.State()
-	if !state.allows(asksWithVote) {
-		return raft.Voted{}
+	voted, nodes := c.presumeVoted()
+	if len(nodes) > 0 && !c.witnesses.confirm(ctx, voted, nodes) {
+		return c.replica.Voted()
 	}
-	if c.witnesses.ask != nil && state.Partial() && len(state.System.Replicas) > 3 {
-		if voted, err := c.witnesses.shared.Get(ctx, struct{}{}); err == nil {
-			return voted
-		}
-	}
-	return c.replica.Voted()
+	return voted
 }
 
-// collect makes one round. Its result lacks the witnesses that did not respond in time.
-func (w *witnesses) collect(ctx context.Context, _ struct{}) (raft.Voted, error) {
-	voted := w.c.replica.Voted()
-	chosen, remeasure := w.choose()
-	for _, node := range remeasure {
-		_ = w.c.replica.Go(func(ctx context.Context) { w.measure(ctx, node) }) // it fails only at shutdown
+// presumeVoted returns this node's term, and presumes that the witnesses on some nodes have no higher one.
+func (c *Cluster) presumeVoted() (voted raft.Voted, nodes []uint64) {
+	state, w := c.State(), c.witnesses
+	if !state.allows(asksWithVote) {
+		return voted, nil
 	}
-	answers := make([]raft.Voted, len(chosen))
+	if voted = c.replica.Voted(); w.ask == nil || !state.Partial() || len(state.System.Replicas) <= 3 {
+		return voted, nil
+	}
+	nodes, remeasure := w.choose()
+	for _, node := range remeasure {
+		_ = c.replica.Go(func(ctx context.Context) { w.measure(ctx, node) }) // it fails only at shutdown
+	}
+	for replicaID, node := range state.System.Replicas {
+		if i := slices.Index(nodes, node); i >= 0 {
+			voted.Witnesses[i] = replicaID
+		}
+	}
+	return voted, nodes
+}
+
+// askOracle asks the oracle and the witnesses concurrently. The oracle relies on the presumed terms, so its response is
+// discarded unless the witnesses confirm them. The second request asks them first.
+func (c *Cluster) askOracle(ctx context.Context, l Leader, count int, by raft.Leading) (raft.Block, error) {
+	voted, nodes := c.presumeVoted()
+	if len(nodes) == 0 {
+		return l.Ask(ctx, count, by, voted)
+	}
+	confirmed := make(chan bool, 1)
+	if err := c.replica.Go(func(context.Context) { confirmed <- c.witnesses.confirm(ctx, voted, nodes) }); err != nil {
+		return raft.Block{}, err
+	}
+	if b, err := l.Ask(ctx, count, by, voted); err != nil || <-confirmed {
+		return b, err
+	}
+	return l.Ask(ctx, count, by, c.Voted(ctx))
+}
+
+// confirm reports whether each witness, read after this call began, has at most the presumed term.
+func (w *witnesses) confirm(ctx context.Context, presumed raft.Voted, nodes []uint64) bool {
+	answers, err := w.shared.Get(ctx, nodes)
+	for i, node := range nodes {
+		if a := answers[node]; a.ReplicaID != presumed.Witnesses[i] || a.Term > presumed.Term {
+			return false
+		}
+	}
+	return err == nil
+}
+
+func union(a, b []uint64) []uint64 {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}
+
+// collect makes one round. A node that did not respond in time has the zero value.
+func (w *witnesses) collect(ctx context.Context, nodes []uint64) (map[uint64]raft.Voted, error) {
+	answers := make(map[uint64]raft.Voted, len(nodes))
+	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for i, node := range chosen {
-		wg.Go(func() { answers[i] = w.measure(ctx, node) })
+	for _, node := range nodes {
+		wg.Go(func() {
+			answer := w.measure(ctx, node)
+			mu.Lock()
+			defer mu.Unlock()
+			answers[node] = answer
+		})
 	}
 	wg.Wait()
-	for i, answer := range answers {
-		voted.Witnesses[i], voted.Term = answer.ReplicaID, max(voted.Term, answer.Term)
-	}
-	return voted, nil
+	return answers, nil
 }
 
 // choose returns the nodes that make a majority with this one and the oracle, or none if too few respond, and

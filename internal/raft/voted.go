@@ -13,8 +13,8 @@ import (
 // vote of one of them. So nobody had led in a later term when the question began. Confirm proves that by a round of
 // messages.
 //
-// With more voters, the node that asks can name witnesses: replicas whose terms it has read after the request began.
-// Term is then the highest of all, and the same argument holds if together they are a majority.
+// With more voters, the node that asks can name witnesses: replicas whose terms it reads after the request began, and
+// before it uses the response. Term then bounds all of them, and the same argument holds if together they are a majority.
 type Voted struct {
 	ReplicaID, Term uint64
 	// Witnesses are replica IDs, and 0 in the unused places.

@@ -10,11 +10,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// askOracle has a node ask node 5 for a revision, as the oracle.
+// askOracle has a node ask for a revision. It takes node 5 for the oracle.
 func (c *cluster) askOracle(from *process) error {
 	ctx, cancel := context.WithTimeout(c.ctx, 200*time.Millisecond)
 	defer cancel()
-	_, err := c.at(5).cluster.Here().Ask(ctx, 1, raft.Leading{}, from.cluster.Voted(ctx))
+	_, err := from.cluster.Ask(ctx, 1, raft.Leading{})
 	return err
 }
 
