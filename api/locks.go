@@ -160,7 +160,7 @@ func asked(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 		Name: r.GetLockKey(), Client: r.GetClientId(), ID: r.GetRequestId(), Session: r.GetSessionId(),
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
 		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
-		HoldersOnly: true,
+		SkipRenewal: r.GetSkipRenewal(), HoldersOnly: true,
 	}
 	var ok bool
 	if asked.Mode, ok = modeNames[r.GetMode()]; !ok {

@@ -26,6 +26,7 @@ type acquireJSON struct {
 	LockDelayMS  int64    `json:"lock_delay_ms"`
 	Metadata     string   `json:"metadata"`
 	KeepPosition bool     `json:"keep_position"`
+	SkipRenewal  bool     `json:"skip_renewal"`
 }
 
 type grantJSON struct {
@@ -153,7 +154,7 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 	m := &latchkeyv1.AcquireRequest{
 		LockKey: r.LockKey, Keys: r.Keys, ClientId: r.ClientID, RequestId: r.RequestID, LeaseTimeMs: r.LeaseTimeMS,
 		BlockTimeMs: r.BlockTimeMS, Permits: r.Permits, Of: r.Of, LockDelayMs: r.LockDelayMS, Metadata: r.Metadata,
-		KeepPosition: r.KeepPosition,
+		KeepPosition: r.KeepPosition, SkipRenewal: r.SkipRenewal,
 	}
 	var ok bool
 	if number, ok := latchkeyv1.Mode_value[r.Mode]; ok { // as protojson writes it

@@ -102,7 +102,7 @@ func (s *Session) askService(ctx context.Context, l line, wait bool, o *options)
 	}
 	r := &latchkeyv1.AcquireRequest{
 		LockKey: l.name, ClientId: o.client, SessionId: int64(s.id), RequestId: rand.Text(),
-		Permits: int32(o.permits), Of: int32(o.of), Metadata: o.metadata,
+		Permits: int32(o.permits), Of: int32(o.of), Metadata: o.metadata, SkipRenewal: true,
 	}
 	if o.shared {
 		r.Mode = latchkeyv1.Mode_SHARED

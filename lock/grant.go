@@ -5,6 +5,9 @@ import "context"
 // grantAtOnce returns the grant of a ticket whose entry held the lock when its command applied.
 func (t *ticket) grantAtOnce(ctx context.Context) (*Grant, error) {
 	if !t.entry.Own {
+		if t.r.SkipRenewal {
+			return t.grant(Life{}), nil
+		}
 		l, err := t.s.renewLeases(ctx, t.entry)
 		if err != nil {
 			return nil, err

@@ -67,6 +67,8 @@ type Request struct {
 	// HoldersOnly makes a NotGrantedError list only the holders, so that its cost does not grow with the number of
 	// waiters. Its Queue.Places is then shared and must not be changed.
 	HoldersOnly bool
+	// SkipRenewal grants a free lock without renewing Session, which it requires. The grant's Life is then zero.
+	SkipRenewal bool
 	// Waiting, unless nil, is called with the key of each queue entry that has to wait. The call waits for it.
 	Waiting func(key string)
 }
@@ -120,6 +122,8 @@ func (r *Request) check(names []string) error {
 		return &FieldError{"lease_time_ms", "must be above 0"}
 	case r.Delay > 0 && (r.Session != 0 || r.Of > 0 || r.Mode == Shared):
 		return &FieldError{"lock_delay_ms", "requires an exclusive lock without a session"}
+	case r.SkipRenewal && r.Session == 0:
+		return &FieldError{"skip_renewal", "requires session_id"}
 	case r.KeepPosition && (r.ID == "" || r.Client == "" && r.Session == 0):
 		return &FieldError{"keep_position", "requires request_id, and client_id or session_id"}
 	case len(r.ID) > MaxClient:

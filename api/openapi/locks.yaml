@@ -331,6 +331,7 @@ components:
         of: {type: integer, format: int32, minimum: 1}
         lock_delay_ms: {type: integer, format: int64, minimum: 0, default: 0}
         keep_position: {type: boolean, default: false}
+        skip_renewal: {type: boolean, default: false}
         metadata: {type: string, maxLength: 4096}
     Grant:
       type: object

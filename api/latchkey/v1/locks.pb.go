@@ -169,7 +169,11 @@ type AcquireRequest struct {
 	// keep_position keeps a waiter in the queue for a retry if its call is cancelled, or fails by a
 	// timeout, an overload or an expired login. Without a retry, the entry is removed after five
 	// seconds. It requires request_id, and client_id or session_id. Older servers ignore it.
-	KeepPosition  bool `protobuf:"varint,13,opt,name=keep_position,json=keepPosition,proto3" json:"keep_position,omitempty"`
+	KeepPosition bool `protobuf:"varint,13,opt,name=keep_position,json=keepPosition,proto3" json:"keep_position,omitempty"`
+	// skip_renewal grants a free lock without renewing its session, which saves a round trip. Such a
+	// grant has no lease_time_ms or expires_at_epoch_ms, and is valid only as long as the client's own
+	// last renewal guarantees. It requires session_id. Older servers ignore it.
+	SkipRenewal   bool `protobuf:"varint,14,opt,name=skip_renewal,json=skipRenewal,proto3" json:"skip_renewal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -291,6 +295,13 @@ func (x *AcquireRequest) GetMetadata() string {
 func (x *AcquireRequest) GetKeepPosition() bool {
 	if x != nil {
 		return x.KeepPosition
+	}
+	return false
+}
+
+func (x *AcquireRequest) GetSkipRenewal() bool {
+	if x != nil {
+		return x.SkipRenewal
 	}
 	return false
 }
@@ -2136,7 +2147,7 @@ var File_latchkey_v1_locks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\x98\x03\n" +
+	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\xbb\x03\n" +
 	"\x0eAcquireRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x1b\n" +
@@ -2153,7 +2164,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	" \x01(\x05R\x02of\x12\"\n" +
 	"\rlock_delay_ms\x18\v \x01(\x03R\vlockDelayMs\x12\x1a\n" +
 	"\bmetadata\x18\f \x01(\tR\bmetadata\x12#\n" +
-	"\rkeep_position\x18\r \x01(\bR\fkeepPosition\"\x9e\x02\n" +
+	"\rkeep_position\x18\r \x01(\bR\fkeepPosition\x12!\n" +
+	"\fskip_renewal\x18\x0e \x01(\bR\vskipRenewal\"\x9e\x02\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
