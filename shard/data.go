@@ -297,12 +297,31 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 	case KindThaw, KindCopy, KindActivate:
 		return d.replica.Decide(ctx, p)
 	}
-	if err := d.admit(len(p.Payload)); err != nil {
+	n, err := d.describe(&p, request)
+	if err != nil {
 		return o, err
+	}
+	if n != nil {
+		if err := d.awaitNeed(ctx, n); err != nil {
+			return o, err
+		}
+		if foreign := d.foreignLeases(d.Shape(), request); len(foreign) > 0 {
+			return d.attachAndSubmit(ctx, p, foreign, g)
+		}
+	}
+	kind, payload := guarded(g, Kind(p.Kind), p.Payload)
+	p.Kind, p.Payload = raft.Kind(kind), payload
+	return d.replica.Decide(ctx, p)
+}
+
+// describe admits a client's request and completes its proposal. It returns what the request needs of an ordered shard, or nil.
+func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *need, err error) {
+	if err := d.admit(len(p.Payload)); err != nil {
+		return nil, err
 	}
 	shape := d.Shape()
 	if !shape.HasShape() {
-		return o, raft.ErrNotLeader
+		return nil, raft.ErrNotLeader
 	}
 	if tap := d.tap.Load(); tap != nil {
 		(*tap)(request)
@@ -311,33 +330,26 @@ func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Messag
 	if d.standsBehind(request) {
 		p.Patience = raft.BehindOthers
 	}
-	if shape.Ordered {
-		if p.Numbers, err = numbers(Kind(p.Kind), p.Payload); err != nil {
-			return o, err
-		}
-		reads, writes, known := touches(request)
-		p.Writes = raft.Writes{Spans: writes, Unknown: !known}
-		n := need{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
-		switch req := request.(type) {
-		case *pb.LeaseRevokeRequest:
-			n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here
-		case *pb.PutRequest:
-			n.use(req.Lease)
-		case *pb.TxnRequest:
-			mvcc.EachPut(req, func(put *pb.PutRequest) { n.use(put.Lease) })
-		case *lockcmd.Command:
-			n.leases = req.Attaches()
-		}
-		if err := d.awaitNeed(ctx, &n); err != nil {
-			return o, err
-		}
-		if foreign := d.foreignLeases(shape, request); len(foreign) > 0 {
-			return d.attachAndSubmit(ctx, p, foreign, g)
-		}
+	if !shape.Ordered {
+		return nil, nil //nolint:nilnil // such a shard has no key locks
 	}
-	kind, payload := guarded(g, Kind(p.Kind), p.Payload)
-	p.Kind, p.Payload = raft.Kind(kind), payload
-	return d.replica.Decide(ctx, p)
+	if p.Numbers, err = numbers(Kind(p.Kind), p.Payload); err != nil {
+		return nil, err
+	}
+	reads, writes, known := touches(request)
+	p.Writes = raft.Writes{Spans: writes, Unknown: !known}
+	n := &need{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
+	switch req := request.(type) {
+	case *pb.LeaseRevokeRequest:
+		n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here
+	case *pb.PutRequest:
+		n.use(req.Lease)
+	case *pb.TxnRequest:
+		mvcc.EachPut(req, func(put *pb.PutRequest) { n.use(put.Lease) })
+	case *lockcmd.Command:
+		n.leases = req.Attaches()
+	}
+	return n, nil
 }
 
 // Promise is Replica.Promise.

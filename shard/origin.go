@@ -207,15 +207,22 @@ func cutStep(kind Kind, src []byte) (s Step, err error) {
 func (d *Data) Forward(
 	ctx context.Context, send func(context.Context, Sent) error, g *Guard, kind Kind, request proto.Message,
 ) (any, error) {
+	return ForwardBy(request, func(payload []byte) (any, error) {
+		return d.replica.Forward(ctx, func(ctx context.Context, id raft.CommandID, term uint64) error {
+			return send(ctx, Sent{ID: id, Term: term, Guard: g, Kind: kind, Request: payload})
+		})
+	})
+}
+
+// ForwardBy encodes a request, and has forward send it as a new command until the shard has evaluated it.
+func ForwardBy(request proto.Message, forward func(payload []byte) (any, error)) (any, error) {
 	payload, err := raft.EncodeRequest(request)
 	if err != nil {
 		return nil, err
 	}
 	var turned turnedAway
 	for {
-		result, err := d.replica.Forward(ctx, func(ctx context.Context, id raft.CommandID, term uint64) error {
-			return send(ctx, Sent{ID: id, Term: term, Guard: g, Kind: kind, Request: payload})
-		})
+		result, err := forward(payload)
 		if again, err := turned.again(err); !again {
 			return result, err
 		}

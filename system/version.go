@@ -55,6 +55,8 @@ const (
 	limitsTenants = 13
 	// metersResponses is the first version whose holders keep a response within the room of its gateway.
 	metersResponses = 13
+	// batchesForwards is the first version whose leaders take several forwarded commands in one call.
+	batchesForwards = 13
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -62,6 +64,9 @@ func (s *State) allows(version uint32) bool { return s.Cluster.Version >= versio
 
 // CommitsWide reports whether all nodes know transactions over several shards.
 func (s *State) CommitsWide() bool { return s.allows(commitsWide) }
+
+// BatchesForwards reports whether all nodes take batches of forwarded commands.
+func (s *State) BatchesForwards() bool { return s.allows(batchesForwards) }
 
 // EndsTogether reports whether all nodes know ends of leases over several shards as transactions.
 func (s *State) EndsTogether() bool { return s.allows(endsTogether) }

@@ -35,7 +35,10 @@ func (m *Member) handle(s remote.Server) {
 
 // Leaders returns the client of data shards on other nodes.
 func (m *Member) Leaders() *remote.Leaders {
-	return &remote.Leaders{Mesh: m.Network, Shard: m.Replicas.Get, NodeOf: m.Roster.NodeOf}
+	return &remote.Leaders{
+		Mesh: m.Network, Shard: m.Replicas.Get, NodeOf: m.Roster.NodeOf,
+		Batches: func() bool { return m.Cluster.State().BatchesForwards() },
+	}
 }
 
 // appliedElections is how many election timeouts another node has to say how far it is.

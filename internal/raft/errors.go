@@ -19,6 +19,8 @@ var (
 	// ErrTooManyRequests is returned when the replica's queue is full. Nothing
 	// was proposed.
 	ErrTooManyRequests = errors.New("raft: too many requests")
+	// ErrWouldWait is returned for a command of a forwarded batch that was not queued. Its origin sends it again alone.
+	ErrWouldWait = errors.New("raft: the command cannot be queued at once")
 	// ErrRequestTooLarge is returned for a command whose payload exceeds
 	// MaxPayload. Nothing was proposed.
 	ErrRequestTooLarge = errors.New("raft: request too large")

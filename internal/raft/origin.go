@@ -24,36 +24,59 @@ import (
 // returns what became of it. Errors are those of Submit. send need not return before its
 // context ends.
 func (r *Replica) Forward(ctx context.Context, send func(context.Context, CommandID, uint64) error) (any, error) {
-	id := r.host.nextID()
-	done := make(chan Outcome, 1)
-	// The leader's answer may come after the result, and is then not waited for.
-	sending, cancel := context.WithCancel(r.ctx)
-	sent := make(chan error, 1)
-	err := r.expect(id, func(o Outcome) { done <- o }, func(term uint64) {
-		defer cancel()
-		r.Stall("aimed")
-		sent <- send(sending, id, term)
-	})
+	e, err := r.Expect()
 	if err != nil {
-		cancel()
 		return nil, err
 	}
-	defer r.forget(id)
-	for {
-		select {
-		case o := <-done:
-			return o.Result, o.Err
-		case err := <-sent:
-			if err != nil && !unknown(err) {
-				return nil, err
-			}
-		case <-ctx.Done():
-			cancel()
-			r.observer.ProposalFailed()
-			return nil, context.Cause(ctx)
-		}
+	// The leader's answer may come after the result, and is then not waited for.
+	sending, cancel := context.WithCancel(r.ctx)
+	if err := r.Go(func(context.Context) {
+		defer cancel()
+		r.Stall("aimed")
+		e.Sent(send(sending, e.ID, e.Term))
+	}); err != nil {
+		cancel()
+		e.Forget()
+		return nil, err
+	}
+	result, err := e.Await(ctx)
+	if ctx.Err() != nil {
+		cancel()
+	}
+	return result, err
+}
+
+// Expected is a command that this node hands to the leader on another.
+type Expected struct {
+	ID CommandID
+	// Term is the only one in which the leader may propose it.
+	Term uint64
+
+	r    *Replica
+	done chan Outcome
+}
+
+// Sent takes the leader's response. That decides the outcome only if it says that the command will never apply.
+func (e *Expected) Sent(err error) {
+	if err != nil && !unknown(err) && e.r.came(e.ID) != nil {
+		e.done <- Outcome{Err: err}
 	}
 }
+
+// Await returns the outcome. Errors are those of Submit.
+func (e *Expected) Await(ctx context.Context) (any, error) {
+	select {
+	case o := <-e.done:
+		return o.Result, o.Err
+	case <-ctx.Done():
+		e.Forget()
+		e.r.observer.ProposalFailed()
+		return nil, context.Cause(ctx)
+	}
+}
+
+// Forget ends the expectation.
+func (e *Expected) Forget() { e.r.came(e.ID) }
 
 // unknown reports whether an error leaves open whether a command applies.
 func unknown(err error) bool {
@@ -61,31 +84,23 @@ func unknown(err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// expect has settled hear what becomes of a command that this node hands to the
-// leader on another, and starts send, as a goroutine of the replica, with the term at which to aim it.
-func (r *Replica) expect(id CommandID, settled func(Outcome), send func(term uint64)) error {
+// Expect names a command that the caller is about to send. The caller must await or forget it.
+func (r *Replica) Expect() (*Expected, error) {
+	e := &Expected{ID: r.host.nextID(), r: r, done: make(chan Outcome, 1)}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.closed:
-		return ErrStopped
+		return nil, ErrStopped
 	case r.known.ReplicaID == 0, r.known.ReplicaID == r.replicaID, r.known.Term < r.begun:
-		return ErrNotLeader
+		return nil, ErrNotLeader
 	}
 	if r.expected == nil {
 		r.expected = make(map[uint64]*call)
 	}
-	term := r.known.Term
-	r.expected[id.Sequence] = &call{Proposal: Proposal{Term: term}, settled: settled}
-	r.wg.Go(func() { send(term) })
-	return nil
-}
-
-// forget ends an expectation.
-func (r *Replica) forget(id CommandID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.expected, id.Sequence)
+	e.Term = r.known.Term
+	r.expected[e.ID.Sequence] = &call{Proposal: Proposal{Term: e.Term}, settled: func(o Outcome) { e.done <- o }}
+	return e, nil
 }
 
 // came takes the call that expects a command, or returns nil. The state machine calls

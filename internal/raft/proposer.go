@@ -2,7 +2,6 @@ package raft
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"math"
 	"time"
@@ -102,7 +101,7 @@ func (r *Replica) Decide(ctx context.Context, p Proposal) (Outcome, error) {
 	select {
 	case o := <-done:
 		r.Stall("settled")
-		if errors.Is(o.Err, ErrNotApplied) || errors.Is(o.Err, ErrNotLeader) || errors.Is(o.Err, ErrTimeout) {
+		if o.failed() {
 			r.observer.ProposalFailed()
 		}
 		return o, nil

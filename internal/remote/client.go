@@ -42,6 +42,11 @@ func (l *client) roundTrip(ctx context.Context, repeatable bool, request []byte)
 	case err != nil:
 		return reader{}, err
 	}
+	return openAnswer(answer, repeatable)
+}
+
+// openAnswer decodes a leader's response, and classifies its error.
+func openAnswer(answer []byte, repeatable bool) (reader, error) {
 	result, err := open(answer)
 	switch {
 	case err == nil:

@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/lease"
@@ -37,6 +35,7 @@ const (
 	methodRenewAhead    byte = 32
 	methodReleaseLeases byte = 33
 	methodCommitBound   byte = 70
+	methodForwardMany   byte = 71
 	// methodOpen is about a transaction, and answered by the node that coordinates it.
 	methodOpen byte = 42
 	// methodMissed is about a node, and answered by every other.
@@ -55,6 +54,10 @@ type Leaders struct {
 	Shard func(id uint64) *shard.Data
 	// NodeOf returns the node that a replica of a shard is on, 0 if none is known.
 	NodeOf func(shardID, replicaID uint64) uint64
+	// Batches, if not nil, reports whether all nodes take batches of forwarded commands.
+	Batches func() bool
+
+	forwarder forwarder
 }
 
 var _ router.Leaders = (*Leaders)(nil)
@@ -117,7 +120,11 @@ func (l *Leaders) Leader(shardID uint64) router.Leader {
 	if node == 0 {
 		return nil
 	}
-	return &leader{shardCalls: shardCalls{client: client{mesh: l.Mesh, node: node, over: over}, shardID: shardID}, data: d}
+	found := &leader{shardCalls: shardCalls{client: client{mesh: l.Mesh, node: node, over: over}, shardID: shardID}, data: d}
+	if l.Batches != nil && l.Batches() {
+		found.forwarder = &l.forwarder
+	}
+	return found
 }
 
 // At returns the node that leads a shard, 0 if it is not known or is this one.
@@ -163,6 +170,8 @@ type leader struct {
 	shardCalls
 	// data is this node's replica.
 	data *shard.Data
+	// forwarder is nil if each command must travel alone.
+	forwarder *forwarder
 }
 
 // call makes one call of a method of the shard.
@@ -172,11 +181,6 @@ func (l *shardCalls) call(ctx context.Context, repeatable bool, method byte, arg
 		request = args(request)
 	}
 	return l.roundTrip(ctx, repeatable, request)
-}
-
-// Write puts a request through the leader's log. What came of it this node's replica tells.
-func (l *leader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
-	return l.data.Forward(ctx, l.forward, g, kind, request)
 }
 
 // Take hands a step of a transaction to the leader. What came of it this node's replica tells.

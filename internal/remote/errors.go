@@ -74,6 +74,7 @@ var known = []struct {
 	{90, budget.ErrExhausted},
 	{91, budget.ErrShort},
 	{92, budget.ErrTooLarge},
+	{93, raft.ErrWouldWait},
 }
 
 // failedAnswer returns the answer of a call that failed.

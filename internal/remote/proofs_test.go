@@ -17,6 +17,7 @@ var proofs = map[byte]string{
 	methodSystemConfirm: "a proof of leadership",
 	methodAsk:           "a proof of leadership in the term of the numbers, which the question may be",
 	methodWitness:       "the asked replica's log, which has a term before it votes in it",
+	methodForwardMany:   "the log, as its origin applies it",
 	methodForward:       "the log, as its origin applies it",
 	methodProve:         "a proof of leadership in the term that noted who has numbers",
 	methodConfirm:       "a proof of leadership",

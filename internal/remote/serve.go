@@ -101,7 +101,7 @@ func (s *Server) shard(id uint64) *shard.Data {
 // Unhurried reports whether nobody waits for an answer to a request: what became of a command that was handed to the
 // leader its origin hears from its own replica, unless it never applies.
 func Unhurried(request, answer []byte) bool {
-	return len(request) > 0 && request[0] == methodForward && len(answer) > 0 && answer[0] == codeOK
+	return len(request) > 0 && (request[0] == methodForward || request[0] == methodForwardMany) && len(answer) == 1 && answer[0] == codeOK
 }
 
 // applied answers how far a replica here has applied, unless it must not take over.
@@ -248,6 +248,7 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 			return dst, d.WriteForwarded(ctx, sent)
 		}
 	},
+	methodForwardMany: serveForwardMany,
 	methodCommitBound: func(d *shard.Data, _ *reader) func(context.Context, []byte) ([]byte, error) {
 		return indexed(d.CommitBound)
 	},

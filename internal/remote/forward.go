@@ -1,0 +1,179 @@
+package remote
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// Small commands for one leader share a call. Each keeps its own ID, term and outcome, so a batch is only a transport.
+const (
+	// A batch is closed at either bound.
+	maxForwardCommands, maxForwardBytes = 256, 64 << 10
+	// maxBatchedBytes is the size above which a request travels alone.
+	maxBatchedBytes = 4 << 10
+)
+
+// forwarder has the batches that still take commands. The zero value is ready.
+type forwarder struct {
+	mu   sync.Mutex
+	open map[forwardTarget]*forwardBatch
+}
+
+type forwardTarget struct {
+	data *shard.Data
+	node uint64
+}
+
+type forwardBatch struct {
+	// commands and bytes are protected by the forwarder's mu until the batch is closed.
+	commands []forwarded
+	bytes    int
+	// users counts the callers that wait, plus one while the batch is open. cancel is set before it is closed.
+	users  atomic.Int64
+	cancel context.CancelFunc
+	// abandoned is set if a caller has left without an outcome.
+	abandoned atomic.Bool
+}
+
+type forwarded struct {
+	sent     shard.Sent
+	expected *raft.Expected
+}
+
+// Write puts a request through the leader's log. This node's replica reports the outcome.
+func (l *leader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+	if l.forwarder == nil || !l.data.Batchable(request) || proto.Size(request) > maxBatchedBytes {
+		return l.data.Forward(ctx, l.forward, g, kind, request)
+	}
+	return shard.ForwardBy(request, func(payload []byte) (any, error) {
+		e, err := l.data.Replica().Expect()
+		if err != nil {
+			return nil, err
+		}
+		b, err := l.enqueue(forwarded{shard.Sent{ID: e.ID, Term: e.Term, Guard: g, Kind: kind, Request: payload}, e})
+		if err != nil {
+			e.Forget()
+			return nil, err
+		}
+		defer b.leave()
+		result, err := e.Await(ctx)
+		if err != nil && ctx.Err() != nil {
+			b.abandoned.Store(true)
+		}
+		return result, err
+	})
+}
+
+// leave cancels the call once nobody waits for its remaining commands, so that the leader drops them.
+func (b *forwardBatch) leave() {
+	if b.users.Add(-1) == 0 && b.abandoned.Load() {
+		b.cancel()
+	}
+}
+
+// enqueue adds a command to the open batch, or starts one. The caller must leave the batch.
+func (l *leader) enqueue(c forwarded) (*forwardBatch, error) {
+	f, target := l.forwarder, forwardTarget{l.data, l.node}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	b := f.open[target]
+	if b == nil || len(b.commands) >= maxForwardCommands || b.bytes >= maxForwardBytes {
+		next := new(forwardBatch)
+		next.users.Store(1)
+		if err := l.data.Replica().Go(func(ctx context.Context) { l.sendBatch(ctx, next) }); err != nil {
+			return nil, err
+		}
+		if f.open == nil {
+			f.open = make(map[forwardTarget]*forwardBatch)
+		}
+		b, f.open[target] = next, next
+	}
+	b.commands, b.bytes = append(b.commands, c), b.bytes+len(c.sent.Request)
+	b.users.Add(1)
+	return b, nil
+}
+
+// sendBatch sends a batch after the goroutines that are ready to run have had a chance to join it.
+func (l *leader) sendBatch(ctx context.Context, b *forwardBatch) {
+	ctx, b.cancel = context.WithCancel(ctx)
+	defer b.cancel()
+	runtime.Gosched()
+	f, target := l.forwarder, forwardTarget{l.data, l.node}
+	f.mu.Lock()
+	if f.open[target] == b {
+		delete(f.open, target)
+	}
+	f.mu.Unlock()
+	b.leave()
+	l.data.Replica().Stall("aimed")
+	if len(b.commands) == 1 {
+		b.commands[0].expected.Sent(l.forward(ctx, b.commands[0].sent))
+		return
+	}
+	var alone sync.WaitGroup
+	for i, err := range l.forwardMany(ctx, b) {
+		if c := &b.commands[i]; errors.Is(err, raft.ErrWouldWait) {
+			alone.Go(func() { c.expected.Sent(l.forward(ctx, c.sent)) })
+		} else {
+			c.expected.Sent(err)
+		}
+	}
+	alone.Wait()
+}
+
+// forwardMany returns what forward would return for each command.
+func (l *leader) forwardMany(ctx context.Context, b *forwardBatch) []error {
+	const perCommand = 32 // its length, ID, term and kind
+	request := append(make([]byte, 0, b.bytes+perCommand*len(b.commands)), methodForwardMany)
+	request = binary.AppendUvarint(binary.AppendUvarint(request, l.shardID), uint64(len(b.commands)))
+	var one []byte
+	for i := range b.commands {
+		one = b.commands[i].sent.Append(one[:0])
+		request = appendBytes(request, one)
+	}
+	errs := make([]error, len(b.commands))
+	r, err := l.roundTrip(ctx, false, request)
+	for err == nil && len(r.rest) > 0 {
+		if i, answer := r.uvarint(), r.bytes(); r.bad || i >= uint64(len(errs)) {
+			err = openOutcome(errMalformed)
+		} else {
+			_, errs[i] = openAnswer(answer, false)
+		}
+	}
+	if err != nil {
+		for i := range errs {
+			errs[i] = err
+		}
+	}
+	return errs
+}
+
+// serveForwardMany is the leader's side of forwardMany. The response lists the index and the error of each failed command.
+func serveForwardMany(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+	count := r.count(1)
+	if count > maxForwardCommands {
+		count, r.bad = 0, true
+	}
+	commands := list(r, count, func() shard.Sent {
+		s, err := shard.CutSent(r.bytes())
+		r.bad = r.bad || err != nil
+		return s
+	})
+	return func(ctx context.Context, dst []byte) ([]byte, error) {
+		for i, err := range d.WriteForwardedBatch(ctx, commands) {
+			if err != nil {
+				dst = appendBytes(binary.AppendUvarint(dst, uint64(i)), failedAnswer(err))
+			}
+		}
+		return dst, nil
+	}
+}

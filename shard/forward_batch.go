@@ -1,0 +1,44 @@
+package shard
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// Batchable reports whether a leader with this replica's state could queue a request without asking another shard.
+func (d *Data) Batchable(request proto.Message) bool {
+	switch request.(type) {
+	case *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *lockcmd.Command, *pb.LeaseGrantRequest:
+		shape := d.Shape()
+		return !shape.Ordered || len(d.foreignLeases(shape, request)) == 0
+	}
+	return false
+}
+
+// WriteForwardedBatch is WriteForwarded for several commands. One that would have to wait for a key lock or another shard
+// is not queued and gets raft.ErrWouldWait, because it would delay the others' errors.
+func (d *Data) WriteForwardedBatch(ctx context.Context, commands []Sent) []error {
+	return d.replica.SubmitAll(ctx, len(commands), func(i int) (raft.Proposal, error) {
+		s := &commands[i]
+		p := raft.Proposal{Kind: raft.Kind(s.Kind), Payload: s.Request, Term: s.Term, ID: s.ID}
+		request, err := s.request()
+		if err != nil {
+			return p, err
+		}
+		n, err := d.describe(&p, request)
+		if err != nil {
+			return p, err
+		}
+		if n != nil && !d.free(n) || !d.Batchable(request) {
+			return p, raft.ErrWouldWait
+		}
+		kind, payload := guarded(s.Guard, s.Kind, p.Payload)
+		p.Kind, p.Payload = raft.Kind(kind), payload
+		return p, nil
+	})
+}
