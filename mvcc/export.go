@@ -152,11 +152,10 @@ func (w *Writer) Import(versions []*reshardcmd.Version) error {
 		if old != nil {
 			it.key = old.key
 		}
-		err := w.storeVersion(it, it.value)
-		if err == nil && !v.GetCompacted() {
-			err = w.note(it)
+		if !v.GetCompacted() {
+			w.note(it)
 		}
-		if err != nil {
+		if err := w.storeVersion(it); err != nil {
 			return fmt.Errorf("import %q at %d: %w", it.key, it.mod, err)
 		}
 		w.rev, w.top, w.changed = max(w.rev, it.mod), max(w.top, it.mod), true
@@ -172,5 +171,6 @@ func (w *Writer) Import(versions []*reshardcmd.Version) error {
 			w.leases.Attach(it.lease, it.key)
 		}
 	}
-	return w.flushHistory()
+	w.endRun()
+	return nil
 }

@@ -47,33 +47,23 @@ func (r *run) appendEntry(l layout, key, value []byte) (k, v []byte) {
 	return keys.AppendUint32(key, uint32(len(r.items))), value
 }
 
-// note adds a change to the history, of which the last few may not be in the batch before flushHistory.
-func (w *Writer) note(it *item) error {
+// note adds a change to the history.
+func (w *Writer) note(it *item) {
 	r := &w.run
 	if n := len(r.items); n > 0 && (it.stamp() != r.items[0].stamp().plus(uint32(n)) || n == maxRun || r.size+len(it.key) > maxRunBytes) {
-		if err := w.flushHistory(); err != nil {
-			return err
-		}
+		w.endRun()
 	}
 	r.items = append(r.items, it)
 	r.size += uvarintLen(uint64(len(it.key))) + len(it.key)
-	return nil
 }
 
-// flushHistory puts the changes that note has held back into the batch.
-func (w *Writer) flushHistory() error {
-	r := w.run
-	if len(r.items) == 0 {
-		return nil
+// endRun completes the current history entry.
+func (w *Writer) endRun() {
+	if len(w.run.items) > 0 {
+		key, value := w.run.storageLen(w.layout)
+		to := w.destination()
+		to.runs, to.bytes, w.run = append(to.runs, w.run), to.bytes+key+value, run{}
 	}
-	if w.overflows() {
-		w.overflow.runs, w.run = append(w.overflow.runs, r), run{}
-		return nil
-	}
-	w.run = run{items: r.items[:0]}
-	d := w.batch.SetDeferred(r.storageLen(w.layout))
-	r.appendEntry(w.layout, d.Key[:0], d.Value[:0])
-	return d.Finish()
 }
 
 // history reads changes in their order.

@@ -50,6 +50,8 @@ type Writer struct {
 	pending pending
 	// run is what is still to be written of the history.
 	run run
+	// unsorted are the records that have yet to go into the batch.
+	unsorted records
 	// overflow is what the batch has no room for.
 	overflow overflow
 	// added and live follow the sizes of applied.added and Store.live.
@@ -173,29 +175,15 @@ func (w *Writer) write(it, old *item, value []byte) error {
 	w.rev, w.top = max(w.rev, w.number), max(w.top, w.number)
 	w.changed = true
 	it.size, it.value = int32(len(value)), value
-	if err := w.storeVersion(it, value); err != nil {
+	if err := w.storeVersion(it); err != nil {
 		return err
 	}
-	if err := w.note(it); err != nil {
-		return err
-	}
+	w.note(it)
 	w.pending.changes = append(w.pending.changes, change{it: it, prev: w.before(it.key, old)})
 	w.killed = w.killed || it.dead
 	w.added += it.bytes()
 	w.index(it, old)
 	return nil
-}
-
-// storeVersion puts version it into the batch, without its entry in the history.
-func (w *Writer) storeVersion(it *item, value []byte) error {
-	if w.overflows() {
-		w.overflow.versions = append(w.overflow.versions, it)
-		return nil
-	}
-	d := w.batch.SetDeferred(w.layout.versionLen(it.key), recordLen(it))
-	w.layout.appendVersion(d.Key[:0], it.key, it.mod, it.sub)
-	appendRecord(d.Value[:0], it, value)
-	return d.Finish()
 }
 
 // before returns what key was before the running command, given its current
@@ -284,7 +272,8 @@ func (w *Writer) Finish() error {
 	if !w.changed {
 		return nil
 	}
-	if err := w.flushHistory(); err != nil {
+	w.endRun()
+	if err := w.storeRecords(); err != nil {
 		return err
 	}
 	if err := w.s.holdRecords.Finish(w.batch, w.allowDeltas); err != nil {
