@@ -57,7 +57,6 @@ func enqueue[T any](
 		for ctx.Err() == nil && !overdue(ctx) {
 			_ = sleep(ctx, hedge.Delay) // the loop checks the context
 		}
-		<-sl.s.c.hedges.Admit(ctx)
 		due <- struct{}{}
 	})
 	defer check.Stop()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/callstream"
 	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/leaderhint"
 )
 
 const (
@@ -46,8 +47,8 @@ type connections struct {
 	// proxied is set once a response has named an HTTP server. Latchkey and etcd send no such header.
 	proxied atomic.Bool
 	lanes   lanes
-	// streams are the lock streams of the Clients without routing.
-	streams *callstream.Transport
+	// streams are the lock streams of the Clients without routing, and hinted those of the others.
+	streams, hinted *callstream.Transport
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -72,7 +73,7 @@ var allConnections sync.Map
 func connectionsOf(etcd *clientv3.Client) *connections {
 	alive, end := context.WithCancelCause(context.Background())
 	cs := &connections{etcd: etcd, own: etcd.ActiveConnection(), alive: alive, dials: make(map[string]*dials)}
-	cs.lanes.conns, cs.streams = cs, cs.newTransport(alive, nil)
+	cs.lanes.conns, cs.streams, cs.hinted = cs, cs.newTransport(alive, nil), cs.newTransport(leaderhint.Ask(alive), nil)
 	cs.current.Store(cs.own)
 	found, loaded := allConnections.LoadOrStore(etcd, cs)
 	if loaded {

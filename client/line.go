@@ -94,6 +94,12 @@ func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error)
 // awaitQuorum returns true when the cluster serves a read. Until then, more attempts would only pile up.
 func (l line) awaitQuorum(ctx context.Context) bool {
 	_, _ = l.s.c.get(ctx, l.key)
+	return l.admitHedge(ctx)
+}
+
+// admitHedge returns true when the client's budget allows another attempt.
+func (l line) admitHedge(ctx context.Context) bool {
+	<-l.s.c.hedges.Admit(ctx)
 	return true
 }
 

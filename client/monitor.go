@@ -2,74 +2,92 @@ package client
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
+// maxFallbackWatches is the number of pollers above which a holder that has lost its lock stream opens no watch at first.
+// A burst of watches would delay the next stream.
+const maxFallbackWatches = 200
+
 // awaitDeleted returns true when an entry that existed at p.rev has been deleted, and false when ctx ends. It relies
 // on a lock stream while one works. Otherwise it watches and polls.
 func (c *Client) awaitDeleted(ctx context.Context, key string, p place) bool {
-	waiting, deleted := context.WithCancel(ctx)
-	defer deleted()
-	m := monitor{c: c, r: &request{c: c}, entry: &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: p.token}}
+	m := &monitor{request: request{c: c}, key: key, place: p}
 	defer m.cancel()
-	for waiting.Err() == nil {
-		if !m.start(waiting) {
-			polling, stop := context.WithCancel(waiting)
-			c.onDelete(polling, key, p.rev, deleted)
-			gone := m.poll(polling)
-			if stop(); gone || waiting.Err() != nil {
+	for failures := 0; ctx.Err() == nil && !m.reported(); {
+		if m.start(ctx); m.call != nil && m.call.Waiting() {
+			failures, m.streamed = 0, true
+			m.call.AwaitEnd(ctx)
+		} else if ctx.Err() == nil && !m.reported() {
+			if m.poll(ctx, failures) {
 				break
 			}
+			failures++
 		}
-		if m.call.AwaitEnd(waiting); m.reported() {
-			break
-		}
-		_ = sleep(waiting, retryPause) // the loop checks the context
 	}
 	return ctx.Err() == nil
 }
 
 // monitor is the state of awaitDeleted.
 type monitor struct {
-	c     *Client
-	r     *request
-	entry *latchkeyv1.QueueEntry
-	// call is the latest attempt on a lock stream, or nil.
-	call *streamed
+	request
+	place
+
+	key string
+	// call is the latest attempt on a lock stream, or nil. streamed says that one has worked.
+	call     *streamed
+	streamed bool
 }
 
-// start reports whether a server monitors the entry or has reported its deletion. It starts an attempt if necessary.
-func (m *monitor) start(ctx context.Context) bool {
-	if !m.c.wrapped() && (m.call == nil || !m.call.Live() && !m.reported()) {
-		m.cancel()
-		call := &latchkeyv1.Call{Request: &latchkeyv1.Call_Monitor{Monitor: m.entry}}
-		if m.call = m.r.stream(ctx, call, streamUse{key: string(m.entry.GetKey()), patient: true}); m.call != nil {
-			m.call.Await(ctx)
-		}
+// start makes an attempt on a lock stream, unless one is in flight.
+func (m *monitor) start(ctx context.Context) {
+	if m.c.wrapped() || m.call != nil && m.call.Live() {
+		return
 	}
-	return m.call != nil && (m.call.Waiting() || m.reported() || ctx.Err() != nil)
+	m.cancel()
+	entry := &latchkeyv1.QueueEntry{Key: []byte(m.key), FencingToken: m.token}
+	m.call = m.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Monitor{Monitor: entry}}, streamUse{key: m.key, patient: true})
+	if m.call != nil {
+		m.call.Await(ctx)
+	}
 }
 
 func (m *monitor) reported() bool {
-	if !m.call.Finished() {
+	if m.call == nil || !m.call.Finished() {
 		return false
 	}
 	_, err := m.call.Result()
 	return err == nil
 }
 
-// poll returns true if it finds the entry deleted, and false when start succeeds or ctx ends.
-func (m *monitor) poll(ctx context.Context) bool {
-	for m.c.awaitPoll(ctx) == nil && !m.start(ctx) {
-		if kv, err := m.c.get(ctx, string(m.entry.GetKey())); err == nil {
-			if kv.GetCreateRevision() != m.entry.GetFencingToken() {
+// poll returns true if it finds the entry deleted, and false when a lock stream may take over or ctx ends.
+func (m *monitor) poll(ctx context.Context, failures int) bool {
+	call := m.call
+	polling, stop := m.c.untilRejoin(ctx, failures, func() bool {
+		if call != nil && call.Live() {
+			return call.Waiting()
+		}
+		return !m.c.wrapped() && m.c.transport.Ready() != nil
+	})
+	defer stop()
+	var deleted atomic.Bool
+	watch := sync.OnceFunc(func() { m.c.onDelete(polling, m.key, m.rev, func() { deleted.Store(true); stop() }) })
+	if !m.streamed || m.c.pollers.Load() < maxFallbackWatches {
+		watch()
+	}
+	for m.c.awaitPoll(polling) == nil {
+		if kv, err := m.c.get(polling, m.key); err == nil {
+			if kv.GetCreateRevision() != m.token {
 				return true
 			}
-			m.call.overtaken()
+			call.overtaken()
+			watch()
 		}
 	}
-	return false
+	return deleted.Load()
 }
 
 func (m *monitor) cancel() {

@@ -20,7 +20,7 @@ import (
 func NewRouting(etcd *clientv3.Client) *Client {
 	c := New(etcd)
 	c.routes = &routes{members: newMembers(c.conns)}
-	c.transport = c.conns.newTransport(leaderhint.Ask(c.conns.alive), nil)
+	c.transport = c.conns.hinted
 	return c
 }
 

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -24,6 +25,10 @@ type acquisition struct {
 	unary *waiter
 	// checked is the newest attempt on a stream that has had its time to respond. Only run and overdue use it.
 	checked *streamed
+	// polls counts the calls of poll since an attempt last waited on a stream. Only overdue uses it.
+	polls int
+	// unaries counts the unary attempts in flight.
+	unaries atomic.Int64
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -104,10 +109,15 @@ func (a *acquisition) send(ctx context.Context) (resp *latchkeyv1.AcquireRespons
 		}
 		a.c.transport.Await(ctx) // the next stream's login also serves unary calls
 	}
+	a.unaries.Add(1)
 	err = a.unary.attempt(ctx, func(ctx context.Context) error {
 		resp, err = latchkeyv1.NewLocksClient(&a.request).Acquire(ctx, a.message)
 		return err
 	})
+	a.unaries.Add(-1)
+	if latest := a.latestAttempt(); hedge.Transient(err) && latest != nil && latest.Waiting() {
+		return nil, errReplaced
+	}
 	return resp, err
 }
 
@@ -121,12 +131,10 @@ func (a *acquisition) finish(ctx context.Context, attempt *streamed) (*latchkeyv
 	}
 	result, err := attempt.result()
 	switch replaced := attempt != a.latestAttempt(); {
-	case replaced && outcomeUnknown(err):
+	case replaced && outcomeUnknown(err), hedge.Overloaded(err) && a.unaries.Load() > 0:
 		return nil, errReplaced
 	case status.Code(err) == codes.Canceled:
 		return nil, hedge.ErrRetry // not by this client
-	case hedge.Overloaded(err):
-		a.allowRejoin()
 	}
 	return result.GetAcquire(), err
 }
@@ -141,17 +149,20 @@ func (a *acquisition) overdue(ctx context.Context) bool {
 		}
 	}
 	switch {
+	case (latest == nil || latest.Finished()) && a.unaries.Load() == 0:
+		return false // an attempt is about to start
 	case a.message.GetBlockTimeMs() == 0:
 		return a.awaitQuorum(ctx)
 	case latest != nil && latest.Waiting():
 		a.cancelAllBut(latest)
-		if latest.AwaitEnd(ctx); !latest.Finished() {
-			return true
+		a.polls = 0
+		latest.AwaitEnd(ctx)
+		if latest.Finished() || a.c.transport.Await(ctx) != nil {
+			return !latest.Finished() // the new stream paces the move
 		}
-		a.c.transport.Await(ctx) // as the retry does
-		return false
+		return a.admitHedge(ctx)
 	}
-	return a.poll(ctx)
+	return a.poll(ctx) && a.admitHedge(ctx)
 }
 
 // cancelAllBut ends the attempts that a waiting one has made redundant.
@@ -172,18 +183,18 @@ func (a *acquisition) cancelAllBut(waiting *streamed) {
 
 // poll is overdue for a waiter that no stream has confirmed.
 func (a *acquisition) poll(ctx context.Context) bool {
-	polling, stop := context.WithCancel(ctx)
-	defer stop()
-	a.s.start(func() {
-		for sleep(polling, pollInterval) == nil && a.c.streams(ctx) {
-			if latest := a.latestAttempt(); latest != nil && latest.Waiting() {
-				stop()
-			} else if (latest == nil || !latest.Live()) && a.c.transport.Ready() != nil {
-				a.allowRejoin()
-				stop()
-			}
+	polling, stop := a.c.untilRejoin(ctx, a.polls, func() bool {
+		if latest := a.latestAttempt(); latest != nil && latest.Live() {
+			return latest.Waiting()
 		}
+		ready := a.c.transport.Ready() != nil
+		if ready {
+			a.allowRejoin()
+		}
+		return ready
 	})
+	defer stop()
+	a.polls++
 	a.unary.await(polling)
 	latest := a.latestAttempt()
 	return latest == nil || !latest.Waiting()

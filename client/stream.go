@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -16,20 +17,25 @@ import (
 // newTransport returns the lock streams to a member, or to the endpoints if direct is nil.
 func (cs *connections) newTransport(ctx context.Context, direct *grpc.ClientConn) *callstream.Transport {
 	c := callstream.Config{
-		Conn: cs.current.Load, Nodes: func() int { return len(cs.etcd.Endpoints()) },
-		Probe: cs.probe, Proxied: func() { cs.proxied.Store(true) },
+		Conn: cs.current.Load, Endpoints: cs.etcd.Endpoints, Probe: cs.probe, Proxied: func() { cs.proxied.Store(true) },
 	}
 	if direct != nil {
-		c.Conn, c.Nodes = func() *grpc.ClientConn { return direct }, func() int { return 1 }
+		c.Conn, c.Endpoints = func() *grpc.ClientConn { return direct }, func() []string { return nil }
 	}
 	return callstream.New(ctx, c)
 }
 
-// probe reads a key at any node, bypassing routing and wrappers.
-func (cs *connections) probe(ctx context.Context, key []byte) error {
+// probe reads a key at another node than member, bypassing routing and wrappers.
+func (cs *connections) probe(ctx context.Context, key []byte, member uint64) error {
 	kv := pb.NewKVClient(&request{c: &Client{etcd: cs.etcd, conns: cs}})
 	_, err := hedge.Do(ctx, func(ctx context.Context) (*pb.RangeResponse, error) {
-		return kv.Range(ctx, &pb.RangeRequest{Key: key, CountOnly: true})
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		resp, err := kv.Range(ctx, &pb.RangeRequest{Key: key, CountOnly: true})
+		if resp.GetHeader().GetMemberId() == member {
+			err = hedge.ErrRetry
+		}
+		return resp, err
 	})
 	return err
 }
@@ -38,6 +44,20 @@ func (cs *connections) probe(ctx context.Context, key []byte) error {
 func (c *Client) streams(ctx context.Context) bool {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	return len(md) == 0 && !c.plain.Load()
+}
+
+// untilRejoin returns a context for polling, which ends once due says that a lock stream may take over. The pause between
+// two calls of due doubles with each earlier failure, up to about a minute.
+func (c *Client) untilRejoin(ctx context.Context, failures int, due func() bool) (context.Context, context.CancelFunc) {
+	ctx, stop := context.WithCancel(ctx)
+	go func() {
+		for c.streams(ctx) && sleep(ctx, pollInterval<<min(failures, 6)) == nil {
+			if due() {
+				stop()
+			}
+		}
+	}()
+	return ctx, stop
 }
 
 // streamed is an attempt on a lock stream.
@@ -86,7 +106,9 @@ func (r *request) stream(ctx context.Context, call *latchkeyv1.Call, use streamU
 			return nil
 		}
 	}
-	r.begin()
+	if r.untried() { // a rejoin is no sign of a stalled connection
+		r.begin()
+	}
 	return a
 }
 

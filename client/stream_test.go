@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -229,4 +231,47 @@ func TestCallsThatStayUnary(t *testing.T) {
 	if calls := etcd.take("Acquire"); slices.ContainsFunc(calls, func(c call) bool { return c.streamed }) {
 		t.Error("a call with metadata, or an oversized one, went on the stream")
 	}
+}
+
+func TestAcquireSkipsRenewal(t *testing.T) {
+	t.Parallel()
+	etcd := dial(t, clientv3.Config{}, startCluster(t, 1)...)
+	s, locks := open(t, New(etcd.Client), longTTL, ""), latchkeyv1.NewLocksClient(etcd.ActiveConnection())
+	for name, ttl := range map[string]int64{"renewed": longTTL.Milliseconds(), "skipped": 0} {
+		resp, err := locks.Acquire(t.Context(), &latchkeyv1.AcquireRequest{LockKey: name, SessionId: int64(s.id), SkipRenewal: ttl == 0})
+		check(t, err)
+		if g := resp.GetGrants()[0]; g.GetLeaseTimeMs() != ttl || g.GetExpiresAtEpochMs() > 0 != (ttl > 0) {
+			t.Errorf("%v, want a TTL of %d ms", g, ttl)
+		}
+	}
+	check(t, s.Close(t.Context()))
+	for code, r := range map[codes.Code]*latchkeyv1.AcquireRequest{
+		codes.InvalidArgument: {LeaseTimeMs: 5000}, codes.FailedPrecondition: {SessionId: int64(s.id)},
+	} {
+		r.LockKey, r.SkipRenewal = "a", true
+		if _, err := locks.Acquire(t.Context(), r); status.Code(err) != code {
+			t.Errorf("%v: %v, want %v", r, err, code)
+		}
+	}
+}
+
+func TestRoutingClientsShareAStream(t *testing.T) {
+	t.Parallel()
+	etcd := dial(t, clientv3.Config{}, startCluster(t, 1, "--max-concurrent-streams", "8")...)
+	for range 16 {
+		cycle(t, etcd, open(t, NewRouting(etcd.Client), longTTL, ""), "a")
+	}
+}
+
+func TestAcquireLeavesAnOverloadedStream(t *testing.T) {
+	t.Parallel()
+	etcd := dial(t, clientv3.Config{}, startCluster(t, 1)...)
+	refusal, err := proto.Marshal(status.Convert(rpctypes.ErrGRPCRequestTooManyRequests).Proto())
+	check(t, err)
+	etcd.received.Store(new(func(_ context.Context, _ string, b *latchkeyv1.ResultBatch) {
+		for _, r := range b.GetResults() {
+			r.Response = &latchkeyv1.CallResult_Error{Error: refusal}
+		}
+	}))
+	cycle(t, etcd, open(t, New(etcd.Client), longTTL, ""), "a")
 }

@@ -46,17 +46,17 @@ func (l *lag) lagging(shard uint64, key []byte) bool {
 	defer l.mu.Unlock()
 	s := l.shards[shard]
 	if s == nil {
-		s = &shardLag{key: key}
+		s = new(shardLag)
 		l.shards[shard] = s
 		l.checking.Go(func() { l.check(shard, s) })
 	}
-	s.unasked = 0
+	s.key, s.unasked = key, 0
 	return !s.since.IsZero() && time.Since(s.since) >= maxBarrierTime
 }
 
 func (l *lag) check(shard uint64, s *shardLag) {
-	for l.begin(shard, s) {
-		if l.barrier(l.ctx, s.key) == nil {
+	for key := l.begin(shard, s); key != nil; key = l.begin(shard, s) {
+		if l.barrier(l.ctx, key) == nil {
 			l.mu.Lock()
 			s.since = time.Time{}
 			l.mu.Unlock()
@@ -69,18 +69,18 @@ func (l *lag) check(shard uint64, s *shardLag) {
 	}
 }
 
-// begin records the start of a barrier, or forgets the shard and returns false.
-func (l *lag) begin(shard uint64, s *shardLag) bool {
+// begin records the start of a barrier and returns its key, or forgets the shard and returns nil.
+func (l *lag) begin(shard uint64, s *shardLag) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s.unasked++; s.unasked > idleBarriers {
 		delete(l.shards, shard)
-		return false
+		return nil
 	}
 	if s.since.IsZero() {
 		s.since = time.Now()
 	}
-	return true
+	return s.key
 }
 
 func (l *lag) close() {

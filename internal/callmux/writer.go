@@ -1,6 +1,7 @@
 package callmux
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -130,13 +131,17 @@ func (w *writer) heartbeat() *latchkeyv1.Heartbeat {
 	w.mu.Lock()
 	keys := slices.Collect(maps.Values(w.waits))
 	w.mu.Unlock()
-	config, checked := &w.server.config, make(map[uint64]bool)
-	h := &latchkeyv1.Heartbeat{MemberId: config.MemberID, IntervalMs: heartbeatInterval.Milliseconds()}
+	// The lowest key stands for its shard, so a client can tell that the same shard still lags.
+	config, lowest := &w.server.config, make(map[uint64][]byte)
 	for _, key := range keys {
-		if shard := config.ShardOf(key); !checked[shard] {
-			if checked[shard] = true; w.server.lag.lagging(shard, key) {
-				h.Lagging = append(h.Lagging, key)
-			}
+		if shard := config.ShardOf(key); lowest[shard] == nil || bytes.Compare(key, lowest[shard]) < 0 {
+			lowest[shard] = key
+		}
+	}
+	h := &latchkeyv1.Heartbeat{MemberId: config.MemberID, IntervalMs: heartbeatInterval.Milliseconds()}
+	for shard, key := range lowest {
+		if w.server.lag.lagging(shard, key) {
+			h.Lagging = append(h.Lagging, key)
 		}
 	}
 	return h

@@ -14,9 +14,13 @@ type Call struct {
 	s       *Stream
 	request *latchkeyv1.Call
 	size    int
+	began   time.Time
 	// before is the stream's progress when the call began.
 	before  uint64
 	waiting atomic.Bool
+	// window is nil unless the call has or awaits a place in one. The stream's mu protects it and cancelled.
+	window    *window
+	cancelled bool
 	// Only findSlow changes age and closes slow.
 	age  time.Duration
 	slow chan struct{}
@@ -85,10 +89,11 @@ func (c *Call) Cancel() {
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if id := c.request.GetId(); s.calls[id] != nil {
+	if id := c.request.GetId(); s.calls[id] != nil && !c.cancelled {
 		s.queue = append(s.queue, queued{cancel: id})
 		s.signal()
 	}
+	c.cancelled = true
 }
 
 // Overtaken says that a later attempt has succeeded elsewhere. Unless the stream catches up, new calls go to another node.

@@ -1,7 +1,9 @@
 package callstream
 
 import (
+	"bytes"
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -16,6 +18,7 @@ const (
 	// The heartbeat interval is taken to be within these bounds.
 	minInterval, maxInterval = 100 * time.Millisecond, 10 * time.Second
 	probeTimeout             = 5 * time.Second
+	lagSpacing               = 10 * time.Second
 )
 
 func (s *Stream) interval() time.Duration {
@@ -34,6 +37,7 @@ func (s *Stream) supervise() {
 		case <-s.ctx.Done():
 			return
 		}
+		s.checkEndpoints()
 		s.checkUse(&unused)
 		switch checks := silent.next(s.messages.Load()); {
 		case checks >= deadChecks:
@@ -67,7 +71,7 @@ func (s *Stream) checkUse(unused *streak) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch checks := unused.next(s.lastID); {
-	case len(s.calls) == 0 && (s.draining.Load() || checks >= idleChecks):
+	case s.unfinished.Load() == 0 && (s.draining.Load() || checks >= idleChecks):
 		s.draining.Store(true)
 		s.hangUp()
 	case checks%keepaliveChecks == keepaliveChecks-1 && len(s.queue) == 0:
@@ -83,7 +87,7 @@ func (s *Stream) probe() {
 	var probes sync.WaitGroup
 	for _, key := range s.heartbeat.Load().GetLagging() {
 		probes.Go(func() {
-			if s.t.config.Probe(ctx, key) != nil {
+			if s.t.config.Probe(ctx, key, s.heartbeat.Load().GetMemberId()) != nil {
 				return
 			}
 			// If the shard has only just recovered, the next heartbeat says so.
@@ -91,13 +95,33 @@ func (s *Stream) probe() {
 			case <-time.After(s.interval() * 3 / 2):
 			case <-s.ctx.Done():
 			}
-			if len(s.heartbeat.Load().GetLagging()) > 0 {
+			same := func(other []byte) bool { return bytes.Equal(key, other) }
+			if slices.ContainsFunc(s.heartbeat.Load().GetLagging(), same) && s.t.mayLeaveLag() {
 				s.shun()
 				s.fail()
 			}
 		})
 	}
 	probes.Wait()
+}
+
+// mayLeaveLag limits the moves for lag, because each adds to the load that may be its cause.
+func (t *Transport) mayLeaveLag() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.lagged) < lagSpacing {
+		return false
+	}
+	t.lagged = time.Now()
+	return true
+}
+
+// checkEndpoints drains the stream if its endpoint may have been removed.
+func (s *Stream) checkEndpoints() {
+	now := s.t.config.Endpoints()
+	if slices.ContainsFunc(s.endpoints, func(e string) bool { return !slices.Contains(now, e) }) {
+		s.draining.Store(true)
+	}
 }
 
 // shun drains the stream, and has the next one go to another node if possible.

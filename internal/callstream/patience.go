@@ -9,9 +9,7 @@ import (
 
 // One timer per stream finds the slow calls, because a timer per call would be a sixth of a client's CPU time.
 const (
-	// A call is slow if its stream has served nothing for quietTicks.
-	quietTicks = 4
-	tick       = hedge.Delay / quietTicks
+	tick = hedge.Delay / 4
 	// busyPatience is how long a call may take on a stream that keeps serving others. Hedging earlier would add to the
 	// load that delays it.
 	busyPatience = 2 * time.Second
@@ -21,6 +19,13 @@ const (
 type patience struct {
 	calls []*Call
 	quiet streak
+	// latency is a moving average of the time until a call's first response.
+	latency time.Duration
+}
+
+// served updates the latency, once per message.
+func (p *patience) served(c *Call) {
+	p.latency += (min(time.Since(c.began), busyPatience) - p.latency) / 4
 }
 
 func (s *Stream) timeLocked(c *Call) {
@@ -33,19 +38,25 @@ func (s *Stream) findSlow() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := &s.patience
-	quiet := p.quiet.next(s.progress.Load()) >= quietTicks
+	// A call is slow if the stream has served nothing for much longer than usual.
+	quiet := time.Duration(p.quiet.next(s.progress.Load()))*tick >= max(hedge.Delay, 4*p.latency)
+	var slow []*Call
 	p.calls = slices.DeleteFunc(p.calls, func(c *Call) bool {
 		if c.Finished() {
 			return true
 		}
 		c.age += tick
-		slow := c.age >= busyPatience || c.age >= hedge.Delay && (quiet || c.waiting.Load())
-		if slow {
-			close(c.slow)
+		if c.age < busyPatience && (c.age < hedge.Delay || !quiet && !c.waiting.Load()) {
+			return false
 		}
-		return slow
+		slow = append(slow, c)
+		return true
 	})
 	if len(p.calls) > 0 {
 		time.AfterFunc(hedge.Jitter(tick), s.findSlow)
+	}
+	for _, c := range slow {
+		close(c.slow)
+		s.answeredLocked(c)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	spb "google.golang.org/genproto/googleapis/rpc/status"
@@ -40,19 +42,24 @@ type Stream struct {
 	keep func() bool
 	// proxied is set if the response names an HTTP server.
 	proxied bool
+	// endpoints are those among which the stream was opened.
+	endpoints []string
 
 	// messages counts all that were received, and progress those that show the node serving calls.
 	messages, progress atomic.Uint64
 	heartbeat          atomic.Pointer[latchkeyv1.Heartbeat]
 	draining, full     atomic.Bool
-	wake, failed       chan struct{}
+	// unfinished counts the calls, including those in a backlog.
+	unfinished   atomic.Int64
+	wake, failed chan struct{}
 
 	// mu protects the remaining fields. It is acquired after the transport's.
-	mu       sync.Mutex
-	calls    map[uint64]*Call
-	queue    []queued
-	lastID   uint64
-	patience patience
+	mu                 sync.Mutex
+	calls              map[uint64]*Call
+	queue              []queued
+	lastID             uint64
+	patience           patience
+	acquires, monitors window
 	// bytes is the size of calls, and sent that of all calls so far.
 	bytes, sent int
 }
@@ -77,17 +84,29 @@ func (s *Stream) Start(request *latchkeyv1.Call) *Call {
 	if c.size > maxCallBytes || s.draining.Load() {
 		return nil
 	}
-	s.lastID++
-	request.Id, s.calls[s.lastID] = s.lastID, c
+	s.unfinished.Add(1)
 	s.bytes, s.sent = s.bytes+c.size, s.sent+c.size
-	if len(s.calls) >= maxCalls || s.bytes >= maxBytes || s.proxied && s.sent >= proxyBytes {
+	if s.unfinished.Load() >= maxCalls || s.bytes >= maxBytes || s.proxied && s.sent >= proxyBytes {
 		s.full.Store(true)
 		s.draining.Store(true)
 	}
+	s.offerLocked(c)
+	return c
+}
+
+func (s *Stream) sendLocked(c *Call) {
+	s.lastID++
+	c.request.Id, c.began, s.calls[s.lastID] = s.lastID, time.Now(), c
 	s.queue = append(s.queue, queued{call: c})
 	s.timeLocked(c)
 	s.signal()
-	return c
+}
+
+func (s *Stream) finishLocked(c *Call, err error) {
+	delete(s.calls, c.request.GetId())
+	s.unfinished.Add(-1)
+	c.err, s.bytes = err, s.bytes-c.size
+	close(c.done)
 }
 
 // Draining reports whether the stream has stopped taking calls.
@@ -100,12 +119,6 @@ func (s *Stream) signal() {
 	}
 }
 
-func (s *Stream) unfinished() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.calls)
-}
-
 // send writes batches until the stream ends.
 func (s *Stream) send() {
 	for {
@@ -114,7 +127,7 @@ func (s *Stream) send() {
 		case <-s.ctx.Done():
 			return
 		}
-		if s.unfinished() > 1 {
+		if s.unfinished.Load() > 1 {
 			runtime.Gosched() // the other callers that the last results woke are about to add their calls
 		}
 		if batch := s.nextBatch(); batch != nil && s.rpc.Send(batch) != nil {
@@ -156,11 +169,10 @@ func (s *Stream) receive() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.draining.Store(true)
-	for _, c := range s.calls {
-		c.err = err
-		close(c.done)
+	for _, c := range slices.Concat(slices.Collect(maps.Values(s.calls)), s.acquires.backlog, s.monitors.backlog) {
+		s.finishLocked(c, err)
 	}
-	s.calls, s.queue = nil, nil
+	s.queue, s.acquires.backlog, s.monitors.backlog = nil, nil, nil
 }
 
 func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
@@ -169,10 +181,14 @@ func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	served := len(batch.GetWaiting()) > 0
+	served := false
 	for _, id := range batch.GetWaiting() {
 		if c := s.calls[id]; c != nil {
-			c.waiting.Store(true)
+			if c.waiting.Store(true); !served {
+				s.patience.served(c)
+			}
+			served = true
+			s.answeredLocked(c)
 		}
 	}
 	for _, r := range batch.GetResults() {
@@ -180,14 +196,17 @@ func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
 		if c == nil {
 			continue
 		}
-		delete(s.calls, r.GetId())
-		s.bytes -= c.size
+		var err error
 		if failure, ok := r.GetResponse().(*latchkeyv1.CallResult_Error); !ok {
+			if !served && !c.waiting.Load() {
+				s.patience.served(c)
+			}
 			c.result, served = r, true
-		} else if c.err = decodeError(failure.Error); NeedsLogin(c.err) {
+		} else if err = decodeError(failure.Error); NeedsLogin(err) {
 			s.draining.Store(true) // clientv3 logs in for the next stream
 		}
-		close(c.done)
+		s.answeredLocked(c)
+		s.finishLocked(c, err)
 	}
 	if served {
 		s.progress.Add(1)

@@ -31,10 +31,10 @@ var errNoHeartbeat = errors.New("the lock stream did not begin with a heartbeat"
 type Config struct {
 	// Conn returns the connection for a new stream.
 	Conn func() *grpc.ClientConn
-	// Nodes returns the number of nodes among which the connection rotates.
-	Nodes func() int
-	// Probe returns nil if any node can read a key linearizably.
-	Probe func(ctx context.Context, key []byte) error
+	// Endpoints returns those among which the connection rotates, or nil if there is only ever one.
+	Endpoints func() []string
+	// Probe returns nil if another node than member promptly reads a key linearizably.
+	Probe func(ctx context.Context, key []byte, member uint64) error
 	// Proxied is called for each stream that goes through a proxy.
 	Proxied func()
 }
@@ -55,6 +55,8 @@ type Transport struct {
 	pause    time.Duration
 	nextOpen time.Time
 	old      []*Stream
+	// lagged is when a stream last failed because of lag.
+	lagged time.Time
 }
 
 // New returns a transport whose streams have the metadata of ctx, and end with it.
@@ -112,7 +114,7 @@ func (t *Transport) retireLocked(s *Stream) {
 	}
 	t.old = slices.DeleteFunc(append(t.old, s), func(s *Stream) bool { return s.ctx.Err() != nil || isClosed(s.failed) })
 	if len(t.old) > maxDraining {
-		slices.MinFunc(t.old, func(a, b *Stream) int { return cmp.Compare(a.unfinished(), b.unfinished()) }).fail()
+		slices.MinFunc(t.old, func(a, b *Stream) int { return cmp.Compare(a.unfinished.Load(), b.unfinished.Load()) }).fail()
 	}
 }
 
@@ -130,7 +132,7 @@ func (t *Transport) replace() {
 	var rejected atomic.Int64
 	s, err := hedge.Do(opening, func(context.Context) (*Stream, error) {
 		s, err := t.open(opening)
-		for err == nil && s.heartbeat.Load().GetMemberId() == avoid && rejected.Add(1) < int64(t.config.Nodes()) {
+		for err == nil && s.heartbeat.Load().GetMemberId() == avoid && rejected.Add(1) < int64(len(s.endpoints)) {
 			s, err = t.open(opening)
 		}
 		return s, err
@@ -149,7 +151,10 @@ func (t *Transport) replace() {
 
 // open returns a stream that has had its first heartbeat. It ends with ctx unless the caller keeps it.
 func (t *Transport) open(ctx context.Context) (_ *Stream, err error) {
-	s := &Stream{t: t, wake: make(chan struct{}, 1), failed: make(chan struct{}), calls: make(map[uint64]*Call)}
+	s := &Stream{
+		t: t, wake: make(chan struct{}, 1), failed: make(chan struct{}), calls: make(map[uint64]*Call),
+		endpoints: t.config.Endpoints(), acquires: window{free: acquireWindow}, monitors: window{free: monitorWindow},
+	}
 	s.ctx, s.hangUp = context.WithCancel(t.ctx)
 	s.keep = context.AfterFunc(ctx, s.hangUp)
 	var first *latchkeyv1.ResultBatch

@@ -1,0 +1,49 @@
+package callstream
+
+import "context"
+
+// A stream sends only so many acquires and monitors that the server has not answered. A burst, as after a move, thus waits
+// in the client, where it times nothing out and delays no renewal or release.
+const acquireWindow, monitorWindow = 1024, 128
+
+// window limits the unanswered calls of one kind. The stream's mu protects it.
+type window struct {
+	free    int
+	backlog []*Call
+}
+
+// offerLocked sends a call, or adds it to the backlog of its window.
+func (s *Stream) offerLocked(c *Call) {
+	switch {
+	case c.request.GetAcquire() != nil:
+		c.window = &s.acquires
+	case c.request.GetMonitor() != nil:
+		c.window = &s.monitors
+	}
+	if w := c.window; w != nil {
+		if w.free == 0 {
+			w.backlog = append(w.backlog, c)
+			return
+		}
+		w.free--
+	}
+	s.sendLocked(c)
+}
+
+// answeredLocked passes a call's place in its window to the next. A slow call gives it up too, so that an unavailable
+// shard does not block the others. It is idempotent.
+func (s *Stream) answeredLocked(c *Call) {
+	w := c.window
+	if c.window = nil; w == nil {
+		return
+	}
+	for len(w.backlog) > 0 {
+		next := w.backlog[0]
+		if w.backlog[0], w.backlog = nil, w.backlog[1:]; !next.cancelled {
+			s.sendLocked(next)
+			return
+		}
+		s.finishLocked(next, context.Canceled)
+	}
+	w.free++
+}
