@@ -109,6 +109,8 @@ func (r *relay) serve(t *testing.T, node string) string {
 		}
 		if c.stream = c.grpc() && c.is("leasekeepalive", "watch"); c.stream {
 			req.Body = &streamBody{req.Body, func() bool { return r.handled(httptest.NewRecorder(), c) }}
+		} else if c.is("latchkey.v1.lockstream/open") {
+			req.Body = r.lockStreamBody(c)
 		} else {
 			c.body, _ = io.ReadAll(req.Body) // a truncated request fails at the node
 			req.Body = io.NopCloser(bytes.NewReader(c.body))
