@@ -44,7 +44,7 @@ func (c *Client) remove(ctx context.Context, key string, created int64) error {
 		entry := &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: created}
 		first = r.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Remove{Remove: entry}}, streamUse{key: key})
 	}
-	if first != nil && first.Await(ctx) {
+	if first != nil && first.awaitOrFallBack(ctx) {
 		if _, err := first.result(); err == nil {
 			return nil
 		}

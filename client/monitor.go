@@ -2,15 +2,10 @@ package client
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
-
-// maxFallbackWatches is the number of pollers above which a holder that has lost its lock stream opens no watch at first.
-// A burst of watches would delay the next stream.
-const maxFallbackWatches = 200
 
 // awaitDeleted returns true when an entry that existed at p.rev has been deleted, and false when ctx ends. It relies
 // on a lock stream while one works. Otherwise it watches and polls.
@@ -18,13 +13,16 @@ func (c *Client) awaitDeleted(ctx context.Context, key string, p place) bool {
 	m := &monitor{request: request{c: c}, key: key, place: p}
 	defer m.cancel()
 	for failures := 0; ctx.Err() == nil && !m.reported(); {
-		if m.start(ctx); m.call != nil && m.call.Waiting() {
-			failures, m.streamed = 0, true
+		switch m.start(ctx); {
+		case m.call != nil && m.call.Waiting():
+			failures = 0
 			m.call.AwaitEnd(ctx)
-		} else if ctx.Err() == nil && !m.reported() {
-			if m.poll(ctx, failures) {
-				break
-			}
+		case ctx.Err() != nil, m.reported():
+		case !c.wrapped() && !c.mayFallBack(ctx):
+			_ = sleep(ctx, pollInterval) // the loop checks the context
+		case m.poll(ctx, failures):
+			return true
+		default:
 			failures++
 		}
 	}
@@ -37,9 +35,8 @@ type monitor struct {
 	place
 
 	key string
-	// call is the latest attempt on a lock stream, or nil. streamed says that one has worked.
-	call     *streamed
-	streamed bool
+	// call is the latest attempt on a lock stream, or nil.
+	call *streamed
 }
 
 // start makes an attempt on a lock stream, unless one is in flight.
@@ -74,17 +71,13 @@ func (m *monitor) poll(ctx context.Context, failures int) bool {
 	})
 	defer stop()
 	var deleted atomic.Bool
-	watch := sync.OnceFunc(func() { m.c.onDelete(polling, m.key, m.rev, func() { deleted.Store(true); stop() }) })
-	if !m.streamed || m.c.pollers.Load() < maxFallbackWatches {
-		watch()
-	}
+	m.c.onDelete(polling, m.key, m.rev, func() { deleted.Store(true); stop() })
 	for m.c.awaitPoll(polling) == nil {
 		if kv, err := m.c.get(polling, m.key); err == nil {
 			if kv.GetCreateRevision() != m.token {
 				return true
 			}
 			call.overtaken()
-			watch()
 		}
 	}
 	return deleted.Load()

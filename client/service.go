@@ -29,6 +29,8 @@ type acquisition struct {
 	polls int
 	// unaries counts the unary attempts in flight.
 	unaries atomic.Int64
+	// returned is set when run has returned.
+	returned atomic.Bool
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -54,6 +56,7 @@ func (a *acquisition) run(ctx context.Context) (*latchkeyv1.AcquireResponse, err
 		}
 	}
 	a.unary, a.unclaimed, a.checked = newWaiter(a.line), first, first
+	defer a.returned.Store(true)
 	resp, err := enqueue(ctx, a.slot, patience, a.send, a.overdue)
 	if err == nil {
 		first.overtaken()
@@ -94,14 +97,32 @@ func (a *acquisition) allowRejoin() {
 	a.rejoin = true
 }
 
-// send makes one attempt.
-func (a *acquisition) send(ctx context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
+// nextStreamed returns the next attempt on a stream, or nil once a unary attempt is allowed instead.
+func (a *acquisition) nextStreamed(ctx context.Context) (*streamed, error) {
 	a.mu.Lock()
 	attempt := a.unclaimed
 	a.unclaimed = nil
 	a.mu.Unlock()
-	if attempt == nil {
-		attempt = a.startStreamed(ctx)
+	for attempt == nil {
+		if attempt = a.startStreamed(ctx); attempt != nil || a.c.mayFallBack(ctx) {
+			break
+		}
+		if latest := a.latestAttempt(); latest != nil && !latest.Finished() || a.unaries.Load() > 0 {
+			return nil, errReplaced // overdue will ask again
+		}
+		if sleep(ctx, hedge.Delay) != nil || a.returned.Load() {
+			return nil, context.Canceled
+		}
+		a.allowRejoin()
+	}
+	return attempt, nil
+}
+
+// send makes one attempt.
+func (a *acquisition) send(ctx context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
+	attempt, err := a.nextStreamed(ctx)
+	if err != nil {
+		return nil, err
 	}
 	if attempt != nil {
 		if resp, err = a.finish(ctx, attempt); !callstream.NeedsLogin(err) {
@@ -151,16 +172,18 @@ func (a *acquisition) overdue(ctx context.Context) bool {
 	switch {
 	case (latest == nil || latest.Finished()) && a.unaries.Load() == 0:
 		return false // an attempt is about to start
-	case a.message.GetBlockTimeMs() == 0:
-		return a.awaitQuorum(ctx)
 	case latest != nil && latest.Waiting():
 		a.cancelAllBut(latest)
 		a.polls = 0
 		latest.AwaitEnd(ctx)
-		if latest.Finished() || a.c.transport.Await(ctx) != nil {
-			return !latest.Finished() // the new stream paces the move
-		}
-		return a.admitHedge(ctx)
+		return !latest.Finished()
+	case latest != nil && !latest.Finished() && !latest.Live() && a.c.transport.Await(ctx) != nil:
+		return true // the new stream paces the move
+	case !a.c.mayFallBack(ctx):
+		_ = sleep(ctx, pollInterval) // the caller checks the context
+		return false
+	case a.message.GetBlockTimeMs() == 0:
+		return a.awaitQuorum(ctx)
 	}
 	return a.poll(ctx) && a.admitHedge(ctx)
 }

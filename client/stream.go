@@ -46,6 +46,11 @@ func (c *Client) streams(ctx context.Context) bool {
 	return len(md) == 0 && !c.plain.Load()
 }
 
+// mayFallBack reports whether a request may do without a lock stream now.
+func (c *Client) mayFallBack(ctx context.Context) bool {
+	return !c.streams(ctx) || c.transport.MayFallBack()
+}
+
 // untilRejoin returns a context for polling, which ends once due says that a lock stream may take over. The pause between
 // two calls of due doubles with each earlier failure, up to about a minute.
 func (c *Client) untilRejoin(ctx context.Context, failures int, due func() bool) (context.Context, context.CancelFunc) {
@@ -110,6 +115,15 @@ func (r *request) stream(ctx context.Context, call *latchkeyv1.Call, use streamU
 		r.begin()
 	}
 	return a
+}
+
+// awaitOrFallBack is Await, but keeps waiting on a working stream until the client can afford a hedge.
+func (a *streamed) awaitOrFallBack(ctx context.Context) (finished bool) {
+	finished = a.Await(ctx)
+	for !finished && a.Live() && ctx.Err() == nil && !a.r.c.transport.MayFallBack() {
+		finished = a.AwaitFor(ctx, hedge.Delay)
+	}
+	return finished
 }
 
 // result waits for the attempt and learns from its outcome.

@@ -136,5 +136,6 @@ func (s *Stream) fail() {
 	defer s.mu.Unlock()
 	if s.draining.Store(true); !isClosed(s.failed) {
 		close(s.failed)
+		s.dropBacklogLocked()
 	}
 }

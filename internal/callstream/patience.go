@@ -15,7 +15,7 @@ const (
 	busyPatience = 2 * time.Second
 )
 
-// patience has the calls whose Await may not have returned. The stream's mu protects it.
+// patience has the calls whose Await may not have returned, or that have a place in a window. The stream's mu protects it.
 type patience struct {
 	calls []*Call
 	quiet streak
@@ -40,23 +40,25 @@ func (s *Stream) findSlow() {
 	p := &s.patience
 	// A call is slow if the stream has served nothing for much longer than usual.
 	quiet := time.Duration(p.quiet.next(s.progress.Load()))*tick >= max(hedge.Delay, 4*p.latency)
-	var slow []*Call
+	var expired []*Call
 	p.calls = slices.DeleteFunc(p.calls, func(c *Call) bool {
 		if c.Finished() {
 			return true
 		}
 		c.age += tick
-		if c.age < busyPatience && (c.age < hedge.Delay || !quiet && !c.waiting.Load()) {
-			return false
+		if slow := c.age >= busyPatience || c.age >= hedge.Delay && (quiet || c.waiting.Load()); slow && !isClosed(c.slow) {
+			close(c.slow)
 		}
-		slow = append(slow, c)
-		return true
+		if c.age >= busyPatience {
+			expired = append(expired, c)
+			return true
+		}
+		return c.window == nil && isClosed(c.slow)
 	})
 	if len(p.calls) > 0 {
 		time.AfterFunc(hedge.Jitter(tick), s.findSlow)
 	}
-	for _, c := range slow {
-		close(c.slow)
+	for _, c := range expired {
 		s.answeredLocked(c)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"runtime"
 	"slices"
 	"sync"
@@ -48,7 +47,8 @@ type Stream struct {
 	// messages counts all that were received, and progress those that show the node serving calls.
 	messages, progress atomic.Uint64
 	heartbeat          atomic.Pointer[latchkeyv1.Heartbeat]
-	draining, full     atomic.Bool
+	// full and rejected are reasons for draining: a limit, or the auth token.
+	draining, full, rejected atomic.Bool
 	// unfinished counts the calls, including those in a backlog.
 	unfinished   atomic.Int64
 	wake, failed chan struct{}
@@ -169,10 +169,11 @@ func (s *Stream) receive() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.draining.Store(true)
-	for _, c := range slices.Concat(slices.Collect(maps.Values(s.calls)), s.acquires.backlog, s.monitors.backlog) {
+	for _, c := range s.calls {
 		s.finishLocked(c, err)
 	}
-	s.queue, s.acquires.backlog, s.monitors.backlog = nil, nil, nil
+	s.queue = nil
+	s.dropBacklogLocked()
 }
 
 func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
@@ -203,6 +204,7 @@ func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
 			}
 			c.result, served = r, true
 		} else if err = decodeError(failure.Error); NeedsLogin(err) {
+			s.rejected.Store(true)
 			s.draining.Store(true) // clientv3 logs in for the next stream
 		}
 		s.answeredLocked(c)

@@ -55,6 +55,10 @@ type Transport struct {
 	pause    time.Duration
 	nextOpen time.Time
 	old      []*Stream
+	// supported is set when a stream opens, and cleared when the servers refuse one or none has opened for openTimeout.
+	supported bool
+	// fallbacksUntil is when the fallbacks so far are paid for.
+	fallbacksUntil time.Time
 	// lagged is when a stream last failed because of lag.
 	lagged time.Time
 }
@@ -111,6 +115,7 @@ func (t *Transport) retireLocked(s *Stream) {
 		t.pause = 0
 	} else {
 		t.backOffLocked()
+		t.supported = !s.rejected.Load()
 	}
 	t.old = slices.DeleteFunc(append(t.old, s), func(s *Stream) bool { return s.ctx.Err() != nil || isClosed(s.failed) })
 	if len(t.old) > maxDraining {
@@ -139,7 +144,7 @@ func (t *Transport) replace() {
 	})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.opening = nil; err != nil || !s.keep() {
+	if t.opening, t.supported = nil, err == nil && s.keep(); !t.supported {
 		t.backOffLocked()
 		return
 	}

@@ -1,6 +1,12 @@
 package callstream
 
-import "context"
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/hedge"
+)
 
 // A stream sends only so many acquires and monitors that the server has not answered. A burst, as after a move, thus waits
 // in the client, where it times nothing out and delays no renewal or release.
@@ -30,7 +36,7 @@ func (s *Stream) offerLocked(c *Call) {
 	s.sendLocked(c)
 }
 
-// answeredLocked passes a call's place in its window to the next. A slow call gives it up too, so that an unavailable
+// answeredLocked passes a call's place in its window to the next. A call gives it up after busyPatience, so that an unavailable
 // shard does not block the others. It is idempotent.
 func (s *Stream) answeredLocked(c *Call) {
 	w := c.window
@@ -46,4 +52,14 @@ func (s *Stream) answeredLocked(c *Call) {
 		s.finishLocked(next, context.Canceled)
 	}
 	w.free++
+}
+
+var errUnsent = fmt.Errorf("the lock stream failed before the call was sent: %w", hedge.ErrRetry)
+
+// dropBacklogLocked ends the unsent calls, so that their retries use another stream.
+func (s *Stream) dropBacklogLocked() {
+	for _, c := range slices.Concat(s.acquires.backlog, s.monitors.backlog) {
+		s.finishLocked(c, errUnsent)
+	}
+	s.acquires.backlog, s.monitors.backlog = nil, nil
 }
