@@ -51,9 +51,15 @@ type forwarded struct {
 
 // Write puts a request through the leader's log. This node's replica reports the outcome.
 func (l *leader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
-	if l.forwarder == nil || !l.data.Batchable(request) || proto.Size(request) > maxBatchedBytes {
-		return l.data.Forward(ctx, l.forward, g, kind, request)
+	if l.forwarder != nil && l.data.Batchable(request) && proto.Size(request) <= maxBatchedBytes {
+		if result, err := l.writeInBatch(ctx, g, kind, request); !errors.Is(err, raft.ErrWouldWait) {
+			return result, err
+		}
 	}
+	return l.data.Forward(ctx, l.forward, g, kind, request)
+}
+
+func (l *leader) writeInBatch(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
 	return shard.ForwardBy(request, func(payload []byte) (any, error) {
 		e, err := l.data.Replica().Expect()
 		if err != nil {
@@ -119,15 +125,9 @@ func (l *leader) sendBatch(ctx context.Context, b *forwardBatch) {
 		b.commands[0].expected.Sent(l.forward(ctx, b.commands[0].sent))
 		return
 	}
-	var alone sync.WaitGroup
 	for i, err := range l.forwardMany(ctx, b) {
-		if c := &b.commands[i]; errors.Is(err, raft.ErrWouldWait) {
-			alone.Go(func() { c.expected.Sent(l.forward(ctx, c.sent)) })
-		} else {
-			c.expected.Sent(err)
-		}
+		b.commands[i].expected.Sent(err)
 	}
-	alone.Wait()
 }
 
 // forwardMany returns what forward would return for each command.
