@@ -7,6 +7,9 @@ const (
 	leasesPerWorker = 64
 	// minStreamLeases is the number that a stream may have pending whatever the others have.
 	minStreamLeases = 16
+	// One client gets at most 1/clientWorkersPart of the workers, or minClientWorkers if that is more. Its runnable
+	// workers delay the goroutines of all other calls.
+	clientWorkersPart, minClientWorkers = 4, 512
 )
 
 // Keepalives divides a node's keepalive workers among its streams, and knows the leases that have a keepalive
@@ -95,7 +98,8 @@ func (s *KeepaliveStream) add(lease int64, n int) {
 func (s *KeepaliveStream) Workers() int {
 	s.k.mu.Lock()
 	defer s.k.mu.Unlock()
-	return s.shareLocked(s.k.workers)
+	most := max(s.k.workers/clientWorkersPart, minClientWorkers)
+	return s.shareLocked(min(s.k.workers, most*max(len(s.k.accounts), 1)))
 }
 
 func (s *KeepaliveStream) shareLocked(of int) int {
