@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// SmallBytes is the size up to which a stream can always queue events, read them from history and send them. So
-	// no other client can delay small events.
+	// SmallBytes is the size up to which a stream can always queue events, read them from history and send them. A
+	// backlog of small events may be merged into a larger message, which can wait for the budget.
 	SmallBytes = 16 << 10
 	// copies is how often a message is in memory while it is sent: decoded and encoded.
 	copies = 2
