@@ -69,11 +69,16 @@ var reconnect = grpc.ConnectParams{
 
 // Dial returns a client of some nodes.
 func Dial(endpoints ...string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{
+	return clientv3.New(ClientConfig(endpoints...))
+}
+
+// ClientConfig returns the configuration that Dial uses.
+func ClientConfig(endpoints ...string) clientv3.Config {
+	return clientv3.Config{
 		Endpoints: endpoints, DialTimeout: 5 * time.Second, Logger: etcdlog.New(slog.New(slog.DiscardHandler)),
 		DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect)},
-	})
+	}
 }
 
 // DialEach returns a client of each node, and what closes them all.

@@ -5,10 +5,13 @@ package mixed
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 )
@@ -21,11 +24,42 @@ type clientParty struct {
 }
 
 func openClient(ctx context.Context, e *env, nodes []string) (party, error) {
-	c, err := faults.Dial(nodes...)
+	return openClientBy(ctx, e, nodes, client.New)
+}
+
+func openRoutingClient(ctx context.Context, e *env, nodes []string) (party, error) {
+	return openClientBy(ctx, e, nodes, client.NewRouting)
+}
+
+// grantCounter counts the grants that arrive on a lock stream.
+type grantCounter struct {
+	grpc.ClientStream
+
+	grants *atomic.Int64
+}
+
+func (s grantCounter) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	batch, _ := m.(*latchkeyv1.ResultBatch)
+	for _, r := range batch.GetResults() {
+		s.grants.Add(int64(len(r.GetAcquire().GetGrants())))
+	}
+	return err
+}
+
+func openClientBy(ctx context.Context, e *env, nodes []string, newClient func(*clientv3.Client) *client.Client) (party, error) {
+	config := faults.ClientConfig(nodes...)
+	config.DialOptions = append(config.DialOptions, grpc.WithChainStreamInterceptor(func(
+		ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		s, err := open(ctx, d, cc, method, opts...)
+		return grantCounter{s, &e.streamedGrants}, err
+	}))
+	c, err := clientv3.New(config)
 	if err != nil {
 		return nil, err
 	}
-	s, err := client.New(c).Open(ctx, ttl)
+	s, err := newClient(c).Open(ctx, ttl)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

@@ -34,6 +34,8 @@ type env struct {
 	running sync.WaitGroup
 	named   atomic.Int64
 	seed    uint64
+	// streamedGrants counts the grants on lock streams.
+	streamedGrants atomic.Int64
 }
 
 // layout describes a cluster.

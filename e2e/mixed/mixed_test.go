@@ -87,6 +87,9 @@ func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis,
 			t.Errorf("%s: the run shows nothing", way.name)
 		}
 	}
+	if t.Logf("grants on lock streams: %d", e.streamedGrants.Load()); e.streamedGrants.Load() == 0 {
+		t.Error("package client did not use the lock stream")
+	}
 	t.Logf("faults: %v, holds: %d, looks: %d", n.Report.Faults(), len(e.history.holds), len(e.history.looks))
 
 	// Leases of those that died end by themselves, later where leaders have changed.

@@ -26,6 +26,7 @@ var ways = []way{
 	{"http", true, openHTTP},
 	{"grpc", true, openGRPC},
 	{"client", true, openClient},
+	{"routing client", true, openRoutingClient},
 	{"python", true, openPython},
 	{"java", true, openJava},
 	{"impatient http", true, openImpatientHTTP},
