@@ -37,6 +37,12 @@ func TestWitnessesSpareTheOracleItsConfirmation(t *testing.T) {
 
 // The oracle and the node that asks have not heard of the election that has deposed it.
 func TestWitnessExposesADeposedOracle(t *testing.T) {
+	t.Run("higher term", func(t *testing.T) { askDeposedOracle(t, false) })
+	t.Run("no response", func(t *testing.T) { askDeposedOracle(t, true) })
+}
+
+func askDeposedOracle(t *testing.T, refuseWitnesses bool) {
+	t.Helper()
 	gateway(t, func(c *cluster, gate *process) {
 		gate.put(c.tb, "a/x", "1")
 		c.isolateSystem(func(node uint64) bool { return node == 5 || node == 1 })
@@ -52,6 +58,7 @@ func TestWitnessExposesADeposedOracle(t *testing.T) {
 		if !c.at(5).cluster.IsOracle() {
 			c.unshown("the old oracle has stepped down")
 		}
+		c.setInterfere(func(k call) interference { return interference{refuse: refuseWitnesses && k.name == "Witness"} })
 		if err := c.askOracle(gate); err == nil {
 			c.tb.Error("the deposed oracle has allocated a revision")
 		}
