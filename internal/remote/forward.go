@@ -113,6 +113,7 @@ func (l *leader) sendBatch(ctx context.Context, b *forwardBatch) {
 	ctx, b.cancel = context.WithCancel(ctx)
 	defer b.cancel()
 	runtime.Gosched()
+	l.data.Replica().Stall("joining")
 	f, target := l.forwarder, forwardTarget{l.data, l.node}
 	f.mu.Lock()
 	if f.open[target] == b {
