@@ -46,8 +46,8 @@ type budgetedCall struct {
 	meter          budget.Meter
 	// returnsKeys says that the store builds the response, and charges it to meter.
 	returnsKeys bool
-	// pinned says that the call counts in conn.pins.
-	pinned bool
+	// pinned says that the call counts in conn.pins, and long that it counts in conn.longCalls.
+	pinned, long bool
 }
 
 type callKey struct{}
@@ -87,6 +87,7 @@ func (c *budgetedCall) end() {
 	c.place.Release()
 	c.request.Release()
 	c.conn.end()
+	c.vacate()
 	c.unpin()
 }
 
@@ -127,7 +128,9 @@ func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
 	case c.l.lacksLeader(req):
 	case awaitsLock(req):
 		apart = budgets.Waiters
-		c.unpin()
+		if err := c.beginWait(); err != nil {
+			return err
+		}
 	default:
 		if c.place, err = budgets.Calls.Acquire(ctx, 1); err != nil || !c.l.lacksLeader(req) {
 			return err
@@ -143,6 +146,7 @@ func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
 // admitStream counts a stream as open, and returns its context.
 func (c *budgetedCall) admitStream(method string) (ctx context.Context, err error) {
 	ctx = c
+	c.occupy()
 	if method == pb.Lease_LeaseKeepAlive_FullMethodName {
 		ctx = c.urgent(ctx)
 	}

@@ -27,6 +27,10 @@ type connections struct {
 	limit int
 	// unnamed numbers the connections that have no remote address.
 	unnamed atomic.Uint64
+	// occupied counts the connections that have a stream or a lock wait.
+	occupied atomic.Int64
+	// freed wakes a listener that waits for room.
+	freed chan struct{}
 
 	// mu protects the fields below.
 	mu   sync.Mutex
@@ -40,6 +44,7 @@ type connections struct {
 func newConnections(budgets *budget.Set) *connections {
 	cs := &connections{
 		limit: cmp.Or(int(budgets.Limits.Connections), math.MaxInt), open: make(map[*conn]struct{}), hosts: make(map[string]int),
+		freed: make(chan struct{}, 1),
 	}
 	budgets.Report(cs.usage)
 	return cs
@@ -50,11 +55,10 @@ func (cs *connections) admit(c *conn) bool {
 	var victim *conn
 	cs.mu.Lock()
 	if len(cs.open) >= cs.limit || cs.hosts[c.host] >= cs.limit-cs.limit/otherHostsPart {
-		if victim = cs.victimLocked(c.host); victim == nil || !victim.pins.CompareAndSwap(0, evicted) {
+		if victim = cs.evictLocked(c.host, allConns); victim == nil {
 			cs.mu.Unlock()
 			return false
 		}
-		cs.removeLocked(victim)
 		cs.refusals++
 	}
 	c.opened = time.Now()
@@ -75,6 +79,16 @@ func (cs *connections) removeLocked(c *conn) {
 	if cs.hosts[c.host]--; cs.hosts[c.host] == 0 {
 		delete(cs.hosts, c.host)
 	}
+}
+
+// awaitRoom waits until a connection has closed or may have become evictable, and returns how long that took.
+func (cs *connections) awaitRoom() time.Duration {
+	began := time.Now()
+	select {
+	case <-cs.freed:
+	case <-time.After(minIdle / 20):
+	}
+	return time.Since(began)
 }
 
 func (cs *connections) all() []*conn {
@@ -108,7 +122,6 @@ type trackedListener struct {
 // Accept waits for a connection for which there is room. Once it has delayed the backlog by minIdle, it closes the
 // connections that find none, so that their clients try another node. It is not safe for concurrent use.
 func (l *trackedListener) Accept() (net.Conn, error) {
-	const pause = minIdle / 20
 	for {
 		began := time.Now()
 		raw, err := l.Listener.Accept()
@@ -122,8 +135,7 @@ func (l *trackedListener) Accept() (net.Conn, error) {
 		}
 		admitted := l.conns.admit(c)
 		for ; !admitted && l.delay < minIdle; admitted = l.conns.admit(c) {
-			time.Sleep(pause)
-			l.delay += pause
+			l.delay += l.conns.awaitRoom()
 		}
 		if admitted {
 			l.delay -= patiencePerConn
@@ -155,6 +167,8 @@ type conn struct {
 	calls, lastCall atomic.Int64
 	// pins counts the calls that keep the connection from being evicted, and watches its event streams.
 	pins, watches atomic.Int64
+	// longCalls counts its streams and lock waits.
+	longCalls atomic.Int64
 	// read and written count bytes. offered is written plus the write in progress.
 	read, written, offered atomic.Int64
 
@@ -206,6 +220,10 @@ func (c *conn) Close() error {
 	c.set.mu.Lock()
 	c.set.removeLocked(c)
 	c.set.mu.Unlock()
+	select {
+	case c.set.freed <- struct{}{}:
+	default:
+	}
 	c.mu.Lock()
 	c.closed = true
 	transfers := slices.Collect(maps.Keys(c.transfers))

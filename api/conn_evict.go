@@ -69,15 +69,33 @@ func (e evictable) or(other evictable) evictable {
 	return other
 }
 
+// candidates selects the connections from which a victim is chosen.
+type candidates int
+
+const (
+	allConns candidates = iota
+	occupiedConns
+)
+
+// evictLocked removes a victim and returns it for the caller to close, or returns nil.
+func (cs *connections) evictLocked(host string, among candidates) *conn {
+	victim := cs.victimLocked(host, among)
+	if victim == nil || !victim.pins.CompareAndSwap(0, evicted) {
+		return nil
+	}
+	cs.removeLocked(victim)
+	return victim
+}
+
 // victimLocked returns the connection to evict for a new one from host, or nil. A host with more than half of the limit
 // replaces only its own. Those of holders are spared unless they take half of the limit, as leaked ones may.
-func (cs *connections) victimLocked(host string) *conn {
+func (cs *connections) victimLocked(host string, among candidates) *conn {
 	var ordinary, holder evictable
 	now, holders, onlyOwn := time.Now(), 0, cs.hosts[host] > cs.limit/2
 	for c := range cs.open {
 		last := time.Duration(c.lastCall.Load())
 		e := evictable{conn: c, idle: now.Sub(c.opened) - last}
-		if c.pins.Load() != 0 || e.idle < minIdle || onlyOwn && c.host != host {
+		if c.pins.Load() != 0 || e.idle < minIdle || onlyOwn && c.host != host || among == occupiedConns && c.longCalls.Load() == 0 {
 			continue
 		}
 		holds := e.idle < holderIdle && c.holder.Load()

@@ -28,13 +28,13 @@ func TestConnectionsOfHoldersAreSpared(t *testing.T) {
 	}
 	oldest := holder(20 * time.Second)
 	holder(10 * time.Second)
-	if cs.victimLocked("") != nil {
+	if cs.victimLocked("", allConns) != nil {
 		t.Error("a holder's connection would be evicted")
 	}
-	if holder(5 * time.Second); cs.victimLocked("") != oldest {
+	if holder(5 * time.Second); cs.victimLocked("", allConns) != oldest {
 		t.Error("idle holders keep more than half of the connections")
 	}
-	if stale := holder(2 * holderIdle); cs.victimLocked("") != stale {
+	if stale := holder(2 * holderIdle); cs.victimLocked("", allConns) != stale {
 		t.Error("a connection is spared although it has stopped renewing")
 	}
 }

@@ -42,6 +42,8 @@ type exchange struct {
 	release func()
 	// relay is set if the call is an event stream.
 	relay atomic.Pointer[eventRelay]
+	// lacksConn is set if the call was refused to keep its connection free for short calls.
+	lacksConn atomic.Bool
 }
 
 // exchangeKey is the key of the exchange in its request's context.
@@ -158,6 +160,7 @@ func retryAfterOf(err error) string {
 func gatewayError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
 	if text(err) == text(errTooManyRequests) || retryDelay(err) > 0 {
 		w.Header().Set("Retry-After", retryAfterOf(err))
+		closeIfReserved(ctx, w.Header())
 		err = &runtime.HTTPStatusError{HTTPStatus: http.StatusTooManyRequests, Err: err}
 	}
 	runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, err)
@@ -170,6 +173,7 @@ type responseHeaderKey struct{}
 func gatewayStreamError(ctx context.Context, err error) *status.Status {
 	if header, ok := ctx.Value(responseHeaderKey{}).(http.Header); ok && text(err) == text(errTooManyRequests) {
 		header.Set("Retry-After", retryAfter)
+		closeIfReserved(ctx, header)
 		err = rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	return status.Convert(err)

@@ -119,6 +119,7 @@ func (a *locksAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		code, answer, err = e.serve(w, r, name)
 	}
 	if err != nil {
+		closeIfReserved(r.Context(), w.Header())
 		e.answerError(w, err)
 	} else if code != 0 {
 		answerJSON(w, code, answer)

@@ -39,7 +39,9 @@ func (s *Server) paceEvents(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 		droppable = paced.conn
 		c.watches.Add(1)
 		defer c.watches.Add(-1)
-		callOf(ctx).unpin()
+		if err := callOf(ctx).beginWait(); err != nil {
+			return err
+		}
 	}
 	paced.account = s.config.Delivery.NewStream(ctx, droppable)
 	defer paced.account.Close()
