@@ -29,6 +29,7 @@ type env struct {
 	latchkeyv1.UnsafeLockStreamServer
 	*Transport
 
+	t                                                *testing.T
 	stalled, frozen, lagging, old, othersWork, moved atomic.Bool
 	opened, acquires, batches                        atomic.Int64
 }
@@ -72,10 +73,10 @@ func (e *env) Open(s latchkeyv1.LockStream_OpenServer) error {
 	}
 }
 
-func run(t *testing.T, test func(*testing.T, *env)) {
+func run(t *testing.T, test func(*env)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		e, l, server := new(env), bufconn.Listen(1<<20), grpc.NewServer()
+		e, l, server := &env{t: t}, bufconn.Listen(1<<20), grpc.NewServer()
 		latchkeyv1.RegisterLockStreamServer(server, e)
 		go func() { _ = server.Serve(l) }()
 		conn, err := grpc.NewClient("passthrough:///test", grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -94,7 +95,7 @@ func run(t *testing.T, test func(*testing.T, *env)) {
 				return errors.New("no quorum")
 			},
 		})
-		test(t, e)
+		test(e)
 	})
 }
 
@@ -107,7 +108,8 @@ func (e *env) remove() *Call {
 }
 
 func TestBurstWaitsInTheClient(t *testing.T) {
-	run(t, func(t *testing.T, e *env) {
+	run(t, func(e *env) {
+		t := e.t
 		e.stalled.Store(true)
 		var last *Call
 		for range 3 * acquireWindow {
@@ -127,7 +129,8 @@ func TestBurstWaitsInTheClient(t *testing.T) {
 }
 
 func TestStreamsStayWithinAProxysLimits(t *testing.T) {
-	run(t, func(t *testing.T, e *env) {
+	run(t, func(e *env) {
+		t := e.t
 		first := e.acquire("a")
 		for range 1000 {
 			e.acquire(strings.Repeat("n", 4000))
@@ -141,7 +144,8 @@ func TestStreamsStayWithinAProxysLimits(t *testing.T) {
 }
 
 func TestSilenceFailsAStream(t *testing.T) {
-	run(t, func(t *testing.T, e *env) {
+	run(t, func(e *env) {
+		t := e.t
 		c := e.acquire("a")
 		synctest.Wait()
 		e.frozen.Store(true)
@@ -159,7 +163,8 @@ func TestSilenceFailsAStream(t *testing.T) {
 }
 
 func TestLagFailsAStreamOnlyIfMovingHelps(t *testing.T) {
-	run(t, func(t *testing.T, e *env) {
+	run(t, func(e *env) {
+		t := e.t
 		c := e.acquire("a")
 		e.lagging.Store(true)
 		if time.Sleep(time.Minute); !c.Waiting() {
@@ -179,7 +184,8 @@ func TestNewCallsLeaveAStream(t *testing.T) {
 		"removed endpoint": func(e *env) { e.moved.Store(true) },
 		"overtaken":        func(e *env) { e.stalled.Store(true); e.acquire("b").Overtaken() },
 	} {
-		run(t, func(t *testing.T, e *env) {
+		run(t, func(e *env) {
+			t := e.t
 			c := e.acquire("a")
 			synctest.Wait()
 			cause(e)
@@ -191,7 +197,8 @@ func TestNewCallsLeaveAStream(t *testing.T) {
 }
 
 func TestFallbacksAreLimitedOnlyWithStreams(t *testing.T) {
-	run(t, func(t *testing.T, e *env) {
+	run(t, func(e *env) {
+		t := e.t
 		fallbacks := func() (n int) {
 			for n < 10_000 && e.MayFallBack() {
 				n++
