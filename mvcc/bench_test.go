@@ -2,6 +2,8 @@ package mvcc
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -305,6 +307,46 @@ func BenchmarkHolds(b *testing.B) {
 				e.apply(func(w *Writer) {
 					w.Release(fmt.Sprintf("%024d", n))
 				})
+			}
+		})
+	}
+}
+
+// BenchmarkCatchUp reads one update of each of 100,000 keys from flushed history, with previous values.
+func BenchmarkCatchUp(b *testing.B) {
+	const n = 100_000
+	for _, cache := range []int64{32, 256} {
+		b.Run(fmt.Sprintf("cache=%dMiB", cache), func(b *testing.B) {
+			e := &env{t: b, fs: vfs.NewMem(), memTable: 8 << 20, cache: cache << 20}
+			e.open()
+			defer e.close()
+			random := rand.NewChaCha8([32]byte{})
+			order := rand.New(random).Perm(n)
+			for chunk := range slices.Chunk(slices.Concat(order, order), 1000) {
+				e.apply(func(w *Writer) {
+					for _, i := range chunk {
+						put := &pb.PutRequest{Key: fmt.Appendf(nil, "node/%06d", i), Value: make([]byte, 470)}
+						_, _ = random.Read(put.Value)
+						if _, err := w.Put(put, Opts{}); err != nil {
+							b.Fatal(err)
+						}
+					}
+				})
+			}
+			if err := e.db.Flush(); err != nil {
+				b.Fatal(err)
+			}
+			for b.Loop() {
+				g := e.s.NewGroup()
+				g.Add(1, WatchOptions{Key: []byte("node/"), End: []byte("node0"), Start: n + 2, PrevKV: true})
+				for events := 0; events < n; {
+					batch, _, err := g.Poll()
+					if err != nil {
+						b.Fatal(err)
+					}
+					events += len(batch.Events)
+				}
+				g.Close()
 			}
 		})
 	}

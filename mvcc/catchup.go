@@ -64,6 +64,11 @@ type catchUp struct {
 	revs  int
 	last  int64
 	bytes int
+	// group has the changes that follow events and are not loaded yet. largest estimates the size of each.
+	group   []lookup
+	largest int
+	// cut, if not 0, is the first revision of a group that did not fit into the batch.
+	cut int64
 	// versions is for looking up records and previous versions.
 	versions *pebble.Iterator
 	buf      []byte
@@ -81,7 +86,13 @@ func (c *catchUp) run() (err error) {
 	if c.w.point {
 		return c.runPoint()
 	}
-	return c.runRange()
+	if err = c.runRange(); err == nil {
+		err = c.flush()
+	}
+	if c.cut != 0 {
+		c.from = c.cut
+	}
+	return err
 }
 
 // room reports whether a change at rev still belongs into the batch. If not, the
@@ -135,9 +146,10 @@ func (c *catchUp) runPoint() (err error) {
 	return iter.Error()
 }
 
-// add adds the event of the change of key at at, unless the watcher does not
-// want it.
-func (c *catchUp) add(key []byte, at stamp) error {
+// load reads the event of a change, unless the watcher does not want it.
+func (c *catchUp) load(l *lookup) error {
+	key, at := l.key, l.at
+	l.loaded = true
 	it, err := c.version(key, at)
 	if err != nil || c.w.drops(it.dead) {
 		return err
@@ -164,18 +176,23 @@ func (c *catchUp) add(key []byte, at stamp) error {
 			size += int(prev.size)
 		}
 	}
-	c.events = append(c.events, ev)
+	l.event, l.size = ev, size
+	return nil
+}
+
+// emit appends a loaded event to the batch.
+func (c *catchUp) emit(l *lookup) {
+	c.events, c.largest = append(c.events, l.event), max(c.largest, l.size)
 	if c.w.opts.Places {
-		c.places = append(c.places, at.sub)
+		c.places = append(c.places, l.at.sub)
 	}
-	if c.bytes += size; c.small && c.bytes > maxSmallBytes {
+	if c.bytes += l.size; c.small && c.bytes > maxSmallBytes {
 		c.full, c.discard = true, true
 	}
-	if at.rev != c.last {
-		c.last = at.rev
+	if l.at.rev != c.last {
+		c.last = l.at.rev
 		c.revs++
 	}
-	return nil
 }
 
 // version returns the version of key at at, with its value.
@@ -191,12 +208,13 @@ func (c *catchUp) version(key []byte, at stamp) (*item, error) {
 }
 
 // before returns the version of key that lived before revision rev, with its
-// value, or nil.
+// value, or nil. c.versions must be at a version of key in that revision.
 func (c *catchUp) before(key []byte, rev int64) (*item, error) {
 	c.buf = c.s.layout.appendVersions(c.buf[:0], key)
 	n := len(c.buf)
 	c.buf = keys.AppendUint32Desc(keys.AppendInt64Desc(c.buf, rev-1), maxSub)
-	if !c.versions.SeekGE(c.buf) {
+	// It is the next record, unless the revision changed the key more than once.
+	if !c.versions.Next() || bytes.Compare(c.versions.Key(), c.buf) < 0 && !c.versions.SeekGE(c.buf) {
 		return nil, c.versions.Error()
 	}
 	k := c.versions.Key()
