@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,8 +21,6 @@ const (
 	// redialPause: the network works then, and more connections would only add to the cluster's load.
 	redialSpacing = 100 * time.Millisecond
 	redialPause   = time.Second
-	// maxDials bounds the dials in flight per endpoint. A further dial cancels the oldest.
-	maxDials = 16
 	// drainTime is how long an unused connection stays open.
 	drainTime = 10 * time.Second
 )
@@ -58,12 +55,6 @@ type connections struct {
 	dials      map[string]*dials
 	// recovering is set while awaitOwn runs.
 	recovering bool
-}
-
-// dials are the recent dials of one endpoint.
-type dials struct {
-	cancels   []context.CancelFunc
-	connected time.Time
 }
 
 // allConnections maps each open *clientv3.Client to its *connections. Programs may create any number of
@@ -117,13 +108,8 @@ func (cs *connections) redial(spares bool) {
 		if recent[endpoint] = d; time.Since(d.connected) < redialPause {
 			continue
 		}
-		if len(d.cancels) == maxDials {
-			d.cancels[0]()
-			d.cancels = slices.Delete(d.cancels, 0, 1)
-		}
-		ctx, cancel := context.WithTimeout(cs.alive, probeTimeout)
-		d.cancels = append(d.cancels, cancel)
-		go cs.trySpare(ctx, endpoint, d, cs.progress.Load())
+		progress := cs.progress.Load()
+		d.start(cs.alive, endpoint, func(ctx context.Context) { cs.trySpare(ctx, endpoint, d, progress) })
 	}
 	cs.dials = recent
 }
@@ -148,6 +134,9 @@ func (cs *connections) trySpare(ctx context.Context, endpoint string, d *dials, 
 		return
 	}
 	cs.switchLocked(spare)
+	for _, d := range cs.dials {
+		d.cancel()
+	}
 	if !cs.recovering {
 		cs.recovering = true
 		go cs.awaitOwn()
