@@ -14,7 +14,12 @@ import (
 const monitorKeyBytes = 7 << 10
 
 // monitor returns nil once a linearizable read has missed an entry.
-func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) error {
+func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil { // no interceptor covers the watcher
+			err = p.steps.recovered(c, cause)
+		}
+	}()
 	if err := checkEntry(e); err != nil {
 		return err
 	}
