@@ -364,3 +364,33 @@ func TestHeartbeatsExposeLag(t *testing.T) {
 		diff(l.t, 0, len(after(1)))
 	})
 }
+
+func TestIdleStreamGetsFewHeartbeats(t *testing.T) {
+	withHolder(t, budget.Limits{}, func(l *limited, s *rawStream, _ *latchkeyv1.QueueEntry) {
+		gap := func() time.Duration {
+			began := time.Now()
+			diff(l.t, true, s.next().GetHeartbeat() != nil)
+			return time.Since(began)
+		}
+		gap()
+		diff(l.t, 10*time.Second, gap())
+		time.Sleep(2 * time.Second)
+		l.set(func() { l.before = func(ctx context.Context) { <-ctx.Done() } })
+		s.start(monitorCall(&latchkeyv1.QueueEntry{Key: []byte("slow"), FencingToken: 1}))
+		diff(l.t, []time.Duration{time.Second, time.Second}, []time.Duration{gap(), gap()})
+	})
+}
+
+func TestTryRemovesACancelledWaiter(t *testing.T) {
+	withHolder(t, budget.Limits{}, func(l *limited, s *rawStream, _ *latchkeyv1.QueueEntry) {
+		call := s.acquire("a")
+		call.GetAcquire().KeepPosition = true
+		id := s.wait(call)
+		check(l.t, s.Send(&latchkeyv1.CallBatch{Cancel: []uint64{id}}))
+		diff(l.t, codes.Canceled, status.Code(s.errorOf(id)))
+		s.wantWaiters(1)
+		call.GetAcquire().BlockTimeMs = 0
+		s.result(s.start(call))
+		s.wantWaiters(0)
+	})
+}

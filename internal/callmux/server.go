@@ -14,8 +14,9 @@ const (
 	// MaxBatchBytes bounds a batch of calls. A batch of results exceeds it by at most one result.
 	MaxBatchBytes = 64 << 10
 	maxBatchCalls = 1024
-	// heartbeatInterval is the longest time between two heartbeats.
-	heartbeatInterval = time.Second
+	// heartbeatInterval is the longest time between two heartbeats while a call is unfinished. Otherwise they only keep
+	// proxies from closing the stream, and one per second would cost more than an occasional caller's calls.
+	heartbeatInterval, idleHeartbeatInterval = time.Second, 10 * time.Second
 	// writeTimeout is how long a client may take to read a batch of results.
 	writeTimeout = 10 * time.Second
 )

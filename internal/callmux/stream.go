@@ -7,6 +7,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -22,6 +23,7 @@ type stream struct {
 	backlog atomic.Int64
 	// starting counts the calls that no worker has begun, and running those without a result.
 	starting, running sync.WaitGroup
+	heartbeatDue      *time.Timer
 
 	// mu protects the remaining fields.
 	mu    sync.Mutex
@@ -32,6 +34,8 @@ type stream struct {
 	finished []*Call
 	// closed is set when the stream takes no more calls.
 	closed bool
+	// resting is set while heartbeatDue runs for idleHeartbeatInterval.
+	resting bool
 }
 
 // Serve runs a stream until it fails, ctx ends, or the client has closed its side and received all results. No call
@@ -41,7 +45,7 @@ func (s *Server) Serve(ctx context.Context, peer Peer) error {
 	defer abort()
 	st := &stream{
 		ctx: ctx, server: s, peer: peer, wake: make(chan struct{}, 1), drained: make(chan struct{}, 1),
-		calls: make(map[uint64]*Call), waits: make(map[uint64][]byte),
+		calls: make(map[uint64]*Call), waits: make(map[uint64][]byte), heartbeatDue: time.NewTimer(heartbeatInterval),
 	}
 	// The calls must not see the stream's error as their cause: its code would claim that their writes were rejected.
 	writing, fail := context.WithCancelCause(ctx)
@@ -124,6 +128,10 @@ func (s *stream) register(ctx context.Context, batch *latchkeyv1.CallBatch) []*C
 		c := &Call{s: s, Request: r, Result: latchkeyv1.CallResult{Id: r.GetId()}}
 		c.Context, c.cancel = context.WithCancel(ctx) //nolint:fatcontext // one child for each call
 		calls[i], s.calls[r.GetId()] = c, c
+	}
+	if s.resting && len(calls) > 0 {
+		s.resting = false
+		s.heartbeatDue.Reset(heartbeatInterval)
 	}
 	s.starting.Add(len(calls))
 	s.running.Add(len(calls))

@@ -27,11 +27,10 @@ type writer struct {
 	// sent has the calls of the last message.
 	sent          []*Call
 	lastHeartbeat time.Time
-	heartbeatDue  *time.Timer
 }
 
 func newWriter(s *stream) *writer {
-	w := &writer{stream: s, idle: make(chan struct{}, 1), heartbeatDue: time.NewTimer(heartbeatInterval)}
+	w := &writer{stream: s, idle: make(chan struct{}, 1)}
 	w.written = func() { signal(w.idle) }
 	w.written()
 	return w
@@ -39,14 +38,14 @@ func newWriter(s *stream) *writer {
 
 // run returns nil when the stream is closed and has nothing left to send.
 func (w *writer) run(ctx context.Context) error {
-	for ctx.Err() == nil {
+	for due := true; ctx.Err() == nil; {
 		if err := w.awaitIdle(ctx); err != nil {
 			return err
 		}
 		batch, unfinished, closed := w.take()
 		// A heartbeat goes early if that saves a message.
-		if age := time.Since(w.lastHeartbeat); age >= heartbeatInterval || age >= heartbeatInterval/2 && !isEmpty(batch) {
-			batch.Heartbeat = w.heartbeat()
+		if due || time.Since(w.lastHeartbeat) >= heartbeatInterval/2 && !isEmpty(batch) {
+			batch.Heartbeat, due = w.heartbeat(), false
 		}
 		if err := w.send(batch); err != nil {
 			return err
@@ -60,10 +59,22 @@ func (w *writer) run(ctx context.Context) error {
 				runtime.Gosched() // the other calls of the same log entry are about to finish
 			}
 		case <-w.heartbeatDue.C:
+			due = !w.rest()
 		case <-ctx.Done():
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// rest postpones the heartbeat that is due if the stream has become idle, and reports whether it did.
+func (w *writer) rest() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	left := idleHeartbeatInterval - time.Since(w.lastHeartbeat)
+	if w.resting = len(w.calls) == 0 && left > 0; w.resting {
+		w.heartbeatDue.Reset(left)
+	}
+	return w.resting
 }
 
 // awaitIdle waits until the previous message is written. The caller must then call send.

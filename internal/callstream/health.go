@@ -39,6 +39,10 @@ func (s *Stream) supervise() {
 		}
 		s.checkEndpoints()
 		s.checkUse(&unused)
+		if s.unfinished.Load() == 0 {
+			silent.checks = 0 // an idle stream gets few heartbeats
+			continue
+		}
 		switch checks := silent.next(s.messages.Load()); {
 		case checks >= deadChecks:
 			s.hangUp()

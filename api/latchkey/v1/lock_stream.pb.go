@@ -582,7 +582,7 @@ type Heartbeat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// member_id identifies the node.
 	MemberId uint64 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// interval_ms is the time until the next heartbeat.
+	// interval_ms is the longest time between two heartbeats while a call is unfinished.
 	IntervalMs int64 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
 	// lagging has the key of one waiting call for each shard on which the node may be missing events.
 	Lagging       [][]byte `protobuf:"bytes,3,rep,name=lagging,proto3" json:"lagging,omitempty"`
