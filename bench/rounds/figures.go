@@ -97,13 +97,13 @@ var figures = []group{
 		{key: "cycle-grpc", title: "lock API by gRPC", work: work("lock", 256), api: "grpc-lease", apiOnly: true, shards: sixteen, metric: rate, baseline: "cycle-mutex"},
 		{key: "cycle-http", title: "lock API by HTTP", work: work("lock", 256), api: "http-lease", apiOnly: true, shards: sixteen, metric: rate, baseline: "cycle-mutex"},
 	}},
-	{title: "Three nodes, lock cycles by package client, of etcd by concurrency.Mutex", nodes: 3, figures: []figure{
+	{title: "Three nodes, lock cycles by package client; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{
 		{key: "stream-1", title: "lock cycle, 1 goroutine", work: work("lock", 1), api: "client", shards: one, metric: p50},
 		{key: "stream-2048", title: "lock cycle, 2,048 goroutines on 4 connections", work: work("lock", 2048, "-conns", "4"), api: "client", shards: sixteen, metric: rate},
 		{key: "stream-routing", title: "lock cycle, 2,048 goroutines of 4 routing clients", work: work("lock", 2048, "-conns", "4"), api: "routing", shards: sixteen, metric: rate},
 	}},
-	{title: "Three nodes, many connections of package client, of etcd by concurrency.Mutex", nodes: 3, figures: []figure{
-		{key: "stream-conns", title: "1,000 lock cycles/s on 4,000 connections", work: work("lock", 4000, "-conns", "4000", "-every", "4s"), api: "client", shards: one, metric: serverCPU},
+	{title: "Three nodes, many connections of package client; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{
+		{key: "stream-conns", title: "500 lock cycles/s on 4,000 connections", work: work("lock", 4000, "-conns", "4000", "-every", "8s"), api: "client", shards: one, metric: serverCPU},
 	}},
 	{title: "Three nodes, 512 clients", nodes: 3, figures: []figure{
 		{key: "put-512", title: "put, 512 clients", work: work("put", 512), shards: each, metric: rate},
