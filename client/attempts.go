@@ -92,7 +92,7 @@ func enqueue[T any](
 			if inFlight < maxAttempts && ctx.Err() == nil {
 				attempt()
 			}
-			check.Reset(hedge.Jitter(time.Duration(inFlight) * hedge.Delay / 2))
+			check.Reset(hedge.Jitter(time.Duration(inFlight)*hedge.Delay/2 + sl.s.c.conns.latency.Patience() - hedge.Delay))
 		case <-ctx.Done():
 			return zero, context.Cause(ctx)
 		}

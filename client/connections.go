@@ -44,6 +44,7 @@ type connections struct {
 	// proxied is set once a response has named an HTTP server. Latchkey and etcd send no such header.
 	proxied atomic.Bool
 	lanes   lanes
+	latency hedge.Latency
 	// streams are the lock streams of the Clients without routing, and hinted those of the others.
 	streams, hinted *callstream.Transport
 

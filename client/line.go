@@ -75,7 +75,7 @@ func (l line) checkFree(ctx context.Context, value string) error {
 // enter creates the session's entry, or finds the one that another attempt has created.
 func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error) {
 	kv := l.s.c.kv()
-	resp, err := enqueue(ctx, l.slot, hedge.Jitter(hedge.Delay), func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	resp, err := enqueue(ctx, l.slot, hedge.Jitter(l.s.c.conns.latency.Patience()), func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return kv.Txn(ctx).
 			If(clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)).
 			Then(clientv3.OpPut(l.key, value, clientv3.WithLease(l.s.id)), clientv3.OpGet(l.key)).
@@ -99,7 +99,7 @@ func (l line) awaitQuorum(ctx context.Context) bool {
 
 // admitHedge returns true when the client's budget allows another attempt.
 func (l line) admitHedge(ctx context.Context) bool {
-	<-l.s.c.hedges.Admit(ctx)
+	<-l.s.c.hedges.Budget.Admit(ctx)
 	return true
 }
 
@@ -159,7 +159,7 @@ func (l line) poll(ctx context.Context, own *mvccpb.KeyValue, at standing) error
 	return l.s.c.pollDeleted(ctx, at.blocker, own)
 }
 
-// watch is like poll, but returns without delay.
+// watch is like poll, but also watches the keys, so it notices a deletion at once.
 func (l line) watch(ctx context.Context, own *mvccpb.KeyValue, at standing) {
 	ctx, changed := context.WithCancel(ctx)
 	defer changed()

@@ -51,12 +51,12 @@ func (s *Session) renew() {
 			continue
 		}
 		req := &request{c: s.c, leaseLeader: &s.leader}
-		first, renewed := r.byLockStream(req, interval)
+		first, renewed := r.byLockStream(req, max(interval, s.renewalPatience()))
 		if renewed {
 			continue
 		}
 		// Each attempt records its own result. After an error, the renewal is still due.
-		_, err := hedge.Every(s.life, interval, func(ctx context.Context) (struct{}, error) {
+		_, err := hedge.Paced(s.life, interval, s.renewalPatience, func(ctx context.Context) (struct{}, error) {
 			if s.c.plain.Load() {
 				req.begin()
 			} else if err := r.byService(ctx, req); err == nil || outcomeUnknown(err) {
@@ -69,6 +69,11 @@ func (s *Session) renew() {
 		}
 		_ = sleep(s.life, interval) // the loop checks the session
 	}
+}
+
+// renewalPatience spaces the hedges of a renewal further while the cluster is slow, as long as the lease has time to spare.
+func (s *Session) renewalPatience() time.Duration {
+	return min(s.c.conns.latency.Patience()-hedge.Delay, s.ttl/10, s.life.left()-s.ttl/3)
 }
 
 // untilRenewal returns the time until the last tick before the next renewal is due.

@@ -45,11 +45,14 @@ type acquisition struct {
 
 // run returns the first definite result.
 func (a *acquisition) run(ctx context.Context) (*latchkeyv1.AcquireResponse, error) {
-	patience := hedge.Jitter(hedge.Delay)
+	patience := hedge.Jitter(a.c.conns.latency.Patience())
 	first := a.startStreamed(ctx)
 	if first != nil {
 		// The slot has an owner meanwhile, so this attempt needs no tracking unless it outlasts the call.
 		if !first.Await(ctx) {
+			if ctx.Err() != nil && first.Withdraw() {
+				return nil, context.Cause(ctx)
+			}
 			patience = 0
 		} else if result, err := first.result(); !outcomeUnknown(err) && !callstream.NeedsLogin(err) {
 			return result.GetAcquire(), err

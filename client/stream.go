@@ -18,6 +18,7 @@ import (
 func (cs *connections) newTransport(ctx context.Context, direct *grpc.ClientConn) *callstream.Transport {
 	c := callstream.Config{
 		Conn: cs.current.Load, Endpoints: cs.etcd.Endpoints, Probe: cs.probe, Proxied: func() { cs.proxied.Store(true) },
+		Latency: &cs.latency,
 	}
 	if direct != nil {
 		c.Conn, c.Endpoints = func() *grpc.ClientConn { return direct }, func() []string { return nil }

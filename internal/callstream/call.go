@@ -96,10 +96,19 @@ func (c *Call) Cancel() {
 	c.cancelled = true
 }
 
+// Withdraw cancels the call and returns true if it has not been sent. It then never takes effect.
+func (c *Call) Withdraw() bool {
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	unsent := c.request.GetId() == 0
+	c.cancelled = c.cancelled || unsent
+	return unsent
+}
+
 // Overtaken says that a later attempt has succeeded elsewhere. Unless the stream catches up, new calls go to another node.
 func (c *Call) Overtaken() {
 	stuck := func() bool { return !c.Finished() && !c.waiting.Load() }
-	time.AfterFunc(hedge.Delay, func() {
+	time.AfterFunc(c.s.t.config.Latency.Patience(), func() {
 		unavailable := c.Finished() && hedge.Transient(c.err) && !hedge.Overloaded(c.err)
 		switch {
 		case (stuck() || unavailable) && c.s.progress.Load() == c.before:

@@ -19,13 +19,6 @@ const (
 type patience struct {
 	calls []*Call
 	quiet streak
-	// latency is a moving average of the time until a call's first response.
-	latency time.Duration
-}
-
-// served updates the latency, once per message.
-func (p *patience) served(c *Call) {
-	p.latency += (min(time.Since(c.began), busyPatience) - p.latency) / 4
 }
 
 func (s *Stream) timeLocked(c *Call) {
@@ -39,19 +32,19 @@ func (s *Stream) findSlow() {
 	defer s.mu.Unlock()
 	p := &s.patience
 	// A call is slow if the stream has served nothing for much longer than usual.
-	quiet := time.Duration(p.quiet.next(s.progress.Load()))*tick >= max(hedge.Delay, 4*p.latency)
+	usual := s.t.config.Latency.Patience()
+	quiet := time.Duration(p.quiet.next(s.progress.Load()))*tick >= usual || isClosed(s.failed)
 	var expired []*Call
 	p.calls = slices.DeleteFunc(p.calls, func(c *Call) bool {
 		if c.Finished() {
 			return true
 		}
 		c.age += tick
-		if slow := c.age >= busyPatience || c.age >= hedge.Delay && (quiet || c.waiting.Load()); slow && !isClosed(c.slow) {
+		if slow := c.age >= max(busyPatience, usual) || c.age >= hedge.Delay && (quiet || c.waiting.Load()); slow && !isClosed(c.slow) {
 			close(c.slow)
 		}
-		if c.age >= busyPatience {
+		if c.age >= busyPatience && c.window != nil {
 			expired = append(expired, c)
-			return true
 		}
 		return c.window == nil && isClosed(c.slow)
 	})
@@ -59,6 +52,6 @@ func (s *Stream) findSlow() {
 		time.AfterFunc(hedge.Jitter(tick), s.findSlow)
 	}
 	for _, c := range expired {
-		s.answeredLocked(c)
+		s.overdueLocked(c)
 	}
 }

@@ -186,7 +186,7 @@ func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
 	for _, id := range batch.GetWaiting() {
 		if c := s.calls[id]; c != nil {
 			if c.waiting.Store(true); !served {
-				s.patience.served(c)
+				s.t.config.Latency.Observe(c.began)
 			}
 			served = true
 			s.answeredLocked(c)
@@ -200,7 +200,7 @@ func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
 		var err error
 		if failure, ok := r.GetResponse().(*latchkeyv1.CallResult_Error); !ok {
 			if !served && !c.waiting.Load() {
-				s.patience.served(c)
+				s.t.config.Latency.Observe(c.began)
 			}
 			c.result, served = r, true
 		} else if err = decodeError(failure.Error); NeedsLogin(err) {

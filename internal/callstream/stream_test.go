@@ -86,7 +86,7 @@ func run(t *testing.T, test func(*env)) {
 		}
 		t.Cleanup(func() { _ = conn.Close(); server.Stop(); time.Sleep(time.Minute) })
 		e.Transport = New(t.Context(), Config{
-			Conn: func() *grpc.ClientConn { return conn }, Proxied: func() {},
+			Conn: func() *grpc.ClientConn { return conn }, Proxied: func() {}, Latency: new(hedge.Latency),
 			Endpoints: func() []string { return map[bool][]string{false: {"a"}, true: {"b"}}[e.moved.Load()] },
 			Probe: func(context.Context, []byte, uint64) error {
 				if e.othersWork.Load() {
@@ -222,4 +222,59 @@ func TestFallbacksAreLimitedOnlyWithStreams(t *testing.T) {
 			t.Errorf("%d fallbacks at once and %d per second", burst, rate)
 		}
 	})
+}
+
+func TestUnavailableShardDoesNotHoldUpTheWindow(t *testing.T) {
+	for latency, want := range map[time.Duration]int64{0: 15 * acquireWindow, time.Second: 4 * acquireWindow} {
+		run(t, func(e *env) {
+			e.stalled.Store(true)
+			e.Await(e.ctx).proxied = false
+			e.config.Latency.Observe(time.Now().Add(-latency))
+			for range 15 * acquireWindow {
+				e.acquire("a")
+			}
+			if time.Sleep(7 * busyPatience / 2); e.acquires.Load() != want {
+				e.t.Errorf("with a latency of %v, %d acquires were sent, want %d", latency, e.acquires.Load(), want)
+			}
+		})
+	}
+}
+
+func TestWithdrawnCallIsNeverSent(t *testing.T) {
+	run(t, func(e *env) {
+		e.stalled.Store(true)
+		for i := range acquireWindow + 1 {
+			if withdrawn := e.acquire("a").Withdraw(); withdrawn != (i == acquireWindow) {
+				e.t.Fatalf("call %d: withdrawn is %t", i, withdrawn)
+			}
+		}
+		if time.Sleep(time.Minute); e.acquires.Load() != acquireWindow {
+			e.t.Errorf("%d acquires were sent", e.acquires.Load())
+		}
+	})
+}
+
+func TestIdleStreamNeedsNoHeartbeats(t *testing.T) {
+	run(t, func(e *env) {
+		s := e.Await(e.ctx)
+		e.frozen.Store(true)
+		if time.Sleep(time.Minute); s.Draining() {
+			e.t.Error("the stream has failed")
+		}
+	})
+}
+
+func TestPatienceWithASlowNodeEndsWithItsHeartbeats(t *testing.T) {
+	for frozen, want := range map[bool]time.Duration{false: 8 * time.Second, true: 3 * time.Second} {
+		run(t, func(e *env) {
+			e.Await(e.ctx)
+			e.config.Latency.Observe(time.Time{})
+			e.stalled.Store(true)
+			e.frozen.Store(frozen)
+			began := time.Now()
+			if e.acquire("a").Await(e.ctx); (time.Since(began) - want).Abs() > time.Second {
+				e.t.Errorf("a call was slow after %v, want %v", time.Since(began), want)
+			}
+		})
+	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// openPatience is how long calls wait for a new stream, and openTimeout how long it may take to open.
+	// openPatience is how long calls usually wait for a new stream, and openTimeout how long it may take to open.
 	openPatience, openTimeout = time.Second, 10 * time.Second
 	// The pause after a stream that has served no call doubles from minPause to maxPause.
 	minPause, maxPause = hedge.Delay, 30 * time.Second
@@ -37,6 +37,8 @@ type Config struct {
 	Probe func(ctx context.Context, key []byte, member uint64) error
 	// Proxied is called for each stream that goes through a proxy.
 	Proxied func()
+	// Latency is shared with the client's unary calls.
+	Latency *hedge.Latency
 }
 
 // Transport provides a working stream, which it opens on demand. It is safe for concurrent use.
@@ -98,7 +100,7 @@ func (t *Transport) get() (_ *Stream, opening <-chan struct{}) {
 		t.retireLocked(s)
 	}
 	if t.opening == nil && t.ctx.Err() == nil && !time.Now().Before(t.nextOpen) {
-		waiting, opened := context.WithTimeout(t.ctx, openPatience)
+		waiting, opened := context.WithTimeout(t.ctx, max(openPatience, t.config.Latency.Patience()))
 		if t.opening = waiting.Done(); t.pause > 0 {
 			opened()
 		}
@@ -135,7 +137,7 @@ func (t *Transport) replace() {
 	defer cancel()
 	avoid := t.avoid.Swap(0)
 	var rejected atomic.Int64
-	s, err := hedge.Do(opening, func(context.Context) (*Stream, error) {
+	s, err := hedge.Within(opening, hedge.Limits{Latency: t.config.Latency}, func(context.Context) (*Stream, error) {
 		s, err := t.open(opening)
 		for err == nil && s.heartbeat.Load().GetMemberId() == avoid && rejected.Add(1) < int64(len(s.endpoints)) {
 			s, err = t.open(opening)

@@ -14,8 +14,9 @@ const acquireWindow, monitorWindow = 1024, 128
 
 // window limits the unanswered calls of one kind. The stream's mu protects it.
 type window struct {
-	free    int
-	backlog []*Call
+	// extra counts the places beyond the usual size.
+	free, extra int
+	backlog     []*Call
 }
 
 // offerLocked sends a call, or adds it to the backlog of its window.
@@ -36,14 +37,27 @@ func (s *Stream) offerLocked(c *Call) {
 	s.sendLocked(c)
 }
 
-// answeredLocked passes a call's place in its window to the next. A call gives it up after busyPatience, so that an unavailable
-// shard does not block the others. It is idempotent.
+// answeredLocked frees a call's place in its window. It is idempotent.
 func (s *Stream) answeredLocked(c *Call) {
-	w := c.window
-	if c.window = nil; w == nil {
-		return
+	if w := c.window; w != nil {
+		c.window = nil
+		s.passLocked(w)
 	}
-	for len(w.backlog) > 0 {
+}
+
+// overdueLocked frees the place of a call that has had no answer for busyPatience. If the node serves other calls promptly,
+// the call's shard is probably unavailable. The window then grows, so that such calls do not hold up those of other shards.
+func (s *Stream) overdueLocked(c *Call) {
+	if w := c.window; w != nil {
+		s.answeredLocked(c)
+		w.extra++
+		s.passLocked(w)
+	}
+}
+
+// passLocked gives a free place to the next call. An extra place lasts only while the node keeps up.
+func (s *Stream) passLocked(w *window) {
+	for len(w.backlog) > 0 && (w.extra == 0 || s.t.config.Latency.Average() < hedge.Delay) {
 		next := w.backlog[0]
 		if w.backlog[0], w.backlog = nil, w.backlog[1:]; !next.cancelled {
 			s.sendLocked(next)
@@ -51,7 +65,11 @@ func (s *Stream) answeredLocked(c *Call) {
 		}
 		s.finishLocked(next, context.Canceled)
 	}
-	w.free++
+	if w.extra > 0 {
+		w.extra--
+	} else {
+		w.free++
+	}
 }
 
 var errUnsent = fmt.Errorf("the lock stream failed before the call was sent: %w", hedge.ErrRetry)

@@ -29,24 +29,38 @@ const (
 // Transient, or ctx ends. It cancels the other attempts without waiting for them. It backs off
 // if a server is Overloaded.
 func Do[T any](ctx context.Context, attempt func(context.Context) (T, error)) (T, error) {
-	return Within(ctx, nil, attempt)
+	return Within(ctx, Limits{}, attempt)
 }
 
-// Within is like Do, but each attempt after the first waits for the budget.
-func Within[T any](ctx context.Context, b *Budget, attempt func(context.Context) (T, error)) (T, error) {
-	return run(ctx, pace{delay: Delay, limit: maxDelay, backoff: new(Backoff), budget: b}, attempt)
+// Limits keep a client's hedges from amplifying an overload. Each may be nil.
+type Limits struct {
+	Budget  *Budget
+	Latency *Latency
+}
+
+// Within is like Do, but each attempt after the first waits for the budget. Unless an attempt has failed, it also waits for
+// the latency's Patience.
+func Within[T any](ctx context.Context, l Limits, attempt func(context.Context) (T, error)) (T, error) {
+	return run(ctx, pace{Limits: l, delay: Delay, limit: maxDelay, backoff: new(Backoff), patience: l.Latency.Patience}, attempt)
 }
 
 // Every is like Do with a constant interval and no backoff, for requests that must succeed before a deadline.
 func Every[T any](ctx context.Context, interval time.Duration, attempt func(context.Context) (T, error)) (T, error) {
-	return run(ctx, pace{delay: interval, limit: interval}, attempt)
+	return Paced(ctx, interval, func() time.Duration { return 0 }, attempt)
 }
 
-// pace spaces the attempts of one request. backoff and budget may be nil.
+// Paced is like Every, but also waits for patience between two attempts unless one has failed.
+func Paced[T any](ctx context.Context, interval time.Duration, patience func() time.Duration, attempt func(context.Context) (T, error)) (T, error) {
+	return run(ctx, pace{delay: interval, limit: interval, patience: patience}, attempt)
+}
+
+// pace spaces the attempts of one request. backoff may be nil.
 type pace struct {
+	Limits
+
 	delay, limit time.Duration
 	backoff      *Backoff
-	budget       *Budget
+	patience     func() time.Duration
 }
 
 type result[T any] struct {
@@ -67,7 +81,11 @@ func run[T any](ctx context.Context, p pace, attempt func(context.Context) (T, e
 		attemptCtx, stop := context.WithCancel(ctx)
 		inFlight = append(inFlight, stop)
 		go func() {
+			began := time.Now()
 			value, err := attempt(attemptCtx)
+			if err == nil {
+				p.Latency.Observe(began)
+			}
 			if attemptCtx.Err() != nil {
 				return
 			}
@@ -85,7 +103,7 @@ func run[T any](ctx context.Context, p pace, attempt func(context.Context) (T, e
 
 // await returns a definite result, or false when the next attempt is due or ctx has ended.
 func await[T any](ctx context.Context, p *pace, results <-chan result[T]) (_ result[T], done bool) {
-	due := time.After(Jitter(p.delay))
+	retryAt, due := time.Now().Add(Jitter(p.delay)), time.After(Jitter(max(p.delay, p.patience())))
 	p.delay = min(p.delay+p.delay/4, p.limit)
 	var admitted <-chan struct{}
 	for refused := false; ; {
@@ -96,9 +114,11 @@ func await[T any](ctx context.Context, p *pace, results <-chan result[T]) (_ res
 			}
 			if p.backoff != nil && Overloaded(r.err) && !refused {
 				due, admitted, refused = time.After(p.backoff.After(r.err)), nil, true
+			} else if !refused && admitted == nil {
+				due = time.After(time.Until(retryAt))
 			}
 		case <-due:
-			admitted = p.budget.Admit(ctx)
+			admitted = p.Budget.Admit(ctx)
 		case <-admitted:
 			return result[T]{}, false
 		case <-ctx.Done():

@@ -55,7 +55,7 @@ func TestBudget(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var hedges atomic.Int32
-			b := NewBudget()
+			b := Limits{Budget: NewBudget()}
 			for range requests {
 				go func() {
 					var repeated atomic.Bool
