@@ -62,6 +62,29 @@ func (b *bench) withCluster(sharded bool, nodes int, fn func(*cluster) error) (e
 	return fn(c)
 }
 
+// withClusters is like withCluster for one cluster of each size.
+func (b *bench) withClusters(sharded bool, sizes []int, fn func([]*cluster) error) error {
+	if len(sizes) == 0 {
+		return fn(nil)
+	}
+	return b.withCluster(sharded, sizes[0], func(c *cluster) error {
+		return b.withClusters(sharded, sizes[1:], func(others []*cluster) error { return fn(append(others, c)) })
+	})
+}
+
+// prepare starts the nodes and returns the result of fill.
+func (c *cluster) prepare(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
+	defer cancel()
+	if err := c.Start(ctx); err != nil {
+		return 0, err
+	}
+	if err := c.ready(ctx); err != nil {
+		return 0, err
+	}
+	return c.fill(ctx)
+}
+
 // ready waits until all launched nodes are healthy and each leads one shard, and connects to them.
 func (c *cluster) ready(ctx context.Context) (err error) {
 	if err := c.AwaitHealthy(ctx); err != nil {

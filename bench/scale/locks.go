@@ -7,7 +7,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
@@ -20,36 +23,48 @@ type workload struct {
 	// part is its name for -skip, and store the driver's name for the client.
 	part, name, store string
 	sharded           bool
+	// independent divides the nodes into clusters of the baseline size, which run at once.
+	independent bool
 }
 
 var workloads = []workload{
 	{part: "etcd", name: "etcd, Mutex", store: "etcd"},
 	{part: "mutex", name: "Latchkey, Mutex", store: "etcd", sharded: true},
 	{part: "routing", name: "Latchkey, routing", store: "routing", sharded: true},
+	{part: "independent", name: "Independent clusters", store: "routing", sharded: true, independent: true},
 }
 
 // measureLocks runs all rounds. It goes on after a failed cluster, and returns all failures.
 func (b *bench) measureLocks(ctx context.Context, r *report) (failed error) {
 	type setup struct {
-		sharded bool
-		nodes   int
+		sharded, independent bool
+		nodes                int
 	}
 	var setups []setup
 	for _, sharded := range []bool{false, true} {
 		for _, nodes := range b.sizes {
-			setups = append(setups, setup{sharded, nodes})
+			setups = append(setups, setup{sharded, false, nodes})
+			if sharded && nodes%b.sizes[0] == 0 {
+				setups = append(setups, setup{sharded, true, nodes})
+			}
 		}
 	}
 	for round := range b.rounds {
 		for _, s := range setups {
-			chosen := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool { return w.sharded != s.sharded || b.skips(w.part) })
+			chosen := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool {
+				return w.sharded != s.sharded || w.independent != s.independent || b.skips(w.part)
+			})
 			if len(chosen) == 0 || ctx.Err() != nil {
 				continue
 			}
 			if round%2 == 1 {
 				slices.Reverse(chosen)
 			}
-			err := b.withCluster(s.sharded, s.nodes, func(c *cluster) error { return b.measureCluster(ctx, c, chosen, round, r) })
+			sizes := []int{s.nodes}
+			if s.independent {
+				sizes = slices.Repeat(b.sizes[:1], s.nodes/b.sizes[0])
+			}
+			err := b.withClusters(s.sharded, sizes, func(all []*cluster) error { return b.measureClusters(ctx, all, chosen, round, r) })
 			if err != nil {
 				failed = errors.Join(failed, fmt.Errorf("round %d, %d nodes: %w", round+1, s.nodes, err))
 			}
@@ -60,29 +75,43 @@ func (b *bench) measureLocks(ctx context.Context, r *report) (failed error) {
 	return failed
 }
 
-// measureCluster starts a cluster and adds a sample of each workload to r.
-func (b *bench) measureCluster(ctx context.Context, c *cluster, chosen []workload, round int, r *report) error {
-	setup, cancel := context.WithTimeout(ctx, setupTimeout)
-	defer cancel()
-	if err := c.Start(setup); err != nil {
-		return err
-	}
-	if err := c.ready(setup); err != nil {
-		return err
-	}
-	data, err := c.fill(setup)
-	if err != nil {
-		return err
+// measureClusters starts some clusters and adds a sample of each workload to r.
+func (b *bench) measureClusters(ctx context.Context, all []*cluster, chosen []workload, round int, r *report) (err error) {
+	var data int64
+	for _, c := range all {
+		if data, err = c.prepare(ctx); err != nil {
+			return err
+		}
 	}
 	for _, w := range chosen {
-		s := sample{workload: w.name, nodes: len(c.Nodes), round: round, data: float64(data)}
-		if s.rate, s.cpu, err = b.cycles(ctx, c, w); err != nil {
+		s := sample{workload: w.name, nodes: len(all) * len(all[0].Nodes), round: round, data: float64(data) / float64(len(all))}
+		if s.rate, s.cpu, err = b.cyclesOfAll(ctx, all, w); err != nil {
 			return fmt.Errorf("%s: %w", w.name, err)
 		}
 		b.say("round %d of %d: %s, %d nodes: %.0f cycles/s, µs per cycle by node %.0f", round+1, b.rounds, w.name, s.nodes, s.rate, s.cpu)
 		r.samples = append(r.samples, s)
 	}
 	return nil
+}
+
+// cyclesOfAll is like cycles for clusters that run at once, and that would each get an equal share of a common load.
+func (b *bench) cyclesOfAll(ctx context.Context, all []*cluster, w workload) (rate float64, cpu []float64, _ error) {
+	var mu sync.Mutex
+	var g errgroup.Group
+	for _, c := range all {
+		g.Go(func() error {
+			cycles, byNode, err := b.cycles(ctx, c, w)
+			mu.Lock()
+			defer mu.Unlock()
+			rate += cycles
+			for _, used := range byNode {
+				cpu = append(cpu, used/float64(len(all)))
+			}
+			return err
+		})
+	}
+	err := g.Wait()
+	return rate, cpu, err
 }
 
 // cycles runs a workload. It returns the lock cycles per second, and each node's CPU time per cycle in
