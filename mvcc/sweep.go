@@ -108,25 +108,29 @@ type sweepRun struct {
 	buf               []byte
 }
 
-// run sweeps the next changes and reports whether it reached the bound. It visits them in key order, so that it
-// reads each block once. Any order has the same result, because the iterator does not see the batch.
+// run sweeps the next changes and reports whether it reached the bound.
 func (r *sweepRun) run(limit int) (finished bool, err error) {
 	if finished, err = r.collect(limit); err != nil {
 		return false, err
 	}
-	slices.SortFunc(r.changes, bytes.Compare)
 	iter, err := r.s.db.NewIter(r.s.layout.versionBounds())
 	if err != nil {
 		return false, err
 	}
-	defer func() { err = closeAfter(iter, err) }()
+	return finished, closeAfter(iter, r.visit(iter))
+}
+
+// visit sweeps the collected changes in key order, so that it reads each block once. Any order has the same result,
+// because the iterator does not see the batch.
+func (r *sweepRun) visit(iter *pebble.Iterator) error {
+	slices.SortFunc(r.changes, bytes.Compare)
 	versions := newForward(iter)
 	for _, version := range r.changes {
 		if err := r.change(&versions, version); err != nil {
-			return false, err
+			return err
 		}
 	}
-	return finished, nil
+	return nil
 }
 
 // collect walks history from r.next to the bound, for at most limit changes and the rest
@@ -169,16 +173,15 @@ func (r *sweepRun) change(versions *forward, version []byte) error {
 		return err
 	}
 	r.buf = key
-	if !versions.to(version) || !bytes.Equal(versions.Key(), version) {
+	if !moveTo(versions, head, version) || !bytes.Equal(versions.Key(), version) {
 		if err := versions.Error(); err != nil {
 			return err
 		}
 		return fmt.Errorf("key %q at %d: no version: %w", key, at.rev, ErrCorrupt)
 	}
-	if at.rev < r.bound {
-		if err := r.remove(versions, key, at, true); err != nil {
-			return err
-		}
+	rec, err := r.remove(versions, key, at, true)
+	if err != nil || rec.version == 1 { // a creation supersedes at most a tombstone
+		return err
 	}
 	if !versions.Next() {
 		return versions.Error()
@@ -187,30 +190,40 @@ func (r *sweepRun) change(versions *forward, version []byte) error {
 	if len(k) != len(version) || !bytes.HasPrefix(k, head) {
 		return nil
 	}
-	if prev := stampDesc(k[len(head):]); prev.rev < r.bound {
-		return r.remove(versions, key, prev, false)
-	}
-	return nil
+	_, err = r.remove(versions, key, stampDesc(k[len(head):]), false)
+	return err
 }
 
-// remove removes the version that versions stands on, if it is a tombstone or
-// not as dead says.
-func (r *sweepRun) remove(versions *forward, key []byte, at stamp, dead bool) error {
+// moveTo moves forward to a version whose storage key begins with head.
+//
+// A step beyond a key's oldest version makes Pebble skip, one by one, all versions that the sweep has already deleted. A
+// busy lock's history would take quadratic time, so moveTo seeks the next key while steps are that expensive.
+func moveTo(versions *forward, head, version []byte) bool {
+	if versions.Valid() && !bytes.HasPrefix(versions.Key(), head) {
+		if steps := versions.Stats().ForwardStepCount; steps[pebble.InternalIterCall] > maxSteps/2*steps[pebble.InterfaceCall] {
+			return versions.SeekGE(version)
+		}
+	}
+	return versions.to(version)
+}
+
+// remove returns the iterator's current version. It deletes it if it is below the bound, and is a tombstone or not as dead says.
+func (r *sweepRun) remove(versions *forward, key []byte, at stamp, dead bool) (record, error) {
 	b, err := versions.ValueAndErr()
 	if err != nil {
-		return err
+		return record{}, err
 	}
 	rec, err := decodeRecord(b)
 	if err != nil {
-		return fmt.Errorf("key %q at %d: %w", key, at.rev, err)
+		return rec, fmt.Errorf("key %q at %d: %w", key, at.rev, err)
 	}
-	if rec.dead != dead {
-		return nil
+	if rec.dead != dead || at.rev >= r.bound {
+		return rec, nil
 	}
 	it := newItem(key, at, rec)
 	r.removed += it.bytes()
 	r.versions++
-	return r.batch.Delete(versions.Key(), nil)
+	return rec, r.batch.Delete(versions.Key(), nil)
 }
 
 func (r *sweepRun) commit(out swept) error {
