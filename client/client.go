@@ -27,8 +27,8 @@ type Client struct {
 	// transport has the lock streams to the endpoints.
 	transport *callstream.Transport
 	clock     clock
-	// hedges limits repeated attempts. Those of releases need no budget.
-	hedges, releaseHedges hedge.Limits
+	// hedges limits repeated attempts. Renewals and releases do not use its budget.
+	hedges hedge.Limits
 	// attemptTime and auditInterval are the constants of those names, except in tests.
 	attemptTime, auditInterval time.Duration
 	// routes is nil unless the client comes from NewRouting.
@@ -57,7 +57,7 @@ func New(etcd *clientv3.Client) *Client {
 	return &Client{
 		etcd: etcd, conns: conns, transport: conns.streams, clock: systemClock, attemptTime: attemptTime, auditInterval: auditInterval,
 		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed,
-		hedges: hedge.Limits{Budget: hedge.NewBudget(), Latency: &conns.latency}, releaseHedges: hedge.Limits{Latency: &conns.latency},
+		hedges: hedge.Limits{Budget: hedge.NewBudget(), Latency: &conns.latency},
 	}
 }
 

@@ -89,7 +89,7 @@ func connectionsOf(etcd *clientv3.Client) *connections {
 }
 
 // redial looks for a working connection in the background. Without spares, it only ends gRPC's backoff.
-func (cs *connections) redial(spares bool) {
+func (cs *connections) redial(spares, urgent bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if time.Since(cs.lastRedial) < redialSpacing || cs.alive.Err() != nil {
@@ -110,7 +110,7 @@ func (cs *connections) redial(spares bool) {
 			continue
 		}
 		progress := cs.progress.Load()
-		d.start(cs.alive, endpoint, func(ctx context.Context) { cs.trySpare(ctx, endpoint, d, progress) })
+		d.start(cs.alive, endpoint, urgent, func(ctx context.Context) { cs.trySpare(ctx, endpoint, d, progress) })
 	}
 	cs.dials = recent
 }

@@ -29,10 +29,14 @@ type dialAttempt struct {
 	cancel context.CancelFunc
 }
 
-// start calls try in the background, unless the process has too many dials.
-func (d *dials) start(ctx context.Context, endpoint string, try func(context.Context)) {
+// start calls try in the background, unless the process has too many dials and this one is not urgent.
+func (d *dials) start(ctx context.Context, endpoint string, urgent bool, try func(context.Context)) {
+	limit := maxProcessDials
+	if urgent {
+		limit = math.MaxInt
+	}
 	d.attempts = slices.DeleteFunc(d.attempts, func(a dialAttempt) bool { return a.err() != nil })
-	if len(d.attempts) == maxDials || !processDials.add(endpoint, maxProcessDials) {
+	if len(d.attempts) == maxDials || !processDials.add(endpoint, limit) {
 		// Dials from before the end of an outage may never connect, so they must not block new ones.
 		if len(d.attempts) == 0 || len(d.attempts) < maxDials && time.Since(d.attempts[0].began) < redialPause {
 			return

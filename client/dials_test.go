@@ -15,7 +15,7 @@ func TestDialsAreBounded(t *testing.T) {
 			all := make([]dials, clients)
 			redial := func(try func(context.Context)) {
 				for i := range all {
-					all[i].start(t.Context(), "unreachable", try)
+					all[i].start(t.Context(), "unreachable", false, try)
 					synctest.Wait()
 				}
 				time.Sleep(redialSpacing)
@@ -27,9 +27,10 @@ func TestDialsAreBounded(t *testing.T) {
 				t.Errorf("%d clients have %d dials in flight, want %d", clients, n, want)
 			}
 			connect := func(context.Context) { connected.Add(1) }
-			new(dials).start(t.Context(), "reachable", connect)
-			if time.Sleep(redialPause); connected.Swap(0) != 1 {
-				t.Error("the dials of one endpoint have blocked another")
+			new(dials).start(t.Context(), "reachable", false, connect)
+			new(dials).start(t.Context(), "unreachable", true, connect)
+			if time.Sleep(redialPause); connected.Swap(0) != 2 {
+				t.Error("the dials of one endpoint have blocked another endpoint or an urgent renewal")
 			}
 			if redial(connect); connected.Load() != int64(clients) {
 				t.Errorf("%d of %d clients have connected after the outage", connected.Load(), clients)

@@ -50,7 +50,7 @@ func (c *Client) remove(ctx context.Context, key string, created int64) error {
 		}
 	}
 	kv := r.kv()
-	_, err := hedge.Within(ctx, c.releaseHedges, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	_, err := hedge.Within(ctx, hedge.Limits{Latency: &c.conns.latency}, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return kv.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", created)).Then(clientv3.OpDelete(key)).Commit()
 	})
 	if err == nil {

@@ -50,7 +50,7 @@ func (s *Session) renew() {
 			}
 			continue
 		}
-		req := &request{c: s.c, leaseLeader: &s.leader}
+		req := &request{c: s.c, leaseLeader: &s.leader, renews: s}
 		first, renewed := r.byLockStream(req, max(interval, s.renewalPatience()))
 		if renewed {
 			continue
@@ -73,8 +73,11 @@ func (s *Session) renew() {
 
 // renewalPatience spaces the hedges of a renewal further while the cluster is slow, as long as the lease has time to spare.
 func (s *Session) renewalPatience() time.Duration {
-	return min(s.c.conns.latency.Patience()-hedge.Delay, s.ttl/10, s.life.left()-s.ttl/3)
+	return min(s.c.conns.latency.Patience()-hedge.Delay, s.ttl/10, s.slack())
 }
+
+// slack returns the time until a renewal is urgent.
+func (s *Session) slack() time.Duration { return s.life.left() - s.ttl/3 }
 
 // untilRenewal returns the time until the last tick before the next renewal is due.
 func (s *Session) untilRenewal() time.Duration {

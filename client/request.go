@@ -30,6 +30,8 @@ type request struct {
 	// leaseLeader caches the leader for a request whose subject is a lease. Without it, such a request is
 	// not routed.
 	leaseLeader *atomic.Uint64
+	// renews is the session of a renewal, or nil.
+	renews *Session
 	// awaited is the leader that has not yet responded to the first attempt, or 0.
 	awaited atomic.Uint64
 
@@ -79,7 +81,7 @@ func (r *request) begin() (first bool) {
 	r.mu.Unlock()
 	if stalled {
 		// A wrapped KV cannot use a spare, so renewals there would keep a lock that no release can reach.
-		r.c.conns.redial(!r.c.wrapped())
+		r.c.conns.redial(!r.c.wrapped(), r.renews != nil && r.renews.slack() <= 0)
 	}
 	return first
 }

@@ -86,7 +86,7 @@ func (s *Session) revoke(ctx context.Context) error {
 	ctx, cancel := s.cleanup(ctx)
 	defer cancel()
 	leases := (&request{c: s.c}).leases()
-	_, err := hedge.Within(ctx, s.c.releaseHedges, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) { return leases.Revoke(ctx, s.id) })
+	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) { return leases.Revoke(ctx, s.id) })
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return nil
 	}

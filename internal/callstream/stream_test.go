@@ -268,7 +268,11 @@ func TestPatienceWithASlowNodeEndsWithItsHeartbeats(t *testing.T) {
 	for frozen, want := range map[bool]time.Duration{false: 8 * time.Second, true: 3 * time.Second} {
 		run(t, func(e *env) {
 			e.Await(e.ctx)
-			e.config.Latency.Observe(time.Time{})
+			for range 3 {
+				sent := time.Now()
+				time.Sleep(3 * time.Second)
+				e.config.Latency.Observe(sent)
+			}
 			e.stalled.Store(true)
 			e.frozen.Store(frozen)
 			began := time.Now()

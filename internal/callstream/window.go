@@ -57,7 +57,7 @@ func (s *Stream) overdueLocked(c *Call) {
 
 // passLocked gives a free place to the next call. An extra place lasts only while the node keeps up.
 func (s *Stream) passLocked(w *window) {
-	for len(w.backlog) > 0 && (w.extra == 0 || s.t.config.Latency.Average() < hedge.Delay) {
+	for len(w.backlog) > 0 && (w.extra == 0 || s.t.config.Latency.Recent() < hedge.Delay) {
 		next := w.backlog[0]
 		if w.backlog[0], w.backlog = nil, w.backlog[1:]; !next.cancelled {
 			s.sendLocked(next)

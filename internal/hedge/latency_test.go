@@ -29,7 +29,7 @@ func TestHedgesFollowLatency(t *testing.T) {
 			return n.Load(), time.Since(began)
 		}
 		for i := range 5 {
-			if n, _ := request(3*time.Second, 3*time.Second, nil); i > 0 && n != 1 {
+			if n, _ := request(3*time.Second, 3*time.Second, nil); i > 2 && n != 1 {
 				t.Errorf("a slow cluster got %d attempts of request %d", n, i)
 			}
 		}
@@ -41,6 +41,20 @@ func TestHedgesFollowLatency(t *testing.T) {
 		}
 		if _, took := request(time.Hour, 0, nil); took > 2*Delay {
 			t.Errorf("a failover from a frozen node took %v", took)
+		}
+	})
+}
+
+func TestOneStallBarelyDelaysAFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, began := new(Latency), time.Now()
+		time.Sleep(time.Minute)
+		for range 100 {
+			l.Observe(began)
+		}
+		after := l.Patience()
+		if time.Sleep(2 * latencyMemory); after != time.Second || l.Patience() != Delay {
+			t.Errorf("the patience is %v after a stall, and %v later", after, l.Patience())
 		}
 	})
 }
