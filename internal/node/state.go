@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
@@ -41,6 +42,12 @@ func (n *Node) openState(o *Options) error {
 	defer cache.Unref()
 	options := raft.StateOptions(o.StateFS, pebbleLogger{log: o.Log, fatal: o.Fatal})
 	options.Cache, options.MemTableSize, options.MaxOpenFiles = cache, stateMemtable, stateFiles()
+	// Versions of many keys overlap the whole keyspace, so each compaction of L0 rewrites the next level. They are made rarer,
+	// and filters keep the lookup of a version from reading a block of every table.
+	options.L0CompactionThreshold = 12
+	options.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
+	// A sweep beside heavy writes exceeds the default of 12, which stops every shard for seconds. A deep L0 slows the sweep instead.
+	options.L0StopWritesThreshold = 64
 	options.EventListener = &pebble.EventListener{
 		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged,
 	}
