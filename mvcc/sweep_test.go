@@ -35,30 +35,32 @@ func (e *env) churn(keys, changesPerKey int, locks bool) {
 
 func TestSweepSkipsDeletedVersionsCheaply(t *testing.T) {
 	const keys, changesPerKey = 64, 2000
-	for _, locks := range []bool{false, true} {
-		e := &env{t: t, fs: vfs.NewMem(), memTable: 128 << 20}
-		e.open()
-		defer e.close()
-		e.churn(keys, changesPerKey, locks)
-		for e.s.Stats().Swept < keys*(changesPerKey/2-20) {
-			if _, err := e.s.Sweep(4 * keys); err != nil {
+	for _, name := range []string{"updates", "locks"} {
+		t.Run(name, func(t *testing.T) {
+			e := &env{t: t, fs: vfs.NewMem(), memTable: 128 << 20}
+			e.open()
+			defer e.close()
+			e.churn(keys, changesPerKey, name == "locks")
+			for e.s.Stats().Swept < keys*(changesPerKey/2-20) {
+				if _, err := e.s.Sweep(4 * keys); err != nil {
+					t.Fatal(err)
+				}
+			}
+			r := sweepRun{s: e.s, bound: e.s.sweep.bound, next: e.s.sweep.next, batch: e.db.NewBatch()}
+			defer r.batch.Close()
+			if _, err := r.collect(4 * keys); err != nil {
 				t.Fatal(err)
 			}
-		}
-		r := sweepRun{s: e.s, bound: e.s.sweep.bound, next: e.s.sweep.next, batch: e.db.NewBatch()}
-		defer r.batch.Close()
-		if _, err := r.collect(4 * keys); err != nil {
-			t.Fatal(err)
-		}
-		iter, err := e.db.NewIter(e.s.layout.versionBounds())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer iter.Close()
-		err = r.visit(iter)
-		if steps := iter.Stats().ForwardStepCount[pebble.InternalIterCall]; err != nil || steps > 2*changesPerKey || r.versions != 4*keys {
-			t.Errorf("removed %d versions in %d steps: %v", r.versions, steps, err)
-		}
+			iter, err := e.db.NewIter(e.s.layout.versionBounds())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer iter.Close()
+			err = r.visit(iter)
+			if steps := iter.Stats().ForwardStepCount[pebble.InternalIterCall]; err != nil || steps > 2*changesPerKey || r.versions != 4*keys {
+				t.Errorf("removed %d versions in %d steps: %v", r.versions, steps, err)
+			}
+		})
 	}
 }
 
