@@ -106,6 +106,11 @@ type Config struct {
 	// CompactionConfigured is set if a compaction flag was given, even with its default value.
 	CompactionConfigured bool
 
+	// Backup configures scheduled backups.
+	Backup Backup
+	// HoldClusterVersion keeps this node from raising the cluster version until an upgrade is finalized.
+	HoldClusterVersion bool
+
 	// WritesOverShards has writes whose keys lie on several shards be carried out, as they are unless it is
 	// switched off.
 	WritesOverShards bool
@@ -145,7 +150,7 @@ type Config struct {
 	Warnings []Warning
 
 	// Settings that finish turns into the fields above.
-	compactionRetention, initialCluster, initialSplits, featureGates string
+	compactionRetention, initialCluster, initialSplits, featureGates, backupURL string
 	// Settings that steer Parse.
 	configFile            string
 	showVersion, showHelp bool
@@ -229,6 +234,7 @@ func newConfig() *Config {
 		PingInterval:           2 * time.Hour,
 		PingTimeout:            20 * time.Second,
 		CompactionMode:         PeriodicCompaction,
+		Backup:                 Backup{Interval: time.Hour, Keep: 24},
 		AuthToken:              "simple",
 		AuthTokenTTL:           300 * time.Second,
 		BcryptCost:             defaultBcryptCost,

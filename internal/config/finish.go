@@ -52,7 +52,7 @@ func (c *Config) finish(made map[string]string) error {
 		}
 	}
 	c.adviseLimits()
-	return nil
+	return c.finishBackup()
 }
 
 func (c *Config) checkURLs() error {

@@ -58,6 +58,7 @@ func TestDefaults(t *testing.T) {
 		StrictReconfigCheck:    true,
 		WritesOverShards:       true,
 		CompactHashCheckTime:   time.Minute,
+		Backup:                 Backup{Interval: time.Hour, Keep: 24},
 		AuthToken:              "simple",
 		AuthTokenTTL:           5 * time.Minute,
 		BcryptCost:             10,

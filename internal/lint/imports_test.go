@@ -106,7 +106,7 @@ var allowed = map[string][]string{
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},
 	"internal/bootstrap":            {"internal/datadir", "internal/peer"},
-	"internal/config":               {"internal/budget", "internal/datadir", "internal/invariant", "internal/redact"},
+	"internal/config":               {"internal/backup", "internal/budget", "internal/datadir", "internal/invariant", "internal/redact"},
 	"internal/budget":               {},
 	"internal/console":              {},
 	"internal/datadir":              {"internal/invariant"},

@@ -1,0 +1,43 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
+)
+
+// maxBackups bounds --backup-keep, and with it the size of a listing.
+const maxBackups = 10_000
+
+// Backup holds the settings of scheduled backups.
+type Backup struct {
+	// To is the destination; nil turns backups off.
+	To       *backup.Location
+	Interval time.Duration
+	Keep     int
+}
+
+func (c *Config) backupOptions() []option {
+	return []option{
+		{name: "backup-url", value: text(&c.backupURL), help: "Destination of scheduled backups, the same on every node: a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=REGION with credentials in the AWS_ variables (default: no backups)"},
+		{name: "backup-interval", value: duration(&c.Backup.Interval), help: "Time between scheduled backups; at least 1s"},
+		{name: "backup-keep", value: number(&c.Backup.Keep, 1, maxBackups), help: "Number of scheduled backups to keep"},
+	}
+}
+
+func (c *Config) finishBackup() error {
+	if c.backupURL == "" {
+		return nil
+	}
+	to, err := backup.ParseLocation(c.backupURL)
+	if err != nil {
+		return fmt.Errorf("invalid --backup-url: %w", err)
+	}
+	if c.Backup.Interval < time.Second {
+		return errors.New("--backup-interval must be at least 1s; to turn backups off, omit --backup-url")
+	}
+	c.Backup.To = &to
+	return nil
+}
