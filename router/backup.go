@@ -25,15 +25,24 @@ var ErrIncompleteBackup = errors.New("router: cannot take a backup: a shard has 
 // WriteSnapshot writes a backup: all leases, users and roles and all current keys of one
 // revision.
 func (r *Router) WriteSnapshot(ctx context.Context, w io.Writer) error {
+	return r.writeSnapshot(ctx, w, true)
+}
+
+// WriteCurrentSnapshot is like WriteSnapshot, but without a quorum it fails instead of using local state.
+func (r *Router) WriteCurrentSnapshot(ctx context.Context, w io.Writer) error {
+	return r.writeSnapshot(ctx, w, false)
+}
+
+func (r *Router) writeSnapshot(ctx context.Context, w io.Writer, allowStale bool) error {
 	return r.reroute(ctx, func(rt *routing) error {
 		defer rt.retain()()
-		return rt.tryWriteSnapshot(ctx, w)
+		return rt.tryWriteSnapshot(ctx, w, allowStale)
 	})
 }
 
 // tryWriteSnapshot opens its views of all shards before it writes anything.
-func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer) error {
-	s, err := r.direct.backupState(ctx)
+func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer, allowStale bool) error {
+	s, err := r.direct.backupState(ctx, allowStale)
 	if err != nil {
 		return err
 	}
@@ -63,9 +72,8 @@ type backupState struct {
 	users  *auth.State
 }
 
-// backupState is the newest state, or what this node holds where there is no majority to prove
-// what the newest is.
-func (r *routing) backupState(ctx context.Context) (*backupState, error) {
+// backupState is the newest state, or with allowStale the local state if a shard has no quorum.
+func (r *routing) backupState(ctx context.Context, allowStale bool) (*backupState, error) {
 	s := &backupState{}
 	var all []reading
 	for _, d := range r.shards {
@@ -77,7 +85,7 @@ func (r *routing) backupState(ctx context.Context) (*backupState, error) {
 	}
 	// Where each shard has a leader, or seems to, it is no backup that could not be proved.
 	switch {
-	case !errors.Is(err, errNoLeader) && (!errors.Is(err, raft.ErrTimeout) || !r.leaderless()):
+	case !allowStale, !errors.Is(err, errNoLeader) && (!errors.Is(err, raft.ErrTimeout) || !r.leaderless()):
 		return s, err
 	case r.partial():
 		return nil, ErrIncompleteBackup

@@ -99,6 +99,22 @@ groups:
         annotations:
           summary: "Clients keep waiting for the {{ $labels.budget }} budget of {{ $labels.instance }}. The node's console names the heaviest."
 
+  - name: latchkey-backups
+    rules:
+      - alert: LatchkeyBackupOverdue
+        expr: |
+          min by (job) (latchkey_backup_age_seconds{job=~".*latchkey.*"})
+            > 2 * max by (job) (latchkey_backup_interval_seconds{job=~".*latchkey.*"})
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no verified backup from the last two intervals. The leader's log has the cause."
+      - alert: LatchkeyBackupFailing
+        expr: sum by (job) (increase(latchkey_backup_failures_total{job=~".*latchkey.*"}[6h])) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} repeatedly failed to take or prune backups. The leader's log has the cause."
+
   - name: latchkey-locks
     rules:
       - alert: LatchkeyAcquiresFailing

@@ -229,6 +229,37 @@ tests:
               summary: a cannot catch up until 200MiB of its disk are free.
       - {alertname: LatchkeySnapshotDoesNotFit, eval_time: 12m, exp_alerts: []}
 
+  # Node a's backups fail for 50 minutes, and b never leads. The cluster latchkey-new has no backup at all.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_backup_age_seconds{job="latchkey", instance="a"}', values: 0+60x50 0+60x9}
+      - {series: 'latchkey_backup_age_seconds{job="latchkey", instance="b"}', values: Inf+0x60}
+      - {series: 'latchkey_backup_interval_seconds{job="latchkey", instance="a"}', values: 600x60}
+      - {series: 'latchkey_backup_failures_total{job="latchkey", instance="a"}', values: 0x10 1+1x40}
+      - {series: 'latchkey_backup_age_seconds{job="latchkey-new", instance="c"}', values: Inf+0x20}
+      - {series: 'latchkey_backup_interval_seconds{job="latchkey-new", instance="c"}', values: 600x20}
+    alert_rule_test:
+      - alertname: LatchkeyBackupOverdue
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: latchkey-new, severity: critical}
+            exp_annotations:
+              summary: latchkey-new has no verified backup from the last two intervals. The leader's log has the cause.
+      - alertname: LatchkeyBackupOverdue
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: critical}
+            exp_annotations:
+              summary: latchkey has no verified backup from the last two intervals. The leader's log has the cause.
+      - {alertname: LatchkeyBackupOverdue, eval_time: 55m, exp_alerts: []}
+      - {alertname: LatchkeyBackupFailing, eval_time: 11m, exp_alerts: []}
+      - alertname: LatchkeyBackupFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: warning}
+            exp_annotations:
+              summary: latchkey repeatedly failed to take or prune backups. The leader's log has the cause.
+
   # Node a is overloaded for 15 minutes. Node b has a single burst.
   - interval: 30s
     input_series:

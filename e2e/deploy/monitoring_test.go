@@ -74,7 +74,7 @@ func queries(t *testing.T) (all []string) {
 func TestDashboard(t *testing.T) {
 	bin, err := harness.Server()
 	must(t, err)
-	cluster, err := faults.New(faults.Options{Binary: bin, Nodes: 3, Dir: t.TempDir(), Args: []string{"--initial-splits=m"}})
+	cluster, err := faults.New(faults.Options{Binary: bin, Nodes: 3, Dir: t.TempDir(), Args: []string{"--initial-splits=m", "--backup-url", t.TempDir()}})
 	must(t, err)
 	defer cluster.Close()
 	start, cancel := context.WithTimeout(t.Context(), harness.LongWait)

@@ -12,14 +12,21 @@ import (
 // Save writes a backup of a revision with its padding and its SHA-256, as clients save what a
 // server sends. records writes what is in it.
 func Save(w io.Writer, rev int64, records func(*Writer) error, quotas ...quota.Quota) error {
+	return Seal(w, func(w io.Writer) error {
+		b := NewWriter(w, rev, quotas...)
+		if err := errors.Join(records(b), b.Err()); err != nil {
+			return err
+		}
+		return b.Close()
+	})
+}
+
+// Seal appends the padding and the SHA-256 to the backup that write produces.
+func Seal(w io.Writer, write func(io.Writer) error) error {
 	sum := sha256.New()
 	size := &counter{}
 	out := io.MultiWriter(sum, size, w)
-	b := NewWriter(out, rev, quotas...)
-	if err := errors.Join(records(b), b.Err()); err != nil {
-		return err
-	}
-	if err := b.Close(); err != nil {
+	if err := write(out); err != nil {
 		return err
 	}
 	if _, err := out.Write(bytes.Repeat([]byte{0}, int((Align-size.bytes%Align)%Align))); err != nil {

@@ -91,6 +91,7 @@ type Node struct {
 	disk       *diskWatch
 	verifier   *verifier
 	journal    *journal
+	backups    backups
 	// alarmBarrier is nil before the API is made.
 	alarmBarrier *sharedBarrier
 	// admin is nil before the API is made.
@@ -144,6 +145,9 @@ func Start(o Options) (n *Node, err error) {
 			err = errors.Join(err, n.close())
 		}
 	}()
+	if err := n.backups.open(o.Config.Backup); err != nil {
+		return n, err
+	}
 	if n.listeners == nil {
 		if n.listeners, err = listen(o.Config); err != nil {
 			return n, err
@@ -175,6 +179,7 @@ func Start(o Options) (n *Node, err error) {
 		})
 	}
 	n.watchDisk()
+	n.startBackups(o.Config.Backup)
 	n.journal = n.openJournal()
 	n.journal.start()
 	if err = n.serve(); err != nil {
@@ -326,6 +331,7 @@ func (n *Node) Stop(ctx context.Context) error {
 func (n *Node) close() error {
 	var errs []error
 	n.closeTracing()
+	n.backups.close()
 	if n.compaction != nil {
 		n.compaction.close()
 	}

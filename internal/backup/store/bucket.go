@@ -1,0 +1,95 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
+)
+
+// partBytes is the memory that an upload uses. S3 allows 10,000 parts, which limits a backup to 156 GiB.
+const partBytes = 16 << 20
+
+// bucket is a Store under a prefix of an S3 bucket.
+type bucket struct {
+	client *minio.Client
+	name   string
+	// prefix is empty or ends with a slash.
+	prefix string
+}
+
+// newBucket uses static credentials only, so the client contacts no metadata service.
+func newBucket(at backup.Location, environ []string) (*bucket, error) {
+	env := make(map[string]string)
+	for _, entry := range environ {
+		name, value, _ := strings.Cut(entry, "=")
+		env[name] = strings.TrimSpace(value)
+	}
+	if err := s3utils.CheckValidBucketName(at.Bucket); err != nil {
+		return nil, err
+	}
+	id, secret := env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"]
+	if id == "" || secret == "" {
+		return nil, errors.New("no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	}
+	region := cmp.Or(at.Region, env["AWS_REGION"], env["AWS_DEFAULT_REGION"])
+	endpoint := cmp.Or(at.Endpoint, env["AWS_ENDPOINT_URL_S3"], env["AWS_ENDPOINT_URL"])
+	if endpoint == "" && region == "" {
+		return nil, errors.New("no S3 service; add ?region=REGION for Amazon S3, or ?endpoint=URL for another service")
+	}
+	u, err := backup.ParseEndpoint(cmp.Or(endpoint, "https://s3."+region+".amazonaws.com"))
+	if err != nil {
+		return nil, err
+	}
+	client, err := minio.New(u.Host, &minio.Options{
+		Creds: credentials.NewStaticV4(id, secret, env["AWS_SESSION_TOKEN"]), Secure: u.Scheme == "https", Region: region,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("create S3 client: %w", err)
+	}
+	return &bucket{client, at.Bucket, strings.TrimPrefix(at.Path+"/", "/")}, nil
+}
+
+// List implements Store.
+func (b *bucket) List(ctx context.Context, prefix string) (names []string, _ error) {
+	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix}) {
+		if o.Err != nil {
+			return nil, o.Err
+		}
+		names = append(names, strings.TrimPrefix(o.Key, b.prefix))
+	}
+	return names, ctx.Err() // a cancelled listing may end without an error
+}
+
+// Put implements Store.
+func (b *bucket) Put(ctx context.Context, name string, r io.Reader, size int64) error {
+	// Buckets with object lock require the MD5 header.
+	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, r, size, minio.PutObjectOptions{PartSize: partBytes, SendContentMd5: true})
+	return err
+}
+
+// Get implements Store.
+func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
+	r, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
+	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
+		err = fs.ErrNotExist
+	}
+	return r, info.Size, err
+}
+
+// Delete implements Store.
+func (b *bucket) Delete(ctx context.Context, name string) error {
+	if err := b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}); minio.ToErrorResponse(err).Code != minio.NoSuchKey {
+		return err
+	}
+	return nil
+}

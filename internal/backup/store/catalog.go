@@ -1,0 +1,98 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	namePrefix     = "latchkey-"
+	checksumSuffix = ".sha256"
+	timeLayout     = "20060102T150405Z"
+)
+
+// ID identifies one attempt to take a scheduled backup.
+type ID struct {
+	Cluster uint64
+	// Sequence orders a cluster's backups. Concurrent attempts may share a number.
+	Sequence uint64
+	// Started is in Unix seconds, by the clock of Node.
+	Started int64
+	Node    uint64
+}
+
+// NextID returns the ID of a backup that starts now, after a cluster's entries.
+func NextID(cluster, node uint64, entries []Entry) ID {
+	id := ID{Cluster: cluster, Sequence: 1, Started: time.Now().Unix(), Node: node}
+	if len(entries) > 0 {
+		id.Sequence += entries[len(entries)-1].Sequence
+	}
+	return id
+}
+
+// Age returns the time since the backup started. Clock skew can make it negative.
+func (id ID) Age() time.Duration { return time.Since(time.Unix(id.Started, 0)) }
+
+// Name returns the name of the backup's file.
+func (id ID) Name() string {
+	return fmt.Sprintf("%s%016x-%08d-%s-%016x.db", namePrefix, id.Cluster, id.Sequence, time.Unix(id.Started, 0).UTC().Format(timeLayout), id.Node)
+}
+
+// ChecksumName returns the name of the file that marks the backup as verified.
+func (id ID) ChecksumName() string { return id.Name() + checksumSuffix }
+
+func parseName(name string) (id ID, ok bool) {
+	var stamp string
+	if _, err := fmt.Sscanf(name, namePrefix+"%16x-%18d-%16s-%16x.db", &id.Cluster, &id.Sequence, &stamp, &id.Node); err != nil {
+		return id, false
+	}
+	started, err := time.Parse(timeLayout, stamp)
+	id.Started = started.Unix()
+	return id, err == nil && id.Name() == name
+}
+
+// Entry is a backup of which at least one file exists.
+type Entry struct {
+	ID
+	// Complete says that both the backup and its checksum file exist.
+	Complete bool
+}
+
+// Catalog lists the scheduled backups by cluster ID, oldest first. It ignores all other files.
+func Catalog(ctx context.Context, s Store) (map[uint64][]Entry, error) {
+	names, err := s.List(ctx, namePrefix)
+	if err != nil {
+		return nil, fmt.Errorf("list backups: %w", err)
+	}
+	slices.Sort(names)
+	files := make(map[ID]int)
+	for _, name := range slices.Compact(names) {
+		if id, ok := parseName(strings.TrimSuffix(name, checksumSuffix)); ok {
+			files[id]++
+		}
+	}
+	clusters := make(map[uint64][]Entry)
+	for id, n := range files {
+		clusters[id.Cluster] = append(clusters[id.Cluster], Entry{id, n == 2})
+	}
+	for _, entries := range clusters {
+		slices.SortFunc(entries, func(a, b Entry) int {
+			return cmp.Or(cmp.Compare(a.Sequence, b.Sequence), cmp.Compare(a.Started, b.Started), cmp.Compare(a.Node, b.Node))
+		})
+	}
+	return clusters, nil
+}
+
+// Newest returns the last complete backup among one cluster's entries.
+func Newest(entries []Entry) (id ID, found bool) {
+	for _, e := range slices.Backward(entries) {
+		if e.Complete {
+			return e.ID, true
+		}
+	}
+	return ID{}, false
+}
