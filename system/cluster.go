@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,6 +33,8 @@ type Cluster struct {
 	first   map[uint64]uint64
 	remote  func() Leader
 	timeout time.Duration
+	// holding is Config.HoldVersion until ReleaseHold.
+	holding atomic.Bool
 	// firstRevision is Config.FirstRevision.
 	firstRevision func() int64
 	// factor and restored are Config's.
@@ -58,6 +61,8 @@ type Config struct {
 	Witness func(ctx context.Context, node uint64) (raft.Voted, error)
 	// Timeout bounds calls that go through the system shard.
 	Timeout time.Duration
+	// HoldVersion keeps this node from raising the version of an existing cluster until ReleaseHold.
+	HoldVersion bool
 	// FirstRevision, unless nil, returns ClusterRecord.FirstRevision for a cluster that this node
 	// proposes to create. The first proposal that applies decides for all nodes.
 	FirstRevision func() int64
@@ -74,6 +79,7 @@ func Start(c Config) (*Cluster, error) {
 		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
 		factor: c.Factor, restored: c.Restored,
 	}
+	cluster.holding.Store(c.HoldVersion)
 	cluster.witnesses = newWitnesses(cluster, c.Witness)
 	_, err := c.Host.Start(raft.ReplicaConfig{
 		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Machine: c.Machine, Leads: cluster.counter,
@@ -127,7 +133,7 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 // Announce makes the system shard say of this node what self says. It omits the zone until all nodes can
 // decode one, so a node with a zone calls it again when State.Places holds.
 func (c *Cluster) Announce(ctx context.Context, self NodeRecord) error {
-	self.Version = Version
+	self.Version = c.versionToAnnounce()
 	if !c.State().Places() {
 		self.Zone = ""
 	}

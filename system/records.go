@@ -109,6 +109,12 @@ func load(db *pebble.DB, prefix []byte) (s *State, err error) {
 		Nodes: make(map[uint64]NodeRecord), Removed: make(map[uint64]RemovedRecord), Shards: make(map[uint64]ShardRecord),
 		Retired: make(map[uint64]RetiredRecord), Order: OrderRecord{Compacted: -1}, Auth: auth.New(),
 	}
+	// The version is checked first, because it explains any unknown record or field.
+	if key := slices.Concat(prefix, clusterKey()); it.SeekGE(key) && bytes.Equal(it.Key(), key) && json.Unmarshal(it.Value(), &s.Cluster) == nil {
+		if err := s.checkVersion(); err != nil {
+			return nil, err
+		}
+	}
 	for it.First(); it.Valid(); it.Next() {
 		if err := s.take(it.Key()[len(low):], it.Value()); err != nil {
 			return nil, fmt.Errorf("record %q: %w", it.Key()[len(prefix):], err)
@@ -116,7 +122,7 @@ func load(db *pebble.DB, prefix []byte) (s *State, err error) {
 	}
 	s.Auth.Index()
 	s.deriveSystem()
-	return s, errors.Join(s.checkVersion(), it.Error())
+	return s, it.Error()
 }
 
 // deriveSystem fills in the record of the system shard, which is not written before the members or the placement change:

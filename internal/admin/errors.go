@@ -44,6 +44,7 @@ var refusals = []struct {
 	{system.ErrNotMember, codes.NotFound},
 	{system.ErrMoving, codes.FailedPrecondition},
 	{system.ErrBadMove, codes.FailedPrecondition},
+	{errCannotFinalize, codes.FailedPrecondition},
 	{quota.ErrInvalid, codes.InvalidArgument},
 	{quota.ErrNotFound, codes.NotFound},
 	{quota.ErrTooMany, codes.FailedPrecondition},
@@ -57,6 +58,9 @@ func (p mounted) status(err error) error {
 		if errors.Is(err, r.is) {
 			return status.Error(r.code, "latchkey: "+strings.TrimPrefix(err.Error(), "quota: "))
 		}
+	}
+	if errors.Is(err, errFinalizeCut) {
+		return status.Error(codes.Aborted, "latchkey: "+err.Error())
 	}
 	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 		// The server ended a stream that requires a leader. The reshard may have started.

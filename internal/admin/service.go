@@ -33,6 +33,8 @@ type Config struct {
 	Reporter *reports.Reporter
 	Tenants  *tenant.Enforcer
 	Budgets  *budget.Set
+	// AskVersion is member.Member.AskVersion.
+	AskVersion func(ctx context.Context, node uint64, announce uint32) (supported uint32, hold bool, err error)
 	// Election is Raft's election timeout.
 	Election time.Duration
 }
@@ -66,6 +68,7 @@ func (s *Service) Close() {
 // Register adds the services to a gRPC server.
 func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {
 	latchkeyv1.RegisterPlacementServer(g, &placement{mounted: mounted{s, host}})
+	latchkeyv1.RegisterUpgradesServer(g, &upgrades{mounted: mounted{s, host}})
 	latchkeyv1.RegisterQuotasServer(g, &quotas{mounted: mounted{s, host}})
 }
 

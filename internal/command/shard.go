@@ -30,9 +30,10 @@ type sharder struct {
 	// moved is the decoded request of shard move.
 	moved latchkeyv1.MoveReplicaRequest
 
-	calls  latchkeyv1.PlacementClient
-	quotas latchkeyv1.QuotasClient
-	out    *printer
+	calls    latchkeyv1.PlacementClient
+	quotas   latchkeyv1.QuotasClient
+	upgrades latchkeyv1.UpgradesClient
+	out      *printer
 	// notes receives progress and warnings, so that standard output holds only the list.
 	notes io.Writer
 }
@@ -114,6 +115,7 @@ func (sh *sharder) withClient(ctx context.Context, s Streams, run func(context.C
 	}
 	defer func() { _ = etcd.Close() }()
 	sh.calls, sh.out = latchkeyv1.NewPlacementClient(etcd.ActiveConnection()), newPrinter(s.Out, sh.json)
+	sh.upgrades = latchkeyv1.NewUpgradesClient(etcd.ActiveConnection())
 	sh.quotas = latchkeyv1.NewQuotasClient(etcd.ActiveConnection())
 	return run(ctx)
 }

@@ -24,7 +24,7 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
 	}
-	s.Quotas = m.Tenants.Serve
+	s.Quotas, s.Version = m.Tenants.Serve, m.serveVersion
 	m.handle(s)
 }
 

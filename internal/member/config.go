@@ -48,6 +48,8 @@ type Config struct {
 	FirstRevision func() int64
 	// WideWrites allows cross-shard transactions.
 	WideWrites bool
+	// HoldVersion is system.Config.HoldVersion.
+	HoldVersion bool
 
 	// Limits are the sizes of the node's budgets. Zero fields get defaults.
 	Limits budget.Limits

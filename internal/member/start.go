@@ -22,7 +22,7 @@ func (m *Member) StartSystem() (err error) {
 	first := m.Roster.born()
 	m.storedCluster = m.Roster.State().Cluster.ID != 0
 	m.Cluster, err = system.Start(system.Config{
-		Host: m.SystemHost, Machine: m.Roster.system, Self: m.Roster.self, ReplicaID: m.Roster.replica,
+		Host: m.SystemHost, Machine: m.Roster.system, Self: m.Roster.self, ReplicaID: m.Roster.replica, HoldVersion: m.c.HoldVersion,
 		Members: first, Targets: targets(systemHost, first), Timeout: m.c.Timeout, FirstRevision: m.c.FirstRevision,
 		Factor: m.c.Factor, Restored: m.c.Identity().Restore != nil,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
@@ -112,6 +112,7 @@ func (m *Member) Run(ctx context.Context) error {
 	if err := m.Router.Resume(ctx); err != nil {
 		m.log.Warn("serializable reads may return older revisions than before the restart", slog.String("error", err.Error()))
 	}
+	m.logHold()
 	m.startLeading()
 	m.members = m.driveMembers()
 	m.background.Go(func() { m.announceZone(m.ctx, m.record()) })

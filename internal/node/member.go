@@ -44,7 +44,7 @@ func (n *Node) newMember(o *Options) (err error) {
 			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal,
 		},
 		RaftDir: n.dir.Raft, Defragment: n.defragment, CheckSpace: func(bytes uint64) error { return n.space.Check(bytes, 0) },
-		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c),
+		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
 		Limits: limitsOf(c), Tokens: n.tokens, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,

@@ -43,6 +43,8 @@ type Server struct {
 	Report func(report []byte) error
 	// LockMetrics, if not nil, takes a batch from the lock metrics of another node.
 	LockMetrics func(batch []byte) error
+	// Version, if not nil, serves member.Member.AskVersion.
+	Version func(ctx context.Context, announce uint32) (supported uint32, hold bool, err error)
 	// Quotas, if not nil, serves a request to this node's enforcer of tenant quotas.
 	Quotas func(ctx context.Context, request []byte) ([]byte, error)
 	// Placement, if not nil, serves a request to this node's placement driver.
@@ -77,6 +79,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.report
 	case request[0] == methodLockMetrics:
 		serve = s.lockMetrics
+	case request[0] == methodVersion:
+		serve = s.version
 	case request[0] == methodQuotas:
 		serve = s.quotas
 	case request[0] == methodPlacement:

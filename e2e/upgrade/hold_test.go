@@ -1,0 +1,133 @@
+//go:build upgrade
+
+package upgrade
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Under load, a held cluster is upgraded, splits a shard, replaces a node, and is rolled back. It is then upgraded
+// again and finalized, after which the old release refuses to start.
+func TestHoldRollBackAndFinalize(t *testing.T) {
+	t.Parallel()
+	old := latestRelease.server(t)
+	now, err := harness.Server()
+	succeed(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	dir := t.TempDir()
+	program, held := filepath.Join(dir, "program"), filepath.Join(dir, "held")
+	succeed(t, os.WriteFile(held, fmt.Appendf(nil, "#!/bin/sh\nexec '%s' \"$@\" --hold-cluster-version --backup-url '%s'\n", now, dir), 0o700))
+	succeed(t, os.Symlink(old, program))
+	c, err := faults.New(faults.Options{Binary: program, Nodes: 3, Dir: dir, Args: []string{"--initial-splits", faults.Splits(4)}})
+	succeed(t, err)
+	defer func() {
+		succeed(t, c.Close())
+		for _, n := range c.Nodes {
+			if t.Failed() {
+				t.Logf("log of %s:\n%s", n.Name, n.Log())
+			}
+		}
+	}()
+	succeed(t, c.Start(ctx))
+	clients, done, err := faults.DialEach(c)
+	succeed(t, err)
+	defer func() { _ = done() }()
+	launch := func(bin string, n *faults.Node) {
+		_, err := n.Terminate()
+		succeed(t, err)
+		succeed(t, os.Remove(program))
+		succeed(t, os.Symlink(bin, program))
+		succeed(t, n.Launch())
+	}
+	roll := func(bin string, nodes ...*faults.Node) {
+		for _, n := range nodes {
+			launch(bin, n)
+			succeed(t, c.AwaitHealthy(ctx))
+		}
+	}
+	expect := func(command, want string) {
+		t.Helper()
+		succeed(t, harness.UntilDone(ctx, func() error {
+			out, _ := exec.Command(now, append(strings.Fields(command), "--endpoints", c.Nodes[0].Client)...).CombinedOutput()
+			if !regexp.MustCompile(want).Match(out) {
+				return fmt.Errorf("%s: want %s in: %s", command, want, out)
+			}
+			return nil
+		}))
+	}
+
+	report := &faults.Report{}
+	workloads := []faults.Workload{faults.NewChains(report, 3, clients), faults.NewLeases(report, 4, 6, 25*time.Second, clients), faults.NewMutexes(report, 3, clients)}
+	work, stop := context.WithCancel(ctx)
+	defer stop()
+	var wg sync.WaitGroup
+	for _, w := range workloads {
+		wg.Go(func() { w.Run(work) })
+	}
+	locks := &heldLocks{t: t, clients: clients}
+	locks.check(ctx, len(c.Nodes))
+	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
+
+	roll(held, c.Nodes[:2]...)
+	expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
+	roll(held, last)
+	expect("quota set a --keys 1", "upgrade finalize")
+	expect("shard split zebra", `"zebra"`)
+	succeed(t, last.Lose())
+	expect("upgrade finalize", "n3 does not respond")
+	succeed(t, c.Leave(ctx, clients[0], last))
+	succeed(t, c.Join(ctx, clients[0], last, false))
+	expect("upgrade status", fmt.Sprintf(`(n\d +%d +%v +true\n){3}.*can be rolled back`, system.Version, before))
+	locks.check(ctx, len(c.Nodes))
+	busy(ctx, t, report)
+	succeed(t, harness.UntilDone(ctx, func() error {
+		sums, _ := filepath.Glob(filepath.Join(dir, "*.sha256"))
+		if len(sums) == 0 {
+			return os.ErrNotExist
+		}
+		_, err := output(old, "snapshot", "status", strings.TrimSuffix(sums[0], ".sha256"))
+		return err
+	}))
+
+	succeed(t, c.Nodes[0].Kill()) // the old release must also replay a log that the new one did not close
+	roll(old, c.Nodes...)
+	locks.check(ctx, len(c.Nodes))
+	busy(ctx, t, report)
+
+	roll(held, c.Nodes...)
+	for range 2 {
+		expect("upgrade finalize", fmt.Sprintf("version is %d. No upgrade is pending", system.Version))
+	}
+	locks.check(ctx, len(c.Nodes))
+	launch(old, last)
+	refusal := fmt.Sprintf("version is %d, but this binary supports at most %v", system.Version, before)
+	if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
+		t.Errorf("a late rollback: ended %v, %v", ended, how)
+	}
+	succeed(t, last.Kill())
+	roll(held, last)
+	locks.release(ctx)
+	stop()
+	wg.Wait()
+	for _, w := range workloads {
+		w.Check(ctx)
+	}
+	succeed(t, faults.Compare(ctx, report, clients))
+	for _, v := range report.Violations() {
+		t.Error(v)
+	}
+}
