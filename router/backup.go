@@ -55,6 +55,7 @@ func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer, allowStale 
 func (s *backupState) write(ctx context.Context, w io.Writer, cluster *system.State) error {
 	b := backup.NewWriter(w, s.rev, cluster.Quotas.List...)
 	b.ClusterVersion(cluster.Cluster.Version)
+	b.Layout(cluster.BackupLayout())
 	for _, id := range lease.GrantOrder(s.leases) {
 		b.Lease(&pb.LeaseGrantRequest{ID: id, TTL: s.leases[id].TTL})
 	}

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -37,9 +38,10 @@ type Cluster struct {
 	holding atomic.Bool
 	// firstRevision is Config.FirstRevision.
 	firstRevision func() int64
-	// factor and restored are Config's.
+	// factor, restored and plan are Config's.
 	factor   int
 	restored bool
+	plan     backup.Plan
 }
 
 // Config says who this node is.
@@ -70,6 +72,8 @@ type Config struct {
 	Factor int
 	// Restored says that each first node has loaded all shards from a backup, so all start with a replica.
 	Restored bool
+	// Plan is the placement of a restored cluster. A factor in it overrides Factor and Restored.
+	Plan backup.Plan
 }
 
 // Start starts the system shard's replica.
@@ -77,7 +81,10 @@ func Start(c Config) (*Cluster, error) {
 	cluster := &Cluster{
 		machine: c.Machine, counter: &counter{machine: c.Machine}, raising: make(chan struct{}, 1),
 		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
-		factor: c.Factor, restored: c.Restored,
+		factor: c.Factor, restored: c.Restored, plan: c.Plan,
+	}
+	if c.Plan.Placement.Factor != 0 {
+		cluster.factor = 0
 	}
 	cluster.holding.Store(c.HoldVersion)
 	cluster.witnesses = newWitnesses(cluster, c.Witness)
@@ -109,6 +116,7 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 				return nil, err
 			}
 		}
+		p.follow(c.plan, c.first)
 		if restored := c.State().Order; restored.Begun {
 			p.Order = restored
 		}

@@ -50,7 +50,7 @@ type bootstrap struct {
 	Map     shardmap.Map  `json:"map"`
 	// Order is the zero value for a cluster of one shard, which counts by itself.
 	Order OrderRecord `json:"order"`
-	// Placement and System, the system shard's members, are set only with a replication factor.
+	// Placement and System, the system shard's members, are set only with a replication factor or restored settings.
 	Placement PlacementRecord   `json:"placement,omitzero"`
 	System    map[uint64]uint64 `json:"system,omitempty"`
 }

@@ -72,7 +72,7 @@ func restoreWhatEtcdctlSaved(t *testing.T, splits []string) {
 	}
 	to := &harness.Process{T: t, Dir: filepath.Join(t.TempDir(), "data"), Addr: harness.FreeAddr(t), Args: splits}
 	restored := func() (string, error) {
-		args := append([]string{"snapshot", "restore", path, "--data-dir", to.Dir, "--bump-revision=1000", "--mark-compacted"}, splits...)
+		args := append([]string{"snapshot", "restore", path, "--data-dir", to.Dir, "--initial-splits=", "--bump-revision=1000", "--mark-compacted"}, splits...)
 		out, err := exec.Command(server, args...).CombinedOutput()
 		return string(out), err
 	}

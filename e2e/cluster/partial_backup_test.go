@@ -65,7 +65,7 @@ func TestBackupAndRecoveryWithAFactor(t *testing.T) {
 
 	for _, n := range c.Nodes {
 		c.must(n.Lose())
-		c.must(n.Restore(c.bound(), backup, "--initial-splits", faults.Splits(shards)))
+		c.must(n.Restore(c.bound(), backup))
 	}
 	c.must(c.Start(c.bound()))
 	c.awaitFactor(3)

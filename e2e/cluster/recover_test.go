@@ -58,7 +58,7 @@ func TestMajorityLost(t *testing.T) {
 			if splits := faults.Splits(shards); splits != "" {
 				p.Args = []string{"--initial-splits", splits}
 			}
-			restore := append([]string{"snapshot", "restore", output, "--data-dir", p.Dir}, p.Args...)
+			restore := append([]string{"snapshot", "restore", output, "--data-dir", p.Dir, "--initial-splits="}, p.Args...)
 			if out, err := latchkey(append(restore, "--bump-revision", "1000000")...); err == nil || !strings.Contains(out, "1000000000") {
 				t.Errorf("a restore with tokens that may be those of the lost nodes: %v: %s", err, out)
 			}

@@ -190,7 +190,7 @@ func restored(t *testing.T, nodes int, path string, flags ...string) []*harness.
 		p := &harness.Process{
 			T: t, Dir: filepath.Join(t.TempDir(), "data"), Addr: harness.FreeAddr(t), Args: append([]string{"--listen-peer-urls", url, harness.SplitsFlag, ""}, who...),
 		}
-		out, err := exec.Command(bin, append(append([]string{"snapshot", "restore", path, "--data-dir", p.Dir}, who...), flags...)...).CombinedOutput()
+		out, err := exec.Command(bin, append(append([]string{"snapshot", "restore", path, "--data-dir", p.Dir, "--initial-splits="}, who...), flags...)...).CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

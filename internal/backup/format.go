@@ -21,6 +21,8 @@ const (
 	letterBump    byte = 'b'
 	letterVersion byte = 'v'
 	letterQuota   byte = 'q'
+	letterLayout  byte = 's'
+	letterPartial byte = 'p'
 	letterLease   byte = 'l'
 	letterAuth    byte = 'a'
 	letterRole    byte = 'r'

@@ -60,6 +60,10 @@ type Summary struct {
 	Keys, Leases, Users, Roles int
 	// NoAuth says that the backup has no auth record: the first release wrote none, nor users or roles.
 	NoAuth bool
+	// Layout is nil if the backup does not record it.
+	Layout *Layout
+	// Partial says that Filter wrote the backup.
+	Partial bool
 	// Size is that of the file in bytes.
 	Size int64
 }
@@ -178,6 +182,11 @@ func (r *reader) record() (end bool, err error) {
 			return false, fmt.Errorf("%w: invalid cluster version", ErrDamaged)
 		}
 		return false, nil
+	case letterLayout:
+		r.summary.Layout, err = decodeLayout(body)
+		return false, err
+	case letterPartial:
+		r.summary.Partial = true
 	case letterQuota:
 		return false, r.quota(body)
 	case letterLease:

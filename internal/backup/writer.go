@@ -55,6 +55,13 @@ func (b *Writer) ClusterVersion(v uint32) {
 	b.record(letterVersion, binary.AppendUvarint(nil, uint64(v)))
 }
 
+// Layout writes the split keys and placement settings.
+func (b *Writer) Layout(l Layout) {
+	body, err := json.Marshal(l)
+	b.err = errors.Join(b.err, err)
+	b.record(letterLayout, body)
+}
+
 // Lease writes a lease. It comes before the first key that has it.
 func (b *Writer) Lease(l *pb.LeaseGrantRequest) { b.message(letterLease, l) }
 

@@ -108,7 +108,7 @@ func TestArguments(t *testing.T) {
 		{"locks force-release L 0x3f", 2, "invalid token"},
 		{"locks ls", 2, "ETCDCTL_DIAL_TIMEOUT is not a valid duration"},
 		{"locks ls --dial-timeout 1s --endpoints ,", 2, "--endpoints is empty"},
-		{"snapshot -data-dir d status missing", 1, "open missing"},
+		{"snapshot -data-dir d status missing", 1, "missing: no such file"},
 		{"completion bash", 0, "__start_latchkey"},
 		{"completion csh", 2, "unknown command"},
 		{"__complete locks fo", 0, "force-release"},

@@ -26,7 +26,8 @@ var nodeFlags = map[string]string{
 	"initial-cluster":             "members of the new cluster, as name=peer-URL pairs",
 	"initial-cluster-token":       "token of the new cluster",
 	"initial-advertise-peer-urls": "peer URLs of this node",
-	"initial-splits":              "split keys that divide the new cluster into shards",
+	splitsFlag:                    "split keys that divide the new cluster into shards; empty for one shard (default: the backup's)",
+	factorFlag:                    "`number` of nodes that hold each shard; 0 for every node (default: the backup's)",
 }
 
 const (
@@ -48,6 +49,8 @@ type restoreFlags struct {
 	skipHash  bool
 	tokenFile string
 	set       *pflag.FlagSet
+	// defaultPlacement ignores the backup's placement settings.
+	defaultPlacement bool
 }
 
 func (f *restoreFlags) flags(set *pflag.FlagSet) {
@@ -57,11 +60,13 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 	}
 	set.Int64Var(&f.Bump, bumpFlag, 0, "add this amount to the backup's revision; without this flag, the cluster starts at a revision derived from the clock, so that no fencing token repeats")
 	set.StringVar(&f.tokenFile, tokenFileFlag, "", "file that holds the token of the new cluster, which keeps the token out of the process list")
+	set.BoolVar(&f.defaultPlacement, "skip-placement", false, "ignore the backup's placement settings, including its replication factor")
+	set.BoolVar(&f.NoQuotas, "skip-quotas", false, "ignore the backup's tenant quotas")
 	set.String(walDirFlag, "", "ignored: the Raft log is kept in the data directory")
 	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "mark all revisions below the new one as compacted (implied without --bump-revision)")
 }
 
-// restore makes a node's data directory from the backup in a file.
+// restore makes a node's data directory from the backup at a path or URL.
 func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err error) {
 	if f.Bump < 0 || f.Bump > maxBump {
 		return fmt.Errorf("--%s must be between 0 and %d; %w", bumpFlag, int64(maxBump), errUsage)
@@ -79,7 +84,7 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	if err != nil {
 		return err
 	}
-	from, err := openBackup(path, f.skipHash)
+	from, err := openBackup(ctx, path, f.skipHash, s)
 	if err != nil {
 		return err
 	}
@@ -90,9 +95,15 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	if !f.set.Changed(bumpFlag) {
 		f.ClockAbove = max(from.Summary().Revision, 1) + 1 + f.Bump
 	}
+	f.adoptLayout(c, from.Summary(), s)
 	f.warn(from.Summary(), s)
 	save := func(w io.Writer) error { return from.Save(interruptible{ctx.Done(), w}) }
 	if err := node.Restore(c, vfs.Default, save, f.Restore); err != nil {
+		return err
+	}
+	p := newPrinter(s.Out, false)
+	p.layout(c.InitialSplits, f.Plan.Placement)
+	if err := p.flush(); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(s.Out, "%s now holds node %s of a new cluster, restored from revision %d\n", c.DataDir, c.Name, from.Summary().Revision)

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/quota"
 )
 
 func snapshotCommand(s Streams) *cobra.Command {
@@ -22,25 +23,32 @@ func snapshotCommand(s Streams) *cobra.Command {
 		Long: `Verify and restore backups.
 
 Create a backup with "etcdctl snapshot save", from Latchkey or etcd, or with
-"latchkey recover".`,
+"latchkey recover".
+
+BACKUP is a file or an s3:// URL. The directory or prefix of the server's
+--backup-url selects the newest scheduled backup there.`,
 	}
 	snapshot.PersistentFlags().BoolVar(&f.skipHash, "skip-hash-check", false, "accept a database file copied from etcd, which has no SHA-256 trailer")
 	snapshot.PersistentFlags().VarP(&format, "write-out", "w", "output format of status: table, json, simple or fields")
 	status := &cobra.Command{
-		Use: "status FILE", Short: "Verify a backup and summarize its contents", Args: arguments(1, 1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			from, err := openBackup(args[0], f.skipHash)
+		Use: "status BACKUP", Short: "Verify a backup and summarize its contents", Args: arguments(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			from, err := openBackup(cmd.Context(), args[0], f.skipHash, s)
 			if err != nil {
 				return err
 			}
 			p := newPrinter(s.Out, asJSON || format == "json")
-			p.summaryOf(from.Summary(), format)
+			var quotas []quota.Quota
+			if o, ok := from.(*own); ok {
+				quotas = o.quotas
+			}
+			p.summaryOf(from.Summary(), quotas, format)
 			return errors.Join(p.flush(), from.Close())
 		},
 	}
 	status.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	restore := &cobra.Command{
-		Use: "restore FILE", Short: "Create the data directory of a new cluster's node from a backup", Args: arguments(1, 1),
+		Use: "restore BACKUP", Short: "Create the data directory of a new cluster's node from a backup", Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error { return f.restore(cmd.Context(), args[0], s) },
 	}
 	f.flags(restore.Flags())
@@ -66,7 +74,7 @@ func (f *outputFormat) Set(name string) error {
 }
 
 // summaryOf prints what a backup holds, by the names that etcdutl has for it.
-func (p *printer) summaryOf(b backup.Summary, format outputFormat) {
+func (p *printer) summaryOf(b backup.Summary, quotas []quota.Quota, format outputFormat) {
 	if p.json != nil {
 		p.encode(struct {
 			Hash     uint32 `json:"hash"`
@@ -78,7 +86,10 @@ func (p *printer) summaryOf(b backup.Summary, format outputFormat) {
 			Users    int    `json:"users"`
 			Roles    int    `json:"roles"`
 			Bump     int64  `json:"bumpRevision,omitempty"`
-		}{b.Hash, b.Revision, b.Keys, b.Size, b.Version, b.Leases, b.Users, b.Roles, b.Bump})
+
+			Layout *backup.Layout `json:"layout,omitempty"`
+			Quotas []quota.Quota  `json:"quotas,omitempty"`
+		}{b.Hash, b.Revision, b.Keys, b.Size, b.Version, b.Leases, b.Users, b.Roles, b.Bump, b.Layout, quotas})
 		return
 	}
 	switch format {
@@ -95,6 +106,13 @@ func (p *printer) summaryOf(b backup.Summary, format outputFormat) {
 	p.row(fmt.Sprintf("%x", b.Hash), b.Revision, b.Keys, bytesOf(b.Size), b.Version, b.Leases, b.Users, b.Roles)
 	if b.Bump > 0 {
 		p.row(fmt.Sprintf("recovered from data directories: a restore bumps the revision by at least %d and marks earlier revisions as compacted", b.Bump))
+	}
+	p.note(p.flush())
+	if b.Layout != nil {
+		p.layout(b.Layout.Splits, b.Layout.Placement)
+	}
+	for _, q := range quotas {
+		p.quota(q)
 	}
 }
 

@@ -1,6 +1,9 @@
 package command
 
 import (
+	"bufio"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/quota"
 )
 
 // source is a backup, of Latchkey or of etcd, that has been checked.
@@ -18,51 +22,75 @@ type source interface {
 	Close() error
 }
 
-// openBackup opens and checks the backup in a file, which says itself of which kind it is.
-func openBackup(path string, skipHash bool) (s source, err error) {
-	f, err := os.Open(path)
+// openBackup opens and checks the backup at a path or URL.
+func openBackup(ctx context.Context, arg string, skipHash bool, s Streams) (from source, err error) {
+	at, open, err := locate(ctx, arg, s)
 	if err != nil {
 		return nil, err
 	}
-	if etcdsnapshot.Is(f) {
-		if err = f.Close(); err == nil {
-			s, err = etcdsnapshot.Open(path, skipHash)
-		}
-	} else if s, err = openOwn(f); err != nil {
-		err = errors.Join(err, f.Close())
+	if at.Bucket == "" && isEtcdSnapshot(at.Path) {
+		from, err = etcdsnapshot.Open(at.Path, skipHash)
+	} else {
+		from, err = openOwn(open)
 	}
 	switch {
 	case errors.Is(err, backup.ErrCut), errors.Is(err, backup.ErrDamaged):
-		return nil, fmt.Errorf("%s: %w; use another copy or take a new backup", path, err)
+		return nil, fmt.Errorf("%s: %w; use another copy or take a new backup", at, err)
+	case errors.Is(err, backup.ErrForeign) && at.Bucket != "":
+		return nil, fmt.Errorf("%s is not a Latchkey backup; if it is an etcd snapshot, download it first", at)
 	case err != nil:
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s: %w", at, err)
+	case from.Summary().Partial:
+		return nil, fmt.Errorf("%s holds only one node's shards; use the backup that the node was restored from", at)
 	}
-	return s, nil
+	return from, nil
 }
 
-// own is a backup of Latchkey.
-type own struct {
-	file    *os.File
-	summary backup.Summary
-}
-
-func openOwn(f *os.File) (*own, error) {
-	info, err := f.Stat()
+func isEtcdSnapshot(path string) bool {
+	f, err := os.Open(path)
 	if err != nil {
-		return nil, err
+		return false
 	}
-	summary, err := backup.Read(f, info.Size(), backup.Contents{})
-	return &own{f, summary}, err
+	defer func() { _ = f.Close() }()
+	return etcdsnapshot.Is(f)
+}
+
+// own is a backup of Latchkey. It is read anew for each use, so that one in S3 needs no local space.
+type own struct {
+	open    opener
+	summary backup.Summary
+	quotas  []quota.Quota
+}
+
+func openOwn(open opener) (o *own, err error) {
+	o = &own{open: open}
+	o.summary, err = o.read(io.Discard, backup.Contents{Quota: func(q quota.Quota) { o.quotas = append(o.quotas, q) }})
+	return o, err
+}
+
+// read checks the backup while it copies it to w.
+func (o *own) read(w io.Writer, c backup.Contents) (backup.Summary, error) {
+	r, size, err := o.open()
+	if err != nil {
+		return backup.Summary{}, err
+	}
+	// The buffer keeps a write error that io.ReadFull would drop.
+	out := bufio.NewWriter(w)
+	summary, err := backup.Read(io.TeeReader(r, out), size, c)
+	return summary, cmp.Or(out.Flush(), err, r.Close())
 }
 
 // Summary says what the backup holds.
 func (o *own) Summary() backup.Summary { return o.summary }
 
-// Save copies the file.
+// Save copies the backup.
 func (o *own) Save(w io.Writer) error {
-	_, err := io.Copy(w, io.NewSectionReader(o.file, 0, o.summary.Size))
+	again, err := o.read(w, backup.Contents{})
+	if err == nil && again.Hash != o.summary.Hash {
+		return errors.New("the backup was replaced during the restore; restore again")
+	}
 	return err
 }
 
-// Close closes the file.
-func (o *own) Close() error { return o.file.Close() }
+// Close does nothing.
+func (*own) Close() error { return nil }

@@ -37,6 +37,7 @@ const (
 	// migratedFormat is that of a node that was migrated, or restored with a revision from the clock.
 	migratedFormat = 4
 	// checkingFormat is that of a node with Identity.Listed or Objectors. Earlier releases would create a cluster with it.
+	// A node that was restored with a Plan has it too.
 	checkingFormat = 5
 )
 
@@ -121,7 +122,7 @@ type Identity struct {
 
 // format is the version that a directory has with this identity.
 func (id *Identity) format() int {
-	if id.Listed || len(id.Objectors) > 0 {
+	if id.Listed || len(id.Objectors) > 0 || id.Restore.planned() {
 		return checkingFormat
 	}
 	if id.Migrated || id.Restore != nil && id.Restore.ClockAbove > 0 {

@@ -10,6 +10,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
 const (
@@ -31,7 +33,14 @@ type Restore struct {
 	// ClockAbove, unless 0, makes the cluster start at a revision that is derived from the clock and
 	// is above this one.
 	ClockAbove int64 `json:"clock_above,omitempty"`
+	// Plan is the cluster's initial placement.
+	Plan backup.Plan `json:"plan,omitzero"`
+	// NoQuotas drops the backup's tenant quotas.
+	NoQuotas bool `json:"no_quotas,omitempty"`
 }
+
+// planned reports whether a release that ignored Plan and NoQuotas would create another cluster.
+func (r *Restore) planned() bool { return r != nil && (!r.Plan.IsZero() || r.NoQuotas) }
 
 // Make makes the directory of a node that begins with a backup, which save writes. The first
 // start loads it, and begins with it anew if it is cut. identity returns the node's, whose Restore is set, by the

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
@@ -21,10 +22,14 @@ import (
 func (m *Member) StartSystem() (err error) {
 	first := m.Roster.born()
 	m.storedCluster = m.Roster.State().Cluster.ID != 0
+	var plan backup.Plan
+	if r := m.c.Identity().Restore; r != nil {
+		plan = r.Plan
+	}
 	m.Cluster, err = system.Start(system.Config{
 		Host: m.SystemHost, Machine: m.Roster.system, Self: m.Roster.self, ReplicaID: m.Roster.replica, HoldVersion: m.c.HoldVersion,
 		Members: first, Targets: targets(systemHost, first), Timeout: m.c.Timeout, FirstRevision: m.c.FirstRevision,
-		Factor: m.c.Factor, Restored: m.c.Identity().Restore != nil,
+		Factor: m.c.Factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
 		Witness: func(ctx context.Context, node uint64) (raft.Voted, error) {
 			return remote.Witness(ctx, m.Network, node)

@@ -14,22 +14,43 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/restore"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // Restore makes the data directory of a node of a new cluster that begins with a backup, which
 // has been checked and which save writes. It is called for each node with the same backup and the same of; nodes
 // for which it was called otherwise are of different clusters.
-func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) error {
+func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) (err error) {
 	self, ok := c.InitialCluster[c.Name]
 	if !ok {
 		return fmt.Errorf("initial cluster does not list node %q", c.Name)
 	}
 	of.Splits = c.InitialSplits
+	if factor := of.Plan.Placement.Factor; factor != 0 {
+		var nodes []system.NodeRecord
+		for _, m := range firstNodes(c) {
+			nodes = append(nodes, system.NodeRecord{ID: m.ID, Name: m.Name})
+		}
+		if of.Plan.Holders, err = system.InitialHolders(nodes, len(of.Splits)+1, factor); err != nil {
+			return err
+		}
+	}
+	var wholeSum []byte
+	write := save
+	if omitted := of.Plan.Omitted(memberID(sortedURLs(self), c.ClusterToken)); len(omitted) > 0 {
+		write = func(w io.Writer) (err error) {
+			wholeSum, err = restore.WriteShare(w, save, restore.Options{Splits: of.Splits, Omitted: omitted})
+			return err
+		}
+	}
 	how, err := json.Marshal(of)
 	if err != nil {
 		return fmt.Errorf("encode restore parameters: %w", err)
 	}
-	return datadir.Make(fsys, c.DataDir, save, func(sum []byte) datadir.Identity {
+	return datadir.Make(fsys, c.DataDir, write, func(sum []byte) datadir.Identity {
+		if wholeSum != nil {
+			sum = wholeSum
+		}
 		id := newIdentity(c, self, fmt.Sprintf("\x00restored %x %s", sum, how))
 		id.Restore = &of
 		return id
@@ -64,7 +85,7 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	}
 	n.log.Info("loading the restored backup", slog.Int64("bytes", info.Size()))
 	err = restore.Load(n.state, f, info.Size(), restore.Options{
-		ReplicaID: member.ReplicaIn(id), Splits: id.Restore.Splits,
+		ReplicaID: member.ReplicaIn(id), Splits: id.Restore.Splits, Omitted: id.Restore.Plan.Omitted(id.NodeID), NoQuotas: id.Restore.NoQuotas,
 		Bump: id.Restore.Bump, MarkCompacted: id.Restore.MarkCompacted,
 	})
 	if err != nil {

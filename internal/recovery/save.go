@@ -26,6 +26,7 @@ func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 	return backup.Save(w, r.Revision, func(b *backup.Writer) error {
 		b.Bump(Bump)
 		b.ClusterVersion(r.system.Cluster.Version)
+		b.Layout(r.system.BackupLayout())
 		for _, id := range r.Leases.Order {
 			b.Lease(&pb.LeaseGrantRequest{ID: id, TTL: r.Leases.TTLs[id]})
 		}

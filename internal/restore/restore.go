@@ -27,6 +27,10 @@ type Options struct {
 	ReplicaID uint64
 	// Splits are those that the cluster will be made with.
 	Splits [][]byte
+	// Omitted are the IDs of the shards that the node does not hold.
+	Omitted map[uint64]bool
+	// NoQuotas drops the tenant quotas.
+	NoQuotas bool
 	// Bump is by how much the revision goes on above the backup's next one.
 	Bump int64
 	// MarkCompacted has what lies below the new revision be compacted, and not only what lies
@@ -40,8 +44,8 @@ const batchBytes = 4 << 20
 // Load writes the state of all replicas of a node, where none has been opened, from a backup of
 // size bytes. It is durable when db has been flushed. After an error what is there is of no use.
 func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
-	l := &loader{db: db, batch: db.NewBatch(), pieces: placement.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New()}
-	defer func() { _ = l.batch.Close() }()
+	l := &loader{db: db, batch: db.NewBatch(), discarded: db.NewBatch(), pieces: placement.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New()}
+	defer func() { _, _ = l.batch.Close(), l.discarded.Close() }()
 	for i := range len(o.Splits) + 1 {
 		id := placement.FirstDataShard + uint64(i)
 		prefix := raft.Prefix(id, o.ReplicaID)
@@ -49,7 +53,10 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 		if err != nil {
 			return err
 		}
-		l.shards[id] = &dataShard{id: id, leases: leases, keys: mvcc.NewRestorer(prefix)}
+		l.shards[id] = &dataShard{id: id, leases: leases, keys: mvcc.NewRestorer(prefix), batch: l.batch}
+		if o.Omitted[id] {
+			l.shards[id].batch = l.discarded
+		}
 	}
 	var quotas quota.Table
 	summary, err := backup.Read(r, size, backup.Contents{
@@ -59,6 +66,9 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 	if err != nil {
 		return err
 	}
+	if o.NoQuotas {
+		quotas = quota.Table{}
+	}
 	// No change was ever made at the next revision. So a watch from there on misses nothing, and
 	// one from the backup's, at which more may have changed than is known, is told that it would.
 	compact := max(summary.Revision, 1) + 1
@@ -67,7 +77,7 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 		compact = rev
 	}
 	for _, s := range l.shards {
-		if err := s.keys.Finish(l.batch, rev, compact); err != nil {
+		if err := s.keys.Finish(s.batch, rev, compact); err != nil {
 			return err
 		}
 	}
@@ -102,6 +112,7 @@ type dataShard struct {
 	id     uint64
 	leases *lease.Table
 	keys   *mvcc.Restorer
+	batch  *pebble.Batch
 }
 
 type loader struct {
@@ -111,6 +122,8 @@ type loader struct {
 	shards map[uint64]*dataShard
 	users  *auth.State
 	rev    int64
+	// discarded takes the writes to omitted shards, whose lease tables still decide the incarnations.
+	discarded *pebble.Batch
 }
 
 // owner returns the shard that owns the first of positions.
@@ -125,7 +138,8 @@ func (l *loader) revision(rev int64) error {
 
 // lease grants leases in the order of the backup, which decides the pairs (lease.GrantOrder).
 func (l *loader) lease(r *pb.LeaseGrantRequest) error {
-	_, err := l.owner(keys.LeasePositions(r.ID)).leases.Grant(l.batch, r.ID, r.TTL)
+	s := l.owner(keys.LeasePositions(r.ID))
+	_, err := s.leases.Grant(s.batch, r.ID, r.TTL)
 	return err
 }
 
@@ -154,7 +168,7 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 		return fmt.Errorf("%w: key %q has revision %d", backup.ErrDamaged, kv.Key, kv.ModRevision)
 	}
 	s := l.owner(keys.Positions(keys.Point(kv.Key)))
-	if err := s.keys.Put(l.batch, kv); err != nil {
+	if err := s.keys.Put(s.batch, kv); err != nil {
 		return err
 	}
 	if kv.Lease != 0 {
@@ -164,6 +178,7 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 			}
 		}
 	}
+	l.discarded.Reset()
 	if l.batch.Len() < batchBytes {
 		return nil
 	}
@@ -176,9 +191,9 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 
 // shadow has a lease be known where one of its keys is, and that shard at its home.
 func (l *loader) shadow(home, s *dataShard, id int64) error {
-	incarnation, err := home.leases.Register(l.batch, id, s.id)
+	incarnation, err := home.leases.Register(home.batch, id, s.id)
 	if err != nil {
 		return err
 	}
-	return s.leases.MakeShadow(l.batch, lease.Ref{ID: id, Incarnation: incarnation})
+	return s.leases.MakeShadow(s.batch, lease.Ref{ID: id, Incarnation: incarnation})
 }

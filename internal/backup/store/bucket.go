@@ -80,8 +80,11 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader, size int64) 
 // Get implements Store.
 func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
 	r, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
-	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
+	switch minio.ToErrorResponse(err).Code {
+	case minio.NoSuchKey:
 		err = fs.ErrNotExist
+	case minio.AccessDenied:
+		err = fmt.Errorf("%w: %w", fs.ErrPermission, err)
 	}
 	return r, info.Size, err
 }

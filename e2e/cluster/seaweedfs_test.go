@@ -1,0 +1,61 @@
+//go:build integration
+
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+const s3Key, s3Secret = "tester", "s3-secret-of-the-test"
+
+// startSeaweedFS starts an S3 service on loopback with the bucket "backups", and puts its credentials into the environment.
+func startSeaweedFS(t *testing.T) (endpoint string) {
+	t.Helper()
+	t.Setenv("AWS_ACCESS_KEY_ID", s3Key)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", s3Secret)
+	t.Setenv("AWS_SESSION_TOKEN", "")
+	dir, err := harness.Dir("weed")
+	harness.Must(t, dir, err)
+	const users = `{"identities":[{"name":"t","credentials":[{"accessKey":"` + s3Key + `","secretKey":"` + s3Secret + `"}],"actions":["Admin"]}]}`
+	harness.Must(t, dir, os.WriteFile(filepath.Join(dir, "s3.json"), []byte(users), 0o600))
+	args := []string{
+		"-logtostderr", "server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none",
+		"-master.volumeSizeLimitMB=256", "-volume.max=32", "-volume.minFreeSpace=0",
+		"-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock",
+	}
+	var addr string
+	for _, service := range []string{"master", "volume", "filer", "s3"} {
+		for _, flag := range []string{".port.grpc=", ".port="} {
+			addr = harness.FreeAddr(t)
+			_, port, _ := net.SplitHostPort(addr)
+			args = append(args, "-"+service+flag+port)
+		}
+	}
+	var log bytes.Buffer
+	weed := exec.CommandContext(t.Context(), "weed", args...)
+	weed.Dir, weed.Env, weed.Stderr = dir, []string{"HOME=" + dir, "TMPDIR=" + dir}, &log
+	if err := weed.Start(); err != nil {
+		t.Fatalf("%v; install .ci/conda-integration-packages", err)
+	}
+	t.Cleanup(func() {
+		if _ = weed.Wait(); t.Failed() {
+			t.Logf("log of SeaweedFS:\n%s", &log)
+		}
+	})
+	client, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(s3Key, s3Secret, ""), MaxRetries: 1})
+	harness.Must(t, client, err)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
+	defer cancel()
+	return harness.Must(t, "http://"+addr, harness.UntilDone(ctx, func() error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }))
+}

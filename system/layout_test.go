@@ -1,0 +1,35 @@
+package system
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
+)
+
+func TestLayoutSurvivesARestore(t *testing.T) {
+	for _, holders := range [][][]uint64{nil, {{8}, {7}, {8}}} {
+		want := backup.Layout{Splits: [][]byte{[]byte("a"), {0xff}}, AutoSplits: []int{1}, Placement: backup.Placement{
+			Factor: min(len(holders), 1), Paused: true, Auto: true, DeadAfter: 2, Window: 3, SplitLoad: 4, SplitBytes: 5,
+		}}
+		members := map[uint64]uint64{1: 7, 2: 8}
+		b, err := newBootstrap([]NodeRecord{{ID: 7}, {ID: 8}}, members, want.Splits)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.follow(backup.Plan{Placement: want.Placement, AutoSplits: want.AutoSplits, Holders: holders}, members)
+		s := newSystem(t)
+		s.apply(kindBootstrap, b)
+		s.reloaded()
+		state := s.m.State()
+		if diff := cmp.Diff(want, state.BackupLayout()); diff != "" || state.Partial() != (holders != nil) {
+			t.Errorf("partial %v: %s", state.Partial(), diff)
+		}
+		for i, nodes := range holders {
+			if got := state.Holders(b.Shards[i].ID); !cmp.Equal(got, nodes) {
+				t.Errorf("shard %d is on %v, want %v", i, got, nodes)
+			}
+		}
+	}
+}
