@@ -62,6 +62,8 @@ type Config struct {
 	ReplicationFactor int
 	// Zone is the node's failure domain; empty for none.
 	Zone string
+	// zoneFile is the file that Zone is read from, if any.
+	zoneFile string
 	// LogShards is the number of workers that write the data shards' Raft log, fixed at the
 	// first start; 0 leaves it to the number of cores.
 	LogShards uint

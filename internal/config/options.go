@@ -171,6 +171,7 @@ func (c *Config) clusterOptions() []option {
 		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); latchkey shard changes them later"},
 		{name: "replication-factor", value: number(&c.ReplicationFactor, 0, maxReplicationFactor), help: "Number of nodes that hold each shard of a new cluster (0: every node); latchkey placement changes it later"},
 		{name: "zone", value: text(&c.Zone), help: "Failure domain of this node, such as a rack or an availability zone; the replicas of a shard are spread over zones"},
+		{name: "zone-file", value: text(&c.zoneFile), help: "File that holds the value of --zone, which the node reads at startup"},
 		{name: "strict-reconfig-check", value: toggle(&c.StrictReconfigCheck), help: "Reject membership changes that would leave fewer than a quorum of members started and reachable"},
 		{name: "hold-cluster-version", value: toggle(&c.HoldClusterVersion), help: "Keep the cluster version after an upgrade until latchkey upgrade finalize, so that the upgrade can be rolled back"},
 		{name: "pre-vote", value: unreadToggle(true), idle: idleAlways},

@@ -88,6 +88,9 @@ func TestTable(t *testing.T) {
 // sample returns a text that the option takes; for one that does nothing, or stops the
 // start, one that asks for something, and "" where no value does.
 func sample(o *option) string {
+	if o.name == "zone-file" {
+		return os.DevNull
+	}
 	if s := o.value.String(); o.help != "" && s != "" && s != "false" {
 		return s
 	}
