@@ -1,0 +1,57 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+)
+
+// allowTimeout bounds the delay that an unreachable cluster adds to an upgrade that keeps replicas.
+const allowTimeout = 30 * time.Second
+
+// Upgrade is a change of a release that Helm is about to apply.
+type Upgrade struct {
+	// Name is the StatefulSet's name, and Replicas its size after the upgrade.
+	Name     string
+	Replicas int
+	// Scale removes the members beyond Replicas, and allows the others to join.
+	Scale func(context.Context) error
+	Log   *slog.Logger
+}
+
+// Prepare returns nil once the upgrade is safe to apply. It is idempotent.
+func (c *Client) Prepare(ctx context.Context, u Upgrade) error {
+	set, err := c.statefulSet(ctx, u.Name)
+	if errors.Is(err, errNotFound) {
+		return nil // Argo CD runs the hook before an installation too
+	} else if err != nil {
+		return err
+	}
+	if set.Spec.UpdateStrategy.Type != "OnDelete" {
+		if u.Replicas != set.Spec.Replicas {
+			return fmt.Errorf("cannot change replicas in the upgrade from chart 0.1; upgrade with replicas=%d first", set.Spec.Replicas)
+		}
+		// Helm sets the type. If this patch owned it, a rollback would keep OnDelete without an updater.
+		patch := fields{"spec": fields{"updateStrategy": fields{"rollingUpdate": nil}}}
+		if err := c.call(ctx, http.MethodPatch, c.setPath(u.Name), patch, nil); err != nil {
+			return fmt.Errorf("clear rollingUpdate of StatefulSet %s: %w", u.Name, err)
+		}
+		return nil
+	}
+	if u.Replicas != set.Spec.Replicas && set.Spec.Replicas > 0 {
+		if err := u.Scale(ctx); err != nil {
+			return fmt.Errorf("change replicas from %d to %d, which needs a quorum and, with authentication, auth.secret: %w", set.Spec.Replicas, u.Replicas, err)
+		}
+		return nil
+	}
+	// This undoes an unfinished scale-down. It may fail, because the upgrade may be a repair.
+	bounded, cancel := context.WithTimeout(ctx, allowTimeout)
+	defer cancel()
+	if err := u.Scale(bounded); err != nil {
+		u.Log.WarnContext(ctx, "cannot check the members; a pod that was removed earlier waits until you run latchkey member allow", slog.String("error", err.Error()))
+	}
+	return ctx.Err()
+}
