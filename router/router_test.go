@@ -742,6 +742,7 @@ func readBackup(t *testing.T, backup []byte) backupContent {
 			t.Fatal(err)
 		}
 		switch letter {
+		case 's':
 		case 'v':
 			b.version, _ = binary.Uvarint(body)
 		case 'l':

@@ -5,9 +5,11 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -114,14 +116,13 @@ func TestScheduledBackupsOutliveTheLeader(t *testing.T) {
 	c.must(c.Start(c.bound()))
 	c.awaitOutput("No upgrade is pending", "upgrade", "status")
 	last := c.awaitBackups(dir, 0)
-	leader := c.Nodes[c.leader()]
-	c.until("the age metric", func(ctx context.Context) error {
-		age, err := c.Nodes[c.leader()].Metric(ctx, "latchkey_backup_age_seconds")
-		if err == nil && age > 60 {
-			return fmt.Errorf("age %v", age)
-		}
-		return err
+	leader := slices.IndexFunc(c.Nodes, func(n *faults.Node) bool {
+		age, err := n.Metric(c.bound(), "latchkey_backup_age_seconds")
+		return err == nil && !math.IsInf(age, 1)
 	})
-	c.must(leader.Kill())
+	if leader < 0 {
+		t.Fatal("no node reports the age of a backup")
+	}
+	c.must(c.Nodes[leader].Kill())
 	c.awaitBackups(dir, last)
 }

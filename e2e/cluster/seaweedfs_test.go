@@ -31,15 +31,16 @@ func startSeaweedFS(t *testing.T) (endpoint string) {
 	harness.Must(t, dir, os.WriteFile(filepath.Join(dir, "s3.json"), []byte(users), 0o600))
 	args := []string{
 		"-logtostderr", "server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none",
-		"-master.volumeSizeLimitMB=256", "-volume.max=32", "-volume.minFreeSpace=0",
+		"-master.volumeSizeLimitMB=8192", "-volume.max=32", "-volume.minFreeSpace=0",
 		"-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock",
 	}
-	var addr string
+	addrs := make(map[string]string)
 	for _, service := range []string{"master", "volume", "filer", "s3"} {
 		for _, flag := range []string{".port.grpc=", ".port="} {
-			addr = harness.FreeAddr(t)
-			_, port, _ := net.SplitHostPort(addr)
+			addrs[service] = harness.FreeAddr(t)
+			_, port, _ := net.SplitHostPort(addrs[service])
 			args = append(args, "-"+service+flag+port)
+			t.Cleanup(func() { _ = os.Remove("/tmp/seaweedfs-" + service + "-grpc-" + port + ".sock") }) // no flag moves it
 		}
 	}
 	var log bytes.Buffer
@@ -53,9 +54,13 @@ func startSeaweedFS(t *testing.T) (endpoint string) {
 			t.Logf("log of SeaweedFS:\n%s", &log)
 		}
 	})
-	client, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(s3Key, s3Secret, ""), MaxRetries: 1})
+	client, err := minio.New(addrs["s3"], &minio.Options{Creds: credentials.NewStaticV4(s3Key, s3Secret, ""), MaxRetries: 1})
 	harness.Must(t, client, err)
 	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
 	defer cancel()
-	return harness.Must(t, "http://"+addr, harness.UntilDone(ctx, func() error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }))
+	// Without a volume, a new master stalls the first upload for 15 seconds.
+	harness.Must(t, 0, harness.UntilDone(ctx, func() error {
+		return exec.CommandContext(ctx, "curl", "-fsS", "--noproxy", "*", "http://"+addrs["master"]+"/vol/grow?collection=backups&count=1").Run()
+	}))
+	return harness.Must(t, "http://"+addrs["s3"], harness.UntilDone(ctx, func() error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }))
 }

@@ -138,6 +138,9 @@ func TestCorruptReplicaIsNamed(t *testing.T) {
 			chunks, err := odd.kv(t).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a")})
 			check(t, err)
 			wantLoss(t, "a stream", second(chunks.Recv()))
+			if odd.node.writeBackup(t.Context(), io.Discard) == nil {
+				t.Error("the node takes a scheduled backup of corrupt data")
+			}
 			if err := (services{odd.node.router, odd.node}).WriteSnapshot(t.Context(), io.Discard); err == nil {
 				t.Error("the node makes a backup of what is wrong")
 			}
