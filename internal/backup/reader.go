@@ -163,52 +163,58 @@ func (r *reader) record() (end bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	switch letter {
-	case letterEnd:
+	if letter == letterEnd {
 		if len(body) != crc32.Size || binary.BigEndian.Uint32(body) != sum {
 			return false, fmt.Errorf("%w: checksum mismatch", ErrDamaged)
 		}
 		r.summary.Hash = sum
 		return true, nil
+	}
+	return false, r.take(letter, body)
+}
+
+// take handles any record but the end.
+func (r *reader) take(letter byte, body []byte) (err error) {
+	switch letter {
 	case letterBump:
 		bump, n := binary.Uvarint(body)
 		if r.summary.Bump = int64(bump); n != len(body) || r.summary.Bump <= 0 {
-			return false, fmt.Errorf("%w: invalid revision bump %d", ErrDamaged, bump)
+			return fmt.Errorf("%w: invalid revision bump %d", ErrDamaged, bump)
 		}
-		return false, nil
+		return nil
 	case letterVersion:
 		var n int
 		if r.summary.ClusterVersion, n = binary.Uvarint(body); n <= 0 || n != len(body) {
-			return false, fmt.Errorf("%w: invalid cluster version", ErrDamaged)
+			return fmt.Errorf("%w: invalid cluster version", ErrDamaged)
 		}
-		return false, nil
+		return nil
 	case letterLayout:
 		r.summary.Layout, err = decodeLayout(body)
-		return false, err
+		return err
 	case letterPartial:
 		r.summary.Partial = true
 	case letterQuota:
-		return false, r.quota(body)
+		return r.quota(body)
 	case letterLease:
 		r.summary.Leases++
-		return false, hand(body, &pb.LeaseGrantRequest{}, r.to.Lease)
+		return hand(body, &pb.LeaseGrantRequest{}, r.to.Lease)
 	case letterAuth:
 		r.summary.NoAuth = false
-		return false, hand(body, &pb.AuthStatusResponse{}, r.to.Auth)
+		return hand(body, &pb.AuthStatusResponse{}, r.to.Auth)
 	case letterRole:
 		r.summary.Roles++
-		return false, hand(body, &authpb.Role{}, r.to.Role)
+		return hand(body, &authpb.Role{}, r.to.Role)
 	case letterUser:
 		r.summary.Users++
-		return false, hand(body, &authpb.User{}, r.to.User)
+		return hand(body, &authpb.User{}, r.to.User)
 	case letterKey:
 		r.summary.Keys++
-		return false, hand(body, &mvccpb.KeyValue{}, r.to.Key)
+		return hand(body, &mvccpb.KeyValue{}, r.to.Key)
 	case 0:
 		// So the padding begins, which stands behind the end.
-		return false, fmt.Errorf("%w: found zeros instead of a record", ErrDamaged)
+		return fmt.Errorf("%w: found zeros instead of a record", ErrDamaged)
 	}
-	return false, nil
+	return nil
 }
 
 func (r *reader) quota(body []byte) error {
