@@ -58,9 +58,11 @@ func startSeaweedFS(t *testing.T) (endpoint string) {
 	harness.Must(t, client, err)
 	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
 	defer cancel()
-	// Without a volume, a new master stalls the first upload for 15 seconds.
-	harness.Must(t, 0, harness.UntilDone(ctx, func() error {
-		return exec.CommandContext(ctx, "curl", "-fsS", "--noproxy", "*", "http://"+addrs["master"]+"/vol/grow?collection=backups&count=1").Run()
-	}))
-	return harness.Must(t, "http://"+addrs["s3"], harness.UntilDone(ctx, func() error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }))
+	harness.Must(t, 0, harness.UntilDone(ctx, func() error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }))
+	// After the first upload, SeaweedFS stalls others until it is 15 seconds old. A stalled backup would also delay the next one.
+	for range 2 {
+		_, err := client.PutObject(ctx, "backups", "warm-up", bytes.NewReader([]byte{0}), 1, minio.PutObjectOptions{})
+		harness.Must(t, 0, err)
+	}
+	return "http://" + addrs["s3"]
 }
