@@ -84,6 +84,7 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 
 	roll(held, c.Nodes[:2]...)
 	expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
+	expect("check --stop n2", "(?s)n3 runs an older release.*It is safe to stop n2")
 	roll(held, last)
 	expect("quota set a --keys 1", "upgrade finalize")
 	expect("shard split zebra", `"zebra"`)

@@ -12,6 +12,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/health"
 	"github.com/latchkey-db/latchkey/internal/mount"
 	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
@@ -35,6 +36,8 @@ type Config struct {
 	Budgets  *budget.Set
 	// AskVersion is member.Member.AskVersion.
 	AskVersion func(ctx context.Context, node uint64, announce uint32) (supported uint32, hold bool, err error)
+	// Survey is member.Member.Survey.
+	Survey func(context.Context) health.Survey
 	// Election is Raft's election timeout.
 	Election time.Duration
 }
@@ -69,6 +72,7 @@ func (s *Service) Close() {
 func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {
 	latchkeyv1.RegisterPlacementServer(g, &placement{mounted: mounted{s, host}})
 	latchkeyv1.RegisterUpgradesServer(g, &upgrades{mounted: mounted{s, host}})
+	latchkeyv1.RegisterChecksServer(g, &checks{mounted: mounted{s, host}})
 	latchkeyv1.RegisterQuotasServer(g, &quotas{mounted: mounted{s, host}})
 }
 

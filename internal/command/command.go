@@ -57,6 +57,7 @@ func newRoot(s Streams) *cobra.Command {
 	root.SetErr(s.Err)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return fmt.Errorf("%w; %w", err, errUsage) })
 	root.AddCommand(lockCommand(s), locksCommand(s), shardCommand(s), placementCommand(s), quotaCommand(s), upgradeCommand(s), snapshotCommand(s), recoverCommand(s), kubernetesCommand(s), watchdogCommand(s))
+	root.AddCommand(checkCommand(s))
 	root.InitDefaultCompletionCmd()
 	requireSubcommand(subcommand(root, "completion"))
 	return root
@@ -94,12 +95,15 @@ func Known(args []string) bool {
 func Run(ctx context.Context, args []string, s Streams) int {
 	root := newRoot(s)
 	root.SetArgs(normalize(root, args))
-	err := root.ExecuteContext(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return 0
 	}
 	if text := err.Error(); text != "" {
 		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(redact.URLs(text))) // there is nowhere else to report to
+		for _, line := range diagnose(cmd.Context(), text) {                               //nolint:contextcheck // derived from ctx
+			_, _ = fmt.Fprintf(s.Err, "  %s\n", escape(redact.URLs(line)))
+		}
 	}
 	var exit *exitError
 	switch {

@@ -43,7 +43,8 @@ func (c *connection) register(cmd *cobra.Command, environ []string) {
 	set.DurationVar(&c.dialTimeout, "dial-timeout", 2*time.Second, "timeout for one attempt to connect and log in")
 	set.DurationVar(&c.commandTimeout, "command-timeout", 5*time.Second, "timeout for each request, except waiting for a lock or a reshard")
 	cmd.PersistentFlags().AddFlagSet(set)
-	cmd.PersistentPreRunE = func(*cobra.Command, []string) error {
+	cmd.PersistentPreRunE = func(running *cobra.Command, _ []string) error {
+		running.SetContext(context.WithValue(running.Context(), connectionKey{}, c))
 		if err := applyEnvironment(set, environ); err != nil {
 			return err
 		}

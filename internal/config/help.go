@@ -14,6 +14,7 @@ const helpIntro = `Usage:
   latchkey locks ...    inspect locks and their waiters (locks --help)
   latchkey shard ...    list, split and merge shards (shard --help)
   latchkey quota ...    limit the keys under a prefix (quota --help)
+  latchkey check        check health, or whether a node can stop (check --help)
   latchkey upgrade ...  show and finalize an upgrade (upgrade --help)
   latchkey snapshot ... verify and restore backups (snapshot --help)
   latchkey recover ...  build a backup after a loss of quorum (recover --help)

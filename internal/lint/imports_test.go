@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 
 	"internal/accept": {},
 	"internal/member": {
-		"internal/backup", "internal/tenant", "internal/delivery", "internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
+		"internal/health", "internal/backup", "internal/tenant", "internal/delivery", "internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
 		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/relay",
 		"internal/remote", "internal/replicas", "lock", "lock/deadlock", "placement", "router", "shard",
 		"system",
@@ -91,11 +91,13 @@ var allowed = map[string][]string{
 	"fence/fencesql":            {"fence", "fence/internal/statements"},
 	"fence/internal/statements": {"fence"},
 
-	"internal/admin":                {"internal/budget", "internal/quota", "internal/tenant", "api/latchkey/v1", "internal/mount", "internal/placement/driver", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "system"},
+	"internal/admin":                {"internal/health", "internal/budget", "internal/quota", "internal/tenant", "api/latchkey/v1", "internal/mount", "internal/placement/driver", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "internal/replicas", "system"},
 	"internal/placement/driver":     {"api/latchkey/v1", "internal/placement/planner", "internal/placement/reports", "internal/placement/reshard", "internal/placement/shardmap", "internal/raft", "system"},
 	"internal/placement/sample":     {"internal/keys", "internal/lockcmd", "internal/placement/reports", "internal/placement/shardmap", "lock/queue", "mvcc", "shard", "system"},
 	"internal/placement/planner":    {"internal/placement/shardmap"},
 	"internal/placement/reports":    {"internal/raft", "shard", "system"},
+	"internal/natural":              {},
+	"internal/health":               {"api/latchkey/v1", "internal/natural", "internal/placement/shardmap", "internal/raft", "system"},
 	"internal/kube":                 {},
 	"internal/mount":                {},
 	"internal/scope":                {"internal/keys"},

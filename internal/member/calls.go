@@ -12,7 +12,9 @@ import (
 
 // shardServer returns the server of the peer calls that need no router.
 func (m *Member) shardServer() remote.Server {
-	return remote.Server{System: m.Cluster.Here(), SystemLog: m.Cluster.Replica(), Shard: m.Replicas.Get, Unfit: m.unfit, Report: m.Board.Receive}
+	return remote.Server{
+		System: m.Cluster.Here(), SystemLog: m.Cluster.Replica(), Shard: m.Replicas.Get, Unfit: m.unfit, Report: m.Board.Receive, Probe: m.serveProbe,
+	}
 }
 
 // Answer serves all peer calls. The arguments are those of remote.Server.

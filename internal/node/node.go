@@ -213,7 +213,7 @@ func (n *Node) openServer(o *Options) error {
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
-		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion,
+		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Survey: n.member.Survey,
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
 	})
 	if err := n.metrics.registry.Register(n.admin); err != nil {

@@ -17,13 +17,18 @@ const methodVersion byte = 107
 func Version(ctx context.Context, mesh Mesh, node uint64, announce uint32) (supported uint32, hold bool, err error) {
 	r, err := ask(ctx, mesh, node, binary.AppendUvarint([]byte{methodVersion}, uint64(announce)))
 	if err != nil {
-		if strings.Contains(err.Error(), fmt.Sprintf("method %d", methodVersion)) {
-			err = errors.ErrUnsupported
-		}
-		return 0, false, err
+		return 0, false, unsupported(err, methodVersion)
 	}
 	supported, hold = uint32(r.uvarint()), r.bool()
 	return supported, hold, r.done()
+}
+
+// unsupported turns an earlier release's rejection of a method into errors.ErrUnsupported.
+func unsupported(err error, method byte) error {
+	if err != nil && strings.Contains(err.Error(), fmt.Sprintf("method %d", method)) {
+		return errors.ErrUnsupported
+	}
+	return err
 }
 
 func (s *Server) version(ctx context.Context, _ byte, r *reader) ([]byte, error) {

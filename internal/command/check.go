@@ -1,0 +1,112 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+)
+
+const checkHelp = `.
+
+The command probes every replica, and prints each problem with its remedy. It
+needs no quorum. It exits with 0 if the cluster is healthy, and otherwise with 1.
+
+With --stop it exits with 0 if every shard on those nodes keeps a quorum of
+caught-up voters without them, even if the cluster has other problems.`
+
+// surveyTime is how long a check may take beyond the command timeout: the server waits for silent nodes.
+const surveyTime = 10 * time.Second
+
+// connectPause gives the client time to connect to further endpoints.
+const connectPause = 50 * time.Millisecond
+
+// checker runs latchkey check.
+type checker struct {
+	connection
+
+	json    bool
+	request latchkeyv1.CheckClusterRequest
+}
+
+func checkCommand(s Streams) *cobra.Command {
+	c := new(checker)
+	cmd := &cobra.Command{
+		Use: "check", Short: "Check that the cluster is healthy, or that a node or zone can be stopped",
+		Args: arguments(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			result, err := c.check(cmd.Context())
+			if err != nil {
+				return explainShardError(err)
+			}
+			if err := c.show(newPrinter(s.Out, c.json), result); err != nil || result.GetOk() {
+				return err
+			}
+			return &exitError{code: exitFailed}
+		},
+	}
+	cmd.Long = cmd.Short + checkHelp
+	c.register(cmd, s.Environ)
+	cmd.Flags().BoolVar(&c.json, "json", false, "print JSON")
+	cmd.Flags().StringArrayVar(&c.request.Stop, "stop", nil, "check that this `NODE|ZONE` can be stopped now; repeat for several at once")
+	return cmd
+}
+
+// check prefers the result of a node that has a quorum.
+func (c *checker) check(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
+	etcd, err := c.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = etcd.Close() }()
+	c.commandTimeout += surveyTime
+	return current(ctx, &c.connection, func(ctx context.Context) (result *latchkeyv1.ClusterCheck, err error) {
+		// During an upgrade only some nodes have the call. The client takes the endpoints in turn, once it has connected.
+		for range 2 * len(c.addresses()) {
+			result, err = latchkeyv1.NewChecksClient(etcd.ActiveConnection()).CheckCluster(ctx, &c.request, anySize)
+			if status.Code(err) != codes.Unimplemented {
+				break
+			}
+			select {
+			case <-time.After(connectPause):
+			case <-ctx.Done():
+			}
+		}
+		return result, err
+	})
+}
+
+func (c *checker) show(out *printer, result *latchkeyv1.ClusterCheck) error {
+	if c.json {
+		text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(result)
+		out.note(err)
+		out.encode(json.RawMessage(text))
+		return out.flush()
+	}
+	section := func(label string, findings []*latchkeyv1.Finding) {
+		for _, f := range findings {
+			out.row(label + ": " + f.GetText())
+			out.row("  Remedy: " + f.GetRemedy())
+		}
+	}
+	section("Warning", result.GetWarnings())
+	section("Problem", result.GetProblems())
+	section("Blocker", result.GetBlockers())
+	verdict := "is not"
+	if result.GetOk() {
+		verdict = "is"
+	}
+	if nodes := result.GetStopping(); len(nodes) > 0 {
+		out.row("It " + verdict + " safe to stop " + strings.Join(nodes, ",") + " now.")
+	} else {
+		out.row("The cluster " + verdict + " healthy.")
+	}
+	return out.flush()
+}

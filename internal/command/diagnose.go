@@ -1,0 +1,84 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// diagnosisTime bounds the diagnosis of a timeout.
+const diagnosisTime = time.Second
+
+// connectionKey is the context key of the running command's connection.
+type connectionKey struct{}
+
+// diagnose returns a line on each endpoint if a command failed with errNoAnswer. It needs no login, so it
+// works without a quorum.
+func diagnose(ctx context.Context, failure string) []string {
+	if !strings.Contains(failure, errNoAnswer.Error()) {
+		return nil
+	}
+	c, ok := ctx.Value(connectionKey{}).(*connection)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(diagnosisTime, c.commandTimeout))
+	defer cancel()
+	lines := c.addresses()
+	var wg sync.WaitGroup
+	for i, address := range lines {
+		wg.Go(func() { lines[i] = address + " " + c.explainPing(c.ping(ctx, address)) })
+	}
+	wg.Wait()
+	return lines
+}
+
+// ping sends an anonymous request that fails at once if the node is unreachable or has no leader.
+func (c *connection) ping(ctx context.Context, address string) error {
+	etcd, err := (&connection{endpoints: address, tls: c.tls, commandTimeout: c.commandTimeout}).open(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = etcd.Close() }()
+	// A stream bypasses the client's retries of unary calls.
+	stream, err := etcd.ActiveConnection().NewStream(clientv3.WithRequireLeader(ctx), new(grpc.StreamDesc), pb.Maintenance_Status_FullMethodName)
+	if err != nil {
+		return err
+	}
+	_ = stream.SendMsg(new(pb.StatusRequest)) // RecvMsg returns the error
+	return stream.RecvMsg(new(pb.StatusResponse))
+}
+
+func (c *connection) explainPing(err error) string {
+	switch code, text := status.Code(err), status.Convert(err).Message(); {
+	case errors.Is(err, rpctypes.ErrGRPCNoLeader) && c.user != "":
+		return "is up, but has no quorum, which a password login needs; start the other members, or authenticate with --cert"
+	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
+		return "is up, but has no quorum; latchkey check names the missing members"
+	case code == codes.DeadlineExceeded:
+		return "does not respond; the node may be starting, paused or behind a firewall"
+	case code != codes.Unavailable && code != codes.Unknown:
+		return "is up and has a leader"
+	case strings.Contains(text, "connection refused"):
+		return "refuses connections; start the node, or correct the address"
+	case strings.Contains(text, "unknown authority"):
+		return "has a certificate from an unknown CA; pass that CA's file with --cacert"
+	case strings.Contains(text, "certificate required"):
+		return "requires a client certificate; pass --cert and --key"
+	case strings.Contains(text, "does not look like a TLS handshake"):
+		return "does not use TLS; use an http:// endpoint"
+	case strings.Contains(text, "server preface"):
+		return "closed the connection; if it uses TLS, use https:// and check --cacert, --cert and --key (" + text + ")"
+	default:
+		return "is unreachable: " + text
+	}
+}

@@ -1,0 +1,164 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/natural"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Survey is the input of a check.
+type Survey struct {
+	// Self is the node that sent the probes, and State its system state afterwards.
+	Self  uint64
+	State *system.State
+	// Probes has an entry for each node that responded.
+	Probes map[uint64]Probe
+}
+
+// checking is the state of one call of Check.
+type checking struct {
+	Survey
+
+	blockers, problems, warnings findings
+}
+
+// Check evaluates a survey. stop lists the nodes that are to be stopped together, if any.
+func Check(s Survey, stop []uint64) *latchkeyv1.ClusterCheck {
+	c, self := &checking{Survey: s}, nameOf(s.State, s.Self)
+	c.checkNodes()
+	for _, id := range shardIDs(s.State) {
+		g := groupOf(s.State, s.Probes, id)
+		c.checkShard(g)
+		c.checkStop(g, stop)
+	}
+	c.checkSettings()
+	stale := !s.Probes[s.Self].Replicas[shardmap.SystemShard].Confirmed
+	if stale {
+		to := &c.problems
+		if len(stop) > 0 {
+			to = &c.blockers
+		}
+		to.add(self+" cannot confirm the members and the shard map, so its view may be out of date",
+			"restore the system shard's quorum; if only this node is partitioned, pass another in --endpoints", self)
+	}
+	return &latchkeyv1.ClusterCheck{
+		Ok: len(c.blockers) == 0 && (len(stop) > 0 || len(c.problems) == 0), Node: self, Stale: stale, Stopping: namesOf(s.State, stop),
+		Blockers: c.blockers.finish(), Problems: c.problems.finish(), Warnings: append(c.warnings.finish(), ZoneRisks(s.State)...),
+	}
+}
+
+func (c *checking) checkNodes() {
+	nodes := c.State.SortedNodes()
+	slices.SortStableFunc(nodes, func(a, b system.NodeRecord) int { return natural.Compare(a.Name, b.Name) })
+	for _, n := range nodes {
+		name := nameOf(c.State, n.ID)
+		remove := "run latchkey member remove " + name
+		switch p, responded := c.Probes[n.ID]; {
+		case n.Leaving:
+			c.problems.add(name+" is being removed", "wait, or "+remove+" to see the progress", name)
+		case !responded && n.Instance == "":
+			c.problems.add(name+" has never started", "start it, or "+remove, name)
+		case !responded:
+			c.problems.add(name+" does not respond at "+list(n.PeerURLs), "start it or repair its network; if it is lost, replace it or "+remove, name)
+		case p.Unfit != "":
+			c.problems.add(name+" "+p.Unfit, "if this lasts, check its log and its disk", name)
+		case p.Legacy:
+			c.warnings.add(name+" runs an older release, so only the log positions of its replicas were checked", "finish the upgrade", name)
+		case n.Learner:
+			c.warnings.add(name+" is a learner and counts for no quorum", fmt.Sprintf("to let it vote, run etcdctl member promote %x", n.ID), name)
+		}
+		unlinked := c.Probes[n.ID].Unlinked
+		if peers := namesOf(c.State, without(unlinked, c.silent(unlinked))); len(peers) > 0 {
+			c.problems.add(name+" has no direct connection to "+list(peers), "if this lasts, repair the link; the log of "+name+" has the error", append(peers, name)...)
+		}
+	}
+}
+
+func (c *checking) checkShard(g *group) {
+	want := c.State.Placement.Factor
+	if want == 0 || g.shard == shardmap.SystemShard {
+		want = len(c.State.Holders(g.shard))
+	}
+	silent := c.silent(g.voters)
+	missing := namesOf(c.State, without(g.voters, g.current))
+	switch have, need := len(g.voters)-len(missing), quorum(g.voters); {
+	case len(g.voters)-len(silent) < need:
+		names := namesOf(c.State, silent)
+		c.problems.addShard(g.shard, fmt.Sprintf("no quorum, with %d of %d voters responding", len(g.voters)-len(silent), len(g.voters)),
+			"start "+list(names)+"; if their data is lost, see latchkey recover --help", names)
+	case have < need:
+		c.problems.addShard(g.shard, fmt.Sprintf("no leader or too far behind, with %d of %d voters caught up", have, len(g.voters)),
+			"wait for an election; if this lasts, check the logs, disks and links of "+list(missing), missing)
+	case len(missing) > 0:
+		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d voters caught up", have, len(g.voters)), bringBack(missing), missing)
+	case have < want:
+		remedy, pending := "see latchkey placement plan", namesOf(c.State, without(c.State.Holders(g.shard), g.voters))
+		if len(pending) > 0 {
+			remedy = bringBack(pending)
+		}
+		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d replicas voting", have, want), remedy, pending)
+	}
+}
+
+// silent returns those of some nodes that did not respond.
+func (c *checking) silent(nodes []uint64) []uint64 {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n uint64) bool {
+		_, responded := c.Probes[n]
+		return responded
+	})
+}
+
+// linked returns the most votes that one of some nodes can collect from them without a detour.
+func (c *checking) linked(nodes []uint64) (most int) {
+	for _, n := range nodes {
+		peers := slices.DeleteFunc(without(nodes, c.Probes[n].Unlinked), func(peer uint64) bool { return slices.Contains(c.Probes[peer].Unlinked, n) })
+		most = max(most, len(peers))
+	}
+	return most
+}
+
+func bringBack(nodes []string) string { return "get " + list(nodes) + " running and caught up" }
+
+// checkStop adds a blocker if a shard has a voter among some nodes, and no quorum without them.
+func (c *checking) checkStop(g *group, stop []uint64) {
+	for i, voters := range g.configurations() {
+		rest := without(voters, stop)
+		current := among(rest, g.current)
+		left, need := c.linked(current), quorum(voters)
+		if len(rest) == len(voters) || left >= need {
+			continue
+		}
+		nodes := namesOf(c.State, among(voters, stop))
+		text := fmt.Sprintf("no quorum without %s, with %d of %d voters left and %d needed", list(nodes), left, len(voters), need)
+		remedy := "stop fewer nodes at a time, or first add voters elsewhere"
+		switch {
+		case i > 0:
+			remedy = "wait for the running move or membership change"
+		case len(current) >= need:
+			nodes = namesOf(c.State, current)
+			remedy = "first repair the links between " + list(nodes)
+		case len(rest) >= need:
+			nodes = namesOf(c.State, without(rest, g.current))
+			remedy = "first " + bringBack(nodes)
+		}
+		c.blockers.addShard(g.shard, text, remedy, nodes)
+		return
+	}
+}
+
+func (c *checking) checkSettings() {
+	for _, a := range c.State.Alarms {
+		name := nameOf(c.State, a.Member)
+		c.problems.add(fmt.Sprintf("%s has raised the %v alarm", name, a.Type), "fix the cause (see Disks in docs/troubleshooting.md), then run etcdctl alarm disarm", name)
+	}
+	if c.State.Placement.Paused {
+		c.warnings.add("placement is paused, so lost replicas are not replaced", "run latchkey placement resume")
+	}
+	if c.State.Reshard.Running {
+		c.warnings.add("a split or merge is running, and its new shards were not checked", "follow it with latchkey shard list")
+	}
+}
