@@ -175,6 +175,9 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 	case kindMembers:
 		reason, err := r.members(c.Payload)
 		return reason, nil, errors.Join(err, r.out.err)
+	case kindEntry:
+		reason, err := r.entry(c.Payload)
+		return reason, nil, errors.Join(err, r.out.err)
 	case kindAlarm:
 		var p alarm
 		if err := decode(c.Payload, &p); err != nil {
@@ -262,6 +265,11 @@ func (r *run) node(p NodeRecord) (bool, error) {
 	known, ok := r.current().Nodes[p.ID]
 	if !ok || known.Instance != "" && known.Instance != p.Instance {
 		return false, nil
+	}
+	if known.Replaced {
+		p.Name, p.ClientURLs = known.Name, nil
+	} else if !known.Started() && !known.Leaving { // an operator has added it
+		r.setExcluded(p.Name, false)
 	}
 	s := r.change()
 	known.Name, known.ClientURLs, known.Version, known.Instance = p.Name, p.ClientURLs, p.Version, p.Instance

@@ -65,6 +65,8 @@ var (
 	ErrUnhealthy = errors.New("system: too few members are there")
 	// ErrCannotDrain is returned for the removal of a member whose data replicas cannot be moved away now.
 	ErrCannotDrain = errors.New("cannot move the member's replicas")
+	// ErrLeaving is returned for a change that must wait for the end of another member's removal.
+	ErrLeaving = errors.New("system: a removal is unfinished")
 	// ErrRemoved is returned for a node whose member was removed.
 	ErrRemoved = errors.New("system: the member has been removed")
 	// ErrLearnerBehind is returned for a learner that has not caught up.
@@ -89,6 +91,13 @@ func (r *run) members(payload []byte) (string, error) {
 	if err := decode(payload, &p); err != nil {
 		return "", fmt.Errorf("decode change of members: %w", err)
 	}
+	return r.changeMember(p)
+}
+
+// membersChanged is why a change of the members aborts a reshard.
+const membersChanged = "the cluster's members changed"
+
+func (r *run) changeMember(p memberCommand) (reason string, err error) {
 	now := r.current()
 	if p.Judged != 0 && p.Judged != now.Cluster.Members {
 		return ErrMembersChanged.Error(), nil
@@ -101,7 +110,7 @@ func (r *run) members(payload []byte) (string, error) {
 		return reason.Error(), nil //nolint:nilerr // a result, not a failure
 	}
 	if now.Placement.Factor == 0 || p.Op != opUpdate && now.holdsSource(n.ID) {
-		r.abortReshard("the cluster's members changed")
+		r.abortReshard(membersChanged)
 	}
 	s := r.change()
 	s.Cluster.Members++
@@ -188,7 +197,7 @@ func (s *State) Admits(node uint64, instance string) error {
 // memberAt returns the member that is reached at some peer URLs, which are in etcd's order.
 func (s *State) memberAt(urls []string) (NodeRecord, bool) {
 	for _, n := range s.Nodes {
-		if slices.Equal(n.PeerURLs, urls) {
+		if !n.Replaced && slices.Equal(n.PeerURLs, urls) {
 			return n, true
 		}
 	}

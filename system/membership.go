@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 )
 
@@ -28,11 +27,7 @@ func (s *State) Removes(id uint64) bool {
 // other changes of members, its errors are the reasons of members.go. judged is the version of the members by which the
 // caller judged that the change is safe.
 func (c *Cluster) AddMember(ctx context.Context, peerURLs []string, learner bool, judged uint64) (id uint64, err error) {
-	var seed [8]byte
-	if _, err := rand.Read(seed[:]); err != nil {
-		return 0, fmt.Errorf("draw member id: %w", err)
-	}
-	id = max(binary.BigEndian.Uint64(seed[:]), 1)
+	id = randomID()
 	urls := slices.Sorted(slices.Values(peerURLs))
 	return id, c.changeMembers(ctx, memberCommand{Op: opAdd, ID: id, PeerURLs: urls, Learner: learner, Judged: judged})
 }
@@ -77,13 +72,25 @@ func (c *Cluster) changeMembers(ctx context.Context, p memberCommand) error {
 	if state := c.State(); !state.ChangesMembers() && (p.Op != opRemove || !state.Removes(p.ID)) {
 		return ErrVersion
 	}
-	payload, err := encode(p)
+	return c.sendMembers(ctx, kindMembers, p)
+}
+
+// sendMembers proposes a command whose result is one of memberReasons.
+func (c *Cluster) sendMembers(ctx context.Context, k kind, command any) error {
+	payload, err := encode(command)
 	if err != nil {
 		return err
 	}
-	result, err := c.send(ctx, kindMembers, payload)
+	result, err := c.send(ctx, k, payload)
 	if err != nil {
 		return err
 	}
 	return reasonOf(result, memberReasons)
+}
+
+// randomID draws a member ID, which is never 0.
+func randomID() uint64 {
+	var seed [8]byte
+	_, _ = rand.Read(seed[:]) // never fails
+	return max(binary.BigEndian.Uint64(seed[:]), 1)
 }

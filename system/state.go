@@ -64,6 +64,8 @@ type ClusterRecord struct {
 	NextShard uint64 `json:"next_shard"`
 	// Members counts the changes of the members.
 	Members uint64 `json:"members,omitempty"`
+	// Excluded are the names that an operator has removed, oldest first. They cannot join automatically.
+	Excluded []string `json:"excluded,omitempty"`
 }
 
 // NodeRecord is one node.
@@ -85,6 +87,8 @@ type NodeRecord struct {
 	// Leaving says that the node is being removed: it takes over nothing, and votes until its
 	// replicas have been removed one by one.
 	Leaving bool `json:"leaving,omitempty"`
+	// Replaced says that the member is leaving, and that a successor has its name and perhaps its peer URLs.
+	Replaced bool `json:"replaced,omitempty"`
 	// Zone is the node's failure domain, as it has announced it; empty for none.
 	Zone string `json:"zone,omitempty"`
 	// Draining says that the node receives no data replicas, and that those it has should be moved away.
