@@ -192,6 +192,9 @@ func toStatus(err error) error {
 	if errors.As(err, &wide) {
 		return unimplemented(severalShards + ": " + wide.Where())
 	}
+	if errors.Is(err, system.ErrLeaving) {
+		return precondition("latchkey: " + strings.TrimPrefix(err.Error(), "system: "))
+	}
 	if errors.Is(err, system.ErrTooFewNodes) || errors.Is(err, system.ErrCannotDrain) {
 		return precondition("latchkey: " + err.Error())
 	}

@@ -38,6 +38,8 @@ type Config struct {
 	AskVersion func(ctx context.Context, node uint64, announce uint32) (supported uint32, hold bool, err error)
 	// Survey is member.Member.Survey.
 	Survey func(context.Context) health.Survey
+	// SetExcluded bars a name from automatic joining, or lets it join again.
+	SetExcluded func(ctx context.Context, name string, excluded bool) error
 	// Election is Raft's election timeout.
 	Election time.Duration
 }
@@ -70,6 +72,7 @@ func (s *Service) Close() {
 
 // Register adds the services to a gRPC server.
 func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {
+	latchkeyv1.RegisterMembersServer(g, &members{mounted: mounted{s, host}})
 	latchkeyv1.RegisterPlacementServer(g, &placement{mounted: mounted{s, host}})
 	latchkeyv1.RegisterUpgradesServer(g, &upgrades{mounted: mounted{s, host}})
 	latchkeyv1.RegisterChecksServer(g, &checks{mounted: mounted{s, host}})

@@ -53,6 +53,8 @@ type Guard struct {
 	// peers are all listed nodes except this one.
 	peers    []datadir.Member
 	restored bool
+	// callers is Search.Callers.
+	callers chan datadir.Member
 	// digest and held are peer.Membership's Initial and Held.
 	digest uint64
 	held   atomic.Bool
@@ -64,7 +66,7 @@ type Guard struct {
 func New(c Config) *Guard {
 	id, m := c.Dir.Identity(), c.Mesh
 	g := &Guard{
-		dir: c.Dir, secrets: c.JoinSecrets, initial: c.Initial, restored: id.Restore != nil,
+		dir: c.Dir, secrets: c.JoinSecrets, initial: c.Initial, restored: id.Restore != nil, callers: make(chan datadir.Member, 1),
 		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
 	}
@@ -152,7 +154,7 @@ func (g *Guard) sayHeld(awaited, held []string) {
 	if g.restored {
 		reset += " and restore them again"
 	}
-	g.mesh.Log.Warn("not creating a cluster: a listed peer belonged to another cluster at an earlier start",
+	g.mesh.Log.Warn("not creating a cluster: a listed peer belonged to another cluster at an earlier start, or a node with the state auto waits for it",
 		slog.String("remedy", "start that peer, or join its cluster; if it is gone for good, "+reset),
 		slog.Any("awaited", awaited), slog.Any("refused_peers", held))
 }

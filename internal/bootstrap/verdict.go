@@ -38,6 +38,9 @@ type verdict struct {
 	held, checksAddresses bool
 	// objection is the error for the operator, if the peer objects.
 	objection error
+	// hasCluster says that the peer belongs to a cluster. failure is why the first handshake failed, or the peer rejected this node's address.
+	hasCluster bool
+	failure    error
 }
 
 func anyOf(verdicts []verdict, s stance) bool {
@@ -110,6 +113,7 @@ func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
 	)
 	v := verdict{peer: m, stance: abstains}
 	found, err := g.probe(ctx, m.PeerURLs, peer.NoCluster)
+	v.hasCluster, v.failure = found.OtherCluster, err
 	if err != nil || found.Node == g.mesh.Node && !found.OtherCluster { // the address may lead back to this node
 		return v
 	}
@@ -131,7 +135,7 @@ func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
 			v.stance = undecided
 		}
 	case refused.Kind == peer.RefusedAddress:
-		v.stance = undecided
+		v.stance, v.failure = undecided, refused
 	case refused.Kind == peer.RefusedRemoved:
 		v.objection = fmt.Errorf("%w: %w", peer.ErrRemoved, refused)
 	case refused.Kind == peer.RefusedBarred:

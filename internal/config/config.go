@@ -52,6 +52,9 @@ type Config struct {
 	InitialCluster types.URLsMap
 	// ClusterState says whether a node without data makes a cluster.
 	ClusterState ClusterState
+	// RemoveDeadAfter, unless 0, is the silence after which a member is removed, if MinMembers voters remain.
+	RemoveDeadAfter time.Duration
+	MinMembers      int
 	// ClusterToken sets clusters apart whose nodes have the same names and URLs.
 	ClusterToken string
 	// InitialSplits are the keys at which a new cluster divides its keyspace among
@@ -181,6 +184,7 @@ type ClusterState string
 const (
 	NewCluster      ClusterState = "new"
 	ExistingCluster ClusterState = "existing"
+	AutoCluster     ClusterState = "auto"
 )
 
 // CompactionMode says how automatic compaction decides what to keep.
@@ -223,6 +227,7 @@ func newConfig() *Config {
 		StrictReconfigCheck:    true,
 		HostWhitelist:          []string{"*"},
 		ClusterState:           NewCluster,
+		MinMembers:             defaultMinMembers,
 		ClusterToken:           DefaultClusterToken,
 		HeartbeatInterval:      100 * time.Millisecond,
 		CompactHashCheckTime:   time.Minute,

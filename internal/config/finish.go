@@ -46,7 +46,7 @@ func (c *Config) finish(made map[string]string) error {
 	if err := c.finishSplits(); err != nil {
 		return err
 	}
-	for _, check := range []func() error{c.checkURLs, func() error { return c.checkTLS(made) }, c.checkPeerTLS, c.finishCluster, c.readZone, c.checkPlacement, c.checkTimes, c.finishCompaction, c.finishFeatures} {
+	for _, check := range []func() error{c.checkURLs, func() error { return c.checkTLS(made) }, c.checkPeerTLS, c.finishCluster, c.readZone, c.checkPlacement, c.checkTimes, c.checkAutopilot, c.finishCompaction, c.finishFeatures} {
 		if err := check(); err != nil {
 			return err
 		}

@@ -37,7 +37,7 @@ const (
 	// migratedFormat is that of a node that was migrated, or restored with a revision from the clock.
 	migratedFormat = 4
 	// checkingFormat is that of a node with Identity.Listed or Objectors. Earlier releases would create a cluster with it.
-	// A node that was restored with a Plan has it too.
+	// A node that was restored with a Plan, or has a Successor, has it too.
 	checkingFormat = 5
 )
 
@@ -115,6 +115,9 @@ type Identity struct {
 	// Listed says that the node began the bootstrap check with Nodes. Until Whole is set, only another list
 	// of several nodes or a join replaces the identity.
 	Listed bool `json:"listed,omitempty"`
+	// Successor is set after a node with the state auto has learned of its removal. It is the instance under which
+	// the node asks to join again.
+	Successor string `json:"successor,omitempty"`
 	// Whole is set once the first start has made all files. Until then nothing in the
 	// directory is worth keeping.
 	Whole bool `json:"whole"`
@@ -122,7 +125,7 @@ type Identity struct {
 
 // format is the version that a directory has with this identity.
 func (id *Identity) format() int {
-	if id.Listed || len(id.Objectors) > 0 || id.Restore.planned() {
+	if id.Listed || len(id.Objectors) > 0 || id.Successor != "" || id.Restore.planned() {
 		return checkingFormat
 	}
 	if id.Migrated || id.Restore != nil && id.Restore.ClockAbove > 0 {
@@ -157,6 +160,8 @@ type Config struct {
 	// cluster that is there. It is given the directory's instance, which is written down before, so that a first start that was cut
 	// asks for the same again.
 	Join func(instance string) (Identity, error)
+	// KeepInstance keeps the instance of an unfinished first start, which may have asked to join with it.
+	KeepInstance bool
 	// Migrate is called for a directory of format 1.
 	Migrate Migration
 	// Former, unless empty, is where etcd would have kept the data of this node: with
@@ -357,6 +362,9 @@ func (d *Dir) create(c Config) error {
 	instance, err := newInstance()
 	if err != nil {
 		return err
+	}
+	if c.KeepInstance && d.id.Instance != "" {
+		instance = d.id.Instance
 	}
 	c.New.Objectors, c.New.Listed = d.id.Objectors, d.id.Listed
 	return d.become(c, c.New, instance)

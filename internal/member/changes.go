@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -38,6 +39,11 @@ func (s Service) IsLearner() bool { return s.State().Nodes[s.MemberID()].Learner
 // AddMember takes a member in, whose node is then started.
 func (s Service) AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error) {
 	err = s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
+		for _, m := range state.SortedNodes() {
+			if m.Leaving && !m.Replaced && config.ShareURL(m.PeerURLs, peerURLs) {
+				return fmt.Errorf("%w: %s still has this peer URL; wait for it with latchkey member remove, then retry", system.ErrLeaving, nameOf(m))
+			}
+		}
 		if err := s.rules(ctx, state).mayCome(learner); err != nil {
 			return err
 		}
@@ -94,18 +100,22 @@ func (s Service) PromoteMember(ctx context.Context, id uint64) error {
 	return s.await(ctx, func(ctx context.Context) bool { return s.Votes(ctx, id) })
 }
 
-// RemoveMember removes a member, and returns when it has no replicas any more.
+// RemoveMember removes a member, excludes its name from automatic joining, and returns when it has no replicas any more.
 func (s Service) RemoveMember(ctx context.Context, id uint64) error {
 	err := s.judged(ctx, func(state *system.State) bool { return state.Removes(id) }, func(state *system.State) error {
 		m, known := state.Nodes[id]
 		switch {
 		case !known:
 			return system.ErrNotMember
-		case m.Leaving:
+		case !m.Leaving:
+			if err := s.rules(ctx, state).mayGo(m); err != nil {
+				return err
+			}
+		case !state.AdmitsNodes() || m.Replaced || !m.Started() || state.Excludes(m.Name):
 			return nil
 		}
-		if err := s.rules(ctx, state).mayGo(m); err != nil {
-			return err
+		if state.AdmitsNodes() {
+			return s.DismissMember(ctx, id, true, state.Cluster.Members)
 		}
 		return s.Cluster.RemoveMember(ctx, id, state.Cluster.Members)
 	})
@@ -117,6 +127,18 @@ func (s Service) RemoveMember(ctx context.Context, id uint64) error {
 		return removed || s.member.removed.Load()
 	})
 }
+
+// SetExcluded bars a name from automatic joining, or lets it join again. It does nothing while no node can join that way.
+func (s Service) SetExcluded(ctx context.Context, name string, excluded bool) error {
+	return s.judged(ctx, anyVersion, func(state *system.State) error {
+		if state.Excludes(name) == excluded || !state.AdmitsNodes() {
+			return nil
+		}
+		return s.ExcludeName(ctx, name, excluded, state.Cluster.Members)
+	})
+}
+
+func anyVersion(*system.State) bool { return true }
 
 // judged has a change, which known says that all nodes know, judged by the newest members, and again while they have changed before it
 // applied.

@@ -51,6 +51,9 @@ type Config struct {
 	// HoldVersion is system.Config.HoldVersion.
 	HoldVersion bool
 
+	// Autopilot allows membership changes without an operator.
+	Autopilot Autopilot
+
 	// Limits are the sizes of the node's budgets. Zero fields get defaults.
 	Limits budget.Limits
 

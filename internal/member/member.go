@@ -62,6 +62,9 @@ type Member struct {
 	succession    *leadership.Succession
 	spreader      *leadership.Spreader
 	members       *members.Driver
+	silence       silence
+	// fullyJoined is set once CheckJoined has succeeded.
+	fullyJoined atomic.Bool
 	// leaving is set when the member begins to stop, and removed when it learns of its removal.
 	leaving, removed atomic.Bool
 

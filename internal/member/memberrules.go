@@ -1,10 +1,12 @@
 package member
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -101,9 +103,45 @@ func (r *memberRules) mayGo(gone system.NodeRecord) error {
 		return system.ErrNotStarted
 	case live < majority(all):
 		return system.ErrUnhealthy
+	case long:
+		return r.mayOverlap(gone.ID)
 	}
 	return nil
 }
+
+// mayOverlap checks the removal of a reachable voter while other voters are leaving. An operator whose request has
+// timed out may take them all for removed, and stop them.
+func (r *memberRules) mayOverlap(id uint64) error {
+	leaving := slices.DeleteFunc(r.voting(), func(m system.NodeRecord) bool { return !m.Leaving })
+	if len(leaving) == 0 {
+		return nil
+	}
+	const remedy = "wait for it with latchkey member remove, then retry"
+	for _, m := range leaving {
+		if !r.reached(m.ID, false) {
+			return fmt.Errorf("%w: %s is down and still leaving; %s", system.ErrLeaving, nameOf(m), remedy)
+		}
+	}
+	for _, shardID := range append([]uint64{placement.SystemShard}, slices.Sorted(maps.Keys(r.state.Shards))...) {
+		h := r.state.Shard(shardID)
+		voters, staying := 0, 0
+		for replica, node := range h.Replicas {
+			if replica == h.Joining || r.state.Nodes[node].Learner {
+				continue
+			}
+			if voters++; node != id && !r.state.Nodes[node].Leaving && r.reached(node, false) {
+				staying++
+			}
+		}
+		if r.state.ReplicaOf(shardID, id) != 0 && staying < majority(voters) {
+			return fmt.Errorf("%w: %s is still leaving, and shard %d has no quorum without both members; %s", system.ErrLeaving, nameOf(leaving[0]), shardID, remedy)
+		}
+	}
+	return nil
+}
+
+// nameOf returns a member's name, or its ID if it has never started.
+func nameOf(m system.NodeRecord) string { return cmp.Or(m.Name, fmt.Sprintf("%x", m.ID)) }
 
 // mayDrain checks that a member's data replicas can be moved away, if the cluster has a replication factor. A move adds a replica
 // before it removes one, so it succeeds if the shard has a quorum now.
@@ -115,11 +153,18 @@ func (r *memberRules) mayDrain(id uint64) error {
 		return err
 	}
 	for _, shardID := range slices.Sorted(maps.Keys(r.state.Shards)) {
-		if r.state.ReplicaOf(shardID, id) == 0 {
-			continue
-		}
-		if r.state.Placement.Paused {
+		if r.state.Placement.Paused && r.state.ReplicaOf(shardID, id) != 0 {
 			return fmt.Errorf("%w: placement is paused; resume it, or move the replica of shard %d first", system.ErrCannotDrain, shardID)
+		}
+	}
+	return r.checkQuorums(id)
+}
+
+// checkQuorums checks that each data shard of a member has a quorum. Without a factor, the system shard stands for them.
+func (r *memberRules) checkQuorums(id uint64) error {
+	for _, shardID := range slices.Sorted(maps.Keys(r.state.Shards)) {
+		if r.state.Placement.Factor == 0 || r.state.ReplicaOf(shardID, id) == 0 {
+			continue
 		}
 		holders := r.state.Holders(shardID)
 		reached := slices.DeleteFunc(slices.Clone(holders), func(node uint64) bool { return !r.reached(node, false) })

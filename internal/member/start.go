@@ -120,6 +120,7 @@ func (m *Member) Run(ctx context.Context) error {
 	m.logHold()
 	m.startLeading()
 	m.members = m.driveMembers()
+	m.startAutopilot()
 	m.background.Go(func() { m.announceZone(m.ctx, m.record()) })
 	m.background.Go(func() { m.handOverWhenLeaving(m.ctx) })
 	if err := m.awaitShapes(ctx); err != nil {

@@ -32,7 +32,10 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 }
 
 // checkBootstrap returns when the node may initialize its directory and start Raft.
-func (n *Node) checkBootstrap(ctx context.Context) error {
+func (n *Node) checkBootstrap(ctx context.Context, o *Options) error {
+	if n.discovers() {
+		return n.discover(ctx, o)
+	}
 	stop := n.member.SayWaitingForQuorum(ctx, n.mesh)
 	defer stop()
 	return n.guard.Check(ctx)

@@ -25,7 +25,7 @@ func (n *Node) openDir(ctx context.Context, o *Options) error {
 	var err error
 	n.dir, err = datadir.Open(datadir.Config{
 		FS: o.StateFS, Path: o.Config.DataDir, LogShards: uint64(o.Config.LogShards),
-		Join: join, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: newIdentity(o.Config, self, ""),
+		Join: join, KeepInstance: n.auto, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: newIdentity(o.Config, self, ""),
 	})
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -46,22 +47,12 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 		return datadir.Identity{}, fmt.Errorf("cannot join: %s holds no node and --initial-cluster names no other member; "+
 			"check --data-dir, or pass the settings that etcdctl member add printed", c.DataDir)
 	}
-	self := sortedURLs(c.InitialCluster[c.Name])
-	j := peer.Joining{PeerURLs: self, Instance: instance, Version: system.Version}
-	for _, m := range firstNodes(c) {
-		j.Members = append(j.Members, m.PeerURLs)
-	}
-	secure, err := n.openPeerTLS(o)
+	ask, secure, err := n.newJoiner(o, instance)
 	if err != nil {
 		return datadir.Identity{}, err
 	}
-	mesh := peer.Config{TLS: secure.dialing, Log: n.log, Timeout: member.SilentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
-	mesh.Redirect = o.RedirectPeers
-	// Only the admission tells whether the cluster checks addresses by default.
-	mesh.Addresses = func() peer.AddressCheck { return addressCheck(&c.PeerTLS, false) }
-	ask := &joiner{token: c.ClusterToken, mesh: mesh, request: j}
 	if c.ClusterToken == config.DefaultClusterToken {
-		if ask.guest, err = peer.NewGuest(mesh, j); err != nil {
+		if ask.guest, err = peer.NewGuest(ask.mesh, ask.request); err != nil {
 			return datadir.Identity{}, err
 		}
 		defer func() {
@@ -77,7 +68,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 	said := ""
 	for {
 		for _, m := range firstNodes(c) {
-			if slices.Equal(m.PeerURLs, self) {
+			if slices.Equal(m.PeerURLs, ask.request.PeerURLs) {
 				continue
 			}
 			a, err := ask.member(ctx, m.PeerURLs)
@@ -114,11 +105,30 @@ type joiner struct {
 	guest *peer.Guest
 }
 
+// newJoiner returns the joiner of a data directory's instance, and the TLS settings that it uses.
+func (n *Node) newJoiner(o *Options, instance string) (*joiner, peerTLS, error) {
+	c := o.Config
+	j := peer.Joining{PeerURLs: sortedURLs(c.InitialCluster[c.Name]), Instance: instance, Version: system.Version}
+	for _, m := range firstNodes(c) {
+		j.Members = append(j.Members, m.PeerURLs)
+	}
+	secure, err := n.openPeerTLS(o)
+	if err != nil {
+		return nil, secure, err
+	}
+	mesh := peer.Config{TLS: secure.dialing, Log: n.log, Timeout: member.SilentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
+	mesh.Redirect = o.RedirectPeers
+	// Only the admission tells whether the cluster checks addresses by default.
+	mesh.Addresses = func() peer.AddressCheck { return addressCheck(&c.PeerTLS, false) }
+	return &joiner{token: c.ClusterToken, mesh: mesh, request: j}, secure, nil
+}
+
 // member asks the member at urls with each credential that the node has, until one fits.
 func (j *joiner) member(ctx context.Context, urls []string) (a admission, err error) {
 	with := func(secret string) ([]byte, error) {
-		j.mesh.Secret = []byte(secret)
-		return peer.Join(ctx, j.mesh, urls, j.request)
+		mesh := j.mesh
+		mesh.Secret = []byte(secret)
+		return peer.Join(ctx, mesh, urls, j.request)
 	}
 	told, err := with(peerSecret(j.token, ""))
 	if wrongSecret(err) {
@@ -149,12 +159,22 @@ func (a admission) identity(c *config.Config) datadir.Identity {
 	}
 }
 
-// admitNew has another node join, which a member was added for. An error that wraps peer.ErrBarred says that it never will as it
+// admitNew has another node join. An error that wraps peer.ErrBarred says that it never will as it
 // is.
 func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	cluster := n.admitting.Load()
 	if cluster == nil {
 		return nil, errNotYet
+	}
+	if j.Name != "" && j.GuestKey == nil {
+		state, err := n.member.Service(true).Admit(ctx, j)
+		if errors.Is(err, raft.ErrTimeout) {
+			return nil, errNoQuorum
+		}
+		if err != nil {
+			return nil, err
+		}
+		return n.admission(state, j)
 	}
 	if _, err := cluster.Members(ctx, true); err != nil {
 		return nil, err
@@ -162,7 +182,9 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	if err := sameMembers(cluster.State(), j); err != nil {
 		return nil, fmt.Errorf("%w: %w", peer.ErrBarred, err)
 	}
-	j.PeerURLs = recordedURLs(cluster.State(), j.PeerURLs)
+	if m, ok := member.MemberAt(cluster.State(), j.PeerURLs); ok {
+		j.PeerURLs = m.PeerURLs // the system shard compares texts
+	}
 	err := cluster.JoinMember(ctx, j.PeerURLs, j.Instance, j.Version)
 	for _, never := range []error{system.ErrNotMember, system.ErrFirstMember, system.ErrOldProgram, system.ErrVersion} {
 		if errors.Is(err, never) {
@@ -175,32 +197,27 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	return n.admission(cluster.State(), j)
+}
+
+// admission encodes the response to a node that has joined.
+func (n *Node) admission(state *system.State, j peer.Joining) ([]byte, error) {
+	joined, _ := member.MemberAt(state, j.PeerURLs)
+	if joined.Instance != j.Instance {
+		return nil, system.ErrMembersChanged
+	}
 	id := n.dir.Identity()
-	a := admission{Deployment: id.DeploymentID, Salt: id.Salt, ChecksAddresses: id.ChecksAddresses}
+	a := admission{
+		Node: joined.ID, Replica: state.ReplicaOf(placement.SystemShard, joined.ID),
+		Deployment: id.DeploymentID, Salt: id.Salt, ChecksAddresses: id.ChecksAddresses,
+	}
 	if j.GuestKey != nil {
 		a.PeerSecret, a.JoinSecret = id.PeerSecret, id.JoinSecret
 	}
-	state := cluster.State()
 	for _, m := range state.SortedNodes() {
 		a.Nodes = append(a.Nodes, datadir.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs})
-		if slices.Equal(m.PeerURLs, j.PeerURLs) {
-			a.Node, a.Replica = m.ID, state.ReplicaOf(placement.SystemShard, m.ID)
-		}
 	}
 	return json.Marshal(a)
-}
-
-// recordedURLs returns peer URLs as their member's record spells them, because the system shard compares texts.
-// An exact match comes first: earlier releases let two members have spellings of one address.
-func recordedURLs(state *system.State, urls []string) []string {
-	for _, same := range []func(a, b []string) bool{slices.Equal[[]string], config.SameURLs} {
-		for _, m := range state.SortedNodes() {
-			if same(m.PeerURLs, urls) {
-				return m.PeerURLs
-			}
-		}
-	}
-	return urls
 }
 
 // expects is peer.Config.Expects. It tells a stranger nothing about the members.
@@ -220,6 +237,8 @@ func (n *Node) expects(ctx context.Context, j peer.Joining) error {
 	return fmt.Errorf("%w: no unstarted member has the peer URLs %q; run etcdctl member add first, "+
 		"after member remove if the node was a member with another data directory", peer.ErrBarred, j.PeerURLs)
 }
+
+var errNoQuorum = errors.New("its cluster has no quorum; start the other members, or run latchkey recover if their data is lost")
 
 // errNotYet is returned where the system shard does not run yet.
 var errNotYet = errors.New("this node is starting")

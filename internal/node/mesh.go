@@ -24,11 +24,15 @@ func (n *Node) openMesh(o *Options) error {
 		return err
 	}
 	settings := &o.Config.PeerTLS
+	admit := func(h peer.Hello) error {
+		n.guard.Called(h)
+		return roster.Admit(h)
+	}
 	cfg := peer.Config{
 		Secret: []byte(id.PeerSecret), JoinSecret: secretOf(id.JoinSecret), Node: id.NodeID, Instance: id.Instance,
 		ClusterID:  func() uint64 { return roster.State().Cluster.ID },
 		Membership: func(other uint64) peer.Membership { return n.guard.Describe(roster.Says(other)) },
-		URLs:       roster.URLs, Admit: roster.Admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
+		URLs:       roster.URLs, Admit: admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
 		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
 		TLS:       secure.dialing,
 		Addresses: func() peer.AddressCheck { return addressCheck(settings, n.guard.ChecksAddresses()) },
@@ -41,10 +45,16 @@ func (n *Node) openMesh(o *Options) error {
 	if err := n.servePeers(n.mesh, secure); err != nil {
 		return err
 	}
-	for _, id := range roster.Nodes() {
-		n.mesh.Reach(id)
+	if !n.discovers() { // otherwise a rejection of its provisional ID would stop the node
+		n.reachMembers()
 	}
 	return nil
+}
+
+func (n *Node) reachMembers() {
+	for _, id := range n.member.Roster.Nodes() {
+		n.mesh.Reach(id)
+	}
 }
 
 // secretOf returns a secret of a data directory, nil for none.

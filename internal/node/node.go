@@ -67,6 +67,8 @@ type Node struct {
 	// tls is what secure listeners serve with, nil where there is none.
 	tls *tls.Config
 	dir *datadir.Dir
+	// auto says that the node has --initial-cluster-state=auto.
+	auto bool
 	// manifest is the result of currentManifest before state was opened.
 	manifest string
 	state    *pebble.DB
@@ -121,9 +123,18 @@ var ErrStopped = errors.New("stopped during startup")
 
 // Start starts a node and returns when it serves. It waits for as many other nodes as it
 // takes, without a limit of time.
-func Start(o Options) (n *Node, err error) {
+func Start(o Options) (*Node, error) {
+	for {
+		if n, again, err := startOnce(o); !again {
+			return n, err
+		}
+	}
+}
+
+// startOnce starts a node under one identity. again says that it has closed the node, whose directory now has another.
+func startOnce(o Options) (n *Node, again bool, err error) {
 	n = &Node{log: o.Log, listeners: plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
-	n.metrics = newMetrics()
+	n.metrics, n.auto = newMetrics(), o.Config.ClusterState == config.AutoCluster
 	ctx, giveUp := context.WithCancelCause(context.Background())
 	n.giveUp = giveUp
 	started := make(chan struct{})
@@ -142,25 +153,30 @@ func Start(o Options) (n *Node, err error) {
 				defer cancel()
 				n.stopServing(stopping)
 			}
-			err = errors.Join(err, n.close())
+			if again = n.startsOver(err); again && o.Listeners != nil {
+				n.listeners = nil // the next attempt needs them
+			}
+			if failed := n.close(); failed != nil {
+				again, err = false, errors.Join(err, failed)
+			}
 		}
 	}()
 	if err := n.backups.open(o.Config.Backup); err != nil {
-		return n, err
+		return n, false, err
 	}
 	if n.listeners == nil {
 		if n.listeners, err = listen(o.Config); err != nil {
-			return n, err
+			return n, false, err
 		}
 	}
 	if n.peerListeners, err = listenPeers(o.Config); err != nil {
-		return n, err
+		return n, false, err
 	}
 	if o.StateFS == nil {
 		o.StateFS = vfs.Default
 	}
 	dir := func(o *Options) error { return n.openDir(ctx, o) }
-	guard := func(*Options) error { return n.checkBootstrap(ctx) }
+	guard := func(o *Options) error { return n.checkBootstrap(ctx, o) }
 	shards := func(o *Options) error { return n.openShards(ctx, o) }
 	verify := func(o *Options) error { return n.verify(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
@@ -169,7 +185,7 @@ func Start(o Options) (n *Node, err error) {
 		guard, n.openHosts, shards, verify, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
-			return n, n.explain(err)
+			return n, false, n.explain(err)
 		}
 	}
 	if o.Config.CompactionPeriod > 0 || o.Config.CompactionRevisions > 0 {
@@ -183,10 +199,10 @@ func Start(o Options) (n *Node, err error) {
 	n.journal = n.openJournal()
 	n.journal.start()
 	if err = n.serve(); err != nil {
-		return n, err
+		return n, false, err
 	}
 	n.sayServing()
-	return n, nil
+	return n, false, nil
 }
 
 // requestTimeout is etcd's: five seconds and what two elections take.
@@ -213,7 +229,7 @@ func (n *Node) openServer(o *Options) error {
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
-		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Survey: n.member.Survey,
+		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Survey: n.member.Survey, SetExcluded: n.member.Service(true).SetExcluded,
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
 	})
 	if err := n.metrics.registry.Register(n.admin); err != nil {
@@ -377,6 +393,9 @@ func (n *Node) close() error {
 	}
 	if n.state != nil {
 		errs = append(errs, n.closeState())
+	}
+	if n.wasRemoved() {
+		errs = append(errs, n.dir.MarkRemoved())
 	}
 	if n.dir != nil {
 		errs = append(errs, n.dir.Close())

@@ -130,6 +130,9 @@ func (s services) ReadOwn(ctx context.Context) error {
 
 // AwaitCaughtUp waits for this node's replicas that have a leader, including those that the router does not use yet.
 func (s services) AwaitCaughtUp(ctx context.Context) error {
+	if err := s.node.member.CheckJoined(); err != nil {
+		return err
+	}
 	if err := s.node.replicas.AwaitServing(ctx); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -279,6 +280,8 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	}
 	let := decision{Hello: m.hello(o.Node)}
 	if g.Purpose == asksToJoin {
+		secure, ok := conn.(*tls.Conn)
+		g.Join.Remote, g.Join.Certified = fmt.Sprint(conn.RemoteAddr()), ok && len(secure.ConnectionState().VerifiedChains) > 0
 		let.Admission, err = join(ctx, *g.Join)
 		if err != nil {
 			let = *refuse(kindOf(err), "%v", err)

@@ -74,7 +74,7 @@ type Membership struct {
 	Other string `json:"other,omitempty"`
 	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs an earlier release.
 	Initial uint64 `json:"initial,omitempty"`
-	// Held says that the node was refused at an earlier start, and must not create a cluster yet.
+	// Held says that the node must not create a cluster yet: it was refused at an earlier start, or waits for all its peers.
 	Held bool `json:"held,omitempty"`
 	// ChecksAddresses says that the node's cluster enforces the address check by default.
 	ChecksAddresses bool `json:"checks_addresses,omitempty"`

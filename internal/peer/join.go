@@ -15,6 +15,12 @@ type Joining struct {
 	Version  uint32 `json:"version"`
 	// Members are the peer URLs of each member that it was told of, itself among them.
 	Members [][]string `json:"members"`
+	// Name is set if the node asks to be added automatically. Earlier releases ignore it.
+	Name string `json:"name,omitempty"`
+
+	// Remote is the caller's address, and Certified says that its certificate was verified. The called node sets both.
+	Remote    string `json:"-"`
+	Certified bool   `json:"-"`
 
 	// GuestKey is the public key of a node without the token (guest.go).
 	GuestKey []byte `json:"guest_key,omitempty"`

@@ -93,6 +93,9 @@ const (
 	longestPause = time.Second
 )
 
+// Redial is the longest time between two attempts to connect to a peer that is down.
+func (c *Config) Redial() time.Duration { return c.dialing() + longestPause }
+
 // handshake is how long a handshake may take. TLS, HTTP/2 and the greeting wait for each
 // other, and each may take as long as a message and its answer.
 func (c *Config) handshake() time.Duration { return 3 * c.Timeout }

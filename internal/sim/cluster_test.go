@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
@@ -49,6 +50,8 @@ type options struct {
 	members int
 	// factor is the replication factor that the cluster is created with. It needs members.
 	factor int
+	// autopilot is the membership policy of every node.
+	autopilot member.Autopilot
 }
 
 // size is how many nodes the cluster begins with.

@@ -52,7 +52,7 @@ func (p *process) config() member.Config {
 		splits = append(splits, []byte(s))
 	}
 	return member.Config{
-		Identity: n.identity, Name: address("node", n.id),
+		Identity: n.identity, Name: n.name, Autopilot: o.autopilot,
 		Storage: raft.HostConfig{
 			DB: p.db, StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft,
 			SnapshotEntries: o.snapshotEntries, KeptEntries: o.snapshotEntries / 10, KeptBytes: 1,

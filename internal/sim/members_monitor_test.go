@@ -36,6 +36,8 @@ type monitor struct {
 	shards map[uint64]*watched
 	// retired are the shards whose members no longer change; protected by mu.
 	retired map[uint64]bool
+	// replaced are the members that leave the system shard first; protected by mu.
+	replaced map[uint64]bool
 }
 
 // watched is what is known of the members of a shard.
@@ -55,7 +57,7 @@ type watched struct {
 }
 
 func newMonitor(c *cluster) *monitor {
-	return &monitor{c: c, shards: make(map[uint64]*watched), retired: make(map[uint64]bool)}
+	return &monitor{c: c, shards: make(map[uint64]*watched), replaced: make(map[uint64]bool), retired: make(map[uint64]bool)}
 }
 
 // of returns what is known of a shard. m.mu must be held.
@@ -177,6 +179,9 @@ func (m *monitor) look() {
 		for id := range p.State().Removed {
 			gone[id] = true
 		}
+		for id, member := range p.State().Nodes {
+			m.replaced[id] = m.replaced[id] || member.Replaced
+		}
 		for id := range p.State().Retired {
 			m.retired[id] = true
 		}
@@ -212,7 +217,7 @@ func (m *monitor) order(shard uint64, w *watched, gone map[uint64]bool) {
 		if votes && gone[n.id] {
 			m.c.tb.Errorf("shard %d: node %d votes, and is gone by the record", shard, n.id)
 		}
-		if votes && m.of(placement.SystemShard).removed[n.replica] {
+		if votes && !m.replaced[n.id] && m.of(placement.SystemShard).removed[n.replica] {
 			m.c.tb.Errorf("shard %d: replica %d votes, and is none of the system shard any more", shard, n.replica)
 		}
 	}

@@ -31,8 +31,9 @@ const stateMemtable = 64 << 10
 
 // node is what is left of a node when its process dies.
 type node struct {
-	c  *cluster
-	id uint64
+	c    *cluster
+	id   uint64
+	name string
 	// replica is the id of its replicas, and instance that of its disks.
 	replica  uint64
 	instance string
@@ -61,7 +62,7 @@ type node struct {
 
 func newNode(c *cluster, id, replica uint64) *node {
 	return &node{
-		c: c, id: id, replica: replica, instance: address("disks", id), urls: []string{address("peer", id)}, life: make(chan struct{}, 1),
+		c: c, id: id, name: address("node", id), replica: replica, instance: address("disks", id), urls: []string{address("peer", id)}, life: make(chan struct{}, 1),
 		state: vfs.NewCrashableMem(), raft: raftvfs.NewStrictMem(),
 	}
 }

@@ -184,8 +184,9 @@ func (d *Driver) wanted(ctx context.Context, state *system.State, shardID uint64
 	wanted := make(map[uint64]want)
 	for id, node := range state.Shard(shardID).Replicas {
 		w := want{host: d.c.Host(shardID, node), votes: !state.Nodes[node].Learner, leaving: state.Leaves(shardID, id)}
-		// The system replica is removed last, because the node learns of its removal from it.
-		w.held = w.leaving && shardID == placement.SystemShard && !d.hasNoData(ctx, state, node)
+		// The system replica is removed last, because the node learns of its removal from it. A replaced member's
+		// vote goes at once: beside its successor's, it would make the loss of that one node cost two votes.
+		w.held = w.leaving && shardID == placement.SystemShard && !state.Nodes[node].Replaced && !d.hasNoData(ctx, state, node)
 		wanted[id] = w
 	}
 	return wanted
@@ -251,7 +252,7 @@ func (d *Driver) tellGone(ctx context.Context, state *system.State, p plan) (lea
 		}
 		leaving = true
 		id := state.ReplicaOf(placement.SystemShard, n.ID)
-		if _, removed := p.have.Removed[id]; removed && !p.wanted[id].held {
+		if _, removed := p.have.Removed[id]; removed && d.hasNoData(ctx, state, n.ID) {
 			if err := d.c.Record.MemberGone(ctx, n.ID); err != nil {
 				d.c.Log.Debug("cannot remove the member from the membership record", slog.Any("error", err))
 			}

@@ -1,0 +1,145 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/datadir"
+)
+
+// ErrInitial is a cluster's response to the join request of an initial member that has never started.
+var ErrInitial = errors.New("bootstrap: this node is an initial member")
+
+var errRemoved = errors.New("it has no cluster, and a removed node creates none; to start over, empty this node's data directory")
+
+// Finding is the result of probing a peer.
+type Finding struct {
+	// HasCluster says that the peer belongs to a cluster.
+	HasCluster bool
+	// Mismatch is nil if the peer has responded, has the same initial members, and accepts this node as one of them.
+	Mismatch error
+}
+
+// Search decides how a node with --initial-cluster-state=auto starts. See docs/design/joining.md.
+type Search struct {
+	// Peers are the listed nodes except this one.
+	Peers []datadir.Member
+	// Callers, unless nil, yields unlisted members of a cluster that have called this node. They count as peers.
+	// Listen is how long the node waits for them before it creates a cluster.
+	Callers <-chan datadir.Member
+	Listen  time.Duration
+	// Removed says that the node was a member, and so may only join.
+	Removed bool
+	// Probe and Join send one request. They are called concurrently for different peers.
+	Probe func(context.Context, datadir.Member) Finding
+	Join  func(context.Context, datadir.Member) (datadir.Identity, error)
+	Log   *slog.Logger
+}
+
+// attempt is the result of probing a peer and, if it has a cluster, asking it to join.
+type attempt struct {
+	peer string
+	// decided ends the search, with admitted as its result.
+	decided  bool
+	admitted *datadir.Identity
+	// obstacle is nil if the peer waits to create the same cluster.
+	obstacle error
+}
+
+// Run returns the identity under which a cluster has admitted the node, or nil if the node is to start as an
+// initial member. It fails only when ctx ends.
+func (s *Search) Run(ctx context.Context) (admitted *datadir.Identity, err error) {
+	var trying sync.WaitGroup
+	defer trying.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	attempts, obstacles := make(chan attempt), make(map[string]string)
+	started := make(map[string]bool)
+	add := func(p datadir.Member) {
+		if !started[p.Name] {
+			started[p.Name], obstacles[p.Name] = true, "no response yet"
+			trying.Go(func() { s.repeat(ctx, p, attempts) }) // so that a silent peer delays no other
+		}
+	}
+	for _, p := range s.Peers {
+		add(p)
+	}
+	listening := time.After(s.Listen)
+	report := time.NewTimer(s.Listen + 2*longestPause)
+	defer report.Stop()
+	for len(obstacles) > 0 || s.Removed || listening != nil {
+		select {
+		case <-listening:
+			listening = nil
+		case p := <-s.Callers:
+			add(p)
+		case a := <-attempts:
+			if a.decided {
+				return a.admitted, nil
+			}
+			delete(obstacles, a.peer)
+			if a.obstacle != nil {
+				obstacles[a.peer] = a.obstacle.Error()
+			}
+		case <-report.C:
+			s.sayWaiting(obstacles)
+			report.Reset(logInterval)
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	return admitted, nil
+}
+
+func (s *Search) repeat(ctx context.Context, p datadir.Member, attempts chan<- attempt) {
+	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
+		select {
+		case attempts <- s.try(ctx, p):
+		case <-ctx.Done():
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (s *Search) try(ctx context.Context, p datadir.Member) attempt {
+	found := s.Probe(ctx, p)
+	if s.Removed && found.Mismatch == nil {
+		found.Mismatch = errRemoved
+	}
+	if !found.HasCluster {
+		return attempt{peer: p.Name, obstacle: found.Mismatch}
+	}
+	// The probe alone cannot show that the node has never started, because the peer's record may be stale.
+	id, err := s.Join(ctx, p)
+	switch {
+	case err == nil:
+		return attempt{decided: true, admitted: &id}
+	case errors.Is(err, ErrInitial) && found.Mismatch == nil:
+		return attempt{decided: true}
+	case errors.Is(err, ErrInitial):
+		err = fmt.Errorf("this node is an initial member that has never started, but %w; "+
+			"start it like the other initial members, or remove the member", found.Mismatch)
+	}
+	return attempt{peer: p.Name, obstacle: err}
+}
+
+func (s *Search) sayWaiting(obstacles map[string]string) {
+	reasons := make([]string, 0, len(obstacles))
+	for _, name := range slices.Sorted(maps.Keys(obstacles)) {
+		reasons = append(reasons, name+": "+obstacles[name])
+	}
+	text := "waiting until a cluster admits this node, or every listed peer responds that it has none"
+	if s.Removed {
+		text = "this node was removed; waiting until a peer in --initial-cluster admits it again"
+	}
+	s.Log.Warn(text, slog.Any("peers", reasons))
+}

@@ -1,0 +1,74 @@
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
+)
+
+var errMismatch = errors.New("the peer has another --initial-cluster, was restored from a backup, or is still joining")
+
+var errOtherCluster = errors.New("it has another cluster than the one that removed this node; to join it, empty this node's data directory")
+
+// Called notes an authenticated caller. A member of a cluster that calls an empty node shows that the node has lost its data.
+func (g *Guard) Called(h peer.Hello) {
+	listed := func(m datadir.Member) bool { return slices.Equal(m.PeerURLs, h.URLs) }
+	if h.Cluster == 0 || len(h.URLs) == 0 || slices.ContainsFunc(g.peers, listed) {
+		return
+	}
+	select {
+	case g.callers <- datadir.Member{ID: h.Node, Name: h.URLs[0], PeerURLs: h.URLs}:
+	default: // one is enough, and members call again
+	}
+}
+
+// Discover replaces Check for a node with the state auto whose directory is datadir.Identity.Unbound. listed are
+// the peers in its flags, and former is the cluster whose data it has, or 0. The results are those of Search.Run.
+func (g *Guard) Discover(ctx context.Context, listed []datadir.Member, former uint64,
+	join func(context.Context, datadir.Member) (datadir.Identity, error),
+) (*datadir.Identity, error) {
+	s := Search{Peers: listed, Join: join, Log: g.mesh.Log}
+	if s.Removed = g.dir.Identity().Successor != ""; s.Removed {
+		s.Probe = func(ctx context.Context, m datadir.Member) Finding {
+			found, err := g.probe(ctx, m.PeerURLs, peer.NoCluster)
+			if !found.OtherCluster {
+				return Finding{Mismatch: err}
+			}
+			// The directory may have the last copy of a cluster that was lost and created again.
+			if found, err = g.probe(ctx, m.PeerURLs, former); err != nil || found.OtherCluster {
+				return Finding{Mismatch: cmp.Or(err, errOtherCluster)}
+			}
+			return Finding{HasCluster: true}
+		}
+		return s.Run(ctx)
+	}
+	if err := g.dir.MarkListed(); err != nil {
+		return nil, err
+	}
+	g.held.Store(true) // a peer with the state new must not count this node toward its majority
+	var mu sync.Mutex
+	matching := make(map[uint64]verdict)
+	s.Peers, s.Callers, s.Listen = g.peers, g.callers, g.mesh.Redial()
+	s.Probe = func(ctx context.Context, m datadir.Member) Finding {
+		v := g.judge(ctx, m)
+		if v.stance != agrees && v.stance != admits {
+			return Finding{HasCluster: v.hasCluster, Mismatch: cmp.Or(v.failure, errMismatch)}
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		matching[m.ID] = v
+		return Finding{HasCluster: v.hasCluster || v.stance == admits}
+	}
+	admitted, err := s.Run(ctx)
+	if admitted != nil || err != nil {
+		return admitted, err
+	}
+	g.held.Store(false)
+	return nil, g.adoptAddressCheck(slices.Collect(maps.Values(matching)))
+}

@@ -1,0 +1,77 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/latchkey-db/latchkey/internal/bootstrap"
+	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// errAdmitted ends a start after the directory has got another identity.
+var errAdmitted = errors.New("the cluster has admitted this node")
+
+// autopilotOf returns the membership policy of a node.
+func autopilotOf(c *config.Config, id datadir.Identity) member.Autopilot {
+	// The directory decides, because a restart may pass another token.
+	secret := cmp.Or(id.JoinSecret, id.PeerSecret)
+	from := func(token string) bool {
+		return secret == peerSecret(token, "") || secret == migratedSecret(deploymentID(token, ""))
+	}
+	return member.Autopilot{
+		Admits: c.ClusterState == config.AutoCluster, RemoveAfter: c.RemoveDeadAfter, MinMembers: c.MinMembers,
+		PublicToken: from(config.DefaultClusterToken) || from(""),
+	}
+}
+
+// discovers reports whether the node has yet to find out which member it is.
+func (n *Node) discovers() bool {
+	id := n.dir.Identity()
+	return n.auto && id.Unbound()
+}
+
+// discover returns nil if the node is to start as an initial member, and errAdmitted if it has joined a cluster.
+func (n *Node) discover(ctx context.Context, o *Options) error {
+	c, id := o.Config, n.dir.Identity()
+	ask, _, err := n.newJoiner(o, id.JoinInstance())
+	if err != nil {
+		return err
+	}
+	ask.request.Name = c.Name
+	listed := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool { return m.Name == c.Name })
+	admitted, err := n.guard.Discover(ctx, listed, n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
+		a, err := ask.member(ctx, m.PeerURLs)
+		// The text is the same in every release.
+		if refused := new(*peer.RefusedError); errors.As(err, refused) && strings.HasSuffix((*refused).Text, system.ErrFirstMember.Error()) {
+			err = bootstrap.ErrInitial
+		}
+		return a.identity(c), err
+	})
+	if err != nil {
+		return err
+	}
+	if admitted == nil {
+		n.reachMembers()
+		return nil
+	}
+	admitted.LogShards = cmp.Or(uint64(c.LogShards), admitted.LogShards)
+	n.log.Info("joined the cluster", slog.String("member_id", fmt.Sprintf("%x", admitted.NodeID)), slog.Bool("discards_old_data", id.Whole))
+	return cmp.Or(n.dir.Bind(*admitted), errAdmitted)
+}
+
+// wasRemoved reports whether the node has learned of its removal, and will ask to join again.
+func (n *Node) wasRemoved() bool { return n.auto && n.member != nil && n.member.Removed() }
+
+// startsOver reports whether a failed start is to be repeated, because the directory's identity changes.
+func (n *Node) startsOver(err error) bool {
+	return errors.Is(err, errAdmitted) || n.wasRemoved() && !n.serving
+}
