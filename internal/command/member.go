@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/natural"
 )
 
 // memberAdmin runs the subcommands of latchkey member.
@@ -104,9 +104,7 @@ func (m *memberAdmin) list(ctx context.Context) (*memberList, error) {
 		}
 		return list, err
 	})
-	slices.SortStableFunc(list.GetMembers(), func(a, b *latchkeyv1.Member) int {
-		return cmp.Or(cmp.Compare(len(a.GetName()), len(b.GetName())), cmp.Compare(a.GetName(), b.GetName()))
-	})
+	slices.SortStableFunc(list.GetMembers(), func(a, b *latchkeyv1.Member) int { return natural.Compare(a.GetName(), b.GetName()) })
 	return list, err
 }
 
@@ -142,7 +140,7 @@ func (m *memberAdmin) show(_ context.Context, list *memberList, _ []string) erro
 		if n.GetLeaving() {
 			state += ",leaving"
 		}
-		out.row(cmp.Or(n.GetName(), "-"), hexID(n), state, replicas, strings.Join(n.GetPeerUrls(), ","))
+		out.row(n.GetName(), hexID(n), state, replicas, strings.Join(n.GetPeerUrls(), ","))
 	}
 	for _, name := range list.GetExcluded() {
 		if len(membersNamed(list, name)) == 0 {

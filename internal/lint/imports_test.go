@@ -106,7 +106,7 @@ var allowed = map[string][]string{
 	"internal/backup/store":         {"internal/backup", "internal/diskspace"},
 	"internal/backup/schedule":      {"internal/backup", "internal/backup/store", "internal/periodic"},
 	"internal/backup":               {"internal/placement/shardmap", "internal/quota"},
-	"internal/command":              {"internal/backup/store", "internal/quota", "system", "internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "internal/restore", "placement", "internal/lockjson", "internal/hedge", "internal/job", "internal/kube", "internal/periodic", "internal/redact"},
+	"internal/command":              {"internal/natural", "internal/backup/store", "internal/quota", "system", "internal/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/etcdlog", "internal/etcdsnapshot", "internal/node", "internal/recovery", "internal/restore", "placement", "internal/lockjson", "internal/hedge", "internal/job", "internal/kube", "internal/periodic", "internal/redact"},
 	"internal/commit":               {"internal/delta", "internal/keys", "internal/raft", "lease", "mvcc"},
 	"internal/delta":                {"internal/keys"},
 	"internal/commitmodel":          {},
