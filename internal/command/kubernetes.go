@@ -72,9 +72,9 @@ func (h *chartHelper) prepare(ctx context.Context, args []string) error {
 	if err != nil || replicas < 1 {
 		return fmt.Errorf("REPLICAS must be a positive number; %w", errUsage)
 	}
-	return h.client.Prepare(ctx, kube.Upgrade{Name: args[0], Replicas: replicas, Log: h.log, Scale: func(ctx context.Context) error {
+	return h.client.Prepare(ctx, kube.Upgrade{Name: args[0], Replicas: replicas, Log: h.log, Scale: func(ctx context.Context, from int) error {
 		root := newRoot(h.streams)
-		root.SetArgs([]string{"member", "scale", args[0], args[1]})
+		root.SetArgs([]string{"member", "scale", args[0], args[1], "--from", strconv.Itoa(from)})
 		return root.ExecuteContext(ctx)
 	}})
 }

@@ -101,8 +101,8 @@ func TestPrepareUpgrade(t *testing.T) {
 		set.Spec.Replicas, set.Spec.UpdateStrategy.Type = test.from, test.strategy
 		c, writes := serve(t, set, nil)
 		scaled := false
-		err := c.Prepare(t.Context(), Upgrade{Name: test.name, Replicas: test.to, Log: slog.New(slog.DiscardHandler), Scale: func(context.Context) error {
-			scaled = true
+		err := c.Prepare(t.Context(), Upgrade{Name: test.name, Replicas: test.to, Log: slog.New(slog.DiscardHandler), Scale: func(_ context.Context, from int) error {
+			scaled = from == test.from
 			return errors.New("down")
 		}})
 		if scaled != test.scales || (err == nil) != test.ok || writes.String() != test.write {

@@ -17,8 +17,8 @@ type Upgrade struct {
 	// Name is the StatefulSet's name, and Replicas its size after the upgrade.
 	Name     string
 	Replicas int
-	// Scale removes the members beyond Replicas, and allows the others to join.
-	Scale func(context.Context) error
+	// Scale removes the members beyond Replicas, and allows the others to join. from is the present size.
+	Scale func(ctx context.Context, from int) error
 	Log   *slog.Logger
 }
 
@@ -42,7 +42,7 @@ func (c *Client) Prepare(ctx context.Context, u Upgrade) error {
 		return nil
 	}
 	if u.Replicas != set.Spec.Replicas && set.Spec.Replicas > 0 {
-		if err := u.Scale(ctx); err != nil {
+		if err := u.Scale(ctx, set.Spec.Replicas); err != nil {
 			return fmt.Errorf("change replicas from %d to %d, which needs a quorum and, with authentication, auth.secret: %w", set.Spec.Replicas, u.Replicas, err)
 		}
 		return nil
@@ -50,7 +50,7 @@ func (c *Client) Prepare(ctx context.Context, u Upgrade) error {
 	// This undoes an unfinished scale-down. It may fail, because the upgrade may be a repair.
 	bounded, cancel := context.WithTimeout(ctx, allowTimeout)
 	defer cancel()
-	if err := u.Scale(bounded); err != nil {
+	if err := u.Scale(bounded, set.Spec.Replicas); err != nil {
 		u.Log.WarnContext(ctx, "cannot check the members; a pod that was removed earlier waits until you run latchkey member allow", slog.String("error", err.Error()))
 	}
 	return ctx.Err()
