@@ -7,6 +7,8 @@ RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/latchkey ./cmd/lat
 
 FROM scratch
 COPY --from=build /out/latchkey /usr/local/bin/latchkey
+# Backups to S3 verify the server with these.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=65532:65532 /out/var /var/lib
 USER 65532:65532
 WORKDIR /var/lib/latchkey

@@ -11,7 +11,10 @@ x-node: &node
     LATCHKEY_DATA_DIR: /var/lib/latchkey/data
     LATCHKEY_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
     LATCHKEY_LISTEN_PEER_URLS: http://0.0.0.0:2380
-    # A service that you add later needs `etcdctl member add` and --initial-cluster-state=existing.
+    LATCHKEY_INITIAL_CLUSTER_STATE: auto
+    # Anyone who knows the token and reaches the peer port can join.
+    LATCHKEY_INITIAL_CLUSTER_TOKEN: ${LATCHKEY_INITIAL_CLUSTER_TOKEN:-latchkey-development}
+    # List every service. One that you add later joins by itself.
     LATCHKEY_INITIAL_CLUSTER: n1=http://n1:2380,n2=http://n2:2380,n3=http://n3:2380
     LATCHKEY_AUTO_COMPACTION_RETENTION: 1h
   healthcheck:

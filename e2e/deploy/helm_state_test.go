@@ -9,29 +9,29 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 )
 
-// Paths of the live objects that the chart looks up.
-const (
-	liveConfigMap   = "/api/v1/namespaces/locks/configmaps/latchkey"
-	liveSecret      = "/api/v1/namespaces/locks/secrets/latchkey-token"
-	liveClaim       = "/api/v1/namespaces/locks/persistentvolumeclaims/data-latchkey-"
-	liveStatefulSet = "/apis/apps/v1/namespaces/locks/statefulsets/latchkey"
-)
+// liveSecret is the path of the Secret that the chart looks up.
+const liveSecret = "/api/v1/namespaces/locks/secrets/latchkey-token"
 
 // discovery has the responses that Helm needs before it looks up an object.
 var discovery = map[string]string{
 	"/version": `{"major":"1","minor":"34","gitVersion":"v1.34.0"}`,
 	"/api":     `{"versions":["v1"]}`,
 	"/apis": `{"groups":[{"name":"apps","versions":[{"groupVersion":"apps/v1","version":"v1"}]},
+		{"name":"rbac.authorization.k8s.io","versions":[{"groupVersion":"rbac.authorization.k8s.io/v1","version":"v1"}]},
 		{"name":"policy","versions":[{"groupVersion":"policy/v1","version":"v1"}]}]}`,
 	"/api/v1": `{"groupVersion":"v1","resources":[{"name":"configmaps","kind":"ConfigMap","namespaced":true},
 		{"name":"secrets","kind":"Secret","namespaced":true},{"name":"services","kind":"Service","namespaced":true},
-		{"name":"persistentvolumeclaims","kind":"PersistentVolumeClaim","namespaced":true}]}`,
-	"/apis/apps/v1":   `{"groupVersion":"apps/v1","resources":[{"name":"statefulsets","kind":"StatefulSet","namespaced":true}]}`,
+		{"name":"serviceaccounts","kind":"ServiceAccount","namespaced":true}]}`,
+	"/apis/apps/v1": `{"groupVersion":"apps/v1","resources":[{"name":"statefulsets","kind":"StatefulSet","namespaced":true},
+		{"name":"deployments","kind":"Deployment","namespaced":true}]}`,
+	"/apis/rbac.authorization.k8s.io/v1": `{"groupVersion":"rbac.authorization.k8s.io/v1","resources":[
+		{"name":"roles","kind":"Role","namespaced":true},{"name":"rolebindings","kind":"RoleBinding","namespaced":true}]}`,
 	"/apis/policy/v1": `{"groupVersion":"policy/v1","resources":[{"name":"poddisruptionbudgets","kind":"PodDisruptionBudget","namespaced":true}]}`,
 }
 
@@ -54,50 +54,28 @@ func against(t *testing.T, live map[string]string) []string {
 	return []string{"--dry-run=server", "--kubeconfig=" + config, "--disable-openapi-validation", "--take-ownership"}
 }
 
-// Only an installation, or an upgrade that repairs one, lets pods with empty volumes create a cluster.
+// No values let a mere majority of empty pods create a cluster, and scaling restarts no pod.
 func TestHelmClusterState(t *testing.T) {
-	installed := template(t, "replicas=3")
-	running := func(state, status string) map[string]string {
-		return map[string]string{
-			liveConfigMap: fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","data":{"LATCHKEY_INITIAL_CLUSTER":%q,"LATCHKEY_INITIAL_CLUSTER_STATE":%q}}`,
-				installed["ConfigMap/latchkey"].Data["LATCHKEY_INITIAL_CLUSTER"], state),
-			liveStatefulSet: `{"apiVersion":"apps/v1","kind":"StatefulSet","status":{` + status + `}}`,
+	for state, auto := range map[string]bool{"auto": true, "new": true, "existing": false} {
+		objects := template(t, "clusterState="+state)
+		pod := objects[setKey].Spec.Template
+		if args := pod.Spec.Containers[0].Args; slices.Contains(args, "--initial-cluster-state=auto") != auto {
+			t.Errorf("%s: arguments %q", state, args)
+		}
+		if got := objects["ConfigMap/latchkey"].Data["LATCHKEY_INITIAL_CLUSTER_STATE"]; got != "existing" {
+			t.Errorf("%s: a pod of chart 0.1 restarts with the state %q", state, got)
+		}
+		if diff := cmp.Diff(pod, template(t, "replicas=7,clusterState="+state, "--is-upgrade")[setKey].Spec.Template); diff != "" {
+			t.Errorf("%s: scaling restarts the pods:\n%s", state, diff)
 		}
 	}
-	const claim = `{"apiVersion":"v1","kind":"PersistentVolumeClaim"}`
-	retained := map[string]string{liveClaim + "0": claim, liveClaim + "1": claim, liveClaim + "2": claim}
-	for _, test := range []struct {
-		name, values string
-		upgrade      bool
-		// live is nil if Helm has no Kubernetes API.
-		live map[string]string
-		want string
-	}{
-		{"installation", "replicas=3", false, map[string]string{}, "new"},
-		{"installation that joins", "clusterState=existing", false, nil, "existing"},
-		{"installation on retained volumes", "replicas=3", false, retained, "new"},
-		{"larger installation on retained volumes", "replicas=7", false, retained, "existing"},
-		{"upgrade without lookups", "replicas=7", true, nil, "existing"},
-		{"upgrade", "replicas=3", true, running("new", `"readyReplicas":3`), "existing"},
-		{"upgrade to seven", "replicas=7,clusterState=new", true, running("new", `"readyReplicas":3`), "existing"},
-		{"upgrade to seven during an outage", "replicas=7", true, running("new", ""), "existing"},
-		{"second upgrade during an outage", "replicas=3", true, running("existing", ""), "existing"},
-		{"upgrade before any pod has started", "replicas=3", true, running("new", ""), "new"},
-		{"upgrade before the last pod has started", "replicas=3", true, running("new", `"readyReplicas":2`), "new"},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			flags := []string{fmt.Sprint("--is-upgrade=", test.upgrade)}
-			if test.live != nil {
-				flags = append(flags, against(t, test.live)...)
-			}
-			objects := template(t, test.values, flags...)
-			if got := objects["ConfigMap/latchkey"].Data["LATCHKEY_INITIAL_CLUSTER_STATE"]; got != test.want {
-				t.Errorf("state %q, want %q", got, test.want)
-			}
-			if diff := cmp.Diff(installed["StatefulSet/latchkey"].Spec.Template, objects["StatefulSet/latchkey"].Spec.Template); diff != "" {
-				t.Errorf("the pods restart:\n%s", diff)
-			}
-		})
+}
+
+// With --reuse-values, Helm omits the defaults of values that the previous chart lacked.
+func TestHelmWithReleasedValues(t *testing.T) {
+	const absent = "auth=null,backup=null,restoreFrom=null,deadMembers=null,holdClusterVersion=null,zoneSpread=null,zoneFrom=null,helpers=null"
+	if diff := cmp.Diff(template(t, "tokenSecret=token"), template(t, "tokenSecret=token,clusterState=new,"+absent)); diff != "" {
+		t.Error(diff)
 	}
 }
 

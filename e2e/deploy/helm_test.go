@@ -4,13 +4,14 @@ package deploy
 
 import (
 	"context"
-	"fmt"
+	"encoding/base64"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"sigs.k8s.io/yaml"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
@@ -19,40 +20,8 @@ import (
 const (
 	chart     = "deploy/helm/latchkey"
 	setValues = "--set=image=latchkey:test,"
+	setKey    = "StatefulSet/latchkey"
 )
-
-type probe struct{ HTTPGet struct{ Path, Port string } }
-
-// object has the fields of any rendered object that the tests read.
-type object struct {
-	Kind      string
-	Metadata  struct{ Name string }
-	Data      map[string]string
-	Immutable bool
-	Spec      struct {
-		ServiceName              string
-		Replicas, MaxUnavailable int
-		PublishNotReadyAddresses bool
-		Template                 struct {
-			Spec struct {
-				Containers []struct {
-					Args    []string
-					EnvFrom []struct{ ConfigMapRef struct{ Name string } }
-					Env     []struct {
-						Name      string
-						ValueFrom struct{ SecretKeyRef struct{ Name, Key string } }
-					}
-					Ports []struct {
-						Name          string
-						ContainerPort int
-					}
-					VolumeMounts                                []struct{ Name, MountPath string }
-					StartupProbe, LivenessProbe, ReadinessProbe probe
-				}
-			}
-		}
-	}
-}
 
 // render lints the chart with some values and returns its objects by kind/name.
 func render(t *testing.T, values string, flags ...string) map[string]object {
@@ -74,152 +43,72 @@ func template(t *testing.T, values string, flags ...string) map[string]object {
 	return objects
 }
 
-// release runs the pods of a rendered chart.
-type release struct {
-	*network
-
-	objects map[string]object
-	// volumes are directories by volume name, and by "data/POD" for the claims.
-	volumes map[string]string
-}
-
-func newRelease(t *testing.T, values string) *release {
-	t.Helper()
-	r := &release{newNetwork(t), render(t, values), make(map[string]string)}
-	service := r.objects["StatefulSet/latchkey"].Spec.ServiceName
-	if !r.objects["Service/"+service].Spec.PublishNotReadyAddresses {
-		t.Fatalf("service %q does not publish pods that are starting", service)
+// A pod that waits for its peers is alive but not ready.
+func TestHelmProbes(t *testing.T) {
+	r := newRelease(t, "replicas=3")
+	set := r.objects[setKey].Spec
+	if budget := r.objects["PodDisruptionBudget/latchkey"].Spec; budget.MaxUnavailable != 1 || set.UpdateStrategy.Type != "OnDelete" {
+		t.Errorf("%d pods may be unavailable, and the update strategy is %q", budget.MaxUnavailable, set.UpdateStrategy.Type)
 	}
-	for i := range 4 {
-		r.hosts = append(r.hosts, fmt.Sprintf("latchkey-%d.%s.locks.svc", i, service))
-	}
-	return r
-}
-
-// start does the kubelet's work for one pod.
-func (r *release) start(pod int) (kill func()) {
-	r.t.Helper()
-	spec := r.objects["StatefulSet/latchkey"].Spec.Template.Spec.Containers[0]
-	name := fmt.Sprint("latchkey-", pod)
-	c := container{host: r.hosts[pod]}
-	for _, arg := range spec.Args {
-		c.args = append(c.args, strings.ReplaceAll(arg, "$(POD_NAME)", name))
-	}
-	for key, value := range r.objects["ConfigMap/"+spec.EnvFrom[0].ConfigMapRef.Name].Data {
-		c.env = append(c.env, key+"="+value)
-	}
-	for _, env := range spec.Env {
-		if ref := env.ValueFrom.SecretKeyRef; ref.Name != "" {
-			value := r.objects["Secret/"+ref.Name].Data[ref.Key]
-			if value == "" {
-				r.t.Fatalf("secret %v does not exist", ref)
-			}
-			c.env = append(c.env, env.Name+"="+value)
-		}
-	}
-	for _, mount := range spec.VolumeMounts {
-		volume := mount.Name
-		if volume == "data" {
-			volume += "/" + name
-		}
-		if r.volumes[volume] == "" {
-			r.volumes[volume] = r.t.TempDir()
-		}
-		c.mounts = append(c.mounts, mount.MountPath, r.volumes[volume])
-	}
-	return background(r.t, r.command(r.t.Context(), c))
-}
-
-func (r *release) probe(ctx context.Context, pod int, p probe) error {
-	for _, port := range r.objects["StatefulSet/latchkey"].Spec.Template.Spec.Containers[0].Ports {
-		if port.Name == p.HTTPGet.Port {
-			_, err := get(ctx, "http://"+r.addr(r.hosts[pod], fmt.Sprint(port.ContainerPort))+p.HTTPGet.Path)
-			return err
-		}
-	}
-	return fmt.Errorf("no port is named %q", p.HTTPGet.Port)
-}
-
-func (r *release) awaitReady(pods ...int) {
-	r.t.Helper()
-	ready := r.objects["StatefulSet/latchkey"].Spec.Template.Spec.Containers[0].ReadinessProbe
-	for _, pod := range pods {
-		eventually(r.t, func(ctx context.Context) error { return r.probe(ctx, pod, ready) })
-	}
-}
-
-func (r *release) endpoint(pod int) string { return r.addr(r.hosts[pod], "2379") }
-
-// The pods pass their probes at the right times, survive a restart, and scale as docs/install.md says.
-func TestHelm(t *testing.T) {
-	r := newRelease(t, "extraArgs={--initial-splits=m}")
-	set := r.objects["StatefulSet/latchkey"].Spec
-	if budget := r.objects["PodDisruptionBudget/latchkey"].Spec; set.Replicas != 3 || budget.MaxUnavailable != 1 {
-		t.Errorf("%d replicas, of which %d may be unavailable", set.Replicas, budget.MaxUnavailable)
+	if !r.objects["Service/"+set.ServiceName].Spec.PublishNotReadyAddresses {
+		t.Errorf("service %q does not publish pods that are starting", set.ServiceName)
 	}
 	spec := set.Template.Spec.Containers[0]
-	kill := r.start(0)
+	r.start(0)
 	for _, p := range []probe{spec.StartupProbe, spec.LivenessProbe} {
-		eventually(t, func(ctx context.Context) error { return r.probe(ctx, 0, p) })
+		eventually(t, func(ctx context.Context) error { return r.probe(ctx, r.pod(0), p) })
 	}
 	alone, cancel := context.WithTimeout(t.Context(), harness.Promptly)
 	defer cancel()
-	if r.probe(alone, 0, spec.ReadinessProbe) == nil {
+	if r.probe(alone, r.pod(0), spec.ReadinessProbe) == nil {
 		t.Error("a pod is ready without a quorum")
 	}
-	r.start(1)
-	r.start(2)
-	r.awaitReady(0, 1, 2)
-	kill()
-	takeLock(t, "--endpoints="+r.endpoint(1))
-	r.start(0)
-	r.awaitReady(0)
-
-	etcd := harness.Dial(t, r.endpoint(0))
-	defer etcd.Close()
-	eventually(t, func(ctx context.Context) error {
-		_, err := etcd.MemberAdd(ctx, []string{"http://" + r.addr(r.hosts[3], "2380")})
-		if err != nil && strings.Contains(err.Error(), "already exist") {
-			return nil // an attempt that timed out has applied
-		}
-		return err
-	})
-	scaled := render(t, "extraArgs={--initial-splits=m},replicas=4", "--is-upgrade")
-	if diff := cmp.Diff(set.Template, scaled["StatefulSet/latchkey"].Spec.Template); diff != "" {
-		t.Errorf("scaling restarts the pods:\n%s", diff)
-	}
-	scaled["Secret/latchkey-token"] = r.objects["Secret/latchkey-token"] // an upgrade looks it up
-	r.objects = scaled
-	r.start(3)
-	r.awaitReady(3)
-	takeLock(t, "--endpoints="+r.endpoint(3))
 }
 
+// The pods and the hook work with client certificates and authentication.
 func TestHelmTLS(t *testing.T) {
-	r := newRelease(t, "tls.secret=certificates,tls.clientCertAuth=true,antiAffinity=preferred")
-	dir := t.TempDir()
-	r.volumes["tls"] = dir
+	r := newRelease(t, "tls.secret=certificates,tls.clientCertAuth=true,antiAffinity=preferred,auth.secret=root")
+	dir := r.volume("Secret/certificates")
 	cert, key := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 	tool(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=latchkey",
 		"-addext", "subjectAltName=IP:127.0.0.1", "-out", cert, "-keyout", key)
 	tool(t, "cp", cert, filepath.Join(dir, "ca.crt"))
-	for pod := range 3 {
-		r.start(pod)
-	}
-	r.awaitReady(0, 1, 2)
+	r.startAll()
 	takeLock(t, "--endpoints=https://"+r.endpoint(2), "--cacert="+cert, "--cert="+cert, "--key="+key)
 	anonymous := exec.CommandContext(t.Context(), "curl", "-fsS", "--noproxy", "*", "--cacert", cert, "https://"+r.endpoint(2)+"/version")
 	if out, err := anonymous.CombinedOutput(); err == nil {
 		t.Errorf("a client without a certificate got %s", out)
 	}
+
+	config, err := transport.TLSInfo{CertFile: cert, KeyFile: key, TrustedCAFile: cert}.ClientConfig()
+	must(t, err)
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{r.endpoint(0)}, TLS: config})
+	must(t, err)
+	defer etcd.Close()
+	_, err = etcd.UserAdd(t.Context(), "root", "pass:word")
+	must(t, err)
+	_, err = etcd.UserGrantRole(t.Context(), "root", "root")
+	must(t, err)
+	_, err = etcd.AuthEnable(t.Context())
+	must(t, err)
+	must(t, r.upgrade("replicas=3")) // needs no credentials
+	if r.upgrade("replicas=2") == nil {
+		t.Fatal("the hook removed a member without credentials")
+	}
+	encode := base64.StdEncoding.EncodeToString
+	r.objects["Secret/root"] = object{Data: map[string]string{"username": encode([]byte("root")), "password": encode([]byte("pass:word"))}}
+	must(t, r.upgrade("replicas=2"))
 }
 
 func TestHelmRejectsBadValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"image=":                          "set image",
-		"image=x,replicas=0":              "replicas",
-		"image=x,antiAffinity=none":       "antiAffinity",
-		"image=x,tls.clientCertAuth=true": "requires tls.secret",
+		"image=":                                   "set image",
+		"image=x,zoneFrom=rack":                    "zoneFrom",
+		"image=x,backup.url=/backups":              "url",
+		"image=x,backup.url=s3://b,backup.claim=c": "only one of",
+		"image=x,replicas=0":                       "replicas",
+		"image=x,antiAffinity=none":                "antiAffinity",
+		"image=x,tls.clientCertAuth=true":          "requires tls.secret",
 	} {
 		out, err := exec.CommandContext(t.Context(), "helm", "template", "../../"+chart, "--set="+values).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {

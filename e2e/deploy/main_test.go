@@ -15,7 +15,10 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
+func TestMain(m *testing.M) {
+	os.Setenv("KUBECONFIG", os.DevNull) // Helm must never reach the user's own cluster
+	os.Exit(harness.Run(m))
+}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -37,22 +40,45 @@ func tool(t *testing.T, name string, args ...string) []byte {
 	return out
 }
 
-// background starts a process, and returns a function that kills it. The test's end calls that too.
-func background(t *testing.T, cmd *exec.Cmd) (kill func()) {
+// process is a program that runs in the background.
+type process struct {
+	cmd  *exec.Cmd
+	done chan struct{}
+	// out may be read after done is closed.
+	out bytes.Buffer
+}
+
+// background starts a process. The test's end kills it.
+func background(t *testing.T, cmd *exec.Cmd) *process {
 	t.Helper()
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
+	p := &process{cmd: cmd, done: make(chan struct{})}
+	cmd.Stdout, cmd.Stderr = &p.out, &p.out
 	must(t, cmd.Start())
-	kill = func() {
-		cmd.Process.Kill()
+	go func() {
+		defer close(p.done)
 		cmd.Wait()
-	}
+	}()
 	t.Cleanup(func() {
-		if kill(); t.Failed() {
-			t.Logf("%v:\n%s", cmd.Args, &out)
+		if p.stop(os.Kill); t.Failed() {
+			t.Logf("%v:\n%s", cmd.Args, &p.out)
 		}
 	})
-	return kill
+	return p
+}
+
+// stop sends a signal and waits for the exit.
+func (p *process) stop(signal os.Signal) {
+	p.cmd.Process.Signal(signal)
+	<-p.done
+}
+
+func (p *process) exited() bool {
+	select {
+	case <-p.done:
+		return true
+	default:
+		return false
+	}
 }
 
 // eventually fails the test unless fn succeeds in time.

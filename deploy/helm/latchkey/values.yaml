@@ -2,11 +2,11 @@
 image: ""
 imagePullSecrets: []
 
-# The number of nodes. To change it later, follow docs/install.md.
+# The number of nodes. `helm upgrade` adds or removes members to match it.
 replicas: 3
-# With "new", `helm install` creates a cluster, and `helm upgrade` switches to "existing". With "existing", a pod with an
-# empty volume joins after `etcdctl member add`. If you deploy with `helm template`, set "existing" once the pods are ready.
-clusterState: new
+# With "auto", pods create the cluster or join it by themselves. "new" means the same. With "existing", a pod with an
+# empty volume never creates a cluster, and joins only after `etcdctl member add`.
+clusterState: auto
 # A Secret whose key "token" holds the cluster token. If empty, the chart generates one. Set it if you deploy with `helm template`.
 tokenSecret: ""
 
@@ -15,6 +15,34 @@ tls:
   secret: ""
   # Require clients to present a certificate from ca.crt.
   clientCertAuth: false
+
+auth:
+  # A Secret with the keys "username" and "password" of a user with the root role. Once you have enabled
+  # authentication, the chart needs it to change `replicas`.
+  secret: ""
+
+# Scheduled backups. Set url or claim to turn them on.
+backup:
+  # s3://BUCKET/PREFIX, optionally with ?endpoint=URL&region=REGION.
+  url: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secret: ""
+  # An existing ReadWriteMany volume claim, which all pods mount at /var/backups/latchkey.
+  claim: ""
+  interval: 1h
+  # The number of backups to keep.
+  keep: 24
+# The backup that templates/restore.yaml restores. Set it only as docs/install.md shows, never in a release.
+restoreFrom: ""
+
+deadMembers:
+  # Remove a member that has been dead for this long, such as 1h. If empty, never.
+  removeAfter: ""
+  # Keep at least this many members.
+  minMembers: 3
+
+# Keep an upgrade reversible until you run `latchkey upgrade finalize`.
+holdClusterVersion: false
 
 # History to keep. "0" turns automatic compaction off.
 compactionRetention: 1h
@@ -32,6 +60,17 @@ resources:
 
 # "required" puts each pod on its own machine. "preferred" also fits a smaller Kubernetes cluster.
 antiAffinity: required
+# "required" leaves a pod pending rather than spread the pods unevenly over zones. Every machine then needs a zone label.
+zoneSpread: preferred
+# Where a node finds its zone. "pod" is the pod's label, which Kubernetes sets from version 1.35. "node" is the machine's
+# label, which works on every version but creates a ClusterRole. "none" sets no zone.
+zoneFrom: pod
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+
+# The pods of the updater and of the upgrade hook.
+helpers:
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+  podAnnotations: {}

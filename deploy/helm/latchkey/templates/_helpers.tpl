@@ -21,3 +21,106 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "latchkey.domain" -}}
 {{ include "latchkey.name" . }}-peers.{{ .Release.Namespace }}.svc
 {{- end -}}
+
+{{- define "latchkey.tokenSecret" -}}
+{{ .Values.tokenSecret | default (printf "%s-token" (include "latchkey.name" .)) | quote }}
+{{- end -}}
+
+{{/* Changes whenever the StatefulSet's spec does. */}}
+{{- define "latchkey.digest" -}}
+{{ include "latchkey.statefulSetSpec" . | sha256sum | trunc 16 }}
+{{- end -}}
+
+{{/* The settings of every pod. */}}
+{{- define "latchkey.pod" -}}
+# Service links would add LATCHKEY_* variables, which the server reads as settings.
+enableServiceLinks: false
+automountServiceAccountToken: false
+imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 2 }}
+nodeSelector: {{- toYaml .Values.nodeSelector | nindent 2 }}
+tolerations: {{- toYaml .Values.tolerations | nindent 2 }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- end -}}
+
+{{/* The settings of every container. */}}
+{{- define "latchkey.container" -}}
+image: {{ required "set image to one that you built from the Dockerfile" .Values.image | quote }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end -}}
+
+{{/* The labels of the other pods. The Services and the disruption budget must not select them. */}}
+{{- define "latchkey.helperLabels" -}}
+app.kubernetes.io/name: latchkey-helper
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "latchkey.helperResources" -}}
+{{ (.Values.helpers).resources | default (dict "requests" (dict "cpu" "10m" "memory" "64Mi")) | toJson }}
+{{- end -}}
+
+{{/* The service account's credentials, as a volume that only some containers mount. */}}
+{{- define "latchkey.accountVolume" -}}
+- name: account
+  projected:
+    sources:
+      - serviceAccountToken: {path: token}
+      - configMap: {name: kube-root-ca.crt}
+      - downwardAPI:
+          items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]
+{{- end -}}
+
+{{/* Spreads the pods that match .selector over machines and zones. */}}
+{{- define "latchkey.spread" -}}
+{{- $labels := fromYaml .selector | toJson -}}
+topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: {{ eq (.Values.zoneSpread | default "preferred") "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
+    labelSelector:
+      matchLabels: {{ $labels }}
+affinity:
+  podAntiAffinity:
+    {{- if eq .Values.antiAffinity "required" }}
+    requiredDuringSchedulingIgnoredDuringExecution:
+      - topologyKey: kubernetes.io/hostname
+        labelSelector:
+          matchLabels: {{ $labels }}
+    {{- end }}
+    preferredDuringSchedulingIgnoredDuringExecution:
+      {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: {{ . }}
+          labelSelector:
+            matchLabels: {{ $labels }}
+      {{- end }}
+{{- end -}}
+
+{{/* The spec of a data volume's claim. */}}
+{{- define "latchkey.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.storage.className }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests: {storage: {{ quote .Values.storage.size }}}
+{{- end -}}
+
+{{/* The value of --initial-cluster. */}}
+{{- define "latchkey.members" -}}
+{{- $name := include "latchkey.name" . }}
+{{- $members := list }}
+{{- range until (int .Values.replicas) }}
+{{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . (include "latchkey.scheme" $) $name . (include "latchkey.domain" $)) }}
+{{- end }}
+{{- join "," $members }}
+{{- end -}}

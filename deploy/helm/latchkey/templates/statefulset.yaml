@@ -1,19 +1,31 @@
-{{- $name := include "latchkey.name" . }}
-{{- $scheme := include "latchkey.scheme" . }}
-{{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "latchkey.domain" .) }}
 {{- if and .Values.tls.clientCertAuth (not .Values.tls.secret) }}
 {{- fail "tls.clientCertAuth requires tls.secret" }}
+{{- end }}
+{{- if and (.Values.backup).url (.Values.backup).claim }}
+{{- fail "set only one of backup.url and backup.claim" }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ include "latchkey.name" . }}
   labels: {{- include "latchkey.labels" . | nindent 4 }}
-spec:
+  annotations:
+    latchkey/digest: {{ include "latchkey.digest" . | quote }}
+spec: {{- include "latchkey.statefulSetSpec" . }}
+
+{{- define "latchkey.statefulSetSpec" }}
+{{- $name := include "latchkey.name" . }}
+{{- $scheme := include "latchkey.scheme" . }}
+{{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "latchkey.domain" .) }}
+{{- /* After --reuse-values, the values that chart 0.1 lacked have no defaults. */}}
+{{- $backup := .Values.backup | default dict }}
+{{- $zoneFrom := .Values.zoneFrom | default "pod" }}
   serviceName: {{ $name }}-peers
   replicas: {{ .Values.replicas }}
-  # No pod is ready until a quorum runs. Updates still replace one pod at a time.
+  # No pod is ready until a quorum runs.
   podManagementPolicy: Parallel
+  # The updater replaces the pods. Kubernetes would take one even while another is down.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 10
   selector:
     matchLabels: {{- include "latchkey.selector" . | nindent 6 }}
@@ -22,38 +34,26 @@ spec:
       labels: {{- include "latchkey.labels" . | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
-      # Service links would add LATCHKEY_* variables, which the server reads as settings.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
-      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      affinity:
-        podAntiAffinity:
-          {{- if eq .Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "latchkey.selector" . | nindent 18 }}
-          {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: {{ . }}
-                labelSelector:
-                  matchLabels: {{- include "latchkey.selector" $ | nindent 20 }}
-            {{- end }}
+      {{- include "latchkey.pod" . | nindent 6 }}
+      {{- include "latchkey.spread" (dict "Values" .Values "selector" (include "latchkey.selector" .)) | nindent 6 }}
+      {{- if eq $zoneFrom "node" }}
+      serviceAccountName: {{ $name }}
+      initContainers:
+        - name: zone
+          {{- include "latchkey.container" . | nindent 10 }}
+          args: [kubernetes, zone, $(NODE_NAME), /etc/latchkey/zone/name, --service-account=/etc/latchkey/account]
+          env:
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: account, mountPath: /etc/latchkey/account, readOnly: true}
+            - {name: zone, mountPath: /etc/latchkey/zone}
+      {{- end }}
       containers:
         - name: latchkey
-          image: {{ required "set image to one that you built from the Dockerfile" .Values.image | quote }}
+          {{- include "latchkey.container" . | nindent 10 }}
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/latchkey/data
@@ -64,6 +64,24 @@ spec:
             - --initial-advertise-peer-urls={{ $url }}:2380
             - --auto-compaction-retention={{ .Values.compactionRetention }}
             - --log-format=json
+            {{- if ne .Values.clusterState "existing" }}
+            - --initial-cluster-state=auto
+            {{- end }}
+            {{- if eq $zoneFrom "node" }}
+            - --zone-file=/etc/latchkey/zone/name
+            {{- end }}
+            {{- if .Values.holdClusterVersion }}
+            - --hold-cluster-version
+            {{- end }}
+            {{- with (.Values.deadMembers).removeAfter }}
+            - --remove-dead-members-after={{ . }}
+            - --min-members={{ $.Values.deadMembers.minMembers | default 3 }}
+            {{- end }}
+            {{- if or $backup.url $backup.claim }}
+            - {{ printf "--backup-url=%s" ($backup.url | default "/var/backups/latchkey") | quote }}
+            - --backup-interval={{ $backup.interval | default "1h" }}
+            - --backup-keep={{ $backup.keep | default 24 }}
+            {{- end }}
             {{- if .Values.tls.secret }}
             - --cert-file=/etc/latchkey/tls/tls.crt
             - --key-file=/etc/latchkey/tls/tls.key
@@ -82,13 +100,21 @@ spec:
             {{- end }}
           envFrom:
             - configMapRef: {name: {{ $name }}}
+            {{- with $backup.secret }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - name: LATCHKEY_INITIAL_CLUSTER_TOKEN
               valueFrom:
-                secretKeyRef: {name: {{ .Values.tokenSecret | default (printf "%s-token" $name) | quote }}, key: token}
+                secretKeyRef: {name: {{ include "latchkey.tokenSecret" . }}, key: token}
+            {{- if eq $zoneFrom "pod" }}
+            - name: LATCHKEY_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -107,24 +133,31 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/latchkey}
             {{- if .Values.tls.secret }}
             - {name: tls, mountPath: /etc/latchkey/tls, readOnly: true}
-      volumes:
-        - name: tls
-          secret: {secretName: {{ quote .Values.tls.secret }}, defaultMode: 288} # 0440
             {{- end }}
+            {{- if $backup.claim }}
+            - {name: backups, mountPath: /var/backups/latchkey}
+            {{- end }}
+            {{- if eq $zoneFrom "node" }}
+            - {name: zone, mountPath: /etc/latchkey/zone, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- with .Values.tls.secret }}
+        - name: tls
+          secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
+        {{- end }}
+        {{- with $backup.claim }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- if eq $zoneFrom "node" }}
+        - {name: zone, emptyDir: {}}
+        {{- include "latchkey.accountVolume" . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ quote .Values.storage.size }}}
+      spec: {{- include "latchkey.claim" . | nindent 8 }}
+{{- end }}

@@ -1,0 +1,68 @@
+{{- /* These objects fill the volumes before an installation, and are no part of a release. See docs/install.md. */}}
+{{- if .Values.restoreFrom }}
+{{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}
+{{- fail "restoreFrom is only for helm template --show-only templates/restore.yaml; see docs/install.md" }}
+{{- end }}
+{{- $labels := printf "%s\napp.kubernetes.io/component: restore" (include "latchkey.helperLabels" .) }}
+{{- range until (int .Values.replicas) }}
+{{- $pod := printf "%s-%d" (include "latchkey.name" $) . }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-{{ $pod }}
+  labels: {{- include "latchkey.selector" $ | nindent 4 }}
+spec: {{- include "latchkey.claim" $ | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $pod }}-restore
+  labels: {{- $labels | nindent 4 }}
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+      annotations: {{ toJson $.Values.helpers.podAnnotations }}
+    spec:
+      {{- include "latchkey.pod" $ | nindent 6 }}
+      # A volume may stay on the machine or in the zone of its first pod.
+      {{- include "latchkey.spread" (dict "Values" $.Values "selector" $labels) | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: restore
+          {{- include "latchkey.container" $ | nindent 10 }}
+          resources: {{- toYaml $.Values.resources | nindent 12 }}
+          args:
+            - snapshot
+            - restore
+            - {{ quote $.Values.restoreFrom }}
+            - --name={{ $pod }}
+            - --data-dir=/var/lib/latchkey/data
+            - --initial-advertise-peer-urls={{ include "latchkey.scheme" $ }}://{{ $pod }}.{{ include "latchkey.domain" $ }}:2380
+            - --initial-cluster={{ include "latchkey.members" $ }}
+            - --initial-cluster-token-file=/etc/latchkey/token/token
+          {{- with $.Values.backup.secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/latchkey}
+            - {name: token, mountPath: /etc/latchkey/token, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+            {{- if $.Values.backup.claim }}
+            - {name: backups, mountPath: /var/backups/latchkey, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: data
+          persistentVolumeClaim: {claimName: data-{{ $pod }}}
+        - name: token
+          secret: {secretName: {{ include "latchkey.tokenSecret" $ }}, defaultMode: 288} # 0440
+        - {name: tmp, emptyDir: {}}
+        {{- with $.Values.backup.claim }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,95 @@
+//go:build integration && deploy
+
+package deploy
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+// admin runs a subcommand against the first pod.
+func (r *podRunner) admin(args ...string) string {
+	r.t.Helper()
+	bin, err := harness.Server()
+	must(r.t, err)
+	return string(tool(r.t, bin, append(args, "--endpoints="+r.endpoint(0))...))
+}
+
+// awaitZones waits until the cluster knows of nodes in all three zones.
+func (r *podRunner) awaitZones() {
+	r.t.Helper()
+	eventually(r.t, func(context.Context) error {
+		status := r.admin("placement", "status")
+		if !strings.Contains(status, "zone-0") || !strings.Contains(status, "zone-1") || !strings.Contains(status, "zone-2") {
+			return errors.New("a zone is missing:\n" + status)
+		}
+		return nil
+	})
+}
+
+// awaitBackup waits for a scheduled backup that began after the call, and returns its path in a pod.
+func (r *podRunner) awaitBackup() string {
+	r.t.Helper()
+	list := func() []string {
+		paths, err := filepath.Glob(filepath.Join(r.volume("backups"), "*.db.sha256"))
+		return harness.Must(r.t, paths, err)
+	}
+	old := list()
+	var fresh []string
+	eventually(r.t, func(context.Context) error {
+		// The first new backup may have been in flight.
+		if fresh = slices.DeleteFunc(list(), func(path string) bool { return slices.Contains(old, path) }); len(fresh) < 2 {
+			return errors.New("no new backup")
+		}
+		return nil
+	})
+	return "/var/backups/latchkey/" + strings.TrimSuffix(filepath.Base(slices.Max(fresh)), ".sha256")
+}
+
+// Under lock load, a release grows, shrinks, loses a volume, is upgraded and is restored from a scheduled backup.
+func TestHelmLifecycle(t *testing.T) {
+	r := newRelease(t, "replicas=1,extraArgs={--initial-splits=m},backup.claim=backups,backup.interval=2s")
+	r.startAll()
+	l := &load{podRunner: r.podRunner}
+	l.start()
+	l.check(t, 1)
+	for _, values := range []string{"replicas=3", "replicas=7", "replicas=3"} {
+		must(t, r.upgrade(values))
+		l.check(t, r.replicas())
+	}
+	r.awaitZones()
+
+	// The pod that created the cluster is the likeliest to create another.
+	r.loseVolume(0)
+	r.startAll()
+	l.check(t, 3)
+
+	must(t, r.upgrade("holdClusterVersion=true,deadMembers.removeAfter=1h"))
+	for i := 2; i >= 0; i-- {
+		r.stop(i, syscall.SIGTERM)
+		r.startAll()
+	}
+	l.check(t, 3)
+
+	backedUp := l.writes()
+	backup := r.awaitBackup()
+	l.stop()
+	l.written = backedUp
+	jobs := template(t, r.values+",restoreFrom="+backup, "--show-only=templates/restore.yaml")
+	for i := range 3 {
+		r.loseVolume(i)
+	}
+	for i := range 3 {
+		must(t, r.runJob(jobs["Job/"+podName(i)+"-restore"]))
+	}
+	r.startAll()
+	l.start()
+	l.check(t, 3)
+}
