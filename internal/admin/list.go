@@ -7,6 +7,7 @@ import (
 	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/natural"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/system"
@@ -70,7 +71,7 @@ func (s *Service) list() *latchkeyv1.ListShardsResponse {
 			shard.Replicas = append(shard.Replicas, replica)
 		}
 		slices.SortFunc(shard.Replicas, func(a, b *latchkeyv1.Replica) int {
-			return cmp.Or(cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetMemberId(), b.GetMemberId()))
+			return cmp.Or(natural.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetMemberId(), b.GetMemberId()))
 		})
 		if local := layout.Shards[r.Shard]; local != nil {
 			if node, ok := record.Replicas[local.Replica().Leader().ReplicaID]; ok {

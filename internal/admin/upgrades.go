@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/natural"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -98,7 +99,7 @@ func (u *upgrades) askAll(ctx context.Context, announce uint32) *latchkeyv1.Upgr
 		members[i].Announced = state.Nodes[n.ID].Version
 	}
 	slices.SortFunc(members, func(a, b *latchkeyv1.MemberVersion) int {
-		return cmp.Or(cmp.Compare(len(a.GetName()), len(b.GetName())), cmp.Compare(a.GetName(), b.GetName()))
+		return natural.Compare(a.GetName(), b.GetName())
 	})
 	return &latchkeyv1.UpgradeStatus{ClusterVersion: state.Cluster.Version, Members: members, Stale: !current}
 }

@@ -1,15 +1,18 @@
 package driver
 
 import (
-	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/health"
+	"github.com/latchkey-db/latchkey/internal/natural"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -39,7 +42,27 @@ func (d *Driver) Status(ctx context.Context, wait time.Duration) *latchkeyv1.Pla
 	}
 	status := d.status()
 	status.Stale = true
+	status.Warnings = slices.Insert(status.Warnings, 0, explainStale(status))
 	return status
+}
+
+// explainStale says why a node does not reach the driver, which runs on the system shard's leader.
+func explainStale(status *latchkeyv1.PlacementStatus) string {
+	var voters int
+	var down []string
+	for _, n := range status.GetNodes() {
+		if n.GetRole() == "learner" {
+			continue
+		}
+		if voters++; n.GetState() != "up" {
+			down = append(down, n.GetName())
+		}
+	}
+	if up := voters - len(down); up <= voters/2 {
+		return fmt.Sprintf("the system shard has no quorum: %s hears from %d of %d voters and needs %d, so no replica can move; "+
+			"start or reconnect %s, or see latchkey recover --help if they are lost", status.GetDriver(), up, voters, voters/2+1, strings.Join(down, ","))
+	}
+	return status.GetDriver() + " reaches no leader of the system shard, which runs the driver; latchkey check shows the cause"
 }
 
 // status returns this node's view and plan.
@@ -54,6 +77,9 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		},
 		Driver: view.Name(d.c.Cluster.MemberID()), Shards: small(len(view.Shards)), Running: d.running(state, view), Warnings: plan.Warnings,
 	}
+	for _, risk := range health.ZoneRisks(state) {
+		status.Warnings = append(status.Warnings, risk.GetText()+"; "+risk.GetRemedy())
+	}
 	if !state.Places() {
 		status.Warnings = append(status.Warnings, "a node runs an older version or has never started, so the states of the nodes are unknown")
 	}
@@ -62,7 +88,7 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		node.Copyset = small(1 + slices.IndexFunc(plan.Copysets, func(set []uint64) bool { return slices.Contains(set, node.GetMemberId()) }))
 		status.Nodes = append(status.Nodes, node)
 	}
-	slices.SortStableFunc(status.Nodes, func(a, b *latchkeyv1.PlacementNode) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	slices.SortStableFunc(status.Nodes, func(a, b *latchkeyv1.PlacementNode) int { return natural.Compare(a.GetName(), b.GetName()) })
 	for i := range view.Shards {
 		s := &view.Shards[i]
 		if view.UnderReplicated(s) {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/internal/natural"
 )
 
 // ErrUnsafe is returned for a change that cannot finish, or would lose a quorum, with the nodes that are up.
@@ -79,6 +81,6 @@ func (c *Cluster) names(nodes []uint64) string {
 	for i, n := range nodes {
 		names[i] = c.Name(n)
 	}
-	slices.Sort(names)
+	slices.SortFunc(names, natural.Compare)
 	return strings.Join(names, ",")
 }
