@@ -38,7 +38,8 @@ type Cluster struct {
 	holding atomic.Bool
 	// firstRevision is Config.FirstRevision.
 	firstRevision func() int64
-	// factor, restored and plan are Config's.
+	// zones, factor, restored and plan are Config's.
+	zones    func(context.Context) map[uint64]string
 	factor   int
 	restored bool
 	plan     backup.Plan
@@ -70,6 +71,9 @@ type Config struct {
 	FirstRevision func() int64
 	// Factor is the replication factor of a cluster that this node proposes to create; 0 for every node.
 	Factor int
+	// Zones, unless nil, returns the known zones of the first nodes before this node proposes a cluster with a Factor.
+	// It may wait briefly.
+	Zones func(context.Context) map[uint64]string
 	// Restored says that each first node has loaded all shards from a backup, so all start with a replica.
 	Restored bool
 	// Plan is the placement of a restored cluster. A factor in it overrides Factor and Restored.
@@ -81,7 +85,7 @@ func Start(c Config) (*Cluster, error) {
 	cluster := &Cluster{
 		machine: c.Machine, counter: &counter{machine: c.Machine}, raising: make(chan struct{}, 1),
 		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
-		factor: c.Factor, restored: c.Restored, plan: c.Plan,
+		zones: c.Zones, factor: c.Factor, restored: c.Restored, plan: c.Plan,
 	}
 	if c.Plan.Placement.Factor != 0 {
 		cluster.factor = 0
@@ -110,6 +114,9 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 		p, err := newBootstrap(nodes, c.first, splits)
 		if err != nil {
 			return nil, err
+		}
+		if c.factor != 0 && c.zones != nil {
+			p.locate(c.zones(ctx))
 		}
 		if c.factor != 0 {
 			if err := p.place(c.factor, c.restored); err != nil {

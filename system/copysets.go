@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/placement/planner"
 )
 
-// place gives a new cluster its replication factor. The nodes form disjoint copysets of that size in the
-// order of their names, and the last copyset also takes the leftover nodes. Each shard goes to the copyset
-// with the fewest shards per node, and rotates over that copyset's nodes.
+// place gives a new cluster its replication factor. planner.Initial gets the nodes in the order of their names.
 //
 // With everywhere, all nodes keep their replicas, and the placement driver drops the surplus later.
 func (b *bootstrap) place(factor int, everywhere bool) error {
@@ -27,23 +27,23 @@ func (b *bootstrap) place(factor int, everywhere bool) error {
 	nodes := slices.SortedFunc(slices.Values(b.Nodes), func(x, y NodeRecord) int {
 		return cmp.Or(cmp.Compare(len(x.Name), len(y.Name)), cmp.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
 	})
-	copysets := slices.Collect(slices.Chunk(nodes, factor))[:len(nodes)/factor]
-	copysets[len(copysets)-1] = nodes[(len(copysets)-1)*factor:]
-	shards := make([]int, len(copysets))
-	for i := range b.Shards {
-		at := 0
-		for j := range copysets {
-			if shards[j]*len(copysets[at]) < shards[at]*len(copysets[j]) {
-				at = j
-			}
-		}
+	cluster := planner.Cluster{Factor: factor}
+	for _, n := range nodes {
+		cluster.Nodes = append(cluster.Nodes, planner.Node{ID: n.ID, Zone: n.Zone})
+	}
+	for i, holders := range planner.Initial(&cluster, len(b.Shards)) {
 		replicas := make(map[uint64]uint64, factor)
-		for j := range factor {
-			node := copysets[at][(shards[at]*factor+j)%len(copysets[at])].ID
+		for _, node := range holders {
 			replicas[all.replicaOn(node)] = node
 		}
-		shards[at]++
 		b.Shards[i].Replicas, b.Shards[i].Born = replicas, maps.Clone(replicas)
 	}
 	return nil
+}
+
+// locate records the nodes' zones. Only a cluster that starts with a factor may have them from the start.
+func (b *bootstrap) locate(zones map[uint64]string) {
+	for i := range b.Nodes {
+		b.Nodes[i].Zone = zones[b.Nodes[i].ID]
+	}
 }

@@ -78,6 +78,7 @@ type Member struct {
 func New(c Config) (*Member, error) {
 	id := c.Identity()
 	m := &Member{c: c, log: c.Log, Roster: newRoster(id, datadir.Member{ID: id.NodeID, Name: c.Name, PeerURLs: c.PeerURLs})}
+	m.Roster.zone = c.Zone
 	var err error
 	if m.Roster.system, err = system.Open(c.Storage.DB, raft.Prefix(placement.SystemShard, m.Roster.replica)); err != nil {
 		return nil, err

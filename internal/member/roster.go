@@ -35,6 +35,8 @@ type Roster struct {
 	system *system.Machine
 	// instance is that of this node's directory.
 	instance string
+	// zone is this node's failure domain.
+	zone string
 
 	mu sync.Mutex
 	// newer are nodes that this one does not know and that have proved to know more of the members than it does, by id;
@@ -43,6 +45,8 @@ type Roster struct {
 	// refusals holds the nodes of which this one is no part of the cluster; protected by
 	// mu.
 	refusals map[uint64]bool
+	// zones are those that the other first nodes gave in their handshakes; protected by mu.
+	zones map[uint64]string
 }
 
 var _ leadership.Members = (*Roster)(nil)
@@ -56,7 +60,7 @@ func newRoster(id datadir.Identity, alone datadir.Member) *Roster {
 	}
 	return &Roster{
 		self: id.NodeID, instance: id.Instance, replica: ReplicaIn(id), joined: id.Replica != 0, first: first,
-		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool),
+		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool), zones: make(map[uint64]string),
 	}
 }
 
@@ -216,7 +220,7 @@ func (r *Roster) URLs(node uint64) []string {
 // Says is what this node says of the members to another.
 func (r *Roster) Says(other uint64) peer.Membership {
 	state := r.system.State()
-	return peer.Membership{Version: state.Cluster.Members, URLs: state.Nodes[r.self].PeerURLs, Other: state.Nodes[other].Instance}
+	return peer.Membership{Version: state.Cluster.Members, URLs: state.Nodes[r.self].PeerURLs, Zone: r.zone, Other: state.Nodes[other].Instance}
 }
 
 // Admit judges another node. A node that was announced with another data directory is
@@ -234,10 +238,14 @@ func (r *Roster) Admit(h peer.Hello) error {
 		return fmt.Errorf("%w: %s", peer.ErrBarred, OtherDirectory)
 	case err != nil:
 		return fmt.Errorf("node %x is not a member of the cluster; start a newly added member with an empty directory and --initial-cluster-state=existing", h.Node)
-	case newer:
-		r.mu.Lock()
-		defer r.mu.Unlock()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if newer {
 		r.newer[h.Node] = h
+	}
+	if slices.Contains(self.First, h.Node) {
+		r.zones[h.Node] = h.Zone
 	}
 	return nil
 }

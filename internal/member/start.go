@@ -29,7 +29,7 @@ func (m *Member) StartSystem() (err error) {
 	m.Cluster, err = system.Start(system.Config{
 		Host: m.SystemHost, Machine: m.Roster.system, Self: m.Roster.self, ReplicaID: m.Roster.replica, HoldVersion: m.c.HoldVersion,
 		Members: first, Targets: targets(systemHost, first), Timeout: m.c.Timeout, FirstRevision: m.c.FirstRevision,
-		Factor: m.c.Factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
+		Zones: m.awaitZones, Factor: m.c.Factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
 		Witness: func(ctx context.Context, node uint64) (raft.Voted, error) {
 			return remote.Witness(ctx, m.Network, node)

@@ -70,6 +70,8 @@ type Membership struct {
 	Version uint64 `json:"members,omitempty"`
 	// URLs are where it is reached.
 	URLs []string `json:"urls,omitempty"`
+	// Zone is its failure domain, if it has one.
+	Zone string `json:"zone,omitempty"`
 	// Other is the instance of the data directory of the node that it talks to, empty if it does not know that one.
 	Other string `json:"other,omitempty"`
 	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs an earlier release.

@@ -23,11 +23,14 @@ func (p *planning) chooseCopysets() {
 		zones[p.Node(n).Zone] = true
 	}
 	for _, set := range p.Copysets {
-		if len(zones) > 1 && len(set) >= p.Factor && p.Factor > 2 && slices.Max(p.spread(set)) > (p.Factor-1)/2 {
+		if len(zones) > 1 && len(set) >= p.Factor && p.Factor > 2 && p.exposed(set) {
 			p.warnf("the shards on %s lose their quorum if one zone fails; add, start or undrain nodes in other zones", p.names(set))
 		}
 	}
 }
+
+// exposed reports whether a shard on a set of nodes loses its quorum with one zone. The set must not be empty.
+func (p *planning) exposed(set []uint64) bool { return slices.Max(p.spread(set)) > (p.Factor-1)/2 }
 
 // fits reports whether copysets have exactly the usable nodes, in groups of the right sizes.
 func (p *planning) fits(copysets [][]uint64) bool {

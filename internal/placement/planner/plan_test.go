@@ -110,6 +110,7 @@ func TestPlans(t *testing.T) {
 			c.zones("abcc")
 			c.Shards[0].Move = Move{From: 2, To: 4, Recent: true}
 		}, []string{"move 2 *>2: the replicas can be spread over more zones$"}},
+		{"a zone repair does not wait", cluster(4, a), func(c *Cluster) { c.zones("aabc"); c.Settled = false }, []string{"move 2 2>4: *more zones$"}},
 		{"too few zones", cluster(3, a), func(c *Cluster) { c.zones("aab") }, []string{"the shards on n1,n2,n3 lose their quorum"}},
 		{"alignment", cluster(6, a, b, []uint64{1, 2, 4}), nil, []string{"move 4 4>3: the shard belongs on the copyset n1,n2,n3$"}},
 		{"new nodes are filled", cluster(6, a, a), nil, []string{"move 2 2>4: the copyset n4,n5,n6 carries 100% less*n1,n2,n3$"}},

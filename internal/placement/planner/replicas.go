@@ -174,8 +174,12 @@ func (p *planning) align(s *placed) (step Step, needed bool) {
 	if len(surplus) == 0 || len(s.target) < p.Factor {
 		return step, false
 	}
+	// A shard that one zone can stop does not wait for the rest of the cluster, and gains a new zone first.
+	urgent := p.exposed(s.Holders) && !p.exposed(s.target)
 	if len(missing) > 0 {
-		step.To = slices.MinFunc(missing, func(a, b uint64) int { return cmp.Compare(rank(s.reverses(a)), rank(s.reverses(b))) })
+		step.To = slices.MinFunc(missing, func(a, b uint64) int {
+			return cmp.Or(rank(urgent)*cmp.Compare(p.sameZone(s.Holders, a), p.sameZone(s.Holders, b)), cmp.Compare(rank(s.reverses(a)), rank(s.reverses(b))))
+		})
 	}
 	// The replica that shares its zone with most others goes first, and the leader last.
 	with := replaced(s.Holders, 0, step.To)
@@ -194,7 +198,7 @@ func (p *planning) align(s *placed) (step Step, needed bool) {
 	default:
 		step.Reason = "the shard belongs on the copyset " + p.names(p.Copysets[s.home])
 	}
-	step.Wait = cmp.Or(p.unsettled(), p.unhealthy(s.Shard), when(s.Move.Backoff, "its last move was cancelled recently"),
+	step.Wait = cmp.Or(when(!urgent || p.Resharding, p.unsettled()), p.unhealthy(s.Shard), when(s.Move.Backoff, "its last move was cancelled recently"),
 		when(s.reverses(step.To) && !spreads, "the step would reverse a recent move"))
 	return step, true
 }
