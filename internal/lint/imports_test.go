@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 
 	"internal/accept": {},
 	"internal/member": {
-		"internal/health", "internal/backup", "internal/tenant", "internal/delivery", "internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
+		"internal/natural", "internal/health", "internal/backup", "internal/tenant", "internal/delivery", "internal/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/periodic", "internal/placement/driver",
 		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/relay",
 		"internal/remote", "internal/replicas", "lock", "lock/deadlock", "placement", "router", "shard",
 		"system",

@@ -3,8 +3,10 @@ package member
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/natural"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/periodic"
 )
@@ -30,13 +32,27 @@ func sayWaiting(ctx context.Context, say func()) (stop func()) {
 // SayWaitingForQuorum periodically logs the members that a network does not reach, until stop is called.
 func (m *Member) SayWaitingForQuorum(ctx context.Context, network peer.Network) (stop func()) {
 	return sayWaiting(ctx, func() {
-		nodes := m.Roster.Nodes()
+		nodes, voters := m.Roster.Nodes(), m.Roster.Voters()
 		var unreached []string
+		var reached int
 		for _, id := range nodes {
 			if _, ok := network.ReachedFor(id); !ok && id != m.Roster.self {
 				unreached = append(unreached, m.Roster.Name(id))
+			} else if slices.Contains(voters, id) {
+				reached++
 			}
 		}
-		m.log.Warn("waiting for a quorum", slog.Int("nodes", len(nodes)), slog.Any("unreached", unreached))
+		attrs := []any{slog.Int("nodes", len(nodes))}
+		if len(unreached) > 0 {
+			slices.SortFunc(unreached, natural.Compare)
+			attrs = append(attrs, slog.Any("unreached", unreached))
+		}
+		if reached > len(voters)/2 {
+			attrs = append(attrs, slog.Any("registered_peer_urls", m.Roster.URLs(m.Roster.self)), slog.String("hint", unreachableHint))
+		}
+		m.log.Warn("waiting for a quorum", attrs...)
 	})
 }
+
+const unreachableHint = "this node reaches a majority, but the other members may not reach it at its registered peer URLs; " +
+	"if its address has changed, run etcdctl member update (see Move a node in docs/operations.md), and otherwise check their logs"

@@ -57,10 +57,7 @@ func (m *Mesh) secure(conn net.Conn) error {
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) {
 		return err // a failure here is a TCP health check, or shutdown
 	}
-	m.rejections.Do(func() {
-		m.cfg.Log.Warn("rejected a peer's TLS connection; check its certificate",
-			slog.Any("address", conn.RemoteAddr()), slog.String("error", err.Error()))
-	})
+	m.logFailedTLS(conn, err)
 	return err
 }
 

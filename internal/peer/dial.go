@@ -63,7 +63,7 @@ func (m *Mesh) openAt(ctx context.Context, u string, g greeting) (*channel, erro
 	ch.ctx, ch.cancel = context.WithCancelCause(ctx)
 	ch.unhook = context.AfterFunc(m.ctx, func() { ch.cancel(errClosed) })
 	ch.silence = time.AfterFunc(m.cfg.handshake(), func() { ch.cancel(errSlow) })
-	err = m.connect(ch, e, g)
+	err = withAdvice(m.connect(ch, e, g))
 	if err != nil && ch.ctx.Err() != nil {
 		err = context.Cause(ch.ctx)
 	}

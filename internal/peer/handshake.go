@@ -240,6 +240,7 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 		return nil, err
 	}
 	if string(first) != preface {
+		m.logUnexpectedTLS(conn, first)
 		return nil, errProtocol
 	}
 	var o opening

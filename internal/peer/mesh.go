@@ -320,6 +320,10 @@ func (r *reporter) over() {
 func (r *reporter) report(err error) {
 	var refused *RefusedError
 	key := "unreachable"
+	// A peer that was down may return with a TLS fault, which needs a line of its own.
+	if advised, ok := errors.AsType[*advisedError](err); ok {
+		key = advised.advice
+	}
 	if errors.As(err, &refused) {
 		key = string(refused.Kind) + refused.Text
 	}
