@@ -120,7 +120,7 @@ func TestKubernetesRepair(t *testing.T) {
 }
 
 // Changing replicas is the whole procedure: with a new image, in a rollback, and on retained volumes.
-// The test ends with the restore of docs/install.md.
+// The test ends with the volume replacement and the restore of docs/install.md.
 func TestKubernetesScaling(t *testing.T) {
 	const values = "--set image=current,zoneFrom=node,zoneSpread=required,backup.claim=backups,backup.interval=5s,extraArgs={--replication-factor=3,--initial-splits=m}"
 	k := newKubelet(t)
@@ -135,6 +135,10 @@ func TestKubernetesScaling(t *testing.T) {
 	k.requireImage("current", 3)
 	l.check(t, 3)
 	k.run(helmUpgrade + "--set replicas=4 --wait")
+	l.check(t, 4)
+	delete(k.volumes, "data-latchkey-1")
+	k.run("kubectl delete pvc/data-latchkey-1 pod/latchkey-1")
+	k.awaitReady(4)
 	l.check(t, 4)
 	k.requireQuorumKept()
 
