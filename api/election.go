@@ -23,7 +23,7 @@ func (s *electionService) Campaign(
 	ctx context.Context, r *v3electionpb.CampaignRequest,
 ) (resp *v3electionpb.CampaignResponse, err error) {
 	err = s.turns.take(ctx, errCampaignLost, func(ctx context.Context) error {
-		won, err := s.turns.locks.Campaign(ctx, r.GetName(), r.GetLease(), r.GetValue())
+		won, err := s.turns.locks.Campaign(keepLogin(ctx), r.GetName(), r.GetLease(), r.GetValue())
 		if err != nil {
 			return err
 		}

@@ -68,11 +68,16 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 		return users, auth.Server, nil // see lockStore.AsServer
 	}
 	if token, ok := tokenOf(ctx); ok {
+		login := keptLoginOf(ctx)
+		if id, ok := login.identify(users); ok {
+			return users, id, nil
+		}
 		id, ok := g.tokens.Identify(token, users.Revision)
 		if !ok {
 			g.log.LogAttrs(ctx, slog.LevelDebug, "invalid auth token", slog.String("token_hash", fingerprint(token)))
 			return users, id, auth.ErrInvalidToken
 		}
+		login.keep(users, id)
 		return users, id, nil
 	}
 	if g.certificates {

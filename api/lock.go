@@ -34,7 +34,7 @@ var _ v3lockpb.LockServer = (*lockService)(nil)
 func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
 	err = s.turns.take(ctx, errLockLost, func(waiting context.Context) error {
 		began := time.Now()
-		held, err := s.turns.locks.Lock(waiting, r.GetName(), r.GetLease())
+		held, err := s.turns.locks.Lock(keepLogin(waiting), r.GetName(), r.GetLease())
 		s.measureLock(waiting, began, held.Place, err)
 		if err != nil {
 			return err

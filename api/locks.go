@@ -109,7 +109,7 @@ func (s *locksService) acquire(
 		s.measureAcquire(ctx, r, began, nil, err)
 		return nil, err
 	}
-	asked.Moved = moved
+	ctx, asked.Moved = keepLogin(ctx), moved
 	if c := callmux.From(ctx); c != nil {
 		asked.Waiting = c.Waiting
 	}

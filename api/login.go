@@ -1,0 +1,44 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"sync/atomic"
+
+	"github.com/latchkey-db/latchkey/auth"
+)
+
+// keptLogin holds the user of a call that waits for a lock, so that the call may outlast its token. Each step of the call
+// is still checked against the user's current permissions. A nil keptLogin keeps nothing.
+type keptLogin struct{ user atomic.Pointer[auth.User] }
+
+type keptLoginKey struct{}
+
+// keepLogin returns the context for a call whose token needs to be valid only at its first step.
+func keepLogin(ctx context.Context) context.Context {
+	return context.WithValue(ctx, keptLoginKey{}, new(keptLogin))
+}
+
+func keptLoginOf(ctx context.Context) *keptLogin {
+	l, _ := ctx.Value(keptLoginKey{}).(*keptLogin)
+	return l
+}
+
+// keep stores the user of a valid token, unless the token is a JWT from before the latest change of users or roles.
+func (l *keptLogin) keep(users *auth.State, id auth.Identity) {
+	if l != nil && id.Revision >= users.Revision {
+		l.user.Store(users.Users[id.User])
+	}
+}
+
+// identify returns the kept user, unless that user was deleted or has another password.
+func (l *keptLogin) identify(users *auth.State) (id auth.Identity, ok bool) {
+	if l == nil {
+		return id, false
+	}
+	kept := l.user.Load()
+	if kept == nil || users.Users[kept.Name] == nil || !bytes.Equal(users.Users[kept.Name].Hash, kept.Hash) {
+		return id, false
+	}
+	return auth.Identity{User: kept.Name, Revision: users.Revision, Known: true}, true
+}
