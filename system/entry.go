@@ -23,7 +23,7 @@ const (
 )
 
 // ErrVersionForEntry is returned for an automatic change of the members before all nodes support it.
-var ErrVersionForEntry = errors.New("system: the cluster version is too low for automatic joining; finish the upgrade, or run etcdctl member add")
+var ErrVersionForEntry = errors.New("the cluster version is too low for automatic joining; finish the upgrade, or run etcdctl member add")
 
 // entryCommand has one of Enter, Remove and Name. Its result is that of a memberCommand.
 type entryCommand struct {
