@@ -4,7 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
+	"net/http"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -13,93 +14,57 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-	raftvfs "github.com/lni/vfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/etcdlog"
-	"github.com/latchkey-db/latchkey/internal/freeport"
 	"github.com/latchkey-db/latchkey/internal/leaderhint"
-	"github.com/latchkey-db/latchkey/internal/node"
 )
 
-// testNode is a node in this process, and its listener for clients.
+func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
+
+// testNode is a server process behind a proxy. Importing the server would add its modules to every application's go.sum.
 type testNode struct {
-	net.Listener
-
 	name, addr string
-	// deaf makes the node ignore what clients send. It still talks to other nodes.
-	deaf atomic.Bool
-	stop func()
-}
-
-func (n *testNode) Accept() (net.Conn, error) {
-	c, err := n.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return deafConn{c, n}, nil
-}
-
-type deafConn struct {
-	net.Conn
-
-	n *testNode
-}
-
-func (c deafConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	for c.n.deaf.Load() {
-		<-time.After(time.Millisecond)
-	}
-	return n, err
+	proxy      *harness.Link
+	stop       func()
 }
 
 // startCluster starts nodes with three shards, split at "g" and "n". They advertise their own addresses
 // unless the flags say otherwise.
 func startCluster(t *testing.T, size int, flags ...string) []*testNode {
 	t.Helper()
-	peers, err := freeport.Addrs(size)
-	check(t, err)
-	nodes := make([]*testNode, size)
+	nodes, peers, processes := make([]*testNode, size), make([]string, size), make([]*harness.Process, size)
 	var all []string
 	for i := range nodes {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		check(t, err)
-		nodes[i] = &testNode{Listener: l, name: fmt.Sprint("n", i), addr: l.Addr().String()}
-		all = append(all, nodes[i].name+"=http://"+peers[i])
+		peers[i], processes[i] = "http://"+harness.FreeAddr(t), &harness.Process{T: t, Dir: t.TempDir(), Addr: harness.FreeAddr(t)}
+		proxy := harness.NewLink(t, processes[i].Addr)
+		nodes[i] = &testNode{name: fmt.Sprint("n", i), addr: proxy.Addr, proxy: proxy}
+		all = append(all, nodes[i].name+"="+peers[i])
 	}
-	var g errgroup.Group
 	for i, n := range nodes {
-		c, err := config.Parse(append([]string{
-			"--name", n.name, "--data-dir", "/" + n.name, "--initial-cluster", strings.Join(all, ","), "--initial-splits", "g,n",
-			"--listen-peer-urls", "http://" + peers[i], "--initial-advertise-peer-urls", "http://" + peers[i],
-			"--listen-client-urls", "http://" + n.addr, "--advertise-client-urls", "http://" + n.addr, "--bcrypt-cost", "4",
-		}, flags...), nil)
-		check(t, err)
-		g.Go(func() error {
-			running, err := node.Start(node.Options{
-				Config: c, StateFS: vfs.NewMem(), RaftFS: raftvfs.NewMem(), Listeners: []net.Listener{n}, Log: slog.New(slog.DiscardHandler),
-			})
-			if err != nil {
-				return err
+		p := processes[i]
+		p.Args = append([]string{
+			"--name", n.name, "--initial-cluster", strings.Join(all, ","), "--initial-splits", "g,n", "--bcrypt-cost", "4",
+			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i], "--advertise-client-urls", "http://" + n.addr,
+		}, flags...)
+		p.Launch()
+		n.stop = func() { check(t, p.Terminate()) }
+		t.Cleanup(func() {
+			if p.Cmd != nil {
+				p.Kill()
 			}
-			n.stop = sync.OnceFunc(func() {
-				n.deaf.Store(false)
-				ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Second)
-				defer cancel()
-				_ = running.Stop(ctx) // it may cut off calls in flight
-			})
-			t.Cleanup(n.stop)
-			return nil
 		})
 	}
-	check(t, g.Wait())
+	for _, p := range processes {
+		eventually(t, "a ready node", func() bool {
+			resp, err := (&http.Client{Timeout: 10 * time.Second}).Get("http://" + p.Addr + "/readyz")
+			return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
+		})
+	}
 	return nodes
 }
 

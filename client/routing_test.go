@@ -17,7 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/leaderhint"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // longTTL outlasts a test on a slow machine.
@@ -106,7 +106,7 @@ func TestRouting(t *testing.T) {
 	t.Run("places and renews a session at its lock", func(t *testing.T) {
 		etcd := dialFollower(t, nodes, "h")
 		c := NewRouting(etcd.Client)
-		shards := placement.FirstMap([][]byte{[]byte("g"), []byte("n")})
+		shards := shardmap.FirstMap([][]byte{[]byte("g"), []byte("n")})
 		for i := range 30 {
 			name := []string{"a", "h", "x"}[i%3]
 			lease, lock := keys.LeasePosition(int64(open(t, c, longTTL, name).ID())), keys.Position([]byte(name+"/"))
@@ -176,11 +176,11 @@ func TestRoutingFallsBack(t *testing.T) {
 
 	// Other nodes still name a leader that only this client cannot reach.
 	leader := awaitDirect(t, etcd, nodes, s, "a")
-	leader.deaf.Store(true)
+	leader.proxy.SetPaused(true)
 	eventually(t, "the client to avoid the unreachable leader", func() bool {
 		return !slices.ContainsFunc(cycle(t, etcd, s, "a"), func(c call) bool { return c.direct && c.addr == "" })
 	})
-	leader.deaf.Store(false)
+	leader.proxy.SetPaused(false)
 
 	leader = awaitDirect(t, etcd, nodes, s, "a")
 	held, err := s.Acquire(t.Context(), "b")

@@ -16,6 +16,7 @@ type Link struct {
 	listen net.Listener
 	to     string
 	wg     sync.WaitGroup
+	paused atomic.Bool
 
 	// mu protects the remaining fields.
 	mu             sync.Mutex
@@ -31,6 +32,8 @@ type linked struct {
 	silent atomic.Bool
 	// active is called for all data.
 	active func()
+	// paused is the link's.
+	paused *atomic.Bool
 }
 
 // NewLink opens a connection to an address; the test's end closes it.
@@ -44,6 +47,7 @@ func NewLink(tb testing.TB, to string) *Link {
 	k.wg.Go(k.accept)
 	tb.Cleanup(func() {
 		closeAll(k.listen)
+		k.SetPaused(false)
 		k.SetCut(true)
 		k.wg.Wait()
 	})
@@ -61,7 +65,7 @@ func (k *Link) accept() {
 			closeAll(in)
 			continue
 		}
-		k.serve(&linked{in: in, out: out, active: func() {}})
+		k.serve(&linked{in: in, out: out, active: func() {}, paused: &k.paused})
 	}
 }
 
@@ -93,6 +97,9 @@ func (c *linked) pipe(to, from net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
+		for from == c.in && c.paused.Load() {
+			time.Sleep(time.Millisecond)
+		}
 		if n > 0 && !c.silent.Load() {
 			c.active()
 			_, err = to.Write(buf[:n])
@@ -165,3 +172,6 @@ func (k *Link) SetIdleTimeout(d time.Duration) {
 	defer k.mu.Unlock()
 	k.idle = d
 }
+
+// SetPaused holds back the data that clients send, or delivers it again.
+func (k *Link) SetPaused(on bool) { k.paused.Store(on) }
