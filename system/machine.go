@@ -207,12 +207,7 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		rejected, failed = r.changeUsers(c.Payload)
 		return nil, rejected, failed
 	case kindLogin:
-		var p login
-		if err := decode(c.Payload, &p); err != nil {
-			return nil, nil, fmt.Errorf("decode login: %w", err)
-		}
-		token, rejected := r.login(p)
-		return token, rejected, r.out.err
+		return r.loginCommand(c.Payload)
 	default:
 		return nil, nil, fmt.Errorf("command of kind %d: %w", c.Kind, keys.ErrNewer)
 	}
@@ -344,6 +339,16 @@ func (r *run) users(p *pb.InternalRaftRequest) error {
 // end notes that tokens are void.
 func (r *run) end(tell func(auth.Sessions)) {
 	r.ends, r.tokens = append(r.ends, tell), append(r.tokens, tell)
+}
+
+// loginCommand applies a command of kindLogin.
+func (r *run) loginCommand(payload []byte) (result any, rejected, failed error) {
+	var p login
+	if err := decode(payload, &p); err != nil {
+		return nil, nil, fmt.Errorf("decode login: %w", err)
+	}
+	token, rejected := r.login(p)
+	return token, rejected, r.out.err
 }
 
 // login returns the token, or why there is none.

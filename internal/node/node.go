@@ -161,16 +161,21 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 			}
 		}
 	}()
+	return n, false, n.open(ctx, o)
+}
+
+// open runs the steps of a start.
+func (n *Node) open(ctx context.Context, o Options) (err error) {
 	if err := n.backups.open(o.Config.Backup); err != nil {
-		return n, false, err
+		return err
 	}
 	if n.listeners == nil {
 		if n.listeners, err = listen(o.Config); err != nil {
-			return n, false, err
+			return err
 		}
 	}
 	if n.peerListeners, err = listenPeers(o.Config); err != nil {
-		return n, false, err
+		return err
 	}
 	if o.StateFS == nil {
 		o.StateFS = vfs.Default
@@ -185,7 +190,7 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 		guard, n.openHosts, shards, verify, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
-			return n, false, n.explain(err)
+			return n.explain(err)
 		}
 	}
 	if o.Config.CompactionPeriod > 0 || o.Config.CompactionRevisions > 0 {
@@ -199,10 +204,10 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 	n.journal = n.openJournal()
 	n.journal.start()
 	if err = n.serve(); err != nil {
-		return n, false, err
+		return err
 	}
 	n.sayServing()
-	return n, false, nil
+	return nil
 }
 
 // requestTimeout is etcd's: five seconds and what two elections take.
