@@ -43,6 +43,7 @@ func TestDefaults(t *testing.T) {
 		EnableGateway:          true,
 		HostWhitelist:          []string{"*"},
 		ClusterState:           NewCluster,
+		MinMembers:             3,
 		ClusterToken:           "etcd-cluster",
 		SnapshotCount:          20_000,
 		SnapshotCatchUpEntries: 5_000,
