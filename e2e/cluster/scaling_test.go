@@ -31,8 +31,7 @@ func TestScalingPage(t *testing.T) {
 		}
 	}
 	start(0)
-	start(1)
-	third := start(2)
+	second, third := start(1), start(2)
 	page.Run("ready")
 	c := harness.Dial(t, hosts+"1:2379")
 	defer c.Close()
@@ -57,9 +56,10 @@ func TestScalingPage(t *testing.T) {
 	}
 	expect(string(logs), `audit.*MemberJoin.*node-2.*remote.*result\W+ok`)
 
-	expect(page.Run("scale", "--from 3", "--from 4"), `(?s)removed node-2.*removed node-1`)
+	written()
+	second.Kill() // it is still listed as up, but must go first
+	expect(page.Run("scale", "--from 3", "--from 4"), `(?s)removed node-1.*removed node-2`)
 	expect(page.Run("remove"), `node-3 +- +excluded`)
 	expect(page.Run("scale", "node 1 --from 3", "node 2"), "node-1 may join again")
-	written()
 	page.AllRun()
 }

@@ -28,7 +28,7 @@ var (
 	errOthersUnhealthy  = errors.New("too few of the other members are up and caught up; see latchkey member list")
 )
 
-// removeAll removes members one at a time. Leaving and dead members go first, because they block the others.
+// removeAll removes members one at a time.
 func (m *memberAdmin) removeAll(ctx context.Context, list *memberList, targets []*latchkeyv1.Member) error {
 	staying, endpoints := int64(0), m.addresses()
 	for _, n := range list.GetMembers() {
@@ -43,56 +43,108 @@ func (m *memberAdmin) removeAll(ctx context.Context, list *memberList, targets [
 	case staying < factor:
 		return fmt.Errorf("the replication factor is %d, and %d would remain, so nothing was removed; add a node or lower the factor first", factor, staying)
 	}
-	rank := func(n *latchkeyv1.Member) int { return slices.Index([]bool{n.GetLeaving(), !n.GetUp(), true}, true) }
-	slices.SortStableFunc(targets, func(a, b *latchkeyv1.Member) int { return rank(a) - rank(b) })
 	if slices.ContainsFunc(targets, func(n *latchkeyv1.Member) bool { return n.GetId() == list.GetResponder() }) {
 		m.redirect(endpoints...) // that endpoint is about to stop
 	}
-	for _, n := range targets {
-		name := cmp.Or(n.GetName(), hexID(n))
-		if err := m.remove(ctx, n.GetId(), name); err != nil {
-			return fmt.Errorf("%s may still be a member, so do not stop it: %w", name, explainShardError(err))
+	r := &removal{memberAdmin: m, targets: targets, accepted: time.Now()}
+	for r.update(list); len(r.targets) > 0; {
+		if err := r.attempt(ctx); err != nil {
+			return fmt.Errorf("%s may still be a member, so do not stop it: %w", label(r.targets[0]), explainShardError(err))
 		}
-		say(m.out, "removed %s", name)
 	}
 	return nil
 }
 
-// remove returns when a member is gone. The request is idempotent, because IDs are never reused.
-func (m *memberAdmin) remove(ctx context.Context, id uint64, name string) error {
-	say(m.notes, "removing %s", name)
-	for accepted, shown := time.Now(), ""; ; {
-		err := m.requestRemoval(ctx, id)
-		if err == nil || !mayPass(err) {
-			return err
+func label(n *latchkeyv1.Member) string { return cmp.Or(n.GetName(), hexID(n)) }
+
+// removal is the state of removeAll.
+type removal struct {
+	*memberAdmin
+
+	// targets are the members that are not gone yet, the next one first.
+	targets []*latchkeyv1.Member
+	// accepted is when the cluster was last seen to work on a removal.
+	accepted time.Time
+	// shown is the latest line of progress, and begun the member that it is about.
+	shown string
+	begun uint64
+}
+
+// update takes the targets' states from a list. Leaving and dead members go first, because they block the others.
+func (r *removal) update(list *memberList) {
+	var left []*latchkeyv1.Member
+	for _, n := range r.targets {
+		if at := slices.IndexFunc(list.GetMembers(), func(now *latchkeyv1.Member) bool { return now.GetId() == n.GetId() }); at >= 0 {
+			left = append(left, list.GetMembers()[at])
+		} else {
+			r.gone(n)
 		}
-		list, failed := m.list(ctx)
-		at := slices.IndexFunc(list.GetMembers(), func(n *latchkeyv1.Member) bool { return n.GetId() == id })
-		var step string
+	}
+	rank := func(n *latchkeyv1.Member) int {
 		switch {
-		case failed != nil:
-			err = failed
-		case list.GetStale():
-			err = errNoQuorumToRemove
-		case at < 0:
-			return nil
-		case list.GetMembers()[at].GetLeaving():
-			accepted, step = time.Now(), fmt.Sprintf("replicas left: %d", list.GetMembers()[at].GetReplicas())
-		case list.GetResponder() == 0 && hedge.Transient(err): // an earlier release reports no progress
-			accepted, step = time.Now(), "waiting"
+		case n.GetLeaving():
+			return 0
+		case !n.GetUp():
+			return 1
 		}
-		if time.Since(accepted) > removalPatience*m.commandTimeout {
-			return err
-		}
-		if step = cmp.Or(step, "retrying: "+explainShardError(err).Error()); step != shown {
-			shown = step
-			say(m.notes, "removing %s: %s", name, step)
-		}
-		select {
-		case <-time.After(removalPause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+		return 2
+	}
+	slices.SortStableFunc(left, func(a, b *latchkeyv1.Member) int { return rank(a) - rank(b) })
+	r.targets = left
+}
+
+func (r *removal) gone(n *latchkeyv1.Member) {
+	say(r.out, "removed %s", label(n))
+	r.accepted = time.Now()
+}
+
+// attempt requests the removal of the next target, and fails if no further attempt should follow. The request is
+// idempotent, because IDs are never reused.
+func (r *removal) attempt(ctx context.Context) error {
+	n := r.targets[0]
+	if r.begun != n.GetId() {
+		r.begun, r.shown = n.GetId(), ""
+		say(r.notes, "removing %s", label(n))
+	}
+	err := r.requestRemoval(ctx, n.GetId())
+	if err == nil {
+		r.gone(n)
+		r.targets = r.targets[1:]
+		return nil
+	}
+	if !mayPass(err) {
+		return err
+	}
+	list, failed := r.list(ctx)
+	if failed == nil && list.GetStale() {
+		failed = errNoQuorumToRemove
+	}
+	if failed == nil {
+		r.update(list)
+	}
+	var step string
+	switch {
+	case failed != nil:
+		err = failed
+	case len(r.targets) == 0 || r.targets[0].GetId() != n.GetId():
+		return nil
+	case r.targets[0].GetLeaving():
+		r.accepted, step = time.Now(), fmt.Sprintf("replicas left: %d", r.targets[0].GetReplicas())
+	case list.GetResponder() == 0 && hedge.Transient(err): // an earlier release reports no progress
+		r.accepted, step = time.Now(), "waiting"
+	}
+	if time.Since(r.accepted) > removalPatience*r.commandTimeout {
+		return err
+	}
+	if step = cmp.Or(step, "retrying: "+explainShardError(err).Error()); step != r.shown {
+		r.shown = step
+		say(r.notes, "removing %s: %s", label(n), step)
+	}
+	select {
+	case <-time.After(removalPause):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }
 
