@@ -9,6 +9,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -153,14 +154,15 @@ func (sh *sharder) list(ctx context.Context) (*latchkeyv1.ListShardsResponse, er
 	})
 }
 
-// current sends a read, and prefers a node whose response is not stale.
+// current sends a read, and prefers a node whose response is not stale. It looks for one for about two command timeouts.
 func current[T interface{ GetStale() bool }](ctx context.Context, c *connection, send func(context.Context) (T, error)) (best T, err error) {
+	began := time.Now()
 	for i := range c.addresses() {
 		next, failed := request(ctx, c, send)
 		if failed == nil || err != nil || i == 0 {
 			best, err = next, failed
 		}
-		if !next.GetStale() && !wrongNode(failed) {
+		if !next.GetStale() && !wrongNode(failed) || i > 0 && err == nil && time.Since(began) > 2*c.commandTimeout {
 			break
 		}
 	}
