@@ -94,11 +94,11 @@ func (c *checking) checkShard(g *group) {
 		c.problems.addShard(g.shard, fmt.Sprintf("no leader or too far behind, with %d of %d voters caught up", have, len(g.voters)),
 			"wait for an election; if this lasts, check the logs, disks and links of "+list(missing), missing)
 	case len(missing) > 0:
-		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d voters caught up", have, len(g.voters)), bringBack(missing), missing)
+		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d voters caught up", have, len(g.voters)), c.bringBack(missing), missing)
 	case have < want:
 		remedy, pending := "see latchkey placement plan", namesOf(c.State, without(c.State.Holders(g.shard), g.voters))
 		if len(pending) > 0 {
-			remedy = bringBack(pending)
+			remedy = c.bringBack(pending)
 		}
 		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d replicas voting", have, want), remedy, pending)
 	}
@@ -121,7 +121,16 @@ func (c *checking) linked(nodes []uint64) (most int) {
 	return most
 }
 
-func bringBack(nodes []string) string { return "get " + list(nodes) + " running and caught up" }
+// bringBack returns the remedy for missing voters. A replaced member cannot return.
+func (c *checking) bringBack(names []string) string {
+	returning := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return slices.ContainsFunc(c.State.SortedNodes(), func(n system.NodeRecord) bool { return n.Replaced && n.Name == name })
+	})
+	if len(returning) == 0 {
+		return "wait until the replicas of " + list(names) + " are restored on other nodes"
+	}
+	return "get " + list(returning) + " running and caught up"
+}
 
 // checkStop adds a blocker if a shard has a voter among some nodes, and no quorum without them.
 func (c *checking) checkStop(g *group, stop []uint64) {
@@ -143,7 +152,7 @@ func (c *checking) checkStop(g *group, stop []uint64) {
 			remedy = "first repair the links between " + list(nodes)
 		case len(rest) >= need:
 			nodes = namesOf(c.State, without(rest, g.current))
-			remedy = "first " + bringBack(nodes)
+			remedy = "first " + c.bringBack(nodes)
 		}
 		c.blockers.addShard(g.shard, text, remedy, nodes)
 		return

@@ -95,3 +95,12 @@ func TestCheck(t *testing.T) {
 		}
 	}
 }
+
+func TestReplacedMemberIsAwaited(t *testing.T) {
+	s := healthy()
+	s.State.Nodes[3] = system.NodeRecord{ID: 3, Name: "n3-replaced", Instance: "i", Leaving: true, Replaced: true}
+	down(3)(s)
+	if text := Check(s, nil).String(); strings.Contains(text, "get n3") || !strings.Contains(text, "are restored") {
+		t.Error(text)
+	}
+}
