@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -24,7 +23,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/leaderhint"
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
+func TestMain(m *testing.M) { harness.Run(m) }
 
 // testNode is a server process behind a proxy. Importing the server would add its modules to every application's go.sum.
 type testNode struct {

@@ -137,9 +137,9 @@ func (s *Search) sayWaiting(obstacles map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(obstacles)) {
 		reasons = append(reasons, name+": "+obstacles[name])
 	}
-	text := "waiting until a cluster admits this node, or every listed peer responds that it has none"
 	if s.Removed {
-		text = "this node was removed; waiting until a peer in --initial-cluster admits it again"
+		s.Log.Warn("this node was removed; waiting until a peer in --initial-cluster admits it again", slog.Any("peers", reasons))
+		return
 	}
-	s.Log.Warn(text, slog.Any("peers", reasons))
+	s.Log.Warn("waiting until a cluster admits this node, or every listed peer responds that it has none", slog.Any("peers", reasons))
 }

@@ -34,6 +34,7 @@ func TestWaiterOutlastsItsToken(t *testing.T) {
 
 // waitThrough has a Lock, a Campaign and an Acquire wait while something of their user changes.
 func waitThrough(t *testing.T, tokens, change string, granted bool) {
+	t.Helper()
 	c, ctx := newCluster(t, 1, "--bcrypt-cost=4", "--auth-token="+tokens), t.Context()
 	c.start(c.machines...)
 	n := c.machines[0].node

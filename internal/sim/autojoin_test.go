@@ -32,6 +32,7 @@ func autoOptions(members int) options {
 }
 
 func runAutomaticJoining(t *testing.T, o options) {
+	t.Helper()
 	c := newCluster(t, o)
 	defer c.close()
 	rnd, w := rand.New(rand.NewPCG(o.seed, 30)), newWorkload(t, c)
@@ -85,6 +86,7 @@ func TestSameVolumeIsLostTwice(t *testing.T) {
 	o := autoOptions(3)
 	o.factor = 3
 	runFleet(t, o, func(t *testing.T, f *fleet) {
+		t.Helper()
 		for range 2 {
 			f.loseDisks(3)
 			f.c.eventually("the node is back", func() bool { return len(f.c.alive()) == 3 })
@@ -98,6 +100,7 @@ func TestSameVolumeIsLostTwice(t *testing.T) {
 
 func TestLiveMemberIsNotReplaced(t *testing.T) {
 	runFleet(t, autoOptions(3), func(t *testing.T, f *fleet) {
+		t.Helper()
 		f.c.net.sever(link{1, 3}, link{3, 1}) // node 1 hears of node 3 only over a detour
 		f.startEmpty(3)
 		time.Sleep(15 * time.Second)
@@ -111,6 +114,7 @@ func TestReplacementNeedsEachShardsQuorum(t *testing.T) {
 	o := autoOptions(3)
 	o.factor = 1
 	runFleet(t, o, func(t *testing.T, f *fleet) {
+		t.Helper()
 		f.stop(2)
 		f.startEmpty(2)
 		time.Sleep(15 * time.Second)
@@ -124,6 +128,7 @@ func TestDeadMembersAreRemovedDownToTheMinimum(t *testing.T) {
 	o := autoOptions(5)
 	o.autopilot.RemoveAfter, o.autopilot.MinMembers = 10*time.Second, 4
 	runFleet(t, o, func(t *testing.T, f *fleet) {
+		t.Helper()
 		f.stop(4)
 		f.stop(5)
 		time.Sleep(9 * time.Second)
@@ -142,6 +147,7 @@ func TestPartitionedLeaderRemovesNobody(t *testing.T) {
 	o := autoOptions(3)
 	o.autopilot.RemoveAfter, o.autopilot.MinMembers = 5*time.Second, 1
 	runFleet(t, o, func(t *testing.T, f *fleet) {
+		t.Helper()
 		f.c.net.sever(slices.Concat(f.c.linksOf(1), f.c.linksOf(2))...)
 		time.Sleep(10 * time.Second)
 		f.c.net.heal()
@@ -155,6 +161,7 @@ func TestPartitionedLeaderRemovesNobody(t *testing.T) {
 
 func TestRemovedNameJoinsWhenAllowed(t *testing.T) {
 	runFleet(t, autoOptions(3), func(t *testing.T, f *fleet) {
+		t.Helper()
 		s := f.c.at(1).member.Service(false)
 		if err := s.RemoveMember(t.Context(), 3); err != nil {
 			t.Fatal(err)
@@ -174,6 +181,7 @@ func TestRemovedNameJoinsWhenAllowed(t *testing.T) {
 // Each of the two removals is safe alone.
 func TestFirstTwoRemovalsDoNotRace(t *testing.T) {
 	runFleet(t, autoOptions(2), func(t *testing.T, f *fleet) {
+		t.Helper()
 		cluster := f.c.at(1).cluster
 		if err := cluster.DismissMember(t.Context(), 2, true, 0); err != nil {
 			t.Fatal(err)
@@ -188,6 +196,7 @@ func TestUnfinishedRemovalBlocksOtherChanges(t *testing.T) {
 	o := autoOptions(7)
 	o.factor = 3 // without the driver, no removal finishes
 	runFleet(t, o, func(t *testing.T, f *fleet) {
+		t.Helper()
 		time.Sleep(3 * time.Second)
 		s := f.c.at(7).member.Service(true)
 		remove := func(id uint64, want error) {
