@@ -25,7 +25,7 @@ const (
 
 var (
 	errNoQuorumToRemove = errors.New("the cluster has no quorum")
-	errOthersUnhealthy  = errors.New("too few of the other members are up and caught up; see latchkey member list")
+	errOthersUnhealthy  = errors.New("too few of the other members have caught up and been reachable for five election timeouts; see latchkey check")
 )
 
 // removeAll removes members one at a time.

@@ -241,7 +241,7 @@ func (n *Node) expects(ctx context.Context, j peer.Joining) error {
 var errNoQuorum = errors.New("its cluster has no quorum; start the other members, or run latchkey recover if their data is lost")
 
 // errNotYet is returned where the system shard does not run yet.
-var errNotYet = errors.New("this node is starting")
+var errNotYet = errors.New("the member is still starting")
 
 // sameMembers compares what a node was told of the members with those that there are, as etcd does: peer URLs that differ may
 // belong to another cluster.
