@@ -3,6 +3,7 @@
 package node
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"maps"
@@ -57,15 +58,24 @@ func splitWithoutThird(t *testing.T) (c *cluster, rewind func()) {
 func (m *machine) markSystem(t *testing.T) (rewind func()) {
 	t.Helper()
 	dir, prefix := "/"+m.name+"/raft/system/log", raft.Prefix(placement.SystemShard, m.node.cluster.Replica().ReplicaID())
-	names, err := m.raft.List(dir)
-	check(t, err)
-	files := make(map[string][]byte)
-	for _, name := range names {
-		if f, err := m.raft.Open(dir + "/" + name); err == nil { // a spare segment may be renamed meanwhile
-			files[name], err = io.ReadAll(f)
-			check(t, errors.Join(err, f.Close()))
+	read := func() map[string][]byte {
+		names, err := m.raft.List(dir)
+		check(t, err)
+		files := make(map[string][]byte)
+		for _, name := range names {
+			if f, err := m.raft.Open(dir + "/" + name); err == nil { // a spare segment may be renamed meanwhile
+				files[name], err = io.ReadAll(f)
+				check(t, errors.Join(err, f.Close()))
+			}
 		}
+		return files
 	}
+	// A write during the copy would leave a segment shorter than its recorded fsync, which looks like damage.
+	var files map[string][]byte
+	until(t, "a consistent copy of the log", func() bool {
+		files = read()
+		return maps.EqualFunc(files, read(), bytes.Equal)
+	})
 	return func() {
 		check(t, errors.Join(m.raft.RemoveAll(dir), m.raft.MkdirAll(dir, 0o700)))
 		for name, content := range files {
