@@ -2,14 +2,12 @@ package command
 
 import (
 	"context"
-	"encoding/json"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -85,9 +83,7 @@ func (c *checker) check(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
 
 func (c *checker) show(out *printer, result *latchkeyv1.ClusterCheck) error {
 	if c.json {
-		text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(result)
-		out.note(err)
-		out.encode(json.RawMessage(text))
+		out.encodeMessage(result)
 		return out.flush()
 	}
 	section := func(label string, findings []*latchkeyv1.Finding) {

@@ -10,6 +10,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/lockjson"
 )
@@ -51,6 +54,13 @@ func (p *printer) row(fields ...any) {
 	}
 	_, err := fmt.Fprintln(p.table, strings.Join(text, "\t"))
 	p.note(err)
+}
+
+// encodeMessage prints a gRPC response as JSON, with all its fields.
+func (p *printer) encodeMessage(m proto.Message) {
+	text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(m)
+	p.note(err)
+	p.encode(json.RawMessage(text))
 }
 
 // note keeps the first error.

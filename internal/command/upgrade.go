@@ -2,11 +2,9 @@ package command
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -59,9 +57,7 @@ func (u *upgrader) finalize(ctx context.Context) (*upgradeStatus, error) {
 
 func (u *upgrader) show(status *upgradeStatus) error {
 	if u.json {
-		text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(status)
-		u.out.note(err)
-		u.out.encode(json.RawMessage(text))
+		u.out.encodeMessage(status)
 		return u.out.flush()
 	}
 	version, newest := status.GetClusterVersion(), uint32(0)
