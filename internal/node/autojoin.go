@@ -42,10 +42,7 @@ func (n *Node) discovers() bool {
 // discover returns nil if the node is to start as an initial member, and errAdmitted if it has joined a cluster.
 func (n *Node) discover(ctx context.Context, o *Options) error {
 	c, id := o.Config, n.dir.Identity()
-	ask, _, err := n.newJoiner(o, id.JoinInstance())
-	if err != nil {
-		return err
-	}
+	ask := n.newJoiner(o, id.JoinInstance(), n.peerTLS)
 	ask.request.Name = c.Name
 	listed := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool { return m.Name == c.Name })
 	admitted, err := n.guard.Discover(ctx, listed, n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {

@@ -47,10 +47,11 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 		return datadir.Identity{}, fmt.Errorf("cannot join: %s holds no node and --initial-cluster names no other member; "+
 			"check --data-dir, or pass the settings that etcdctl member add printed", c.DataDir)
 	}
-	ask, secure, err := n.newJoiner(o, instance)
+	secure, err := n.openPeerTLS(o)
 	if err != nil {
 		return datadir.Identity{}, err
 	}
+	ask := n.newJoiner(o, instance, secure)
 	if c.ClusterToken == config.DefaultClusterToken {
 		if ask.guest, err = peer.NewGuest(ask.mesh, ask.request); err != nil {
 			return datadir.Identity{}, err
@@ -105,22 +106,18 @@ type joiner struct {
 	guest *peer.Guest
 }
 
-// newJoiner returns the joiner of a data directory's instance, and the TLS settings that it uses.
-func (n *Node) newJoiner(o *Options, instance string) (*joiner, peerTLS, error) {
+// newJoiner returns the joiner of a data directory's instance.
+func (n *Node) newJoiner(o *Options, instance string, secure peerTLS) *joiner {
 	c := o.Config
 	j := peer.Joining{PeerURLs: sortedURLs(c.InitialCluster[c.Name]), Instance: instance, Version: system.Version}
 	for _, m := range firstNodes(c) {
 		j.Members = append(j.Members, m.PeerURLs)
 	}
-	secure, err := n.openPeerTLS(o)
-	if err != nil {
-		return nil, secure, err
-	}
 	mesh := peer.Config{TLS: secure.dialing, Log: n.log, Timeout: member.SilentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
 	mesh.Redirect = o.RedirectPeers
 	// Only the admission tells whether the cluster checks addresses by default.
 	mesh.Addresses = func() peer.AddressCheck { return addressCheck(&c.PeerTLS, false) }
-	return &joiner{token: c.ClusterToken, mesh: mesh, request: j}, secure, nil
+	return &joiner{token: c.ClusterToken, mesh: mesh, request: j}
 }
 
 // member asks the member at urls with each credential that the node has, until one fits.

@@ -23,6 +23,7 @@ func (n *Node) openMesh(o *Options) error {
 	if err != nil {
 		return err
 	}
+	n.peerTLS = secure
 	settings := &o.Config.PeerTLS
 	admit := func(h peer.Hello) error {
 		n.guard.Called(h)

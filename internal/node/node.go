@@ -73,6 +73,7 @@ type Node struct {
 	manifest string
 	state    *pebble.DB
 	mesh     *peer.Mesh
+	peerTLS  peerTLS
 	guard    *bootstrap.Guard
 	tokens   auth.Tokens
 	member   *member.Member
