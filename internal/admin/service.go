@@ -1,5 +1,5 @@
-// Package admin is the administrative API: the gRPC services latchkey.v1.Placement and latchkey.v1.Quotas, and their
-// HTTP form under /api/v1. A node mounts it on package api.
+// Package admin is the administrative API: the gRPC services Placement, Quotas, Members, Checks and Upgrades of
+// latchkey.v1. The first two also have an HTTP form under /api/v1. A node mounts it on package api.
 package admin
 
 import (
