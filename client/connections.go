@@ -51,9 +51,9 @@ type connections struct {
 	// mu protects the remaining fields.
 	mu sync.Mutex
 	// spare is nil while own is current.
-	spare      *extraConn
-	lastRedial time.Time
-	dials      map[string]*dials
+	spare     *extraConn
+	lastReset time.Time
+	dials     map[string]*dials
 	// recovering is set while awaitOwn runs.
 	recovering bool
 }
@@ -92,11 +92,13 @@ func connectionsOf(etcd *clientv3.Client) *connections {
 func (cs *connections) redial(spares, urgent bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if time.Since(cs.lastRedial) < redialSpacing || cs.alive.Err() != nil {
+	if cs.alive.Err() != nil {
 		return
 	}
-	cs.lastRedial = time.Now()
-	cs.own.ResetConnectBackoff()
+	if time.Since(cs.lastReset) >= redialSpacing {
+		cs.lastReset = time.Now()
+		cs.own.ResetConnectBackoff()
+	}
 	if !spares {
 		return
 	}

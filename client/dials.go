@@ -19,8 +19,8 @@ const (
 
 // dials are an etcd client's recent dials of one endpoint. The mu of its connections protects them.
 type dials struct {
-	attempts  []dialAttempt
-	connected time.Time
+	attempts           []dialAttempt
+	started, connected time.Time
 }
 
 type dialAttempt struct {
@@ -29,8 +29,12 @@ type dialAttempt struct {
 	cancel context.CancelFunc
 }
 
-// start calls try in the background, unless the process has too many dials and this one is not urgent.
+// start calls try in the background, at most once per redialSpacing. It does nothing if the process has too many
+// dials and this one is not urgent.
 func (d *dials) start(ctx context.Context, endpoint string, urgent bool, try func(context.Context)) {
+	if time.Since(d.started) < redialSpacing {
+		return
+	}
 	limit := maxProcessDials
 	if urgent {
 		limit = math.MaxInt
@@ -45,7 +49,8 @@ func (d *dials) start(ctx context.Context, endpoint string, urgent bool, try fun
 		processDials.add(endpoint, math.MaxInt)
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	d.attempts = append(d.attempts, dialAttempt{time.Now(), ctx.Err, cancel})
+	d.started = time.Now()
+	d.attempts = append(d.attempts, dialAttempt{d.started, ctx.Err, cancel})
 	go func() {
 		try(ctx)
 		cancel()
