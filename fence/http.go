@@ -13,7 +13,8 @@ func SetHeader(r *http.Request, t Token) { r.Header.Set(Header, t.String()) }
 
 // Handler calls next inside Guard.Enter with the token of each request. It responds with 428
 // (Precondition Required) if the token is missing, 412 (Precondition Failed) if it is stale, and 400
-// if it is malformed.
+// if it is malformed. If the request's context ends while it waits for requests with lower tokens,
+// Handler responds with 503 (Service Unavailable) and does not call next.
 //
 // The resource function names the resource of a request. The Guard stores every name permanently, so
 // do not return unvalidated client input.
@@ -38,7 +39,9 @@ func Handler(g *Guard, resource func(*http.Request) string, next http.Handler) h
 			return
 		}
 		if err != nil {
-			return // the client has gone
+			// The client may still be connected, and would receive 200 if nothing were written.
+			http.Error(w, "a request with a lower fencing token is still running; retry later", http.StatusServiceUnavailable)
+			return
 		}
 		defer leave()
 		next.ServeHTTP(w, r)

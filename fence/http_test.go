@@ -1,6 +1,7 @@
 package fence_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -45,6 +46,27 @@ func TestHandler(t *testing.T) {
 		if passed := served > before; passed != (step.want == http.StatusNoContent) {
 			t.Errorf("%s with %q: reached the handler: %v", step.path, step.tokens, passed)
 		}
+	}
+}
+
+// A middleware's deadline can end the wait while the client is still connected.
+func TestHandlerReportsAbandonedWait(t *testing.T) {
+	var g fence.Guard
+	leave, err := g.Enter(t.Context(), "r", 7)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer leave()
+	h := fence.Handler(&g, func(*http.Request) string { return "r" }, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("the handler ran concurrently with a lower token")
+	}))
+	ctx, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	r, w := httptest.NewRequestWithContext(ctx, http.MethodPut, "/", nil), httptest.NewRecorder()
+	fence.SetHeader(r, 8)
+	h.ServeHTTP(w, r)
+	if w.Code != http.StatusServiceUnavailable {
+		t.Errorf("status %d, want 503", w.Code)
 	}
 }
 

@@ -42,7 +42,8 @@ func UnaryServerInterceptor(g *fence.Guard, resource Resource) grpc.UnaryServerI
 		case errors.Is(err, fence.ErrStale):
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		case err != nil:
-			return nil, status.FromContextError(err).Err()
+			// err is the context's cause, which may have no gRPC code.
+			return nil, status.Error(status.FromContextError(ctx.Err()).Code(), err.Error())
 		}
 		defer leave()
 		return next(ctx, request)

@@ -2,6 +2,7 @@ package fencegrpc
 
 import (
 	"context"
+	"errors"
 	"net"
 	"testing"
 
@@ -58,5 +59,21 @@ func TestInterceptor(t *testing.T) {
 		if got := check(step.ctx, step.resource); got != step.want {
 			t.Errorf("%s: %v, want %v", step.what, got, step.want)
 		}
+	}
+}
+
+func TestInterceptorReportsAbandonedWait(t *testing.T) {
+	var g fence.Guard
+	leave, err := g.Enter(t.Context(), "r", 7)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer leave()
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 0, errors.New("too slow"))
+	defer cancel()
+	intercept := UnaryServerInterceptor(&g, func(string, any) string { return "r" })
+	_, err = intercept(metadata.NewIncomingContext(ctx, metadata.Pairs(Key, "8")), nil, &grpc.UnaryServerInfo{}, nil)
+	if status.Code(err) != codes.DeadlineExceeded {
+		t.Errorf("got %v, want DeadlineExceeded", err)
 	}
 }
