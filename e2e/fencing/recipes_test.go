@@ -61,6 +61,12 @@ func TestRecipeOfMariaDB(t *testing.T) {
 			t.Errorf("%s: %s, %v, want %s", step.token, got, err, step.newest)
 		}
 	}
+	for _, other := range []string{"Accounts/7", "accounts/7 "} {
+		got, err := query(fmt.Sprintf("USE bank; SET @resource = '%s', @token = 1; BEGIN; %s COMMIT;", other, sql[2]))
+		if err != nil || got != "1" {
+			t.Errorf("resource %q has token %s, %v, want 1", other, got, err)
+		}
+	}
 }
 
 func TestRecipeOfRedis(t *testing.T) {
@@ -76,6 +82,11 @@ func TestRecipeOfRedis(t *testing.T) {
 	}
 	ready := func() error { _, err := run("PING"); return err }
 	s.start(ready, "redis-server", "--port", "0", "--unixsocket", socket, "--save", "", "--dir", s.dir)
+	for _, invalid := range []string{"", "0", "-1", "007", "5.0", "1e+14", "undefined"} {
+		if got, err := run("EVAL", lua[0], "1", "account", invalid, "value"); !strings.Contains(got, "invalid fencing token") {
+			t.Errorf("token %q: %s, %v, want an error", invalid, got, err)
+		}
+	}
 	kept := ""
 	for i, step := range steps {
 		value, want := fmt.Sprint("value ", i), "0"
