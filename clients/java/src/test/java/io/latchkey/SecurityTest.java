@@ -34,10 +34,14 @@ class SecurityTest {
     static void start(@TempDir Path dir) throws Exception {
         String cert = dir.resolve("cert").toString();
         String key = dir.resolve("key").toString();
-        assertEquals(0, new ProcessBuilder("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
-                "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1",
-                "-out", cert, "-keyout", key).start().waitFor());
-        tls = trusting(Path.of(cert));
+        StringBuilder bundle = new StringBuilder();
+        for (String subject : List.of("/CN=old", "/CN=new")) { // as in a CA rotation; the server uses the last one
+            assertEquals(0, new ProcessBuilder("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
+                    "ec_paramgen_curve:P-256", "-nodes", "-subj", subject, "-addext", "subjectAltName=IP:127.0.0.1",
+                    "-out", cert, "-keyout", key).start().waitFor());
+            bundle.append(Files.readString(Path.of(cert)));
+        }
+        tls = trusting(Files.writeString(dir.resolve("bundle"), bundle));
         server = new Server(tls, "--cert-file", cert, "--key-file", key, "--bcrypt-cost=4");
         for (String user : List.of("root", "worker")) {
             server.post("/v3/auth/role/add", "{'name':'%s'}", user);
@@ -61,7 +65,9 @@ class SecurityTest {
         KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
         store.load(null, null);
         try (InputStream in = Files.newInputStream(caFile)) {
-            store.setCertificateEntry("ca", CertificateFactory.getInstance("X.509").generateCertificate(in));
+            for (var ca : CertificateFactory.getInstance("X.509").generateCertificates(in)) {
+                store.setCertificateEntry("ca" + store.size(), ca);
+            }
         }
         TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
         trust.init(store);
