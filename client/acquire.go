@@ -36,7 +36,12 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 	if err != nil {
 		return nil, err
 	}
-	return s.acquireBy(ctx, name, wait, func(ctx context.Context, sl *slot) (place, error) { return s.take(ctx, line{slot: sl}, wait, o) })
+	g, err := s.acquireBy(ctx, name, wait, func(ctx context.Context, sl *slot) (place, error) { return s.take(ctx, line{slot: sl}, wait, o) })
+	if err != nil {
+		return nil, err
+	}
+	g.shared = o.shared || o.of > 0
+	return g, nil
 }
 
 // acquireBy calls take as the owner of the name's slot and turns the result into a grant.

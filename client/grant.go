@@ -13,6 +13,8 @@ type Grant struct {
 	name  string
 	key   string
 	token fence.Token
+	// shared is set for a shared lock or a semaphore, whose mode is stored in the key's value.
+	shared bool
 	// held ends with the session's life, or before it.
 	held held
 	// free lets the session ask for the lock again.
