@@ -43,11 +43,12 @@ export function duration(ms) {
 
 /**
  * Escapes control and invisible characters, with which one name could pass for another.
+ * It also escapes a backslash that looks like the start of an escape.
  * @param {string} text
  * @returns {string}
  */
 export function visible(text) {
-  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escape);
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|\\(?=u\{)/gu, escape);
 }
 
 /**
@@ -65,6 +66,15 @@ export function visibleName(name) {
  */
 function escape(character) {
   return `\\u{${character.codePointAt(0)?.toString(16)}}`;
+}
+
+/**
+ * Reverses visibleName, so that a user can search for text copied from the page.
+ * @param {string} text
+ * @returns {string}
+ */
+export function unescaped(text) {
+  return text.replace(/\\u\{([0-9a-fA-F]{1,5})\}/g, (_, hex) => String.fromCodePoint(parseInt(hex, 16)));
 }
 
 /**

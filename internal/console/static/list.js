@@ -2,7 +2,7 @@
 
 import { listLocks, readablePrefixes } from "./api.js";
 import { byId, h, render } from "./dom.js";
-import { count, duration, number } from "./format.js";
+import { count, duration, number, unescaped, visibleName } from "./format.js";
 import { badge, client, empty, resultView, table, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { currentRoute, locksUrl } from "./route.js";
@@ -132,7 +132,18 @@ function cancelTyping() {
 
 function search() {
   cancelTyping();
-  location.replace(locksUrl({ prefix: prefixInput.value, holder: holderInput.value, sort: sortInput.value === "name" ? "name" : "waiters" }));
+  location.replace(locksUrl({
+    prefix: unescaped(prefixInput.value), holder: unescaped(holderInput.value), sort: sortInput.value === "name" ? "name" : "waiters",
+  }));
+}
+
+/**
+ * Sets a search field, but keeps the user's own spelling of the same text.
+ * @param {HTMLInputElement} input
+ * @param {string} text
+ */
+function fill(input, text) {
+  if (unescaped(input.value) !== text) input.value = visibleName(text);
 }
 
 /** @param {Route | undefined} route undefined hides the list */
@@ -144,8 +155,8 @@ export function showList(route) {
     poller.stop();
   } else if (route.prefix !== before?.prefix || route.holder !== before.holder || route.sort !== before.sort) {
     if (!typingTimer) {
-      prefixInput.value = route.prefix;
-      holderInput.value = route.holder;
+      fill(prefixInput, route.prefix);
+      fill(holderInput, route.holder);
     }
     sortInput.value = route.sort;
     cursors = [];

@@ -146,6 +146,28 @@ test("locks can be found by their holder, and spaces in names are visible", asyn
   await see(page, "No matching locks");
 });
 
+test("a search accepts names as the list shows them", async (t) => {
+  const node = await startNode(t);
+  await node.acquire("job ", "web\t1");
+  await node.acquire("job\\u{20}", "web-2");
+  const page = await open(t, node, "#/locks?sort=name");
+  const names = rows(page, "Locks", 0);
+  const shown = ["job\\u{20}", "job\\u{5c}u{20}"];
+  await eventually(names, shown);
+  const prefix = page.getByLabel("Name prefix");
+  for (const name of shown) {
+    await prefix.fill(name);
+    await eventually(names, [name]);
+  }
+  await prefix.fill("\\u{110000}");
+  await see(page, "No matching locks");
+  await prefix.fill("");
+  await page.getByLabel("Holder", { exact: true }).fill("web\\u{9}");
+  await eventually(names, ["job\\u{20}"]);
+  await page.reload();
+  await eventually(() => page.getByLabel("Holder", { exact: true }).inputValue(), "web\\u{9}");
+});
+
 test("a paused console sends no lock requests", async (t) => {
   const node = await startNode(t);
   const page = await open(t, node);
