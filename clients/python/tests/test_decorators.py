@@ -350,3 +350,22 @@ def test_skip_if_busy_with_asyncio(server, run, name):
 def test_skip_if_busy_passes_on_the_errors_of_the_function(client, name):
     with pytest.raises(latchkey.NotAcquired):
         client.skip_if_busy(name)(client.acquire)(name, timeout=0)
+
+
+@pytest.mark.parametrize("method", ["lock", "skip_if_busy"])
+@pytest.mark.parametrize("wrap", [passing_through, functools.cache, as_object])
+def test_decorator_without_a_name_is_rejected(run, method, wrap):
+    async def scenario(client):
+        with pytest.raises(TypeError, match="lock name is missing"):
+            getattr(client, method)(wrap(lambda order: order))
+
+    run(scenario)
+
+
+def test_override_may_derive_the_name_from_a_function(server):
+    class ByFunction(latchkey.Client):
+        def acquire(self, name, **options):
+            return super().acquire(name.__name__, **options)
+
+    with ByFunction(server.address) as client, client.lock(passing_through):
+        assert client.holders("passing_through")

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, ParamSpec, Self, TypeVar, Unpack
 
-from ._block import LockCall, overridable
+from ._block import lock_call, overridable
 from ._caller import Caller
 from ._claim import check_name
 from ._core import BaseClient, Closed
@@ -46,14 +46,14 @@ class AsyncClient(BaseClient):
 
         If the lock is lost, the block is cancelled and LockLost is raised.
         """
-        return AsyncLock(self, LockCall(name, options))
+        return AsyncLock(self, lock_call(self, name, options))
 
     def skip_if_busy(
         self, name: Names, **options: Unpack[LockOptions]
     ) -> Callable[[Callable[P, Any]], Callable[P, Any]]:
         """Decorate a function like `lock`, but return None if the lock is busy. `timeout` defaults to 0."""
         options.setdefault("timeout", 0)
-        return Decorator(self, LockCall(name, options), skip=True).for_asyncio
+        return Decorator(self, lock_call(self, name, options), skip=True).for_asyncio
 
     @overridable
     async def acquire(

@@ -3,7 +3,7 @@
 import functools
 import inspect
 import weakref
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -28,6 +28,10 @@ def overridable(method: F) -> F:
     return method
 
 
+def _is_override(method: object) -> bool:
+    return getattr(method, "__func__", None) not in _own_acquires
+
+
 @dataclass(frozen=True)
 class LockCall:
     """The NewClaim for the arguments of `lock`."""
@@ -37,6 +41,18 @@ class LockCall:
 
     def __call__(self) -> Claim:
         return LockRequest(self.name, **self.options)
+
+
+def lock_call(client: BaseClient, name: Names, options: LockOptions) -> LockCall:
+    """Reject a bare `@client.lock`, which would replace the function by a decorator and never run it.
+
+    The acquire validates everything else. An override of `acquire` may accept any name.
+    """
+    if callable(name) and not isinstance(name, Iterable) and not _is_override(client.acquire):
+        raise TypeError(
+            'the lock name is missing: write @client.lock("name") or @client.skip_if_busy("name")'
+        )
+    return LockCall(name, options)
 
 
 class _Block(Tethered):
@@ -55,7 +71,7 @@ class _Block(Tethered):
     def _override(self) -> Callable[[], Any] | None:
         """Return the call of `acquire`, if a subclass or a patch has replaced that method."""
         call, method = self._new_claim, self._client.acquire
-        if not isinstance(call, LockCall) or getattr(method, "__func__", None) in _own_acquires:
+        if not isinstance(call, LockCall) or not _is_override(method):
             return None
         return functools.partial(method, call.name, **call.options)
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from typing import Any, ParamSpec, Self, TypeVar, Unpack
 
-from ._block import LockCall, overridable
+from ._block import lock_call, overridable
 from ._caller import Caller
 from ._claim import check_name
 from ._core import BaseClient, Closed
@@ -39,14 +39,14 @@ class Client(BaseClient):
         A thread cannot be interrupted, so call `grant.check()` between the steps of long work. If the
         lock was lost, leaving the block raises LockLost.
         """
-        return Lock(self, LockCall(name, options))
+        return Lock(self, lock_call(self, name, options))
 
     def skip_if_busy(
         self, name: Names, **options: Unpack[LockOptions]
     ) -> Callable[[Callable[P, Any]], Callable[P, Any]]:
         """Decorate a function like `lock`, but return None if the lock is busy. `timeout` defaults to 0."""
         options.setdefault("timeout", 0)
-        return Decorator(self, LockCall(name, options), skip=True).for_threads
+        return Decorator(self, lock_call(self, name, options), skip=True).for_threads
 
     @overridable
     def acquire(self, name: Names, **options: Unpack[LockOptions]) -> Grant:
