@@ -40,7 +40,7 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 	if err != nil {
 		return nil, err
 	}
-	g.shared = o.shared || o.of > 0
+	g.shared = o.shared || o.permits < o.of
 	return g, nil
 }
 

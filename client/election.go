@@ -18,7 +18,7 @@ func (s *Session) Campaign(ctx context.Context, election, value string) (*Grant,
 }
 
 // Proclaim changes the leader's value without a new election. If the leadership has ended, it returns
-// the same error as Lost. For a shared lock or a semaphore it returns ErrOption.
+// the same error as Lost. For a shared lock or a part of a semaphore it returns ErrOption.
 func (g *Grant) Proclaim(ctx context.Context, value string) error {
 	if g.shared {
 		return fmt.Errorf("%w: Proclaim would make a shared lock or semaphore exclusive; use Campaign or Metadata", ErrOption)

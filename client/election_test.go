@@ -26,7 +26,9 @@ func TestProclaimKeepsOtherHolders(t *testing.T) {
 		}
 	}
 	// Released programs may publish a value under an exclusive lock.
-	g, err := first.TryAcquire(ctx, "exclusive")
-	check(t, err)
-	check(t, g.Proclaim(ctx, "value"))
+	for name, opts := range map[string][]Option{"exclusive": nil, "all permits": {Permits(2, 2)}} {
+		g, err := first.TryAcquire(ctx, name, opts...)
+		check(t, err)
+		check(t, g.Proclaim(ctx, "value"))
+	}
 }

@@ -13,7 +13,7 @@ type Grant struct {
 	name  string
 	key   string
 	token fence.Token
-	// shared is set for a shared lock or a semaphore, whose mode is stored in the key's value.
+	// shared is set if the lock's mode admits other holders. The mode is stored in the key's value.
 	shared bool
 	// held ends with the session's life, or before it.
 	held held
