@@ -72,11 +72,11 @@ func newHealthChecks(c *Config) (*healthChecks, error) {
 	return h, nil
 }
 
-// install adds the end points to mux.
-func (h *healthChecks) install(mux *http.ServeMux) {
-	mux.Handle("/health", onlyGet(h.serveHealth))
-	h.installGroup(mux, "livez", []healthCheck{{"serializable_read", h.checkAlive}})
-	h.installGroup(mux, "readyz", []healthCheck{
+// install adds the endpoints to routes.
+func (h *healthChecks) install(routes routeTable) {
+	routes["/health"] = onlyGet(h.serveHealth)
+	h.installGroup(routes, "livez", []healthCheck{{"serializable_read", h.checkAlive}})
+	h.installGroup(routes, "readyz", []healthCheck{
 		{"data_corruption", h.checkCorruption},
 		{"serializable_read", h.readLocal},
 		{"linearizable_read", h.checkCurrent},
@@ -200,18 +200,18 @@ func (h *healthChecks) checkCorruption(context.Context) error {
 }
 
 // installGroup serves a group of checks together and each by itself.
-func (h *healthChecks) installGroup(mux *http.ServeMux, group string, checks []healthCheck) {
-	mux.Handle("/"+group, onlyGet(func(w http.ResponseWriter, r *http.Request) {
+func (h *healthChecks) installGroup(routes routeTable, group string, checks []healthCheck) {
+	routes["/"+group] = onlyGet(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]
 		wanted := slices.DeleteFunc(slices.Clone(checks), func(c healthCheck) bool {
 			return slices.Contains(excluded, c.name)
 		})
 		h.serveGroup(w, r, group, wanted)
-	}))
+	})
 	for _, c := range checks {
-		mux.Handle("/"+group+"/"+c.name, onlyGet(func(w http.ResponseWriter, r *http.Request) {
+		routes["/"+group+"/"+c.name] = onlyGet(func(w http.ResponseWriter, r *http.Request) {
 			h.serveGroup(w, r, group, []healthCheck{c})
-		}))
+		})
 	}
 }
 

@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/pprof"
 	"strings"
@@ -23,41 +24,57 @@ type versions struct {
 	Storage string `json:"storage"`
 }
 
-// httpHandlers returns what is served by HTTP of each traffic that has any. Calls of the lock API pass the steps.
-func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors) (map[Traffic]http.Handler, error) {
+// routeTable maps the patterns of an http.ServeMux to their handlers.
+type routeTable map[string]http.Handler
+
+func (t routeTable) mux() *http.ServeMux {
+	mux := http.NewServeMux()
+	for pattern, h := range t {
+		mux.Handle(pattern, h)
+	}
+	return mux
+}
+
+// routes returns the routes of the client ports, apart from /api/v1, and those that the metrics ports have too.
+func (s *Server) routes() (client, metrics routeTable, err error) {
 	checks, err := newHealthChecks(&s.config)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	version, err := json.Marshal(versions{Server: ServerVersion, Cluster: ClusterVersion, Storage: ClusterVersion})
 	if err != nil {
-		return nil, fmt.Errorf("encode versions: %w", err)
+		return nil, nil, fmt.Errorf("encode versions: %w", err)
 	}
-
-	metrics := http.NewServeMux()
+	metrics = routeTable{"/metrics": promhttp.HandlerFor(s.config.Metrics, promhttp.HandlerOpts{})}
 	checks.install(metrics)
-	metrics.Handle("/metrics", promhttp.HandlerFor(s.config.Metrics, promhttp.HandlerOpts{}))
 
-	mux := http.NewServeMux()
+	client = maps.Clone(metrics)
+	client[console.Path] = http.HandlerFunc(console.ServeDisabled)
 	if s.gateway != nil {
-		mux.Handle("/v3/", s.gateway)
-		mux.HandleFunc(console.Path, console.Serve)
-	} else {
-		mux.HandleFunc(console.Path, console.ServeDisabled)
+		client["/v3/"], client[console.Path] = s.gateway, http.HandlerFunc(console.Serve)
 	}
-	mux.Handle("/", metrics)
-	mux.Handle("/version", onlyGet(func(w http.ResponseWriter, _ *http.Request) {
+	client["/version"] = onlyGet(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(version) // a client that is gone needs no answer
-	}))
-	mux.Handle("/debug/vars", onlyGet(serveVars))
+	})
+	client["/debug/vars"] = onlyGet(serveVars)
 	if s.config.EnablePprof {
-		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/cmdline", serveCmdline)
-		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+		client["/debug/pprof/"] = http.HandlerFunc(pprof.Index)
+		client["/debug/pprof/cmdline"] = http.HandlerFunc(serveCmdline)
+		client["/debug/pprof/profile"] = http.HandlerFunc(pprof.Profile)
+		client["/debug/pprof/symbol"] = http.HandlerFunc(pprof.Symbol)
+		client["/debug/pprof/trace"] = http.HandlerFunc(pprof.Trace)
 	}
+	return client, metrics, nil
+}
+
+// httpHandlers returns what is served by HTTP of each traffic that has any. Calls of the lock API pass the steps.
+func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors) (map[Traffic]http.Handler, error) {
+	client, metrics, err := s.routes()
+	if err != nil {
+		return nil, err
+	}
+	mux := client.mux()
 	control := &access{origins: s.config.AllowedOrigins, hosts: s.config.AllowedHosts, next: mux}
 	if s.gateway != nil {
 		calls := newInProcess(s.gateway.conn, steps)
@@ -82,7 +99,7 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 		}
 		control.ServeHTTP(w, r)
 	})
-	handlers[HTTPTraffic], handlers[MetricsTraffic] = control, metrics
+	handlers[HTTPTraffic], handlers[MetricsTraffic] = control, metrics.mux()
 	return handlers, nil
 }
 

@@ -23,10 +23,9 @@ func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, erro
 	if err != nil {
 		return nil, err
 	}
-	mux := http.NewServeMux()
-	checks.install(mux)
-	mux.Handle("/metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
-	return mux, nil
+	routes := routeTable{"/metrics": promhttp.HandlerFor(metrics, promhttp.HandlerOpts{})}
+	checks.install(routes)
+	return routes.mux(), nil
 }
 
 // Handler returns what the server serves as t by HTTP, for a server of the caller's. Stop
