@@ -18,6 +18,8 @@ const (
 	// kvOverhead is what a key counts in a response besides its name and value: the mean of its overhead in
 	// memory and on the wire.
 	kvOverhead = 96
+	// opOverhead is what an operation of a transaction counts in an estimate besides its keys.
+	opOverhead = 128
 )
 
 // scanned counts ctxInterval versions, and returns an error if the caller has gone. Once the scans are heavy it
@@ -54,7 +56,7 @@ func responseSize(req *pb.RangeRequest, items []*item) (size int64) {
 // Estimate returns the size in bytes of a transaction's response without building it, and whether it takes a
 // large scan. It counts the larger branch. It stops counting above most.
 func (v *View) Estimate(ctx context.Context, req *pb.TxnRequest, most int64) (size int64, heavy bool, err error) {
-	e := estimator{r: &v.reader, most: most}
+	e := estimator{r: &v.reader, most: most, own: ownPuts{txn: req}}
 	size, err = e.txn(ctx, req)
 	return size, v.visited >= heavyScan, v.settle(err)
 }
@@ -62,8 +64,7 @@ func (v *View) Estimate(ctx context.Context, req *pb.TxnRequest, most int64) (si
 type estimator struct {
 	r    *reader
 	most int64
-	// puts are the large puts so far, which later ranges of the transaction may return.
-	puts []*pb.PutRequest
+	own  ownPuts
 }
 
 func (e *estimator) txn(ctx context.Context, req *pb.TxnRequest) (larger int64, err error) {
@@ -76,7 +77,7 @@ func (e *estimator) txn(ctx context.Context, req *pb.TxnRequest) (larger int64, 
 		var size int64
 		for _, op := range ops {
 			n, err := e.op(ctx, op)
-			if size += n; err != nil || size > e.most {
+			if size += n + opOverhead; err != nil || size > e.most {
 				return size, err
 			}
 		}
@@ -87,29 +88,27 @@ func (e *estimator) txn(ctx context.Context, req *pb.TxnRequest) (larger int64, 
 
 func (e *estimator) op(ctx context.Context, op *pb.RequestOp) (int64, error) {
 	put, del := op.GetRequestPut(), op.GetRequestDeleteRange()
-	if len(put.GetKey())+len(put.GetValue()) > budget.FreeBytes {
-		defer func() { e.puts = append(e.puts, put) }()
-	}
 	switch {
 	case op.GetRequestRange() != nil:
 		return e.rangeKeys(ctx, op.GetRequestRange())
 	case put.GetPrevKv():
-		return e.rangeKeys(ctx, &pb.RangeRequest{Key: put.Key})
+		return e.stored(ctx, &pb.RangeRequest{Key: put.Key}) // a path puts a key only once
 	case del.GetPrevKv():
 		return e.rangeKeys(ctx, &pb.RangeRequest{Key: del.Key, RangeEnd: del.RangeEnd})
 	}
 	return e.txn(ctx, op.GetRequestTxn())
 }
 
-func (e *estimator) rangeKeys(ctx context.Context, req *pb.RangeRequest) (size int64, err error) {
+func (e *estimator) rangeKeys(ctx context.Context, req *pb.RangeRequest) (int64, error) {
+	size, err := e.stored(ctx, req)
+	return size + e.own.responseSize(req), err
+}
+
+// stored returns the size of a range's response before the transaction's changes.
+func (e *estimator) stored(ctx context.Context, req *pb.RangeRequest) (int64, error) {
 	if req.Revision > 0 && req.Revision < e.r.floor {
 		return 0, nil // the transaction fails if it comes here
 	}
-	for _, put := range e.puts {
-		if keys.FromRange(req.Key, req.RangeEnd).Contains(put.Key) {
-			size += int64(len(put.Key) + len(put.Value))
-		}
-	}
 	f, err := e.r.choose(ctx, req)
-	return size + responseSize(req, f.items), err
+	return responseSize(req, f.items), err
 }

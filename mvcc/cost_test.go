@@ -84,3 +84,29 @@ func TestEstimateCountsOwnPuts(t *testing.T) {
 		t.Errorf("%d bytes, %v", size, err)
 	}
 }
+
+func TestEstimateCountsSmallOwnPuts(t *testing.T) {
+	const puts, valueBytes, reads = 64, 4000, 32
+	v := memEnv(t).s.View()
+	defer v.Close()
+	for want, read := range map[int64]*pb.RangeRequest{
+		puts * valueBytes: {Key: []byte("k"), RangeEnd: []byte{0}},
+		10 * valueBytes:   {Key: []byte("k10"), RangeEnd: []byte("k20")},
+		3 * valueBytes:    {Key: []byte("k"), RangeEnd: []byte("l"), Limit: 3},
+		valueBytes:        {Key: []byte("k07")},
+		puts * kvOverhead: {Key: []byte("k"), RangeEnd: []byte("l"), KeysOnly: true},
+		opOverhead:        {Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true},
+	} {
+		var ops []*pb.RequestOp
+		for i := range puts {
+			put := &pb.PutRequest{Key: fmt.Appendf(nil, "k%02d", i*7%puts), Value: make([]byte, valueBytes)}
+			ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
+		}
+		nested := &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: read}}}, reads)}
+		ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: nested}})
+		size, _, err := v.Estimate(t.Context(), &pb.TxnRequest{Success: ops}, 1<<30)
+		if each := (size - puts*opOverhead) / reads; each < want || each > want*11/10 || err != nil {
+			t.Errorf("%v: %d bytes, want about %d: %v", read, each, want, err)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package mvcc
+
+import (
+	"bytes"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/keys"
+)
+
+// ownPuts estimates what the ranges of a transaction return of its own puts. It counts every put for every range,
+// whatever their branches and order, so that a range takes logarithmic time.
+type ownPuts struct {
+	txn *pb.TxnRequest
+	// puts is in key order. sums[i] is the size of the first i of them, and nil until a range needs it.
+	puts    []*pb.PutRequest
+	sums    []putSize
+	largest putSize
+}
+
+// putSize is the size of puts in a response, without and with their values.
+type putSize struct{ bare, whole int64 }
+
+func (o *ownPuts) index() {
+	EachPut(o.txn, func(put *pb.PutRequest) { o.puts = append(o.puts, put) })
+	slices.SortFunc(o.puts, func(a, b *pb.PutRequest) int { return bytes.Compare(a.GetKey(), b.GetKey()) })
+	o.sums = make([]putSize, len(o.puts)+1)
+	for i, put := range o.puts {
+		bare := int64(len(put.GetKey())) + kvOverhead
+		whole := bare + int64(len(put.GetValue()))
+		o.sums[i+1] = putSize{o.sums[i].bare + bare, o.sums[i].whole + whole}
+		o.largest = putSize{max(o.largest.bare, bare), max(o.largest.whole, whole)}
+	}
+}
+
+// rank returns the number of puts below key.
+func (o *ownPuts) rank(key []byte) int {
+	i, _ := slices.BinarySearchFunc(o.puts, key, func(put *pb.PutRequest, key []byte) int { return bytes.Compare(put.GetKey(), key) })
+	return i
+}
+
+// responseSize returns the most that the puts add to the response of a range.
+func (o *ownPuts) responseSize(req *pb.RangeRequest) int64 {
+	span := keys.FromRange(req.Key, req.RangeEnd)
+	if req.CountOnly || span.Empty() {
+		return 0
+	}
+	if o.sums == nil {
+		o.index()
+	}
+	from, to := o.rank(span.Start), len(o.puts)
+	if !span.Unbounded() {
+		to = o.rank(span.End)
+	}
+	size, largest := o.sums[to].whole-o.sums[from].whole, o.largest.whole
+	if req.SortTarget == pb.RangeRequest_VALUE {
+		return size
+	}
+	if req.KeysOnly {
+		size, largest = o.sums[to].bare-o.sums[from].bare, o.largest.bare
+	}
+	if req.Limit > 0 && req.Limit < int64(to-from) {
+		size = min(size, req.Limit*largest)
+	}
+	return size
+}
