@@ -60,7 +60,7 @@ func (k *look) plan(req *pb.TxnRequest) (p plan, err error) {
 	p.succeeded, p.ops = true, req.Success
 	for _, c := range req.Compare {
 		var found []*mvccpb.KeyValue
-		if found, err = k.before(keys.FromRange(c.Key, c.RangeEnd), withValues); err != nil {
+		if found, err = k.before(keys.FromRange(c.Key, c.RangeEnd), comparedAs(c)); err != nil {
 			return p, err
 		}
 		if !mvcc.Holds(c, found) {
@@ -204,6 +204,11 @@ const (
 	keysOnly   readAs = true
 	withValues readAs = false
 )
+
+// comparedAs returns what a compare needs of its keys. A range without values has no leases either.
+func comparedAs(c *pb.Compare) readAs {
+	return c.Target != pb.Compare_VALUE && c.Target != pb.Compare_LEASE
+}
 
 // before returns the keys in span as they are before the transaction.
 func (k *look) before(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error) {

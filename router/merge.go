@@ -189,7 +189,7 @@ func (l *view) txnRange(ctx context.Context, req *pb.RangeRequest) (*pb.RangeRes
 // compare reports whether all compares hold.
 func (l *view) compare(ctx context.Context, compares []*pb.Compare) (bool, error) {
 	for _, c := range compares {
-		found, err := l.rangeKeys(ctx, &pb.RangeRequest{Key: c.Key, RangeEnd: c.RangeEnd})
+		found, err := l.rangeKeys(ctx, &pb.RangeRequest{Key: c.Key, RangeEnd: c.RangeEnd, KeysOnly: bool(comparedAs(c))})
 		if err != nil {
 			return false, err
 		}
