@@ -160,7 +160,7 @@ func (h held) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, er
 	case *holder.Query_Lease:
 		return h.lease(ctx, q.Lease)
 	case *holder.Query_AllLeases:
-		return h.allLeases(), nil
+		return h.allLeases(ctx)
 	case *holder.Query_LeaseKeys:
 		return h.leaseKeys(ctx, q.LeaseKeys)
 	case *holder.Query_Changes:

@@ -301,6 +301,11 @@ func (r *routing) life(ctx context.Context, d dataShard, req *pb.LeaseTimeToLive
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	ordered := d.Shape().Ordered
+	if req.Keys && !ordered && req.ID != 0 {
+		if err := chargeAttached(ctx, d, req.ID); err != nil {
+			return life, 0, err
+		}
+	}
 	for {
 		before, err := r.lifeAtHome(ctx, d, req.ID, req.Keys && !ordered)
 		if err != nil || !req.Keys || !ordered {

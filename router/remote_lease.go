@@ -1,8 +1,10 @@
 package router
 
 import (
+	"cmp"
 	"context"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/lease"
@@ -53,12 +55,15 @@ func (h held) lease(ctx context.Context, id int64) (*holder.Answer, error) {
 }
 
 // allLeases is the holder's side of remoteShard.allLeases.
-func (h held) allLeases() *holder.Answer {
+func (h held) allLeases(ctx context.Context) (*holder.Answer, error) {
+	if err := h.d.chargeLeases(ctx); err != nil {
+		return nil, err
+	}
 	a := new(holder.Answer)
 	for _, rec := range h.d.Leases() {
 		a.Leases = append(a.Leases, &holder.Lease{Id: rec.ID, Incarnation: rec.Incarnation, Ttl: rec.TTL, Ending: rec.Ending})
 	}
-	return a
+	return a, nil
 }
 
 // leaseKeys is the holder's side of AttachedAt.
@@ -66,10 +71,12 @@ func (h held) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Ans
 	a = new(holder.Answer)
 	if q.GetRevision() == 0 {
 		except, _, _ := keys.CutSet(q.GetExcept()) // an older gateway sends no set, and gets all keys
-		return a, h.d.everyKey(ctx, q.GetLease(), except, func(key []byte) error {
-			a.Keys = append(a.Keys, key)
+		var size int64
+		err = h.d.everyKey(ctx, q.GetLease(), except, func(key []byte) error {
+			a.Keys, size = append(a.Keys, key), size+int64(len(key))+listedKeyBytes // the keys are not copied yet
 			return nil
 		})
+		return a, cmp.Or(err, budget.MeterOf(ctx).Charge(ctx, size))
 	}
 	if err := h.promised(ctx, h.d, q.GetRevision(), nil); err != nil {
 		return nil, err

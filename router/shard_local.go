@@ -156,6 +156,9 @@ func (s *localShard) allLeases(ctx context.Context) ([]lease.Record, error) {
 	if err := s.awaitFloor(ctx); err != nil {
 		return nil, err
 	}
+	if err := s.chargeLeases(ctx); err != nil {
+		return nil, err
+	}
 	return s.Leases(), nil
 }
 

@@ -80,7 +80,7 @@ func (h *remoteHolder) Query(ctx context.Context, q *holder.Query) (*holder.Answ
 		return nil, fmt.Errorf("encode query: %w", err)
 	}
 	to := h
-	if q.GetRead() != nil || q.GetView() != nil {
+	if q.GetRead() != nil || q.GetView() != nil || listsLeases(q) {
 		to = h.metered(ctx)
 	}
 	r, err := to.call(ctx, true, methodQuery, func(dst []byte) []byte { return append(dst, encoded...) })

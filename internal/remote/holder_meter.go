@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/holder"
 )
 
 // methodMetered is methodHolder for a response that the gateway must have room for. The request also has that
@@ -70,4 +71,11 @@ func (s *HolderServer) cutTerms(ctx context.Context, r *reader) (context.Context
 	client := budget.Client{User: string(terms.bytes()), Conn: string(terms.bytes())}
 	r.bad = r.bad || terms.bad
 	return budget.WithMeter(budget.WithClient(ctx, client), &m), &m
+}
+
+// listsLeases reports whether a query serves a list of leases or of their keys. The permission check of one lease has
+// a set of exceptions. It stays unmetered, because renewals need it.
+func listsLeases(q *holder.Query) bool {
+	attached := q.GetLeaseKeys()
+	return q.GetAllLeases() || attached != nil && (attached.GetLease() == 0 || attached.GetExcept() == nil)
 }

@@ -1,0 +1,42 @@
+package router
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+// A list of leases or of their keys is charged to the meter of its context before it is copied. These are the
+// bytes that a lease and a key count, besides the key's name.
+const listedLeaseBytes, listedKeyBytes = 128, 48
+
+// chargeLeases charges a list of the shard's leases.
+func (s *localShard) chargeLeases(ctx context.Context) error {
+	return budget.MeterOf(ctx).Charge(ctx, int64(s.LeaseTable().Len())*listedLeaseBytes)
+}
+
+// chargeAttached charges a list of the keys that a lease has on a shard.
+func chargeAttached(ctx context.Context, d dataShard, id int64) error {
+	m := budget.MeterOf(ctx)
+	if m == nil {
+		return nil
+	}
+	if s := d.remote(); s != nil {
+		_, err := s.AttachedAt(ctx, id, 0) // only a holder knows the size
+		return err
+	}
+	var size int64
+	d.replica().EveryKeyExcept(id, nil, func(key []byte) bool {
+		size += int64(len(key)) + listedKeyBytes
+		return size <= m.Most()
+	})
+	return m.Charge(ctx, size)
+}
+
+// AttachedAt returns the keys of a lease at a closed revision.
+func (s *localShard) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) {
+	if err := chargeAttached(ctx, s, id); err != nil {
+		return nil, err
+	}
+	return s.Data.AttachedAt(ctx, id, rev)
+}
