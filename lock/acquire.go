@@ -75,9 +75,9 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 	a := s.newAttempt(r)
 	if !a.try {
 		// A node without room for another waiter still grants free locks.
-		limit := s.admit(s.waiting, names...)
+		limit := s.admit(ctx, s.waiting, names...)
 		if a.try = limit == nil; !a.try {
-			defer limit.Release(int64(len(names)))
+			defer limit.Release()
 		}
 	}
 	grants, err := a.acquireInTurn(ctx, names)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/keys"
@@ -32,7 +31,7 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 			continue
 		}
 		if !stopping && retries {
-			if limit := a.s.admit(a.s.parked, t.name); limit != nil {
+			if limit := a.s.admit(ctx, a.s.parked, t.name); limit != nil {
 				g.Go(func() error { return t.park(ctx, limit) })
 				continue
 			}
@@ -43,7 +42,7 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 		g.Go(func() error {
 			err := t.withdrawInTurn(ctx)
 			if err != nil {
-				t.withdrawLater()
+				t.withdrawLater(ctx)
 			}
 			return err
 		})
@@ -126,22 +125,22 @@ func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.
 }
 
 // withdrawLater retries a failed withdrawal in the background.
-func (t *ticket) withdrawLater() {
-	if limit := t.s.admit(t.s.retrying, t.name); limit != nil {
+func (t *ticket) withdrawLater(ctx context.Context) {
+	if limit := t.s.admit(ctx, t.s.retrying, t.name); limit != nil {
 		t.s.background(limit, func() { t.s.persist(cancelPause, t.key, t.withdraw) })
 	}
 }
 
 // background runs work unless the service is closed, and then releases the caller's unit of limit.
-func (s *Service) background(limit *semaphore.Weighted, work func()) {
+func (s *Service) background(limit *budget.Grant, work func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil {
-		limit.Release(1)
+		limit.Release()
 		return
 	}
 	s.tracking.Go(func() {
-		defer limit.Release(1)
+		defer limit.Release()
 		work()
 	})
 }

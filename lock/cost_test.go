@@ -112,7 +112,7 @@ func TestHoldsAreLimited(t *testing.T) {
 
 func TestWaitersAreLimited(t *testing.T) {
 	run(t, whole, func(e *env) {
-		e.waiting.TryAcquire(MaxWaiters - 1)
+		e.waiting.TryAcquire(e.ctx(), MaxWaiters*3/4-1)
 		held, last := e.take(ask("a")), e.acquire(ask("b"))
 		e.refused(e.acquire(ask("c")), ErrTooManyWaiters)
 		e.queued("l", 2)

@@ -113,8 +113,8 @@ func TestKeepPositionCountsFromTheLastHangUp(t *testing.T) {
 func TestKeepPositionAtANodeWithTooManyParked(t *testing.T) {
 	runAll(t, func(e *env) {
 		e.take(ask("a"))
-		e.parked.TryAcquire(maxParked - 1)
-		e.limitsOf("l/").reserve.TryAcquire(shardReserve)
+		e.parked.TryAcquire(e.ctx(), maxParked*3/4-1)
+		e.limitsOf("l/").reserve.TryAcquire(e.ctx(), shardReserve*3/4)
 		e.hangUp(keeping("b"))
 		e.hangUp(keeping("c"))
 		e.queued("l", 2)
@@ -142,8 +142,9 @@ func TestKeepPositionAtANodeWithTooManyWaiters(t *testing.T) {
 		held := e.take(ask("a"))
 		e.hangUp(keeping("b"))
 		later := e.acquire(ask("c"))
-		e.waiting.TryAcquire(MaxWaiters - 1)
-		e.limitsOf("l/").reserve.TryAcquire(shardReserve)
+		for more := true; more; {
+			more = e.admit(e.ctx(), e.waiting, "l") != nil
+		}
 		e.refused(e.acquire(keeping("b")), ErrTooManyWaiters)
 		e.refused(e.acquire(keeping("d")), ErrTooManyWaiters) // a new request does not enter the queue
 		e.queued("l", 3)

@@ -1,10 +1,9 @@
 package lock
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/latchkey-db/latchkey/internal/budget"
 )
@@ -18,7 +17,7 @@ type shardLimits struct {
 	leavingClients gates[budget.Client]
 	leavingLocks   gates[string]
 	leaving        chan struct{}
-	reserve        *semaphore.Weighted
+	reserve        *budget.Budget
 	// left counts the completed cancellations.
 	left atomic.Int64
 }
@@ -29,25 +28,27 @@ func (s *Service) limitsOf(key string) *shardLimits {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.limits[id] == nil {
-		s.limits[id] = &shardLimits{leaving: make(chan struct{}, maxLeavingShard), reserve: semaphore.NewWeighted(shardReserve)}
+		s.limits[id] = &shardLimits{leaving: make(chan struct{}, maxLeavingShard), reserve: fairLimit(shardReserve)}
 	}
 	return s.limits[id]
 }
 
-// admit takes one unit per lock name from a limit of the node, or else from the reserve of the names' only shard. It returns
-// the semaphore to release them to, or nil if there is no room.
-func (s *Service) admit(limit *semaphore.Weighted, names ...string) *semaphore.Weighted {
+// fairLimit returns a limit of which no single client can take all.
+func fairLimit(units int64) *budget.Budget { return budget.New(budget.Config{Limit: units}) }
+
+// admit takes one unit per lock name for the client of ctx, from a limit of the node or else from the reserve of the
+// names' only shard. It returns nil if there is no room.
+func (s *Service) admit(ctx context.Context, limit *budget.Budget, names ...string) *budget.Grant {
 	units := int64(len(names))
-	if limit.TryAcquire(units) {
-		return limit
+	grant, ok := limit.TryAcquire(ctx, units)
+	if !ok && s.store.Divided([]byte{0}, []byte{0}) {
+		of := func(name string) *shardLimits { return s.limitsOf(prefixOf([]byte(name))) }
+		if shard := of(names[0]); !slices.ContainsFunc(names[1:], func(name string) bool { return of(name) != shard }) {
+			grant, ok = shard.reserve.TryAcquire(ctx, units)
+		}
 	}
-	if !s.store.Divided([]byte{0}, []byte{0}) {
+	if !ok {
 		return nil
 	}
-	of := func(name string) *shardLimits { return s.limitsOf(prefixOf([]byte(name))) }
-	shard := of(names[0])
-	if slices.ContainsFunc(names[1:], func(name string) bool { return of(name) != shard }) || !shard.reserve.TryAcquire(units) {
-		return nil
-	}
-	return shard.reserve
+	return &grant
 }

@@ -22,10 +22,10 @@ var apart = placement.FirstMap([][]byte{[]byte("m")})
 func TestWaitersPassThoseOfADeadShard(t *testing.T) {
 	run(t, apart, func(e *env) {
 		admitted := 0
-		for e.admit(e.waiting, "z") != nil {
+		for e.admit(e.ctx(), e.waiting, "z") != nil {
 			admitted++
 		}
-		if admitted != MaxWaiters+shardReserve || e.admit(e.waiting, "l", "z") != nil {
+		if admitted != (MaxWaiters+shardReserve)*3/4 || e.admit(e.ctx(), e.waiting, "l", "z") != nil {
 			e.t.Errorf("admitted %d waiters, or a lock set that needs the dead shard", admitted)
 		}
 		held, next := e.take(ask("a")), e.acquire(ask("b"))
@@ -153,5 +153,23 @@ func TestDeadlockProofsPassThoseOfADeadShard(t *testing.T) {
 		if len(e.proved([]deadlock.Deadlock{{Proof: waits}})) != 1 {
 			e.t.Error("the entry on the healthy shard was not proved")
 		}
+	})
+}
+
+func TestOneClientCannotTakeAllWaiters(t *testing.T) {
+	run(t, whole, func(e *env) {
+		flooding := budget.WithClient(e.ctx(), budget.Client{Conn: "flooding"})
+		for _, limit := range []*budget.Budget{e.waiting, e.parked, e.retrying} {
+			for more := true; more; {
+				more = e.admit(flooding, limit, "z") != nil
+			}
+		}
+		held := e.take(ask("a"))
+		e.hangUp(keeping("b"))
+		later := e.acquire(ask("c"))
+		e.queued("l", 3)
+		e.release(held)
+		e.release(e.take(keeping("b")))
+		e.granted(later)
 	})
 }

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
@@ -40,7 +39,7 @@ func (a *attempt) expectsRetry(ctx context.Context, cause error) bool {
 }
 
 // park is withdraw, but keeps the position for parkTime. It takes over the caller's unit of limit.
-func (t *ticket) park(ctx context.Context, limit *semaphore.Weighted) error {
+func (t *ticket) park(ctx context.Context, limit *budget.Grant) error {
 	s, key := t.s, t.key
 	t.leaving = parking
 	var again func(context.Context) error

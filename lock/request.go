@@ -28,7 +28,7 @@ const (
 	MaxHolds = 128
 	// MaxWaiters is the largest number of blocking acquires at one node. A request counts once for each of
 	// its locks, which also bounds the waiters' memory.
-	// With several shards, each shard has a small reserve beyond it.
+	// One connection can have 3/4 of them, and one user 7/8. With several shards, each shard has a small reserve beyond it.
 	MaxWaiters = 32768
 
 	// maxEntryBytes is the size of an entry's value beyond which it takes no further hold.

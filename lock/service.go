@@ -7,8 +7,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sync/semaphore"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -89,7 +89,7 @@ type Service struct {
 
 	shardOf func(key []byte) uint64
 	// waiting enforces MaxWaiters, parked maxParked, and retrying maxRetrying.
-	waiting, parked, retrying *semaphore.Weighted
+	waiting, parked, retrying *budget.Budget
 	// trying enforces maxTrying, by lock name.
 	trying gates[string]
 
@@ -154,9 +154,9 @@ func New(c Config) *Service {
 		c.ShardOf = func([]byte) uint64 { return 0 }
 	}
 	return &Service{
-		commands: lockcmd.StoreOf(c.Store), host: host, waiting: semaphore.NewWeighted(MaxWaiters), parked: semaphore.NewWeighted(maxParked),
+		commands: lockcmd.StoreOf(c.Store), host: host, waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked),
 		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now,
-		retrying: semaphore.NewWeighted(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
+		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}
 }
