@@ -2,8 +2,10 @@ package api
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
@@ -20,44 +22,55 @@ const (
 	maxPooledBytes = 1 << 20
 )
 
-// build runs the handler of a unary call, with a meter if the response can be large.
-func (c *budgetedCall) build(ctx context.Context, req any, handler grpc.UnaryHandler) (resp any, err error) {
-	switch r := req.(type) {
-	case *pb.RangeRequest, *pb.TxnRequest:
-		c.returnsKeys = !budget.Urgent(ctx)
-	case interface{ GetPrevKv() bool }:
-		c.returnsKeys = r.GetPrevKv()
-	case *pb.LeaseLeasesRequest, *pb.LeaseTimeToLiveRequest, *latchkeyv1.GetRequest, *latchkeyv1.ListRequest:
-		// The size of these reads is not known beforehand. A response without room is dropped and built again.
-		err = c.meter.Run(ctx, func() error {
-			built, err := handler(ctx, req)
-			if err == nil {
-				err = c.meter.Charge(ctx, int64(messageSize(built)))
-			}
-			if err == nil {
-				resp = built
-			}
-			return err
-		})
-		return resp, toStatus(err)
+// build runs the handler of a unary call, and reserves the memory of its response.
+func (c *budgetedCall) build(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+	switch req.(type) {
+	case *pb.RangeRequest, *pb.TxnRequest, *pb.PutRequest, *pb.DeleteRangeRequest:
+		c.returnsKeys = true
+		return handler(ctx, req)
+	case *pb.LeaseLeasesRequest, *pb.LeaseTimeToLiveRequest, *latchkeyv1.GetRequest, *latchkeyv1.ListRequest, *v3electionpb.LeaderRequest:
+		c.returnsKeys = true
+		return c.buildUntilReserved(ctx, req, handler)
+	case *latchkeyv1.ValidateRequest, *latchkeyv1.ListShardsRequest, *latchkeyv1.ListQuotasRequest,
+		*latchkeyv1.ListMembersRequest, *latchkeyv1.GetPlacementRequest, *pb.MemberListRequest,
+		*pb.AuthUserListRequest, *pb.AuthUserGetRequest, *pb.AuthRoleListRequest, *pb.AuthRoleGetRequest:
+		return c.buildUntilReserved(ctx, req, handler)
 	}
-	return handler(ctx, req)
+	resp, err := handler(ctx, req)
+	if err == nil {
+		err = c.reserveResult(ctx, resp)
+	}
+	return resp, err
 }
 
-// metered calls the store, and again if the response had to wait for memory.
-func metered[Request, Response any](
-	ctx context.Context, call func(context.Context, Request) (*Response, error), req Request,
-) (resp *Response, err error) {
-	c := callOf(ctx)
-	if c == nil || !c.returnsKeys {
-		return call(ctx, req)
-	}
-	ctx = budget.WithMeter(ctx, &c.meter)
+// buildUntilReserved runs a read whose final size is not known beforehand. A response without room is dropped and
+// built again.
+func (c *budgetedCall) buildUntilReserved(ctx context.Context, req any, handler grpc.UnaryHandler) (resp any, err error) {
 	err = c.meter.Run(ctx, func() error {
-		resp, err = call(ctx, req)
+		built, err := handler(ctx, req)
+		if err != nil {
+			return err
+		}
+		c.meter.Restart() // the response takes the place of the keys that were read
+		if err = c.meter.Charge(ctx, int64(messageSize(built))); err == nil {
+			resp = built
+		}
 		return err
 	})
-	return resp, err
+	return resp, toStatus(err)
+}
+
+// reserveResult reserves the response of a call that cannot be repeated. Without room it is sent all the same, because
+// the call has taken effect. A refused acquire has not, and its list of holders can be long, so an error replaces it.
+func (c *budgetedCall) reserveResult(ctx context.Context, resp any) error {
+	err := c.meter.Charge(ctx, int64(messageSize(resp)))
+	if r, ok := resp.(*latchkeyv1.AcquireResponse); err == nil || !ok || r.GetAcquired() {
+		return nil
+	}
+	if errors.Is(err, budget.ErrShort) {
+		return errTooManyRequests
+	}
+	return toStatus(err)
 }
 
 // handOver ties the call's reservation to its last response, and returns the value to give to gRPC.

@@ -26,7 +26,7 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 		return nil, err
 	}
 	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.RangeResponse, error) {
-		return metered(ctx, s.store.Range, r)
+		return s.store.Range(ctx, r)
 	})
 	if err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse,
 			}
 			defer func() { p.done(thenPath, err) }()
 		}
-		return metered(ctx, s.store.Put, r)
+		return s.store.Put(ctx, r)
 	})
 	if err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 		if err := s.mayWrite(ctx, r, false); err != nil {
 			return nil, err
 		}
-		return metered(ctx, s.store.DeleteRange, r)
+		return s.store.DeleteRange(ctx, r)
 	})
 	if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func (s *kvService) txn(ctx context.Context, r *pb.TxnRequest, reviewed bool) (*
 			}
 			defer func() { p.done(resp, err) }()
 		}
-		return metered(ctx, s.store.Txn, r)
+		return s.store.Txn(ctx, r)
 	})
 	if err != nil {
 		return nil, err

@@ -55,6 +55,11 @@ func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.
 // LeaseNear returns a lease ID on the shard of key.
 func (s lockStore) LeaseNear(key []byte) int64 { return s.commands.LeaseNear(key) }
 
+// RangeEntries reads the keys of locks.
+func (s lockStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.kv.rangeBy(ctx, r, s.commands.RangeEntries)
+}
+
 // RangeQueue reads a lock's queue.
 func (s lockStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return s.kv.rangeBy(ctx, r, s.commands.RangeQueue)

@@ -95,7 +95,11 @@ func (s *locksService) AcquireStream(
 		if err != nil {
 			return struct{}{}, err
 		}
-		return struct{}{}, stream.Send(&latchkeyv1.AcquireProgress{Step: &latchkeyv1.AcquireProgress_Response{Response: resp}})
+		c := callOf(ctx)
+		if err := c.reserveResult(ctx, resp); err != nil {
+			return struct{}{}, err
+		}
+		return struct{}{}, stream.SendMsg(c.handOver(&latchkeyv1.AcquireProgress{Step: &latchkeyv1.AcquireProgress_Response{Response: resp}}))
 	})
 	return err
 }

@@ -60,6 +60,11 @@ func (m measuredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lock
 	return timed(ctx, m.times, "Txn", c, m.lockCommands.ApplyLock)
 }
 
+// RangeEntries counts as a range request.
+func (m measuredStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeEntries)
+}
+
 // RangeQueue counts as a range request.
 func (m measuredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeQueue)

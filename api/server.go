@@ -108,6 +108,7 @@ func NewServer(c Config) (*Server, error) {
 		http:    make(map[Traffic]*http.Server),
 	}
 	s.times.measured(&s.config)
+	meterReads(&s.config)
 	var opts []promgrpc.ServerMetricsOption
 	if c.ExtensiveMetrics {
 		opts = append(opts, promgrpc.WithServerHandlingTimeHistogram())

@@ -74,7 +74,9 @@ func (s *Server) services() *services {
 		gate:   gate,
 	}
 	below := lockStore{kv: kv, lease: leases, commands: lockcmd.StoreOf(c.Store), watches: c.Watches}
-	s.locks = lock.New(lock.Config{Store: below, Node: below, Peers: c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey})
+	s.locks = lock.New(lock.Config{
+		Store: below, Node: below, Peers: c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues,
+	})
 	t := turns{locks: s.locks, streams: s.streams, headers: h}
 	all.lock, all.election = &lockService{turns: t, metrics: c.LockMetrics}, &electionService{turns: t}
 	all.locks = &locksService{

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -52,6 +53,8 @@ type env struct {
 	proving, peeked func()
 	// peekTimeouts is how many of the next reads of a queue time out.
 	peekTimeouts atomic.Int64
+	// peekRefusals is how many of them are too large.
+	peekRefusals atomic.Int64
 	// passing, if set, runs before what was asked ahead is proved, and unproved keeps it from being that.
 	passing  func()
 	unproved bool
@@ -228,6 +231,11 @@ func (e *env) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Resul
 
 func (e *env) LeaseNear(key []byte) int64 { return e.router.LeaseNear(key) }
 
+func (e *env) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	e.reads.Add(1)
+	return e.counted(e.router.RangeEntries(ctx, r))
+}
+
 func (e *env) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	e.reads.Add(1)
 	return e.counted(e.router.RangeQueue(ctx, r))
@@ -316,6 +324,9 @@ func (e *env) Divided(key, end []byte) bool { return e.router.Divided(key, end) 
 
 func (e *env) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	e.peeks.Add(1)
+	if e.peekRefusals.Add(-1) >= 0 {
+		return nil, budget.ErrTooLarge
+	}
 	if e.peekTimeouts.Add(-1) >= 0 {
 		return nil, raft.ErrTimeout
 	}

@@ -11,7 +11,9 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
@@ -26,6 +28,8 @@ const (
 	// holderBytes plus its strings.
 	maxPageBytes = 2 << 20
 	holderBytes  = 64
+	// keptOverhead is the memory of an entry that a list keeps, apart from its key and value.
+	keptOverhead = 160
 )
 
 // ListRequest asks for locks.
@@ -70,7 +74,10 @@ func (s *Service) List(ctx context.Context, r *ListRequest) (*Page, error) {
 	case len(r.Holder) > MaxClient:
 		return nil, tooLong("holder", MaxClient)
 	}
-	l := &listing{s: s, prefix: r.Prefix, limit: cmp.Or(r.Limit, MaxListed), queues: make(map[string][]*mvccpb.KeyValue)}
+	l := &listing{
+		s: s, prefix: r.Prefix, limit: cmp.Or(r.Limit, MaxListed), queues: make(map[string][]*mvccpb.KeyValue), memory: reservation{from: s.memory},
+	}
+	defer l.memory.release()
 	if r.ByWaiters || r.Holder != "" {
 		return l.ranked(ctx, r)
 	}
@@ -88,12 +95,32 @@ type listing struct {
 	// queues has the entries found so far, by lock name. rev is their revision.
 	queues map[string][]*mvccpb.KeyValue
 	rev    int64
+	// top has the candidates of a ranked list.
+	top ranking
+	// memory covers the entries that are kept from one read to the next.
+	memory reservation
+}
+
+// keptBytes estimates the memory of the entries found so far.
+func (l *listing) keptBytes() (size int64) {
+	add := func(kvs []*mvccpb.KeyValue) {
+		for _, kv := range kvs {
+			size += int64(len(kv.Key) + len(kv.Value) + keptOverhead)
+		}
+	}
+	for _, kvs := range l.queues {
+		add(kvs)
+	}
+	for _, q := range slices.Concat(l.top.open, l.top.best) {
+		add(q.kvs)
+	}
+	return size
 }
 
 func (l *listing) byName(ctx context.Context) (*Page, error) {
 	last, err := l.scan(ctx, l.limit+1, func(dir string, kv *mvccpb.KeyValue) bool {
 		name := strings.TrimSuffix(dir, "/")
-		l.queues[name] = append(l.queues[name], kv)
+		l.queues[name] = append(l.queues[name], proto.CloneOf(kv)) // kv would keep its whole response in memory
 		return len(l.queues) <= l.limit
 	})
 	if err != nil {
@@ -127,12 +154,12 @@ func (l *listing) ranked(ctx context.Context, r *ListRequest) (*Page, error) {
 		return nil, &FieldError{"cursor", "must come from a previous page with the same sort order"}
 	}
 	skip = min(skip, math.MaxInt32/4) // no overflow below
-	top := ranking{keep: skip + l.limit + 1, byWaiters: r.ByWaiters, holder: r.Holder}
-	if _, err := l.scan(ctx, listChunk, top.add); err != nil {
+	l.top = ranking{keep: skip + l.limit + 1, byWaiters: r.ByWaiters, holder: r.Holder}
+	if _, err := l.scan(ctx, listChunk, l.top.add); err != nil {
 		return nil, err
 	}
 	var names []string
-	for _, q := range top.finish() {
+	for _, q := range l.top.finish() {
 		names = append(names, q.name())
 		l.queues[q.name()] = q.kvs
 	}
@@ -148,7 +175,7 @@ func (l *listing) scan(ctx context.Context, want int, visit func(dir string, kv 
 		r.RangeEnd = []byte{0}
 	}
 	for {
-		resp, err := l.s.store.Range(ctx, r)
+		resp, err := l.s.commands.RangeEntries(ctx, r)
 		if err != nil {
 			return "", err
 		}
@@ -162,6 +189,9 @@ func (l *listing) scan(ctx context.Context, want int, visit func(dir string, kv 
 		}
 		if !resp.More || len(resp.Kvs) == 0 {
 			return "", nil
+		}
+		if !l.memory.cover(ctx, l.keptBytes()) {
+			return "", budget.ErrExhausted
 		}
 		r.Key, r.Revision, r.Limit = keys.Next(resp.Kvs[len(resp.Kvs)-1].Key), l.rev, min(2*r.Limit, listChunk)
 	}

@@ -70,6 +70,10 @@ func (m commanded) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.
 
 func (commanded) LeaseNear([]byte) int64 { return lockcmd.DrawLease(0, math.MaxUint64) }
 
+func (m commanded) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return m.Range(ctx, r)
+}
+
 func (m commanded) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return m.Range(ctx, r)
 }

@@ -83,6 +83,7 @@ func (q query) answer(prefix string, resp *pb.RangeResponse) {
 
 // query runs q at revision rev or later. While the tracker is late, its queries read the store one at a time.
 func (tr *tracker) query(ctx context.Context, q query, rev int64) error {
+	tr.restoreEntries(ctx)
 	reached := tr.lookOrWait(q, rev)
 	if reached == nil {
 		return nil
@@ -125,7 +126,7 @@ type barrier struct {
 func (tr *tracker) lookOrWait(q query, rev int64) <-chan struct{} {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	if tr.queue != nil && tr.rev >= rev {
+	if tr.kvs != nil && tr.rev >= rev {
 		if tr.index == nil {
 			byKey := func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) }
 			tr.index = newIndex(entries(tr.prefix, slices.SortedFunc(maps.Values(tr.kvs), byKey)))
@@ -176,6 +177,9 @@ func (tr *tracker) passBarriers(w Watchers) {
 
 // record applies an event to the entries that queries see. mu must be held.
 func (tr *tracker) record(ev *mvccpb.Event) {
+	if tr.kvs == nil {
+		return
+	}
 	key, valid := string(ev.Kv.Key), tr.index != nil
 	if old := tr.kvs[key]; old != nil {
 		tr.bytes.Add(-trackedBytes(old))

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // ranking selects the first locks, by waiters or by name, from a scan in key order. Its memory depends on keep,
@@ -65,9 +66,12 @@ func (r *ranking) closeOutside(dir string) {
 		if r.full && compareRanks(q, r.best[r.keep-1]) > 0 {
 			continue
 		}
+		for i, kv := range q.kvs {
+			q.kvs[i] = proto.CloneOf(kv) // kv would keep its whole response in memory
+		}
 		if r.best = append(r.best, q); len(r.best) == 2*r.keep {
 			slices.SortFunc(r.best, compareRanks)
-			r.best, r.full = r.best[:r.keep], true
+			r.best, r.full = slices.Delete(r.best, r.keep, len(r.best)), true
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
@@ -123,9 +124,17 @@ func (s *Service) hint(ctx context.Context, name, client string, token int64) *S
 		// The queue may span shards, which would have to sort all its keys to find the oldest.
 		r = under(prefix)
 		r.Limit = shortQueue
-		resp, _ = s.node.Peek(ctx, r, 0)
+		resp, _ = s.peekQueue(ctx, r, 0)
 	}
 	return withToken(prefix, resp, token)
+}
+
+// peekQueue is Node.Peek for a queue. It may omit other keys under the prefix.
+func (s *Service) peekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	if p, ok := s.node.(lockcmd.Peeker); ok {
+		return p.PeekQueue(ctx, r, least)
+	}
+	return s.node.Peek(ctx, r, least)
 }
 
 // withToken returns the first entry with a token in a response, which may be nil.

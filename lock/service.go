@@ -90,6 +90,8 @@ type Service struct {
 	shardOf func(key []byte) uint64
 	// waiting enforces MaxWaiters, parked maxParked, and retrying maxRetrying.
 	waiting, parked, retrying *budget.Budget
+	// memory is Config.Memory.
+	memory *budget.Budget
 	// trying enforces maxTrying, by lock name.
 	trying gates[string]
 
@@ -141,6 +143,8 @@ type Config struct {
 	Now func() time.Time
 	// ShardOf returns the shard of a key. If it is nil, all shards share the service's limits.
 	ShardOf func(key []byte) uint64
+	// Memory bounds the bytes of the queue entries that the service keeps for queries and lists. If it is nil, nothing does.
+	Memory *budget.Budget
 }
 
 // New returns a service over a node's keyspace.
@@ -155,7 +159,7 @@ func New(c Config) *Service {
 	}
 	return &Service{
 		commands: lockcmd.StoreOf(c.Store), host: host, waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked),
-		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now,
+		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now, memory: c.Memory,
 		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}

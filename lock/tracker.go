@@ -12,7 +12,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/internal/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -44,6 +43,8 @@ type tracker struct {
 	// long is set if the prefix had more than shortQueue keys at the last count. bytes estimates the queue's memory.
 	long  atomic.Bool
 	bytes atomic.Int64
+	// restoring is set while the queue is to be read again for kvs.
+	restoring atomic.Bool
 	// wake has room for one signal that there is a new barrier, or that positions are due.
 	wake chan struct{}
 	// reading and renewing each admit one query that bypasses the tracker.
@@ -61,9 +62,12 @@ type tracker struct {
 	// queue is what this node knows of the queue at revision rev, nil while it is read.
 	queue *queue.Queue
 	rev   int64
-	// kvs are the entries at rev, unless allKeys is set. index is nil until a query needs it.
+	// kvs are the entries at rev. It is nil if allKeys is set or there is no room. index is nil until a query needs it.
 	kvs   map[string]*mvccpb.KeyValue
 	index *index
+	// memory covers kvs and index, for the client of payer.
+	memory reservation
+	payer  context.Context //nolint:containedctx // only names a client
 	// current is the barrier that the tracker works towards, and next the one that queries join.
 	current, next *barrier
 	// err is why the tracker has ended.
@@ -189,6 +193,7 @@ func (tr *tracker) run(ctx context.Context) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	tr.err = err
+	tr.memory.release()
 	for _, ws := range tr.waiters {
 		for _, w := range ws {
 			w.tell(turn{err: err})
@@ -196,8 +201,11 @@ func (tr *tracker) run(ctx context.Context) {
 	}
 }
 
-// errOvertaken says that history which a watch needed is compacted.
-var errOvertaken = errors.New("a compaction has overtaken the watch")
+// errReadAgain says that a compaction has overtaken the tracker's watch, or that a query needs the entries.
+var errReadAgain = errors.New("the queue must be read again")
+
+// refusedPause is the pause after a budget has refused the read of a queue.
+const refusedPause = time.Second
 
 // only is the id of a watcher that is alone.
 const only = 1
@@ -207,8 +215,15 @@ func (tr *tracker) track(ctx context.Context) error {
 	defer w.Close()
 	for {
 		err := tr.trackFrom(ctx, w)
+		if tr.outlasts(err) {
+			select {
+			case <-time.After(refusedPause):
+				continue
+			case <-ctx.Done():
+			}
+		}
 		// A read that timed out, as during a slow reshard, must not cost the waiters their positions.
-		if !errors.Is(err, errOvertaken) && (!errors.Is(err, raft.ErrTimeout) || ctx.Err() != nil) {
+		if !errors.Is(err, errReadAgain) && (!errors.Is(err, raft.ErrTimeout) || ctx.Err() != nil) {
 			return err
 		}
 	}
@@ -221,12 +236,13 @@ func (tr *tracker) trackFrom(ctx context.Context, w Watchers) error {
 	// as an event.
 	from := w.Add(only, mvcc.WatchOptions{Key: []byte(tr.prefix), End: end})
 	defer w.Remove(only)
-	peek := tr.s.node.Peek
-	if p, ok := tr.s.node.(lockcmd.Peeker); ok && !tr.allKeys {
-		peek = p.PeekQueue
+	peek := tr.s.peekQueue
+	if tr.allKeys {
+		peek = tr.s.node.Peek
 	}
 	resp, err := peek(ctx, &pb.RangeRequest{
 		Key: []byte(tr.prefix), RangeEnd: end, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
+		KeysOnly: tr.allKeys,
 	}, from)
 	if err != nil {
 		return err
@@ -238,15 +254,15 @@ func (tr *tracker) trackFrom(ctx context.Context, w Watchers) error {
 	return tr.follow(ctx, w)
 }
 
-// follow applies the watcher's events until ctx ends or a compaction overtakes it.
+// follow applies the watcher's events until ctx ends or the queue must be read again.
 func (tr *tracker) follow(ctx context.Context, w Watchers) error {
 	for ctx.Err() == nil {
 		b, ok, err := w.Poll()
 		switch {
 		case err != nil:
 			return err
-		case ok && b.CompactRev != 0:
-			return errOvertaken
+		case ok && b.CompactRev != 0, tr.restoring.Load():
+			return errReadAgain
 		case ok:
 			tr.apply(b.Events)
 		}
@@ -269,7 +285,9 @@ func (tr *tracker) load(resp *pb.RangeResponse) {
 	defer tr.mu.Unlock()
 	tr.queue, tr.rev = queue.New(resp.Kvs), resp.Header.Revision
 	tr.queue.Advance(func(*queue.Key) {})
-	tr.kvs, tr.index = make(map[string]*mvccpb.KeyValue), nil
+	if tr.index = nil; !tr.allKeys {
+		tr.kvs = make(map[string]*mvccpb.KeyValue)
+	}
 	var size int64
 	for _, kv := range resp.Kvs {
 		if size += trackedBytes(kv); !tr.allKeys {
@@ -277,6 +295,8 @@ func (tr *tracker) load(resp *pb.RangeResponse) {
 		}
 	}
 	tr.bytes.Store(size)
+	tr.restoring.Store(false)
+	tr.fitEntries()
 	tr.long.Store(resp.Count > shortQueue)
 	for _, ws := range tr.waiters {
 		for _, w := range ws {
@@ -298,14 +318,15 @@ func (tr *tracker) apply(events []*mvccpb.Event) {
 		}
 		if !tr.allKeys {
 			ev = asEntryEvent(tr.prefix, ev)
-			tr.record(ev)
 		}
+		tr.record(ev)
 		if ev.Type == mvccpb.Event_DELETE {
 			tr.queue.Delete(string(ev.Kv.Key), ev.Kv.ModRevision)
 		} else {
 			tr.queue.Put(ev.Kv)
 		}
 	}
+	tr.fitEntries()
 	if len(events) > 0 {
 		tr.rev = max(tr.rev, events[len(events)-1].Kv.ModRevision)
 	}

@@ -47,6 +47,7 @@ func (s *Service) use(id queueID, w *waiter) (*tracker, error) {
 		var ctx context.Context
 		tr = &tracker{
 			s: s, queueID: id, waiters: make(map[string][]*waiter),
+			memory: reservation{from: s.memory}, payer: s.ctx,
 			wake: make(chan struct{}, 1), reading: make(chan struct{}, 1), renewing: make(chan struct{}, 1),
 		}
 		ctx, tr.stop = context.WithCancel(s.ctx)

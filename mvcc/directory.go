@@ -2,6 +2,8 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -20,6 +22,33 @@ func (it *item) leasedChild(dir []byte) bool {
 // OnlyLeasedChildren makes Range return only leased keys directly under dir. Later requests must stay
 // within dir. Counts still include all keys, and other keys may use up a limit.
 func (v *View) OnlyLeasedChildren(dir []byte) { v.childrenOf = dir }
+
+// OnlyLeasedValues lets Range omit a value unless its key has a lease and the value begins with prefix.
+func (v *View) OnlyLeasedValues(prefix []byte) { v.valuePrefix = prefix }
+
+// uncheckedValue is the size up to which returning the value of a leased key is cheaper than checking its prefix first.
+const uncheckedValue = 1 << 10
+
+// omitValues replaces the items whose values OnlyLeasedValues excludes by copies without them. It keeps no value in memory.
+func (r *reader) omitValues(ctx context.Context, items []*item) error {
+	for i, it := range items {
+		if it.size <= inlineValue || it.lease != 0 && it.size <= uncheckedValue {
+			continue
+		}
+		if it.lease != 0 {
+			wanted, err := r.valueHasPrefix(it, r.valuePrefix)
+			if err := cmp.Or(err, ctx.Err()); err != nil {
+				return err
+			}
+			if wanted {
+				continue
+			}
+		}
+		items[i] = new(*it)
+		items[i].value, items[i].size = nil, 0
+	}
+	return nil
+}
 
 // Get returns the current version of key without its value, or nil.
 func (w *Writer) Get(key []byte) *mvccpb.KeyValue {

@@ -35,6 +35,11 @@ func (r *reader) rangeUncounted(ctx context.Context, req *pb.RangeRequest) (*pb.
 	if req.CountOnly {
 		return resp, nil
 	}
+	if r.valuePrefix != nil {
+		if err := r.omitValues(ctx, f.items); err != nil {
+			return nil, err
+		}
+	}
 	if m := budget.MeterOf(ctx); m != nil {
 		if err := m.Charge(ctx, responseSize(req, f.items)); err != nil {
 			return nil, err

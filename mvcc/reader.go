@@ -34,6 +34,8 @@ type reader struct {
 	pending *pending
 	// childrenOf is the directory given to View.OnlyLeasedChildren, or nil.
 	childrenOf []byte
+	// valuePrefix is the prefix given to View.OnlyLeasedValues, or nil.
+	valuePrefix []byte
 	// counters are the store's.
 	counters *counters
 	// visited counts scanned versions, and turn is the CPU budget of the running scan.

@@ -95,7 +95,19 @@ func inMemory(it *item) (value []byte, ok bool) {
 }
 
 // loadValue looks the value of version it up in Pebble.
-func (r *reader) loadValue(it *item) (value []byte, err error) {
+func (r *reader) loadValue(it *item) ([]byte, error) { return r.loadValueUpTo(it, int(it.size)) }
+
+// valueHasPrefix reports whether the value of version it begins with prefix.
+func (r *reader) valueHasPrefix(it *item, prefix []byte) (_ bool, err error) {
+	head, ok := inMemory(it)
+	if !ok {
+		head, err = r.loadValueUpTo(it, len(prefix))
+	}
+	return bytes.HasPrefix(head, prefix), err
+}
+
+// loadValueUpTo is loadValue for the first n bytes.
+func (r *reader) loadValueUpTo(it *item, n int) (value []byte, err error) {
 	r.buf = r.layout.appendVersion(r.buf[:0], it.key, it.mod, it.sub)
 	b, closer, err := r.db.Get(r.buf)
 	if err != nil {
@@ -103,7 +115,7 @@ func (r *reader) loadValue(it *item) (value []byte, err error) {
 	}
 	defer func() { err = closeAfter(closer, err) }()
 	v, err := valueOf(it, b)
-	return bytes.Clone(v), err
+	return bytes.Clone(v[:min(n, len(v))]), err
 }
 
 // valueOf returns the value in b, the record of version it.

@@ -35,6 +35,9 @@ func (h held) view(ctx context.Context, q *holder.View) (*holder.Answer, error) 
 	if len(q.GetChildrenOf()) > 0 {
 		v.OnlyLeasedChildren(q.GetChildrenOf())
 	}
+	if len(q.GetValuePrefix()) > 0 {
+		v.OnlyLeasedValues(q.GetValuePrefix())
+	}
 	if q.GetHash() != nil {
 		hashed, err := hashOf(ctx, v, q.GetHash())
 		return &holder.Answer{Hashed: hashed}, err

@@ -107,13 +107,24 @@ func (r *Router) LeaseNear(key []byte) int64 {
 	return lockcmd.DrawLease(0, math.MaxUint64)
 }
 
-// RangeQueue is Range for the leased keys directly under the prefix req.Key. Other keys count towards a limit.
+var entryMark = []byte(lockcmd.EntryMark)
+
+func queueRequest(req *pb.RangeRequest) readRequest {
+	return readRequest{keys: req, queue: true, valuePrefix: entryMark}
+}
+
+// RangeEntries is Range, but may omit the values that the lock API has not written.
+func (r *Router) RangeEntries(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return routed(ctx, r, readRequest{keys: req, valuePrefix: entryMark}, (*routing).readRange)
+}
+
+// RangeQueue is RangeEntries for the leased keys directly under the prefix req.Key. Other keys count towards a limit.
 func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return routed(ctx, r, req, (*routing).tryRangeQueue)
 }
 
 func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.readRange(ctx, readRequest{keys: req, queue: true})
+	return r.readRange(ctx, queueRequest(req))
 }
 
 // RangeQueueInShard is RangeQueue with the consistency of RangeInShard. If the queue is on several shards, it
@@ -126,12 +137,12 @@ func (r *routing) tryRangeQueueInShard(ctx context.Context, req *pb.RangeRequest
 	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) {
 		return r.tryRangeQueue(ctx, req)
 	}
-	return r.rangeInShard(ctx, readRequest{keys: req, queue: true}, r.confirmScope)
+	return r.rangeInShard(ctx, queueRequest(req), r.confirmScope)
 }
 
 // PeekQueue is Peek for the keys that RangeQueue returns.
 func (r *Router) PeekQueue(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return r.peek(ctx, readRequest{keys: req, queue: true}, least)
+	return r.peek(ctx, queueRequest(req), least)
 }
 
 // RangeLocal reads the nearest replica of one shard, however stale it is. It checks no permissions.

@@ -22,7 +22,9 @@ type readRequest struct {
 	keys *pb.RangeRequest
 	// queue limits keys to the leased keys directly under its key.
 	queue bool
-	txn   *pb.TxnRequest
+	// valuePrefix, if set, lets keys omit the values that do not begin with it or have no lease.
+	valuePrefix []byte
+	txn         *pb.TxnRequest
 }
 
 // response is a pb.RangeResponse or a pb.TxnResponse.
@@ -48,6 +50,9 @@ func (q readRequest) answer(ctx context.Context, l *view) (response, error) {
 		for _, v := range l.views {
 			if q.queue {
 				v.OnlyLeasedChildren(q.keys.Key)
+			}
+			if len(q.valuePrefix) > 0 {
+				v.OnlyLeasedValues(q.valuePrefix)
 			}
 		}
 		return l.rangeKeys(ctx, q.keys)
@@ -95,7 +100,7 @@ func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Fre
 	if err != nil {
 		return nil, err
 	}
-	read := &holder.Read{Freshness: f, Request: &holder.Read_RangeRequest{RangeRequest: encoded}}
+	read := &holder.Read{Freshness: f, ValuePrefix: q.valuePrefix, Request: &holder.Read_RangeRequest{RangeRequest: encoded}}
 	switch {
 	case q.txn != nil:
 		read.Request = &holder.Read_TxnRequest{TxnRequest: encoded}
@@ -153,6 +158,7 @@ func addResponse(a *holder.Answer, resp proto.Message) error {
 }
 
 func decodeRead(read *holder.Read) (q readRequest, err error) {
+	q.valuePrefix = read.GetValuePrefix()
 	switch request := read.GetRequest().(type) {
 	case *holder.Read_RangeRequest:
 		q.keys = new(pb.RangeRequest)

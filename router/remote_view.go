@@ -22,6 +22,7 @@ type remoteView struct {
 	s              *remoteShard
 	rev, compacted int64
 	childrenOf     []byte
+	valuePrefix    []byte
 
 	// locked is nil unless a transaction holds the keys. It has the answers so far, by request, because the
 	// keys may change once the transaction is decided. sealed forbids further queries.
@@ -64,6 +65,9 @@ func (v *remoteView) Forget(rev int64) { v.compacted = max(v.compacted, rev) }
 // OnlyLeasedChildren limits ranges to the leased keys directly under dir.
 func (v *remoteView) OnlyLeasedChildren(dir []byte) { v.childrenOf = dir }
 
+// OnlyLeasedValues lets ranges omit the values that do not begin with prefix or have no lease.
+func (v *remoteView) OnlyLeasedValues(prefix []byte) { v.valuePrefix = prefix }
+
 // Close releases the pin, if there is one.
 func (v *remoteView) Close() {
 	if v.unpin != nil {
@@ -74,6 +78,7 @@ func (v *remoteView) Close() {
 // query completes q with the view's settings and sends it.
 func (v *remoteView) query(ctx context.Context, q *holder.View) (*holder.Answer, error) {
 	q.Revision, q.Compacted, q.ChildrenOf, q.Locked, q.Pin = v.rev, v.compacted, v.childrenOf, v.locked != nil, v.pin
+	q.ValuePrefix = v.valuePrefix
 	if v.pin != 0 {
 		return v.s.queryNode(ctx, v.pinnedAt, q)
 	}

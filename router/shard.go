@@ -101,6 +101,7 @@ type shardView interface {
 	At(rev int64) error
 	Forget(rev int64)
 	OnlyLeasedChildren(dir []byte)
+	OnlyLeasedValues(prefix []byte)
 	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
 	RangeChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
 	RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error

@@ -58,6 +58,14 @@ func (s *Set) PeerMeter(allowed int64) Meter {
 	return m
 }
 
+// LockMeter returns the meter of a read whose result stays on the node. No response uses its budget, so a client that
+// does not read cannot delay it. Small reads, such as that of one queue entry, never wait.
+func (s *Set) LockMeter() Meter {
+	m := s.Meter(2)
+	m.small, m.large, m.copies = nil, s.LockReads, 1
+	return m
+}
+
 type meterKey struct{}
 
 // WithMeter returns a context whose reads are charged to m.

@@ -75,6 +75,8 @@ type Set struct {
 	Requests, Responses, Events, CPU, Calls, Streams *Budget
 	// SmallResponses keeps small responses from waiting for large ones. PeerResponses is for responses to gateways.
 	SmallResponses, PeerResponses *Budget
+	// LockReads is for large reads that the lock service makes for itself, and LockQueues for the queues that it keeps.
+	LockReads, LockQueues *Budget
 	// Waiters is for calls that wait for a lock, and Leaderless for calls that need a shard without a leader.
 	Waiters, Leaderless *Budget
 	// Hashes is for hashes of the store. They take long and may wait for a shard, so they must not hold CPU.
@@ -95,6 +97,9 @@ func NewSet(l Limits) *Set {
 	s.Responses = s.Add(Config{Name: "responses", Limit: l.Responses, Queue: queue})
 	s.SmallResponses = s.Add(Config{Name: "small_responses", Limit: max(1, l.Responses/8), Queue: queue})
 	s.PeerResponses = s.Add(Config{Name: "peer_responses", Limit: max(1, l.Responses/2), Queue: queue})
+	// The calls in flight bound this queue. A refusal could cost a waiter its place.
+	s.LockReads = s.Add(Config{Name: "lock_reads", Limit: max(1, l.Responses/4), Urgent: max(1, l.Responses/8), Queue: math.MaxInt})
+	s.LockQueues = s.Add(Config{Name: "lock_queues", Limit: l.Memory / 8, Urgent: l.Memory / 16})
 	s.Events = s.Add(Config{Name: "events", Limit: l.Events, Queue: queue})
 	s.CPU = s.Add(Config{Name: "cpu", Limit: l.CPU, Urgent: max(1, l.CPU/3), Queue: queue})
 	s.Hashes = s.Add(Config{Name: "store_hashes", Limit: l.CPU, Queue: queue / 4})

@@ -400,7 +400,9 @@ type Read struct {
 	//	*Read_RangeRequest
 	//	*Read_QueueRequest
 	//	*Read_TxnRequest
-	Request       isRead_Request `protobuf_oneof:"request"`
+	Request isRead_Request `protobuf_oneof:"request"`
+	// value_prefix, if set, lets a range omit the values that do not begin with it or have no lease.
+	ValuePrefix   []byte `protobuf:"bytes,5,opt,name=value_prefix,json=valuePrefix,proto3" json:"value_prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -476,6 +478,13 @@ func (x *Read) GetTxnRequest() []byte {
 	return nil
 }
 
+func (x *Read) GetValuePrefix() []byte {
+	if x != nil {
+		return x.ValuePrefix
+	}
+	return nil
+}
+
 type isRead_Request interface {
 	isRead_Request()
 }
@@ -519,7 +528,9 @@ type View struct {
 	//	*View_Hash
 	//	*View_OpenPin
 	//	*View_ClosePin
-	Operation     isView_Operation `protobuf_oneof:"operation"`
+	Operation isView_Operation `protobuf_oneof:"operation"`
+	// value_prefix is as in Read.
+	ValuePrefix   []byte `protobuf:"bytes,11,opt,name=value_prefix,json=valuePrefix,proto3" json:"value_prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -637,6 +648,13 @@ func (x *View) GetClosePin() bool {
 		}
 	}
 	return false
+}
+
+func (x *View) GetValuePrefix() []byte {
+	if x != nil {
+		return x.ValuePrefix
+	}
+	return nil
 }
 
 type isView_Operation interface {
@@ -1469,19 +1487,20 @@ const file_holder_holder_proto_rawDesc = "" +
 	"\n" +
 	"restricted\x18\x03 \x01(\bR\n" +
 	"restricted\x12\x1a\n" +
-	"\bwritable\x18\x04 \x01(\fR\bwritable\"\xbd\x02\n" +
+	"\bwritable\x18\x04 \x01(\fR\bwritable\"\xe0\x02\n" +
 	"\x04Read\x12F\n" +
 	"\tfreshness\x18\x01 \x01(\x0e2(.latchkey.internal.holder.Read.FreshnessR\tfreshness\x12%\n" +
 	"\rrange_request\x18\x02 \x01(\fH\x00R\frangeRequest\x12%\n" +
 	"\rqueue_request\x18\x03 \x01(\fH\x00R\fqueueRequest\x12!\n" +
 	"\vtxn_request\x18\x04 \x01(\fH\x00R\n" +
-	"txnRequest\"q\n" +
+	"txnRequest\x12!\n" +
+	"\fvalue_prefix\x18\x05 \x01(\fR\vvaluePrefix\"q\n" +
 	"\tFreshness\x12\x1a\n" +
 	"\x16FRESHNESS_LINEARIZABLE\x10\x00\x12\x1a\n" +
 	"\x16FRESHNESS_SERIALIZABLE\x10\x01\x12\x17\n" +
 	"\x13FRESHNESS_CONFIRMED\x10\x02\x12\x13\n" +
 	"\x0fFRESHNESS_STALE\x10\x03B\t\n" +
-	"\arequest\"\xd2\x02\n" +
+	"\arequest\"\xf5\x02\n" +
 	"\x04View\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1c\n" +
 	"\tcompacted\x18\x02 \x01(\x03R\tcompacted\x12\x16\n" +
@@ -1495,7 +1514,8 @@ const file_holder_holder_proto_rawDesc = "" +
 	"\x04hash\x18\b \x01(\v2\x1e.latchkey.internal.holder.HashH\x00R\x04hash\x12\x1b\n" +
 	"\bopen_pin\x18\t \x01(\bH\x00R\aopenPin\x12\x1d\n" +
 	"\tclose_pin\x18\n" +
-	" \x01(\bH\x00R\bclosePinB\v\n" +
+	" \x01(\bH\x00R\bclosePin\x12!\n" +
+	"\fvalue_prefix\x18\v \x01(\fR\vvaluePrefixB\v\n" +
 	"\toperation\"8\n" +
 	"\x04Hash\x12\x14\n" +
 	"\x05whole\x18\x01 \x01(\bR\x05whole\x12\x1a\n" +

@@ -8,7 +8,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/lock/queue"
 )
+
+// EntryMark begins every value that matters to a lock's queue.
+const EntryMark = queue.Mark
 
 // Store is the optional extension of lock.Store and api.Store for lock commands. The router implements it.
 type Store interface {
@@ -17,8 +21,11 @@ type Store interface {
 	// LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its
 	// keys.DelayLease.
 	LeaseNear(key []byte) int64
-	// RangeQueue is Range for a prefix. It may omit keys that are not queue entries, but counts them. With a limit,
-	// the response has all entries if its count is within the limit.
+	// RangeEntries is Range in key order, but may omit the values that do not begin with EntryMark or have no lease.
+	// With a limit it may return fewer keys, at least one.
+	RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	// RangeQueue is Range for a prefix. It may omit keys that are not queue entries, but counts them, and values as
+	// RangeEntries does. With a limit, the response has all entries if its count is within the limit.
 	RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 	// RangeQueueInShard is RangeQueue without the system shard, if the prefix is on one shard. It shows every
 	// acknowledged change of these keys, but its revision may be below those of other shards.
@@ -75,6 +82,11 @@ func (plainStore) ApplyLock(context.Context, *Command) (*Result, error) {
 
 // LeaseNear returns an ID of any shard.
 func (plainStore) LeaseNear([]byte) int64 { return DrawLease(0, math.MaxUint64) }
+
+// RangeEntries is Range.
+func (s plainStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.Range(ctx, r)
+}
 
 // RangeQueue is Range.
 func (s plainStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {

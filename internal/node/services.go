@@ -96,6 +96,14 @@ func (s services) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.R
 	return result, err
 }
 
+// RangeEntries reads the keys of locks, unless this node's data may be corrupt.
+func (s services) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
+	}
+	return s.Router.RangeEntries(ctx, r)
+}
+
 // RangeQueue reads a lock's queue, unless this node's data may be corrupt.
 func (s services) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if err := s.node.trusted(ctx, false); err != nil {

@@ -8,9 +8,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// mark begins the values that this package writes. No candidate's value begins so by chance;
+// Mark begins the values that this package writes. No candidate's value begins so by chance;
 // what does not, is of somebody who knows nothing of modes.
-const mark = "latchkey.lock/1 "
+const Mark = "latchkey.lock/1 "
 
 // Mode says who may hold a lock beside a holder.
 type Mode string
@@ -79,13 +79,13 @@ func (e *Entry) Value() []byte {
 	if err != nil {
 		return nil // strings and numbers always marshal
 	}
-	return append([]byte(mark), text...)
+	return append([]byte(Mark), text...)
 }
 
 // EntryOf returns what a key's value says of its place. One that this package has not
 // written is an exclusive place of nobody it knows.
 func EntryOf(kv *mvccpb.KeyValue) Entry {
-	text, ok := bytes.CutPrefix(kv.Value, []byte(mark))
+	text, ok := bytes.CutPrefix(kv.Value, []byte(Mark))
 	e := Entry{}
 	if !ok || json.Unmarshal(text, &e) != nil {
 		return Entry{Mode: Exclusive}
@@ -101,7 +101,7 @@ func IsEntry(prefix string, kv *mvccpb.KeyValue) bool {
 	if !ok || kv.Lease == 0 || bytes.IndexByte(name, '/') >= 0 {
 		return false
 	}
-	return bytes.HasPrefix(kv.Value, []byte(mark)) || string(name) == strconv.FormatInt(kv.Lease, 16)
+	return bytes.HasPrefix(kv.Value, []byte(Mark)) || string(name) == strconv.FormatInt(kv.Lease, 16)
 }
 
 // kind is what decides who may hold a lock together: those of one kind, but exclusive ones.

@@ -1,0 +1,192 @@
+package api
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
+)
+
+// meteredStore lies between all services and the layers below, and gives every read a budget.Meter. It embeds
+// nothing, so a new method of the store does not compile until it is handled here.
+type meteredStore struct {
+	store    Store
+	commands lockcmd.Store
+	leases   Leases
+	budgets  *budget.Set
+}
+
+var (
+	_ lockcmd.Store  = (*meteredStore)(nil)
+	_ lockcmd.Peeker = (*meteredStore)(nil)
+)
+
+// meterReads puts a meteredStore in place of the store and the leases.
+func meterReads(c *Config) {
+	m := &meteredStore{store: c.Store, commands: lockcmd.StoreOf(c.Store), leases: c.Leases, budgets: c.Budgets}
+	c.Store, c.Leases = m, m
+}
+
+// metered calls the store, and again if the call had to wait for memory. If the result becomes a client's response,
+// the reservation lasts until that is sent. Otherwise it ends with the read, so that a waiter holds none.
+func metered[Request, Response any](
+	ctx context.Context, m *meteredStore, call func(context.Context, Request) (*Response, error), req Request,
+) (resp *Response, err error) {
+	if budget.MeterOf(ctx) != nil {
+		return call(ctx, req) // the caller runs a meter of its own
+	}
+	var meter *budget.Meter
+	if c := callOf(ctx); c != nil && c.returnsKeys {
+		meter = &c.meter
+	} else {
+		meter = new(m.budgets.LockMeter())
+		defer meter.Release()
+	}
+	ctx = budget.WithMeter(ctx, meter)
+	err = meter.Run(ctx, func() error {
+		resp, err = call(ctx, req)
+		return err
+	})
+	return resp, err
+}
+
+// Range is metered.
+func (m *meteredStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return metered(ctx, m, m.store.Range, r)
+}
+
+// RangeInShard is metered.
+func (m *meteredStore) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return metered(ctx, m, m.store.RangeInShard, r)
+}
+
+// RangeQueue is metered.
+func (m *meteredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return metered(ctx, m, m.commands.RangeQueue, r)
+}
+
+// RangeQueueInShard is metered.
+func (m *meteredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return metered(ctx, m, m.commands.RangeQueueInShard, r)
+}
+
+// RangeLocal is metered.
+func (m *meteredStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return metered(ctx, m, m.commands.RangeLocal, r)
+}
+
+// RangeEntries is metered. It lowers the limit until the keys fit.
+func (m *meteredStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	for {
+		resp, err := metered(ctx, m, m.commands.RangeEntries, r)
+		if !errors.Is(err, budget.ErrTooLarge) || r.GetLimit() <= 1 {
+			return resp, err
+		}
+		r = proto.CloneOf(r)
+		r.Limit = max(r.Limit/4, 1)
+	}
+}
+
+// Peek is metered.
+func (m *meteredStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return m.store.Peek(ctx, r, least)
+	}, r)
+}
+
+// PeekQueue is metered.
+func (m *meteredStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return peekQueue(ctx, m.store, r, least)
+	}, r)
+}
+
+// LeaseRenewAhead returns a metered read.
+func (m *meteredStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
+	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
+) {
+	ttl, read, err := m.store.LeaseRenewAhead(ctx, id, key)
+	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return metered(ctx, m, read, r)
+	}, err
+}
+
+// RangeStream keeps two chunks in memory, which sendChunks reserves.
+func (m *meteredStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	return m.store.RangeStream(ctx, r, maxBytes, emit)
+}
+
+// Put is metered if it returns the previous value.
+func (m *meteredStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
+	if !r.GetPrevKv() {
+		return m.store.Put(ctx, r)
+	}
+	return metered(ctx, m, m.store.Put, r)
+}
+
+// DeleteRange is metered if it returns the previous values.
+func (m *meteredStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+	if !r.GetPrevKv() {
+		return m.store.DeleteRange(ctx, r)
+	}
+	return metered(ctx, m, m.store.DeleteRange, r)
+}
+
+// Txn is metered unless it is a release.
+func (m *meteredStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if isUrgent(r) {
+		return m.store.Txn(ctx, r)
+	}
+	return metered(ctx, m, m.store.Txn, r)
+}
+
+// LeaseTimeToLive is metered if it returns keys.
+func (m *meteredStore) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	if !r.GetKeys() {
+		return m.leases.LeaseTimeToLive(ctx, r)
+	}
+	return metered(ctx, m, m.leases.LeaseTimeToLive, r)
+}
+
+// LeaseLeases is metered.
+func (m *meteredStore) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	return metered(ctx, m, m.leases.LeaseLeases, r)
+}
+
+// ApplyLock returns no keys.
+func (m *meteredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	return m.commands.ApplyLock(ctx, c)
+}
+
+// Compact returns no keys.
+func (m *meteredStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
+	return m.store.Compact(ctx, r)
+}
+
+// LeaseGrant returns no keys.
+func (m *meteredStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	return m.leases.LeaseGrant(ctx, r)
+}
+
+// LeaseRevoke returns no keys.
+func (m *meteredStore) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	return m.leases.LeaseRevoke(ctx, r)
+}
+
+// LeaseRenew returns no keys.
+func (m *meteredStore) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	return m.leases.LeaseRenew(ctx, id)
+}
+
+// LeaseNear reads no keys.
+func (m *meteredStore) LeaseNear(key []byte) int64 { return m.commands.LeaseNear(key) }
+
+// Divided reads no keys.
+func (m *meteredStore) Divided(key, end []byte) bool { return m.store.Divided(key, end) }
+
+// KnowsDataLeader passes on the optional method of the wrapped Leases.
+func (m *meteredStore) KnowsDataLeader() bool { return knowsDataLeader(m.leases) }

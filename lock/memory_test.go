@@ -1,0 +1,85 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+)
+
+// fillMemory gives the service a budget for queues, of which the server has used its whole share.
+func (e *env) fillMemory(limit int64) (release func()) {
+	e.memory = budget.New(budget.Config{Limit: limit})
+	g, _ := e.memory.TryAcquire(context.Background(), limit*3/4)
+	return g.Release
+}
+
+func TestQueuesWorkWithoutMemory(t *testing.T) {
+	runBoth(t, func(e *env) {
+		defer e.fillMemory(4 << 20)()
+		before := e.memory.Usage().Used
+		grants := e.takeShared(longQueue/4, 0)
+		waiter := e.acquire(ask("b"))
+		for _, g := range grants {
+			_, err := e.RenewLock(e.ctx(), "l", "", g.Token, 0)
+			check(e.t, err)
+		}
+		if used := e.memory.Usage().Used; used != before {
+			e.t.Errorf("the tracker has taken %d bytes beyond its share", used-before)
+		}
+		for _, g := range grants {
+			e.release(g)
+		}
+		e.granted(waiter)
+	})
+}
+
+func TestQueryWithRoomRestoresTheEntries(t *testing.T) {
+	runBoth(t, func(e *env) {
+		release := e.fillMemory(4 << 20)
+		grants := e.takeShared(longQueue/4, 0)
+		e.keysRead.Store(0)
+		for _, g := range grants {
+			_, err := e.RenewLock(budget.WithClient(e.ctx(), budget.Client{Conn: "holder"}), "l", "", g.Token, 0)
+			check(e.t, err)
+		}
+		e.readsAtMost(1, "renewals")
+		if release(); e.memory.Usage().Used == 0 {
+			e.t.Error("the entries are not charged")
+		}
+		if time.Sleep(idleTime + time.Second); e.memory.Usage().Used != 0 {
+			e.t.Errorf("left over: %+v", e.memory.Usage())
+		}
+	})
+}
+
+func TestWaiterOutlastsRefusedReads(t *testing.T) {
+	run(t, whole, func(e *env) {
+		held, waiter := e.take(ask("a")), e.acquire(ask("b"))
+		e.peekRefusals.Store(3)
+		tr := e.tracked[queueID{prefix: "l/"}]
+		tr.restoring.Store(true)
+		tr.signal()
+		time.Sleep(refusedPause)
+		e.release(held)
+		e.waits(waiter)
+		time.Sleep(3 * refusedPause)
+		e.granted(waiter)
+	})
+}
+
+func TestListIsRefusedWithoutMemory(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.takeShared(longQueue, time.Minute)
+		release := e.fillMemory(1 << 20)
+		if _, err := e.List(e.ctx(), &ListRequest{Limit: 1}); !errors.Is(err, budget.ErrExhausted) {
+			e.t.Errorf("without room: %v", err)
+		}
+		release()
+		if _, err := e.List(e.ctx(), &ListRequest{Limit: 1}); err != nil || e.memory.Usage().Used != 0 {
+			e.t.Errorf("with room: %v, %+v", err, e.memory.Usage())
+		}
+	})
+}
