@@ -10,7 +10,7 @@ import { Poller } from "./poll.js";
 /** @import { Child } from "./dom.js" */
 /** @import { Result } from "./poll.js" */
 
-const inBytes = new Set(["requests", "responses", "small_responses", "peer_responses", "events", "event_queues"]);
+const inBytes = new Set(["requests", "responses", "small_responses", "peer_responses", "lock_reads", "lock_queues", "events", "event_queues"]);
 const columns = [
   { title: "Budget", class: "mono" }, { title: "In use" }, { title: "Waiting", class: "number" }, { title: "Refused", class: "number" },
   { title: "Heaviest clients" },
