@@ -3,6 +3,8 @@ package lock
 import (
 	"context"
 	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
 // gates are FIFO semaphores by key, each of which exists only while it is used. The zero value is ready.
@@ -47,4 +49,32 @@ func (gs *gates[K]) enter(ctx context.Context, key K, slots int) (leave func(), 
 		forget()
 		return nil, context.Cause(ctx)
 	}
+}
+
+// fairGates are gates by name, of whose slots one client can have or await only 3/4. The zero value is ready.
+type fairGates struct {
+	clients gates[clientGate]
+	names   gates[string]
+}
+
+type clientGate struct {
+	name   string
+	client budget.Client
+}
+
+// enter is gates.enter for the client of ctx.
+func (gs *fairGates) enter(ctx context.Context, name string, slots int) (leave func(), err error) {
+	leaveClient, err := gs.clients.enter(ctx, clientGate{name, budget.ClientOf(ctx).Account()}, slots*3/4)
+	if err != nil {
+		return nil, err
+	}
+	leaveName, err := gs.names.enter(ctx, name, slots)
+	if err != nil {
+		leaveClient()
+		return nil, err
+	}
+	return func() {
+		leaveName()
+		leaveClient()
+	}, nil
 }

@@ -119,7 +119,7 @@ func TestSharedTryLocksInFlightAreBounded(t *testing.T) {
 		for range 2 * maxTrying {
 			all = append(all, e.acquire(&Request{Name: "l", Mode: Shared, TTL: time.Minute}))
 		}
-		if n := e.txns.Load(); n != maxTrying {
+		if n := e.txns.Load(); n != maxTrying*3/4 {
 			e.t.Errorf("%d commands are in flight", n)
 		}
 		e.stuck.Store(false)
@@ -171,5 +171,21 @@ func TestOneClientCannotTakeAllWaiters(t *testing.T) {
 		e.release(held)
 		e.release(e.take(keeping("b")))
 		e.granted(later)
+	})
+}
+
+func TestTryLocksOfOneClientLeaveRoom(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.stuck.Store(true)
+		ctx, cancel := context.WithCancel(budget.WithClient(e.ctx(), budget.Client{Conn: "flooding"}))
+		for range 2 * maxTrying {
+			go func() { _, _ = e.Acquire(ctx, &Request{Name: "l", Mode: Shared, TTL: time.Minute}) }()
+		}
+		synctest.Wait()
+		e.stuck.Store(false)
+		other := e.acquire(&Request{Name: "l", Mode: Shared, TTL: time.Minute})
+		defer time.Sleep(2 * maxDeparture)
+		defer cancel()
+		e.granted(other)
 	})
 }

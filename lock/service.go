@@ -93,7 +93,7 @@ type Service struct {
 	// memory is Config.Memory.
 	memory *budget.Budget
 	// trying enforces maxTrying, by lock name.
-	trying gates[string]
+	trying fairGates
 
 	// ctx ends with the service, by stop.
 	ctx  context.Context //nolint:containedctx // the lifetime of what follows queues, which belongs to no call
