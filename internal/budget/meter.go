@@ -38,6 +38,8 @@ type Meter struct {
 	grants                []Grant
 	from                  *Budget
 	committed             bool
+	// forLocks is set by LockMeter.
+	forLocks bool
 }
 
 // Meter returns the meter of a response to a client, which is in memory so many times on its way out.
@@ -62,7 +64,7 @@ func (s *Set) PeerMeter(allowed int64) Meter {
 // does not read cannot delay it. Small reads, such as that of one queue entry, never wait.
 func (s *Set) LockMeter() Meter {
 	m := s.Meter(2)
-	m.small, m.large, m.copies = nil, s.LockReads, 1
+	m.small, m.large, m.copies, m.forLocks = nil, s.LockReads, 1, true
 	return m
 }
 
@@ -164,6 +166,9 @@ func (m *Meter) Commit() {
 
 // Scan waits for a turn at CPU-heavy work.
 func (m *Meter) Scan(ctx context.Context) (Grant, error) { return m.cpu.Acquire(ctx, 1) }
+
+// Urgent reports whether a read serves a renewal or a release. The reads of a cross-shard transaction are urgent only for the CPU.
+func (m *Meter) Urgent(ctx context.Context) bool { return m.forLocks && Urgent(ctx) }
 
 // Room returns the bytes that are reserved and unused.
 func (m *Meter) Room() int64 { return max(m.covered-m.used, 0) }

@@ -96,7 +96,7 @@ func NewSet(l Limits) *Set {
 	s.Requests = s.Add(Config{Name: "requests", Limit: l.Requests, Queue: queue / 4})
 	s.Responses = s.Add(Config{Name: "responses", Limit: l.Responses, Queue: queue})
 	s.SmallResponses = s.Add(Config{Name: "small_responses", Limit: max(1, l.Responses/8), Queue: queue})
-	s.PeerResponses = s.Add(Config{Name: "peer_responses", Limit: max(1, l.Responses/2), Queue: queue})
+	s.PeerResponses = s.Add(Config{Name: "peer_responses", Limit: max(1, l.Responses/2), Urgent: max(1, l.Responses/8), Queue: queue})
 	// The calls in flight bound this queue. A refusal could cost a waiter its place.
 	s.LockReads = s.Add(Config{Name: "lock_reads", Limit: max(1, l.Responses/4), Urgent: max(1, l.Responses/8), Queue: math.MaxInt})
 	s.LockQueues = s.Add(Config{Name: "lock_queues", Limit: l.Memory / 8, Urgent: l.Memory / 16})

@@ -10,7 +10,7 @@ import (
 )
 
 // methodMetered is methodHolder for a response that the gateway must have room for. The request also has that
-// room and the client, and the response the size. A holder answers budget.ErrShort, and does nothing, if the
+// room, the client and the urgency, and the response the size. A holder answers budget.ErrShort, and does nothing, if the
 // room is too small.
 const methodMetered byte = 90
 
@@ -42,6 +42,7 @@ func (e meteredEnvelope) Call(ctx context.Context, node uint64, request []byte) 
 	for {
 		room := max(e.meter.Room(), unreservedBytes)
 		terms := appendBytes(appendBytes(binary.AppendVarint(nil, room), []byte(client.User)), []byte(client.Conn))
+		terms = appendBool(terms, e.meter.Urgent(ctx))
 		head := appendBytes(binary.AppendUvarint([]byte{methodMetered}, e.shardID), terms)
 		answer, size, err := e.exchange(ctx, node, append(head, request...))
 		if err != nil {
@@ -69,6 +70,9 @@ func (s *HolderServer) cutTerms(ctx context.Context, r *reader) (context.Context
 	terms := reader{rest: r.bytes()}
 	m := s.budgets.PeerMeter(terms.varint())
 	client := budget.Client{User: string(terms.bytes()), Conn: string(terms.bytes())}
+	if len(terms.rest) > 0 && terms.bool() { // older nodes omit it
+		ctx = budget.WithUrgent(ctx)
+	}
 	r.bad = r.bad || terms.bad
 	return budget.WithMeter(budget.WithClient(ctx, client), &m), &m
 }

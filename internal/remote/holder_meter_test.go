@@ -3,6 +3,7 @@ package remote
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -61,4 +62,34 @@ func TestDeadGatewayFreesItsResponse(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// termsOnly is a mesh whose holder only reads the terms of a call.
+type termsOnly struct {
+	Mesh
+
+	urgent bool
+}
+
+func (h *termsOnly) Call(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+	r := reader{rest: request[1:]}
+	r.uvarint()
+	served, _ := NewHolderServer(nil, new(budget.Set)).cutTerms(context.Background(), &r)
+	h.urgent = budget.Urgent(served)
+	return nil, errors.Join(errMalformed, ctx.Err())
+}
+
+func TestOnlyLockReadsAreUrgentAtTheHolder(t *testing.T) {
+	budgets, urgent := budget.NewSet(budget.Limits{}), budget.WithUrgent(t.Context())
+	arrivesUrgent := func(ctx context.Context, m budget.Meter) bool {
+		h := new(termsOnly)
+		_, _ = meteredEnvelope{&envelope{mesh: h}, &m}.Call(ctx, 1, []byte{methodQuery})
+		return h.urgent
+	}
+	if !arrivesUrgent(urgent, budgets.LockMeter()) {
+		t.Error("the read of a renewal is not urgent")
+	}
+	if arrivesUrgent(t.Context(), budgets.LockMeter()) || arrivesUrgent(urgent, budgets.Meter(2)) {
+		t.Error("an ordinary read, or one for a cross-shard transaction, is urgent")
+	}
 }
