@@ -63,6 +63,7 @@ func TestReadsThroughGateway(t *testing.T) {
 func TestReadsAreWithinTheBudgets(t *testing.T) {
 	t.Parallel()
 	readLayouts(t, func(t *testing.T, s *harness.Served) {
+		t.Helper()
 		refuseReadsOfOwnPuts(t, s)
 		refuseLongLeaseKeys(t, s)
 		lockBesideLargeValues(t, s)
