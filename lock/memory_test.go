@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 
 // fillMemory gives the service a budget for queues, of which the server has used its whole share.
@@ -81,5 +84,33 @@ func TestListIsRefusedWithoutMemory(t *testing.T) {
 		if _, err := e.List(e.ctx(), &ListRequest{Limit: 1}); err != nil || e.memory.Usage().Used != 0 {
 			e.t.Errorf("with room: %v, %+v", err, e.memory.Usage())
 		}
+	})
+}
+
+// oversized is a store whose queues are too large for one read.
+type oversized struct{ lockcmd.Store }
+
+func (oversized) RangeQueue(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return nil, budget.ErrTooLarge
+}
+
+func (oversized) RangeQueueInShard(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return nil, budget.ErrTooLarge
+}
+
+func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
+	runBoth(t, func(e *env) {
+		held, waiter := e.take(ask("a")), e.acquire(ask("b"))
+		e.take(&Request{Name: "l/nested", TTL: time.Minute})
+		waiting := e.queue().Waiters()[0].Token
+		e.commands = oversized{e.commands}
+		urgent := budget.WithUrgent(e.ctx())
+		if _, err := e.RenewLock(urgent, "l", "b", waiting, 0); !errors.Is(err, ErrNotHolder) {
+			e.t.Errorf("renewal of the waiter: %v", err)
+		}
+		_, err := e.RenewLock(urgent, "l", "a", held.Token, 0)
+		check(e.t, err)
+		check(e.t, e.ForceRelease(urgent, "l", held.Token, ""))
+		e.granted(waiter)
 	})
 }

@@ -3,13 +3,16 @@ package lock
 import (
 	"bytes"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -31,9 +34,34 @@ type query struct {
 	look func(*index)
 }
 
-// query runs q. Its read checks the caller's permissions, and returns either the whole queue or the revision that the
-// tracker must reach.
+// query runs q. The size of a queue never fails a renewal or a release.
 func (s *Service) query(ctx context.Context, q query) error {
+	err := s.queryAtOnce(ctx, q)
+	if err != nil && q.upTo != 0 && budget.Urgent(ctx) && (errors.Is(err, budget.ErrTooLarge) || s.host.Rejected(err)) {
+		return s.queryInPages(ctx, q) // any other rejection repeats at the first page
+	}
+	return err
+}
+
+// queryInPages runs q on the entries up to q.upTo, which it collects in several reads at one revision.
+func (s *Service) queryInPages(ctx context.Context, q query) error {
+	l := listing{s: s, prefix: prefixOf([]byte(q.name))}
+	var kvs []*mvccpb.KeyValue
+	_, err := l.scan(ctx, shortQueue, func(dir string, kv *mvccpb.KeyValue) bool {
+		if dir == l.prefix && kv.CreateRevision <= q.upTo {
+			kvs = append(kvs, proto.CloneOf(kv))
+		}
+		return true
+	})
+	if err == nil {
+		q.answer(l.prefix, &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: l.rev}, Kvs: kvs})
+	}
+	return err
+}
+
+// queryAtOnce runs q after one read. That checks the caller's permissions, and returns either the whole queue or the
+// revision that the tracker must reach.
+func (s *Service) queryAtOnce(ctx context.Context, q query) error {
 	id := queueID{prefix: prefixOf([]byte(q.name))}
 	r := under(id.prefix)
 	r.Limit, r.CountOnly = shortQueue, s.tracksLong(id)
