@@ -25,6 +25,8 @@ type Cluster struct {
 	Users  []string `json:"users"`
 	// Members has the name and the decimal ID of each member.
 	Members [][2]string `json:"members"`
+	// Quotas has the prefix (a string) and the key limit (a float64) of each tenant quota.
+	Quotas [][2]any `json:"quotas"`
 
 	dir string
 }

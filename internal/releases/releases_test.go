@@ -27,6 +27,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/command"
+	"github.com/latchkey-db/latchkey/internal/quota"
 	"github.com/latchkey-db/latchkey/internal/releases"
 )
 
@@ -118,6 +119,11 @@ func (r *running) wantContents(ctx context.Context, t *testing.T, c *releases.Cl
 			members = append(members, [2]string{m.Name, fmt.Sprint(m.ID)})
 		}
 		wantEqual(t, "members"+at, c.Members, members)
+		var quotas [][2]any
+		for _, q := range retried(ctx, t, latchkeyv1.NewQuotasClient(conn).ListQuotas, &latchkeyv1.ListQuotasRequest{}).Quotas {
+			quotas = append(quotas, [2]any{string(q.Prefix), float64(q.MaxKeys)})
+		}
+		wantEqual(t, "quotas"+at, c.Quotas, quotas)
 	}
 }
 
@@ -185,13 +191,16 @@ func wantRecovered(ctx context.Context, t *testing.T, c *releases.Cluster) {
 	check(t, err)
 	var keys releases.Keys
 	var leases, users []string
+	var quotas [][2]any
 	_, err = backup.Read(bytes.NewReader(saved), int64(len(saved)), backup.Contents{
 		Key:   func(kv *mvccpb.KeyValue) error { keys = append(keys, kv); return nil },
 		Lease: func(l *pb.LeaseGrantRequest) error { leases = append(leases, fmt.Sprint(l.ID)); return nil },
+		Quota: func(q quota.Quota) { quotas = append(quotas, [2]any{string(q.Prefix), float64(q.Keys)}) },
 		User:  func(u *authpb.User) error { users = append(users, string(u.Name)); return nil },
 	})
 	check(t, err)
 	wantEqual(t, "recovered keys", c.Keys, keys)
 	wantEqual(t, "recovered leases", c.Leases, leases)
 	wantEqual(t, "recovered users", c.Users, users)
+	wantEqual(t, "recovered quotas", c.Quotas, quotas)
 }
