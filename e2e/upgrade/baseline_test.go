@@ -18,14 +18,18 @@ import (
 // release is the commit of an earlier release.
 type release string
 
-// The releases that are upgraded from. Add a new one here, to .ci/apidiff and to
-// TestDirectoriesOfEveryRelease.
+// The releases that are upgraded from. Add a new one here, to .ci/apidiff, to internal/releases and to
+// the tests that list releases.
 const (
 	firstRelease  release = "dc980ad2e94d9591f2c17e3182ae0d0699c747fe"
 	secondRelease release = "45a4d849efb7d671827f46b9a8af2b972239d0c9"
 	thirdRelease  release = "9a75e2cd7b486836050addfeaf0ad8c0385f7b9e"
-	latestRelease         = thirdRelease
+	fourthRelease release = "2aaab8f204de8da935381a474267b889e48ba359"
+	latestRelease         = fourthRelease
 )
+
+// latestVersion is the cluster version of latestRelease.
+const latestVersion = 13
 
 // String returns the abbreviated commit.
 func (r release) String() string { return string(r[:7]) }

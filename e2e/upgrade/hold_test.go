@@ -16,14 +16,25 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // Under load, a held cluster is upgraded, splits a shard, replaces a node, and is rolled back. It is then upgraded
-// again and finalized, after which the old release refuses to start.
+// again and finalized, after which the old release refuses to start, unless it has this build's cluster version.
 func TestHoldRollBackAndFinalize(t *testing.T) {
 	t.Parallel()
-	old := latestRelease.server(t)
+	older := latestRelease
+	if latestVersion == system.Version {
+		older = thirdRelease // an upgrade from the latest release leaves nothing to finalize
+	}
+	for _, r := range testenv.Sized([]release{older}, []release{thirdRelease, latestRelease}) {
+		t.Run(r.String(), func(t *testing.T) { holdRollBackAndFinalize(t, r) })
+	}
+}
+
+func holdRollBackAndFinalize(t *testing.T, r release) {
+	old := r.server(t)
 	now, err := harness.Server()
 	succeed(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -81,18 +92,27 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 	locks := &heldLocks{t: t, clients: clients}
 	locks.check(ctx, len(c.Nodes))
 	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
+	pending := before < system.Version
 
 	roll(held, c.Nodes[:2]...)
-	expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
-	expect("check --stop n2", "(?s)n3 runs an older release.*It is safe to stop n2")
+	if pending {
+		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
+		expect("check --stop n2", "(?s)n3 runs an older release.*It is safe to stop n2")
+	}
 	roll(held, last)
-	expect("quota set a --keys 1", "upgrade finalize")
+	if r == thirdRelease {
+		expect("quota set a --keys 1", "upgrade finalize")
+	}
 	expect("shard split zebra", `"zebra"`)
 	succeed(t, last.Lose())
-	expect("upgrade finalize", "n3 does not respond")
+	if pending {
+		expect("upgrade finalize", "n3 does not respond")
+	}
 	succeed(t, c.Leave(ctx, clients[0], last))
 	succeed(t, c.Join(ctx, clients[0], last, false))
-	expect("upgrade status", fmt.Sprintf(`(n\d +%d +%v +true\n){3}.*can be rolled back`, system.Version, before))
+	if pending {
+		expect("upgrade status", fmt.Sprintf(`(n\d +%d +%v +true\n){3}.*can be rolled back`, system.Version, before))
+	}
 	locks.check(ctx, len(c.Nodes))
 	busy(ctx, t, report)
 	succeed(t, harness.UntilDone(ctx, func() error {
@@ -114,13 +134,15 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 		expect("upgrade finalize", fmt.Sprintf("version is %d. No upgrade is pending", system.Version))
 	}
 	locks.check(ctx, len(c.Nodes))
-	launch(old, last)
-	refusal := fmt.Sprintf("version is %d, but this binary supports at most %v", system.Version, before)
-	if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
-		t.Errorf("a late rollback: ended %v, %v", ended, how)
+	if pending {
+		launch(old, last)
+		refusal := fmt.Sprintf("version is %d, but this binary supports at most %v", system.Version, before)
+		if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
+			t.Errorf("a late rollback: ended %v, %v", ended, how)
+		}
+		succeed(t, last.Kill())
+		roll(held, last)
 	}
-	succeed(t, last.Kill())
-	roll(held, last)
 	locks.release(ctx)
 	stop()
 	wg.Wait()

@@ -33,7 +33,7 @@ func succeed(t *testing.T, err error) {
 func TestDirectoriesOfEveryRelease(t *testing.T) {
 	now, err := harness.Server()
 	succeed(t, err)
-	for _, r := range []release{firstRelease, secondRelease, thirdRelease} {
+	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease} {
 		for _, l := range layoutsOf(r) {
 			t.Run(fmt.Sprintf("%s/%+v", r, l), func(t *testing.T) { l.upgrade(t, r.server(t), now) })
 		}
@@ -57,6 +57,9 @@ func layoutsOf(r release) []layout {
 	if r != firstRelease && r != secondRelease {
 		always = append(always, layout{nodes: 3, shards: 1, killed: true, resharded: true})
 		soak = append(soak, layout{nodes: 3, shards: 4, resharded: true})
+	}
+	if r == thirdRelease {
+		always, soak = nil, slices.Concat(always, soak) // internal/releases opens its directories in every tier
 	}
 	return testenv.Sized(always, slices.Concat(always, soak))
 }

@@ -25,9 +25,9 @@ const versionMetric = "latchkey_cluster_version"
 // Nodes of an earlier version are replaced by those of this one, one by one, on the same
 // directories, while clients write, watch, keep leases and pass locks round. Nothing that was
 // acknowledged is lost, no lease ends that is kept, no watch misses anything and no lock
-// has two holders. When the last has been replaced, and not before, the cluster version rises.
+// has two holders. When the last has been replaced, and not before, the cluster version is that of this build.
 func TestUpgradeNodeByNode(t *testing.T) {
-	for _, r := range testenv.Sized([]release{latestRelease}, []release{secondRelease, latestRelease}) {
+	for _, r := range testenv.Sized([]release{latestRelease}, []release{secondRelease, thirdRelease, latestRelease}) {
 		t.Run(r.String(), func(t *testing.T) { upgradeNodeByNode(t, r.server(t)) })
 	}
 }
