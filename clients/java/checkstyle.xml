@@ -7,6 +7,19 @@
   <module name="FileTabCharacter"/>
   <module name="LineLength"><property name="max" value="120"/></module>
   <module name="NewlineAtEndOfFile"/>
+  <!-- HttpClient needs a CompletableFuture for each body. Http runs only on threads of the client. -->
+  <module name="SuppressionSingleFilter">
+    <property name="id" value="helpingType"/>
+    <property name="files" value="[/\\]Http\.java$"/>
+  </module>
+  <module name="SuppressionSingleFilter">
+    <property name="id" value="helpingType"/>
+    <property name="files" value="[/\\]src[/\\]test[/\\]"/>
+  </module>
+  <module name="SuppressionSingleFilter">
+    <property name="id" value="helpingCall"/>
+    <property name="files" value="[/\\]src[/\\]test[/\\]"/>
+  </module>
   <module name="TreeWalker">
     <module name="AvoidStarImport"/>
     <module name="ConstantName"/>
@@ -31,6 +44,19 @@
     <module name="RegexpSinglelineJava">
       <property name="format" value="\bsendAsync\(|\bparallelStream\(|\bdelayedExecutor\("/>
       <property name="message" value="This uses the common pool, which an application can block."/>
+    </module>
+    <module name="RegexpSinglelineJava">
+      <property name="id" value="helpingType"/>
+      <property name="format"
+          value="\b(Completable\w+|CompletionStage|ForkJoin\w+|Recursive(Task|Action)|CountedCompleter|SubmissionPublisher|HttpClient)\b"/>
+      <property name="ignoreComments" value="true"/>
+      <property name="message" value="A wait for this type can run tasks of the application. Use Threads or Http."/>
+    </module>
+    <module name="RegexpSinglelineJava">
+      <property name="id" value="helpingCall"/>
+      <property name="format" value="\.join\(\)|::join\b|\breply\.get\(|\.parallel\w*\(|\bnewWorkStealingPool\("/>
+      <property name="ignoreComments" value="true"/>
+      <property name="message" value="This wait can run tasks of the application. Use Threads."/>
     </module>
   </module>
 </module>

@@ -2,8 +2,6 @@ package io.latchkey;
 
 import java.util.List;
 import java.util.Optional;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
@@ -126,20 +124,6 @@ public final class FencedLock implements Lock {
     /** Waits on another thread, because a retry after an interrupt would lose the queue position. */
     private Optional<Grant> acquireUninterruptibly(long wait) {
         Thread caller = Thread.currentThread();
-        try {
-            return CompletableFuture.supplyAsync(() -> {
-                try {
-                    return acquire(wait, caller);
-                } catch (InterruptedException e) {
-                    throw new LatchkeyException("a thread of the client was interrupted");
-                }
-            }, Threads.POOL).join();
-        } catch (CompletionException e) {
-            if (e.getCause() instanceof RuntimeException cause) {
-                cause.fillInStackTrace();
-                throw cause;
-            }
-            throw e;
-        }
+        return Threads.callUninterruptibly(() -> acquire(wait, caller));
     }
 }

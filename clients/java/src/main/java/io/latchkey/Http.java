@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Flow;
+import java.util.concurrent.ForkJoinTask;
 import java.util.function.Predicate;
 import javax.net.ssl.SSLContext;
 
@@ -25,6 +26,8 @@ import javax.net.ssl.SSLContext;
  *
  * <p>All exchanges use the blocking {@code send}: {@code sendAsync} completes on the common pool, which the
  * application can block. An interrupt aborts the exchange and closes its connection.
+ *
+ * <p>{@code send} waits for a CompletableFuture, so it must run on {@link Threads#POOL}, never on the caller's thread.
  */
 final class Http {
     private static final int MAX_BODY = 32 << 20;
@@ -96,12 +99,13 @@ final class Http {
 
     private static Reply send(HttpClient client, HttpRequest request, Predicate<byte[]> enough)
             throws IOException, InterruptedException {
+        assert !ForkJoinTask.inForkJoinPool() : "send would run the queued tasks of this worker";
         Body body = new Body(enough);
         try {
             return client.send(request, body::start).body();
         } catch (IOException e) {
             if (body.reply.isDone() && !body.reply.isCompletedExceptionally()) {
-                return body.reply.join(); // the exception only reports that the body was cancelled
+                return body.reply.getNow(null); // the exception only reports that the body was cancelled
             }
             throw e;
         }

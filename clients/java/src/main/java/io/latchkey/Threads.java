@@ -1,7 +1,10 @@
 package io.latchkey;
 
+import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
@@ -9,7 +12,14 @@ import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 
-/** The library's daemon threads. They end when idle, so there is nothing to shut down. */
+/**
+ * The library's daemon threads. They end when idle, so there is nothing to shut down.
+ *
+ * <p>Invariant: no wait runs the application's other work. On a worker of a ForkJoinPool, a wait for a
+ * CompletableFuture or ForkJoinTask runs queued tasks, which then pass for the holder of that thread's locks. The
+ * client therefore waits only for latches, semaphores and the futures of {@link #POOL}, which just park the thread.
+ * checkstyle.xml rejects the other kinds.
+ */
 final class Threads {
     static final System.Logger LOG = System.getLogger("io.latchkey");
 
@@ -47,6 +57,34 @@ final class Threads {
             POOL.execute(task);
         } catch (OutOfMemoryError e) { // the process is at its thread limit
             after(20 * Clock.MILLISECOND, task);
+        }
+    }
+
+    /** Runs a task on a thread of its own and waits for it. An interrupt does not end the wait, and stays pending. */
+    static <T> T callUninterruptibly(Callable<T> task) {
+        Future<T> result = POOL.submit(task);
+        boolean interrupted = false;
+        try {
+            while (true) {
+                try {
+                    return result.get();
+                } catch (InterruptedException e) {
+                    interrupted = true;
+                }
+            }
+        } catch (ExecutionException e) {
+            if (e.getCause() instanceof Error error) {
+                throw error;
+            }
+            if (e.getCause() instanceof RuntimeException cause) {
+                cause.fillInStackTrace();
+                throw cause;
+            }
+            throw new LatchkeyException("a thread of the client failed: " + e.getCause());
+        } finally {
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
         }
     }
 
