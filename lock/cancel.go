@@ -39,24 +39,30 @@ func (a *attempt) cancel(ctx context.Context, cause error) error {
 		if stopping {
 			t.leaving = parking
 		}
-		g.Go(func() error {
-			err := t.withdrawInTurn(ctx)
-			if err != nil {
-				t.withdrawLater(ctx)
-			}
-			return err
-		})
+		g.Go(func() error { return a.s.leave(ctx, t.name, t.key, t.withdraw) })
 	}
 	return g.Wait()
 }
 
-// withdrawInTurn withdraws the ticket. In a large burst its turn can take longer than maxDeparture, so it retries
+// leave runs the withdrawal of a failed call from the queue of a lock. If that fails, it is retried in the background.
+func (s *Service) leave(ctx context.Context, name, key string, withdraw func(context.Context) error) error {
+	err := s.withdrawInTurn(ctx, key, withdraw)
+	if err == nil {
+		return nil
+	}
+	if limit := s.admit(ctx, s.retrying, name); limit != nil {
+		s.background(limit, func() { s.persist(cancelPause, key, withdraw) })
+	}
+	return err
+}
+
+// withdrawInTurn runs a withdrawal. In a large burst its turn can take longer than maxDeparture, so it retries
 // while the caller waits and the shard completes many other cancellations.
-func (t *ticket) withdrawInTurn(ctx context.Context) error {
-	left := &t.s.limitsOf(t.key).left
+func (s *Service) withdrawInTurn(ctx context.Context, key string, withdraw func(context.Context) error) error {
+	left := &s.limitsOf(key).left
 	for {
 		began, before := time.Now(), left.Load()
-		err := t.s.depart(ctx, t.key, t.withdraw)
+		err := s.depart(ctx, key, withdraw)
 		if err == nil || ctx.Err() != nil || time.Since(began) < maxDeparture || left.Load()-before < maxLeaving {
 			return err
 		}
@@ -82,14 +88,22 @@ func (t *ticket) withdraw(ctx context.Context) error {
 			// The key may have been deleted through etcd's API, which leaves the lease.
 			return &lockcmd.Command{Key: []byte(t.key), Revokes: []int64{t.entry.Lease}}, nil
 		}
-		calls, listed := withoutAttempt(found.Calls, t.request, t.id, t.leaving)
-		if !listed {
-			return nil, nil
-		}
-		e := *found
-		e.Calls = calls
-		return e.holdsCommand(), nil
+		return found.without(t.request, t.id, t.leaving), nil
 	})
+}
+
+// without returns the command that removes an attempt from the entry, or nil if e is nil or does not list it.
+func (e *Standing) without(request, attempt string, how departure) *lockcmd.Command {
+	if e == nil {
+		return nil
+	}
+	calls, listed := withoutAttempt(e.Calls, request, attempt, how)
+	if !listed {
+		return nil
+	}
+	rest := *e
+	rest.Calls = calls
+	return rest.holdsCommand()
 }
 
 // depart runs the cleanup of a failed call within maxDeparture. It runs with the server's permissions,
@@ -121,13 +135,6 @@ func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
-	}
-}
-
-// withdrawLater retries a failed withdrawal in the background.
-func (t *ticket) withdrawLater(ctx context.Context) {
-	if limit := t.s.admit(ctx, t.s.retrying, t.name); limit != nil {
-		t.s.background(limit, func() { t.s.persist(cancelPause, t.key, t.withdraw) })
 	}
 }
 

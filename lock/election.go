@@ -1,7 +1,6 @@
 package lock
 
 import (
-	"bytes"
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,53 +15,44 @@ type Candidate struct {
 
 // Campaign returns when the caller's lease leads the election with a value.
 func (s *Service) Campaign(ctx context.Context, name []byte, lease int64, value []byte) (Candidate, error) {
-	prefix := prefixOf(name)
-	return withLease(ctx, s, prefix, lease, func(lease int64) (Candidate, error) { return s.campaignOnLease(ctx, prefix, lease, value) })
-}
-
-func (s *Service) campaignOnLease(ctx context.Context, prefix string, lease int64, value []byte) (Candidate, error) {
-	e, err := s.enter(ctx, prefix, lease, value)
-	if err != nil {
-		return Candidate{}, err
-	}
-	if e.found != nil && written(e.found) {
-		return Candidate{}, ErrOtherMode
-	}
-	if e.found != nil && !bytes.Equal(e.found.Value, value) {
-		if _, err := s.Proclaim(ctx, e.Place, value); err != nil {
-			s.quit(ctx, e.Place)
+	c := &contender{s: s, prefix: prefixOf(name), campaigns: true, value: value}
+	return withLease(ctx, s, c.prefix, lease, func(lease int64) (Candidate, error) {
+		if err := c.contend(ctx, lease); err != nil {
 			return Candidate{}, err
 		}
-	}
-	if _, err := s.stay(ctx, prefix, &e); err != nil {
-		return Candidate{}, err
-	}
-	return Candidate{e.Place, e.header}, nil
+		return Candidate{c.Place, c.entered}, nil
+	})
 }
 
 // Proclaim changes the value of a leader. A lease of 0 is for the service to grant.
 func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.ResponseHeader, error) {
 	key := []byte(p.Key)
-	resp, err := withLease(ctx, s, p.Key, p.Lease, func(lease int64) (*pb.TxnResponse, error) {
-		return s.store.Txn(ctx, &pb.TxnRequest{
-			Compare: created(key, p.Token),
-			Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})},
-		})
+	return withLease(ctx, s, p.Key, p.Lease, func(lease int64) (*pb.ResponseHeader, error) {
+		for {
+			kv, _, err := s.read(ctx, p.Key)
+			switch {
+			case err != nil:
+				return nil, err
+			case kv.GetCreateRevision() != p.Token:
+				return nil, ErrNotLeader
+			case kv != nil && written(kv):
+				return nil, ErrOtherMode
+			}
+			resp, err := s.store.Txn(ctx, &pb.TxnRequest{
+				Compare: unchanged(key, kv),
+				Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})},
+			})
+			if err != nil || resp.Succeeded {
+				return resp.GetHeader(), err
+			}
+		}
 	})
-	switch {
-	case err != nil:
-		return nil, err
-	case !resp.Succeeded:
-		return nil, ErrNotLeader
-	default:
-		return resp.Header, nil
-	}
 }
 
 // Resign gives the leadership up, or a place in the queue. To resign from a reign that is
 // over changes nothing.
 func (s *Service) Resign(ctx context.Context, p Place) (*pb.ResponseHeader, error) {
-	return s.remove(ctx, []byte(p.Key), p.Token)
+	return s.remove(ctx, []byte(p.Key), &p.Token)
 }
 
 // Leader returns the leader's key, and the header of the read.

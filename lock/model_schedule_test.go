@@ -14,6 +14,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
 )
 
 // schedule is one execution of a scenario. Two real Services share a memory, and each of their store calls
@@ -25,6 +27,8 @@ type schedule struct {
 	// faults is the number of faults that may still be injected, and failed is set once a write has failed.
 	faults int
 	failed bool
+	// unfinished is set while the nodes may have cleanups to run in the background.
+	unfinished bool
 	// trace has all steps, and changes those that changed a key.
 	trace, changes []string
 
@@ -37,7 +41,9 @@ type schedule struct {
 	released map[modelGrant]bool
 	// regranted is set if a duplicate was granted after its request's release, which may leave a hold.
 	regranted bool
-	violation string
+	// proclaimed, if set, is the value that the leader must have.
+	proclaimed string
+	violation  string
 }
 
 // modelGrant identifies a hold.
@@ -52,6 +58,8 @@ type actor struct {
 	hangUp context.CancelFunc
 	// impatient is set until the actor's short wait has been timed out.
 	impatient, hungUp, done bool
+	// abandoned is set if the client has stopped waiting for the actor, whose hang-up is then no fault.
+	abandoned bool
 	// seen has the actor's steps and what each observed. They are numbered by calls, the count of its
 	// store calls so far. This set determines the actor's state.
 	seen  []string
@@ -186,14 +194,23 @@ func (s *schedule) steps() (all []step) {
 				c.resume <- errUnknownOutcome
 			}})
 		}
+		if s.faults > 0 && c.label != "send" && !c.delayed {
+			all = append(all, step{c.actor, label + " is refused", func() {
+				s.faults, s.unfinished = s.faults-1, true
+				s.remove(c)
+				c.resume <- budget.ErrExhausted
+			}})
+		}
 	}
 	for _, a := range s.actors {
 		if a.done || a.hungUp {
 			continue
 		}
-		if s.faults > 0 {
+		if s.faults > 0 || a.abandoned {
 			all = append(all, step{a, fmt.Sprint("hangs up after #", a.calls), func() {
-				s.faults, a.hungUp = s.faults-1, true
+				if a.hungUp = true; !a.abandoned {
+					s.faults--
+				}
 				a.hangUp()
 			}})
 		}
@@ -203,6 +220,12 @@ func (s *schedule) steps() (all []step) {
 				time.Sleep(shortWait)
 			}})
 		}
+	}
+	if s.unfinished && len(s.pending) == 0 {
+		all = append(all, step{s.actors[0], "sees time pass", func() {
+			s.unfinished = false
+			time.Sleep(parkTime + cancelPause)
+		}})
 	}
 	return all
 }

@@ -21,6 +21,8 @@ type memory struct {
 	Node
 
 	run *schedule
+	// divided makes every queue span shards.
+	divided bool
 
 	mu        sync.Mutex
 	rev       int64
@@ -79,6 +81,9 @@ func (m *memory) apply(ops []*pb.RequestOp) (responses []*pb.ResponseOp, err err
 			m.kvs[string(put.Key)] = kv
 		case *pb.RequestOp_RequestDeleteRange:
 			ev.Type, ev.Kv.Key = mvccpb.Event_DELETE, op.RequestDeleteRange.Key
+			if m.kvs[string(ev.Kv.Key)] == nil {
+				continue
+			}
 			delete(m.kvs, string(ev.Kv.Key))
 		}
 		m.rev, m.history = rev, append(m.history, ev)
@@ -127,6 +132,13 @@ func (m *memory) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, er
 	})
 }
 
+func (m *memory) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+	return scheduled(ctx, m, "write "+string(keys.Directory(r.Key)), func() (*pb.DeleteRangeResponse, error) {
+		_, err := m.apply([]*pb.RequestOp{deleteOp(r.Key)})
+		return &pb.DeleteRangeResponse{Header: m.header()}, err
+	})
+}
+
 // Range is scheduled under the lock's name, so that concurrent reads of one call have a stable order.
 func (m *memory) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return scheduled(ctx, m, "read "+string(keys.Directory(r.Key)), func() (*pb.RangeResponse, error) { return m.scan(r), nil })
@@ -164,7 +176,7 @@ func (m *memory) LeaseTimeToLive(_ context.Context, r *pb.LeaseTimeToLiveRequest
 	return &pb.LeaseTimeToLiveResponse{TTL: cmp.Or(m.ttls[r.ID], -1), GrantedTTL: m.ttls[r.ID]}, nil
 }
 
-func (*memory) Divided(_, _ []byte) bool { return false }
+func (m *memory) Divided(_, _ []byte) bool { return m.divided }
 
 func (m *memory) Peek(_ context.Context, r *pb.RangeRequest, _ int64) (*pb.RangeResponse, error) {
 	m.mu.Lock()

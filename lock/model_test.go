@@ -9,7 +9,7 @@ import (
 )
 
 // The model check runs the real Service at two nodes under every interleaving of their store calls. A
-// fault is a caller that hangs up, or a write that fails and applies at any later time.
+// fault is a caller that hangs up, a store call that is refused, or a write that fails and applies at any later time.
 
 const (
 	modelSession  = 7
@@ -111,31 +111,40 @@ func (s *schedule) acquire(ctx context.Context, node int, r Request, more ...str
 	if err != nil {
 		return nil
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	for _, g := range grants {
-		hold := modelGrant{g.Name, r.Client, r.ID, g.Token}
-		s.grants, s.regranted = append(s.grants, hold), s.regranted || s.released[hold]
+		s.record(modelGrant{g.Name, r.Client, r.ID, g.Token})
 	}
 	return grants[0]
+}
+
+func (s *schedule) record(hold modelGrant) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.grants, s.regranted = append(s.grants, hold), s.regranted || s.released[hold]
 }
 
 func (s *schedule) acquiring(node int, r Request, more ...string) func(context.Context) {
 	return func(ctx context.Context) { s.acquire(ctx, node, r, more...) }
 }
 
-// releasing counts a hold as released only from the scheduled moment at which the client sends the release.
 func (s *schedule) releasing(node int, g *Grant, request string) func(context.Context) {
 	return func(ctx context.Context) {
-		_, err := scheduled(ctx, s.m, "send", func() (*struct{}, error) {
-			s.released[modelGrant{g.Name, g.Client, request, g.Token}] = true
-			return nil, nil
+		s.giveUp(ctx, modelGrant{g.Name, g.Client, request, g.Token}, func() error {
+			return s.nodes[node].Release(ctx, g.Name, g.Client, g.Token, request)
 		})
-		if err != nil || s.nodes[node].Release(ctx, g.Name, g.Client, g.Token, request) != nil {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.failed = true
-		}
+	}
+}
+
+// giveUp counts a hold as released only from the scheduled moment at which the client sends the release.
+func (s *schedule) giveUp(ctx context.Context, hold modelGrant, release func() error) {
+	_, err := scheduled(ctx, s.m, "send", func() (*struct{}, error) {
+		s.released[hold] = true
+		return nil, nil
+	})
+	if err != nil || release() != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.failed = true
 	}
 }
 
@@ -163,12 +172,15 @@ func (s *schedule) check(finished bool) string {
 			return fmt.Sprintf("the grant %+v does not hold its lock", g)
 		}
 	}
+	if kv := s.m.kvs[modelKey]; s.proclaimed != "" && string(kv.GetValue()) != s.proclaimed {
+		return fmt.Sprintf("the leader's value is %q after it has proclaimed %q", kv.GetValue(), s.proclaimed)
+	}
 	if !finished || s.failed || s.regranted {
 		return s.violation
 	}
 	for _, kv := range s.m.kvs {
 		if !held[kv.CreateRevision] {
-			return fmt.Sprintf("the entry %s was left behind", kv.Value)
+			return fmt.Sprintf("the entry %s %s was left behind", kv.Key, kv.Value)
 		}
 	}
 	for _, a := range s.actors {

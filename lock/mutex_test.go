@@ -110,8 +110,8 @@ func TestReleaseWakesOne(t *testing.T) {
 			if n := e.proofs.Load() - proofs; n != 1 {
 				t.Errorf("a release made %d waiters prove that they have the lock", n)
 			}
-			if w, r := e.txns.Load()-txns, e.reads.Load()-reads; w != 0 || r != 0 {
-				t.Errorf("a release took %d more writes and %d reads", w, r)
+			if w, r := e.txns.Load()-txns, e.reads.Load()-reads; w != 1 || r != 0 {
+				t.Errorf("a release took %d writes and %d reads", w, r)
 			}
 			if held.Header.Revision <= before.Header.Revision {
 				t.Errorf("answered at %v after %v", held.Header, before.Header)
@@ -171,7 +171,8 @@ func TestPlaceOfAnother(t *testing.T) {
 		e.unlock("l/9")
 		e.wantErr(old, ErrLost)
 		renewed := e.lock("l", 0x9)
-		e.quit(e.ctx(), Place{Key: "l/9", Token: held.Token + 1})
+		_, err := e.Resign(e.ctx(), Place{Key: "l/9", Token: held.Token + 1})
+		check(t, err)
 		e.wantWaiting(renewed)
 		e.unlock(held.Key)
 		e.wantHeld(renewed)

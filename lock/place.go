@@ -2,8 +2,6 @@ package lock
 
 import (
 	"context"
-	"errors"
-	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -22,16 +20,6 @@ type Place struct {
 	Lease int64
 	// Token is the key's create revision: the fencing token of who has the lock.
 	Token int64
-}
-
-// entered is a place as the transaction found or made it.
-type entered struct {
-	Place
-	header *pb.ResponseHeader
-	// found is the key that was there before, nil if it was made.
-	found *mvccpb.KeyValue
-	// first says that the place was the first of all.
-	first bool
 }
 
 // prefixOf returns what all keys of a name's queue begin with.
@@ -61,93 +49,6 @@ func withLease[T any](ctx context.Context, s *Service, key string, lease int64, 
 	return result, err
 }
 
-// enter puts the caller into a queue, if its lease has no place there: one transaction,
-// which tells whether the caller is the first.
-func (s *Service) enter(ctx context.Context, prefix string, lease int64, value []byte) (entered, error) {
-	name := prefix + strconv.FormatInt(lease, 16)
-	p := Place{Key: name, Lease: lease}
-	key := []byte(name)
-	first := s.first(prefix)
-	resp, err := s.store.Txn(ctx, &pb.TxnRequest{
-		Compare: created(key, 0),
-		Success: append([]*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})}, first...),
-		Failure: append([]*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: key})}, first...),
-	})
-	if err != nil {
-		return entered{}, err
-	}
-	e := entered{Place: p, header: resp.Header}
-	e.Token = resp.Header.Revision
-	if !resp.Succeeded {
-		e.found = resp.Responses[0].GetResponseRange().Kvs[0]
-		e.Token = e.found.CreateRevision
-	}
-	e.first = isFirst(resp, e.Token)
-	return e, nil
-}
-
-// first is what a transaction asks, behind its one operation, to know who is the first of a
-// queue. Where the queue lies on several shards it can't.
-func (s *Service) first(prefix string) []*pb.RequestOp {
-	r := oldest(prefix)
-	r.KeysOnly = true
-	if s.store.Divided(r.Key, r.RangeEnd) {
-		return nil
-	}
-	return []*pb.RequestOp{rangeOp(r)}
-}
-
-// isFirst reports whether a transaction that asked first has found a place to be that.
-func isFirst(resp *pb.TxnResponse, token int64) bool {
-	if len(resp.Responses) < 2 {
-		return false
-	}
-	kvs := resp.Responses[1].GetResponseRange().GetKvs()
-	return len(kvs) > 0 && kvs[0].CreateRevision == token
-}
-
-// await waits until the place is the first of its queue, and proves that it still is one.
-// The header is of the proof.
-func (s *Service) await(ctx context.Context, prefix string, p Place) (*pb.ResponseHeader, error) {
-	w := &waiter{key: p.Key, created: p.Token, alone: true, turn: make(chan turn, 1)}
-	leave, err := s.join(prefix, w)
-	if err != nil {
-		return nil, err
-	}
-	defer leave()
-	var t turn
-	select {
-	case t = <-w.turn:
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	if t.err != nil {
-		return nil, t.err
-	}
-	header, err := s.prove(ctx, p)
-	if err != nil {
-		return nil, err
-	}
-	// The proof is of the place's shard alone, which may not have heard of a release in
-	// another.
-	header.Revision = max(header.Revision, t.rev)
-	return header, nil
-}
-
-// prove proves that a place which was seen to be the first is there. Once it is the first it
-// remains that for as long as it is there.
-func (s *Service) prove(ctx context.Context, p Place) (*pb.ResponseHeader, error) {
-	resp, err := s.store.RangeInShard(ctx, p.find())
-	switch {
-	case err != nil:
-		return nil, err
-	case !p.is(resp):
-		return nil, ErrLost
-	default:
-		return resp.Header, nil
-	}
-}
-
 // find asks for the place's key.
 func (p *Place) find() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte(p.Key), KeysOnly: true} }
 
@@ -156,38 +57,60 @@ func (p *Place) is(resp *pb.RangeResponse) bool {
 	return len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Token
 }
 
-// stay waits until the caller that has entered stands first. One that fails leaves.
-func (s *Service) stay(ctx context.Context, prefix string, e *entered) (*pb.ResponseHeader, error) {
-	if e.first {
-		return e.header, nil
-	}
-	header, err := s.await(ctx, prefix, e.Place)
-	// An entry of the lock API stays: that API may have granted it.
-	if err != nil && !errors.Is(err, ErrLost) && (e.found == nil || !written(e.found)) {
-		s.quit(ctx, e.Place)
-	}
-	return header, err
+// read reads one key linearizably. It returns nil if the key does not exist.
+func (s *Service) read(ctx context.Context, key string) (*mvccpb.KeyValue, *pb.ResponseHeader, error) {
+	resp, err := s.store.RangeInShard(ctx, &pb.RangeRequest{Key: []byte(key)})
+	return firstKey(resp), resp.GetHeader(), err
 }
 
-// quit gives a place up for a caller that has failed, and may be gone.
-func (s *Service) quit(ctx context.Context, p Place) {
-	// If this fails too, the entry ends with its lease.
-	_ = s.depart(ctx, p.Key, func(ctx context.Context) error {
-		_, err := s.remove(ctx, []byte(p.Key), p.Token)
-		return err
-	})
+// firstKey returns the first key of a response, or nil.
+func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue {
+	if len(resp.GetKvs()) == 0 {
+		return nil
+	}
+	return resp.Kvs[0]
 }
 
-// remove deletes a place, and nothing that was put in its stead since.
-func (s *Service) remove(ctx context.Context, key []byte, token int64) (*pb.ResponseHeader, error) {
-	resp, err := s.store.Txn(ctx, &pb.TxnRequest{
-		Compare: created(key, token),
-		Success: []*pb.RequestOp{deleteOp(key)},
-	})
-	if err != nil {
-		return nil, err
+// remove deletes a key if it has the given token, or any if token is nil. The deletion compares the mod revision, so it
+// cannot end a later grant if it applies after its caller's timeout. The local replica saves the first read.
+func (s *Service) remove(ctx context.Context, key []byte, token *int64) (*pb.ResponseHeader, error) {
+	find := &pb.RangeRequest{Key: key, KeysOnly: true}
+	seen, _ := s.commands.RangeLocal(ctx, find)
+	for confirmed := false; ; confirmed = true {
+		kv := firstKey(seen)
+		if token != nil && kv.GetCreateRevision() != *token {
+			kv = nil // the transaction then only checks the caller's permissions
+		}
+		resp, err := s.deleteAt(ctx, key, kv.GetModRevision())
+		if err != nil || resp.Succeeded || confirmed && kv == nil {
+			return resp.GetHeader(), err
+		}
+		if confirmed {
+			token = &kv.CreateRevision // a key that is created from now on belongs to a later call
+		}
+		if seen, err = s.store.RangeInShard(ctx, find); err != nil {
+			return nil, err
+		}
 	}
-	return resp.Header, nil
+}
+
+// deleteAt deletes a key if it has the given mod revision.
+func (s *Service) deleteAt(ctx context.Context, key []byte, mod int64) (*pb.TxnResponse, error) {
+	return s.store.Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{modified(key, mod)}, Success: []*pb.RequestOp{deleteOp(key)}})
+}
+
+// unchanged returns the condition that a key is still kv, or absent if that is nil. The create revision comes first,
+// because the server exempts a transaction that starts with a mod revision from tenant quotas.
+func unchanged(key []byte, kv *mvccpb.KeyValue) []*pb.Compare {
+	if kv == nil {
+		return created(key, 0)
+	}
+	return append(created(key, kv.CreateRevision), modified(key, kv.ModRevision))
+}
+
+// modified compares a key's mod revision.
+func modified(key []byte, rev int64) *pb.Compare {
+	return &pb.Compare{Target: pb.Compare_MOD, Key: key, TargetUnion: &pb.Compare_ModRevision{ModRevision: rev}}
 }
 
 // created compares a key's create revision.

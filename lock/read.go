@@ -85,14 +85,11 @@ func placeOf(kv *mvccpb.KeyValue) Place {
 
 // load reads one key linearizably. It returns nil if the key does not exist.
 func (s *Service) load(ctx context.Context, key string) (e *Standing, rev int64, err error) {
-	resp, err := s.store.RangeInShard(ctx, &pb.RangeRequest{Key: []byte(key)})
-	if err != nil {
-		return nil, 0, err
+	kv, header, err := s.read(ctx, key)
+	if kv != nil {
+		e = standingOf(kv)
 	}
-	if len(resp.Kvs) > 0 {
-		e = standingOf(resp.Kvs[0])
-	}
-	return e, resp.Header.Revision, nil
+	return e, header.GetRevision(), err
 }
 
 // find reads the entry with a token linearizably. If only its lock-delay key is left it returns that, and
