@@ -98,7 +98,7 @@ func TestLock(t *testing.T) {
 	r.grant(t, 0xa, 0xb, 0xc)
 	first := r.takeLock(t.Context(), "l", 0xa)
 	diff(t, locked{key: "l/a", token: 2}.want(), first.want())
-	// The same session has it already.
+	// The same session has it already. The call rewrites the key, which takes a revision.
 	diff(t, first.want(), r.takeLock(t.Context(), "l", 0xa).want())
 
 	second := r.waitForLock(t.Context(), t, "l", 0xb)
@@ -110,7 +110,7 @@ func TestLock(t *testing.T) {
 	wantWaiting(t, third)
 	_, err := r.lock.Unlock(t.Context(), &v3lockpb.UnlockRequest{Key: []byte(first.key)})
 	check(t, err)
-	diff(t, locked{key: "l/c", token: 4}.want(), soon(t, third).want())
+	diff(t, locked{key: "l/c", token: 5}.want(), soon(t, third).want())
 
 	resp, err := r.lock.Unlock(t.Context(), &v3lockpb.UnlockRequest{Key: []byte("l/c")})
 	check(t, err)
