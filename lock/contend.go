@@ -110,6 +110,9 @@ func (c *contender) claim(ctx context.Context, proclaim bool) error {
 		case proclaim && !bytes.Equal(value, c.value):
 			value, lease = c.value, c.Lease
 		}
+		if !listing {
+			c.attempt = ""
+		}
 		same := bytes.Equal(value, c.kv.Value)
 		wrote, err := c.write(ctx, value, lease)
 		switch {
@@ -118,7 +121,7 @@ func (c *contender) claim(ctx context.Context, proclaim bool) error {
 		case c.kv.GetCreateRevision() != c.Token:
 			return ErrLost
 		case wrote && !listing:
-			c.attempt, c.mod, c.removable = "", c.kv.ModRevision, c.behind
+			c.mod, c.removable = c.kv.ModRevision, c.behind
 			_ = c.checkWaiting(ctx) // for a divided queue; withdraw tries again
 			return nil
 		case wrote, same && !listing:
@@ -141,8 +144,12 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 	if r := c.head(); !c.s.store.Divided(r.Key, r.RangeEnd) {
 		head = append(head, rangeOp(r))
 	}
+	compare := unchanged(key, c.kv)
+	if c.attempt != "" {
+		compare = []*pb.Compare{modified(key, c.kv.ModRevision)} // like any change to an entry of the lock API, this passes quotas
+	}
 	resp, err := c.s.store.Txn(ctx, &pb.TxnRequest{
-		Compare: unchanged(key, c.kv),
+		Compare: compare,
 		Success: append([]*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})}, head...),
 		Failure: append([]*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: key})}, head...),
 	})

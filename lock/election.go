@@ -30,11 +30,13 @@ func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.Resp
 	return withLease(ctx, s, p.Key, p.Lease, func(lease int64) (*pb.ResponseHeader, error) {
 		for {
 			kv, _, err := s.read(ctx, p.Key)
+			leads := kv.GetCreateRevision() == p.Token
 			switch {
 			case err != nil:
 				return nil, err
-			case kv.GetCreateRevision() != p.Token:
-				return nil, ErrNotLeader
+			case !leads:
+				// The transaction fails, but its validation and permission errors come first, as in etcd.
+				kv = &mvccpb.KeyValue{CreateRevision: p.Token, ModRevision: -1}
 			case kv != nil && written(kv):
 				return nil, ErrOtherMode
 			}
@@ -44,6 +46,9 @@ func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.Resp
 			})
 			if err != nil || resp.Succeeded {
 				return resp.GetHeader(), err
+			}
+			if !leads {
+				return nil, ErrNotLeader
 			}
 		}
 	})

@@ -124,6 +124,13 @@ var etcdScenarios = map[string]func(*schedule){
 		s.spawn("release", s.releasing(0, g, "1"))
 		s.spawn("lock", s.locking(1))
 	},
+	"a Lock and releases without a request ID": func(s *schedule) {
+		g := s.acquire(context.Background(), 0, sessionRequest())
+		s.lock(context.Background(), 1, "1")
+		s.released[modelGrant{g.Name, g.Client, "1", g.Token}] = true
+		s.spawn("release", s.releasing(0, g, ""))
+		s.spawn("duplicate", s.releasing(1, g, ""))
+	},
 	"an election on the entry of an acquire": func(s *schedule) {
 		r := sessionRequest()
 		r.Mode = Shared

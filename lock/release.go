@@ -48,9 +48,11 @@ func (s *Service) ReleaseHold(ctx context.Context, name, client string, token in
 		i := holds - 1
 		if request != "" {
 			i = callIndex(e.Calls, request)
+		} else if i >= 0 && e.Calls[i].ID == etcdRequest {
+			i-- // that hold ends with Unlock
 		}
 		switch {
-		case i < 0 && wasReleased(&e.Entry, request):
+		case i < 0 && (request == "" || wasReleased(&e.Entry, request)):
 			return nil, nil
 		case i < 0:
 			return nil, ErrUnknownRequest
