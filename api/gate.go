@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -73,6 +74,12 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 			return users, id, nil
 		}
 		id, ok := g.tokens.Identify(token, users.Revision)
+		if !ok && isOfLaterLogin(token, users) {
+			if users, err = g.users.ConfirmUsers(ctx); err != nil || !users.Enabled {
+				return users, auth.Identity{}, err
+			}
+			id, ok = g.tokens.Identify(token, users.Revision)
+		}
 		if !ok {
 			g.log.LogAttrs(ctx, slog.LevelDebug, "invalid auth token", slog.String("token_hash", fingerprint(token)))
 			return users, id, auth.ErrInvalidToken
@@ -86,6 +93,13 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 		}
 	}
 	return users, auth.Identity{}, nil
+}
+
+// isOfLaterLogin reports whether a simple token names a login that users does not include yet.
+func isOfLaterLogin(token string, users *auth.State) bool {
+	_, number, _ := strings.Cut(token, ".")
+	login, err := strconv.ParseUint(number, 10, 64)
+	return err == nil && login > users.Logins
 }
 
 // tokenOf returns the token that a call carries.

@@ -268,6 +268,38 @@ func (r *running) lags(newest *auth.State) {
 	})
 }
 
+// A node that has not applied a login yet catches up before it rejects the token.
+func TestTokenOfALoginAtAnotherNode(t *testing.T) {
+	n := newNode(t)
+	behind := &auth.State{Settings: auth.Settings{Enabled: true, Revision: 1}, Users: map[string]*auth.User{"u": {Name: "u"}}}
+	newest, token, err := behind.Login("u", "letters")
+	check(t, err)
+	barriers := 0
+	n.users, n.confirming = behind, func() {
+		barriers++
+		n.users = newest
+		n.tokens.Begin(token, "u")
+	}
+	identify := func(token string) (auth.Identity, error) {
+		_, id, err := n.gate().identify(metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", token)))
+		return id, err
+	}
+	if id, err := identify(token); err != nil || id.User != "u" {
+		t.Errorf("a new token: %+v, %v", id, err)
+	}
+	// Only a token that claims a later login needs a leader to be rejected.
+	for token, want := range map[string]int{"x": 0, "other.1": 0, "other.2": 1} {
+		barriers = 0
+		if _, err := identify(token); !errors.Is(err, auth.ErrInvalidToken) || barriers != want {
+			t.Errorf("%s: %v after %d read barriers, want %d", token, err, barriers, want)
+		}
+	}
+	n.unconfirmed = raft.ErrTimeout
+	if _, err := identify("other.2"); !errors.Is(err, raft.ErrTimeout) {
+		t.Errorf("without a leader: %v", err)
+	}
+}
+
 // A node that has not heard yet that a right was taken away lets nobody watch by it.
 func TestWatchByALostRight(t *testing.T) {
 	r := start(t, nil)
