@@ -156,14 +156,11 @@ func New(c Config) *Router {
 }
 
 // Resume has the node show no revision below one that it showed before its process was
-// started anew: with several shards it may have shown one that no shard of its own holds.
+// restarted. Its own replicas may lack that revision: it can belong to another shard, or the node may have bypassed a slow disk.
 func (r *Router) Resume(ctx context.Context) error {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	if d, err := r.routes().whole(); err == nil && !d.Shape().Ordered {
-		if d.replica() != nil {
-			return nil
-		}
 		err := r.confirm(ctx, d)
 		r.Revision()
 		return err

@@ -154,6 +154,30 @@ func TestSlowDisksWithoutAFastQuorumChangeNothing(t *testing.T) {
 	}
 }
 
+// A node that has bypassed its replica restarts without a write that it has acknowledged.
+func TestReadAfterASlowDiskAndARestartDoesNotGoBack(t *testing.T) {
+	withDisks(t, options{}, func(c *cluster) {
+		c.bypass(3, slowSync)
+		c.net.setDecide(func(l link, _ bool, m *raftpb.Message) fate {
+			return fate{lose: l.to == 3 && m.ShardID != placement.SystemShard && entries(l, m)}
+		})
+		c.node(3).put(c.tb, "a", "new")
+		n := c.nodes[2]
+		if err := n.die(false, nil); err != nil {
+			c.tb.Fatal(err)
+		}
+		c.slowDisk(3, 0)
+		defer time.AfterFunc(3*time.Second, func() { c.net.setDecide(nil) }).Stop()
+		if err := n.restart(c.ctx); err != nil {
+			c.tb.Fatal(err)
+		}
+		resp, err := c.node(3).router.Range(c.ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+		if err != nil || string(resp.Kvs[0].Value) != "new" {
+			c.tb.Errorf("read %v, %v after a later write", resp.GetKvs(), err)
+		}
+	})
+}
+
 // A partition ends the bypass while the local replica lacks a write that the node has shown.
 func TestReadAfterASlowDiskDoesNotGoBack(t *testing.T) {
 	withDisks(t, options{splits: fourShards}, func(c *cluster) {
