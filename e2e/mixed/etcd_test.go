@@ -130,19 +130,27 @@ func (p *lockCall) acquire(ctx context.Context, lock string, _ mode) (grant, err
 		return nil, err
 	}
 	at := time.Now()
-	// The answer does not tell the key's create revision.
-	kv, err := p.c.Get(ctx, string(resp.Key))
+	token, err := p.tokenOf(ctx, string(resp.Key))
 	if err != nil {
 		return nil, err
 	}
-	if len(kv.Kvs) == 0 {
-		p.gone("had " + lock)
-		return nil, errGone
-	}
-	return &leasedGrant{p.etcdLease, kv.Kvs[0].CreateRevision, at, func(ctx context.Context) error {
+	return &leasedGrant{p.etcdLease, token, at, func(ctx context.Context) error {
 		_, err := calls.Unlock(ctx, &v3lockpb.UnlockRequest{Key: resp.Key})
 		return err
 	}}, nil
+}
+
+// tokenOf reads the create revision of a granted key, which may be missing only if its lease has ended.
+func (p *lockCall) tokenOf(ctx context.Context, key string) (int64, error) {
+	kv, err := p.c.Get(ctx, key)
+	if err != nil {
+		return 0, err
+	}
+	if len(kv.Kvs) == 0 {
+		p.gone("had " + key)
+		return 0, errGone
+	}
+	return kv.Kvs[0].CreateRevision, nil
 }
 
 func (p *lockCall) still() { p.stop() }

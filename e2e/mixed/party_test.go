@@ -22,6 +22,8 @@ type way struct {
 var ways = []way{
 	{"mutex", false, openMutex},
 	{"lock call", false, openLockCall},
+	{"retried lock call", false, openRetrying(callLock)},
+	{"retried campaign", false, openRetrying(callCampaign)},
 	{"etcdctl", false, openEtcdctl},
 	{"http", true, openHTTP},
 	{"grpc", true, openGRPC},
