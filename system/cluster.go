@@ -67,7 +67,7 @@ type Config struct {
 	// HoldVersion keeps this node from raising the version of an existing cluster until ReleaseHold.
 	HoldVersion bool
 	// FirstRevision, unless nil, returns ClusterRecord.FirstRevision for a cluster that this node
-	// proposes to create. The first proposal that applies decides for all nodes.
+	// proposes to create, or 0. The first proposal that applies decides for all nodes.
 	FirstRevision func() int64
 	// Factor is the replication factor of a cluster that this node proposes to create; 0 for every node.
 	Factor int
@@ -128,7 +128,9 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 			p.Order = restored
 		}
 		if c.firstRevision != nil {
-			p.startAt(c.firstRevision())
+			if rev := c.firstRevision(); rev != 0 {
+				p.startAt(rev)
+			}
 		}
 		if _, err := c.propose(ctx, kindBootstrap, p); err != nil {
 			return nil, fmt.Errorf("bootstrap cluster: %w", err)

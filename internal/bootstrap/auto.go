@@ -18,12 +18,17 @@ var ErrInitial = errors.New("bootstrap: this node is an initial member")
 
 var errRemoved = errors.New("it has no cluster, and a removed node creates none; to start over, empty this node's data directory")
 
+// thisNode names the node among its peers in the log.
+const thisNode = "this node"
+
 // Finding is the result of probing a peer.
 type Finding struct {
 	// HasCluster says that the peer belongs to a cluster.
 	HasCluster bool
 	// Mismatch is nil if the peer has responded, has the same initial members, and accepts this node as one of them.
 	Mismatch error
+	// Veto is why the peer lets no empty cluster be created, or "".
+	Veto string
 }
 
 // Search decides how a node with --initial-cluster-state=auto starts. See docs/design/joining.md.
@@ -31,9 +36,9 @@ type Search struct {
 	// Peers are the listed nodes except this one.
 	Peers []datadir.Member
 	// Callers, unless nil, yields unlisted members of a cluster that have called this node. They count as peers.
-	// Listen is how long the node waits for them before it creates a cluster.
 	Callers <-chan datadir.Member
-	Listen  time.Duration
+	// Veto, unless nil, returns why this node lets no empty cluster be created, or "". It is polled.
+	Veto func() (string, error)
 	// Removed says that the node was a member, and so may only join.
 	Removed bool
 	// Probe and Join send one request. They are called concurrently for different peers.
@@ -53,7 +58,7 @@ type attempt struct {
 }
 
 // Run returns the identity under which a cluster has admitted the node, or nil if the node is to start as an
-// initial member. It fails only when ctx ends.
+// initial member. It fails only if Veto does or ctx ends.
 func (s *Search) Run(ctx context.Context) (admitted *datadir.Identity, err error) {
 	var trying sync.WaitGroup
 	defer trying.Wait()
@@ -70,13 +75,24 @@ func (s *Search) Run(ctx context.Context) (admitted *datadir.Identity, err error
 	for _, p := range s.Peers {
 		add(p)
 	}
-	listening := time.After(s.Listen)
-	report := time.NewTimer(s.Listen + 2*longestPause)
+	report := time.NewTimer(4 * longestPause)
 	defer report.Stop()
-	for len(obstacles) > 0 || s.Removed || listening != nil {
+	for {
+		var poll <-chan time.Time
+		if s.Veto != nil {
+			poll = time.After(longestPause / 5)
+			if obstacles[thisNode], err = s.Veto(); err != nil {
+				return nil, err
+			}
+			if obstacles[thisNode] == "" {
+				delete(obstacles, thisNode)
+			}
+		}
+		if len(obstacles) == 0 && !s.Removed {
+			return admitted, nil
+		}
 		select {
-		case <-listening:
-			listening = nil
+		case <-poll:
 		case p := <-s.Callers:
 			add(p)
 		case a := <-attempts:
@@ -88,13 +104,16 @@ func (s *Search) Run(ctx context.Context) (admitted *datadir.Identity, err error
 				obstacles[a.peer] = a.obstacle.Error()
 			}
 		case <-report.C:
+			if obstacles[thisNode] == vetoListening {
+				report.Reset(longestPause)
+				continue
+			}
 			s.sayWaiting(obstacles)
 			report.Reset(logInterval)
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
 	}
-	return admitted, nil
 }
 
 func (s *Search) repeat(ctx context.Context, p datadir.Member, attempts chan<- attempt) {
@@ -114,6 +133,9 @@ func (s *Search) try(ctx context.Context, p datadir.Member) attempt {
 	found := s.Probe(ctx, p)
 	if s.Removed && found.Mismatch == nil {
 		found.Mismatch = errRemoved
+	}
+	if !found.HasCluster && found.Veto != "" {
+		return attempt{peer: p.Name, obstacle: errors.New(found.Veto)}
 	}
 	if !found.HasCluster {
 		return attempt{peer: p.Name, obstacle: found.Mismatch}

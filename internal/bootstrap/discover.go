@@ -16,18 +16,6 @@ var errMismatch = errors.New("the peer has another --initial-cluster, was restor
 
 var errOtherCluster = errors.New("it has another cluster than the one that removed this node; to join it, empty this node's data directory")
 
-// Called notes an authenticated caller. A member of a cluster that calls an empty node shows that the node has lost its data.
-func (g *Guard) Called(h peer.Hello) {
-	listed := func(m datadir.Member) bool { return slices.Equal(m.PeerURLs, h.URLs) }
-	if h.Cluster == 0 || len(h.URLs) == 0 || slices.ContainsFunc(g.peers, listed) {
-		return
-	}
-	select {
-	case g.callers <- datadir.Member{ID: h.Node, Name: h.URLs[0], PeerURLs: h.URLs}:
-	default: // one is enough, and members call again
-	}
-}
-
 // Discover replaces Check for a node with the state auto whose directory is datadir.Identity.Unbound. listed are
 // the peers in its flags, and former is the cluster whose data it has, or 0. The results are those of Search.Run.
 func (g *Guard) Discover(ctx context.Context, listed []datadir.Member, former uint64,
@@ -54,7 +42,9 @@ func (g *Guard) Discover(ctx context.Context, listed []datadir.Member, former ui
 	g.held.Store(true) // a peer with the state new must not count this node toward its majority
 	var mu sync.Mutex
 	matching := make(map[uint64]verdict)
-	s.Peers, s.Callers, s.Listen = g.peers, g.callers, g.mesh.Redial()
+	defer g.watchBackups(ctx)()
+	s.Peers, s.Callers = g.peers, g.callers
+	s.Veto = func() (string, error) { return g.veto(), g.remember() }
 	s.Probe = func(ctx context.Context, m datadir.Member) Finding {
 		v := g.judge(ctx, m)
 		if v.stance != agrees && v.stance != admits {
@@ -63,12 +53,12 @@ func (g *Guard) Discover(ctx context.Context, listed []datadir.Member, former ui
 		mu.Lock()
 		defer mu.Unlock()
 		matching[m.ID] = v
-		return Finding{HasCluster: v.hasCluster || v.stance == admits}
+		return Finding{HasCluster: v.hasCluster || v.stance == admits, Veto: v.veto}
 	}
 	admitted, err := s.Run(ctx)
 	if admitted != nil || err != nil {
-		return admitted, err
+		return admitted, errors.Join(err, g.remember())
 	}
-	g.held.Store(false)
-	return nil, g.adoptAddressCheck(slices.Collect(maps.Values(matching)))
+	verdicts := slices.Collect(maps.Values(matching))
+	return nil, errors.Join(g.adoptAddressCheck(verdicts), g.pass(verdicts))
 }

@@ -27,6 +27,8 @@ const (
 	longestPause = 500 * time.Millisecond
 	// logInterval is how often a node that is held back says so.
 	logInterval = 10 * time.Second
+	// maxVeto bounds the bytes of a veto in a handshake.
+	maxVeto = 1024
 )
 
 // Config describes a node and the peers that it lists.
@@ -41,6 +43,12 @@ type Config struct {
 	Initial []datadir.Member
 	// Others are listed peers that are not initial members. They can object, but do not count toward a majority.
 	Others []datadir.Member
+	// Listen is how long an empty node waits for the calls of members before it creates a cluster.
+	Listen time.Duration
+	// Backups lists the backup destination; nil if there is none. It must return when its context ends.
+	Backups func(context.Context) (Backups, error)
+	// AllowEmpty is --allow-empty-cluster.
+	AllowEmpty bool
 }
 
 // Guard decides whether a node may create a cluster. Its methods may be called from any goroutine, but
@@ -60,6 +68,10 @@ type Guard struct {
 	held   atomic.Bool
 	// checksAddresses mirrors datadir.Identity.ChecksAddresses for concurrent handshakes.
 	checksAddresses atomic.Bool
+	// backups and allowEmpty are Config's.
+	backups    func(context.Context) (Backups, error)
+	allowEmpty bool
+	evidence   evidence
 }
 
 // New returns the guard of a node.
@@ -69,6 +81,16 @@ func New(c Config) *Guard {
 		dir: c.Dir, secrets: c.JoinSecrets, initial: c.Initial, restored: id.Restore != nil, callers: make(chan datadir.Member, 1),
 		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
+	}
+	g.backups, g.allowEmpty = c.Backups, c.AllowEmpty
+	e := &g.evidence
+	e.known, e.listenUntil = c.Dir.Predecessor(), time.Now().Add(c.Listen)
+	e.open, e.calledBefore = !id.Whole && !id.Joining && !g.restored, e.known.Called
+	if c.Backups != nil {
+		e.backups = vetoListing
+	}
+	if e.open && e.calledBefore && c.AllowEmpty {
+		e.known.ClockAbove = max(e.known.ClockAbove, 1)
 	}
 	g.checksAddresses.Store(id.ChecksAddresses)
 	if !id.Joining {
@@ -90,7 +112,12 @@ func digest(members []datadir.Member) uint64 {
 
 // Describe adds to a node's handshake the fields that its peers' guards read.
 func (g *Guard) Describe(m peer.Membership) peer.Membership {
-	m.Initial, m.Held, m.ChecksAddresses = g.digest, g.held.Load(), g.ChecksAddresses()
+	veto := g.veto() // first, because the bound is final only when the veto has ended
+	m.Veto = veto[:min(len(veto), maxVeto)]
+	m.Initial, m.Held, m.ChecksAddresses = g.digest, g.held.Load() || veto != "", g.ChecksAddresses()
+	g.evidence.mu.Lock()
+	defer g.evidence.mu.Unlock()
+	m.ClockAbove = g.evidence.known.ClockAbove
 	return m
 }
 
@@ -118,34 +145,50 @@ func (g *Guard) Check(ctx context.Context) error {
 	if err := g.dir.MarkListed(); err != nil {
 		return err
 	}
+	defer g.watchBackups(ctx)()
 	sometimes := rate.Sometimes{Interval: logInterval}
+	vetoLog := rate.Sometimes{Interval: logInterval}
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		verdicts := g.survey(ctx)
 		if ctx.Err() != nil {
 			return g.interrupted(context.Cause(ctx), verdicts)
 		}
-		if err := g.adoptAddressCheck(verdicts); err != nil {
+		if err := errors.Join(g.adoptAddressCheck(verdicts), g.remember()); err != nil {
 			return err
 		}
 		if anyOf(verdicts, admits) {
-			g.held.Store(false)
-			return nil
+			return g.pass(verdicts)
 		}
 		if anyOf(verdicts, objects) {
 			return g.refuse(verdicts)
 		}
 		awaited, held := g.holdouts(verdicts)
 		g.held.Store(len(awaited) > 0)
+		vetoes, lasting := g.vetoes(verdicts)
+		if lasting {
+			vetoLog.Do(func() { g.mesh.Log.Warn("waiting instead of creating an empty cluster", slog.Any("reasons", vetoes)) })
+		}
 		if len(awaited)+len(held) > 0 {
 			sometimes.Do(func() { g.sayHeld(awaited, held) })
-		} else if !anyOf(verdicts, undecided) && g.majorityAgrees(verdicts) {
-			return nil
+		} else if len(vetoes) == 0 && !anyOf(verdicts, undecided) && g.majorityAgrees(verdicts) {
+			return g.pass(verdicts)
 		}
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}
+}
+
+// vetoes returns those of this node and its peers. lasting says that one may need an operator.
+func (g *Guard) vetoes(verdicts []verdict) (vetoes []string, lasting bool) {
+	for _, v := range append([]verdict{{peer: datadir.Member{Name: thisNode}, veto: g.veto()}}, verdicts...) {
+		if v.veto != "" {
+			vetoes = append(vetoes, v.peer.Name+": "+v.veto)
+			lasting = lasting || v.veto != vetoListening && v.veto != vetoListing
+		}
+	}
+	return vetoes, lasting
 }
 
 // sayHeld logs the result of holdouts, and how to get the node started.
@@ -185,7 +228,7 @@ func (g *Guard) interrupted(cause error, verdicts []verdict) error {
 	if errors.As(cause, &refused) && refused.Proved {
 		return g.refuse(slices.Insert(verdicts, 0, verdict{peer: datadir.Member{ID: refused.Node}, stance: objects, objection: cause}))
 	}
-	return errors.Join(cause, g.refuse(verdicts))
+	return errors.Join(cause, g.refuse(verdicts), g.remember())
 }
 
 // holdouts names the peers that objected at an earlier start and do not agree now, and the peers that wait for such peers.
@@ -194,7 +237,7 @@ func (g *Guard) holdouts(verdicts []verdict) (awaited, held []string) {
 		if v.stance != agrees && slices.Contains(g.dir.Identity().Objectors, v.peer.ID) {
 			awaited = append(awaited, v.peer.Name)
 		}
-		if v.held {
+		if v.held && v.veto == "" {
 			held = append(held, v.peer.Name)
 		}
 	}

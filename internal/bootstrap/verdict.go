@@ -36,6 +36,9 @@ type verdict struct {
 	stance stance
 	// held and checksAddresses are from the peer's peer.Membership.
 	held, checksAddresses bool
+	// veto and clockAbove are too, if the peer agrees.
+	veto       string
+	clockAbove int64
 	// objection is the error for the operator, if the peer objects.
 	objection error
 	// hasCluster says that the peer belongs to a cluster. failure is why the first handshake failed, or the peer rejected this node's address.
@@ -129,7 +132,7 @@ func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
 	case err == nil && hello.Cluster != 0:
 		v.stance = admits
 	case err == nil && found.Node == m.ID:
-		v.stance, v.held = agrees, hello.Held
+		v.stance, v.held, v.veto, v.clockAbove = agrees, hello.Held, hello.Veto, hello.ClockAbove
 	case !errors.As(err, &refused):
 		if found.OtherCluster {
 			v.stance = undecided

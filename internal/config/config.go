@@ -113,6 +113,8 @@ type Config struct {
 
 	// Backup configures scheduled backups.
 	Backup Backup
+	// AllowEmptyCluster lets a node without data create a cluster despite evidence of a lost one.
+	AllowEmptyCluster bool
 	// HoldClusterVersion keeps this node from raising the cluster version until an upgrade is finalized.
 	HoldClusterVersion bool
 

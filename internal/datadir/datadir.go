@@ -7,6 +7,7 @@
 //	state/        the state of all replicas
 //	tmp/          files that no restart keeps
 //	restore/      the backup that the node begins with, until its first start has loaded it
+//	predecessor.json  evidence of an earlier cluster, until the node has one
 //	*/INSTANCE    the marker that ties raft/ and state/ to node.json
 //
 // The logs and the state share one fate: a replica whose log was lost may have
@@ -179,6 +180,8 @@ type Dir struct {
 	// checked says that node.json had a checksum when it was read.
 	checked bool
 	lock    io.Closer
+
+	predecessor Predecessor
 }
 
 // Open takes the directory into use, making it if there is none.
@@ -298,7 +301,7 @@ func (d *Dir) open(c Config) error {
 	if err != nil {
 		return err
 	}
-	return d.emptyTemp()
+	return errors.Join(d.readPredecessor(), d.emptyTemp())
 }
 
 // emptyTemp removes what an earlier process left half done.

@@ -8,14 +8,19 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/backup/schedule"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/config"
 )
+
+// findTimeout bounds an empty node's search for backups.
+const findTimeout = 15 * time.Second
 
 // backups are the node's scheduled backups. Both fields are nil without --backup-url.
 type backups struct {
@@ -23,7 +28,7 @@ type backups struct {
 	scheduler *schedule.Scheduler
 }
 
-// open checks the settings. It does not access the destination, whose outage must not keep a node down.
+// open checks the settings. It does not access the destination, whose outage must not keep a member down.
 func (b *backups) open(c config.Backup) (err error) {
 	if c.To == nil {
 		return nil
@@ -32,6 +37,25 @@ func (b *backups) open(c config.Backup) (err error) {
 		return fmt.Errorf("open --backup-url: %w", err)
 	}
 	return nil
+}
+
+// find is bootstrap.Config.Backups. It abandons a file system call that hangs, which cannot be cancelled.
+func (b *backups) find(ctx context.Context) (bootstrap.Backups, error) {
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+	var found bootstrap.Backups
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		found.Name, found.Revision, err = store.Highest(ctx, b.store)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return found, err
+	case <-ctx.Done():
+		return bootstrap.Backups{}, ctx.Err()
+	}
 }
 
 func (b *backups) close() {

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net"
+	"net/url"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/config"
@@ -28,7 +31,30 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 		same := func(first datadir.Member) bool { return config.SameURLs(first.PeerURLs, m.PeerURLs) }
 		return m.Name == c.Name || slices.ContainsFunc(n.member.Roster.First(), same)
 	})
-	return bootstrap.New(bootstrap.Config{Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.member.Roster.First(), Others: others})
+	guard := bootstrap.Config{
+		Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.member.Roster.First(), Others: others,
+		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster,
+	}
+	if c.Backup.To != nil {
+		guard.Backups = n.backups.find
+	}
+	if c.AllowEmptyCluster {
+		n.log.Warn("--allow-empty-cluster lets this node replace a lost cluster by an empty one; remove the flag after the cluster has formed")
+	}
+	return bootstrap.New(guard)
+}
+
+// listenTime returns how long the members of an existing cluster may take to call this node.
+func listenTime(c *config.Config, mesh peer.Config) time.Duration {
+	fixedPort := func(u url.URL) bool { return u.Port() != "0" }
+	remote := func(u url.URL) bool { return u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() }
+	switch {
+	case !slices.ContainsFunc(c.ListenPeerURLs, fixedPort):
+		return 0 // no member can know the address
+	case c.ClusterState == config.AutoCluster, slices.ContainsFunc(c.ListenPeerURLs, remote), slices.ContainsFunc(c.AdvertisePeerURLs, remote):
+		return mesh.Redial()
+	}
+	return peer.LoopbackRedial
 }
 
 // checkBootstrap returns when the node may initialize its directory and start Raft.

@@ -215,7 +215,9 @@ func TestInitialMemberStartsLate(t *testing.T) {
 	c.machines = c.machines[:4]
 	unrelated := &cluster{t: t, machines: []*machine{other}}
 	unrelated.divide(1)
+	c.stop(c.machines[:3]...) // their calls would keep it from creating a cluster
 	unrelated.start(other)
+	c.start(c.machines[:3]...)
 	defer unrelated.stop(other)
 
 	flags := late.flags

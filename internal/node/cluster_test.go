@@ -38,6 +38,8 @@ type machine struct {
 	state *vfs.MemFS
 	raft  *raftvfs.MemFS
 	node  *Node
+	// redirect is Options.RedirectPeers.
+	redirect func(url string) string
 	// log holds the warnings and errors of all its starts.
 	log transcript
 }
@@ -112,7 +114,7 @@ func (m *machine) launchOn(address string, stop <-chan struct{}, flags ...string
 		return err
 	}
 	n, err := Start(Options{
-		Config: cfg, StateFS: m.state, RaftFS: m.raft, Listeners: []net.Listener{l}, Stop: stop,
+		Config: cfg, StateFS: m.state, RaftFS: m.raft, Listeners: []net.Listener{l}, Stop: stop, RedirectPeers: m.redirect,
 		Log: slog.New(slog.NewTextHandler(&m.log, &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("name", m.name)),
 	})
 	if err == nil {

@@ -103,6 +103,9 @@ func (n *Node) verify(ctx context.Context, o *Options) error {
 
 // startWithOthers starts the background work that involves peers, and waits until the node may serve.
 func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
+	if err := n.dir.SetPredecessor(datadir.Predecessor{}); err != nil { // the node has a cluster
+		return err
+	}
 	n.verifier.start(o.Config)
 	n.followers.Go(func() { n.shareLockMetrics(ctx) })
 	n.followers.Go(func() { n.watchForTwins(ctx) })

@@ -25,16 +25,13 @@ func (n *Node) openMesh(o *Options) error {
 	}
 	n.peerTLS = secure
 	settings := &o.Config.PeerTLS
-	admit := func(h peer.Hello) error {
-		n.guard.Called(h)
-		return roster.Admit(h)
-	}
 	cfg := peer.Config{
 		Secret: []byte(id.PeerSecret), JoinSecret: secretOf(id.JoinSecret), Node: id.NodeID, Instance: id.Instance,
 		ClusterID:  func() uint64 { return roster.State().Cluster.ID },
 		Membership: func(other uint64) peer.Membership { return n.guard.Describe(roster.Says(other)) },
-		URLs:       roster.URLs, Admit: admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
+		URLs:       roster.URLs, Admit: roster.Admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
 		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
+		Called:    func(c peer.Caller) { n.guard.Called(c) },
 		TLS:       secure.dialing,
 		Addresses: func() peer.AddressCheck { return addressCheck(settings, n.guard.ChecksAddresses()) },
 		Traffic:   newTraffic(n.metrics.registry),

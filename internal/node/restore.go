@@ -96,17 +96,20 @@ func (n *Node) loadBackup(o *Options) (err error) {
 
 // firstRevision returns system.Config.FirstRevision.
 func (n *Node) firstRevision() func() int64 {
-	r := n.dir.Identity().Restore
-	if r == nil || r.ClockAbove == 0 {
-		return nil
-	}
 	return func() int64 {
-		rev, fromClock := restore.FirstRevision(time.Now(), r.ClockAbove)
+		above := n.dir.Predecessor().ClockAbove // the bootstrap check sets it
+		if r := n.dir.Identity().Restore; r != nil {
+			above = r.ClockAbove
+		}
+		if above == 0 {
+			return 0
+		}
+		rev, fromClock := restore.FirstRevision(time.Now(), above)
 		if !fromClock {
 			n.log.Warn("the restored revision is ahead of the clock: another restore of this backup may repeat fencing tokens unless it passes a larger --bump-revision",
 				slog.Int64("revision", rev))
 		}
-		if rev >= restore.DigitLimit && r.ClockAbove < restore.DigitLimit {
+		if rev >= restore.DigitLimit && above < restore.DigitLimit {
 			n.log.Warn("the clock puts the restored revision at 10^14 or more, which clients such as Lua's cjson round; "+
 				"if the clock is wrong, fix it and restore again before clients connect", slog.Int64("revision", rev))
 		}

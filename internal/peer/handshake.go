@@ -27,8 +27,8 @@ import (
 // both have said so far: ids, nonces and the message itself. So it is of no use on any other
 // connection, in the other direction or to another node. Who relays the bytes of two nodes
 // connects these two with each other and nobody else; on a connection without TLS they can also
-// change what is said after the handshake. The caller says nothing but ids before the other
-// side has proved itself, and the called side nothing but its id.
+// change what is said after the handshake. The caller says nothing readable but ids, and whether it has a
+// cluster, before the other side has proved itself, and the called side nothing but its id.
 
 // preface begins a connection. What follows may differ from one protocol to the next.
 const preface = "latchkey peer \r\n"
@@ -59,6 +59,10 @@ type opening struct {
 	Nonce []byte `json:"nonce"`
 	// Guest says that the caller uses guestSecret.
 	Guest bool `json:"guest,omitempty"`
+	// New says that the caller has no cluster. Otherwise Card has its encrypted peer URLs (caller.go).
+	// Earlier releases send neither.
+	New  bool   `json:"new,omitempty"`
+	Card []byte `json:"card,omitempty"`
 }
 
 // challenge answers an opening.
@@ -189,6 +193,9 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 		return fmt.Errorf("handshake: %w", err)
 	}
 	o := opening{versions: spoken, Node: m.cfg.Node, To: g.To, Nonce: nonce(), Guest: g.Join != nil && g.Join.GuestKey != nil}
+	if err := m.introduce(&o); err != nil {
+		return err
+	}
 	if err := h.send(&o); err != nil {
 		return err
 	}
@@ -247,6 +254,8 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	if err := h.receive(&o); err != nil {
 		return nil, err
 	}
+	var g greeting
+	defer m.noteCaller(conn, &o, &g)
 	join := m.cfg.Join
 	switch {
 	case o.Node != 0 || o.To != 0: // not a join request
@@ -264,7 +273,6 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	if err := h.prove(asCalled, &c); err != nil {
 		return nil, err
 	}
-	var g greeting
 	proved, err := h.receiveProved(asCaller, &g)
 	if err != nil {
 		return nil, err

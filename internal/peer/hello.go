@@ -78,6 +78,10 @@ type Membership struct {
 	Initial uint64 `json:"initial,omitempty"`
 	// Held says that the node must not create a cluster yet: it was refused at an earlier start, or waits for all its peers.
 	Held bool `json:"held,omitempty"`
+	// Veto is why the node lets no empty cluster be created. Held is then set too, for earlier releases.
+	Veto string `json:"veto,omitempty"`
+	// ClockAbove is that of the node's datadir.Predecessor.
+	ClockAbove int64 `json:"clock_above,omitempty"`
 	// ChecksAddresses says that the node's cluster enforces the address check by default.
 	ChecksAddresses bool `json:"checks_addresses,omitempty"`
 }

@@ -35,6 +35,8 @@ type Config struct {
 	// Admit judges another node, whoever called whom. An error that wraps ErrBarred says
 	// that it is for good.
 	Admit func(Hello) error
+	// Called, if not nil, is told of callers while this node has no cluster, whether they are admitted or not.
+	Called func(Caller)
 	// Join has a node that is no member yet join, and returns what it is told; nil where nobody can join. It
 	// may block for as long as a handshake takes.
 	Join func(ctx context.Context, j Joining) (admission []byte, err error)
@@ -90,11 +92,15 @@ const (
 	maxUnhurried = 10 * time.Millisecond
 	// firstPause and longestPause lie between two attempts to reach a node.
 	firstPause   = 10 * time.Millisecond
-	longestPause = time.Second
+	longestPause = 250 * time.Millisecond
+	// releasedPause is the longestPause of earlier releases.
+	releasedPause = time.Second
+	// LoopbackRedial is Config.Redial, with a margin, for a peer to which no packet is lost.
+	LoopbackRedial = 2 * longestPause
 )
 
 // Redial is the longest time between two attempts to connect to a peer that is down.
-func (c *Config) Redial() time.Duration { return c.dialing() + longestPause }
+func (c *Config) Redial() time.Duration { return c.dialing() + releasedPause }
 
 // handshake is how long a handshake may take. TLS, HTTP/2 and the greeting wait for each
 // other, and each may take as long as a message and its answer.

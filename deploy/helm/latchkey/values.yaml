@@ -32,6 +32,8 @@ backup:
   interval: 1h
   # The number of backups to keep.
   keep: 24
+# Let empty pods create an empty cluster beside the backups of a lost one. Unset it after the cluster has formed.
+allowEmptyCluster: false
 # The backup that templates/restore.yaml restores. Set it only as docs/install.md shows, never in a release.
 restoreFrom: ""
 

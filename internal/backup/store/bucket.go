@@ -62,6 +62,9 @@ func newBucket(at backup.Location, environ []string) (*bucket, error) {
 // List implements Store.
 func (b *bucket) List(ctx context.Context, prefix string) (names []string, _ error) {
 	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix}) {
+		if minio.ToErrorResponse(o.Err).Code == minio.NoSuchBucket {
+			return nil, fmt.Errorf("%w: %w", o.Err, fs.ErrNotExist)
+		}
 		if o.Err != nil {
 			return nil, o.Err
 		}

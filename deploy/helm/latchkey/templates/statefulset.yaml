@@ -70,6 +70,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             {{- if eq $zoneFrom "node" }}
             - --zone-file=/etc/latchkey/zone/name
             {{- end }}
+            {{- if .Values.allowEmptyCluster }}
+            - --allow-empty-cluster
+            {{- end }}
             {{- if .Values.holdClusterVersion }}
             - --hold-cluster-version
             {{- end }}

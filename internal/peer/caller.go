@@ -1,0 +1,90 @@
+package peer
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net"
+)
+
+// Caller is a node that has called one without a cluster, and has or may have a cluster itself.
+type Caller struct {
+	// Node is the ID that it claims, and Remote the address that it connects from.
+	Node   uint64
+	Remote string
+	// Unsure says that it runs an earlier release and has not proved the secret, so it may have no cluster.
+	Unsure bool
+
+	// proved is its greeting, if it has sent one. Otherwise card is opening.Card.
+	proved *Hello
+	card   []byte
+}
+
+// URLs returns the caller's peer URLs. ok is false unless it has the mesh's secret or one of the join secrets.
+func (c Caller) URLs(joinSecrets []string) (urls []string, ok bool) {
+	if c.proved != nil {
+		return c.proved.URLs, true
+	}
+	for _, secret := range joinSecrets {
+		if aead, err := cardCipher([]byte(secret)); err == nil {
+			if plain, err := aead.Open(nil, nil, c.card, nil); err == nil && json.Unmarshal(plain, &urls) == nil {
+				return urls, true
+			}
+		}
+	}
+	return nil, false
+}
+
+func cardCipher(secret []byte) (cipher.AEAD, error) {
+	key, err := hkdf.Key(sha256.New, secret, nil, "latchkey caller card", 32)
+	if err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(block)
+}
+
+// introduce says in an opening whether this node has a cluster.
+func (m *Mesh) introduce(o *opening) error {
+	h := m.hello(o.To)
+	if o.New = h.Cluster == 0; o.New || o.Node == 0 {
+		return nil
+	}
+	secret := m.cfg.JoinSecret
+	if secret == nil {
+		secret = m.cfg.Secret
+	}
+	aead, err := cardCipher(secret)
+	if err != nil {
+		return fmt.Errorf("encrypt peer URLs: %w", err)
+	}
+	urls, err := json.Marshal(h.URLs)
+	if err != nil {
+		return fmt.Errorf("encode peer URLs: %w", err)
+	}
+	o.Card = aead.Seal(nil, nil, urls, nil)
+	return nil
+}
+
+// noteCaller tells Config.Called of a handshake that has ended. g is empty unless the caller has proved it.
+func (m *Mesh) noteCaller(conn net.Conn, o *opening, g *greeting) {
+	if m.cfg.Called == nil || o.Node == 0 || o.New || m.cfg.ClusterID() != 0 {
+		return
+	}
+	c := Caller{Node: o.Node, Remote: fmt.Sprint(conn.RemoteAddr()), card: o.Card}
+	switch {
+	case g.Node == 0:
+		c.Unsure = o.Card == nil
+	case g.Cluster == 0:
+		return
+	default:
+		c.proved = &g.Hello
+	}
+	m.cfg.Called(c)
+}
