@@ -3,10 +3,12 @@ package member
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 
+	"github.com/latchkey-db/latchkey/internal/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/delivery"
@@ -63,6 +65,8 @@ type Member struct {
 	spreader      *leadership.Spreader
 	members       *members.Driver
 	silence       silence
+	// caughtUp is set once Join has succeeded.
+	caughtUp atomic.Bool
 	// fullyJoined is set once CheckJoined has succeeded.
 	fullyJoined atomic.Bool
 	// leaving is set when the member begins to stop, and removed when it learns of its removal.
@@ -96,6 +100,14 @@ func New(c Config) (*Member, error) {
 
 // Refused is peer.Config.Refused.
 func (m *Member) Refused(e *peer.RefusedError) {
+	if e.Kind == peer.RefusedDuplicate {
+		if m.caughtUp.Load() { // a copy must not stop the original
+			m.log.Error("a peer takes another process for this member", slog.String("error", e.Error()))
+		} else {
+			m.c.Fail(fmt.Errorf("%w: %w", bootstrap.ErrRefused, e))
+		}
+		return
+	}
 	err := m.Roster.refused(e)
 	if errors.Is(err, peer.ErrRemoved) {
 		m.removed.Store(true)

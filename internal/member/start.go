@@ -81,7 +81,9 @@ func (m *Member) Join(ctx context.Context, early func() error) error {
 	if err := m.startData(); err != nil {
 		return err
 	}
-	return m.Replicas.AwaitLeaders(ctx)
+	err = m.Replicas.AwaitLeaders(ctx)
+	m.caughtUp.Store(err == nil)
+	return err
 }
 
 // startData starts the data replicas, unless they run, and serves peer calls for them.

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/url"
@@ -61,6 +62,13 @@ func listenTime(c *config.Config, mesh peer.Config) time.Duration {
 func (n *Node) checkBootstrap(ctx context.Context, o *Options) error {
 	if n.discovers() {
 		return n.discover(ctx, o)
+	}
+	if n.dir.Identity().Whole {
+		ctx, cancel := context.WithTimeout(ctx, n.electionTimeout)
+		defer cancel()
+		if err := n.mesh.FindDuplicate(ctx); err != nil {
+			return fmt.Errorf("%w: %w", ErrRefused, err)
+		}
 	}
 	stop := n.member.SayWaitingForQuorum(ctx, n.mesh)
 	defer stop()

@@ -52,7 +52,9 @@ func (m *Mesh) accept(conn net.Conn) {
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
-	m.begun(g.Node, &cancel)
+	if !m.begun(g.Node, g.Process, &cancel) {
+		return // another process was faster
+	}
 	defer m.ended(g.Node, &cancel)
 	if g.Purpose != asksToJoin && m.cfg.Admit(g.Hello) != nil {
 		return // forgotten meanwhile
@@ -139,14 +141,19 @@ func (m *Mesh) leave(node uint64) {
 	}
 }
 
-// begun notes what ends a stream of a node, and ended that it has ended.
-func (m *Mesh) begun(node uint64, cancel *context.CancelFunc) {
+// begun notes what ends a stream of a node, and ended that it has ended. begun returns false if another process
+// stands for the node.
+func (m *Mesh) begun(node uint64, process string, cancel *context.CancelFunc) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.streams[node] == nil {
-		m.streams[node] = make(map[*context.CancelFunc]struct{})
+	if !m.standsForLocked(node, process) {
+		return false
 	}
-	m.streams[node][cancel] = struct{}{}
+	if m.streams[node] == nil {
+		m.streams[node] = make(map[*context.CancelFunc]string)
+	}
+	m.streams[node][cancel] = process
+	return true
 }
 
 func (m *Mesh) ended(node uint64, cancel *context.CancelFunc) {

@@ -15,6 +15,8 @@ import (
 type channel struct {
 	*stream
 
+	// process is the other side's Hello.Process.
+	process string
 	// ctx ends with the stream, for the cause given to cancel.
 	ctx    context.Context //nolint:containedctx // the stream's
 	cancel context.CancelCauseFunc
@@ -92,6 +94,9 @@ func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
 		return fmt.Errorf("dial: %w", err)
 	}
 	ch.stream = m.stream(conn, g.To)
+	if g.seen == nil {
+		g.seen = new(decision)
+	}
 	release := bound(ch.ctx, conn)
 	if err := m.call(conn, g); err != nil {
 		release()
@@ -100,6 +105,7 @@ func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
 	if !release() {
 		return errSlow
 	}
+	ch.process = g.seen.Process
 	context.AfterFunc(ch.ctx, func() { _ = conn.Close() })
 	return nil
 }

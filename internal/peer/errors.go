@@ -43,6 +43,8 @@ const (
 	// RefusedAddress is for a node whose certificate does not name the address that it connects from. A new
 	// certificate or DNS record can fix that, and it says nothing about membership.
 	RefusedAddress RefusalKind = "address"
+	// RefusedDuplicate is for a process while another one responds as the same member.
+	RefusedDuplicate RefusalKind = "duplicate"
 	// RefusedOther is for anything else, which may pass.
 	RefusedOther RefusalKind = "other"
 )

@@ -232,7 +232,10 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 		g.Join.admission = v.Admission
 		return nil
 	}
-	return m.meet(g.To, &v)
+	if err := m.meet(g.To, &v); err != nil {
+		return err
+	}
+	return m.checkDialed(&g, v.Process)
 }
 
 // answer makes the called side of the handshake. On success the caller is counted among the
@@ -305,13 +308,17 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 
 // judgeCaller checks the caller's address before judge lets Config.Admit learn anything from it. A Probe is
 // exempt: judge always rejects it, and the kind of that refusal keeps the caller from creating a second cluster.
+// So is FindDuplicate, which judge always rejects too.
 func (m *Mesh) judgeCaller(ctx context.Context, conn net.Conn, o *opening, g *greeting) *decision {
-	if probe := o.To == 0 && g.Purpose != asksToJoin; !probe {
+	if probe := o.To == 0 && g.Purpose != asksToJoin; !probe && (o.Node == 0 || o.Node != m.cfg.Node) {
 		if refusal := m.judgeAddress(ctx, conn, g); refusal != nil {
 			return refusal
 		}
 	}
-	return m.judge(o, g)
+	if refusal := m.judge(o, g); refusal != nil {
+		return refusal
+	}
+	return m.judgeProcess(ctx, conn, g)
 }
 
 // notAdmitted returns what a handshake ends with that let nobody in.

@@ -60,6 +60,8 @@ type Hello struct {
 	// Node is the node's id and Instance that of its data directory.
 	Node     uint64 `json:"node"`
 	Instance string `json:"instance"`
+	// Process is drawn at random for each mesh. Earlier releases send none.
+	Process string `json:"process,omitempty"`
 	// Membership is the zero value for a program that does not say it.
 	Membership
 }
@@ -124,7 +126,7 @@ func wrongNode(want, found uint64) string {
 
 // hello is what this node says of itself to another now.
 func (m *Mesh) hello(other uint64) Hello {
-	h := Hello{Cluster: m.cfg.ClusterID(), Node: m.cfg.Node, Instance: m.cfg.Instance}
+	h := Hello{Cluster: m.cfg.ClusterID(), Node: m.cfg.Node, Instance: m.cfg.Instance, Process: m.process}
 	if m.cfg.Membership != nil {
 		h.Membership = m.cfg.Membership(other)
 	}
@@ -157,7 +159,7 @@ func (m *Mesh) judge(o *opening, g *greeting) *decision {
 	case g.Node != o.Node:
 		return refuse(RefusedOther, "it identifies as both node %x and node %x", o.Node, g.Node)
 	case g.Node == m.cfg.Node:
-		return refuse(RefusedOther, "it has this node's id")
+		return m.judgeSelf(g)
 	}
 	if err := m.cfg.Admit(g.Hello); err != nil {
 		return refuse(kindOf(err), "%v", err)

@@ -75,6 +75,10 @@ type link struct {
 	// answer has come. pingDue says that one is to be sent.
 	pinged  time.Time
 	pingDue bool
+	// nextPong is the outcome of the next ping and sentPong that of the one in flight; nil if nobody waits.
+	nextPong, sentPong *pong
+	// process is the Hello.Process at the other end of the stream.
+	process string
 }
 
 func newLink(m *Mesh, node uint64) *link {
@@ -134,7 +138,8 @@ func (l *link) run() {
 		if err == nil {
 			wait, reached = firstPause, true
 			l.report.over()
-			l.up()
+			l.up(ch.process)
+			l.m.dropOthers(l.node, ch.process)
 			err = l.converse(ch)
 			l.lose()
 		} else {
@@ -160,10 +165,10 @@ func (l *link) gone() {
 }
 
 // up says that the node has been reached.
-func (l *link) up() {
+func (l *link) up(process string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.failing, l.connected = false, time.Now()
+	l.failing, l.connected, l.process = false, time.Now(), process
 }
 
 // reachedFor returns how long there has been a stream, and false where there is none.
@@ -194,6 +199,9 @@ func (l *link) lose() {
 	clear(l.sent)
 	l.canceled, l.connected = nil, time.Time{}
 	l.pinged, l.pingDue = time.Time{}, false
+	l.nextPong.end(false)
+	l.sentPong.end(false)
+	l.nextPong, l.sentPong = nil, nil
 }
 
 // converse sends calls and takes answers until the stream breaks.
@@ -245,7 +253,8 @@ func (l *link) batch() []byte {
 		b = binary.AppendUvarint(append(b, opCancel), n)
 	}
 	l.canceled = l.canceled[:0]
-	if l.pingDue {
+	if l.pingDue || l.nextPong != nil && l.pinged.IsZero() {
+		l.sentPong, l.nextPong = l.nextPong, nil
 		b = append(b, opPing, 0)
 		l.pinged, l.pingDue = time.Now(), false
 	}
@@ -281,7 +290,11 @@ func (l *link) pong() {
 	if !l.pinged.IsZero() {
 		l.m.cfg.Traffic(l.node).RoundTrip(time.Since(l.pinged))
 	}
-	l.pinged = time.Time{}
+	l.sentPong.end(true)
+	l.pinged, l.sentPong = time.Time{}, nil
+	if l.nextPong != nil {
+		l.wake()
+	}
 }
 
 // take hands the answers in a message to those who wait for them.

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -126,6 +127,9 @@ type Mesh struct {
 	cfg    Config
 	ctx    context.Context //nolint:containedctx // lives as long as the mesh
 	cancel context.CancelFunc
+	// process is this mesh's Hello.Process, and duplicates limits the log of second processes.
+	process    string
+	duplicates rate.Sometimes
 	// unproved are the connections to this node that have not shaken hands.
 	unproved *unproved
 	// rejections limits the log of failed TLS handshakes, and warned that of callers' addresses.
@@ -152,8 +156,8 @@ type Mesh struct {
 	// ends the stream that carries its calls.
 	inbound map[uint64]int
 	callers map[uint64]*context.CancelFunc
-	// streams holds what ends each stream of another node to this one.
-	streams map[uint64]map[*context.CancelFunc]struct{}
+	// streams holds what ends each stream of another node to this one, and the process that opened it.
+	streams map[uint64]map[*context.CancelFunc]string
 }
 
 // New returns a mesh that has not met anybody yet.
@@ -173,9 +177,10 @@ func New(cfg Config) *Mesh {
 	m := &Mesh{
 		cfg: cfg, links: make(map[uint64]*link), wires: make(map[string]*Wire),
 		inbound: make(map[uint64]int), callers: make(map[uint64]*context.CancelFunc),
-		streams: make(map[uint64]map[*context.CancelFunc]struct{}), unproved: newUnproved(),
+		streams: make(map[uint64]map[*context.CancelFunc]string), unproved: newUnproved(),
 		rejections: rate.Sometimes{Interval: rejectionLogInterval},
-		names:      names{running: make(map[string]*lookup), cached: make(map[string][]string)},
+		process:    rand.Text(), duplicates: rate.Sometimes{Interval: rejectionLogInterval},
+		names: names{running: make(map[string]*lookup), cached: make(map[string][]string)},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
@@ -262,7 +267,7 @@ func (m *Mesh) Reach(node uint64) { m.link(node) }
 
 // Forget ends all streams with a node that Config.Admit admits no more, in both directions.
 func (m *Mesh) Forget(node uint64) {
-	m.pool.forget(node)
+	m.pool.closeIf(node, func(*pooled) bool { return true })
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if l := m.links[node]; l != nil {

@@ -71,8 +71,8 @@ func (p *pool) remove(r route, s *pooled) {
 	}
 }
 
-// forget closes all streams to a node.
-func (p *pool) forget(node uint64) {
+// closeIf closes the streams to a node that match.
+func (p *pool) closeIf(node uint64, match func(*pooled) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for r, streams := range p.streams {
@@ -80,7 +80,9 @@ func (p *pool) forget(node uint64) {
 			continue
 		}
 		for _, s := range streams {
-			s.cancel(errClosed)
+			if match(s) {
+				s.cancel(errClosed)
+			}
 		}
 	}
 }
