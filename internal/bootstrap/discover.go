@@ -42,7 +42,8 @@ func (g *Guard) Discover(ctx context.Context, listed []datadir.Member, former ui
 	g.held.Store(true) // a peer with the state new must not count this node toward its majority
 	var mu sync.Mutex
 	matching := make(map[uint64]verdict)
-	defer g.watchBackups(ctx)()
+	stop := g.watchBackups(ctx)
+	defer stop()
 	s.Peers, s.Callers = g.peers, g.callers
 	s.Veto = func() (string, error) { return g.veto(), g.remember() }
 	s.Probe = func(ctx context.Context, m datadir.Member) Finding {

@@ -145,7 +145,8 @@ func (g *Guard) Check(ctx context.Context) error {
 	if err := g.dir.MarkListed(); err != nil {
 		return err
 	}
-	defer g.watchBackups(ctx)()
+	stop := g.watchBackups(ctx)
+	defer stop()
 	sometimes := rate.Sometimes{Interval: logInterval}
 	vetoLog := rate.Sometimes{Interval: logInterval}
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {

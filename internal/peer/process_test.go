@@ -28,7 +28,8 @@ func TestSecondProcess(t *testing.T) {
 	if err := n.meshes[2].FindDuplicate(t.Context()); err != nil {
 		t.Errorf("the original takes itself for a copy: %v", err)
 	}
-	defer n.doors[2].freeze()()
+	thaw := n.doors[2].freeze()
+	defer thaw()
 	if err := connect(); err != nil {
 		t.Errorf("the successor of a silent process: %v", err)
 	}
