@@ -34,6 +34,7 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 }
 
 func holdRollBackAndFinalize(t *testing.T, r release) {
+	t.Helper()
 	old := r.server(t)
 	now, err := harness.Server()
 	succeed(t, err)
