@@ -231,12 +231,12 @@ func (s *schedule) steps() (all []step) {
 }
 
 func (s *schedule) take(next step) {
-	rev, label := s.m.rev, next.actor.name+": "+next.label
+	rev, label := s.m.revision(), next.actor.name+": "+next.label
 	next.actor.seen = append(next.actor.seen, next.label)
 	s.trace = append(s.trace, label)
 	next.do()
 	synctest.Wait()
-	if s.m.rev != rev {
+	if s.m.revision() != rev {
 		s.changes = append(s.changes, label)
 	}
 }

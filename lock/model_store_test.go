@@ -39,6 +39,13 @@ func newMemory(run *schedule) *memory {
 
 func (m *memory) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: m.rev} }
 
+// revision takes the mutex, because a timer starts background cleanups, and that orders nothing.
+func (m *memory) revision() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rev
+}
+
 // scan answers a range request in queue order.
 func (m *memory) scan(r *pb.RangeRequest) *pb.RangeResponse {
 	resp := &pb.RangeResponse{Header: m.header()}
