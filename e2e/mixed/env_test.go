@@ -36,6 +36,9 @@ type env struct {
 	seed    uint64
 	// streamedGrants counts the grants on lock streams.
 	streamedGrants atomic.Int64
+	// limited is set if the layout has limits, and pressure counts their refusals and waits.
+	limited  bool
+	pressure tally
 }
 
 // layout describes a cluster.
@@ -43,6 +46,8 @@ type layout struct {
 	nodes, shards int
 	// reshard has the shards split and merged continuously, also inside the locks' queues.
 	reshard bool
+	// limited gives the locks tenant quotas and the nodes small budgets, and adds neighbors that use up both.
+	limited bool
 }
 
 // newEnv starts a cluster with what some kinds of faults need.
@@ -57,7 +62,10 @@ func newEnv(t *testing.T, l layout, kinds []string) *env {
 	if l.reshard { // disk use can level off only if the history does
 		o.Args = append(o.Args, "--auto-compaction-retention", "2m")
 	}
-	e := &env{}
+	if l.limited {
+		o.Args = append(o.Args, smallBudgets...)
+	}
+	e := &env{limited: l.limited}
 	e.gear, err = faults.NewGear(kinds, l.nodes+o.Later, o.Dir)
 	must(t, err)
 	t.Cleanup(func() { must(t, e.gear.Close()) })

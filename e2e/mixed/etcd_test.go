@@ -126,6 +126,9 @@ func openLockCall(ctx context.Context, e *env, nodes []string) (party, error) {
 func (p *lockCall) acquire(ctx context.Context, lock string, _ mode) (grant, error) {
 	calls := v3lockpb.NewLockClient(p.c.ActiveConnection())
 	resp, err := calls.Lock(ctx, &v3lockpb.LockRequest{Name: []byte(lock), Lease: int64(p.id)})
+	if p.e.expected(err) {
+		p.checkAbsent(ctx, lock, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -140,9 +143,23 @@ func (p *lockCall) acquire(ctx context.Context, lock string, _ mode) (grant, err
 	}}, nil
 }
 
+// keyOf returns the key of the party's queue entry.
+func (p *lockCall) keyOf(lock string) string { return fmt.Sprintf("%s/%x", lock, int64(p.id)) }
+
+// checkAbsent records a violation if a refused call left a queue entry.
+func (p *lockCall) checkAbsent(ctx context.Context, lock string, refusal error) {
+	if resp, err := p.c.Get(ctx, p.keyOf(lock)); err == nil && len(resp.Kvs) > 0 {
+		p.e.history.wrong("at %s Lock had failed with %v and left %v", clock(time.Now()), refusal, resp.Kvs[0])
+	}
+}
+
 // tokenOf reads the create revision of a granted key, which may be missing only if its lease has ended.
 func (p *lockCall) tokenOf(ctx context.Context, key string) (int64, error) {
-	kv, err := p.c.Get(ctx, key)
+	var kv *clientv3.GetResponse
+	err := p.e.retry(ctx, func() (err error) {
+		kv, err = p.c.Get(ctx, key)
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}

@@ -74,7 +74,7 @@ func (p *grpcParty) request(ctx context.Context, lock string, m mode) *latchkeyv
 	return r
 }
 
-// acquire makes the same request again while the answer is lost, by a stream every other time.
+// acquire makes the same request again while it is refused or the answer is lost, by a stream every other time.
 func (p *grpcParty) acquire(ctx context.Context, lock string, m mode) (grant, error) {
 	r, call := p.request(ctx, lock, m), p.call
 	if p.calls%2 == 0 {
@@ -88,7 +88,7 @@ func (p *grpcParty) acquire(ctx context.Context, lock string, m mode) (grant, er
 			return &grpcGrant{p, lock, resp.Grants[0].FencingToken, at}, nil
 		case err == nil:
 			return nil, errNotGranted
-		case status.Code(err) != codes.Unavailable:
+		case status.Code(err) != codes.Unavailable && !p.e.refused(err):
 			return nil, err
 		}
 		if err := pause(ctx, 50*time.Millisecond); err != nil {

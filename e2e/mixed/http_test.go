@@ -67,7 +67,7 @@ func (p *httpParty) post(ctx context.Context, node, call string, body, answer an
 	return json.Unmarshal(said.Bytes(), answer)
 }
 
-// anywhere makes a call again, at one node after the other, until it is answered or ctx ends. A
+// anywhere makes a call again, at one node after the other, until it is admitted and answered or ctx ends. A
 // node that does not answer is given up after some time.
 func (p *httpParty) anywhere(ctx context.Context, each time.Duration, call string, body, answer any) error {
 	for i := 0; ; i++ {
@@ -75,7 +75,7 @@ func (p *httpParty) anywhere(ctx context.Context, each time.Duration, call strin
 		err := p.post(try, p.nodes[i%len(p.nodes)], call, body, answer)
 		cancel()
 		var status *statusError
-		if err == nil || errors.As(err, &status) && status.status != http.StatusServiceUnavailable {
+		if err == nil || errors.As(err, &status) && status.status != http.StatusServiceUnavailable && !p.e.refused(err) {
 			return err
 		}
 		if err := pause(ctx, 50*time.Millisecond); err != nil || p.life.Err() != nil {

@@ -19,7 +19,7 @@ const (
 	longRun     = 3 * time.Minute
 )
 
-// TestMixed for long, on one node and three, with one shard, four and continuous resharding, and with
+// TestMixed for long, on one node and three, with one shard, four, continuous resharding and limits, and with
 // whatever befalls nodes.
 func TestMixedForLong(t *testing.T) {
 	length := longRun
@@ -38,6 +38,7 @@ func TestMixedForLong(t *testing.T) {
 		}
 		for name, l := range map[string]layout{
 			"1 shards": {nodes: nodes, shards: 1}, "4 shards": {nodes: nodes, shards: 4}, "resharding": {nodes: nodes, shards: 1, reshard: true},
+			"limits": {nodes: nodes, shards: 4, limited: true},
 		} {
 			t.Run(fmt.Sprintf("%d nodes, %s", nodes, name), func(t *testing.T) {
 				n := &faults.Nemesis{Kinds: kinds, Longest: 8 * time.Second, Rest: 2 * time.Second}

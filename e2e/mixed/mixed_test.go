@@ -20,13 +20,20 @@ import (
 // frozen and cut off, connections are, and clients die and stand still: one holder at a time, or
 // those that may be together, in the order of asking, with tokens that grow, and nothing is
 // left behind.
-func TestMixed(t *testing.T) {
+func TestMixed(t *testing.T) { mixBriefly(t, layout{nodes: 3, shards: 4}) }
+
+// The guarantees of TestMixed also hold while quotas and budgets refuse the clients' calls.
+func TestMixedAtLimits(t *testing.T) { mixBriefly(t, layout{nodes: 3, shards: 4, limited: true}) }
+
+// mixBriefly is mix with one fault each of a few kinds.
+func mixBriefly(t *testing.T, l layout) {
+	t.Helper()
 	kinds, left, err := faults.Choose([]string{"kill", "freeze", "isolate"})
 	must(t, err)
 	if len(left) > 0 {
 		t.Logf("left out: %s", strings.Join(left, ", "))
 	}
-	mix(t, layout{nodes: 3, shards: 4}, &faults.Nemesis{Kinds: kinds, Longest: 3 * time.Second, Rest: 1500 * time.Millisecond},
+	mix(t, l, &faults.Nemesis{Kinds: kinds, Longest: 3 * time.Second, Rest: 1500 * time.Millisecond},
 		func(n *faults.Nemesis, seed uint64) error { return n.Each(t.Context(), seed) })
 }
 
@@ -53,6 +60,10 @@ func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis,
 	defer stop()
 	holds := make([]atomic.Int64, len(ways))
 	var working sync.WaitGroup
+	if l.limited {
+		e.setQuotas(t, clients[0])
+		e.startNeighbors(work, &working, clients)
+	}
 	for i, way := range ways {
 		for j := range workersOf {
 			w := worker{e: e, way: way, rnd: rand.New(rand.NewPCG(seed, uint64(i*workersOf+j))), holds: &holds[i]}
@@ -76,11 +87,13 @@ func mix(t *testing.T, l layout, n *faults.Nemesis, fail func(n *faults.Nemesis,
 		}
 	}
 	awaitHolds(t, holds)
+	e.awaitPressure(t)
 	stop()
 	working.Wait()
 	e.running.Wait()
 	must(t, err)
 	e.judge(t)
+	e.logPressure(t)
 	for i, way := range ways {
 		t.Logf("%s: certainly had locks %d times", way.name, holds[i].Load())
 		if holds[i].Load() < fewestHolds {

@@ -40,7 +40,7 @@ var ways = []way{
 type party interface {
 	// acquire asks for a lock and waits until ctx ends. errNotGranted says that the lock was not
 	// given in time, and that the party has no place in the queue any more, as far as it knows;
-	// after another error it is of no use.
+	// after a refusal it may ask again, and after another error it is of no use.
 	acquire(ctx context.Context, lock string, m mode) (grant, error)
 	// still has the party stand still, as a process that is stopped: it renews nothing any more.
 	still()

@@ -81,7 +81,8 @@ func (p *processParty) do(within time.Duration, command map[string]any) (r proce
 		return r, errNotGranted
 	case "LockLost", "Unavailable":
 	default:
-		if r.Message != rpctypes.ErrNoSpace.Error() { // expected while a disk is full
+		// NOSPACE is expected while a disk is full.
+		if r.Message != rpctypes.ErrNoSpace.Error() && !p.e.expected(errors.New(r.Message)) {
 			p.e.history.wrong("the %s client raised %s: %s", p.language, r.Error, r.Message)
 		}
 	}

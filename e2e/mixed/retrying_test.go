@@ -6,7 +6,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"strconv"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
@@ -16,16 +16,16 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/faults"
 )
 
-// contend is etcd's Lock or Campaign.
-type contend func(ctx context.Context, conn *grpc.ClientConn, name string, lease int64) error
+// contend is etcd's Lock or Campaign. Lock ignores the value.
+type contend func(ctx context.Context, conn *grpc.ClientConn, name string, lease int64, value string) error
 
-func callLock(ctx context.Context, conn *grpc.ClientConn, name string, lease int64) error {
+func callLock(ctx context.Context, conn *grpc.ClientConn, name string, lease int64, _ string) error {
 	_, err := v3lockpb.NewLockClient(conn).Lock(ctx, &v3lockpb.LockRequest{Name: []byte(name), Lease: lease})
 	return err
 }
 
-func callCampaign(ctx context.Context, conn *grpc.ClientConn, name string, lease int64) error {
-	_, err := v3electionpb.NewElectionClient(conn).Campaign(ctx, &v3electionpb.CampaignRequest{Name: []byte(name), Lease: lease, Value: []byte(conn.Target())})
+func callCampaign(ctx context.Context, conn *grpc.ClientConn, name string, lease int64, value string) error {
+	_, err := v3electionpb.NewElectionClient(conn).Campaign(ctx, &v3electionpb.CampaignRequest{Name: []byte(name), Lease: lease, Value: []byte(value)})
 	return err
 }
 
@@ -62,13 +62,14 @@ func (p *retrying) acquire(ctx context.Context, lock string, _ mode) (grant, err
 	abandoned, hangUp := context.WithTimeout(context.WithoutCancel(ctx), upTo(200*time.Millisecond))
 	p.e.running.Go(func() {
 		defer hangUp()
-		_ = p.call(abandoned, other.ActiveConnection(), lock, int64(p.id)) // its outcome must not matter
+		_ = p.call(abandoned, other.ActiveConnection(), lock, int64(p.id), p.other) // its outcome must not matter
 		_ = other.Close()
 	})
-	if err := errors.Join(pause(ctx, upTo(50*time.Millisecond)), p.call(ctx, p.c.ActiveConnection(), lock, int64(p.id))); err != nil {
+	call := func() error { return p.call(ctx, p.c.ActiveConnection(), lock, int64(p.id), p.c.Endpoints()[0]) }
+	if err := errors.Join(pause(ctx, upTo(50*time.Millisecond)), p.e.retry(ctx, call)); err != nil {
 		return nil, err
 	}
-	at, key := time.Now(), lock+"/"+strconv.FormatInt(int64(p.id), 16)
+	at, key := time.Now(), p.keyOf(lock)
 	token, err := p.tokenOf(ctx, key)
 	if err != nil {
 		return nil, err
@@ -81,4 +82,27 @@ func (p *retrying) acquire(ctx context.Context, lock string, _ mode) (grant, err
 		_, err := v3lockpb.NewLockClient(p.c.ActiveConnection()).Unlock(ctx, &v3lockpb.UnlockRequest{Key: []byte(key)})
 		return err
 	}}, nil
+}
+
+// refusedLeaders counts the repeated calls of holders that a quota refused.
+const refusedLeaders = "holders: repeated call over a quota"
+
+// repeat makes the holder's call again, with a value that may exceed a byte quota. The holder must keep its queue
+// entry whatever the outcome, and a refused value must not be stored.
+func (p *retrying) repeat(ctx context.Context, lock string, token int64) {
+	ctx, cancel := context.WithTimeout(ctx, ttl/2)
+	defer cancel()
+	value := strings.Repeat("v", []int{100, maxBytes / 4, 2 * maxBytes}[p.rnd.IntN(3)])
+	refusal := p.call(ctx, p.c.ActiveConnection(), lock, int64(p.id), value)
+	refused := p.e.refused(refusal)
+	if refused && reasonOf(refusal) != overBudget {
+		p.e.pressure.add(refusedLeaders, 1)
+	}
+	switch resp, err := p.c.Get(ctx, p.keyOf(lock)); {
+	case err != nil: // the observers check the queue too
+	case len(resp.Kvs) == 0 || resp.Kvs[0].CreateRevision != token:
+		p.gone("repeated its call for " + lock)
+	case refused && string(resp.Kvs[0].Value) == value:
+		p.e.history.wrong("%s has the value of a call that failed with %v", p.keyOf(lock), refusal)
+	}
 }

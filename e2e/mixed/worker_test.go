@@ -93,7 +93,11 @@ func (w *worker) turn(ctx context.Context, p party, asked map[string]time.Time) 
 		death := time.AfterFunc(w.upTo(time.Second/2), p.die)
 		dead = func() bool { return !death.Stop() }
 	}
-	g, err := p.acquire(waiting, h.lock, h.mode)
+	var g grant
+	err := w.e.retry(waiting, func() (err error) {
+		g, err = p.acquire(waiting, h.lock, h.mode)
+		return err
+	})
 	switch died := dead(); {
 	case err == nil:
 		h.token, h.told = g.token(), g.told()
@@ -124,6 +128,9 @@ func (w *worker) have(ctx context.Context, p party, g grant, h *hold) error {
 	}
 	if _, ok := p.(*impatient); ok {
 		w.awaitTheft(ctx, g, h.lock)
+	}
+	if r, ok := p.(*retrying); ok && w.e.limited {
+		r.repeat(ctx, h.lock, h.token)
 	}
 	switch {
 	case w.oneIn(40):
