@@ -73,6 +73,17 @@ func TestWaiterOutlastsRefusedReads(t *testing.T) {
 	})
 }
 
+func TestFirstWaiterOfAnOversizedQueueIsRefused(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.take(ask("a"))
+		e.peekRefusals.Store(1)
+		e.refused(e.acquire(ask("b")), budget.ErrTooLarge)
+		if waiters := e.queue().Waiters(); len(waiters) > 0 {
+			e.t.Errorf("the refused call left %+v", waiters)
+		}
+	})
+}
+
 func TestListIsRefusedWithoutMemory(t *testing.T) {
 	run(t, whole, func(e *env) {
 		e.takeShared(longQueue, time.Minute)

@@ -184,12 +184,12 @@ func (tr *tracker) judge(w *waiter) {
 // run follows the queue until ctx ends. When it can't any more all who wait hear why.
 func (tr *tracker) run(ctx context.Context) {
 	err := tr.track(ctx)
+	if cause := context.Cause(ctx); cause != nil { // before drop, which cancels ctx
+		err = cause
+	}
 	tr.s.mu.Lock()
 	tr.s.drop(tr)
 	tr.s.mu.Unlock()
-	if cause := context.Cause(ctx); cause != nil {
-		err = cause
-	}
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	tr.err = err
