@@ -181,7 +181,7 @@ func (e *env) missingPressure() []string {
 // awaitPressure extends a run after its faults until every limit has had an effect.
 func (e *env) awaitPressure(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	for len(e.missingPressure()) > 0 {
 		if pause(ctx, 100*time.Millisecond) != nil {

@@ -87,12 +87,12 @@ func (p *retrying) acquire(ctx context.Context, lock string, _ mode) (grant, err
 // refusedLeaders counts the repeated calls of holders that a quota refused.
 const refusedLeaders = "holders: repeated call over a quota"
 
-// repeat makes the holder's call again, with a value that may exceed a byte quota. The holder must keep its queue
+// repeat makes the holder's call again, with a value of the given size. The holder must keep its queue
 // entry whatever the outcome, and a refused value must not be stored.
-func (p *retrying) repeat(ctx context.Context, lock string, token int64) {
+func (p *retrying) repeat(ctx context.Context, lock string, token int64, size int) {
 	ctx, cancel := context.WithTimeout(ctx, ttl/2)
 	defer cancel()
-	value := strings.Repeat("v", []int{100, maxBytes / 4, 2 * maxBytes}[p.rnd.IntN(3)])
+	value := strings.Repeat("v", size)
 	refusal := p.call(ctx, p.c.ActiveConnection(), lock, int64(p.id), value)
 	refused := p.e.refused(refusal)
 	if refused && reasonOf(refusal) != overBudget {

@@ -130,7 +130,8 @@ func (w *worker) have(ctx context.Context, p party, g grant, h *hold) error {
 		w.awaitTheft(ctx, g, h.lock)
 	}
 	if r, ok := p.(*retrying); ok && w.e.limited {
-		r.repeat(ctx, h.lock, h.token)
+		r.repeat(ctx, h.lock, h.token, 2*maxBytes) // every byte quota refuses this value
+		r.repeat(ctx, h.lock, h.token, 1+w.rnd.IntN(maxBytes/4))
 	}
 	switch {
 	case w.oneIn(40):
