@@ -79,6 +79,8 @@ var (
 	// Not ResourceExhausted, which the gateway sends as 429: a retry cannot succeed.
 	errResponseTooLarge = invalid(
 		"latchkey: the response would be too large for this node, and nothing was changed; request fewer keys or raise --budget-response-bytes")
+	errTooMuchWork = invalid(
+		"latchkey: the transaction would read too many keys, and nothing was changed; compare or read smaller ranges, or read them in a separate request")
 
 	errSlowBackup = status.Error(codes.Aborted,
 		"latchkey: the backup was aborted because the client stalled or read less than 64 KiB/s; retry over a faster connection")
@@ -165,6 +167,7 @@ var sentinels = []struct{ is, wire error }{
 	{raft.ErrTimeout, rpctypes.ErrGRPCTimeout},
 	{raft.ErrStopped, rpctypes.ErrGRPCStopped},
 	{budget.ErrTooLarge, errResponseTooLarge},
+	{budget.ErrTooMuchWork, errTooMuchWork},
 	{budget.ErrExhausted, errTooManyRequests},
 	{raft.ErrTooManyRequests, errTooManyRequests},
 	{raft.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},

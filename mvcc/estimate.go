@@ -4,8 +4,6 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
 // opOverhead is what an operation of a transaction counts in an estimate besides its keys.
@@ -14,21 +12,32 @@ const opOverhead = 128
 // Estimate returns the size in bytes of a transaction's response without building it, and whether it takes a
 // large scan. It counts the larger branch. It stops counting above most.
 func (v *View) Estimate(ctx context.Context, req *pb.TxnRequest, most int64) (size int64, heavy bool, err error) {
-	e := estimator{r: &v.reader, most: most, own: ownPuts{txn: req}}
+	return v.estimate(ctx, req, most, false)
+}
+
+// EstimateWrite is Estimate for a transaction that is about to be proposed. It fails if applying the
+// transaction would delay the shard's other commands for too long.
+func (v *View) EstimateWrite(ctx context.Context, req *pb.TxnRequest, most int64) (size int64, heavy bool, err error) {
+	return v.estimate(ctx, req, most, true)
+}
+
+func (v *View) estimate(ctx context.Context, req *pb.TxnRequest, most int64, writes bool) (size int64, heavy bool, err error) {
+	e := estimator{r: &v.reader, most: most, own: ownPuts{txn: req}, work: work{r: &v.reader, writes: writes}}
 	size, err = e.txn(ctx, req)
-	return size, v.visited >= heavyScan, v.settle(err)
+	return size, v.visited >= heavyScan || e.work.done >= heavyScan, v.settle(err)
 }
 
 type estimator struct {
 	r    *reader
 	most int64
 	own  ownPuts
+	work work
 }
 
 func (e *estimator) txn(ctx context.Context, req *pb.TxnRequest) (larger int64, err error) {
 	for _, c := range req.GetCompare() {
-		if len(c.GetRangeEnd()) > 0 {
-			e.r.visited += e.r.count(keys.FromRange(c.Key, c.RangeEnd))
+		if err := e.work.compare(ctx, c); err != nil {
+			return 0, err
 		}
 	}
 	for _, ops := range [][]*pb.RequestOp{req.GetSuccess(), req.GetFailure()} {
@@ -49,24 +58,41 @@ func (e *estimator) op(ctx context.Context, op *pb.RequestOp) (int64, error) {
 	switch {
 	case op.GetRequestRange() != nil:
 		return e.rangeKeys(ctx, op.GetRequestRange())
-	case put.GetPrevKv():
-		return e.stored(ctx, &pb.RangeRequest{Key: put.Key}) // a path puts a key only once
+	case put.GetPrevKv(), put.GetIgnoreValue():
+		// A path puts a key only once.
+		req := &pb.RangeRequest{Key: put.Key}
+		items, err := e.stored(ctx, req)
+		if err == nil {
+			err = e.work.results(req, items)
+		}
+		if !put.PrevKv {
+			return 0, err
+		}
+		return responseSize(req, items), err
 	case del.GetPrevKv():
-		return e.rangeKeys(ctx, &pb.RangeRequest{Key: del.Key, RangeEnd: del.RangeEnd})
+		req := &pb.RangeRequest{Key: del.Key, RangeEnd: del.RangeEnd}
+		items, err := e.stored(ctx, req)
+		return responseSize(req, items) + e.own.responseSize(req), err
 	}
 	return e.txn(ctx, op.GetRequestTxn())
 }
 
 func (e *estimator) rangeKeys(ctx context.Context, req *pb.RangeRequest) (int64, error) {
-	size, err := e.stored(ctx, req)
-	return size + e.own.responseSize(req), err
+	if err := e.work.scan(ctx, req, &e.own); err != nil {
+		return 0, err
+	}
+	items, err := e.stored(ctx, req)
+	if err == nil {
+		err = e.work.results(req, items)
+	}
+	return responseSize(req, items) + e.own.responseSize(req), err
 }
 
-// stored returns the size of a range's response before the transaction's changes.
-func (e *estimator) stored(ctx context.Context, req *pb.RangeRequest) (int64, error) {
+// stored returns the versions in a range's response before the transaction's changes.
+func (e *estimator) stored(ctx context.Context, req *pb.RangeRequest) ([]*item, error) {
 	if req.Revision > 0 && req.Revision < e.r.floor {
-		return 0, nil // the transaction fails if it comes here
+		return nil, nil // the transaction fails if it comes here
 	}
 	f, err := e.r.choose(ctx, req)
-	return responseSize(req, f.items), err
+	return f.items, err
 }

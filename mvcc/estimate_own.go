@@ -40,19 +40,27 @@ func (o *ownPuts) rank(key []byte) int {
 	return i
 }
 
+// within returns the indexes of the first put in span and of the first one after it.
+func (o *ownPuts) within(span keys.Span) (from, to int) {
+	if span.Empty() {
+		return 0, 0
+	}
+	if o.sums == nil {
+		o.index()
+	}
+	if span.Unbounded() {
+		return o.rank(span.Start), len(o.puts)
+	}
+	return o.rank(span.Start), o.rank(span.End)
+}
+
 // responseSize returns the most that the puts add to the response of a range.
 func (o *ownPuts) responseSize(req *pb.RangeRequest) int64 {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	if req.CountOnly || span.Empty() {
 		return 0
 	}
-	if o.sums == nil {
-		o.index()
-	}
-	from, to := o.rank(span.Start), len(o.puts)
-	if !span.Unbounded() {
-		to = o.rank(span.End)
-	}
+	from, to := o.within(span)
 	size, largest := o.sums[to].whole-o.sums[from].whole, o.largest.whole
 	if req.SortTarget == pb.RangeRequest_VALUE {
 		return size

@@ -79,7 +79,7 @@ func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.
 	err = raft.ErrNotLeader
 	if at.d.AwaitBegun(ctx) == nil {
 		if l, ok := at.d.calls.Leader(); ok {
-			err = fn(ctx, heldLeader{reserving(ctx, l, at.d), at})
+			err = fn(ctx, heldLeader{reserving(l, at.d), at})
 		}
 	}
 	return at.status(), err

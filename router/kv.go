@@ -303,7 +303,7 @@ func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) com
 func write[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *routing, d dataShard, c command) (resp Response, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
 		return r.inTurn(ctx, d.ShardID(), proto.Size(c.request), func() error {
-			resp, err = writeOnce[Response](ctx, r.Router, reserving(ctx, l, d), c)
+			resp, err = writeOnce[Response](ctx, r.Router, reserving(l, d), c)
 			return err
 		})
 	})

@@ -58,7 +58,7 @@ func (q readRequest) answer(ctx context.Context, l *view) (response, error) {
 		return l.rangeKeys(ctx, q.keys)
 	}
 	if len(q.txn.Success) > 1 || len(q.txn.Failure) > 1 {
-		if err := l.expect(ctx, q.txn); err != nil {
+		if err := l.expect(ctx, q.txn, (*mvcc.View).Estimate); err != nil {
 			return nil, err
 		}
 	}

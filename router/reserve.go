@@ -18,25 +18,29 @@ import (
 // command of the shard waits for their scans.
 const scanningWrites = 2
 
-// reservingLeader reserves the response of a write before proposing it, because apply cannot refuse one. The
-// estimate is from the local replica, and misses the writes that apply in between.
+// reservingLeader bounds the work of a write and reserves its response before proposing it, because apply cannot refuse
+// one. The estimate is from the local replica, and misses the writes that apply in between.
 type reservingLeader struct {
 	Leader
 	d *localShard
 }
 
-// reserving returns l, wrapped if ctx has a meter and this node builds the response.
-func reserving(ctx context.Context, l Leader, d dataShard) Leader {
-	if budget.MeterOf(ctx) == nil || d.remote() != nil {
+// reserving returns l, wrapped if this node builds the response.
+func reserving(l Leader, d dataShard) Leader {
+	if d.remote() != nil {
 		return l
 	}
 	return reservingLeader{l, d.replica()}
 }
 
-// Write may also return the errors of budget.Meter, and has then proposed nothing.
+// Write may also return budget.ErrTooMuchWork and the errors of budget.Meter, and has then proposed nothing.
 func (l reservingLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
-	m, v := budget.MeterOf(ctx), l.d.View()
-	size, heavy, err := v.Estimate(ctx, asTxn(request), m.Most())
+	m := budget.MeterOf(ctx)
+	if m == nil && kind != shard.KindTxn {
+		return l.Leader.Write(ctx, g, kind, request)
+	}
+	v := l.d.View()
+	size, heavy, err := v.EstimateWrite(ctx, asTxn(request), m.Most())
 	v.Close()
 	switch {
 	case errors.Is(err, mvcc.ErrReplaced):
@@ -73,9 +77,12 @@ func asTxn(request proto.Message) *pb.TxnRequest {
 	return nil
 }
 
+// estimator is View.Estimate or View.EstimateWrite.
+type estimator func(*mvcc.View, context.Context, *pb.TxnRequest, int64) (size int64, heavy bool, err error)
+
 // expect reserves the part of a transaction's response that comes from local replicas, so that a transaction is
 // refused before its first range is built.
-func (l *view) expect(ctx context.Context, req *pb.TxnRequest) error {
+func (l *view) expect(ctx context.Context, req *pb.TxnRequest, estimate estimator) error {
 	m := budget.MeterOf(ctx)
 	if m == nil {
 		return nil
@@ -83,7 +90,7 @@ func (l *view) expect(ctx context.Context, req *pb.TxnRequest) error {
 	var total int64
 	for _, v := range l.views {
 		if local, ok := v.shardView.(*mvcc.View); ok {
-			size, _, err := local.Estimate(ctx, req, m.Most())
+			size, _, err := estimate(local, ctx, req, m.Most())
 			if err != nil {
 				return err
 			}

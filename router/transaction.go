@@ -332,7 +332,7 @@ func (t *wide) evaluate(ctx context.Context, l *view, missing map[int64]bool) (o
 	ctx = budget.WithUrgent(ctx) // others wait for its key locks, so its scans must not queue with ordinary ones
 	m := budget.MeterOf(ctx)
 	m.Restart()
-	if err := l.expect(ctx, t.req); err != nil {
+	if err := l.expect(ctx, t.req, (*mvcc.View).EstimateWrite); err != nil {
 		return o, err
 	}
 	if o, err = l.look(ctx, t.req, missing); err != nil || !t.remote() {

@@ -66,6 +66,7 @@ func TestReadsAreWithinTheBudgets(t *testing.T) {
 		t.Helper()
 		refuseReadsOfOwnPuts(t, s)
 		refuseLongLeaseKeys(t, s)
+		refuseLongComparisons(t, s)
 		lockBesideLargeValues(t, s)
 	})
 }
@@ -84,6 +85,34 @@ func refuseReadsOfOwnPuts(t *testing.T, s *harness.Served) {
 		t.Errorf("the refused transaction has put %d keys", n)
 		s.DeletePrefix("big/")
 	}
+}
+
+func refuseLongComparisons(t *testing.T, s *harness.Served) {
+	t.Helper()
+	const keys, each = 3200, 50
+	for first := 0; first < keys; first += 100 {
+		var puts []*pb.RequestOp
+		for i := range 100 {
+			puts = append(puts, harness.OpPut(fmt.Sprint("many/", first+i), ""))
+		}
+		resp, err := s.KV.Txn(s.Bound(), &pb.TxnRequest{Success: puts})
+		harness.Must(t, resp, err)
+	}
+	exists := &pb.Compare{Key: []byte("many/"), RangeEnd: []byte("many0"), Target: pb.Compare_MOD, Result: pb.Compare_GREATER}
+	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{exists}, each)}}}
+	write := func(repeats int) error {
+		_, err := s.KV.Txn(s.Bound(), &pb.TxnRequest{Success: append(slices.Repeat([]*pb.RequestOp{nested}, repeats), harness.OpPut("many/new", ""))})
+		return err
+	}
+	harness.WantStatus(t, "1,400 range comparisons", write(1400/each), status.Error(codes.InvalidArgument,
+		"latchkey: the transaction would read too many keys, and nothing was changed; compare or read smaller ranges, or read them in a separate request"))
+	if n := s.Count("many/"); n != keys {
+		t.Errorf("%d keys after the refused transaction, want %d", n, keys)
+	}
+	if err := write(1); err != nil {
+		t.Errorf("%d range comparisons: %v", each, err)
+	}
+	s.DeletePrefix("many/")
 }
 
 func refuseLongLeaseKeys(t *testing.T, s *harness.Served) {

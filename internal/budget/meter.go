@@ -9,6 +9,8 @@ import (
 var (
 	// ErrTooLarge refuses a response that the node could never build and send.
 	ErrTooLarge = errors.New("budget: the response is too large")
+	// ErrTooMuchWork refuses a write that would delay the other commands of its shard for too long.
+	ErrTooMuchWork = errors.New("budget: the transaction reads too many keys")
 	// ErrShort ends an attempt that needs more memory than is free. The attempt must have had no effect, because
 	// Meter.Run repeats it.
 	ErrShort = errors.New("budget: no memory is reserved for the response")
@@ -177,7 +179,12 @@ func (m *Meter) Room() int64 { return max(m.covered-m.used, 0) }
 func (m *Meter) Wanted() int64 { return m.wanted }
 
 // Most returns the size above which a response is too large.
-func (m *Meter) Most() int64 { return m.most }
+func (m *Meter) Most() int64 {
+	if m == nil {
+		return math.MaxInt64
+	}
+	return m.most
+}
 
 // Left returns how much the response can grow before it is too large.
 func (m *Meter) Left() int64 { return m.most - m.used }

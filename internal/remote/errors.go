@@ -75,6 +75,7 @@ var known = []struct {
 	{91, budget.ErrShort},
 	{92, budget.ErrTooLarge},
 	{93, raft.ErrWouldWait},
+	{94, budget.ErrTooMuchWork},
 }
 
 // failedAnswer returns the answer of a call that failed.

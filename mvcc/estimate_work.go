@@ -1,0 +1,144 @@
+package mvcc
+
+import (
+	"cmp"
+	"context"
+	"math"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/keys"
+)
+
+// The unit of work is a visit of one key in memory. BenchmarkMaxWork measures the time of each kind.
+const (
+	// maxWork is the limit of one command.
+	maxWork = 1 << 22
+	// storageWork is the work of finding one version in Pebble.
+	storageWork = 32
+	// resultWork is the work of sorting and returning one key.
+	resultWork = 4
+	// bytesPerWork is the number of a value's bytes that count as one unit.
+	bytesPerWork = 128
+)
+
+// work adds up what a transaction reads in all its branches, which also bounds the cost of the estimate. Deletions
+// count nothing: a key can be deleted only once, and a limit would make a large prefix impossible to delete atomically.
+type work struct {
+	r *reader
+	// writes is set if the transaction goes through the log. Otherwise it has no limit, and only comparisons count.
+	writes bool
+	done   int64
+}
+
+func (w *work) add(n int64) error {
+	if w.done += n; w.writes && w.done > maxWork {
+		return budget.ErrTooMuchWork
+	}
+	return nil
+}
+
+// valueWork returns the work of loading and comparing or copying a version's value.
+func valueWork(it *item) int64 {
+	if _, ok := inMemory(it); ok {
+		return 0
+	}
+	return storageWork + int64(it.size)/bytesPerWork
+}
+
+// compare counts a comparison as if it held for every key.
+func (w *work) compare(ctx context.Context, c *pb.Compare) error {
+	if len(c.GetRangeEnd()) == 0 {
+		if c.GetTarget() != pb.Compare_VALUE {
+			return nil
+		}
+		if it := w.r.get(c.GetKey()); it != nil {
+			return w.add(valueWork(it))
+		}
+		return nil
+	}
+	span := keys.FromRange(c.Key, c.RangeEnd)
+	if err := w.add(int64(w.r.count(span))); err != nil || c.Target != pb.Compare_VALUE || !w.writes {
+		return err
+	}
+	return w.values(ctx, span)
+}
+
+// values counts the current values of a span.
+func (w *work) values(ctx context.Context, span keys.Span) (err error) {
+	defer w.r.turn.Release()
+	n := 0
+	w.r.ascend(span, func(it *item) bool {
+		n++
+		err = w.visit(ctx, n, valueWork(it))
+		return err == nil
+	})
+	return err
+}
+
+// visit counts the nth version of a scan.
+func (w *work) visit(ctx context.Context, n int, cost int64) error {
+	if err := w.add(cost); err != nil || n%ctxInterval != 0 {
+		return err
+	}
+	return w.r.scanned(ctx)
+}
+
+// scan counts the search for a range's keys.
+func (w *work) scan(ctx context.Context, req *pb.RangeRequest, own *ownPuts) error {
+	if !w.writes {
+		return nil
+	}
+	span := keys.FromRange(req.Key, req.RangeEnd)
+	if req.Revision > 0 {
+		// Apply filters the batch's changes, and then reads every stored key, although the revision may be current now.
+		_, puts := own.within(keys.Span{})
+		return cmp.Or(w.add(storageWork+int64(puts)), w.past(ctx, span))
+	}
+	if req.CountOnly || len(req.RangeEnd) == 0 {
+		return nil
+	}
+	from, to := own.within(span)
+	n := w.r.count(span) + to - from
+	if limit := rangeLimit(req); limit > 0 {
+		n = min(n, limit)
+	}
+	if err := w.add(int64(n)); err != nil || req.SortTarget != pb.RangeRequest_VALUE || rangeLimit(req) > 0 {
+		return err
+	}
+	return w.values(ctx, span)
+}
+
+// past counts the keys of a span that have stored versions, including deleted keys.
+func (w *work) past(ctx context.Context, span keys.Span) error {
+	if span.Empty() {
+		return nil
+	}
+	defer w.r.turn.Release()
+	var stopped error
+	n := 0
+	err := w.r.scanPast(ctx, span, math.MaxInt64, func(v *pastVersion) bool {
+		n++
+		stopped = w.visit(ctx, n, storageWork+int64(len(v.rec.value))/bytesPerWork)
+		return stopped == nil
+	})
+	return cmp.Or(err, stopped)
+}
+
+// results counts the versions that a range returns.
+func (w *work) results(req *pb.RangeRequest, items []*item) error {
+	if !w.writes {
+		return nil
+	}
+	if req.Limit > 0 && int64(len(items)) > req.Limit {
+		items = items[:req.Limit]
+	}
+	n := resultWork * int64(len(items))
+	if !req.KeysOnly {
+		for _, it := range items {
+			n += valueWork(it)
+		}
+	}
+	return w.add(n)
+}
