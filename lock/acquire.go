@@ -104,17 +104,14 @@ type attempt struct {
 	// try is set if the attempt does not wait. Otherwise it waits until deadline.
 	try      bool
 	deadline time.Time
-	// ttl is the TTL of the locks' own leases in seconds, or 0 with a session. They were last renewed at
-	// renewed.
-	ttl     int64
-	renewed time.Time
+	// ttl is the TTL of the locks' own leases in seconds, or 0 with a session.
+	ttl int64
 	// tickets has an element for each lock, in order.
 	tickets []*ticket
 }
 
 func (s *Service) newAttempt(r *Request) *attempt {
-	now := time.Now()
-	a := &attempt{s: s, r: r, id: rand.Text()[:attemptIDLength], try: r.Wait == 0, deadline: now.Add(r.Wait), renewed: now}
+	a := &attempt{s: s, r: r, id: rand.Text()[:attemptIDLength], try: r.Wait == 0, deadline: time.Now().Add(r.Wait)}
 	a.request = cmp.Or(r.ID, a.id)
 	if r.Session == 0 {
 		a.ttl = s.leaseTTL(r.TTL)
@@ -158,14 +155,9 @@ func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error)
 		}
 	}
 	grants := make([]*Grant, len(names))
-	for i, t := range a.tickets {
-		err := a.keepAlive(ctx)
-		if err == nil {
-			grants[i], err = t.take(ctx)
-		}
-		if err != nil {
-			return nil, err
-		}
+	var err error
+	if grants[len(names)-1], err = takeAll(ctx, a.tickets); err != nil {
+		return nil, err
 	}
 	// The earlier locks have aged meanwhile, and may have been force-released.
 	var g errgroup.Group
@@ -178,27 +170,21 @@ func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error)
 	return grants, cmp.Or(g.Wait(), ctx.Err())
 }
 
-// nextRenewal returns when keepAlive has work to do.
-func (a *attempt) nextRenewal() time.Time {
-	return a.renewed.Add(time.Duration(a.ttl) * time.Second / 3)
-}
-
-// keepAlive renews the own leases of all queued tickets if that is due. Clients renew sessions themselves.
-func (a *attempt) keepAlive(ctx context.Context) error {
-	if a.ttl == 0 || time.Now().Before(a.nextRenewal()) {
-		return nil
+// takeAll takes the locks in order, and returns the last grant. It keeps each lock alive while it takes the later ones.
+func takeAll(ctx context.Context, tickets []*ticket) (*Grant, error) {
+	first, later := tickets[0], tickets[1:]
+	g, err := first.take(ctx)
+	if err != nil || len(later) == 0 {
+		return g, err
 	}
-	a.renewed = time.Now()
-	var g errgroup.Group
-	for _, t := range a.tickets {
-		if t.entry != nil {
-			g.Go(func() error {
-				if _, err := t.refresh(ctx); errors.Is(err, ErrLost) || a.s.host.Rejected(err) {
-					return err
-				}
-				return nil // the next renewal retries
-			})
-		}
-	}
-	return g.Wait()
+	taking, stop := context.WithCancel(ctx)
+	defer stop()
+	lost := make(chan error, 1)
+	go func() {
+		defer stop()
+		lost <- first.keepHolding(taking)
+	}()
+	g, err = takeAll(taking, later)
+	stop()
+	return g, cmp.Or(<-lost, err)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
 )
 
 // await returns the grant of a queued ticket when its entry holds the lock. It returns errOwnEntry if
@@ -16,8 +15,7 @@ func (t *ticket) await(ctx context.Context, ownKey string) (*Grant, error) {
 	if t.try {
 		return t.giveUp(ctx, nil)
 	}
-	if t.leased.IsZero() {
-		t.renewed = time.Time{} // the lease of an existing entry may be about to expire
+	if t.ttl > 0 && t.leased.IsZero() { // the lease of an existing entry may be about to expire
 		if err := t.keepAlive(ctx); err != nil {
 			return nil, err
 		}
@@ -61,14 +59,10 @@ func (t *ticket) await(ctx context.Context, ownKey string) (*Grant, error) {
 	return t.confirm(ctx)
 }
 
-// awaitTurn returns when the tracker reports the waiter's turn. It keeps the attempt's leases alive, and
+// awaitTurn returns when the tracker reports the waiter's turn. It keeps the ticket's lease alive, and
 // calls soon when the waiter is second in the queue.
 func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 	for {
-		var renew <-chan time.Time
-		if t.ttl > 0 {
-			renew = time.After(time.Until(t.nextRenewal()))
-		}
 		select {
 		case got := <-w.turn:
 			t.rev = max(t.rev, got.rev)
@@ -80,7 +74,7 @@ func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 				t.before = p.Before
 				t.r.Moved(t.name, p)
 			}
-		case <-renew:
+		case <-t.renewalDue():
 			if err := t.keepAlive(ctx); err != nil {
 				return err
 			}

@@ -30,6 +30,8 @@ type ticket struct {
 	rev   int64
 	// leased is a time before the entry's lease was granted, if this ticket granted it.
 	leased time.Time
+	// renewed is when the last renewal began, or the command that granted the lease.
+	renewed time.Time
 	// secure is set if the attempt was listed while the entry held the lock. No other attempt can remove
 	// it then.
 	secure bool
@@ -159,7 +161,7 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	}
 	ctx, done := outlast(ctx)
 	defer done()
-	began := t.s.now()
+	began, sent := t.s.now(), time.Now()
 	var result *lockcmd.Result
 	if c != nil {
 		result, err = t.s.execute(ctx, c)
@@ -177,7 +179,7 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 		e.mod = result.Header.Revision
 		t.wrote, t.entry, t.rev, t.secure = true, e, max(t.rev, e.mod), e.Holds || result.Clear
 		if t.found == nil {
-			e.Token, t.leased = e.mod, began
+			e.Token, t.leased, t.renewed = e.mod, began, sent
 		}
 	}
 	return result.Status, nil

@@ -44,15 +44,6 @@ func (t *ticket) confirm(ctx context.Context) (*Grant, error) {
 	}
 }
 
-// refresh renews the leases of the ticket's entry and reads the entry again.
-func (t *ticket) refresh(ctx context.Context) (Life, error) {
-	l, e, rev, err := t.s.renewEntry(ctx, t.entry)
-	if err == nil {
-		t.entry, t.rev = e, max(t.rev, rev)
-	}
-	return l, err
-}
-
 func (t *ticket) grant(l Life) *Grant {
 	return &Grant{
 		Place: t.entry.Place, Life: l, Name: t.name, Client: t.r.Client, Holds: len(t.entry.Calls), Revision: t.rev, Request: t.request,

@@ -71,19 +71,30 @@ func (s *Service) renewUnchanged(ctx context.Context, name, client string, token
 	if ttl != 0 && e.Own && s.leaseTTL(ttl) != e.TTL {
 		return nil, ErrNotHolder
 	}
+	l, now, err := s.renewInScope(ctx, e)
+	if errors.Is(err, errUndecided) || err == nil && now.mod != e.mod {
+		return nil, ErrNotHolder
+	}
+	return renewalResult(e, l, ttl, err)
+}
+
+var errUndecided = errors.New("lock: only an ordinary read can decide")
+
+// renewInScope is renewEntry with a read that waits only for commands on the entry and its lease. It returns
+// errUndecided unless the entry still exists with the same lease.
+func (s *Service) renewInScope(ctx context.Context, e *Standing) (l Life, now *Standing, err error) {
 	var renewing sync.WaitGroup
-	var l Life
 	var failed error
 	renewing.Go(func() { l, failed = s.renewLeases(ctx, e) })
-	now, _, err := s.load(scope.With(ctx, &scope.Scope{Lease: e.Lease, Key: []byte(e.Key)}), e.Key)
+	now, _, err = s.load(scope.With(ctx, &scope.Scope{Lease: e.Lease, Key: []byte(e.Key)}), e.Key)
 	renewing.Wait()
 	switch {
 	case err != nil:
-		return nil, err
-	case now == nil, now.mod != e.mod:
-		return nil, ErrNotHolder
+		return l, nil, err
+	case now == nil, now.Token != e.Token, now.Lease != e.Lease, now.TTL != e.TTL, errors.Is(failed, ErrLost):
+		return l, nil, errUndecided
 	}
-	return renewalResult(e, l, ttl, failed)
+	return l, now, failed
 }
 
 // renewalResult returns RenewLock's result for a renewal that has kept the lease's TTL. ttl is the requested one.

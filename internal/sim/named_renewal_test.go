@@ -28,12 +28,20 @@ func withBacklog(t *testing.T, fn func(c *cluster)) {
 	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never}, fn)
 }
 
+// withLongBacklog is withBacklog with the server's default request timeout, which is longer than a short lease.
+func withLongBacklog(t *testing.T, splits []string, fn func(c *cluster)) {
+	t.Helper()
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: splits, snapshotEntries: never, tick: liveTick}, fn)
+}
+
 // stopApply keeps nodes from applying shard A's entries until resume is called.
-func (c *cluster) stopApply(nodes ...uint64) (resume func()) {
+func (c *cluster) stopApply(nodes ...uint64) (resume func()) { return c.stopApplyOf(shardA, nodes...) }
+
+func (c *cluster) stopApplyOf(id uint64, nodes ...uint64) (resume func()) {
 	time.Sleep(100 * time.Millisecond) // earlier commands reach all replicas
 	resumed := make(chan struct{})
 	c.setStall(func(node, shard uint64, at string) time.Duration {
-		if at == "apply" && shard == shardA && slices.Contains(nodes, node) {
+		if at == "apply" && shard == id && slices.Contains(nodes, node) {
 			<-resumed
 		}
 		return 0
@@ -80,6 +88,50 @@ func TestRenewalsPassUnrelatedCommands(t *testing.T) {
 	t.Run("leader", func(t *testing.T) { withBacklog(t, func(c *cluster) { renews(c, c.node(1)) }) })
 	t.Run("follower", func(t *testing.T) { withBacklog(t, func(c *cluster) { renews(c, c.node(3)) }) })
 	t.Run("gateway", func(t *testing.T) { gateway(t, func(c *cluster, _ *process) { renews(c, c.at(6)) }) })
+}
+
+func TestWaiterKeepsItsPlaceDuringABacklog(t *testing.T) {
+	waits := func(c *cluster, p *process) {
+		locks := lock.New(lock.Config{Store: routed{p.router}, Node: routed{p.router}, Patience: time.Second, Now: time.Now})
+		defer locks.Close()
+		g, err := locks.Acquire(c.ctx, &lock.Request{Name: "a/lock", Client: "holder", TTL: time.Minute})
+		if err != nil {
+			c.tb.Fatal(err)
+		}
+		waiter := blocks(c.tb, "the waiter", meanwhile(func() (*lock.Grant, error) {
+			return locks.Acquire(c.ctx, &lock.Request{Name: "a/lock", Client: "waiter", TTL: 3 * time.Second, Wait: time.Minute})
+		}))
+		resume := c.stopApply(1, 2, 3)
+		defer resume()
+		blocks(c.tb, "the put", meanwhile(func() (*pb.PutResponse, error) { return p.router.Put(c.ctx, &pb.PutRequest{Key: []byte("a/k")}) }))
+		time.Sleep(10 * time.Second)
+		resume()
+		blocks(c.tb, "the waiter", waiter)
+		if _, err := p.router.DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte(g.Key)}); err != nil {
+			c.tb.Fatal(err)
+		}
+		must(c.tb, waiter)
+	}
+	t.Run("leader", func(t *testing.T) { withLongBacklog(t, nil, func(c *cluster) { waits(c, c.node(1)) }) })
+	t.Run("follower", func(t *testing.T) { withLongBacklog(t, nil, func(c *cluster) { waits(c, c.node(3)) }) })
+	t.Run("gateway", func(t *testing.T) { gateway(t, func(c *cluster, _ *process) { waits(c, c.at(6)) }) })
+}
+
+func TestEarlierLockIsRenewedWhileAnotherShardLags(t *testing.T) {
+	withLongBacklog(t, fourShards, func(c *cluster) {
+		p := c.node(1)
+		locks := lock.New(lock.Config{Store: routed{p.router}, Node: routed{p.router}, Patience: time.Second, Now: time.Now})
+		defer locks.Close()
+		resume := c.stopApplyOf(shardB, 1, 2, 3)
+		defer resume()
+		both := meanwhile(func() ([]*lock.Grant, error) {
+			return locks.AcquireAll(c.ctx, []string{"a/lock", "b/lock"}, &lock.Request{Client: "c", TTL: 2 * time.Second, Wait: time.Minute})
+		})
+		time.Sleep(3 * time.Second)
+		blocks(c.tb, "the acquire", both)
+		resume()
+		must(c.tb, both)
+	})
 }
 
 // A follower applies and acknowledges a revocation before the leader applies it.
