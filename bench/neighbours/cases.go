@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -41,6 +42,8 @@ var neighbours = map[string]neighbour{
 	"lists":        {size: 128, prepare: fill(4000, 10000), call: (*load).list},
 	"list-txn":     {size: 1, prepare: fill(4000, 10000), call: (*load).listInTxn, once: true},
 	"puts":         {size: 8000, call: (*load).put},
+	"large-puts":   {size: 1000, call: (*load).putLarge, once: true},
+	"large-delete": {size: 1000, prepare: (*load).watchFilled, call: (*load).seeDeletion, once: true},
 	"connections":  {size: 2500, call: (*load).idle, once: true},
 }
 
@@ -174,6 +177,46 @@ func (l *load) listInTxn(ctx context.Context, i int) error {
 func (l *load) put(ctx context.Context, i int) error {
 	_, err := pb.NewKVClient(l.conn(i)).Put(ctx, putOp(fmt.Sprint("n/", i), 256).GetRequestPut())
 	return err
+}
+
+// largeValue is shared, so that the neighbour's memory does not matter.
+var largeValue = make([]byte, 1<<20)
+
+func (l *load) putLarge(ctx context.Context, i int) error {
+	_, err := pb.NewKVClient(l.conn(i)).Put(ctx, &pb.PutRequest{Key: fmt.Append(nil, "n/", i%16), Value: largeValue})
+	return err
+}
+
+// watchFilled writes 20,000 keys, and gives each goroutine a stream that watches them with their previous values.
+func (l *load) watchFilled(ctx context.Context) error {
+	if err := fill(20000, 64)(l, ctx); err != nil {
+		return err
+	}
+	create := &pb.WatchCreateRequest{Key: filled().Key, RangeEnd: filled().RangeEnd, PrevKv: true}
+	for i := range l.size {
+		stream, err := pb.NewWatchClient(l.conn(i)).Watch(ctx)
+		if err == nil {
+			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+		}
+		if err == nil {
+			_, err = stream.Recv()
+		}
+		if err != nil {
+			return err
+		}
+		l.watches = append(l.watches, stream)
+	}
+	return nil
+}
+
+// seeDeletion receives the deletion of all keys, which goroutine 0 sends. It does not decode the events.
+func (l *load) seeDeletion(ctx context.Context, i int) error {
+	if i == 0 {
+		if _, err := pb.NewKVClient(l.conn(i)).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: filled().Key, RangeEnd: filled().RangeEnd}); err != nil {
+			return err
+		}
+	}
+	return l.watches[i].RecvMsg(new(emptypb.Empty))
 }
 
 // idle holds a silent connection to the first node. Goroutine 0 instead checks that a new client is served.

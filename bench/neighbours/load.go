@@ -23,9 +23,10 @@ type load struct {
 	endpoints []string
 	conns     []*grpc.ClientConn
 	size      int
-	// ids and token are the leases and the auth token from the neighbour's prepare.
-	ids   []int64
-	token string
+	// ids, token and watches are the leases, the auth token and the streams from the neighbour's prepare.
+	ids     []int64
+	token   string
+	watches []pb.Watch_WatchClient
 
 	mu       sync.Mutex
 	outcomes map[string]int

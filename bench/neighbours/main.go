@@ -29,8 +29,9 @@ type options struct {
 	nodes          []int
 	duration       time.Duration
 	// percent scales the size of each neighbour.
-	percent  int
-	sessions int
+	percent   int
+	sessions  int
+	memoryMiB int64
 	// endpoints is set in the neighbour's process.
 	endpoints string
 }
@@ -47,6 +48,7 @@ func parse(args []string, out io.Writer) (o options, _ error) {
 	f.DurationVar(&o.duration, "for", 10*time.Second, "how long each neighbour runs")
 	f.IntVar(&o.percent, "percent", 100, "size of the neighbours, to measure how their cost grows")
 	f.IntVar(&o.sessions, "sessions", 20, "sessions of the victim; 0 measures the cost of the neighbour alone")
+	f.Int64Var(&o.memoryMiB, "memory", 1024, "memory limit of each node in `MiB`")
 	f.StringVar(&o.endpoints, "endpoints", "", "run only the neighbour, against these `addresses` of an empty cluster")
 	if err := f.Parse(args); err != nil {
 		return o, err

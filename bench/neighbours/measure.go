@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// launcher starts a server with 2,048 files and the memory limits that Latchkey derives from a 1 GiB container.
-	launcher = "#!/bin/sh\nulimit -n 2048\nGOMEMLIMIT=819MiB LATCHKEY_MEMORY_LIMIT_BYTES=1073741824 exec '%s' \"$@\"\n"
+	// launcher starts a server with 2,048 files and the memory limits that Latchkey derives from a container's.
+	launcher = "#!/bin/sh\nulimit -n 2048\nGOMEMLIMIT=%dMiB LATCHKEY_MEMORY_LIMIT_BYTES=%d exec '%s' \"$@\"\n"
 	// fatalMiB is the memory at which a run is cut short, to protect the machine.
 	fatalMiB = 3072
 )
@@ -37,7 +37,7 @@ func (s server) measure(ctx context.Context, name string, o options) (result str
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	layout := faults.Options{Binary: filepath.Join(dir, "launch"), Nodes: s.nodes, Dir: dir}
-	script := fmt.Appendf(nil, launcher, strings.ReplaceAll(s.binary, "'", `'\''`))
+	script := fmt.Appendf(nil, launcher, o.memoryMiB*4/5, o.memoryMiB<<20, strings.ReplaceAll(s.binary, "'", `'\''`))
 	if err := os.WriteFile(layout.Binary, script, 0o700); err != nil { //nolint:gosec // it must be executable
 		return "", err
 	}
