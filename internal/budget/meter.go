@@ -48,8 +48,7 @@ type Meter struct {
 func (s *Set) Meter(copies int64) Meter {
 	m := Meter{small: s.SmallResponses, large: s.Responses, cpu: s.CPU, copies: copies, most: math.MaxInt32, allowed: math.MaxInt64}
 	if s.Responses != nil {
-		// A response that has the budget to itself may exceed it, by default up to the heap's 80% of the memory limit.
-		m.most = min(m.most, 16*s.Limits.Responses/5/copies)
+		m.most = min(m.most, s.largest/copies)
 	}
 	return m
 }

@@ -11,6 +11,9 @@ import (
 const (
 	// defaultMemory stands in for an unknown memory limit.
 	defaultMemory = 4 << 30
+	// memoryPerCore is the most memory per core from which the budgets for work in flight follow. All admitted work
+	// competes for the cores, so further memory would only make every call wait longer.
+	memoryPerCore = 512 << 20
 	// memoryPerCall is the part of the memory limit that allows one call in flight.
 	memoryPerCall = 128 << 10
 	// memoryPerWatcher is the part that allows one watch.
@@ -33,6 +36,8 @@ type Limits struct {
 	Memory int64
 	// Files is the limit of open files.
 	Files int64
+	// Cores is the number of threads that run Go code at once.
+	Cores int64
 	// Requests, Responses and Events are in bytes.
 	Requests, Responses, Events int64
 	// CPU is the number of CPU-heavy tasks that run at once.
@@ -54,16 +59,18 @@ type Limits struct {
 func (l Limits) withDefaults() Limits {
 	l.Memory = max(cmp.Or(l.Memory, defaultMemory), minMemory)
 	l.Files = cmp.Or(l.Files, math.MaxInt32)
-	l.Requests = cmp.Or(l.Requests, l.Memory/32)
-	l.Responses = cmp.Or(l.Responses, l.Memory/4)
-	l.Events = cmp.Or(l.Events, l.Memory/8)
-	l.CPU = cmp.Or(l.CPU, max(1, int64(runtime.GOMAXPROCS(0))*3/4))
-	l.Calls = cmp.Or(l.Calls, l.Memory/memoryPerCall)
+	l.Cores = cmp.Or(l.Cores, int64(runtime.GOMAXPROCS(0)))
+	working := min(l.Memory, max(l.Cores, 2)*memoryPerCore)
+	l.Requests = cmp.Or(l.Requests, working/32)
+	l.Responses = cmp.Or(l.Responses, working/4)
+	l.Events = cmp.Or(l.Events, working/8)
+	l.CPU = cmp.Or(l.CPU, max(1, l.Cores*3/4))
+	l.Calls = cmp.Or(l.Calls, working/memoryPerCall)
 	l.Watchers = cmp.Or(l.Watchers, l.Memory/memoryPerWatcher)
 	l.Streams = cmp.Or(l.Streams, l.Memory/memoryPerStream)
 	l.Connections = cmp.Or(l.Connections, min(l.Files-min(l.Files/4, reservedFiles), l.Memory/memoryPerStream))
 	l.Writes = cmp.Or(l.Writes, defaultWrites)
-	l.Keepalives = cmp.Or(l.Keepalives, keepalivesPerCore*int64(runtime.GOMAXPROCS(0)))
+	l.Keepalives = cmp.Or(l.Keepalives, keepalivesPerCore*l.Cores)
 	return l
 }
 
@@ -84,14 +91,19 @@ type Set struct {
 	Writes     *Sharded
 	Keepalives *Keepalives
 
+	// largest is the memory of the largest response. It does not depend on the cores.
+	largest int64
+
 	mu      sync.Mutex
 	sources []func() Usage
 }
 
 // NewSet returns the budgets of a node.
-func NewSet(l Limits) *Set {
-	l = l.withDefaults()
+func NewSet(given Limits) *Set {
+	l := given.withDefaults()
 	s, queue := &Set{Limits: l}, int(l.Memory/memoryPerCall)
+	// A response that has the budget to itself may exceed it, by default up to the heap's 80% of the memory limit.
+	s.largest = 16 * cmp.Or(given.Responses, l.Memory/4) / 5
 	// A queued request already has up to 64 KiB in memory, so that queue is shorter.
 	s.Requests = s.Add(Config{Name: "requests", Limit: l.Requests, Queue: queue / 4})
 	s.Responses = s.Add(Config{Name: "responses", Limit: l.Responses, Queue: queue})
@@ -107,7 +119,8 @@ func NewSet(l Limits) *Set {
 	// These are held for an unknown time, so waiting for them would be pointless.
 	s.Streams = s.Add(Config{Name: "streams", Limit: l.Streams, Urgent: max(1, l.Streams/2)})
 	s.Waiters = s.Add(Config{Name: "lock_waiters", Limit: l.Streams})
-	s.Leaderless = s.Add(Config{Name: "leaderless_calls", Limit: l.Calls, Urgent: max(1, l.Calls/4)})
+	leaderless := cmp.Or(given.Calls, l.Memory/memoryPerCall)
+	s.Leaderless = s.Add(Config{Name: "leaderless_calls", Limit: leaderless, Urgent: max(1, leaderless/4)})
 	s.Writes = &Sharded{config: Config{Name: "writes", Limit: l.Writes, Urgent: l.Writes, Queue: 4 * queue}}
 	s.Keepalives = NewKeepalives(int(l.Keepalives))
 	s.Report(s.Writes.Usage)
