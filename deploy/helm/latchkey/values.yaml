@@ -57,8 +57,11 @@ storage:
   # If empty, the default storage class.
   className: ""
 
+# A node's budgets follow from the memory limit and the cores. Keys and leases are in memory too, so raise the limit for
+# millions of them. The chart omits a limit of 4Gi if the request is higher.
 resources:
   requests: {cpu: 250m, memory: 512Mi}
+  limits: {memory: 4Gi}
 
 # "required" puts each pod on its own machine. "preferred" also fits a smaller Kubernetes cluster.
 antiAffinity: required

@@ -63,6 +63,18 @@ app.kubernetes.io/name: latchkey-helper
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
+{{/* Kubernetes rejects a request above the limit, so the default limit yields to a higher request. */}}
+{{- define "latchkey.resources" -}}
+{{- $resources := deepCopy (.Values.resources | default dict) -}}
+{{- $request := toString (($resources.requests).memory | default 0) -}}
+{{- $unit := regexFind "[A-Za-z]*$" $request -}}
+{{- $scale := get (dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776) $unit -}}
+{{- if and (eq (toString ($resources.limits).memory) "4Gi") (gt (mulf (trimSuffix $unit $request) $scale) 4294967296.0) -}}
+{{- $_ := unset $resources.limits "memory" -}}
+{{- end -}}
+{{ toJson $resources }}
+{{- end -}}
+
 {{- define "latchkey.helperResources" -}}
 {{ (.Values.helpers).resources | default (dict "requests" (dict "cpu" "10m" "memory" "64Mi")) | toJson }}
 {{- end -}}

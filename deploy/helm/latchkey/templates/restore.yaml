@@ -33,7 +33,7 @@ spec:
       containers:
         - name: restore
           {{- include "latchkey.container" $ | nindent 10 }}
-          resources: {{- toYaml $.Values.resources | nindent 12 }}
+          resources: {{ include "latchkey.resources" $ }}
           args:
             - snapshot
             - restore

@@ -46,7 +46,7 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             - name: NODE_NAME
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{ include "latchkey.resources" . }}
           volumeMounts:
             - {name: account, mountPath: /etc/latchkey/account, readOnly: true}
             - {name: zone, mountPath: /etc/latchkey/zone}
@@ -135,7 +135,7 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{ include "latchkey.resources" . }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/latchkey}
             {{- if .Values.tls.secret }}
