@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"google.golang.org/protobuf/proto"
+
 	watchfeed "github.com/latchkey-db/latchkey/internal/feed"
 	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/internal/keys"
@@ -79,7 +81,7 @@ func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.
 	err = raft.ErrNotLeader
 	if at.d.AwaitBegun(ctx) == nil {
 		if l, ok := at.d.calls.Leader(); ok {
-			err = fn(ctx, heldLeader{reserving(l, at.d), at})
+			err = fn(ctx, heldLeader{l, at})
 		}
 	}
 	return at.status(), err
@@ -89,6 +91,11 @@ func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.
 type heldLeader struct {
 	Leader
 	at held
+}
+
+// Write bounds the write's work and reserves its response on the holder's replica.
+func (l heldLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+	return reserving(l.Leader, l.at.d).Write(ctx, g, kind, request)
 }
 
 // Confirm returns when the replica has every acknowledged write.
