@@ -48,7 +48,7 @@ type Meter struct {
 func (s *Set) Meter(copies int64) Meter {
 	m := Meter{small: s.SmallResponses, large: s.Responses, cpu: s.CPU, copies: copies, most: math.MaxInt32, allowed: math.MaxInt64}
 	if s.Responses != nil {
-		m.most = min(m.most, s.largest/copies)
+		m.most = min(m.most, s.Limits.LargestResponse/copies)
 	}
 	return m
 }

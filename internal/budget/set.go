@@ -40,6 +40,8 @@ type Limits struct {
 	Cores int64
 	// Requests, Responses and Events are in bytes.
 	Requests, Responses, Events int64
+	// LargestResponse is the memory that one response may take, in bytes. It does not depend on the cores.
+	LargestResponse int64
 	// CPU is the number of CPU-heavy tasks that run at once.
 	CPU int64
 	// Calls is the number of calls in flight.
@@ -62,6 +64,8 @@ func (l Limits) withDefaults() Limits {
 	l.Cores = cmp.Or(l.Cores, int64(runtime.GOMAXPROCS(0)))
 	working := min(l.Memory, max(l.Cores, 2)*memoryPerCore)
 	l.Requests = cmp.Or(l.Requests, working/32)
+	// A response that has the budget to itself may exceed it, by default up to the heap's 80% of the memory limit.
+	l.LargestResponse = cmp.Or(l.LargestResponse, 16*cmp.Or(l.Responses, l.Memory/4)/5)
 	l.Responses = cmp.Or(l.Responses, working/4)
 	l.Events = cmp.Or(l.Events, working/8)
 	l.CPU = cmp.Or(l.CPU, max(1, l.Cores*3/4))
@@ -91,9 +95,6 @@ type Set struct {
 	Writes     *Sharded
 	Keepalives *Keepalives
 
-	// largest is the memory of the largest response. It does not depend on the cores.
-	largest int64
-
 	mu      sync.Mutex
 	sources []func() Usage
 }
@@ -102,8 +103,6 @@ type Set struct {
 func NewSet(given Limits) *Set {
 	l := given.withDefaults()
 	s, queue := &Set{Limits: l}, int(l.Memory/memoryPerCall)
-	// A response that has the budget to itself may exceed it, by default up to the heap's 80% of the memory limit.
-	s.largest = 16 * cmp.Or(given.Responses, l.Memory/4) / 5
 	// A queued request already has up to 64 KiB in memory, so that queue is shorter.
 	s.Requests = s.Add(Config{Name: "requests", Limit: l.Requests, Queue: queue / 4})
 	s.Responses = s.Add(Config{Name: "responses", Limit: l.Responses, Queue: queue})

@@ -46,7 +46,7 @@ func listsAndPut(dir string, times int, key string) *pb.TxnRequest {
 func TestResponsesAreReservedBeforeAnythingChanges(t *testing.T) {
 	withLargeRanges(t, func(c *cluster, gate *process, kv pb.KVClient) {
 		budgets := gate.member.Budgets
-		budgets.Limits.Responses = 8 << 20
+		budgets.Limits.LargestResponse = 25 << 20
 		version := func(key string) int64 {
 			found, _ := gate.read(c.tb, "a", "c")
 			return found[key].GetVersion()
