@@ -44,6 +44,7 @@ func TestToStatus(t *testing.T) {
 		{raft.ErrStopped, codes.Unavailable, "etcdserver: server stopped"},
 		{budget.ErrExhausted, codes.Unknown, "etcdserver: too many requests"},
 		{budget.ErrTooLarge, codes.InvalidArgument, text(errResponseTooLarge)},
+		{budget.ErrTooMuchWork, codes.InvalidArgument, text(errTooMuchWork)},
 		{raft.ErrTooManyRequests, codes.Unknown, "etcdserver: too many requests"},
 		{raft.ErrRequestTooLarge, codes.InvalidArgument, "etcdserver: request is too large"},
 
