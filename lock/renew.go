@@ -78,7 +78,7 @@ func (s *Service) renewUnchanged(ctx context.Context, name, client string, token
 	return renewalResult(e, l, ttl, err)
 }
 
-var errUndecided = errors.New("lock: only an ordinary read can decide")
+var errUndecided = errors.New("only an ordinary read can decide")
 
 // renewInScope is renewEntry with a read that waits only for commands on the entry and its lease. It returns
 // errUndecided unless the entry still exists with the same lease.
