@@ -74,7 +74,8 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 			return users, id, nil
 		}
 		id, ok := g.tokens.Identify(token, users.Revision)
-		if !ok && isOfLaterLogin(token, users) {
+		// The login may have been at a node that is ahead of this one.
+		if id.Revision > users.Revision || isOfLaterLogin(token, users) {
 			if users, err = g.users.ConfirmUsers(ctx); err != nil || !users.Enabled {
 				return users, auth.Identity{}, err
 			}

@@ -134,9 +134,8 @@ type run struct {
 	out records
 	// next is the state so far, nil while nothing has changed.
 	next *State
-	// tokens are what sessions will hear, in order, and ends those of them that void
-	// tokens.
-	tokens, ends []func(auth.Sessions)
+	// tokens has the changes to sessions, in log order.
+	tokens []func(auth.Sessions)
 }
 
 func (r *run) current() *State {
@@ -328,17 +327,12 @@ func (r *run) users(p *pb.InternalRaftRequest) error {
 		}
 	}
 	if effect.Ended != "" {
-		r.end(func(s auth.Sessions) { s.End(effect.Ended) })
+		r.tokens = append(r.tokens, func(s auth.Sessions) { s.End(effect.Ended) })
 	}
 	if effect.EndAll {
-		r.end(auth.Sessions.EndAll)
+		r.tokens = append(r.tokens, auth.Sessions.EndAll)
 	}
 	return nil
-}
-
-// end notes that tokens are void.
-func (r *run) end(tell func(auth.Sessions)) {
-	r.ends, r.tokens = append(r.ends, tell), append(r.tokens, tell)
 }
 
 // loginCommand applies a command of kindLogin.
@@ -369,22 +363,15 @@ func (r *run) Begin() error { return nil }
 // Finish does nothing: every change is in the batch already.
 func (r *run) Finish() error { return r.out.err }
 
-// Publish tells of the tokens that end, shows the new state, and tells of the others: by
-// no token that the state voids is anybody let in under it, and none is known to whom it
-// belongs before its user is. A token that began and ended in the run ends again.
+// Publish updates the sessions before it shows the new state. So a state never admits a token that it has revoked,
+// and never includes a login whose token is unknown.
 func (r *run) Publish() {
-	r.tell(r.ends)
+	if r.m.sessions != nil {
+		for _, change := range r.tokens {
+			change(r.m.sessions)
+		}
+	}
 	if r.next != nil {
 		r.m.show(r.next)
-	}
-	r.tell(r.tokens)
-}
-
-func (r *run) tell(of []func(auth.Sessions)) {
-	if r.m.sessions == nil {
-		return
-	}
-	for _, tell := range of {
-		tell(r.m.sessions)
 	}
 }

@@ -147,8 +147,7 @@ func TestSessionsHearOfTokens(t *testing.T) {
 		&pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "u"}},
 		&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}},
 	)
-	// What ends is told before the state is shown and behind it.
-	want := []string{"begin abc.1 u", "end u", "end u", "begin abc.2 u", "end u", "end u", "end all", "end all"}
+	want := []string{"begin abc.1 u", "end u", "begin abc.2 u", "end u", "end all"}
 	if diff := cmp.Diff(want, h.words); diff != "" {
 		t.Errorf("heard (-want +got):\n%s", diff)
 	}
@@ -232,5 +231,35 @@ func TestMalformedChangeOfUsers(t *testing.T) {
 		if failed == nil || !strings.Contains(failed.Error(), "decode") {
 			t.Errorf("kind %d: %v", k, failed)
 		}
+	}
+}
+
+// loginCounter is sessions that note how many logins the state shows when a token begins.
+type loginCounter struct {
+	auth.Sessions
+
+	m     *Machine
+	shown uint64
+}
+
+func (c *loginCounter) Begin(string, string) { c.shown = c.m.State().Auth.Logins }
+
+// A gateway rejects an unknown token without a read barrier if its state includes that login.
+func TestTokenBeginsBeforeItsLoginIsSeen(t *testing.T) {
+	s := newSystem(t)
+	s.mustChange(
+		&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root"}},
+		&pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
+		&pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}},
+	)
+	c := &loginCounter{m: s.m}
+	s.m.follow(c)
+	for range 2 {
+		if _, err := s.login("root", "abc"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if c.shown != 1 {
+		t.Errorf("the second token began when the state showed %d logins, want 1", c.shown)
 	}
 }
