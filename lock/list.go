@@ -22,8 +22,11 @@ import (
 const (
 	// MaxListed is the most locks that one call lists.
 	MaxListed = 1000
-	// listChunk is how many keys are read at a time.
-	listChunk = 5000
+	// A scan reads up to firstChunk keys at first, and then up to listChunk keys or about chunkBytes at a time.
+	// No budget covers a chunk once it has been read.
+	firstChunk = 256
+	listChunk  = 5000
+	chunkBytes = 1 << 20
 	// A page ends early after maxPageBytes, half of gRPC's default message limit. A holder counts
 	// holderBytes plus its strings.
 	maxPageBytes = 2 << 20
@@ -167,10 +170,10 @@ func (l *listing) ranked(ctx context.Context, r *ListRequest) (*Page, error) {
 }
 
 // scan passes entries to visit in key order, each with the directory of its key, until visit returns false.
-// It returns the last key that it has passed, or "" if it has reached the end. Its first read has want keys.
+// It returns the last key that it has passed, or "" if it has reached the end. It expects to need want keys.
 func (l *listing) scan(ctx context.Context, want int, visit func(dir string, kv *mvccpb.KeyValue) bool) (last string, err error) {
 	r := under(l.prefix)
-	r.Key, r.Limit = []byte(max(l.prefix, l.from, "\x00")), int64(min(want, listChunk))
+	r.Key, r.Limit = []byte(max(l.prefix, l.from, "\x00")), int64(min(want, firstChunk))
 	if len(r.RangeEnd) == 0 {
 		r.RangeEnd = []byte{0}
 	}
@@ -193,7 +196,8 @@ func (l *listing) scan(ctx context.Context, want int, visit func(dir string, kv 
 		if !l.memory.cover(ctx, l.keptBytes()) {
 			return "", budget.ErrExhausted
 		}
-		r.Key, r.Revision, r.Limit = keys.Next(resp.Kvs[len(resp.Kvs)-1].Key), l.rev, min(2*r.Limit, listChunk)
+		fitting := 1 + int64(len(resp.Kvs))*chunkBytes/int64(proto.Size(resp))
+		r.Key, r.Revision, r.Limit = keys.Next(resp.Kvs[len(resp.Kvs)-1].Key), l.rev, min(2*r.Limit, listChunk, fitting)
 	}
 }
 

@@ -3,10 +3,13 @@ package lock
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
@@ -123,5 +126,34 @@ func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
 		check(e.t, err)
 		check(e.t, e.ForceRelease(urgent, "l", held.Token, ""))
 		e.granted(waiter)
+	})
+}
+
+// measuredEntries notes the size of the largest read of a list.
+type measuredEntries struct {
+	lockcmd.Store
+
+	largest int
+}
+
+func (m *measuredEntries) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	resp, err := m.Store.RangeEntries(ctx, r)
+	m.largest = max(m.largest, proto.Size(resp))
+	return resp, err
+}
+
+func TestListReadsLargeEntriesInSmallChunks(t *testing.T) {
+	run(t, whole, func(e *env) {
+		const locks = 900
+		for i := range locks {
+			e.take(&Request{Name: fmt.Sprint("n", i), TTL: time.Hour, Metadata: strings.Repeat("m", 4000)})
+		}
+		reads := &measuredEntries{Store: e.commands}
+		e.commands = reads
+		page, err := e.List(e.ctx(), &ListRequest{Prefix: "n", Holder: "m", Cursor: fmt.Sprint(locks - 1)})
+		check(e.t, err)
+		if len(page.Locks) != 1 || reads.largest > 3<<19 {
+			e.t.Errorf("%d locks on the last page, after a read of %d bytes", len(page.Locks), reads.largest)
+		}
 	})
 }
