@@ -92,6 +92,6 @@ func newestIn(ctx context.Context, in store.Store, at backup.Location) (name str
 	case 1:
 		return name, nil
 	}
-	return "", fmt.Errorf("%s holds backups of %d clusters; compare their newest with latchkey snapshot status, and pass one:\n  %s",
-		at, len(choices), strings.Join(choices, "\n  "))
+	return "", fmt.Errorf("%s holds backups of %d clusters; compare their newest with latchkey snapshot status, and pass one: %s",
+		at, len(choices), strings.Join(choices, " or "))
 }
