@@ -117,7 +117,8 @@ type decision struct {
 }
 
 // anotherToken says that a node does not know the cluster's secret.
-const anotherToken = "it was started with a different --initial-cluster-token, or restored from a different backup or with different flags"
+const anotherToken = "it was started with a different --initial-cluster-token, or the two nodes were not both restored " +
+	"from the same backup with the same flags"
 
 // wrongNode says that a node was reached instead of another.
 func wrongNode(want, found uint64) string {
