@@ -36,6 +36,8 @@ type contender struct {
 	mod int64
 	// removable is set if no other call can have returned a grant while the key has that mod revision.
 	removable bool
+	// waited is set once the call's turn has come after a wait.
+	waited bool
 
 	// kv is the entry as last seen. first is set if it was the head of the queue by then, and behind if the last
 	// transaction saw another key ahead. A transaction cannot read a divided queue.
@@ -145,8 +147,9 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 		head = append(head, rangeOp(r))
 	}
 	compare := unchanged(key, c.kv)
-	if c.attempt != "" {
-		compare = []*pb.Compare{modified(key, c.kv.ModRevision)} // like any change to an entry of the lock API, this passes quotas
+	if c.attempt != "" || c.waited {
+		// This passes tenant quotas, like any change to an entry of the lock API. They have admitted a waiter already.
+		compare = []*pb.Compare{modified(key, c.kv.ModRevision)}
 	}
 	resp, err := c.s.store.Txn(ctx, &pb.TxnRequest{
 		Compare: compare,
@@ -223,7 +226,7 @@ func (c *contender) await(ctx context.Context) error {
 	}
 	// The read covers the entry's shard alone, whose revision may be below that of a release in another.
 	header.Revision = max(header.Revision, t.rev)
-	c.kv, c.first, c.header = kv, true, header
+	c.kv, c.first, c.waited, c.header = kv, true, true, header
 	return nil
 }
 
