@@ -71,6 +71,15 @@ func TestHelmClusterState(t *testing.T) {
 	}
 }
 
+func TestHelmAllowsAnEmptyClusterOnlyOnRequest(t *testing.T) {
+	for values, want := range map[string]bool{"replicas=3": false, "allowEmptyCluster=true": true} {
+		args := template(t, values)[setKey].Spec.Template.Spec.Containers[0].Args
+		if slices.Contains(args, "--allow-empty-cluster") != want {
+			t.Errorf("%s: arguments %q", values, args)
+		}
+	}
+}
+
 // With --reuse-values, Helm omits the defaults of values that the previous chart lacked.
 func TestHelmWithReleasedValues(t *testing.T) {
 	const absent = "auth=null,backup=null,restoreFrom=null,deadMembers=null,holdClusterVersion=null,zoneSpread=null,zoneFrom=null,helpers=null"
