@@ -13,6 +13,8 @@ func (c *Client) awaitDeleted(ctx context.Context, key string, p place) bool {
 	m := &monitor{request: request{c: c}, key: key, place: p}
 	defer m.cancel()
 	for failures := 0; ctx.Err() == nil && !m.reported(); {
+		// A stream may have been silent for seconds before it fails, so the first poll after that is due at once.
+		overdue := m.call != nil && failures == 0
 		switch m.start(ctx); {
 		case m.call != nil && m.call.Waiting():
 			failures = 0
@@ -20,7 +22,7 @@ func (c *Client) awaitDeleted(ctx context.Context, key string, p place) bool {
 		case ctx.Err() != nil, m.reported():
 		case !c.wrapped() && !c.mayFallBack(ctx):
 			_ = sleep(ctx, pollInterval) // the loop checks the context
-		case m.poll(ctx, failures):
+		case m.poll(ctx, failures, overdue):
 			return true
 		default:
 			failures++
@@ -60,8 +62,9 @@ func (m *monitor) reported() bool {
 	return err == nil
 }
 
-// poll returns true if it finds the entry deleted, and false when a lock stream may take over or ctx ends.
-func (m *monitor) poll(ctx context.Context, failures int) bool {
+// poll returns true if it finds the entry deleted, and false when a lock stream may take over or ctx ends. If overdue
+// is set, it does not wait before its first read.
+func (m *monitor) poll(ctx context.Context, failures int, overdue bool) bool {
 	call := m.call
 	polling, stop := m.c.untilRejoin(ctx, failures, func() bool {
 		if call != nil && call.Live() {
@@ -72,7 +75,7 @@ func (m *monitor) poll(ctx context.Context, failures int) bool {
 	defer stop()
 	var deleted atomic.Bool
 	m.c.onDelete(polling, m.key, m.rev, func() { deleted.Store(true); stop() })
-	for m.c.awaitPoll(polling) == nil {
+	for ; overdue || m.c.awaitPoll(polling) == nil; overdue = false {
 		if kv, err := m.c.get(polling, m.key); err == nil {
 			if kv.GetCreateRevision() != m.token {
 				return true
