@@ -79,6 +79,9 @@ func TestWorkOfAWriteIsBounded(t *testing.T) {
 		if _, _, err := v.EstimateWrite(t.Context(), txn(20), math.MaxInt64); err != nil {
 			t.Errorf("%s, 20 times: %v", name, err)
 		}
+		if testing.Short() && name != "comparisons of values" {
+			continue // millions of visits are slow under the race detector
+		}
 		if _, _, err := v.EstimateWrite(t.Context(), txn(2100), math.MaxInt64); !errors.Is(err, budget.ErrTooMuchWork) {
 			t.Errorf("%s, 2,100 times: %v", name, err)
 		}
