@@ -3,7 +3,6 @@
 package server
 
 import (
-	"fmt"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -29,14 +28,7 @@ func TestAWaitingLockIsGrantedOverTheWriteRate(t *testing.T) {
 		<-writes
 	}
 
-	a.want(200, "", setQuotaPath, `{"prefix":"r/","max_writes_per_second":1}`)
-	var puts []clientv3.Op
-	for i := range 99 {
-		puts = append(puts, clientv3.OpPut(fmt.Sprint("r/", i), ""))
-	}
-	_, err = a.C.Txn(ctx).Then(puts...).Commit()
-	harness.Must(t, 0, err)
-
+	exceedWriteRate(t, a)
 	_, err = locks.Unlock(ctx, &v3lockpb.UnlockRequest{Key: held.Key})
 	harness.Must(t, 0, err)
 	for range cap(results) {

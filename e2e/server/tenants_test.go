@@ -80,13 +80,7 @@ func TestATenantOverItsQuotaKeepsItsLocks(t *testing.T) {
 		a.want(200, "", locks+"release", held+`,"request_id":"1"}`)
 	}
 
-	a.want(200, "", setQuotaPath, `{"prefix":"r/","max_writes_per_second":1}`)
-	var puts []clientv3.Op
-	for i := range 99 {
-		puts = append(puts, clientv3.OpPut(fmt.Sprint("r/", i), ""))
-	}
-	_, err := a.C.Txn(a.Bound()).Then(puts...).Commit()
-	harness.Must(t, 0, err)
+	exceedWriteRate(t, a)
 	for path, body := range map[string]string{locks + "acquire": acquire("r/lock", "1"), "/v3/kv/put": `{"key":"ci8x"}`} {
 		resp, err := http.Post("http://"+a.Addr+path, "application/json", strings.NewReader(body))
 		harness.Must(t, resp, err).Body.Close()
@@ -95,6 +89,18 @@ func TestATenantOverItsQuotaKeepsItsLocks(t *testing.T) {
 		}
 	}
 	a.DeletePrefix("r/")
+}
+
+// exceedWriteRate limits "r/" to one write per second, and uses up more than a minute of that.
+func exceedWriteRate(t *testing.T, a shardAdmin) {
+	t.Helper()
+	a.want(200, "", setQuotaPath, `{"prefix":"r/","max_writes_per_second":1}`)
+	var puts []clientv3.Op
+	for i := range 99 {
+		puts = append(puts, clientv3.OpPut(fmt.Sprint("r/", i), ""))
+	}
+	_, err := a.C.Txn(a.Bound()).Then(puts...).Commit()
+	harness.Must(t, 0, err)
 }
 
 func TestALockSetMayExceedTheWriteRate(t *testing.T) {
