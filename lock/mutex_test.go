@@ -339,3 +339,23 @@ func TestWaitersOutliveAReadTimeout(t *testing.T) {
 		e.wantHeld(second)
 	})
 }
+
+func TestUnlockAndResignEndTheHoldsOfTheLockAPI(t *testing.T) {
+	runBoth(t, func(e *env) {
+		s, err := e.OpenSession(e.ctx(), time.Hour)
+		check(e.t, err)
+		for _, resign := range []bool{false, true} {
+			g := e.take(&Request{Name: "l", Client: "a", Session: s.ID})
+			held, err := e.Lock(e.ctx(), []byte("l"), s.ID)
+			check(e.t, err)
+			e.holds(g, true)
+			if resign {
+				_, err = e.Resign(e.ctx(), held.Place)
+			} else {
+				_, err = e.Unlock(e.ctx(), []byte(held.Key))
+			}
+			check(e.t, err)
+			e.holds(g, false)
+		}
+	})
+}
