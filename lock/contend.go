@@ -148,7 +148,7 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 	}
 	compare := unchanged(key, c.kv)
 	if c.attempt != "" || c.waited {
-		// This passes tenant quotas, like any change to an entry of the lock API. They have admitted a waiter already.
+		// This form is exempt from tenant quotas, like any change to an entry of the lock API. A waiter passed them on arrival.
 		compare = []*pb.Compare{modified(key, c.kv.ModRevision)}
 	}
 	resp, err := c.s.store.Txn(ctx, &pb.TxnRequest{
