@@ -14,12 +14,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/testenv"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 func TestCycleIsTwoCommandsOnOneShard(t *testing.T) {
-	for _, m := range []placement.Map{whole, placement.FirstMap([][]byte{{'g'}, {'n'}, {'t'}})} {
+	for _, m := range []shardmap.Map{whole, shardmap.FirstMap([][]byte{{'g'}, {'n'}, {'t'}})} {
 		run(t, m, func(e *env) {
 			for _, r := range []*Request{ask("a"), ask(""), delayed("a"), {Name: "l", Client: "a", TTL: time.Minute}} {
 				before := e.logs()

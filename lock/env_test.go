@@ -18,9 +18,9 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -72,12 +72,12 @@ type env struct {
 
 // whole is a map of one shard, split one where the queue of "l" is divided.
 var (
-	whole = placement.Map{{Start: []byte{}, Shard: 2}}
-	split = placement.FirstMap([][]byte{[]byte("l/4")})
+	whole = shardmap.Map{{Start: []byte{}, Shard: 2}}
+	split = shardmap.FirstMap([][]byte{[]byte("l/4")})
 )
 
 // run runs a test of a service over the shards of a map.
-func run(t *testing.T, m placement.Map, test func(*env)) {
+func run(t *testing.T, m shardmap.Map, test func(*env)) {
 	t.Helper()
 	runAtVersion(t, m, system.Version, test)
 }
@@ -91,7 +91,7 @@ func runUpgrading(t *testing.T, test func(*env)) {
 	})
 }
 
-func runAtVersion(t *testing.T, m placement.Map, version uint32, test func(*env)) {
+func runAtVersion(t *testing.T, m shardmap.Map, version uint32, test func(*env)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		applied := &commandCount{}
@@ -117,7 +117,7 @@ func runBoth(t *testing.T, test func(*env)) {
 	t.Run("a divided queue", func(t *testing.T) { run(t, split, test) })
 }
 
-func startRouter(t *testing.T, m placement.Map, version uint32, applied shard.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
+func startRouter(t *testing.T, m shardmap.Map, version uint32, applied shard.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	check(t, err)

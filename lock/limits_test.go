@@ -12,12 +12,12 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // apart has the lock "l" on one shard, and "z" on another, which these tests treat as dead.
-var apart = placement.FirstMap([][]byte{[]byte("m")})
+var apart = shardmap.FirstMap([][]byte{[]byte("m")})
 
 func TestWaitersPassThoseOfADeadShard(t *testing.T) {
 	run(t, apart, func(e *env) {

@@ -17,10 +17,10 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // anyLease knows every lease.
@@ -53,7 +53,7 @@ func newTwin(t *testing.T, seed uint64) *twin {
 	if err != nil {
 		t.Fatal(err)
 	}
-	three := placement.Map{
+	three := shardmap.Map{
 		{Start: []byte{}, Shard: 2}, {Start: keys.Position([]byte("c")), Shard: 3}, {Start: keys.Position([]byte("ee")), Shard: 4},
 	}
 	w := &twin{T: t, Rand: rand.New(rand.NewPCG(seed, 1)), s: newTestCluster(t, three, false), db: db, store: store}

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -23,7 +23,7 @@ func (silent) Newest(context.Context) (raft.Block, error) { return raft.Block{},
 
 // A read of one shard's keys is behind every write, and asks no oracle.
 func TestRangeInShard(t *testing.T) {
-	for name, m := range map[string]placement.Map{"one shard": one, "several": two} {
+	for name, m := range map[string]shardmap.Map{"one shard": one, "several": two} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newTestCluster(t, m, false)

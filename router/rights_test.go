@@ -13,8 +13,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/shardwait"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -25,7 +25,7 @@ type changing struct{ state atomic.Pointer[system.State] }
 func (c *changing) State() *system.State { return c.state.Load() }
 
 // set makes the users those that changes make of the ones before.
-func (c *changing) set(t *testing.T, m placement.Map, changes ...*pb.InternalRaftRequest) *auth.State {
+func (c *changing) set(t *testing.T, m shardmap.Map, changes ...*pb.InternalRaftRequest) *auth.State {
 	t.Helper()
 	users := auth.New()
 	if before := c.state.Load(); before != nil {

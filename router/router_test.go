@@ -25,10 +25,10 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -61,7 +61,7 @@ type testCluster struct {
 
 // newTestCluster starts the shards of the map. A shard that is to have no leader has a
 // second member that does not exist.
-func newTestCluster(t *testing.T, m placement.Map, leaderless bool) *testCluster {
+func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	if err != nil {
@@ -170,8 +170,8 @@ func (s *testCluster) close(t *testing.T) {
 }
 
 var (
-	one = placement.Map{{Start: []byte{}, Shard: 2}}
-	two = placement.Map{{Start: []byte{}, Shard: 2}, {Start: keys.Position([]byte("m")), Shard: 3}}
+	one = shardmap.Map{{Start: []byte{}, Shard: 2}}
+	two = shardmap.Map{{Start: []byte{}, Shard: 2}, {Start: keys.Position([]byte("m")), Shard: 3}}
 )
 
 func put(key string) *pb.PutRequest {

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/replicas"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -38,7 +38,7 @@ func (f *fixedShards) Layout() *replicas.Layout {
 type routing struct {
 	*Router
 	layout *replicas.Layout
-	pieces placement.Map
+	pieces shardmap.Map
 	// shards are all shards of the map, by ID. Whatever must cover the keyspace uses these.
 	shards map[uint64]dataShard
 	// local are those with a replica on this node, for questions about the node itself.
@@ -128,7 +128,7 @@ func (r *routing) lease(id int64) (dataShard, error) {
 	return r.only(r.pieces.Locate(at.Start, at.End))
 }
 
-func (r *routing) only(pieces []placement.Piece) (dataShard, error) {
+func (r *routing) only(pieces []shardmap.Piece) (dataShard, error) {
 	if len(pieces) == 0 {
 		return nil, errUnplaced
 	}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -96,7 +96,7 @@ func TestShownNumberAfterRestart(t *testing.T) {
 
 // A compaction at a revision leaves the hash of that revision, on one shard and on several.
 func TestHashAcrossCompaction(t *testing.T) {
-	for _, m := range []placement.Map{one, two} {
+	for _, m := range []shardmap.Map{one, two} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestCluster(t, m, false)
 			defer s.close(t)

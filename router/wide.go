@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // WideError is ErrSeveralShards of a write, with what lies apart.
@@ -64,7 +64,7 @@ func (r *routing) wide(a, b keys.Span) error {
 
 // firstSplit returns the first key that lies on another shard than those before, nil if
 // there is none.
-func firstSplit(pieces []placement.Piece) []byte {
+func firstSplit(pieces []shardmap.Piece) []byte {
 	for i, p := range pieces {
 		if p.Shard != pieces[0].Shard {
 			return keys.AtPosition(pieces[i].Start)

@@ -16,8 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/recovery"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 func recoverCommand(s Streams) *cobra.Command {
@@ -151,7 +151,7 @@ func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error
 	complete := len(found.Superseded) == 0 && len(found.Lost) == 0
 	for _, s := range found.Shards {
 		name, rev := fmt.Sprint(s.ID), fmt.Sprint(s.Revision)
-		if s.ID == placement.SystemShard {
+		if s.ID == shardmap.SystemShard {
 			name, rev = "system", "-"
 		}
 		p.row(name, s.Path, s.ReplicaID, s.Last.Term, s.Last.Index, s.Replayed, rev, fmt.Sprintf("%d of %d", s.Seen, s.Replicas))

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -93,7 +93,7 @@ func (s Service) dismissDead(ctx context.Context, id uint64) error {
 	return s.judged(ctx, (*system.State).AdmitsNodes, func(state *system.State) error {
 		_, promoted := s.Replica().Voters()
 		n, voters := state.Nodes[id], slices.DeleteFunc(state.Voters(), func(v system.NodeRecord) bool {
-			return promoted[state.ReplicaOf(placement.SystemShard, v.ID)] == ""
+			return promoted[state.ReplicaOf(shardmap.SystemShard, v.ID)] == ""
 		})
 		switch {
 		case !s.member.dead(n):

@@ -9,8 +9,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -194,7 +194,7 @@ func (s Service) shared(id uint64) []members.Group {
 	state := s.State()
 	return slices.DeleteFunc(s.member.groups(), func(g members.Group) bool {
 		replica := state.ReplicaOf(g.ShardID(), id)
-		return state.Partial() && g.ShardID() != placement.SystemShard && (replica == 0 || state.Leaves(g.ShardID(), replica))
+		return state.Partial() && g.ShardID() != shardmap.SystemShard && (replica == 0 || state.Leaves(g.ShardID(), replica))
 	})
 }
 
@@ -241,7 +241,7 @@ func (m *Member) driveMembers() *members.Driver {
 		Record: m.Cluster, Groups: m.groups, Applied: m.applied, Log: m.log,
 		Yield: m.spreader.Yield, Linger: m.c.Timeout,
 		Host: func(shardID, node uint64) string {
-			if shardID == placement.SystemShard {
+			if shardID == shardmap.SystemShard {
 				return HostID(systemHost, node)
 			}
 			return HostID(dataHost, node)

@@ -18,12 +18,12 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/relay"
 	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/internal/tenant"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -84,7 +84,7 @@ func New(c Config) (*Member, error) {
 	m := &Member{c: c, log: c.Log, Roster: newRoster(id, datadir.Member{ID: id.NodeID, Name: c.Name, PeerURLs: c.PeerURLs})}
 	m.Roster.zone = c.Zone
 	var err error
-	if m.Roster.system, err = system.Open(c.Storage.DB, raft.Prefix(placement.SystemShard, m.Roster.replica)); err != nil {
+	if m.Roster.system, err = system.Open(c.Storage.DB, raft.Prefix(shardmap.SystemShard, m.Roster.replica)); err != nil {
 		return nil, err
 	}
 	m.Budgets = budget.NewSet(c.Limits)

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -122,7 +122,7 @@ func (r *memberRules) mayOverlap(id uint64) error {
 			return fmt.Errorf("%w: %s is down and still leaving; %s", system.ErrLeaving, nameOf(m), remedy)
 		}
 	}
-	for _, shardID := range append([]uint64{placement.SystemShard}, slices.Sorted(maps.Keys(r.state.Shards))...) {
+	for _, shardID := range append([]uint64{shardmap.SystemShard}, slices.Sorted(maps.Keys(r.state.Shards))...) {
 		h := r.state.Shard(shardID)
 		voters, staying := 0, 0
 		for replica, node := range h.Replicas {

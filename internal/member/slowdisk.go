@@ -9,9 +9,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/periodic"
 	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // diskWatch measures the member's disk, and routes around it while it is slow. See docs/design/slow-disks.md.
@@ -61,7 +61,7 @@ func (w *diskWatch) round(ctx context.Context) {
 // raftReplicas returns the local replicas by shard ID, including that of the system shard.
 func (m *Member) raftReplicas() map[uint64]*raft.Replica {
 	groups := m.Replicas.Groups()
-	groups[placement.SystemShard] = m.Cluster.Replica()
+	groups[shardmap.SystemShard] = m.Cluster.Replica()
 	return groups
 }
 
@@ -128,7 +128,7 @@ func (w *diskWatch) routeAround(ctx context.Context, groups map[uint64]*raft.Rep
 		if fast == nil {
 			continue
 		}
-		if id != placement.SystemShard && w.Cluster.State().Places() {
+		if id != shardmap.SystemShard && w.Cluster.State().Places() {
 			bypassed = append(bypassed, id)
 		}
 		from := raft.Leader{ReplicaID: r.ReplicaID(), Term: r.Serving()}

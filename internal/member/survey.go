@@ -9,9 +9,9 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/health"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/remote"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // probeElections is how many election timeouts a replica has to confirm that it is current. Its node has one more
@@ -87,7 +87,7 @@ func (m *Member) probeNode(ctx context.Context, node uint64) (p health.Probe, _ 
 // probeLegacy asks a node of an earlier release how far its replicas have applied.
 func (m *Member) probeLegacy(ctx context.Context, node uint64) health.Probe {
 	state := m.Cluster.State()
-	shards := append(slices.Collect(maps.Keys(state.Shards)), placement.SystemShard)
+	shards := append(slices.Collect(maps.Keys(state.Shards)), shardmap.SystemShard)
 	return health.Probe{Legacy: true, Replicas: gather(shards, func(shard uint64) (health.Replica, error) {
 		applied, err := m.applied(ctx, node, shard)
 		return health.Replica{ID: state.ReplicaOf(shard, node), Applied: applied}, err

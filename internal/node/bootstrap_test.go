@@ -16,8 +16,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -255,7 +255,7 @@ func TestClusterIDSurvivesACrash(t *testing.T) {
 	m.state = crashed
 	db := m.openState(t)
 	defer db.Close()
-	machine, err := system.Open(db, raft.Prefix(placement.SystemShard, 1))
+	machine, err := system.Open(db, raft.Prefix(shardmap.SystemShard, 1))
 	check(t, err)
 	if got := machine.State().Cluster.ID; got != want {
 		t.Errorf("the state has cluster ID %x after a crash, want %x", got, want)

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // clientv3 renews all its leases over one stream, and repeats an unanswered keepalive twice a second.
@@ -27,7 +27,7 @@ func leasesSurvive(t *testing.T, stopped int) {
 	defer client.Close()
 	var healthy []<-chan *clientv3.LeaseKeepAliveResponse
 	for id, dead := int64(1), 0; dead < 600 || len(healthy) < 100; id++ {
-		onDead := n.router.ShardOfLease(id) == placement.FirstDataShard
+		onDead := n.router.ShardOfLease(id) == shardmap.FirstDataShard
 		if !onDead && len(healthy) == 100 {
 			continue
 		}

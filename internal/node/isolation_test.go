@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // startCopysets starts six nodes. The first three store the keys below "m", and the others the rest.
@@ -20,7 +20,7 @@ func startCopysets(t *testing.T, flags ...string) (c *cluster, first, second []*
 	c = newCluster(t, 6, append(flags, "--replication-factor=3", "--initial-splits=m")...)
 	c.startPaused()
 	for _, m := range c.machines {
-		if c.service().State().ReplicaOf(placement.FirstDataShard, m.idOf()) != 0 {
+		if c.service().State().ReplicaOf(shardmap.FirstDataShard, m.idOf()) != 0 {
 			first = append(first, m)
 		} else {
 			second = append(second, m)
@@ -46,7 +46,7 @@ func (m *machine) awaitReady(t *testing.T) {
 func TestNodesStayReadyWhileAnotherCopysetIsDown(t *testing.T) {
 	c, first, second := startCopysets(t)
 	// first[2] then holds both the dead shard and the healthy one, and second[0] holds neither.
-	c.moveShard(placement.FirstDataShard+1, second[0].idOf(), first[2].idOf())
+	c.moveShard(shardmap.FirstDataShard+1, second[0].idOf(), first[2].idOf())
 	c.stop(first[:2]...)
 	for _, m := range append(second, first[2]) {
 		m.awaitReady(t)
@@ -91,11 +91,11 @@ func TestErrorsAndLogsNameADeadShard(t *testing.T) {
 	var asking sync.WaitGroup
 	for _, m := range []*machine{first[2], second[0]} {
 		until(t, "a warning", func() bool {
-			return m.log.contains(fmt.Sprintf("placement status'\" name=%s shards=[%d]", m.name, placement.FirstDataShard))
+			return m.log.contains(fmt.Sprintf("placement status'\" name=%s shards=[%d]", m.name, shardmap.FirstDataShard))
 		})
 		asking.Go(func() {
 			status, answer, err := userAt(t, m).try(t.Context(), http.MethodGet, "locks/a", "")
-			want := fmt.Sprintf("etcdserver: request timed out: this node knows no leader of shard %d;", placement.FirstDataShard)
+			want := fmt.Sprintf("etcdserver: request timed out: this node knows no leader of shard %d;", shardmap.FirstDataShard)
 			if err != nil || status != http.StatusServiceUnavailable || !strings.HasPrefix(fmt.Sprint(answer["error"]), want) {
 				t.Errorf("%s: %d %v %v", m.name, status, answer, err)
 			}

@@ -14,8 +14,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -205,7 +205,7 @@ func (n *Node) admission(state *system.State, j peer.Joining) ([]byte, error) {
 	}
 	id := n.dir.Identity()
 	a := admission{
-		Node: joined.ID, Replica: state.ReplicaOf(placement.SystemShard, joined.ID),
+		Node: joined.ID, Replica: state.ReplicaOf(shardmap.SystemShard, joined.ID),
 		Deployment: id.DeploymentID, Salt: id.Salt, ChecksAddresses: id.ChecksAddresses,
 	}
 	if j.GuestKey != nil {

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // Leases that end together, each with a key on another shard than its home, end soon
@@ -42,7 +42,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 		if _, err := n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
 			return err
 		}
-		away := (n.homeOf(t, id) - placement.FirstDataShard + 1) % 4
+		away := (n.homeOf(t, id) - shardmap.FirstDataShard + 1) % 4
 		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%c/%d", 'a'+rune(away), id), Lease: id})
 		return err
 	})

@@ -15,9 +15,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/recovery"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -67,7 +67,7 @@ func TestCopysetsOfANewCluster(t *testing.T) {
 	}
 	c.startPaused()
 	for i, m := range c.machines {
-		want := []uint64{placement.FirstDataShard + uint64(i/3), placement.FirstDataShard + 2 + uint64(i/3)}
+		want := []uint64{shardmap.FirstDataShard + uint64(i/3), shardmap.FirstDataShard + 2 + uint64(i/3)}
 		until(t, fmt.Sprint(m.name, " to serve the shards ", want), func() bool {
 			return slices.Equal(slices.Sorted(maps.Keys(m.node.replicas.Serving())), want)
 		})
@@ -109,7 +109,7 @@ func TestRemoveMemberUnderAFactor(t *testing.T) {
 	if err := c.service().RemoveMember(t.Context(), gone); !errors.Is(err, system.ErrCannotDrain) {
 		t.Fatalf("a removal while placement is paused: %v", err)
 	}
-	c.moveShard(placement.FirstDataShard, gone, added.idOf())
+	c.moveShard(shardmap.FirstDataShard, gone, added.idOf())
 	c.remove(old, gone)
 	c.holds("a", "1")
 }
@@ -132,7 +132,7 @@ func TestCorruptLearnerIsNamedUnderAFactor(t *testing.T) {
 
 func TestRecoverWithAReplicationFactor(t *testing.T) {
 	t.Parallel()
-	const left, right = placement.FirstDataShard, placement.FirstDataShard + 1
+	const left, right = shardmap.FirstDataShard, shardmap.FirstDataShard + 1
 	c := newCluster(t, 6, "--replication-factor=3", "--initial-splits=m")
 	c.startPaused()
 	m := c.machines
@@ -207,7 +207,7 @@ func TestRecoverWithAReplicationFactor(t *testing.T) {
 // cannot be read, it must not count for the majority that shows that no write is missing.
 func TestRecoverDoesNotCountAnUnreadableReplica(t *testing.T) {
 	t.Parallel()
-	const id = placement.FirstDataShard
+	const id = shardmap.FirstDataShard
 	c := newCluster(t, 3, "--replication-factor=2")
 	c.startPaused()
 	c.write("a", "1", 0)
@@ -250,7 +250,7 @@ func restoreWithAFactor(t *testing.T, file []byte) {
 		resp, err := c.machines[0].node.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("a")})
 		return err == nil && len(resp.Kvs) == 1 && string(resp.Kvs[0].Value) == "new"
 	})
-	if state := c.service().State(); state.Placement.Factor != 2 || state.Shards[placement.FirstDataShard].Born != nil {
+	if state := c.service().State(); state.Placement.Factor != 2 || state.Shards[shardmap.FirstDataShard].Born != nil {
 		t.Errorf("the restored cluster: %+v, %+v", state.Placement, state.Shards)
 	}
 }

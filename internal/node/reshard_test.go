@@ -14,9 +14,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/recovery"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // splitWithoutThird returns a stopped cluster that was split at m while its third node was down. Keys a and x
@@ -48,7 +48,7 @@ func splitWithoutThird(t *testing.T) (c *cluster, rewind func()) {
 		return err == nil && resp.Count == 2
 	})
 	// The second node keeps its source, however long it takes to stop.
-	c.machines[1].node.replicas.Get(placement.FirstDataShard).Retain()
+	c.machines[1].node.replicas.Get(shardmap.FirstDataShard).Retain()
 	c.stop(c.machines[0], c.machines[1])
 	return c, rewind
 }
@@ -57,7 +57,7 @@ func splitWithoutThird(t *testing.T) (c *cluster, rewind func()) {
 // machine and drops its system state, which the log then rebuilds.
 func (m *machine) markSystem(t *testing.T) (rewind func()) {
 	t.Helper()
-	dir, prefix := "/"+m.name+"/raft/system/log", raft.Prefix(placement.SystemShard, m.node.cluster.Replica().ReplicaID())
+	dir, prefix := "/"+m.name+"/raft/system/log", raft.Prefix(shardmap.SystemShard, m.node.cluster.Replica().ReplicaID())
 	read := func() map[string][]byte {
 		names, err := m.raft.List(dir)
 		check(t, err)
@@ -121,8 +121,8 @@ func TestRecoverAfterASplit(t *testing.T) {
 	// A target that is lost everywhere is replaced by its part of the source.
 	right := r.Shards[2].ID
 	second.forget(t, right)
-	expect("a lost target", []uint64{placement.FirstDataShard}, "new", "old", second)
-	second.forget(t, placement.FirstDataShard)
+	expect("a lost target", []uint64{shardmap.FirstDataShard}, "new", "old", second)
+	second.forget(t, shardmap.FirstDataShard)
 	if _, err := recovery.Recover(t.Context(), directories(second), recovery.Options{}); !errors.Is(err, recovery.ErrNotCovered) {
 		t.Errorf("without the target and its source: %v", err)
 	}

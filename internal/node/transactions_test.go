@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/commit"
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -20,7 +20,7 @@ func TestUnsettledTransactions(t *testing.T) {
 	take := func(s *shard.Step) {
 		t.Helper()
 		until(t, "a step of a transaction", func() bool {
-			_, err := c.leader("a").replicas.Serving()[placement.FirstDataShard].Take(t.Context(), nil, s)
+			_, err := c.leader("a").replicas.Serving()[shardmap.FirstDataShard].Take(t.Context(), nil, s)
 			return err == nil
 		})
 	}
@@ -39,7 +39,7 @@ func TestUnsettledTransactions(t *testing.T) {
 		t.Helper()
 		id := commit.ID{Node: 1, Boot: 1, Counter: counter}
 		take(&shard.Step{Prepare: &commit.Prepare{
-			ID: id, Home: placement.FirstDataShard, Writes: keys.NewSet(keys.Point([]byte(key))),
+			ID: id, Home: shardmap.FirstDataShard, Writes: keys.NewSet(keys.Point([]byte(key))),
 		}})
 		return id
 	}

@@ -12,9 +12,9 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/restore"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -119,7 +119,7 @@ func (o *opened) addUnlogged() error {
 	stored, err := raft.ReplicasIn(o.state.DB)
 	for shardID, replicaID := range stored {
 		host := dataHost
-		if shardID == placement.SystemShard {
+		if shardID == shardmap.SystemShard {
 			host = systemHost
 		}
 		if _, listed := o.replicas[host][shardID]; !listed && o.logs[host].Damaged() {
@@ -196,14 +196,14 @@ func (o *opened) replica(host string, shardID uint64) (*replica, error) {
 
 // systemState opens the directory's replica of the system shard, and returns its state behind all of its log.
 func (o *opened) systemState() (*replica, *system.State, error) {
-	r, err := o.replica(systemHost, placement.SystemShard)
+	r, err := o.replica(systemHost, shardmap.SystemShard)
 	if err == nil && r == nil {
 		err = fmt.Errorf("%w: %s has no replica of the system shard", ErrNotCovered, o.Path)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	m, err := system.Open(o.state.DB, raft.Prefix(placement.SystemShard, r.Replica().ReplicaID()))
+	m, err := system.Open(o.state.DB, raft.Prefix(shardmap.SystemShard, r.Replica().ReplicaID()))
 	if err == nil {
 		err = r.Replay(m)
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -22,7 +22,7 @@ func (r *Recovered) readShards(offline *shard.Offline, drop bool) error {
 		ids = slices.AppendSeq(ids, maps.Keys(o.replicas[dataHost]))
 	}
 	slices.Sort(ids)
-	r.owners = placement.Map{{Start: []byte{}}} // shard 0 stands for no owner
+	r.owners = shardmap.Map{{Start: []byte{}}} // shard 0 stands for no owner
 	for _, id := range slices.Backward(slices.Compact(ids)) {
 		if r.uncovered() < 0 {
 			break
@@ -64,7 +64,7 @@ func (r *Recovered) lost() (lost []Lost) {
 
 // uncovered returns the index of the first piece without an owner, or -1.
 func (r *Recovered) uncovered() int {
-	return slices.IndexFunc(r.owners, func(p placement.Piece) bool { return p.Shard == 0 })
+	return slices.IndexFunc(r.owners, func(p shardmap.Piece) bool { return p.Shard == 0 })
 }
 
 // readShard replays the newest log of a data shard, and takes the shard if it owns something that no newer
@@ -117,9 +117,9 @@ func (r *Recovered) partlyReplaced(owned keys.Set, id uint64) bool {
 func (r *Recovered) claim(id uint64, owned keys.Set) (claimed bool) {
 	for _, span := range owned {
 		for _, border := range [][]byte{span.Start, span.End} {
-			at, found := slices.BinarySearchFunc(r.owners, border, func(p placement.Piece, border []byte) int { return bytes.Compare(p.Start, border) })
+			at, found := slices.BinarySearchFunc(r.owners, border, func(p shardmap.Piece, border []byte) int { return bytes.Compare(p.Start, border) })
 			if !found {
-				r.owners = slices.Insert(r.owners, at, placement.Piece{Start: border, Shard: r.owners[at-1].Shard})
+				r.owners = slices.Insert(r.owners, at, shardmap.Piece{Start: border, Shard: r.owners[at-1].Shard})
 			}
 		}
 	}

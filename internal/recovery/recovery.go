@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/raftlog"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -79,7 +79,7 @@ type Recovered struct {
 	system      *system.State
 	data        map[uint64]*shard.Data
 	// owners says from which shard each position is recovered.
-	owners placement.Map
+	owners shardmap.Map
 }
 
 // Options say which losses Recover accepts.

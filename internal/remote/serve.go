@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -121,7 +121,7 @@ func (s *Server) applied(ctx context.Context, _ byte, r *reader) ([]byte, error)
 	replica := s.SystemLog
 	if d := s.shard(id); d != nil {
 		replica = d.Replica()
-	} else if id != placement.SystemShard {
+	} else if id != shardmap.SystemShard {
 		replica = nil
 	}
 	switch {

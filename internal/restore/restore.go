@@ -13,11 +13,11 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/quota"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -44,10 +44,10 @@ const batchBytes = 4 << 20
 // Load writes the state of all replicas of a node, where none has been opened, from a backup of
 // size bytes. It is durable when db has been flushed. After an error what is there is of no use.
 func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
-	l := &loader{db: db, batch: db.NewBatch(), discarded: db.NewBatch(), pieces: placement.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New()}
+	l := &loader{db: db, batch: db.NewBatch(), discarded: db.NewBatch(), pieces: shardmap.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New()}
 	defer func() { _, _ = l.batch.Close(), l.discarded.Close() }()
 	for i := range len(o.Splits) + 1 {
-		id := placement.FirstDataShard + uint64(i)
+		id := shardmap.FirstDataShard + uint64(i)
 		prefix := raft.Prefix(id, o.ReplicaID)
 		leases, err := lease.Open(db, prefix)
 		if err != nil {
@@ -85,10 +85,10 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 	if len(l.shards) > 1 {
 		order = system.OrderRecord{Begun: true, Limit: rev, Base: rev, Compacted: compact}
 	}
-	if err := system.Restore(l.batch, raft.Prefix(placement.SystemShard, o.ReplicaID), l.users, order); err != nil {
+	if err := system.Restore(l.batch, raft.Prefix(shardmap.SystemShard, o.ReplicaID), l.users, order); err != nil {
 		return err
 	}
-	if err := system.RestoreQuotas(l.batch, raft.Prefix(placement.SystemShard, o.ReplicaID), quotas); err != nil {
+	if err := system.RestoreQuotas(l.batch, raft.Prefix(shardmap.SystemShard, o.ReplicaID), quotas); err != nil {
 		return err
 	}
 	return l.batch.Commit(pebble.NoSync)
@@ -101,7 +101,7 @@ var ErrLost = errors.New("the keys that were restored from a backup are missing"
 // have that data, so their replay would leave a partial store. Load writes the system shard last.
 func CheckLoaded(db pebble.Reader) error {
 	replicas, err := raft.ReplicasIn(db)
-	if _, ok := replicas[placement.SystemShard]; err == nil && !ok {
+	if _, ok := replicas[shardmap.SystemShard]; err == nil && !ok {
 		return ErrLost
 	}
 	return err
@@ -118,7 +118,7 @@ type dataShard struct {
 type loader struct {
 	db     *pebble.DB
 	batch  *pebble.Batch
-	pieces placement.Map
+	pieces shardmap.Map
 	shards map[uint64]*dataShard
 	users  *auth.State
 	rev    int64

@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // WriteShare writes the part of a backup that Load needs with the same Splits and Omitted. It returns the SHA-256
@@ -26,7 +26,7 @@ func WriteShare(w io.Writer, save func(io.Writer) error, o Options) (sum []byte,
 	defer func() { _ = from.Close() }()
 	saving.Go(func() { to.CloseWithError(save(to)) })
 
-	pieces := placement.FirstMap(o.Splits)
+	pieces := shardmap.FirstMap(o.Splits)
 	held := func(s keys.Span) bool { return !o.Omitted[pieces.Locate(s.Start, s.End)[0].Shard] }
 	err = backup.Filter(w, from, whole.size, func(kv *mvccpb.KeyValue) bool {
 		if held(keys.Positions(keys.Point(kv.Key))) {

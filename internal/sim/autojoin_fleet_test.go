@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -126,7 +126,7 @@ func (f *fleet) join(ctx context.Context, slot uint64, j peer.Joining) (datadir.
 			err = bootstrap.ErrInitial
 		case err == nil:
 			m, _ := member.MemberAt(state, j.PeerURLs)
-			id.NodeID, id.Replica = m.ID, state.ReplicaOf(placement.SystemShard, m.ID)
+			id.NodeID, id.Replica = m.ID, state.ReplicaOf(shardmap.SystemShard, m.ID)
 			for _, m := range state.SortedNodes() {
 				id.Nodes = append(id.Nodes, datadir.Member{ID: m.ID})
 			}

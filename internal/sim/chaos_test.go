@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // chaos is what is done to a cluster while clients use it. Pauses are drawn up to twice
@@ -24,7 +24,7 @@ type chaos struct {
 
 // shards returns the ids of all shards that have a replica on a running node, in order.
 func (c *cluster) shards() []uint64 {
-	ids := []uint64{placement.SystemShard}
+	ids := []uint64{shardmap.SystemShard}
 	for _, p := range c.alive() {
 		ids = slices.AppendSeq(ids, maps.Keys(p.local.Running()))
 	}
@@ -57,7 +57,7 @@ func (ch chaos) wreak(w *workload) {
 			ids := c.shards()
 			id := ids[rnd.IntN(len(ids))]
 			if p := c.leads(id); p != nil {
-				if id == placement.SystemShard && rnd.IntN(2) == 0 {
+				if id == shardmap.SystemShard && rnd.IntN(2) == 0 {
 					ctx, cancel := context.WithTimeout(c.ctx, time.Duration(rnd.IntN(3))*tick)
 					resume := p.cluster.Release(ctx)
 					cancel()

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -156,7 +156,7 @@ func (c *cluster) awaitFormed(ctx context.Context) {
 
 // replica returns a process's replica of a shard, the system shard included, or nil if it has none.
 func (p *process) replica(id uint64) *raft.Replica {
-	if id == placement.SystemShard {
+	if id == shardmap.SystemShard {
 		return p.cluster.Replica()
 	}
 	if d := p.local.Get(id); d != nil {
@@ -214,7 +214,7 @@ func (c *cluster) place(id uint64, to *node) *process {
 // placeAll makes one node the leader of everything.
 func (c *cluster) placeAll(to *node) {
 	c.tb.Helper()
-	c.place(placement.SystemShard, to)
+	c.place(shardmap.SystemShard, to)
 	for id := range to.running().shards() {
 		c.place(id, to)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -132,7 +132,7 @@ type oracle struct {
 
 func (o oracle) delay(ctx context.Context, count int) {
 	if d, id := o.p.node.c.interfere.Load(), o.p.node.id; d != nil && o.IsOracle() {
-		pause(ctx, (*d)(call{link: link{id, id}, name: "Ask", shard: placement.SystemShard, count: count}).after)
+		pause(ctx, (*d)(call{link: link{id, id}, name: "Ask", shard: shardmap.SystemShard, count: count}).after)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 var dataShards = []uint64{shardA, shardB, shardC, shardD}
@@ -48,7 +48,7 @@ func newLiveClient(p *process, o *outage) *liveClient {
 	}
 	k.keepLeases()
 	k.watch()
-	const oracle = placement.SystemShard
+	const oracle = shardmap.SystemShard
 	for i, shard := range dataShards {
 		next := dataShards[(i+1)%len(dataShards)]
 		k.repeat("serializable read", func() error { return k.read(shard, true) }, shard)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/member"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -63,7 +63,7 @@ func drawOutage(rnd *rand.Rand, nodes uint64) *outage {
 		o.fsync[1+rnd.Uint64N(nodes)] = slowFsync
 	}
 	if rnd.IntN(2) == 0 {
-		o.stopped = placement.SystemShard + rnd.Uint64N(5)
+		o.stopped = shardmap.SystemShard + rnd.Uint64N(5)
 	}
 	if rnd.IntN(3) == 0 {
 		o.fsync[1+rnd.Uint64N(nodes)] = time.Duration(rnd.Int64N(int64(workingDelay)))

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/testenv"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 const (
@@ -102,7 +102,7 @@ func unscripted(t *testing.T, fn func(c *cluster)) {
 }
 
 func TestLivenessBesideAStoppedShard(t *testing.T) {
-	for _, shard := range []uint64{placement.SystemShard, shardB} {
+	for _, shard := range []uint64{shardmap.SystemShard, shardB} {
 		unscripted(t, func(c *cluster) { c.checkLiveness(&outage{nodes: nodes, stopped: shard}) })
 	}
 }

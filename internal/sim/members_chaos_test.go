@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -38,7 +38,7 @@ func (c *cluster) admit(random uint64, urls []string, instance string) *node {
 			if !slices.Equal(m.PeerURLs, urls) {
 				continue
 			}
-			n := newNode(c, m.ID, state.ReplicaOf(placement.SystemShard, m.ID))
+			n := newNode(c, m.ID, state.ReplicaOf(shardmap.SystemShard, m.ID))
 			n.instance, n.urls = instance, urls
 			for id := range state.Nodes {
 				n.told = append(n.told, id)

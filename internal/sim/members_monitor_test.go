@@ -12,8 +12,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // monitorPause lies between two looks at the members of all shards. There is one after each step, too.
@@ -217,7 +217,7 @@ func (m *monitor) order(shard uint64, w *watched, gone map[uint64]bool) {
 		if votes && gone[n.id] {
 			m.c.tb.Errorf("shard %d: node %d votes, and is gone by the record", shard, n.id)
 		}
-		if votes && !m.replaced[n.id] && m.of(placement.SystemShard).removed[n.replica] {
+		if votes && !m.replaced[n.id] && m.of(shardmap.SystemShard).removed[n.replica] {
 			m.c.tb.Errorf("shard %d: replica %d votes, and is none of the system shard any more", shard, n.replica)
 		}
 	}
@@ -269,7 +269,7 @@ func (m *monitor) majority(shard uint64, w *watched) {
 
 // hostOf returns the host that runs a node's replica of a shard.
 func hostOf(shard uint64, n *node) string {
-	if shard == placement.SystemShard {
+	if shard == shardmap.SystemShard {
 		return member.HostID("system", n.id)
 	}
 	return member.HostID("data", n.id)

@@ -8,7 +8,7 @@ import (
 
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -68,7 +68,7 @@ func (c *cluster) replace(deaf ...uint64) {
 func TestOracleProvesALeadership(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		for i := range 3 {
 			rev := c.node(3).put(t, "a/x", "1")
 			if err := c.promiseTogether(shardB, rev, time.Second); err != nil {
@@ -94,7 +94,7 @@ func TestClaimOfADeposedLeader(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			bubble(t, func(c *cluster) {
 				t := c.tb
-				c.place(placement.SystemShard, c.nodes[1])
+				c.place(shardmap.SystemShard, c.nodes[1])
 				for range 2 {
 					if err := c.promiseTogether(shardB, c.node(3).put(t, "a/x", "1"), time.Second); err != nil {
 						t.Fatal(err)
@@ -105,7 +105,7 @@ func TestClaimOfADeposedLeader(t *testing.T) {
 				term := old.Serving()
 				newer := c.depose()
 				if tc.moved {
-					c.place(placement.SystemShard, c.nodes[2])
+					c.place(shardmap.SystemShard, c.nodes[2])
 				}
 				for range 2 { // the second with what the first has learned
 					if err := c.promiseTogether(shardB, newer, 2*tick); err == nil {
@@ -135,7 +135,7 @@ func TestClaimAtADeposedOracle(t *testing.T) {
 		term, ofOracle := leader.Serving(), oracle.Serving()
 		c.net.setDecide(func(l link, system bool, _ *raftpb.Message) fate { return fate{lose: system && l.to == 1} })
 		c.succeed()
-		newer := c.depose(placement.SystemShard)
+		newer := c.depose(shardmap.SystemShard)
 		if err := c.promiseTogether(shardB, newer, 2*tick); err == nil {
 			t.Errorf("revision %d was promised by the leader of before", newer)
 		}
@@ -151,14 +151,14 @@ func TestClaimAtADeposedOracle(t *testing.T) {
 func TestProofFromBeforeTheOraclesTime(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		old := c.node(1).shards()[shardB].Replica()
 		term := old.Serving()
 		reached, resume := c.stallOnce(1, shardB, "read index")
 		confirmed := meanwhile(func() (struct{}, error) { return struct{}{}, old.Confirm(t.Context()) })
 		<-reached
 		newer := c.depose()
-		c.place(placement.SystemShard, c.nodes[2])
+		c.place(shardmap.SystemShard, c.nodes[2])
 		// Another shard has the node hear of the new oracle.
 		if err := c.promiseTogether(shardA, newer, time.Second); err != nil {
 			t.Fatal(err)

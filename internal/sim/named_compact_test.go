@@ -10,9 +10,9 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 func (p *process) compact(tb testing.TB, rev int64) {
@@ -170,7 +170,7 @@ func TestRetainedRevisionsChangedSomething(t *testing.T) {
 				}
 			}
 			if i%4 == 3 {
-				c.place(placement.SystemShard, c.nodes[i/4+1])
+				c.place(shardmap.SystemShard, c.nodes[i/4+1])
 			}
 		}
 		events := w.heard(t, 10)
@@ -193,7 +193,7 @@ func TestNewOraclesLeaveOutFewNumbers(t *testing.T) {
 		t := c.tb
 		last := c.node(1).put(t, "a/1", "1")
 		for i := range 6 {
-			c.place(placement.SystemShard, c.nodes[(i+1)%nodes])
+			c.place(shardmap.SystemShard, c.nodes[(i+1)%nodes])
 			rev := c.node(1).put(t, "a/1", "1")
 			if rev-last > 1000 {
 				t.Errorf("a new oracle went from %d to %d", last, rev)

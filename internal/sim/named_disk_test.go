@@ -11,8 +11,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/testenv"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // A node whose disk hangs loses all its leaderships, including those of shards with nothing to write.
@@ -124,7 +124,7 @@ func TestSlowDiskIsRoutedAround(t *testing.T) {
 			// An idle slow node answers heartbeats promptly, which must not attract leaderships.
 			terms := c.terms()
 			time.Sleep(13 * time.Second)
-			if c.terms() != terms || c.leader(c.ctx, placement.SystemShard).node.id == 1 {
+			if c.terms() != terms || c.leader(c.ctx, shardmap.SystemShard).node.id == 1 {
 				c.tb.Error("the slow node has led again")
 			}
 			c.slowDisk(1, 0)
@@ -159,7 +159,7 @@ func TestReadAfterASlowDiskAndARestartDoesNotGoBack(t *testing.T) {
 	withDisks(t, options{}, func(c *cluster) {
 		c.bypass(3, slowSync)
 		c.net.setDecide(func(l link, _ bool, m *raftpb.Message) fate {
-			return fate{lose: l.to == 3 && m.ShardID != placement.SystemShard && entries(l, m)}
+			return fate{lose: l.to == 3 && m.ShardID != shardmap.SystemShard && entries(l, m)}
 		})
 		c.node(3).put(c.tb, "a", "new")
 		n := c.nodes[2]

@@ -14,13 +14,13 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/testenv"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // The shards of fourShards, by the first letter of their keys.
 const (
-	shardA = placement.FirstDataShard + iota
+	shardA = shardmap.FirstDataShard + iota
 	shardB
 	shardC
 	shardD

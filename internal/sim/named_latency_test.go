@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/testenv"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // Where every message takes so long that the way there and back is an election timeout, all
@@ -21,7 +21,7 @@ func TestLatencyOfAnElectionTimeout(t *testing.T) {
 		// Leaders, the oracle and homes are on different nodes.
 		c.place(shardB, c.nodes[1])
 		c.place(shardC, c.nodes[2])
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		// In one step leaders would hear nothing for an election timeout, and might step down.
 		c.net.setFar(electionTicks * tick / 4)
 		time.Sleep(time.Second)

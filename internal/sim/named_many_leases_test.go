@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // Leases that end together, each with a key on another shard than its home, share the
@@ -26,7 +26,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 			if _, err := p.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
 				return err
 			}
-			home := c.homeOf(id) - placement.FirstDataShard
+			home := c.homeOf(id) - shardmap.FirstDataShard
 			return p.attach(t, fmt.Sprintf("%c/%d", 'a'+(home+1)%4, id), id)
 		})
 		if n := p.entries() - before; n > uint64(count)/5 {

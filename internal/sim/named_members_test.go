@@ -12,7 +12,7 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -80,7 +80,7 @@ func TestLeavingNodeHandsOverWhenItStartsAgain(t *testing.T) {
 		})
 		c.setInterfere(func(call) interference { return interference{} })
 		c.eventually("the node is removed", func() bool { return p.cluster.State().Removed[three.id].ID != 0 })
-		if _, voters := c.leader(ctx, placement.SystemShard).cluster.Replica().Voters(); len(voters) != 2 {
+		if _, voters := c.leader(ctx, shardmap.SystemShard).cluster.Replica().Voters(); len(voters) != 2 {
 			t.Errorf("voters %v", voters)
 		}
 	})
@@ -104,9 +104,9 @@ func TestSystemShardLetsGoLast(t *testing.T) {
 			_, voters := p.replica(id).Voters()
 			return voters[three.replica] != ""
 		}
-		c.eventually("the other data shards let go of the node", func() bool { return !votes(placement.FirstDataShard) })
+		c.eventually("the other data shards let go of the node", func() bool { return !votes(shardmap.FirstDataShard) })
 		time.Sleep(5 * time.Second)
-		if !votes(last) || !votes(placement.SystemShard) || p.cluster.State().Removed[three.id].ID != 0 || three.running() == nil {
+		if !votes(last) || !votes(shardmap.SystemShard) || p.cluster.State().Removed[three.id].ID != 0 || three.running() == nil {
 			t.Errorf("the node has gone too soon:%s", c.membersSaid())
 		}
 		c.setInterfere(func(call) interference { return interference{} })

@@ -11,8 +11,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -37,7 +37,7 @@ func (c *cluster) succeed() int64 {
 		c.tb.Fatal(err)
 	}
 	for range 10_000 {
-		if c.leads(placement.SystemShard) == c.node(2) {
+		if c.leads(shardmap.SystemShard) == c.node(2) {
 			return c.node(3).put(c.tb, "c/x", "1")
 		}
 		time.Sleep(time.Millisecond)
@@ -65,7 +65,7 @@ func TestOracleElectedAgain(t *testing.T) {
 		}
 		asked := hooked{t.Context(), new(sync.Once), func() {
 			c.net.setDecide(nil)
-			c.place(placement.SystemShard, c.nodes[0])
+			c.place(shardmap.SystemShard, c.nodes[0])
 		}}
 		b, err := old.cluster.Ask(asked, 1, raft.Leading{})
 		if old.cluster.Replica().Serving() <= term {
@@ -157,7 +157,7 @@ func TestCompletedReadIndexDoesNotMakeAnOracle(t *testing.T) {
 
 // handOver has the leader of the system shard hand over to a node as a node does that stops.
 func (c *cluster) handOver(to uint64) error {
-	from, replica := c.leads(placement.SystemShard), c.node(to).cluster.Replica()
+	from, replica := c.leads(shardmap.SystemShard), c.node(to).cluster.Replica()
 	ctx, cancel := context.WithTimeout(c.tb.Context(), 2*electionTicks*tick)
 	defer cancel()
 	resume := from.cluster.Release(ctx)

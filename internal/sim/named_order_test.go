@@ -10,8 +10,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // Node 1 asks for the number of a put, and the answer is under way for long. Meanwhile
@@ -19,7 +19,7 @@ import (
 func TestOracleAnswerDelayedBehindARead(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		c.setInterfere(func(k call) interference {
 			if k.name == "Ask" && k.count > 0 && k.from == 1 {
 				return interference{after: 40 * time.Millisecond}
@@ -46,7 +46,7 @@ func TestOracleAnswerDelayedBehindARead(t *testing.T) {
 func TestNumberThatWaitedBehindARead(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		var asks calls
 		c.setInterfere(func(k call) interference {
 			if k.name != "Ask" || k.count == 0 || k.from != 1 {
@@ -86,7 +86,7 @@ func TestNumberThatWaitedBehindARead(t *testing.T) {
 func TestNumberAskedForBeforeBegin(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		var asks calls
 		c.setInterfere(func(k call) interference {
 			if k.name == "Ask" && k.count > 0 && k.from == 1 && asks.next() == 1 {
@@ -120,7 +120,7 @@ func TestNumberAskedForBeforeBegin(t *testing.T) {
 func TestNumbersServeThoseWhoAsked(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		c.place(shardC, c.nodes[2])
 		c.setInterfere(func(k call) interference {
 			if k.name == "Ask" && k.count > 0 && k.from == 1 {
@@ -230,7 +230,7 @@ func TestPromiseOfAPart(t *testing.T) {
 func TestReadWaitsForItsOwnKeys(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		var asks calls
 		c.setInterfere(func(k call) interference {
 			if k.name == "Ask" && k.count == 0 {
@@ -446,7 +446,7 @@ func TestNumbersOfWhatChangesNothing(t *testing.T) {
 		}
 		newest := func() int64 {
 			t.Helper()
-			b, err := c.leader(t.Context(), placement.SystemShard).cluster.Newest(t.Context())
+			b, err := c.leader(t.Context(), shardmap.SystemShard).cluster.Newest(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -21,7 +21,7 @@ func counting(t *testing.T, disturb func(c *cluster)) {
 	t.Helper()
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		var done atomic.Bool
 		pause := unlessShort(10*time.Millisecond, 40*time.Millisecond)
 		puts := make(map[string]int)

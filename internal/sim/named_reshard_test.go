@@ -15,7 +15,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/testenv"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -188,7 +187,7 @@ func TestFrozenShardStandsStill(t *testing.T) {
 func TestFreezeEndsTheClaimsOfADeposedLeader(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		for range 2 {
 			if err := c.promiseTogether(shardB, c.node(3).put(t, "a/x", "1"), time.Second); err != nil {
 				t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/keys"
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // A leader has been deposed and does not know it. The first that its successor does is to have a
@@ -16,7 +16,7 @@ import (
 func TestClaimBehindAPrepare(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		for range 2 {
 			if err := c.promiseTogether(shardB, c.node(3).put(t, "a/x", "0"), time.Second); err != nil {
 				t.Fatal(err)

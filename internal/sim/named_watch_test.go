@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // An event of a watch over all shards waits for one call to the node that leads the others,
@@ -71,7 +71,7 @@ func TestPromisedWhileWritten(t *testing.T) {
 func TestSlowPromiseHoldsUpNoOther(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		c.place(placement.SystemShard, c.nodes[1])
+		c.place(shardmap.SystemShard, c.nodes[1])
 		all := c.watchAll(c.node(3))
 		other := c.watchSpan(c.node(3), "c", "e")
 		// The leader of one shard waits for a number that does not come.

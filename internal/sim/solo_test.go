@@ -9,9 +9,9 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -30,10 +30,10 @@ func TestSoloBecomesOrdered(t *testing.T) {
 		// Between the steps there is an ordered shard and no order.
 		var past shard.Past
 		for {
-			p := c.leader(ctx, placement.FirstDataShard)
+			p := c.leader(ctx, shardmap.FirstDataShard)
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
 			var err error
-			past, err = p.shards()[placement.FirstDataShard].Order(attempt)
+			past, err = p.shards()[shardmap.FirstDataShard].Order(attempt)
 			cancel()
 			if err == nil {
 				break
@@ -43,7 +43,7 @@ func TestSoloBecomesOrdered(t *testing.T) {
 		time.Sleep(300 * time.Millisecond)
 		for {
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
-			err := c.leader(ctx, placement.SystemShard).cluster.BeginOrder(attempt, past.Rev, past.Compacted)
+			err := c.leader(ctx, shardmap.SystemShard).cluster.BeginOrder(attempt, past.Rev, past.Compacted)
 			cancel()
 			if err == nil {
 				break
@@ -75,13 +75,13 @@ func TestReadThatMeetsTheOrder(t *testing.T) {
 		c.unswept.Store(true)
 		old := c.node(1).put(t, "x", "1")
 		c.node(1).put(t, "x", "2")
-		if err := c.agree(t.Context(), placement.FirstDataShard); err != nil {
+		if err := c.agree(t.Context(), shardmap.FirstDataShard); err != nil {
 			t.Fatal(err)
 		}
 		c.net.setDecide(func(l link, system bool, _ *raftpb.Message) fate {
 			return fate{lose: !system && (l.to == 3 || l.from == 3)}
 		})
-		past, err := c.node(1).shards()[placement.FirstDataShard].Order(t.Context())
+		past, err := c.node(1).shards()[shardmap.FirstDataShard].Order(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +89,7 @@ func TestReadThatMeetsTheOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.node(1).compact(t, c.node(1).put(t, "x", "3"))
-		if c.node(3).shards()[placement.FirstDataShard].Shape().Ordered {
+		if c.node(3).shards()[shardmap.FirstDataShard].Shape().Ordered {
 			c.unshown("node 3 knows of the order")
 		}
 		read := meanwhile(func() (*pb.RangeResponse, error) {
@@ -109,17 +109,17 @@ func TestCompactionThatMeetsTheOrder(t *testing.T) {
 	solo(t, func(c *cluster) {
 		t := c.tb
 		last := c.node(1).put(t, "x", "1")
-		if err := c.agree(t.Context(), placement.FirstDataShard); err != nil {
+		if err := c.agree(t.Context(), shardmap.FirstDataShard); err != nil {
 			t.Fatal(err)
 		}
 		c.net.setDecide(func(l link, system bool, _ *raftpb.Message) fate {
 			return fate{lose: !system && (l.to == 3 || l.from == 3)}
 		})
-		past, err := c.node(1).shards()[placement.FirstDataShard].Order(t.Context())
+		past, err := c.node(1).shards()[shardmap.FirstDataShard].Order(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if c.node(3).shards()[placement.FirstDataShard].Shape().Ordered {
+		if c.node(3).shards()[shardmap.FirstDataShard].Shape().Ordered {
 			c.unshown("node 3 knows of the order")
 		}
 		compaction := meanwhile(func() (*pb.CompactionResponse, error) {

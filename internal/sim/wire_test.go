@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/relay"
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 // call is one call from a node to another, as tests that interfere see it.
@@ -136,11 +136,11 @@ func describe(request []byte) (call, error) {
 	count := 0
 	switch {
 	case request[0] == askMethod:
-		count, shardID = int(shardID), placement.SystemShard
+		count, shardID = int(shardID), shardmap.SystemShard
 	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, request[0] == diskMethod:
 		shardID = 0
 	case name != "" && request[0] < 16:
-		shardID = placement.SystemShard
+		shardID = shardmap.SystemShard
 	case name == "" || n <= 0:
 		return call{}, fmt.Errorf("sim: a call of method %d", request[0])
 	case request[0] == promises, request[0] == waits, request[0] == open:

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
@@ -220,7 +221,7 @@ func (s *Spreader) Drain(ctx context.Context) {
 	}
 	_ = under.Wait()
 	if s.leader(s.c.System) == s.c.Self {
-		handOver(s.c.System, s.others(placement.SystemShard, count))
+		handOver(s.c.System, s.others(shardmap.SystemShard, count))
 	}
 	if len(left) > 0 && len(s.c.Members.Voters()) > 1 {
 		s.c.Log.Warn("cannot transfer leadership before shutdown; the remaining nodes will hold elections", slog.Any("shards", left))

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -153,7 +153,7 @@ func (d *Driver) drive(ctx context.Context, g Group, term uint64) {
 	if h.Move.Running && d.move(ctx, g, p, h, state.Placement.Factor) {
 		return
 	}
-	removing := g.ShardID() == placement.SystemShard && d.tellGone(ctx, state, p)
+	removing := g.ShardID() == shardmap.SystemShard && d.tellGone(ctx, state, p)
 	p.holdSwap(h, d.leavingFor(h), d.c.Linger)
 	s, done := p.next()
 	switch {
@@ -186,7 +186,7 @@ func (d *Driver) wanted(ctx context.Context, state *system.State, shardID uint64
 		w := want{host: d.c.Host(shardID, node), votes: !state.Nodes[node].Learner, leaving: state.Leaves(shardID, id)}
 		// The system replica is removed last, because the node learns of its removal from it. A replaced member's
 		// vote goes at once: beside its successor's, it would make the loss of that one node cost two votes.
-		w.held = w.leaving && shardID == placement.SystemShard && !state.Nodes[node].Replaced && !d.hasNoData(ctx, state, node)
+		w.held = w.leaving && shardID == shardmap.SystemShard && !state.Nodes[node].Replaced && !d.hasNoData(ctx, state, node)
 		wanted[id] = w
 	}
 	return wanted
@@ -251,7 +251,7 @@ func (d *Driver) tellGone(ctx context.Context, state *system.State, p plan) (lea
 			continue
 		}
 		leaving = true
-		id := state.ReplicaOf(placement.SystemShard, n.ID)
+		id := state.ReplicaOf(shardmap.SystemShard, n.ID)
 		if _, removed := p.have.Removed[id]; removed && d.hasNoData(ctx, state, n.ID) {
 			if err := d.c.Record.MemberGone(ctx, n.ID); err != nil {
 				d.c.Log.Debug("cannot remove the member from the membership record", slog.Any("error", err))

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -90,7 +90,7 @@ type leaving struct {
 
 func (r *leaving) State() *system.State {
 	s := r.record.State()
-	s.System = system.ShardRecord{ID: placement.SystemShard, Replicas: map[uint64]uint64{1: 11, 2: 12}}
+	s.System = system.ShardRecord{ID: shardmap.SystemShard, Replicas: map[uint64]uint64{1: 11, 2: 12}}
 	s.Nodes[12] = system.NodeRecord{ID: 12, Instance: "b", Leaving: true}
 	return s
 }
@@ -129,7 +129,7 @@ func TestWhoWasNeverAddedIsRemoved(t *testing.T) {
 				if tc.removed {
 					data.have.Removed = gone
 				}
-				sys := &letGo{group: group{have: raft.Members{Voters: hosts(1), Removed: gone}}, id: placement.SystemShard, term: 1}
+				sys := &letGo{group: group{have: raft.Members{Voters: hosts(1), Removed: gone}}, id: shardmap.SystemShard, term: 1}
 				d := Start(Config{
 					Record: r, Groups: func() []Group { return []Group{sys, data} },
 					Host: func(uint64, uint64) string { return "host" },
