@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/redact"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
 // secretFlags are the flags whose values may contain a secret.

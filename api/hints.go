@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/leaderhint"
 )
 

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
-	"github.com/latchkey-db/latchkey/internal/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 )
 
 func TestStatus(t *testing.T) {

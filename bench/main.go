@@ -51,7 +51,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/client"
-	"github.com/latchkey-db/latchkey/internal/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
 // options are the command line.

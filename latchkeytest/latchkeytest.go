@@ -15,8 +15,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/config"
-	"github.com/latchkey-db/latchkey/internal/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/node"
 )
 

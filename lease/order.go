@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // GrantOrder returns the IDs of records in the order for a backup, which stores no incarnations. If a restore grants

@@ -7,7 +7,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Record is the replicated state of a lease, without its keys.

@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/latchkey-db/latchkey/internal/invariant"
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/invariant"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 func openDB(tb testing.TB, fs vfs.FS) *pebble.DB {

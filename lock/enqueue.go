@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/lockcmd"
 )
 

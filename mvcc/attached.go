@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // AttachedAt returns, in order, the keys that hung on a lease at the view's

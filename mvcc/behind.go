@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // A state is read from the current versions and what has changed since if there were

@@ -1,8 +1,8 @@
 package mvcc
 
 import (
-	"github.com/latchkey-db/latchkey/internal/invariant"
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/invariant"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Group is the watchers of one client stream. They share one wake-up: whoever

@@ -6,7 +6,7 @@ import (
 	"hash"
 	"hash/crc32"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // castagnoli is the polynomial of all hashes.

@@ -7,7 +7,7 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 const (

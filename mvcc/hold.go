@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/delta"
-	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
 // hold is what a transaction that is not settled holds of the keys. It is immutable once

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"go.etcd.io/etcd/pkg/v3/adt"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // retireLocked makes the synced watchers of keys in set, which a batch that is being

@@ -1,6 +1,6 @@
 package mvcc
 
-import "github.com/latchkey-db/latchkey/internal/keys"
+import "github.com/latchkey-db/latchkey/internal/base/keys"
 
 // SizeObserver receives the effect of one change: on the number of current keys, on the total length of the
 // current keys and values, and on the logical size of the history. The applying goroutine calls it before

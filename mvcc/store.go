@@ -9,8 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/delta"
-	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
 // Store is the versioned keys of one replica. The side that applies commands

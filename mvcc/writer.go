@@ -7,8 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/latchkey-db/latchkey/internal/invariant"
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/invariant"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Leases is what a Writer needs to know of leases and tells about them.

@@ -3,7 +3,7 @@ package router
 import (
 	"bytes"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // LeaderOfKey returns the node that leads the shard of key, and the surrounding keys [start, end) that the

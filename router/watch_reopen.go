@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // cursor is the first revision of some keys that a watcher has not delivered.

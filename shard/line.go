@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/commit"
-	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
 // line is the Prepares that a leader has been given and that have neither applied nor failed. Of those for

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/share"
 )
 
 // Above three voters, the oracle and the node that asks are no majority. The oracle would then confirm its

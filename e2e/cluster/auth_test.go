@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/internal/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
 // Each node in turn is paused while auth is enabled elsewhere, and finds anonymous requests in its socket when it

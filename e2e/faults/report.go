@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
-	"github.com/latchkey-db/latchkey/internal/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
 // Report collects what a run did and what was wrong.

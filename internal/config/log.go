@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/latchkey-db/latchkey/internal/redact"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
 // OpenLog returns the logger that the configuration asks for. stdout and stderr

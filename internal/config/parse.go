@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/redact"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
 // The answers of Parse to a command line that asks for a text instead of a node.

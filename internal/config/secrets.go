@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/redact"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
 // invalidValue returns the error for a value that parse rejected with err. Parsers quote parts of their

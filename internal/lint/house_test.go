@@ -124,7 +124,7 @@ func tooLong(s *source) []string {
 }
 
 // sequential lists the packages that start no goroutine.
-var sequential = map[string]bool{"mvcc": true, "lease": true, "internal/keys": true}
+var sequential = map[string]bool{"mvcc": true, "lease": true, "internal/base/keys": true}
 
 // goroutines finds go statements, and calls of Go as WaitGroup and errgroup have
 // it, where there must be none.
@@ -167,7 +167,7 @@ func misspelt(s *source) []string {
 }
 
 // timeless lists the files that are part of the replicated state.
-var timeless = []string{"mvcc/*.go", "lease/*.go", "shard/apply_*.go", "internal/lockcmd/apply.go", "internal/keys/*.go", "auth/change.go", "auth/state.go", "auth/grants.go"}
+var timeless = []string{"mvcc/*.go", "lease/*.go", "shard/apply_*.go", "internal/lockcmd/apply.go", "internal/base/keys/*.go", "auth/change.go", "auth/state.go", "auth/grants.go"}
 
 var clockNames = map[string]bool{
 	"Now": true, "Since": true, "Until": true, "Sleep": true, "After": true, "Tick": true,
@@ -248,7 +248,7 @@ var forOperators = map[string]string{
 	"internal/placement/planner": "ErrUnsafe",
 	"internal/bootstrap":         "ErrRefused",
 	"internal/datadir":           "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
-	"internal/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
+	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
 	"internal/recovery": "*", "internal/restore": "ErrLost", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
 }
 

@@ -3,7 +3,7 @@ package lockcmd
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Status is the outcome of a command. Only Applied changes anything.

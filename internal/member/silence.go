@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 )
 

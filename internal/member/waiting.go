@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/natural"
+	"github.com/latchkey-db/latchkey/internal/base/natural"
+	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/periodic"
 )
 
 // waitLogInterval is how often a node that waits says so.

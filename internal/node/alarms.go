@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/share"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/diskspace"
-	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/periodic"
 )
 
 // A node stops writes while there is still room for the log: once the log can't

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/api"
-	"github.com/latchkey-db/latchkey/internal/accept"
+	"github.com/latchkey-db/latchkey/internal/base/accept"
 )
 
 // probeHeaderTimeout bounds how long a request for metrics or health may take to come.

@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"golang.org/x/time/rate"
 
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/config"
-	"github.com/latchkey-db/latchkey/internal/etcdlog"
 )
 
 // openTLS makes ready what clients are served with over TLS, where any are.

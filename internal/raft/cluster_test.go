@@ -19,8 +19,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	"github.com/lni/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/diskspace"
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // register is a machine of numbered cells: command kindAdd adds to a cell and

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // A Raft entry is one byte of format, one byte of type and the body. A begin

@@ -11,8 +11,8 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"pgregory.net/rapid"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/fuzztest"
-	"github.com/latchkey-db/latchkey/internal/keys"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 

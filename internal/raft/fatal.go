@@ -7,7 +7,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/latchkey-db/latchkey/internal/invariant"
+	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
 // A process whose log or state can't be written ends at once: nothing that it has not

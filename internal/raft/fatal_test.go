@@ -11,7 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/invariant"
+	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
 var errNoSpace = errors.New("no space left on device")

@@ -23,8 +23,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	raftvfs "github.com/lni/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/diskspace"
-	"github.com/latchkey-db/latchkey/internal/share"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/share"
 )
 
 // HostConfig says how a host of replicas runs.

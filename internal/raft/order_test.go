@@ -11,7 +11,7 @@ import (
 
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // counter is an oracle that always leads.

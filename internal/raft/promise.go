@@ -3,7 +3,7 @@ package raft
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Promise proves that, once the state of this shard has applied the entry at

@@ -10,7 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
-	"github.com/latchkey-db/latchkey/internal/share"
+	"github.com/latchkey-db/latchkey/internal/base/share"
 )
 
 // Replica is this node's member of one shard: the way into its leader's log, the

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/latchkey-db/latchkey/internal/share"
+	"github.com/latchkey-db/latchkey/internal/base/share"
 )
 
 // resolving is what a leader promises of all its keys. Such a promise is a fact that holds

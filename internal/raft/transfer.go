@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 )
 
 // stagedTableBytes is about the size of a staged table. One large table would make Pebble's next

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/invariant"
+	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
 // member names one replica of a shard.

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 
 	"github.com/latchkey-db/latchkey/internal/authepoch"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/commit"
-	"github.com/latchkey-db/latchkey/internal/keys"
 )
 
 func appendBool(dst []byte, v bool) []byte {

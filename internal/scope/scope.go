@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Scope is a part of a shard's state. Every scope includes the shard's descriptor, reshard phase and auth epoch barrier.

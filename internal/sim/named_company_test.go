@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // A Finish waits for what its shard has to write next, and that the longer the slower the shard has been. Who waits for it has it go

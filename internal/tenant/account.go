@@ -3,10 +3,10 @@ package tenant
 import (
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/quota"
-	"github.com/latchkey-db/latchkey/internal/share"
 )
 
 // usage is the space that a prefix takes, or a change of it.

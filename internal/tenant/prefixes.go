@@ -7,7 +7,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // prefixes finds the values of all prefixes of a key. It is immutable, and ordered by prefix.

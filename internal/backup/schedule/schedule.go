@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/backup/store"
-	"github.com/latchkey-db/latchkey/internal/periodic"
+	"github.com/latchkey-db/latchkey/internal/base/periodic"
 )
 
 const (

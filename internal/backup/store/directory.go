@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 )
 
 // syncBytes bounds the unsynced data that an fsync of the Raft log on the same disk may wait for.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/natural"
+	"github.com/latchkey-db/latchkey/internal/base/natural"
 )
 
 // ErrUnsafe is returned for a change that cannot finish, or would lose a quorum, with the nodes that are up.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 )
 

@@ -6,7 +6,7 @@ import (
 	"bytes"
 	"sort"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // SystemShard is the id of the system shard, and FirstDataShard that of the

@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/keys"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Limits of a map.
