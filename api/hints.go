@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/leaderhint"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
 // Leaders names the leaders of shards for routing clients. The router implements it. A node of 0 means

@@ -20,7 +20,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
-	"github.com/latchkey-db/latchkey/internal/leaderhint"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
 func TestMain(m *testing.M) { harness.Run(m) }

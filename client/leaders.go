@@ -5,7 +5,7 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/latchkey-db/latchkey/internal/leaderhint"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
 // Bounds of the cache. Only a user who may not read whole spans needs more than one entry per shard.

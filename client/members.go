@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/latchkey-db/latchkey/internal/callstream"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 	"github.com/latchkey-db/latchkey/internal/hedge"
-	"github.com/latchkey-db/latchkey/internal/leaderhint"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/leaderhint"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 

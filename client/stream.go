@@ -10,8 +10,8 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/callstream"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 	"github.com/latchkey-db/latchkey/internal/hedge"
-	"github.com/latchkey-db/latchkey/internal/leaderhint"
 )
 
 // newTransport returns the lock streams to a member, or to the endpoints if direct is nil.

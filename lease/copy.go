@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/latchkey-db/latchkey/internal/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 )
 
 // Changes collects the IDs of the leases that change in a table, for a copy of it. A Reload of the table

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // ticket is an attempt's state for one lock.

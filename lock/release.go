@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 var (

@@ -30,7 +30,7 @@
 //	m | "applied"                       ->  revision, compaction, bytes added
 //	m | "swept"                         ->  swept up to, bytes removed
 //	t | transaction                     ->  bound, shared key locks, exclusive key locks
-//	d | t | number                      ->  recent changes to those (internal/delta)
+//	d | t | number                      ->  recent changes to those (internal/format/delta)
 //
 // A key's versions are adjacent, newest first, so reading it at any revision takes one seek.
 // The history index lists changes in order, up to 128 per entry, for watchers and Sweep.

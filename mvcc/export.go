@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 )
 
 // exportStep is how many versions an export reads before it reopens its iterators, which would

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/delta"
+	"github.com/latchkey-db/latchkey/internal/format/delta"
 )
 
 // hold is what a transaction that is not settled holds of the keys. It is immutable once
@@ -121,7 +121,7 @@ func (w *Writer) Release(id string) {
 	w.reheld, w.changed = true, true
 }
 
-// AllowDeltas lets Finish leave the records of holds in deltas (internal/delta).
+// AllowDeltas lets Finish leave the records of holds in deltas (internal/format/delta).
 func (w *Writer) AllowDeltas() { w.allowDeltas = true }
 
 // holdForm opens the record of a hold. What a later form has stops this version.

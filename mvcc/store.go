@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/delta"
+	"github.com/latchkey-db/latchkey/internal/format/delta"
 )
 
 // Store is the versioned keys of one replica. The side that applies commands

@@ -14,13 +14,13 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/budget"
-	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// A write over several shards is a transaction that this node coordinates (internal/commit):
+// A write over several shards is a transaction that this node coordinates (internal/format/commit):
 //
 //  1. All shards that it names hold its keys, side by side; but for the home if that has puts alone.
 //  2. What it does is found out on the state that is held, which replicas have after the Prepare.

@@ -3,7 +3,7 @@ package shard
 import (
 	"errors"
 
-	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -12,7 +12,7 @@ import (
 // ErrAborted is returned for a step of a transaction over several shards that is over.
 var ErrAborted = errors.New("shard: the transaction is aborted")
 
-// Transactions over several shards (internal/commit). Each has a number: that of the entry that
+// Transactions over several shards (internal/format/commit). Each has a number: that of the entry that
 // commits it, at its home. What holds of the log of each shard:
 //
 //   - A Prepare applies before the transaction's own number is asked for, and promises see it as a write

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/commit"
-	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -35,7 +35,7 @@ type OtherShards interface {
 	End(ctx context.Context, home uint64, ref lease.Ref) error
 	// PreparesLess reports whether Prepares take no numbers, as all nodes know.
 	PreparesLess() bool
-	// WritesDeltas reports whether all nodes can read a state with deltas (internal/delta).
+	// WritesDeltas reports whether all nodes can read a state with deltas (internal/format/delta).
 	WritesDeltas() bool
 	// Finish has a shard make the changes of transactions that are committed.
 	Finish(ctx context.Context, shardID uint64, list []commit.Finish) error

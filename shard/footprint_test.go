@@ -3,7 +3,7 @@ package shard
 import (
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/scope"
 )
 

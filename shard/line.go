@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
 )
 
 // line is the Prepares that a leader has been given and that have neither applied nor failed. Of those for

@@ -1,6 +1,6 @@
 package shard
 
-import "github.com/latchkey-db/latchkey/internal/reshardcmd"
+import "github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 
 // keyObserver is an optional extension of Observer. Its methods are called while a command applies.
 type keyObserver interface {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/reshardcmd"
 )
 
 // placedBootstrap describes a cluster of the nodes 1 to n.

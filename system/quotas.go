@@ -6,7 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/latchkey-db/latchkey/internal/quota"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
 // kindQuota carries a quotaCommand, and quotasTag stores the quota.Table. Both came with version limitsTenants.

@@ -3,7 +3,7 @@ package system
 import (
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/quota"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
 func TestALateQuotaCommandChangesNothing(t *testing.T) {

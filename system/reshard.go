@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/reshardcmd"
 )
 
 // ReshardRecord is the latest reshard. The zero value stands for none.

@@ -39,11 +39,11 @@ const (
 	asksWithVote = 6
 	// writesDeltas is the version from which on the states of data shards, and so their snapshots, may have deltas.
 	writesDeltas = 7
-	// commandsLocks is the first version whose data shards apply lock commands (internal/lockcmd).
+	// commandsLocks is the first version whose data shards apply lock commands (internal/format/lockcmd).
 	commandsLocks = 8
 	// recordsCreation is the first version with ClusterRecord.Created.
 	recordsCreation = 8
-	// reshards is the first version that can split and merge shards (internal/reshardcmd).
+	// reshards is the first version that can split and merge shards (internal/format/reshardcmd).
 	reshards = 9
 	// places is the first version with partial replication: kindPlacement, zones and remote shards.
 	places = 10
@@ -74,7 +74,7 @@ func (s *State) EndsTogether() bool { return s.allows(endsTogether) }
 // PreparesLess reports whether all nodes know Prepares without numbers and homes that are not prepared.
 func (s *State) PreparesLess() bool { return s.allows(preparesLess) }
 
-// WritesDeltas reports whether all nodes can read a state with deltas (internal/delta).
+// WritesDeltas reports whether all nodes can read a state with deltas (internal/format/delta).
 func (s *State) WritesDeltas() bool { return s.allows(writesDeltas) }
 
 // CommandsLocks reports whether all nodes can apply lock commands.

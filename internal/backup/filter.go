@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/quota"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
 // Filter copies the Contents of a backup into one that is marked as partial. keep selects the keys, and may change them.

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/latchkey-db/latchkey/internal/quota"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
 // Save writes a backup of a revision with its padding and its SHA-256, as clients save what a

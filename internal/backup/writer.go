@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/quota"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
 // Writer writes a backup, without the padding and the SHA-256. It keeps the first error.

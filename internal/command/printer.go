@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/lockjson"
+	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 )
 
 // printer prints tables, or JSON.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
-	"github.com/latchkey-db/latchkey/internal/quota"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
 func saveWithLayout(t *testing.T, path string, rev int64, l backup.Layout) {

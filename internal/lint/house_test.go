@@ -167,7 +167,7 @@ func misspelt(s *source) []string {
 }
 
 // timeless lists the files that are part of the replicated state.
-var timeless = []string{"mvcc/*.go", "lease/*.go", "shard/apply_*.go", "internal/lockcmd/apply.go", "internal/base/keys/*.go", "auth/change.go", "auth/state.go", "auth/grants.go"}
+var timeless = []string{"mvcc/*.go", "lease/*.go", "shard/apply_*.go", "internal/format/lockcmd/apply.go", "internal/base/keys/*.go", "auth/change.go", "auth/state.go", "auth/grants.go"}
 
 var clockNames = map[string]bool{
 	"Now": true, "Since": true, "Until": true, "Sleep": true, "After": true, "Tick": true,

@@ -6,7 +6,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/commit"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
 )
 
 func appendBool(dst []byte, v bool) []byte {

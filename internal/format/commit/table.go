@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/delta"
+	"github.com/latchkey-db/latchkey/internal/format/delta"
 	"github.com/latchkey-db/latchkey/lease"
 )
 

@@ -3,4 +3,4 @@
 // when it applies them. See docs/design/locks.md.
 package lockcmd
 
-//go:generate go run -C ../../tools ./protogen ../internal lockcmd/command.proto
+//go:generate go run -C ../../../tools ./protogen ../internal format/lockcmd/command.proto

@@ -2,4 +2,4 @@
 // and a data shard's stored stage. See docs/design/resharding.md.
 package reshardcmd
 
-//go:generate go run -C ../../tools ./protogen ../internal reshardcmd/reshard.proto
+//go:generate go run -C ../../../tools ./protogen ../internal format/reshardcmd/reshard.proto

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: reshardcmd/reshard.proto
+// source: format/reshardcmd/reshard.proto
 
 package reshardcmd
 
@@ -61,11 +61,11 @@ func (x Stage_Phase) String() string {
 }
 
 func (Stage_Phase) Descriptor() protoreflect.EnumDescriptor {
-	return file_reshardcmd_reshard_proto_enumTypes[0].Descriptor()
+	return file_format_reshardcmd_reshard_proto_enumTypes[0].Descriptor()
 }
 
 func (Stage_Phase) Type() protoreflect.EnumType {
-	return &file_reshardcmd_reshard_proto_enumTypes[0]
+	return &file_format_reshardcmd_reshard_proto_enumTypes[0]
 }
 
 func (x Stage_Phase) Number() protoreflect.EnumNumber {
@@ -74,7 +74,7 @@ func (x Stage_Phase) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Stage_Phase.Descriptor instead.
 func (Stage_Phase) EnumDescriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{0, 0}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{0, 0}
 }
 
 // Stage is a data shard's part in reshards.
@@ -93,7 +93,7 @@ type Stage struct {
 
 func (x *Stage) Reset() {
 	*x = Stage{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[0]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -105,7 +105,7 @@ func (x *Stage) String() string {
 func (*Stage) ProtoMessage() {}
 
 func (x *Stage) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[0]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -118,7 +118,7 @@ func (x *Stage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stage.ProtoReflect.Descriptor instead.
 func (*Stage) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{0}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Stage) GetPhase() Stage_Phase {
@@ -159,7 +159,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[1]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -171,7 +171,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[1]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -184,7 +184,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{1}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Step) GetReshard() uint64 {
@@ -210,7 +210,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[2]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -222,7 +222,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[2]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -235,7 +235,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{2}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Chunk) GetReshard() uint64 {
@@ -292,7 +292,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[3]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -304,7 +304,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[3]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -317,7 +317,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{3}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Version) GetKey() []byte {
@@ -401,7 +401,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[4]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -413,7 +413,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[4]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -426,7 +426,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{4}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Lease) GetId() int64 {
@@ -496,7 +496,7 @@ type Seal struct {
 
 func (x *Seal) Reset() {
 	*x = Seal{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[5]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -508,7 +508,7 @@ func (x *Seal) String() string {
 func (*Seal) ProtoMessage() {}
 
 func (x *Seal) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[5]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -521,7 +521,7 @@ func (x *Seal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal.ProtoReflect.Descriptor instead.
 func (*Seal) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{5}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Seal) GetRevision() int64 {
@@ -590,7 +590,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[6]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -602,7 +602,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[6]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -615,7 +615,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{6}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Change) GetReshard() uint64 {
@@ -719,7 +719,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[7]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -731,7 +731,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[7]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -744,7 +744,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{7}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Start) GetEpoch() uint64 {
@@ -821,7 +821,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[8]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +833,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[8]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +846,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{8}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Piece) GetStart() []byte {
@@ -876,7 +876,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[9]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +888,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[9]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +901,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{9}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Progress) GetCopiedBytes() int64 {
@@ -937,7 +937,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[10]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -949,7 +949,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[10]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -962,7 +962,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{10}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Commit) GetRevision() int64 {
@@ -989,7 +989,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_reshardcmd_reshard_proto_msgTypes[11]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1001,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_reshardcmd_reshard_proto_msgTypes[11]
+	mi := &file_format_reshardcmd_reshard_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +1014,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_reshardcmd_reshard_proto_rawDescGZIP(), []int{11}
+	return file_format_reshardcmd_reshard_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Abort) GetReason() string {
@@ -1024,11 +1024,11 @@ func (x *Abort) GetReason() string {
 	return ""
 }
 
-var File_reshardcmd_reshard_proto protoreflect.FileDescriptor
+var File_format_reshardcmd_reshard_proto protoreflect.FileDescriptor
 
-const file_reshardcmd_reshard_proto_rawDesc = "" +
+const file_format_reshardcmd_reshard_proto_rawDesc = "" +
 	"\n" +
-	"\x18reshardcmd/reshard.proto\x12\x1clatchkey.internal.reshardcmd\"\xe0\x01\n" +
+	"\x1fformat/reshardcmd/reshard.proto\x12\x1clatchkey.internal.reshardcmd\"\xe0\x01\n" +
 	"\x05Stage\x12?\n" +
 	"\x05phase\x18\x01 \x01(\x0e2).latchkey.internal.reshardcmd.Stage.PhaseR\x05phase\x12\x18\n" +
 	"\areshard\x18\x02 \x01(\x04R\areshard\x12\x16\n" +
@@ -1107,23 +1107,23 @@ const file_reshardcmd_reshard_proto_rawDesc = "" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1c\n" +
 	"\tcompacted\x18\x02 \x01(\x03R\tcompacted\"\x1f\n" +
 	"\x05Abort\x12\x16\n" +
-	"\x06reason\x18\x01 \x01(\tR\x06reasonB5Z3github.com/latchkey-db/latchkey/internal/reshardcmdb\x06proto3"
+	"\x06reason\x18\x01 \x01(\tR\x06reasonB<Z:github.com/latchkey-db/latchkey/internal/format/reshardcmdb\x06proto3"
 
 var (
-	file_reshardcmd_reshard_proto_rawDescOnce sync.Once
-	file_reshardcmd_reshard_proto_rawDescData []byte
+	file_format_reshardcmd_reshard_proto_rawDescOnce sync.Once
+	file_format_reshardcmd_reshard_proto_rawDescData []byte
 )
 
-func file_reshardcmd_reshard_proto_rawDescGZIP() []byte {
-	file_reshardcmd_reshard_proto_rawDescOnce.Do(func() {
-		file_reshardcmd_reshard_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_reshardcmd_reshard_proto_rawDesc), len(file_reshardcmd_reshard_proto_rawDesc)))
+func file_format_reshardcmd_reshard_proto_rawDescGZIP() []byte {
+	file_format_reshardcmd_reshard_proto_rawDescOnce.Do(func() {
+		file_format_reshardcmd_reshard_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_format_reshardcmd_reshard_proto_rawDesc), len(file_format_reshardcmd_reshard_proto_rawDesc)))
 	})
-	return file_reshardcmd_reshard_proto_rawDescData
+	return file_format_reshardcmd_reshard_proto_rawDescData
 }
 
-var file_reshardcmd_reshard_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_reshardcmd_reshard_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
-var file_reshardcmd_reshard_proto_goTypes = []any{
+var file_format_reshardcmd_reshard_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_format_reshardcmd_reshard_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_format_reshardcmd_reshard_proto_goTypes = []any{
 	(Stage_Phase)(0), // 0: latchkey.internal.reshardcmd.Stage.Phase
 	(*Stage)(nil),    // 1: latchkey.internal.reshardcmd.Stage
 	(*Step)(nil),     // 2: latchkey.internal.reshardcmd.Step
@@ -1138,7 +1138,7 @@ var file_reshardcmd_reshard_proto_goTypes = []any{
 	(*Commit)(nil),   // 11: latchkey.internal.reshardcmd.Commit
 	(*Abort)(nil),    // 12: latchkey.internal.reshardcmd.Abort
 }
-var file_reshardcmd_reshard_proto_depIdxs = []int32{
+var file_format_reshardcmd_reshard_proto_depIdxs = []int32{
 	0,  // 0: latchkey.internal.reshardcmd.Stage.phase:type_name -> latchkey.internal.reshardcmd.Stage.Phase
 	4,  // 1: latchkey.internal.reshardcmd.Chunk.versions:type_name -> latchkey.internal.reshardcmd.Version
 	5,  // 2: latchkey.internal.reshardcmd.Chunk.leases:type_name -> latchkey.internal.reshardcmd.Lease
@@ -1155,12 +1155,12 @@ var file_reshardcmd_reshard_proto_depIdxs = []int32{
 	0,  // [0:9] is the sub-list for field type_name
 }
 
-func init() { file_reshardcmd_reshard_proto_init() }
-func file_reshardcmd_reshard_proto_init() {
-	if File_reshardcmd_reshard_proto != nil {
+func init() { file_format_reshardcmd_reshard_proto_init() }
+func file_format_reshardcmd_reshard_proto_init() {
+	if File_format_reshardcmd_reshard_proto != nil {
 		return
 	}
-	file_reshardcmd_reshard_proto_msgTypes[6].OneofWrappers = []any{
+	file_format_reshardcmd_reshard_proto_msgTypes[6].OneofWrappers = []any{
 		(*Change_Start)(nil),
 		(*Change_Progress)(nil),
 		(*Change_Commit)(nil),
@@ -1170,18 +1170,18 @@ func file_reshardcmd_reshard_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_reshardcmd_reshard_proto_rawDesc), len(file_reshardcmd_reshard_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_format_reshardcmd_reshard_proto_rawDesc), len(file_format_reshardcmd_reshard_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_reshardcmd_reshard_proto_goTypes,
-		DependencyIndexes: file_reshardcmd_reshard_proto_depIdxs,
-		EnumInfos:         file_reshardcmd_reshard_proto_enumTypes,
-		MessageInfos:      file_reshardcmd_reshard_proto_msgTypes,
+		GoTypes:           file_format_reshardcmd_reshard_proto_goTypes,
+		DependencyIndexes: file_format_reshardcmd_reshard_proto_depIdxs,
+		EnumInfos:         file_format_reshardcmd_reshard_proto_enumTypes,
+		MessageInfos:      file_format_reshardcmd_reshard_proto_msgTypes,
 	}.Build()
-	File_reshardcmd_reshard_proto = out.File
-	file_reshardcmd_reshard_proto_goTypes = nil
-	file_reshardcmd_reshard_proto_depIdxs = nil
+	File_format_reshardcmd_reshard_proto = out.File
+	file_format_reshardcmd_reshard_proto_goTypes = nil
+	file_format_reshardcmd_reshard_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: lockcmd/command.proto
+// source: format/lockcmd/command.proto
 
 package lockcmd
 
@@ -42,7 +42,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_lockcmd_command_proto_msgTypes[0]
+	mi := &file_format_lockcmd_command_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -54,7 +54,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_lockcmd_command_proto_msgTypes[0]
+	mi := &file_format_lockcmd_command_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -67,7 +67,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_lockcmd_command_proto_rawDescGZIP(), []int{0}
+	return file_format_lockcmd_command_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Command) GetKey() []byte {
@@ -138,7 +138,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_lockcmd_command_proto_msgTypes[1]
+	mi := &file_format_lockcmd_command_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -150,7 +150,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_lockcmd_command_proto_msgTypes[1]
+	mi := &file_format_lockcmd_command_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -163,7 +163,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_lockcmd_command_proto_rawDescGZIP(), []int{1}
+	return file_format_lockcmd_command_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Check) GetRequired() bool {
@@ -212,7 +212,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_lockcmd_command_proto_msgTypes[2]
+	mi := &file_format_lockcmd_command_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -224,7 +224,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_lockcmd_command_proto_msgTypes[2]
+	mi := &file_format_lockcmd_command_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -237,7 +237,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_lockcmd_command_proto_rawDescGZIP(), []int{2}
+	return file_format_lockcmd_command_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Lease) GetId() int64 {
@@ -264,7 +264,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_lockcmd_command_proto_msgTypes[3]
+	mi := &file_format_lockcmd_command_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -276,7 +276,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_lockcmd_command_proto_msgTypes[3]
+	mi := &file_format_lockcmd_command_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -289,7 +289,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_lockcmd_command_proto_rawDescGZIP(), []int{3}
+	return file_format_lockcmd_command_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Grants) GetLeases() []*Lease {
@@ -312,7 +312,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_lockcmd_command_proto_msgTypes[4]
+	mi := &file_format_lockcmd_command_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +324,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_lockcmd_command_proto_msgTypes[4]
+	mi := &file_format_lockcmd_command_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +337,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_lockcmd_command_proto_rawDescGZIP(), []int{4}
+	return file_format_lockcmd_command_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Op) GetKey() []byte {
@@ -368,11 +368,11 @@ func (x *Op) GetDelete() bool {
 	return false
 }
 
-var File_lockcmd_command_proto protoreflect.FileDescriptor
+var File_format_lockcmd_command_proto protoreflect.FileDescriptor
 
-const file_lockcmd_command_proto_rawDesc = "" +
+const file_format_lockcmd_command_proto_rawDesc = "" +
 	"\n" +
-	"\x15lockcmd/command.proto\x12\x19latchkey.internal.lockcmd\"\xb7\x02\n" +
+	"\x1cformat/lockcmd/command.proto\x12\x19latchkey.internal.lockcmd\"\xb7\x02\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12!\n" +
 	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\x126\n" +
@@ -396,29 +396,29 @@ const file_lockcmd_command_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x14\n" +
 	"\x05lease\x18\x03 \x01(\x03R\x05lease\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06deleteB2Z0github.com/latchkey-db/latchkey/internal/lockcmdb\x06proto3"
+	"\x06delete\x18\x04 \x01(\bR\x06deleteB9Z7github.com/latchkey-db/latchkey/internal/format/lockcmdb\x06proto3"
 
 var (
-	file_lockcmd_command_proto_rawDescOnce sync.Once
-	file_lockcmd_command_proto_rawDescData []byte
+	file_format_lockcmd_command_proto_rawDescOnce sync.Once
+	file_format_lockcmd_command_proto_rawDescData []byte
 )
 
-func file_lockcmd_command_proto_rawDescGZIP() []byte {
-	file_lockcmd_command_proto_rawDescOnce.Do(func() {
-		file_lockcmd_command_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_lockcmd_command_proto_rawDesc), len(file_lockcmd_command_proto_rawDesc)))
+func file_format_lockcmd_command_proto_rawDescGZIP() []byte {
+	file_format_lockcmd_command_proto_rawDescOnce.Do(func() {
+		file_format_lockcmd_command_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_format_lockcmd_command_proto_rawDesc), len(file_format_lockcmd_command_proto_rawDesc)))
 	})
-	return file_lockcmd_command_proto_rawDescData
+	return file_format_lockcmd_command_proto_rawDescData
 }
 
-var file_lockcmd_command_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
-var file_lockcmd_command_proto_goTypes = []any{
+var file_format_lockcmd_command_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_format_lockcmd_command_proto_goTypes = []any{
 	(*Command)(nil), // 0: latchkey.internal.lockcmd.Command
 	(*Check)(nil),   // 1: latchkey.internal.lockcmd.Check
 	(*Lease)(nil),   // 2: latchkey.internal.lockcmd.Lease
 	(*Grants)(nil),  // 3: latchkey.internal.lockcmd.Grants
 	(*Op)(nil),      // 4: latchkey.internal.lockcmd.Op
 }
-var file_lockcmd_command_proto_depIdxs = []int32{
+var file_format_lockcmd_command_proto_depIdxs = []int32{
 	1, // 0: latchkey.internal.lockcmd.Command.check:type_name -> latchkey.internal.lockcmd.Check
 	2, // 1: latchkey.internal.lockcmd.Command.grants:type_name -> latchkey.internal.lockcmd.Lease
 	2, // 2: latchkey.internal.lockcmd.Command.resizes:type_name -> latchkey.internal.lockcmd.Lease
@@ -431,26 +431,26 @@ var file_lockcmd_command_proto_depIdxs = []int32{
 	0, // [0:5] is the sub-list for field type_name
 }
 
-func init() { file_lockcmd_command_proto_init() }
-func file_lockcmd_command_proto_init() {
-	if File_lockcmd_command_proto != nil {
+func init() { file_format_lockcmd_command_proto_init() }
+func file_format_lockcmd_command_proto_init() {
+	if File_format_lockcmd_command_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lockcmd_command_proto_rawDesc), len(file_lockcmd_command_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_format_lockcmd_command_proto_rawDesc), len(file_format_lockcmd_command_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_lockcmd_command_proto_goTypes,
-		DependencyIndexes: file_lockcmd_command_proto_depIdxs,
-		MessageInfos:      file_lockcmd_command_proto_msgTypes,
+		GoTypes:           file_format_lockcmd_command_proto_goTypes,
+		DependencyIndexes: file_format_lockcmd_command_proto_depIdxs,
+		MessageInfos:      file_format_lockcmd_command_proto_msgTypes,
 	}.Build()
-	File_lockcmd_command_proto = out.File
-	file_lockcmd_command_proto_goTypes = nil
-	file_lockcmd_command_proto_depIdxs = nil
+	File_format_lockcmd_command_proto = out.File
+	file_format_lockcmd_command_proto_goTypes = nil
+	file_format_lockcmd_command_proto_depIdxs = nil
 }
