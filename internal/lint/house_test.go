@@ -247,7 +247,7 @@ var forOperators = map[string]string{
 	"internal/placement/driver":  "ErrCancelled",
 	"internal/placement/planner": "ErrUnsafe",
 	"internal/bootstrap":         "ErrRefused",
-	"internal/datadir":           "*", "internal/node": "*", "internal/raftlog": "ErrDamaged", "internal/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
+	"internal/datadir":           "*", "internal/node": "*", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
 	"internal/recovery": "*", "internal/restore": "ErrLost", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
 }

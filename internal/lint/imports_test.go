@@ -139,11 +139,11 @@ var allowed = map[string][]string{
 	"internal/lockmetrics":          {},
 	"internal/tracing":              {},
 	"internal/peer":                 {"internal/base/invariant", "internal/base/keys"},
-	"internal/raft":                 {"internal/base/invariant", "internal/base/keys", "internal/raftlog", "internal/base/share", "internal/walcheck", "internal/base/diskspace"},
-	"internal/walcheck":             {},
-	"internal/raftlog":              {"internal/base/invariant"},
+	"internal/raft":                 {"internal/base/invariant", "internal/base/keys", "internal/raft/raftlog", "internal/base/share", "internal/raft/walcheck", "internal/base/diskspace"},
+	"internal/raft/walcheck":        {},
+	"internal/raft/raftlog":         {"internal/base/invariant"},
 	"internal/remote":               {"internal/budget", "internal/authepoch", "internal/holder", "internal/format/lockcmd", "auth", "internal/format/commit", "internal/base/invariant", "internal/base/keys", "internal/peer", "internal/raft", "lease", "lock/deadlock", "mvcc", "internal/placement/shardmap", "router", "shard", "system"},
-	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/base/keys", "internal/raft", "internal/raftlog", "internal/restore", "internal/placement/shardmap", "shard", "system"},
+	"internal/recovery":             {"auth", "internal/backup", "internal/datadir", "internal/base/keys", "internal/raft", "internal/raft/raftlog", "internal/restore", "internal/placement/shardmap", "shard", "system"},
 	"internal/restore":              {"internal/format/quota", "auth", "internal/backup", "internal/base/keys", "internal/raft", "lease", "mvcc", "internal/placement/shardmap", "system"},
 	"internal/replicas":             {"internal/placement/shardmap", "internal/raft", "mvcc", "shard", "system"},
 	"internal/base/redact":          {},
@@ -166,8 +166,8 @@ var confined = map[string]struct {
 	// but are paths below the prefix that any package may import.
 	but []string
 }{
-	"github.com/lni/dragonboat": {packages: []string{"internal/raft", "internal/raftlog", "internal/sim"}}, // sim's transport loses and delays messages
-	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raftlog", "internal/node", "internal/recovery", "internal/walcheck", "placement"}, tests: true},
+	"github.com/lni/dragonboat": {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/sim"}}, // sim's transport loses and delays messages
+	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/node", "internal/recovery", "internal/raft/walcheck", "placement"}, tests: true},
 	"go.uber.org/zap":           {packages: []string{"internal/base/etcdlog"}, tests: true},
 	"go.etcd.io/etcd/server":    {tests: true, but: slices.Collect(maps.Keys(serverParts))},
 	"go.etcd.io/bbolt":          {packages: []string{"internal/etcdsnapshot"}},

@@ -26,7 +26,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/internal/raftlog"
+	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 	"github.com/latchkey-db/latchkey/internal/recovery"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router"

@@ -11,7 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	raftvfs "github.com/lni/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/raftlog"
+	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 )
 
 // logOwner is the file in which dragonboat says whose a log is.

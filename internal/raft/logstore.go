@@ -12,7 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/raftlog"
+	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 )
 
 // Below a host's directory are its log, and what dragonboat keeps: whose host it is, and

@@ -16,8 +16,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	raftvfs "github.com/lni/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/raftlog"
-	"github.com/latchkey-db/latchkey/internal/walcheck"
+	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
+	"github.com/latchkey-db/latchkey/internal/raft/walcheck"
 )
 
 // In data directory format 1 a host's directory was dragonboat's, with the log in its Pebble stores:

@@ -14,7 +14,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/raftlog"
+	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 )
 
 // Where the majority of a shard is lost for good, no host can lead it any more. Then its state is put together offline: of
