@@ -3,7 +3,7 @@ package api
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // login is a token and its user.

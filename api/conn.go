@@ -15,7 +15,7 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // patiencePerConn is how long a listener may wait for room for each connection that it has admitted. So it works off

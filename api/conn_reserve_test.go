@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // untilClosed sends a request on a new connection, and returns all that arrives until the server closes it.

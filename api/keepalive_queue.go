@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // Bounds of one LeaseKeepAlive stream. Its share of the node's budget may lower them.

@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
-	"github.com/latchkey-db/latchkey/internal/tenant"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 )
 
 // DefaultQuotaBytes is the quota where none is set, etcd's.

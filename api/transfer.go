@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 const (

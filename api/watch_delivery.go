@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/delivery"
+	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 )
 
 // eventMessageOverhead is the memory of a message in gRPC's write queue, apart from its bytes.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // gates are FIFO semaphores by key, each of which exists only while it is used. The zero value is ready.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // shardReserve is how many waiters and background cleanups a shard gets after other shards have used up a limit of the node.

@@ -3,7 +3,7 @@ package router
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // A list of leases or of their keys is charged to the meter of its context before it is copied. These are the

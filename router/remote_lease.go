@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/budget"
 	"github.com/latchkey-db/latchkey/internal/holder"
 	"github.com/latchkey-db/latchkey/lease"
 )

@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-db/latchkey/internal/delivery"
+	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 )
 
 // Pace charges the group to the client stream of ctx, if it has one. It must be called before Add. Each Poll then

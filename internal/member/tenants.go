@@ -3,8 +3,8 @@ package member
 import (
 	"context"
 
+	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/remote"
-	"github.com/latchkey-db/latchkey/internal/tenant"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 // withLargeRanges runs a test at a gateway with 3 MiB below "a/", which it holds, and below "b/", which it does not.

@@ -3,7 +3,7 @@ package delivery
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/budget"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
 const (
