@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	watchfeed "github.com/latchkey-db/latchkey/internal/feed"
-	"github.com/latchkey-db/latchkey/internal/holder"
+	watchfeed "github.com/latchkey-db/latchkey/internal/peer/feed"
+	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	watchfeed "github.com/latchkey-db/latchkey/internal/feed"
-	"github.com/latchkey-db/latchkey/internal/holder"
+	watchfeed "github.com/latchkey-db/latchkey/internal/peer/feed"
+	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/remote"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 )

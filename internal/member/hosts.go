@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/peer/relay"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/relay"
 )
 
 // The names of a node's Raft hosts.

@@ -3,11 +3,11 @@ package member
 import (
 	"context"
 
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/sample"
-	"github.com/latchkey-db/latchkey/internal/remote"
 )
 
 // startPlacement starts the node's reports on the shards that it leads, and its placement driver.

@@ -9,9 +9,9 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/health"
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/remote"
 )
 
 // probeElections is how many election timeouts a replica has to confirm that it is current. Its node has one more

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/latchkey-db/latchkey/internal/remote"
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/system"
 )
 

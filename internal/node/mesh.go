@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/relay"
+	"github.com/latchkey-db/latchkey/internal/peer/relay"
 )
 
 // maxPeerFrame bounds a message between nodes: what Raft sends at a time, and requests.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/peer/relay"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
-	"github.com/latchkey-db/latchkey/internal/relay"
 )
 
 // call is one call from a node to another, as tests that interfere see it.

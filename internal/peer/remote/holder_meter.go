@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/holder"
+	"github.com/latchkey-db/latchkey/internal/peer/holder"
 )
 
 // methodMetered is methodHolder for a response that the gateway must have room for. The request also has that
