@@ -16,8 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
+	"github.com/latchkey-db/latchkey/internal/backup/recovery"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
-	"github.com/latchkey-db/latchkey/internal/recovery"
 )
 
 func recoverCommand(s Streams) *cobra.Command {

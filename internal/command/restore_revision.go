@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/restore"
+	"github.com/latchkey-db/latchkey/internal/backup/restore"
 )
 
 // maxExact is the highest integer up to which a float64 is exact.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/restore"
+	"github.com/latchkey-db/latchkey/internal/backup/restore"
 )
 
 func TestRevisionWarnings(t *testing.T) {

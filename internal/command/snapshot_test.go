@@ -53,7 +53,7 @@ func savedWith(t *testing.T, bump int64) []byte {
 // etcdSnapshot returns what was saved of an etcd 3.6.
 func etcdSnapshot(t *testing.T) []byte {
 	t.Helper()
-	f, err := os.Open("../etcdsnapshot/testdata/etcd-3.6.db.gz")
+	f, err := os.Open("../backup/etcdsnapshot/testdata/etcd-3.6.db.gz")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"os"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 

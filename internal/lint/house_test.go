@@ -184,7 +184,7 @@ func clocks(s *source) []string {
 
 // wallFiles may read the time of day: for the first revision after a restore, the expiry of signed
 // tokens and certificates, the age of backups, and the times shown to lock holders.
-var wallFiles = []string{"internal/restore/clock.go", "auth/signed.go", "lock/told.go", "client/line.go", "internal/node/expiry.go", "internal/backup/store/catalog.go"}
+var wallFiles = []string{"internal/backup/restore/clock.go", "auth/signed.go", "lock/told.go", "client/line.go", "internal/node/expiry.go", "internal/backup/store/catalog.go"}
 
 // wallNames are methods of time.Time whose results hold no monotonic reading, wallMakers
 // functions of package time that return such times.
@@ -249,7 +249,7 @@ var forOperators = map[string]string{
 	"internal/bootstrap":         "ErrRefused",
 	"internal/datadir":           "*", "internal/node": "*", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
-	"internal/recovery": "*", "internal/restore": "ErrLost", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
+	"internal/backup/recovery": "*", "internal/backup/restore": "ErrLost", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
 }
 
 // sentinels finds errors that other packages meet and that don't begin with the name of

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
 )
 
 func check(tb testing.TB, err error) {

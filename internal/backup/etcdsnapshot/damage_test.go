@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/internal/testenv"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/internal/fuzztest"
 )
 
