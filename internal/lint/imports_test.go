@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 
 	"internal/base/accept": {},
 	"internal/member": {
-		"internal/base/natural", "internal/health", "internal/backup", "internal/admission/tenant", "internal/admission/delivery", "internal/admission/budget", "auth", "internal/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/base/periodic", "internal/placement/driver",
+		"internal/base/natural", "internal/health", "internal/backup", "internal/admission/tenant", "internal/admission/delivery", "internal/admission/budget", "auth", "internal/member/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/base/periodic", "internal/placement/driver",
 		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/peer/relay",
 		"internal/peer/remote", "internal/replicas", "lock", "lock/deadlock", "internal/placement/shardmap", "router", "shard",
 		"system",
@@ -61,7 +61,7 @@ var allowed = map[string][]string{
 		"internal/peer",
 	},
 	"internal/node": {
-		"internal/backup/schedule", "internal/backup/store", "internal/admission/budget", "api", "auth", "internal/base/accept", "internal/admin", "internal/bootstrap", "internal/config", "internal/datadir",
+		"internal/backup/schedule", "internal/backup/store", "internal/admission/budget", "api", "auth", "internal/base/accept", "internal/admin", "internal/member/bootstrap", "internal/config", "internal/datadir",
 		"internal/base/diskspace", "internal/base/etcdlog", "internal/base/keys", "internal/format/lockcmd", "internal/lockmetrics", "internal/member", "internal/mount",
 		"internal/peer", "internal/base/periodic", "internal/placement/reports", "internal/raft", "internal/peer/relay", "internal/peer/remote", "internal/replicas",
 		"internal/backup/restore", "internal/base/share", "internal/tracing", "mvcc", "internal/placement/shardmap", "router", "shard",
@@ -110,7 +110,7 @@ var allowed = map[string][]string{
 	"internal/format/commit":        {"internal/format/delta", "internal/base/keys", "internal/raft", "lease", "mvcc"},
 	"internal/format/delta":         {"internal/base/keys"},
 	"internal/commitmodel":          {},
-	"internal/bootstrap":            {"internal/datadir", "internal/peer"},
+	"internal/member/bootstrap":     {"internal/datadir", "internal/peer"},
 	"internal/config":               {"internal/backup", "internal/admission/budget", "internal/datadir", "internal/base/invariant", "internal/base/redact"},
 	"internal/admission/budget":     {},
 	"internal/console":              {},

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/bootstrap"
+	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/replicas"
