@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/latchkey-db/latchkey/internal/mount"
+	"github.com/latchkey-db/latchkey/internal/api/mount"
 )
 
 // Route is an HTTP route. Request is the zero value of its body, or nil.

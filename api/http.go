@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/console"
+	"github.com/latchkey-db/latchkey/internal/api/console"
 )
 
 // http2Major is the major version of HTTP by which gRPC calls come.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/callmux"
+	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/lock"
 )
 

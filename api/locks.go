@@ -13,8 +13,8 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
-	"github.com/latchkey-db/latchkey/internal/callmux"
-	"github.com/latchkey-db/latchkey/internal/lockmetrics"
+	"github.com/latchkey-db/latchkey/internal/api/callmux"
+	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/lock"
 )
 

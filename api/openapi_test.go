@@ -9,7 +9,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/latchkey-db/latchkey/internal/admin"
+	"github.com/latchkey-db/latchkey/internal/api/admin"
 )
 
 // document is what the test reads of an OpenAPI file.

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/admin"
+	"github.com/latchkey-db/latchkey/internal/api/admin"
 )
 
 // placer runs the subcommands of latchkey placement.

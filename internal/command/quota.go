@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/admin"
+	"github.com/latchkey-db/latchkey/internal/api/admin"
 )
 
 // quotaAdmin runs the subcommands of latchkey quota.

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: lockmetrics/batch.proto
+// source: api/lockmetrics/batch.proto
 
 package lockmetrics
 
@@ -35,7 +35,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_lockmetrics_batch_proto_msgTypes[0]
+	mi := &file_api_lockmetrics_batch_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -47,7 +47,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_lockmetrics_batch_proto_msgTypes[0]
+	mi := &file_api_lockmetrics_batch_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -60,7 +60,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_lockmetrics_batch_proto_rawDescGZIP(), []int{0}
+	return file_api_lockmetrics_batch_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Batch) GetHolds() []*RemoteHold {
@@ -89,7 +89,7 @@ type RemoteHold struct {
 
 func (x *RemoteHold) Reset() {
 	*x = RemoteHold{}
-	mi := &file_lockmetrics_batch_proto_msgTypes[1]
+	mi := &file_api_lockmetrics_batch_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -101,7 +101,7 @@ func (x *RemoteHold) String() string {
 func (*RemoteHold) ProtoMessage() {}
 
 func (x *RemoteHold) ProtoReflect() protoreflect.Message {
-	mi := &file_lockmetrics_batch_proto_msgTypes[1]
+	mi := &file_api_lockmetrics_batch_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -114,7 +114,7 @@ func (x *RemoteHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteHold.ProtoReflect.Descriptor instead.
 func (*RemoteHold) Descriptor() ([]byte, []int) {
-	return file_lockmetrics_batch_proto_rawDescGZIP(), []int{1}
+	return file_api_lockmetrics_batch_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *RemoteHold) GetLease() int64 {
@@ -155,7 +155,7 @@ type Expiry struct {
 
 func (x *Expiry) Reset() {
 	*x = Expiry{}
-	mi := &file_lockmetrics_batch_proto_msgTypes[2]
+	mi := &file_api_lockmetrics_batch_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -167,7 +167,7 @@ func (x *Expiry) String() string {
 func (*Expiry) ProtoMessage() {}
 
 func (x *Expiry) ProtoReflect() protoreflect.Message {
-	mi := &file_lockmetrics_batch_proto_msgTypes[2]
+	mi := &file_api_lockmetrics_batch_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -180,7 +180,7 @@ func (x *Expiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expiry.ProtoReflect.Descriptor instead.
 func (*Expiry) Descriptor() ([]byte, []int) {
-	return file_lockmetrics_batch_proto_rawDescGZIP(), []int{2}
+	return file_api_lockmetrics_batch_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Expiry) GetLease() int64 {
@@ -197,11 +197,11 @@ func (x *Expiry) GetAge() int64 {
 	return 0
 }
 
-var File_lockmetrics_batch_proto protoreflect.FileDescriptor
+var File_api_lockmetrics_batch_proto protoreflect.FileDescriptor
 
-const file_lockmetrics_batch_proto_rawDesc = "" +
+const file_api_lockmetrics_batch_proto_rawDesc = "" +
 	"\n" +
-	"\x17lockmetrics/batch.proto\x12\x1dlatchkey.internal.lockmetrics\"\x8b\x01\n" +
+	"\x1bapi/lockmetrics/batch.proto\x12\x1dlatchkey.internal.lockmetrics\"\x8b\x01\n" +
 	"\x05Batch\x12?\n" +
 	"\x05holds\x18\x01 \x03(\v2).latchkey.internal.lockmetrics.RemoteHoldR\x05holds\x12A\n" +
 	"\bexpiries\x18\x02 \x03(\v2%.latchkey.internal.lockmetrics.ExpiryR\bexpiries\"\\\n" +
@@ -213,27 +213,27 @@ const file_lockmetrics_batch_proto_rawDesc = "" +
 	"\x03age\x18\x04 \x01(\x03R\x03age\"0\n" +
 	"\x06Expiry\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x03R\x05lease\x12\x10\n" +
-	"\x03age\x18\x02 \x01(\x03R\x03ageB6Z4github.com/latchkey-db/latchkey/internal/lockmetricsb\x06proto3"
+	"\x03age\x18\x02 \x01(\x03R\x03ageB:Z8github.com/latchkey-db/latchkey/internal/api/lockmetricsb\x06proto3"
 
 var (
-	file_lockmetrics_batch_proto_rawDescOnce sync.Once
-	file_lockmetrics_batch_proto_rawDescData []byte
+	file_api_lockmetrics_batch_proto_rawDescOnce sync.Once
+	file_api_lockmetrics_batch_proto_rawDescData []byte
 )
 
-func file_lockmetrics_batch_proto_rawDescGZIP() []byte {
-	file_lockmetrics_batch_proto_rawDescOnce.Do(func() {
-		file_lockmetrics_batch_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_lockmetrics_batch_proto_rawDesc), len(file_lockmetrics_batch_proto_rawDesc)))
+func file_api_lockmetrics_batch_proto_rawDescGZIP() []byte {
+	file_api_lockmetrics_batch_proto_rawDescOnce.Do(func() {
+		file_api_lockmetrics_batch_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_api_lockmetrics_batch_proto_rawDesc), len(file_api_lockmetrics_batch_proto_rawDesc)))
 	})
-	return file_lockmetrics_batch_proto_rawDescData
+	return file_api_lockmetrics_batch_proto_rawDescData
 }
 
-var file_lockmetrics_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
-var file_lockmetrics_batch_proto_goTypes = []any{
+var file_api_lockmetrics_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_api_lockmetrics_batch_proto_goTypes = []any{
 	(*Batch)(nil),      // 0: latchkey.internal.lockmetrics.Batch
 	(*RemoteHold)(nil), // 1: latchkey.internal.lockmetrics.RemoteHold
 	(*Expiry)(nil),     // 2: latchkey.internal.lockmetrics.Expiry
 }
-var file_lockmetrics_batch_proto_depIdxs = []int32{
+var file_api_lockmetrics_batch_proto_depIdxs = []int32{
 	1, // 0: latchkey.internal.lockmetrics.Batch.holds:type_name -> latchkey.internal.lockmetrics.RemoteHold
 	2, // 1: latchkey.internal.lockmetrics.Batch.expiries:type_name -> latchkey.internal.lockmetrics.Expiry
 	2, // [2:2] is the sub-list for method output_type
@@ -243,26 +243,26 @@ var file_lockmetrics_batch_proto_depIdxs = []int32{
 	0, // [0:2] is the sub-list for field type_name
 }
 
-func init() { file_lockmetrics_batch_proto_init() }
-func file_lockmetrics_batch_proto_init() {
-	if File_lockmetrics_batch_proto != nil {
+func init() { file_api_lockmetrics_batch_proto_init() }
+func file_api_lockmetrics_batch_proto_init() {
+	if File_api_lockmetrics_batch_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lockmetrics_batch_proto_rawDesc), len(file_lockmetrics_batch_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_lockmetrics_batch_proto_rawDesc), len(file_api_lockmetrics_batch_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_lockmetrics_batch_proto_goTypes,
-		DependencyIndexes: file_lockmetrics_batch_proto_depIdxs,
-		MessageInfos:      file_lockmetrics_batch_proto_msgTypes,
+		GoTypes:           file_api_lockmetrics_batch_proto_goTypes,
+		DependencyIndexes: file_api_lockmetrics_batch_proto_depIdxs,
+		MessageInfos:      file_api_lockmetrics_batch_proto_msgTypes,
 	}.Build()
-	File_lockmetrics_batch_proto = out.File
-	file_lockmetrics_batch_proto_goTypes = nil
-	file_lockmetrics_batch_proto_depIdxs = nil
+	File_api_lockmetrics_batch_proto = out.File
+	file_api_lockmetrics_batch_proto_goTypes = nil
+	file_api_lockmetrics_batch_proto_depIdxs = nil
 }
