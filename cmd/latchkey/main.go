@@ -19,9 +19,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/command"
-	"github.com/latchkey-db/latchkey/internal/config"
-	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/node"
+	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
 // Exit codes.

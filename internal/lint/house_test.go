@@ -247,7 +247,7 @@ var forOperators = map[string]string{
 	"internal/placement/driver":  "ErrCancelled",
 	"internal/placement/planner": "ErrUnsafe",
 	"internal/member/bootstrap":  "ErrRefused",
-	"internal/datadir":           "*", "internal/node": "*", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
+	"internal/node/datadir":      "*", "internal/node": "*", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
 	"internal/backup/recovery": "*", "internal/backup/restore": "ErrLost", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
 }

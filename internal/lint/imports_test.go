@@ -22,12 +22,12 @@ const module = "github.com/latchkey-db/latchkey"
 // placement is what both know of maps, as pure functions. A package without a row
 // fails.
 var allowed = map[string][]string{
-	"cmd/latchkey":     {"internal/command", "internal/config", "internal/datadir", "internal/node", "internal/base/redact"},
+	"cmd/latchkey":     {"internal/command", "internal/node/config", "internal/node/datadir", "internal/node", "internal/base/redact"},
 	"bench":            {"bench/internal/rig", "api/latchkey/v1", "client", "internal/base/etcdlog", "internal/base/invariant"},
 	"bench/leases":     {"bench/internal/rig", "e2e/faults"},
 	"bench/outage":     {"bench/internal/rig", "e2e/faults"},
 	"bench/neighbours": {"internal/base/etcdlog", "api/latchkey/v1", "bench/internal/rig", "e2e/faults"},
-	"bench/scale":      {"api/latchkey/v1", "bench/internal/rig", "e2e/faults", "internal/config", "internal/node", "internal/raft"},
+	"bench/scale":      {"api/latchkey/v1", "bench/internal/rig", "e2e/faults", "internal/node/config", "internal/node", "internal/raft"},
 	"bench/split":      {"bench/internal/rig", "api/latchkey/v1", "e2e/faults"},
 	"bench/rounds":     {"bench/internal/rig", "e2e/faults", "internal/freeport"},
 	"e2e/faults":       {"api/latchkey/v1", "e2e/faults/syncfs", "internal/base/etcdlog", "internal/freeport"},
@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 
 	"internal/base/accept": {},
 	"internal/member": {
-		"internal/base/natural", "internal/health", "internal/backup", "internal/admission/tenant", "internal/admission/delivery", "internal/admission/budget", "auth", "internal/member/bootstrap", "internal/config", "internal/datadir", "internal/peer", "internal/base/periodic", "internal/placement/driver",
+		"internal/base/natural", "internal/health", "internal/backup", "internal/admission/tenant", "internal/admission/delivery", "internal/admission/budget", "auth", "internal/member/bootstrap", "internal/node/config", "internal/node/datadir", "internal/peer", "internal/base/periodic", "internal/placement/driver",
 		"internal/placement/leadership", "internal/placement/members", "internal/placement/reports", "internal/placement/reshard", "internal/placement/sample", "internal/raft", "internal/peer/relay",
 		"internal/peer/remote", "internal/replicas", "lock", "lock/deadlock", "internal/placement/shardmap", "router", "shard",
 		"system",
@@ -61,10 +61,10 @@ var allowed = map[string][]string{
 		"internal/peer",
 	},
 	"internal/node": {
-		"internal/backup/schedule", "internal/backup/store", "internal/admission/budget", "api", "auth", "internal/base/accept", "internal/api/admin", "internal/member/bootstrap", "internal/config", "internal/datadir",
+		"internal/backup/schedule", "internal/backup/store", "internal/admission/budget", "api", "auth", "internal/base/accept", "internal/api/admin", "internal/member/bootstrap", "internal/node/config", "internal/node/datadir",
 		"internal/base/diskspace", "internal/base/etcdlog", "internal/base/keys", "internal/format/lockcmd", "internal/api/lockmetrics", "internal/member", "internal/api/mount",
 		"internal/peer", "internal/base/periodic", "internal/placement/reports", "internal/raft", "internal/peer/relay", "internal/peer/remote", "internal/replicas",
-		"internal/backup/restore", "internal/base/share", "internal/tracing", "mvcc", "internal/placement/shardmap", "router", "shard",
+		"internal/backup/restore", "internal/base/share", "internal/node/tracing", "mvcc", "internal/placement/shardmap", "router", "shard",
 		"system",
 	},
 
@@ -81,7 +81,7 @@ var allowed = map[string][]string{
 	"mvcc":            {"internal/admission/budget", "internal/format/reshardcmd", "internal/format/delta", "internal/base/invariant", "internal/base/keys"},
 	"lease":           {"internal/format/reshardcmd", "internal/base/invariant", "internal/base/keys"},
 
-	"latchkeytest": {"internal/config", "internal/base/etcdlog", "internal/node"},
+	"latchkeytest": {"internal/node/config", "internal/base/etcdlog", "internal/node"},
 
 	// What clients and resources import knows nothing of the server.
 	"client":                    {"internal/callstream", "api/latchkey/v1", "fence", "lock/queue", "internal/hedge", "internal/format/leaderhint"},
@@ -106,15 +106,15 @@ var allowed = map[string][]string{
 	"internal/backup/store":         {"internal/backup", "internal/base/diskspace"},
 	"internal/backup/schedule":      {"internal/backup", "internal/backup/store", "internal/base/periodic"},
 	"internal/backup":               {"internal/placement/shardmap", "internal/format/quota"},
-	"internal/command":              {"internal/base/natural", "internal/backup/store", "internal/format/quota", "system", "internal/api/admin", "api/latchkey/v1", "client", "internal/backup", "internal/config", "internal/datadir", "internal/base/etcdlog", "internal/backup/etcdsnapshot", "internal/node", "internal/backup/recovery", "internal/backup/restore", "internal/placement/shardmap", "internal/format/lockjson", "internal/hedge", "internal/job", "internal/kube", "internal/base/periodic", "internal/base/redact"},
+	"internal/command":              {"internal/base/natural", "internal/backup/store", "internal/format/quota", "system", "internal/api/admin", "api/latchkey/v1", "client", "internal/backup", "internal/node/config", "internal/node/datadir", "internal/base/etcdlog", "internal/backup/etcdsnapshot", "internal/node", "internal/backup/recovery", "internal/backup/restore", "internal/placement/shardmap", "internal/format/lockjson", "internal/hedge", "internal/job", "internal/kube", "internal/base/periodic", "internal/base/redact"},
 	"internal/format/commit":        {"internal/format/delta", "internal/base/keys", "internal/raft", "lease", "mvcc"},
 	"internal/format/delta":         {"internal/base/keys"},
 	"internal/commitmodel":          {},
-	"internal/member/bootstrap":     {"internal/datadir", "internal/peer"},
-	"internal/config":               {"internal/backup", "internal/admission/budget", "internal/datadir", "internal/base/invariant", "internal/base/redact"},
+	"internal/member/bootstrap":     {"internal/node/datadir", "internal/peer"},
+	"internal/node/config":          {"internal/backup", "internal/admission/budget", "internal/node/datadir", "internal/base/invariant", "internal/base/redact"},
 	"internal/admission/budget":     {},
 	"internal/api/console":          {},
-	"internal/datadir":              {"internal/backup", "internal/base/invariant"},
+	"internal/node/datadir":         {"internal/backup", "internal/base/invariant"},
 	"internal/base/diskspace":       {},
 	"internal/base/etcdlog":         {},
 	"internal/backup/etcdsnapshot":  {"internal/backup"},
@@ -137,13 +137,13 @@ var allowed = map[string][]string{
 	"internal/lint":                 {},
 	"internal/format/lockjson":      {"api/latchkey/v1"},
 	"internal/api/lockmetrics":      {},
-	"internal/tracing":              {},
+	"internal/node/tracing":         {},
 	"internal/peer":                 {"internal/base/invariant", "internal/base/keys"},
 	"internal/raft":                 {"internal/base/invariant", "internal/base/keys", "internal/raft/raftlog", "internal/base/share", "internal/raft/walcheck", "internal/base/diskspace"},
 	"internal/raft/walcheck":        {},
 	"internal/raft/raftlog":         {"internal/base/invariant"},
 	"internal/peer/remote":          {"internal/admission/budget", "internal/authepoch", "internal/peer/holder", "internal/format/lockcmd", "auth", "internal/format/commit", "internal/base/invariant", "internal/base/keys", "internal/peer", "internal/raft", "lease", "lock/deadlock", "mvcc", "internal/placement/shardmap", "router", "shard", "system"},
-	"internal/backup/recovery":      {"auth", "internal/backup", "internal/datadir", "internal/base/keys", "internal/raft", "internal/raft/raftlog", "internal/backup/restore", "internal/placement/shardmap", "shard", "system"},
+	"internal/backup/recovery":      {"auth", "internal/backup", "internal/node/datadir", "internal/base/keys", "internal/raft", "internal/raft/raftlog", "internal/backup/restore", "internal/placement/shardmap", "shard", "system"},
 	"internal/backup/restore":       {"internal/format/quota", "auth", "internal/backup", "internal/base/keys", "internal/raft", "lease", "mvcc", "internal/placement/shardmap", "system"},
 	"internal/replicas":             {"internal/placement/shardmap", "internal/raft", "mvcc", "shard", "system"},
 	"internal/base/redact":          {},

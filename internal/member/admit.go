@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/system"
 )

@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup/schedule"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
-	"github.com/latchkey-db/latchkey/internal/config"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
+	"github.com/latchkey-db/latchkey/internal/node/config"
 )
 
 // findTimeout bounds an empty node's search for backups.

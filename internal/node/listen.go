@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/runtime"
 
 	"github.com/latchkey-db/latchkey/api"
-	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/node/config"
 )
 
 // ErrListen is returned when a port can't be opened, mostly because another

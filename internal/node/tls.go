@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
-	"github.com/latchkey-db/latchkey/internal/config"
+	"github.com/latchkey-db/latchkey/internal/node/config"
 )
 
 // openTLS makes ready what clients are served with over TLS, where any are.

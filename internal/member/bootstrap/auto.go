@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
 // ErrInitial is a cluster's response to the join request of an initial member that has never started.

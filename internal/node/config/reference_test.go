@@ -14,8 +14,8 @@ var update = flag.Bool("update", false, "regenerate the reference in docs/config
 // docs/configuration.md matches the table of settings.
 func TestReference(t *testing.T) {
 	const (
-		path    = "../../docs/configuration.md"
-		command = "go test ./internal/config -run Reference -update"
+		path    = "../../../docs/configuration.md"
+		command = "go test ./internal/node/config -run Reference -update"
 		marker  = "<!-- The rest is generated: " + command + " -->\n"
 	)
 	page, err := os.ReadFile(path)
@@ -90,7 +90,7 @@ func writeByReason(b *strings.Builder, all []option, reason func(option) string)
 
 // The configuration file of the systemd example is valid and causes no warning.
 func TestSystemdExample(t *testing.T) {
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
