@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/client"
-	"github.com/latchkey-db/latchkey/internal/job"
+	"github.com/latchkey-db/latchkey/internal/command/job"
 )
 
 const (
