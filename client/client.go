@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/callstream"
-	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/callstream"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // Client opens sessions. It is safe for concurrent use.

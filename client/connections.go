@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/latchkey-db/latchkey/internal/callstream"
+	"github.com/latchkey-db/latchkey/internal/client/callstream"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
-	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
 const (

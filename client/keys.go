@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // A watch on a frozen node stays silent, so holders and waiters without a lock stream also poll. Each polls once per

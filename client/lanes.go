@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // HTTP/2 recommends that a server allows at least 100 streams per connection, and nginx allows 128.

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
-	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
 // NewRouting is like New, but the client sends each request directly to the leader of its shard. It learns

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/callstream"
-	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/callstream"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // acquisition is an acquire through the lock service. Its first attempt goes on a lock stream, and usually is the only

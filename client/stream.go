@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/callstream"
+	"github.com/latchkey-db/latchkey/internal/client/callstream"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
-	"github.com/latchkey-db/latchkey/internal/hedge"
 )
 
 // newTransport returns the lock streams to a member, or to the endpoints if direct is nil.

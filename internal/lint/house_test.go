@@ -235,7 +235,7 @@ var statusNames = map[string]bool{
 // statusErrors finds gRPC status errors made elsewhere than in statusFile or its counterpart in the admin API. fencegrpc is for
 // the servers of others, and callstream decodes a server's errors.
 func statusErrors(s *source) []string {
-	if s.test() || s.name == statusFile || s.name == "internal/api/admin/errors.go" || s.folder() == "fence/fencegrpc" || s.folder() == "internal/callstream" {
+	if s.test() || s.name == statusFile || s.name == "internal/api/admin/errors.go" || s.folder() == "fence/fencegrpc" || s.folder() == "internal/client/callstream" {
 		return nil
 	}
 	return uses(s, "google.golang.org/grpc/status", statusNames, "makes a gRPC status with status.")

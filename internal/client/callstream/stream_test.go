@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // env is a transport and its server, in fake time. The server answers removals, and lets acquires wait unless it is stalled.

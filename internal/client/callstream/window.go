@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // A stream sends only so many acquires and monitors that the server has not answered. A burst, as after a move, thus waits

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // One timer per stream finds the slow calls, because a timer per call would be a sixth of a client's CPU time.
