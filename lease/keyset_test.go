@@ -10,7 +10,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 // Older versions test each key against the permissions. Skipping spans must find the same keys.

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/commit"
-	"github.com/latchkey-db/latchkey/internal/fuzztest"
+	"github.com/latchkey-db/latchkey/internal/test/fuzztest"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/freeport"
+	"github.com/latchkey-db/latchkey/internal/test/freeport"
 )
 
 // rival is a server that speaks a protocol of its own. Only locks are measured of it.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 // The clients work through a node that holds none of their keys.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 // manyGoWaiters has one process wait with more sessions than its connection has streams: nginx allows 128,

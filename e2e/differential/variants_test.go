@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 // TestDifferentialShards is TestDifferential with several shards, always as short. A run

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/freeport"
+	"github.com/latchkey-db/latchkey/internal/test/freeport"
 )
 
 // Options say what a cluster is made of.

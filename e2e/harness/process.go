@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
-	"github.com/latchkey-db/latchkey/internal/freeport"
+	"github.com/latchkey-db/latchkey/internal/test/freeport"
 )
 
 // FastReconnect lets clients find a restarted server without gRPC's seconds of

@@ -19,7 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/releases"
+	"github.com/latchkey-db/latchkey/internal/test/releases"
 )
 
 // used is the length of a file without the zeros that preallocate it.

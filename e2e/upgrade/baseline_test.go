@@ -18,7 +18,7 @@ import (
 // release is the commit of an earlier release.
 type release string
 
-// The releases that are upgraded from. Add a new one here, to .ci/apidiff, to internal/releases and to
+// The releases that are upgraded from. Add a new one here, to .ci/apidiff, to internal/test/releases and to
 // the tests that list releases.
 const (
 	firstRelease  release = "dc980ad2e94d9591f2c17e3182ae0d0699c747fe"

@@ -19,7 +19,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 func succeed(t *testing.T, err error) {
@@ -59,7 +59,7 @@ func layoutsOf(r release) []layout {
 		soak = append(soak, layout{nodes: 3, shards: 4, resharded: true})
 	}
 	if r == thirdRelease {
-		always, soak = nil, slices.Concat(always, soak) // internal/releases opens its directories in every tier
+		always, soak = nil, slices.Concat(always, soak) // internal/test/releases opens its directories in every tier
 	}
 	return testenv.Sized(always, slices.Concat(always, soak))
 }

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/fuzztest"
+	"github.com/latchkey-db/latchkey/internal/test/fuzztest"
 )
 
 // A file is either rejected or read with a summary that matches its records.

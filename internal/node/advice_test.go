@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/freeport"
+	"github.com/latchkey-db/latchkey/internal/test/freeport"
 )
 
 func (m *machine) awaitLog(t *testing.T, text string) {

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/fuzztest"
+	"github.com/latchkey-db/latchkey/internal/test/fuzztest"
 )
 
 // recordedConn reads fixed bytes and discards writes.

@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/fuzztest"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/fuzztest"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 func TestEntryRoundTrip(t *testing.T) {

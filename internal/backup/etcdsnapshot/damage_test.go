@@ -20,7 +20,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 // Whatever is changed or cut off a database, it is read or refused: nothing panics, faults or

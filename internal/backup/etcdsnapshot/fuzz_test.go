@@ -8,7 +8,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
-	"github.com/latchkey-db/latchkey/internal/fuzztest"
+	"github.com/latchkey-db/latchkey/internal/test/fuzztest"
 )
 
 // A real snapshot with two overwritten ranges is either rejected or converted to a valid backup.

@@ -22,7 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 func TestChainOfRelays(t *testing.T) {

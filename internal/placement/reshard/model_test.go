@@ -11,7 +11,7 @@ import (
 //
 // A command that was sent stays deliverable for ever, which covers delays, duplicates and unknown outcomes.
 // A crash of any node stops its part for some time; the worker's may also stop for good. Commands apply
-// atomically, in one log per shard. internal/sim runs the real code through the same cases.
+// atomically, in one log per shard. internal/test/sim runs the real code through the same cases.
 
 const (
 	modelReshards = 2

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/testenv"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 func split(at ...string) (list [][]byte) {
