@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -116,11 +117,14 @@ func (r *routing) awaitSweptOf(ctx context.Context, d dataShard, rev int64) erro
 // compactAlone compacts the one shard of a cluster that counts by itself. The shard may
 // become an ordered one meanwhile, which takes no such command.
 func (r *Router) compactAlone(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
-	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
+	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		if d.Shape().Ordered {
 			return errMoved
 		}
-		resp, err = writeOnce[*pb.CompactionResponse](ctx, r, l, command{kind: shard.KindCompact, request: req})
+		result, err := l.Write(ctx, nil, shard.KindCompact, req)
+		if err == nil {
+			resp, err = responseOf[*pb.CompactionResponse](r, result)
+		}
 		return err
 	})
 	return resp, err
@@ -162,7 +166,7 @@ func (r *routing) trySweepTo(ctx context.Context, rev int64) error {
 			continue
 		}
 		g.Go(func() error {
-			return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.SweepTo(ctx, rev) })
+			return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error { return l.SweepTo(ctx, rev) })
 		})
 	}
 	return g.Wait()

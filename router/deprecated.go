@@ -1,5 +1,17 @@
 package router
 
+import (
+	"context"
+	"errors"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
 // Directory is the former name of UserStore.
 //
 // Deprecated: Use UserStore.
@@ -21,3 +33,152 @@ func (r *Router) LiveSize() (size int64) {
 	}
 	return size
 }
+
+// Leader has the calls of a data shard's leader, without auth epochs. The methods are those of shard.Data.
+type Leader interface {
+	leader.Core
+	Renew(ctx context.Context, id int64) (ttl int64, err error)
+	RenewAhead(ctx context.Context, id int64) (shard.Ahead, error)
+	TimeToLive(ctx context.Context, id int64, keys bool) (shard.LeaseLife, bool, error)
+}
+
+// LeaseReleaser is an optional extension of Leader. The method is that of shard.Data.
+type LeaseReleaser interface {
+	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
+}
+
+// Leaders is the counterpart of Config.PeerLeaders that returns a Leader.
+type Leaders interface {
+	Leader(shardID uint64) Leader
+	At(shardID uint64) (node uint64)
+	Open(ctx context.Context, id commit.ID) bool
+	Promise(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
+}
+
+// Holders is the counterpart of Config.PeerHolders that returns a Holder.
+type Holders interface {
+	Holder(to holder.Target, shardID uint64, note func(*holder.Status)) Holder
+}
+
+// Holder is a replica on another node. It takes the calls of a Leader, and queries.
+type Holder interface {
+	Leader
+	querier
+}
+
+type querier interface {
+	Query(ctx context.Context, q *holder.Query) (*holder.Answer, error)
+}
+
+func adaptLeaders(l Leaders) leader.Leaders {
+	if l == nil {
+		return nil
+	}
+	return adaptedLeaders{l}
+}
+
+type adaptedLeaders struct{ Leaders }
+
+// Leader adapts the leader, if there is one.
+func (a adaptedLeaders) Leader(shardID uint64) leader.Leader {
+	if l := a.Leaders.Leader(shardID); l != nil {
+		return adaptLeader(l)
+	}
+	return nil
+}
+
+func adaptHolders(h Holders) leader.Holders {
+	if h == nil {
+		return nil
+	}
+	return adaptedHolders{h}
+}
+
+type adaptedHolders struct{ holders Holders }
+
+// Holder adapts the holder.
+func (a adaptedHolders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) leader.Holder {
+	h := a.holders.Holder(to, shardID, note)
+	return struct {
+		leader.Leader
+		querier
+	}{adaptLeader(h), h}
+}
+
+// adaptLeader completes a released Leader to the contract. It tests for the concrete type, because a wrapper that
+// embeds a shard.Data must keep receiving the released calls.
+func adaptLeader(l Leader) leader.Leader {
+	if d, ok := l.(*shard.Data); ok {
+		return d
+	}
+	return adaptedLeader{l, contract.Optional[LeaseReleaser](l, fallbacks{}), contract.Optional[commitBounder](l, fallbacks{})}
+}
+
+type commitBounder interface {
+	CommitBound(ctx context.Context) (index uint64, err error)
+}
+
+// adaptedLeader checks no auth epochs, like a leader of an earlier version.
+type adaptedLeader struct {
+	Leader
+	LeaseReleaser
+	commitBounder
+}
+
+// RenewAt is Renew.
+func (l adaptedLeader) RenewAt(ctx context.Context, _ contract.AuthEpoch, id int64) (int64, error) {
+	return l.Renew(ctx, id)
+}
+
+// RenewAheadAt is RenewAhead.
+func (l adaptedLeader) RenewAheadAt(ctx context.Context, _ contract.AuthEpoch, id int64) (shard.Ahead, error) {
+	return l.RenewAhead(ctx, id)
+}
+
+// TimeToLiveAt is TimeToLive.
+func (l adaptedLeader) TimeToLiveAt(ctx context.Context, _ contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error) {
+	return l.TimeToLive(ctx, id, keys)
+}
+
+// AtLeader is CallLeader for a function that takes a Leader.
+func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.Context, Leader) error) (holder.Status, error) {
+	return h.CallLeader(ctx, shardID, func(ctx context.Context, l leader.Leader) error { return fn(ctx, releasedLeader{l}) })
+}
+
+// releasedLeader is the inverse of adaptedLeader.
+type releasedLeader struct{ leader.Leader }
+
+// Renew is RenewAt for any epoch.
+func (l releasedLeader) Renew(ctx context.Context, id int64) (int64, error) {
+	return l.RenewAt(ctx, contract.AnyEpoch, id)
+}
+
+// RenewAhead is RenewAheadAt for any epoch.
+func (l releasedLeader) RenewAhead(ctx context.Context, id int64) (shard.Ahead, error) {
+	return l.RenewAheadAt(ctx, contract.AnyEpoch, id)
+}
+
+// TimeToLive is TimeToLiveAt for any epoch.
+func (l releasedLeader) TimeToLive(ctx context.Context, id int64, keys bool) (shard.LeaseLife, bool, error) {
+	return l.TimeToLiveAt(ctx, contract.AnyEpoch, id, keys)
+}
+
+// adaptUserStore completes a released UserStore to the contract.
+func adaptUserStore(s UserStore) contract.UserStore {
+	return contract.Optional[contract.UserStore](s, struct {
+		UserStore
+		fallbacks
+	}{UserStore: s})
+}
+
+// fallbacks has the methods that a released Leader or UserStore may lack.
+type fallbacks struct{}
+
+// ReleaseLeases releases none.
+func (fallbacks) ReleaseLeases(context.Context, []lease.Ref) ([]lease.Ref, error) { return nil, nil }
+
+// CommitBound fails, so renewals use ordinary read barriers.
+func (fallbacks) CommitBound(context.Context) (uint64, error) { return 0, errors.ErrUnsupported }
+
+// RecordFenced records nothing.
+func (fallbacks) RecordFenced(context.Context, uint64) error { return nil }

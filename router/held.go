@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	watchfeed "github.com/latchkey-db/latchkey/internal/peer/feed"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -21,7 +19,7 @@ type Holding struct {
 	pins  holder.Sessions[*pinnedView]
 }
 
-// Holding returns the holder's side of the calls that Config.Holders sends.
+// Holding returns the holder's side of the calls that Config.PeerHolders sends.
 func (r *Router) Holding() *Holding { return &r.holding }
 
 func (h *Holding) close() {
@@ -69,9 +67,9 @@ func (h held) status() holder.Status {
 	return s
 }
 
-// AtLeader calls fn once with the leader of a shard. It refuses at once if the replica knows none, so that
+// CallLeader calls fn once with the leader of a shard. It refuses at once if the replica knows none, so that
 // the gateway can try another holder. The status is that of the replica that served the call.
-func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.Context, Leader) error) (holder.Status, error) {
+func (h *Holding) CallLeader(ctx context.Context, shardID uint64, fn func(context.Context, leader.Leader) error) (holder.Status, error) {
 	at, err := h.held(shardID)
 	if err != nil {
 		return holder.Status{}, err
@@ -85,36 +83,6 @@ func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.
 		}
 	}
 	return at.status(), err
-}
-
-// heldLeader completes read barriers on the holder's replica, which is what the gateway will read.
-type heldLeader struct {
-	Leader
-	at held
-}
-
-// Write bounds the write's work and reserves its response on the holder's replica.
-func (l heldLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
-	return reserving(l.Leader, l.at.d).Write(ctx, g, kind, request)
-}
-
-// Confirm returns when the replica has every acknowledged write.
-func (l heldLeader) Confirm(ctx context.Context) (index uint64, err error) {
-	err = l.at.confirm(ctx, l.at.d)
-	return l.at.d.Applied(), err
-}
-
-// Promise closes rev for all keys, which spares the gateway's reads another round. It always confirms the
-// leadership, so that the status has the current auth epoch barrier.
-func (l heldLeader) Promise(ctx context.Context, rev int64, _ []keys.Span) (index uint64, err error) {
-	err = l.at.confirmPromise(ctx, l.at.d, rev, nil)
-	return l.at.d.Applied(), err
-}
-
-// Raise returns when the replica has an auth epoch barrier of at least f's.
-func (l heldLeader) Raise(ctx context.Context, f shard.Fence) (index uint64, err error) {
-	err = raise(ctx, l.at.d, f)
-	return l.at.d.Applied(), err
 }
 
 var errBadQuery = errors.New("unsupported query; the gateway may run a newer version")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -301,21 +302,21 @@ func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) com
 
 // write puts a command through the log of d.
 func write[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *routing, d dataShard, c command) (resp Response, err error) {
-	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
+	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		return r.inTurn(ctx, d.ShardID(), proto.Size(c.request), func() error {
-			resp, err = writeOnce[Response](ctx, r.Router, reserving(l, d), c)
+			result, err := writeReserved(ctx, l, d, c)
+			if err != nil {
+				return c.access.refused(err)
+			}
+			resp, err = responseOf[Response](r.Router, result)
 			return err
 		})
 	})
 	return resp, err
 }
 
-// writeOnce has a leader put a command through the log.
-func writeOnce[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *Router, l Leader, c command) (resp Response, err error) {
-	result, err := l.Write(ctx, c.guard, c.kind, c.request)
-	if err != nil {
-		return resp, c.access.refused(err)
-	}
+// responseOf returns the result of a write as a response for a client.
+func responseOf[Response interface{ GetHeader() *pb.ResponseHeader }](r *Router, result any) (Response, error) {
 	resp, ok := result.(Response)
 	if !ok {
 		return resp, fmt.Errorf("write: unexpected result type %T", result)

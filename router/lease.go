@@ -14,6 +14,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/shardwait"
 	"github.com/latchkey-db/latchkey/lease"
@@ -121,7 +123,7 @@ func (r *Router) awaitEnded(ctx context.Context, id int64) error {
 		if err != nil {
 			return err
 		}
-		return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.AwaitEnded(ctx, id) })
+		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error { return l.AwaitEnded(ctx, id) })
 	})
 }
 
@@ -195,8 +197,8 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAli
 		return nil, err
 	}
 	resp := &pb.LeaseKeepAliveResponse{Header: r.header(), ID: id}
-	err = r.atLeader(a.attach(ctx), d, func(ctx context.Context, l Leader) error {
-		resp.TTL, err = l.Renew(ctx, id)
+	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
+		resp.TTL, err = l.RenewAt(ctx, a.epoch(), id)
 		return a.refused(err)
 	})
 	return resp, err
@@ -235,8 +237,8 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 		return 0, nil, err
 	}
 	var ahead shard.Ahead
-	err = r.atLeader(a.attach(ctx), d, func(ctx context.Context, l Leader) error {
-		ahead, err = l.RenewAhead(ctx, id)
+	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
+		ahead, err = l.RenewAheadAt(ctx, a.epoch(), id)
 		return a.refused(err)
 	})
 	passed := func(_ context.Context, at dataShard) error {
@@ -273,7 +275,7 @@ func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiv
 		return nil, err
 	}
 	header := r.header()
-	life, rev, err := r.life(a.attach(ctx), d, req)
+	life, rev, err := r.life(ctx, a, d, req)
 	if err != nil {
 		return nil, a.refused(err)
 	}
@@ -297,7 +299,7 @@ func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiv
 // keys of it for those. The keys are those of one revision; which shards may have some
 // is asked once that is in hand, so that none is missed. rev is the revision, 0 where only
 // the home was asked.
-func (r *routing) life(ctx context.Context, d dataShard, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
+func (r *routing) life(ctx context.Context, a access, d dataShard, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	ordered := d.Shape().Ordered
@@ -307,7 +309,7 @@ func (r *routing) life(ctx context.Context, d dataShard, req *pb.LeaseTimeToLive
 		}
 	}
 	for {
-		before, err := r.lifeAtHome(ctx, d, req.ID, req.Keys && !ordered)
+		before, err := r.lifeAtHome(ctx, a, d, req.ID, req.Keys && !ordered)
 		if err != nil || !req.Keys || !ordered {
 			return before, 0, err
 		}
@@ -315,7 +317,7 @@ func (r *routing) life(ctx context.Context, d dataShard, req *pb.LeaseTimeToLive
 		if err != nil {
 			return before, 0, err
 		}
-		life, err := r.lifeAtHome(ctx, d, req.ID, false)
+		life, err := r.lifeAtHome(ctx, a, d, req.ID, false)
 		if err != nil {
 			return life, 0, err
 		}
@@ -331,11 +333,11 @@ func (r *routing) life(ctx context.Context, d dataShard, req *pb.LeaseTimeToLive
 }
 
 // lifeAtHome asks a lease's home alone.
-func (r *Router) lifeAtHome(ctx context.Context, d dataShard, id int64, keys bool) (life shard.LeaseLife, err error) {
+func (r *Router) lifeAtHome(ctx context.Context, a access, d dataShard, id int64, keys bool) (life shard.LeaseLife, err error) {
 	for {
 		found := false
-		err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
-			life, found, err = l.TimeToLive(ctx, id, keys)
+		err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
+			life, found, err = l.TimeToLiveAt(ctx, a.epoch(), id, keys)
 			return err
 		})
 		switch {
@@ -478,7 +480,7 @@ func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...i
 	return nil
 }
 
-var _ shard.OtherShards = (*Router)(nil)
+var _ contract.OtherShards = (*Router)(nil)
 
 // Register has the home of a lease note that a shard may have keys of it. It returns shard.ErrFrozen if that
 // shard has been retired.
@@ -489,7 +491,7 @@ func (r *Router) Register(ctx context.Context, id int64, shardID uint64) (incarn
 		if retired = rt.retired(shardID); retired || err != nil {
 			return err
 		}
-		return r.atLeader(ctx, home, func(ctx context.Context, l Leader) error {
+		return r.atLeader(ctx, home, func(ctx context.Context, l leader.Leader) error {
 			incarnation, err = l.Register(ctx, id, shardID)
 			return err
 		})
@@ -509,7 +511,7 @@ func (r *Router) Drop(ctx context.Context, shardID uint64, ended []lease.Ref) er
 		shards, err := rt.descendants([]uint64{shardID})
 		for _, d := range shards {
 			if err == nil {
-				err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.Drop(ctx, ended) })
+				err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error { return l.Drop(ctx, ended) })
 			}
 		}
 		return err

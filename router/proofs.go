@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/share"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -104,7 +105,7 @@ func (r *routing) confirmAll(ctx context.Context) error {
 }
 
 func (r *Router) confirmOnce(ctx context.Context, d dataShard) error {
-	return d.upTo(ctx, func(ctx context.Context, l Leader) (uint64, error) { return l.Confirm(ctx) })
+	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Confirm(ctx) })
 }
 
 // promised returns when this node's replica of d holds every change to the given keys
@@ -134,7 +135,7 @@ func (r *Router) confirmPromise(ctx context.Context, d dataShard, rev int64, rea
 }
 
 func (r *Router) promisedOnce(ctx context.Context, d dataShard, q promise) error {
-	return d.upTo(ctx, func(ctx context.Context, l Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
+	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
 }
 
 // newestNumber asks the oracle for the newest number, together with other calls where it
@@ -166,7 +167,7 @@ func (r *Router) newestOnce(ctx context.Context, d dataShard, reads []keys.Span)
 	if n.now, err = r.newestNumber(ctx); err != nil {
 		return n, err
 	}
-	err = d.upTo(ctx, func(ctx context.Context, l Leader) (index uint64, err error) {
+	err = d.upTo(ctx, func(ctx context.Context, l leader.Leader) (index uint64, err error) {
 		if here, ok := l.(*shard.Data); ok {
 			n.begun, err = here.BeginPromise(ctx, n.now.Newest)
 			return 0, err

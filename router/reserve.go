@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -18,29 +19,16 @@ import (
 // command of the shard waits for their scans.
 const scanningWrites = 2
 
-// reservingLeader bounds the work of a write and reserves its response before proposing it, because apply cannot refuse
-// one. The estimate is from the local replica, and misses the writes that apply in between.
-type reservingLeader struct {
-	Leader
-	d *localShard
-}
-
-// reserving returns l, wrapped if this node builds the response.
-func reserving(l Leader, d dataShard) Leader {
-	if d.remote() != nil {
-		return l
-	}
-	return reservingLeader{l, d.replica()}
-}
-
-// Write may also return budget.ErrTooMuchWork and the errors of budget.Meter, and has then proposed nothing.
-func (l reservingLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+// writeReserved bounds the work of a write and reserves its response before proposing it, because apply cannot refuse
+// one. The estimate is from the local replica, and misses the writes that apply in between. The holder of a remote shard
+// does this itself. After budget.ErrTooMuchWork or an error of budget.Meter, nothing was proposed.
+func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command) (any, error) {
 	m := budget.MeterOf(ctx)
-	if m == nil && kind != shard.KindTxn {
-		return l.Leader.Write(ctx, g, kind, request)
+	if d.remote() != nil || m == nil && c.kind != shard.KindTxn {
+		return l.Write(ctx, c.guard, c.kind, c.request)
 	}
-	v := l.d.View()
-	size, heavy, err := v.EstimateWrite(ctx, asTxn(request), m.Most())
+	v := d.replica().View()
+	size, heavy, err := v.EstimateWrite(ctx, asTxn(c.request), m.Most())
 	v.Close()
 	switch {
 	case errors.Is(err, mvcc.ErrReplaced):
@@ -55,13 +43,13 @@ func (l reservingLeader) Write(ctx context.Context, g *shard.Guard, kind shard.K
 		return nil, err
 	}
 	if heavy {
-		turn, err := l.d.scans.Acquire(ctx, 1)
+		turn, err := d.replica().scans.Acquire(ctx, 1)
 		if err != nil {
 			return nil, err
 		}
 		defer turn.Release()
 	}
-	return l.Leader.Write(ctx, g, kind, request)
+	return l.Write(ctx, c.guard, c.kind, c.request)
 }
 
 // asTxn returns a transaction with the response of a write, or nil if that has no keys.

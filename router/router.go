@@ -12,6 +12,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/base/share"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -42,13 +44,13 @@ type Config struct {
 	Order Order
 	// UserStore is where users and roles are kept.
 	UserStore UserStore
-	// Leaders finds leaders on other nodes; nil where there are none.
-	Leaders Leaders
-	// Holders reaches the shards of which this node has no replica; nil if it has them all. Reports has
+	// PeerLeaders finds leaders on other nodes; nil if there are none.
+	PeerLeaders leader.Leaders
+	// PeerHolders reaches the shards of which this node has no replica; nil if it has them all. Reports has
 	// their sizes and revisions, and Election is Raft's election timeout.
-	Holders  Holders
-	Reports  *reports.Board
-	Election time.Duration
+	PeerHolders leader.Holders
+	Reports     *reports.Board
+	Election    time.Duration
 	// Suspect, if not nil, reports whether this node's replicas may be corrupt. It then serves no gateway.
 	Suspect func() bool
 	// Budgets are the node's budgets. If it is nil, nothing is limited.
@@ -69,6 +71,10 @@ type Config struct {
 	// Compactor gives disk space of removed records back.
 	Compactor func(ctx context.Context) error
 
+	// Leaders and Holders are used if PeerLeaders and PeerHolders are nil.
+	Leaders Leaders
+	Holders Holders
+
 	// Map is used if System is nil.
 	//
 	// Deprecated: Use System.
@@ -85,14 +91,14 @@ type Config struct {
 type Router struct {
 	system  System
 	order   Order
-	leaders Leaders
+	leaders leader.Leaders
 	self    uint64
 	budgets *budget.Set
 	// delivery paces the feeds for other nodes, and history has the scans that lagging watchers share.
 	delivery *delivery.Node
 	history  mvcc.HistoryCache
 	// holders to suspect are those of Config. holding serves other nodes' calls of holders.
-	holders  Holders
+	holders  leader.Holders
 	reports  *reports.Board
 	election time.Duration
 	suspect  func() bool
@@ -101,7 +107,7 @@ type Router struct {
 	recording atomic.Bool
 	// wideWrites is Config.WideWrites.
 	wideWrites bool
-	userStore  UserStore
+	userStore  contract.UserStore
 	// nobody is what there is of users where the system shard's state has none.
 	nobody   *auth.State
 	replicas Replicas
@@ -129,9 +135,10 @@ type Router struct {
 // New returns a router.
 func New(c Config) *Router {
 	r := &Router{
-		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: c.Leaders, self: c.Self, wideWrites: c.WideWrites, userStore: cmp.Or(c.UserStore, c.Directory), nobody: auth.New(), replicas: c.Replicas, timeout: c.Timeout, compact: c.Compactor,
+		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: cmp.Or(c.PeerLeaders, adaptLeaders(c.Leaders)), self: c.Self, wideWrites: c.WideWrites,
+		userStore: adaptUserStore(cmp.Or(c.UserStore, c.Directory)), nobody: auth.New(), replicas: c.Replicas, timeout: c.Timeout, compact: c.Compactor,
 	}
-	r.holders, r.reports, r.election, r.suspect = c.Holders, cmp.Or(c.Reports, new(reports.Board)), c.Election, c.Suspect
+	r.holders, r.reports, r.election, r.suspect = cmp.Or(c.PeerHolders, adaptHolders(c.Holders)), cmp.Or(c.Reports, new(reports.Board)), c.Election, c.Suspect
 	if r.holding.r = r; r.suspect == nil {
 		r.suspect = func() bool { return false }
 	}

@@ -6,16 +6,12 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/scope"
 )
 
 // The gateway's side of renewals under load. See docs/design/renewals.md.
-
-// commitBounder is an extension of Leader.
-type commitBounder interface {
-	CommitBound(ctx context.Context) (index uint64, err error)
-}
 
 // confirmScope is confirm for the scope of ctx, or for the whole shard if there is none.
 func (r *Router) confirmScope(ctx context.Context, d dataShard) error {
@@ -27,12 +23,8 @@ func (r *Router) confirmScope(ctx context.Context, d dataShard) error {
 
 // commitBound asks the leader of a local replica.
 func commitBound(ctx context.Context, d dataShard) (index uint64, err error) {
-	err = d.call(ctx, func(ctx context.Context, l Leader) error {
-		bounder, ok := l.(commitBounder)
-		if !ok {
-			return errors.ErrUnsupported
-		}
-		index, err = bounder.CommitBound(ctx)
+	err = d.call(ctx, func(ctx context.Context, l leader.Leader) error {
+		index, err = l.CommitBound(ctx)
 		return err
 	})
 	return index, err

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -57,7 +58,7 @@ type shardLeadership interface {
 	// leaderNode returns the leader's node, or 0 if that is unknown or this one.
 	leaderNode() uint64
 	// knownLeader returns the leader without waiting, and a context that ends when that may have changed.
-	knownLeader() (l Leader, over context.Context, ok bool)
+	knownLeader() (l leader.Leader, over context.Context, ok bool)
 	AwaitLeader(ctx context.Context) error
 	AnswerTimeout() time.Duration
 }
@@ -65,10 +66,10 @@ type shardLeadership interface {
 // shardWriter calls a shard's leader, which takes writes and read barriers.
 type shardWriter interface {
 	// call calls fn with the leader, and retries within the request timeout while nothing was applied.
-	call(ctx context.Context, fn func(context.Context, Leader) error) error
+	call(ctx context.Context, fn func(context.Context, leader.Leader) error) error
 	// upTo is call, after which reads see the entry at the index that fn returns. It returns shard.ErrFrozen if
 	// the shard is frozen by then: its leader still leads, but other shards may own its keys.
-	upTo(ctx context.Context, fn func(context.Context, Leader) (index uint64, err error)) error
+	upTo(ctx context.Context, fn func(context.Context, leader.Leader) (index uint64, err error)) error
 	// scopedBarrier is a read barrier for the scope of ctx. After an error the caller needs an ordinary one.
 	scopedBarrier(ctx context.Context) error
 	// proofs returns the read barriers that concurrent requests share.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/scope"
 	"github.com/latchkey-db/latchkey/lease"
@@ -22,7 +23,7 @@ type localShard struct {
 	*mvcc.Store
 	*raft.Replica
 	r      *Router
-	calls  raft.Caller[Leader]
+	calls  raft.Caller[leader.Leader]
 	shared *proofs
 	// scans limits the writes with large scans.
 	scans *budget.Budget
@@ -36,9 +37,9 @@ var _ dataShard = (*localShard)(nil)
 
 func (r *Router) newLocalShard(d *shard.Data) *localShard {
 	s := &localShard{Data: d, Store: d.Store(), Replica: d.Replica(), r: r}
-	s.calls = raft.Caller[Leader]{Replica: s.Replica, Here: d, Timeout: r.timeout}
+	s.calls = raft.Caller[leader.Leader]{Replica: s.Replica, Here: d, Timeout: r.timeout}
 	if r.leaders != nil {
-		s.calls.Elsewhere = func() (Leader, bool) {
+		s.calls.Elsewhere = func() (leader.Leader, bool) {
 			l := r.leaders.Leader(s.ShardID())
 			return l, l != nil
 		}
@@ -72,17 +73,17 @@ func (s *localShard) leaderNode() uint64 {
 	return s.r.leaders.At(s.ShardID())
 }
 
-func (s *localShard) knownLeader() (l Leader, over context.Context, ok bool) {
+func (s *localShard) knownLeader() (l leader.Leader, over context.Context, ok bool) {
 	known, over := s.LeaderUntil()
 	l, ok = s.calls.Leader()
 	return l, over, ok && known.ReplicaID != 0
 }
 
-func (s *localShard) call(ctx context.Context, fn func(context.Context, Leader) error) error {
+func (s *localShard) call(ctx context.Context, fn func(context.Context, leader.Leader) error) error {
 	return s.calls.Call(ctx, fn)
 }
 
-func (s *localShard) upTo(ctx context.Context, fn func(context.Context, Leader) (uint64, error)) error {
+func (s *localShard) upTo(ctx context.Context, fn func(context.Context, leader.Leader) (uint64, error)) error {
 	if err := s.calls.UpTo(ctx, fn); err != nil {
 		return err
 	}

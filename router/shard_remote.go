@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	watchfeed "github.com/latchkey-db/latchkey/internal/peer/feed"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
@@ -17,21 +18,6 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
-
-// Holders reaches the replicas on other nodes, for the shards of which this node has none.
-type Holders interface {
-	// Holder returns a node's replica of a shard. Its calls pass each status that the node sends to note,
-	// before they return, and nil if the node was unreachable.
-	Holder(to holder.Target, shardID uint64, note func(*holder.Status)) Holder
-}
-
-// Holder is a replica on another node. It takes the calls of a Leader, forwards them if it does not lead,
-// and returns a write's result. A read barrier returns shard.ErrFrozen if the shard is frozen.
-type Holder interface {
-	Leader
-	// Query reads the replica. Its errors are those of an idempotent call of a Leader.
-	Query(ctx context.Context, q *holder.Query) (*holder.Answer, error)
-}
 
 // remoteShard is a shard without a serving replica on this node. It acts like a replica that has applied
 // the highest log index that any holder has reported: each query makes its holder reach that index first.
@@ -78,7 +64,7 @@ func (r *Router) newRemoteShard(state *system.State, id uint64) *remoteShard {
 }
 
 // at returns a node's replica.
-func (s *remoteShard) at(to holder.Target) Holder {
+func (s *remoteShard) at(to holder.Target) leader.Holder {
 	return s.r.holders.Holder(to, s.id, func(status *holder.Status) { s.note(to.Node, status) })
 }
 
@@ -125,15 +111,15 @@ func (s *remoteShard) retry(ctx context.Context, leaderless bool, fn func(contex
 	})
 }
 
-func (s *remoteShard) call(ctx context.Context, fn func(context.Context, Leader) error) error {
+func (s *remoteShard) call(ctx context.Context, fn func(context.Context, leader.Leader) error) error {
 	ctx, cancel := s.r.bounded(ctx)
 	defer cancel()
 	return s.retry(ctx, false, func(ctx context.Context, to holder.Target) error { return fn(ctx, s.at(to)) })
 }
 
 // upTo has nothing to wait for: the holder has reported the index, and has checked for a freeze.
-func (s *remoteShard) upTo(ctx context.Context, fn func(context.Context, Leader) (uint64, error)) error {
-	return s.call(ctx, func(ctx context.Context, l Leader) error {
+func (s *remoteShard) upTo(ctx context.Context, fn func(context.Context, leader.Leader) (uint64, error)) error {
+	return s.call(ctx, func(ctx context.Context, l leader.Leader) error {
 		_, err := fn(ctx, l)
 		return err
 	})
@@ -241,17 +227,17 @@ func (s *remoteShard) led() bool {
 }
 
 func (s *remoteShard) leaderNode() uint64 {
-	_, leader, ok := s.locator.Target()
+	_, node, ok := s.locator.Target()
 	if report := s.report(); !ok && report.Fresh() {
-		leader = report.Node
+		node = report.Node
 	}
-	if leader == s.r.self {
+	if node == s.r.self {
 		return 0
 	}
-	return leader
+	return node
 }
 
-func (s *remoteShard) knownLeader() (l Leader, over context.Context, ok bool) {
+func (s *remoteShard) knownLeader() (l leader.Leader, over context.Context, ok bool) {
 	to, _, ok := s.locator.Target()
 	if !ok {
 		return nil, nil, false

@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -367,7 +368,7 @@ func (t *coordinated) guard(leases ...int64) *shard.Guard {
 
 // take has a participant take a step.
 func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *shard.Guard) (result any, err error) {
-	err = t.r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
+	err = t.r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		take := func() error {
 			result, err = l.Take(ctx, g, s)
 			return err
@@ -477,7 +478,7 @@ func (t *coordinated) giveUp(id commit.ID, perhapsDecided bool) {
 
 // abort has a participant abort an attempt, and returns what became of it there.
 func (r *Router) abort(ctx context.Context, d dataShard, id commit.ID) (out commit.Outcome, err error) {
-	err = r.atLeader(ctx, d, func(ctx context.Context, l Leader) error {
+	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		out, err = l.Abort(ctx, id)
 		return err
 	})
@@ -488,7 +489,7 @@ func (r *Router) abort(ctx context.Context, d dataShard, id commit.ID) (out comm
 // because it froze without key locks.
 func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finish) error {
 	return r.unlessRetired(ctx, shardID, func(_ *routing, d dataShard) error {
-		return r.atLeader(ctx, d, func(ctx context.Context, l Leader) error { return l.Finish(ctx, list) })
+		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error { return l.Finish(ctx, list) })
 	})
 }
 
@@ -497,7 +498,7 @@ func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finis
 // finished what it committed. A coordinator must not reason that way.
 func (r *Router) Settled(ctx context.Context, home uint64, id commit.ID) (out commit.Outcome, err error) {
 	err = r.unlessRetired(ctx, home, func(_ *routing, d dataShard) error {
-		return r.atLeader(ctx, d, func(ctx context.Context, l Leader) (err error) {
+		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) (err error) {
 			out, err = l.Settled(ctx, id)
 			return err
 		})

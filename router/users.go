@@ -10,10 +10,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // ErrOutdated is returned for a call whose sender's rights changed between the
@@ -31,6 +33,8 @@ type UserStore interface {
 	// Login has a simple token made.
 	Login(ctx context.Context, user, prefix string) (token string, err error)
 }
+
+var _ contract.UserStore = (*system.Cluster)(nil)
 
 // Users returns the users and roles that this node knows. No request that was
 // checked against older ones passes any more: all data shards are fenced first.
@@ -56,18 +60,13 @@ func (r *routing) fence(ctx context.Context, s *auth.State) error {
 			return err
 		}
 	}
-	if store, ok := r.userStore.(fenceRecorder); ok && r.partialCluster() && r.recording.CompareAndSwap(false, true) {
+	if r.partialCluster() && r.recording.CompareAndSwap(false, true) {
 		_ = r.running.run(func(ctx context.Context) {
 			defer r.recording.Store(false)
-			_ = store.RecordFenced(ctx, s.Epoch) // the next request retries
+			_ = r.userStore.RecordFenced(ctx, s.Epoch) // the next request retries
 		})
 	}
 	return nil
-}
-
-// fenceRecorder is an extension of UserStore, which system.Cluster implements.
-type fenceRecorder interface {
-	RecordFenced(ctx context.Context, epoch uint64) error
 }
 
 // raise returns when a shard has an auth epoch barrier of at least f's.
@@ -75,7 +74,7 @@ func raise(ctx context.Context, d dataShard, f shard.Fence) error {
 	if d.Fence().Epoch >= f.Epoch {
 		return nil
 	}
-	return d.upTo(ctx, func(ctx context.Context, l Leader) (uint64, error) { return l.Raise(ctx, f) })
+	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Raise(ctx, f) })
 }
 
 // knownUsers returns the users and roles that this node knows. What was checked against
@@ -201,10 +200,8 @@ func (a access) guard(leases ...int64) *shard.Guard {
 	return g
 }
 
-// attach returns a context that takes the epoch to a leader, for a request that has no guard.
-func (a access) attach(ctx context.Context) context.Context {
-	return authepoch.With(ctx, a.users.Epoch)
-}
+// epoch returns what a leader checks for a request that has no guard.
+func (a access) epoch() contract.AuthEpoch { return contract.AuthEpoch(a.users.Epoch) }
 
 // refused turns what a data shard said of a guard into what the sender hears.
 func (a access) refused(err error) error {

@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -14,13 +15,13 @@ type Ahead struct {
 	raft.Mark
 }
 
-// RenewAhead gives a lease its full TTL from the moment of the call, if nothing has to be logged for that or
-// waited for, and this node leads the shard when the mark is passed. Errors are those of Renew.
-func (d *Data) RenewAhead(ctx context.Context, id int64) (a Ahead, err error) {
+// RenewAheadAt gives a lease its full TTL from the moment of the call, if nothing has to be logged for that or
+// waited for, and this node leads the shard when the mark is passed. Errors are those of RenewAt.
+func (d *Data) RenewAheadAt(_ context.Context, epoch contract.AuthEpoch, id int64) (a Ahead, err error) {
 	if _, ok := d.delayLease(id); ok || d.paused() {
 		return a, nil
 	}
-	n, err := d.renewClock(ctx, id)
+	n, err := d.renewClock(epoch, id)
 	if err != nil {
 		return a, err
 	}

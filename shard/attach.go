@@ -49,7 +49,7 @@ type OtherShards interface {
 }
 
 // Connect tells the shard how to reach the others.
-func (d *Data) Connect(r OtherShards) { d.others.Store(&r) }
+func (d *Data) Connect(r OtherShards) { d.others.Store(new(adaptOthers(r))) }
 
 // foreignLeases returns the leases that a request may attach keys to, in either
 // branch, whose home is not here and which have no shadow here.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
@@ -96,7 +97,7 @@ const (
 // Data is a replica of a data shard: versioned keys and leases.
 type Data struct {
 	replica  *raft.Replica
-	observer Observer
+	observer contract.Observer
 	log      *slog.Logger
 	db       *pebble.DB
 	// prefix opens the keys of the replica's records.
@@ -119,7 +120,7 @@ type Data struct {
 	// pending counts the commands under way that use a lease kept elsewhere.
 	pending pendingLeases
 	// others is how the shard reaches others, nil until Connect.
-	others  atomic.Pointer[OtherShards]
+	others  atomic.Pointer[contract.OtherShards]
 	sweeper *sweeper
 	// fence is the fence as of the state that was published last.
 	fence atomic.Pointer[Fence]
@@ -159,7 +160,7 @@ func Start(h *raft.Host, c DataConfig) (*Data, error) {
 	if err != nil {
 		return nil, err
 	}
-	d.observer, d.log = c.Observer, h.Log().With(slog.Uint64("shard", c.ShardID))
+	d.observer, d.log = adaptObserver(c.Observer), h.Log().With(slog.Uint64("shard", c.ShardID))
 	if c.Changed != nil {
 		d.staging.changed = c.Changed
 	}

@@ -8,7 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/lease"
 )
 
 // Block is an alias kept for compatibility.
@@ -189,3 +191,68 @@ func (d *Data) WriteElsewhere(
 ) (any, error) {
 	return d.Forward(ctx, send, g, kind, request)
 }
+
+// Renew is RenewAt without the check of the auth epoch.
+func (d *Data) Renew(ctx context.Context, id int64) (int64, error) {
+	return d.RenewAt(ctx, contract.AnyEpoch, id)
+}
+
+// RenewAhead is RenewAheadAt without the check of the auth epoch.
+func (d *Data) RenewAhead(ctx context.Context, id int64) (a Ahead, err error) {
+	return d.RenewAheadAt(ctx, contract.AnyEpoch, id)
+}
+
+// TimeToLive is TimeToLiveAt without the check of the auth epoch.
+func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, bool, error) {
+	return d.TimeToLiveAt(ctx, contract.AnyEpoch, id, keys)
+}
+
+// IdleShards is an optional extension of OtherShards. Without it, registrations last as long as their leases.
+// The methods are those of router.Router.
+type IdleShards interface {
+	Unregisters() bool
+	Successors(shardID uint64) []uint64
+	ReleaseLeases(ctx context.Context, shardID uint64, refs []lease.Ref) (released []lease.Ref, err error)
+}
+
+type keepaliveQueue interface{ KeepalivePending(id int64) bool }
+
+// adaptOthers completes a released OtherShards to the contract.
+func adaptOthers(o OtherShards) contract.OtherShards {
+	if full, ok := o.(contract.OtherShards); ok {
+		return full
+	}
+	return struct {
+		OtherShards
+		IdleShards
+		keepaliveQueue
+	}{o, contract.Optional[IdleShards](o, fallbacks{}), contract.Optional[keepaliveQueue](o, fallbacks{})}
+}
+
+// adaptObserver completes a released Observer to the contract.
+func adaptObserver(o Observer) contract.Observer {
+	if full, ok := o.(contract.Observer); ok {
+		return full
+	}
+	return struct {
+		Observer
+		contract.KeyObserver
+	}{o, unobserved{}}
+}
+
+// fallbacks has the methods that a released OtherShards may lack.
+type fallbacks struct{}
+
+// Unregisters keeps all registrations.
+func (fallbacks) Unregisters() bool { return false }
+
+// Successors knows none.
+func (fallbacks) Successors(uint64) []uint64 { return nil }
+
+// ReleaseLeases releases none.
+func (fallbacks) ReleaseLeases(context.Context, uint64, []lease.Ref) ([]lease.Ref, error) {
+	return nil, nil
+}
+
+// KeepalivePending postpones no expiry.
+func (fallbacks) KeepalivePending(int64) bool { return false }

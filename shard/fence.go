@@ -8,8 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -160,11 +160,9 @@ func (d *Data) Fence() Fence { return *d.fence.Load() }
 
 // checkEpoch returns ErrOutdated if the request was authorized before the epoch of a closed barrier. A serving
 // leader has every barrier that was acknowledged, even if the request's gateway lags.
-func (d *Data) checkEpoch(ctx context.Context) error {
-	if f := d.Fence(); f.Closed {
-		if epoch, ok := authepoch.From(ctx); ok && epoch < f.Epoch {
-			return ErrOutdated
-		}
+func (d *Data) checkEpoch(epoch contract.AuthEpoch) error {
+	if f := d.Fence(); f.Closed && uint64(epoch) < f.Epoch {
+		return ErrOutdated
 	}
 	return nil
 }

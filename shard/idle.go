@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -17,16 +18,6 @@ const (
 	// maxIdleScan bounds the leases of one round, and thus of one request and one command, at up to 21 bytes each.
 	maxIdleScan = 8192
 )
-
-// IdleShards is an optional extension of OtherShards. Without it, registrations last as long as their leases.
-type IdleShards interface {
-	// Unregisters reports whether all nodes can drop registrations.
-	Unregisters() bool
-	// Successors returns the active descendants of a shard that is known to be retired, and otherwise nil.
-	Successors(shardID uint64) []uint64
-	// ReleaseLeases calls Data.ReleaseLeases at the leader of exactly that shard.
-	ReleaseLeases(ctx context.Context, shardID uint64, refs []lease.Ref) (released []lease.Ref, err error)
-}
 
 // idleRounds is a leader's search for idle registrations in one term. The ender's mutex protects it.
 type idleRounds struct {
@@ -56,9 +47,8 @@ func (e *ender) tickIdleLocked() {
 	e.sinceIdle = 0
 	var byShard map[uint64][]lease.Ref
 	byShard, e.idleCursor = e.d.leases.ScanRegistered(e.idleCursor, maxIdleScan)
-	others, ok := (*connected).(IdleShards)
-	term := e.d.replica.Serving()
-	if len(byShard) == 0 || term == 0 || !ok || !others.Unregisters() {
+	others, term := *connected, e.d.replica.Serving()
+	if len(byShard) == 0 || term == 0 || !others.Unregisters() {
 		return
 	}
 	for shardID, refs := range byShard {
@@ -92,7 +82,7 @@ func (e *ender) unmark(id int64) {
 }
 
 // dropIdle carries out a round. After a failure the registrations stay until a later one.
-func (e *ender) dropIdle(t *ends, others IdleShards, round idleRound) {
+func (e *ender) dropIdle(t *ends, others contract.IdleLeases, round idleRound) {
 	refs, successors := round.refs, others.Successors(round.shardID)
 	if len(successors) == 0 {
 		var err error

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -273,14 +274,14 @@ type renewal struct {
 
 // renewClock restarts a lease's timer, unless the request's authorization is outdated. It checks that while the
 // clock runs, so the barrier is at least that of the clock's term.
-func (d *Data) renewClock(ctx context.Context, id int64) (renewal, error) {
+func (d *Data) renewClock(epoch contract.AuthEpoch, id int64) (renewal, error) {
 	k := d.keeper
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.clock == nil {
 		return renewal{}, raft.ErrNotLeader
 	}
-	if err := d.checkEpoch(ctx); err != nil {
+	if err := d.checkEpoch(epoch); err != nil {
 		return renewal{}, err
 	}
 	return renewal{k.clock.Renew(k.now(), id), k.clock, k.term, k.settled}, nil
@@ -295,19 +296,20 @@ func (k *keeper) runs(c *lease.Clock) bool {
 	return k.clock == c
 }
 
-// Renew gives a lease its full TTL from the moment of the call, proves that this
+// RenewAt gives a lease its full TTL from the moment of the call, proves that this
 // node leads in the term whose clock was renewed, and returns the TTL in seconds, 0 if
 // there is no such lease. While the lease's end is on its way it waits for the outcome.
+// It returns ErrOutdated if epoch is below the shard's auth epoch barrier.
 //
 // If the lease has a lock-delay lease (keys.DelayLease), that is renewed afterwards. So the delay holds
 // whichever API renews the lock.
-func (d *Data) Renew(ctx context.Context, id int64) (int64, error) {
-	ttl, err := d.renew(ctx, id)
+func (d *Data) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
+	ttl, err := d.renew(ctx, epoch, id)
 	if err != nil || ttl == 0 {
 		return 0, err
 	}
 	if delay, ok := d.delayLease(id); ok {
-		if _, err := d.renew(ctx, delay); err != nil {
+		if _, err := d.renew(ctx, epoch, delay); err != nil {
 			return 0, err
 		}
 	}
@@ -321,10 +323,10 @@ func (d *Data) delayLease(id int64) (int64, bool) {
 	return delay, ok && d.leases.Consecutive(id, delay)
 }
 
-// renew is Renew for a single lease.
-func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
+// renew is RenewAt for a single lease.
+func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
 	for {
-		n, err := d.renewClock(ctx, id)
+		n, err := d.renewClock(epoch, id)
 		if err != nil {
 			return 0, err
 		}
@@ -350,7 +352,7 @@ func (d *Data) renew(ctx context.Context, id int64) (int64, error) {
 			}
 		}
 		// A follower may have acknowledged an auth epoch barrier before this replica applied it.
-		if err := d.checkEpoch(ctx); err != nil {
+		if err := d.checkEpoch(epoch); err != nil {
 			return 0, err
 		}
 		if !d.keeper.runs(n.clock) {
@@ -443,7 +445,7 @@ func (d *Data) Leases() []lease.Record { return d.leases.All() }
 // LeaseSize returns what the leases count for, in bytes, beside their keys.
 func (d *Data) LeaseSize() int64 { return d.leases.Size() }
 
-// LeaseLife is what TimeToLive tells of a lease.
+// LeaseLife is what TimeToLiveAt tells of a lease.
 type LeaseLife struct {
 	lease.Record
 	// Remaining is how long it still has.
@@ -456,13 +458,13 @@ type LeaseLife struct {
 	Term, Unregistered uint64
 }
 
-// TimeToLive returns a lease's life, or false if there is none. ErrNotLeader
+// TimeToLiveAt returns a lease's life, or false if there is none. ErrNotLeader
 // says that this node does not keep the clock.
-func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, bool, error) {
+func (d *Data) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (LeaseLife, bool, error) {
 	if err := d.confirmServing(ctx); err != nil {
 		return LeaseLife{}, false, err
 	}
-	if err := d.checkEpoch(ctx); err != nil {
+	if err := d.checkEpoch(epoch); err != nil {
 		return LeaseLife{}, false, err
 	}
 	k := d.keeper

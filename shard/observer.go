@@ -3,6 +3,7 @@ package shard
 import (
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -28,7 +29,7 @@ type Observer interface {
 // unobserved is the observer of a host that has none.
 type unobserved struct{}
 
-var _ Observer = unobserved{}
+var _ contract.Observer = unobserved{}
 
 // Applied does nothing.
 func (unobserved) Applied(string, bool, time.Duration) {}
@@ -41,6 +42,12 @@ func (unobserved) LeasesEnded(int, int) {}
 
 // LeaseRenewed does nothing.
 func (unobserved) LeaseRenewed() {}
+
+// LeaseExpired does nothing.
+func (unobserved) LeaseExpired(int64, bool) {}
+
+// KeyDetached does nothing.
+func (unobserved) KeyDetached(int64, []byte, int64) {}
 
 // Swept does nothing.
 func (unobserved) Swept(time.Duration, time.Duration) {}

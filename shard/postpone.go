@@ -12,11 +12,6 @@ import (
 // maxPostponement bounds how long a pending keepalive delays an expiry. The keepalive is not authorized yet.
 const maxPostponement = 5 * time.Second
 
-// keepaliveQueue is an extension of OtherShards.
-type keepaliveQueue interface {
-	KeepalivePending(id int64) bool
-}
-
 // postponeLocked returns to the clock those due leases that have a keepalive pending on this node, and returns the
 // others. k.mu must be held.
 func (k *keeper) postponeLocked(c *lease.Clock, due []int64) []int64 {
@@ -24,10 +19,7 @@ func (k *keeper) postponeLocked(c *lease.Clock, due []int64) []int64 {
 	if others == nil {
 		return due
 	}
-	queue, ok := (*others).(keepaliveQueue)
-	if !ok {
-		return due
-	}
+	queue := *others
 	return slices.DeleteFunc(due, func(id int64) bool {
 		// A keepalive also renews the lock-delay lease, which must not end first.
 		main, delays := keys.DelayedLease(id)

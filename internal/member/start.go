@@ -104,10 +104,10 @@ func (m *Member) startData() error {
 func (m *Member) StartRouter() {
 	m.spreader = m.newSpreader()
 	m.Router = router.New(router.Config{
-		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, Leaders: m.Leaders(), Self: m.Roster.self,
-		Replicas: hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
-		Holders:  remote.Holders{Mesh: m.Network, Meters: func() bool { return m.Cluster.State().MetersResponses() }},
-		Reports:  &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
+		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, PeerLeaders: m.Leaders(), Self: m.Roster.self,
+		Replicas:    hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
+		PeerHolders: remote.Holders{Mesh: m.Network, Meters: func() bool { return m.Cluster.State().MetersResponses() }},
+		Reports:     &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 	})
 	m.Replicas.Connect(m.Router)

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/replicas"
@@ -45,8 +46,8 @@ type metrics struct {
 }
 
 var (
-	_ raft.Observer  = (*metrics)(nil)
-	_ shard.Observer = (*metrics)(nil)
+	_ raft.Observer     = (*metrics)(nil)
+	_ contract.Observer = (*metrics)(nil)
 )
 
 // newMetrics returns metrics in a registry of the node's own, beside those of the

@@ -6,9 +6,10 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/lease"
-	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -60,7 +61,7 @@ type Leaders struct {
 	forwarder forwarder
 }
 
-var _ router.Leaders = (*Leaders)(nil)
+var _ leader.Leaders = (*Leaders)(nil)
 
 // Applied returns the index of the log up to which a node has applied a shard. A
 // node that answers is there to take over its leadership.
@@ -107,7 +108,7 @@ func ask(ctx context.Context, mesh Mesh, node uint64, request []byte) (reader, e
 
 // Leader returns the leader of a shard on another node as this node's replica knows
 // it, nil if there is none.
-func (l *Leaders) Leader(shardID uint64) router.Leader {
+func (l *Leaders) Leader(shardID uint64) leader.Leader {
 	d := l.Shard(shardID)
 	if d == nil {
 		return nil
@@ -120,7 +121,7 @@ func (l *Leaders) Leader(shardID uint64) router.Leader {
 	if node == 0 {
 		return nil
 	}
-	found := &leader{shardCalls: shardCalls{client: client{mesh: l.Mesh, node: node, over: over}, shardID: shardID}, data: d}
+	found := &remoteLeader{shardCalls: shardCalls{client: client{mesh: l.Mesh, node: node, over: over}, shardID: shardID}, data: d}
 	if l.Batches != nil && l.Batches() {
 		found.forwarder = &l.forwarder
 	}
@@ -165,8 +166,8 @@ type shardCalls struct {
 	shardID uint64
 }
 
-// leader is one shard's leader on another node, for a node with a replica.
-type leader struct {
+// remoteLeader is one shard's leader on another node, for a node with a replica.
+type remoteLeader struct {
 	shardCalls
 	// data is this node's replica.
 	data *shard.Data
@@ -184,7 +185,7 @@ func (l *shardCalls) call(ctx context.Context, repeatable bool, method byte, arg
 }
 
 // Take hands a step of a transaction to the leader. What came of it this node's replica tells.
-func (l *leader) Take(ctx context.Context, g *shard.Guard, s *shard.Step) (any, error) {
+func (l *remoteLeader) Take(ctx context.Context, g *shard.Guard, s *shard.Step) (any, error) {
 	return l.data.ForwardStep(ctx, l.forward, g, s)
 }
 
@@ -221,7 +222,7 @@ func (l *Leaders) Open(ctx context.Context, id commit.ID) bool {
 }
 
 // forward hands a command of this node to the leader.
-func (l *leader) forward(ctx context.Context, s shard.Sent) error {
+func (l *remoteLeader) forward(ctx context.Context, s shard.Sent) error {
 	_, err := l.call(ctx, false, methodForward, s.Append)
 	return err
 }
@@ -242,7 +243,7 @@ func (l *shardCalls) Confirm(ctx context.Context) (index uint64, err error) {
 }
 
 // CommitBound confirms the leadership without waiting for apply.
-func (l *leader) CommitBound(ctx context.Context) (index uint64, err error) {
+func (l *remoteLeader) CommitBound(ctx context.Context) (index uint64, err error) {
 	return l.index(ctx, methodCommitBound, nil)
 }
 
@@ -266,9 +267,9 @@ func (l *shardCalls) SweepTo(ctx context.Context, rev int64) error {
 	return err
 }
 
-// Renew renews a lease.
-func (l *shardCalls) Renew(ctx context.Context, id int64) (ttl int64, err error) {
-	r, err := l.call(ctx, true, methodRenew, func(dst []byte) []byte { return appendEpoch(ctx, binary.AppendVarint(dst, id)) })
+// RenewAt renews a lease.
+func (l *shardCalls) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error) {
+	r, err := l.call(ctx, true, methodRenew, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
 		return 0, err
 	}
@@ -276,9 +277,9 @@ func (l *shardCalls) Renew(ctx context.Context, id int64) (ttl int64, err error)
 	return ttl, r.done()
 }
 
-// RenewAhead renews a lease, without a proof. A node of an earlier version does not know the call.
-func (l *shardCalls) RenewAhead(ctx context.Context, id int64) (a shard.Ahead, err error) {
-	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return appendEpoch(ctx, binary.AppendVarint(dst, id)) })
+// RenewAheadAt renews a lease, without a proof. A node of an earlier version does not know the call.
+func (l *shardCalls) RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (a shard.Ahead, err error) {
+	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
 		return a, err
 	}
@@ -287,10 +288,10 @@ func (l *shardCalls) RenewAhead(ctx context.Context, id int64) (a shard.Ahead, e
 	return a, r.done()
 }
 
-// TimeToLive asks for a lease's life.
-func (l *shardCalls) TimeToLive(ctx context.Context, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
+// TimeToLiveAt asks for a lease's life.
+func (l *shardCalls) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
 	r, err := l.call(ctx, true, methodTimeToLive, func(dst []byte) []byte {
-		return appendEpoch(ctx, appendBool(binary.AppendVarint(dst, id), attached))
+		return appendEpoch(appendBool(binary.AppendVarint(dst, id), attached), epoch)
 	})
 	if err != nil || len(r.rest) == 0 {
 		return life, false, err

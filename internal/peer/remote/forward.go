@@ -50,7 +50,7 @@ type forwarded struct {
 }
 
 // Write puts a request through the leader's log. This node's replica reports the outcome.
-func (l *leader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+func (l *remoteLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
 	if l.forwarder != nil && l.data.Batchable(request) && proto.Size(request) <= maxBatchedBytes {
 		if result, err := l.writeInBatch(ctx, g, kind, request); !errors.Is(err, raft.ErrWouldWait) {
 			return result, err
@@ -59,7 +59,7 @@ func (l *leader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, req
 	return l.data.Forward(ctx, l.forward, g, kind, request)
 }
 
-func (l *leader) writeInBatch(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+func (l *remoteLeader) writeInBatch(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
 	return shard.ForwardBy(request, func(payload []byte) (any, error) {
 		e, err := l.data.Replica().Expect()
 		if err != nil {
@@ -87,7 +87,7 @@ func (b *forwardBatch) leave() {
 }
 
 // enqueue adds a command to the open batch, or starts one. The caller must leave the batch.
-func (l *leader) enqueue(c forwarded) (*forwardBatch, error) {
+func (l *remoteLeader) enqueue(c forwarded) (*forwardBatch, error) {
 	f, target := l.forwarder, forwardTarget{l.data, l.node}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -109,7 +109,7 @@ func (l *leader) enqueue(c forwarded) (*forwardBatch, error) {
 }
 
 // sendBatch sends a batch after the goroutines that are ready to run have had a chance to join it.
-func (l *leader) sendBatch(ctx context.Context, b *forwardBatch) {
+func (l *remoteLeader) sendBatch(ctx context.Context, b *forwardBatch) {
 	ctx, b.cancel = context.WithCancel(ctx)
 	defer b.cancel()
 	runtime.Gosched()
@@ -132,7 +132,7 @@ func (l *leader) sendBatch(ctx context.Context, b *forwardBatch) {
 }
 
 // forwardMany returns what forward would return for each command.
-func (l *leader) forwardMany(ctx context.Context, b *forwardBatch) []error {
+func (l *remoteLeader) forwardMany(ctx context.Context, b *forwardBatch) []error {
 	const perCommand = 32 // its length, ID, term and kind
 	request := append(make([]byte, 0, b.bytes+perCommand*len(b.commands)), methodForwardMany)
 	request = binary.AppendUvarint(binary.AppendUvarint(request, l.shardID), uint64(len(b.commands)))

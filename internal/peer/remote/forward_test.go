@@ -33,7 +33,7 @@ func TestForwardBatchResponses(t *testing.T) {
 		"bad index":    {ok(failed(0, raft.ErrNotLeader), failed(3, raft.ErrNotLeader)), unknown},
 		"truncated":    {ok(failed(0, raft.ErrNotLeader), []byte{1, 9}), unknown},
 	} {
-		l := leader{shardCalls: shardCalls{client: client{mesh: fixedResponse(tc.response)}}}
+		l := remoteLeader{shardCalls: shardCalls{client: client{mesh: fixedResponse(tc.response)}}}
 		for i, err := range l.forwardMany(t.Context(), &forwardBatch{commands: make([]forwarded, len(tc.want))}) {
 			if !errors.Is(err, tc.want[i]) {
 				t.Errorf("%s: command %d got %v, want %v", name, i, err, tc.want[i])

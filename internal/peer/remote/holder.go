@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -36,10 +36,10 @@ type Holders struct {
 	Meters func() bool
 }
 
-var _ router.Holders = Holders{}
+var _ leader.Holders = Holders{}
 
 // Holder returns a node's replica of a shard.
-func (h Holders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) router.Holder {
+func (h Holders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) leader.Holder {
 	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note, meters: h.Meters}
 	return &remoteHolder{shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
 }
@@ -72,6 +72,9 @@ func (h *remoteHolder) write(ctx context.Context, s shard.Sent) (any, error) {
 	}
 	return result, nil
 }
+
+// CommitBound is of use only with a local replica. A gateway without one queries the holder for a scoped barrier.
+func (*remoteHolder) CommitBound(context.Context) (uint64, error) { return 0, errors.ErrUnsupported }
 
 // Query reads the replica.
 func (h *remoteHolder) Query(ctx context.Context, q *holder.Query) (*holder.Answer, error) {

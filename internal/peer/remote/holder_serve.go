@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
@@ -131,7 +132,7 @@ func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte
 	if !ok {
 		return nil, s.holding.Status(shardID), fmt.Errorf("%w: method %d", errMalformed, method)
 	}
-	status, err = s.holding.AtLeader(ctx, shardID, func(ctx context.Context, l router.Leader) error {
+	status, err = s.holding.CallLeader(ctx, shardID, func(ctx context.Context, l leader.Leader) error {
 		run := call(l, r)
 		if err := r.done(); err != nil {
 			return err
@@ -142,7 +143,7 @@ func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte
 	return body, status, err
 }
 
-func writeCall(l router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+func writeCall(l leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 	sent, err := shard.CutSent(r.rest)
 	r.rest = nil
 	return func(ctx context.Context, dst []byte) ([]byte, error) {

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
-	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -271,55 +271,55 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 }
 
 // leaderCalls are like dataCalls, for the methods that a holder also takes and forwards.
-var leaderCalls = map[byte]func(d router.Leader, r *reader) func(ctx context.Context, dst []byte) ([]byte, error){
-	methodConfirm: func(d router.Leader, _ *reader) func(context.Context, []byte) ([]byte, error) {
+var leaderCalls = map[byte]func(d leader.Leader, r *reader) func(ctx context.Context, dst []byte) ([]byte, error){
+	methodConfirm: func(d leader.Leader, _ *reader) func(context.Context, []byte) ([]byte, error) {
 		return indexed(d.Confirm)
 	},
-	methodPromise: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodPromise: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		rev, reads := r.varint(), r.spans()
 		return indexed(func(ctx context.Context) (uint64, error) { return d.Promise(ctx, rev, reads) })
 	},
-	methodRaise: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodRaise: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		f := shard.Fence{Epoch: r.uvarint(), Closed: r.bool()}
 		return indexed(func(ctx context.Context) (uint64, error) { return d.Raise(ctx, f) })
 	},
-	methodSweepTo: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodSweepTo: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		rev := r.varint()
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.SweepTo(ctx, rev) }
 	},
-	methodRenew: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
-		id, withEpoch := r.varint(), r.epoch()
+	methodRenew: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+		id, epoch := r.varint(), r.epoch()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			ttl, err := d.Renew(withEpoch(ctx), id)
+			ttl, err := d.RenewAt(ctx, epoch, id)
 			return binary.AppendVarint(dst, ttl), err
 		}
 	},
-	methodRenewAhead: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
-		id, withEpoch := r.varint(), r.epoch()
+	methodRenewAhead: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+		id, epoch := r.varint(), r.epoch()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			a, err := d.RenewAhead(withEpoch(ctx), id)
+			a, err := d.RenewAheadAt(ctx, epoch, id)
 			return binary.AppendUvarint(binary.AppendUvarint(binary.AppendVarint(dst, a.TTL), a.Term), a.Number), err
 		}
 	},
-	methodTimeToLive: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
-		id, attached, withEpoch := r.varint(), r.bool(), r.epoch()
+	methodTimeToLive: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+		id, attached, epoch := r.varint(), r.bool(), r.epoch()
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			life, found, err := d.TimeToLive(withEpoch(ctx), id, attached)
+			life, found, err := d.TimeToLiveAt(ctx, epoch, id, attached)
 			if err != nil || !found {
 				return dst, err
 			}
 			return appendLife(dst, &life), nil
 		}
 	},
-	methodAwaitEnded: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodAwaitEnded: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		id := r.varint()
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.AwaitEnded(ctx, id) }
 	},
-	methodRegister: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodRegister: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		id, shardID := r.varint(), r.uvarint()
 		return indexed(func(ctx context.Context) (uint64, error) { return d.Register(ctx, id, shardID) })
 	},
-	methodFinish: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodFinish: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		list, err := commit.DecodeFinishes(r.rest)
 		r.rest = nil
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
@@ -329,24 +329,20 @@ var leaderCalls = map[byte]func(d router.Leader, r *reader) func(ctx context.Con
 			return dst, d.Finish(ctx, list)
 		}
 	},
-	methodAbort: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodAbort: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		return outcome(r, d.Abort)
 	},
-	methodSettled: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodSettled: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		return outcome(r, d.Settled)
 	},
-	methodReleaseLeases: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodReleaseLeases: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		refs := cutRefs(r)
 		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			releaser, ok := d.(router.LeaseReleaser)
-			if !ok {
-				return appendRefs(dst, nil), nil
-			}
-			released, err := releaser.ReleaseLeases(ctx, refs)
+			released, err := d.ReleaseLeases(ctx, refs)
 			return appendRefs(dst, released), err
 		}
 	},
-	methodDrop: func(d router.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+	methodDrop: func(d leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
 		ended := cutRefs(r)
 		return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.Drop(ctx, ended) }
 	},

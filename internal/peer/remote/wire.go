@@ -1,11 +1,10 @@
 package remote
 
 import (
-	"context"
 	"encoding/binary"
 
-	"github.com/latchkey-db/latchkey/internal/authepoch"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 )
 
@@ -33,9 +32,9 @@ func appendSpans(dst []byte, spans []keys.Span) []byte {
 }
 
 // appendEpoch writes the request's auth epoch, if it has one, as the last field.
-func appendEpoch(ctx context.Context, dst []byte) []byte {
-	if epoch, ok := authepoch.From(ctx); ok {
-		return binary.AppendUvarint(dst, epoch)
+func appendEpoch(dst []byte, epoch contract.AuthEpoch) []byte {
+	if epoch != contract.AnyEpoch {
+		return binary.AppendUvarint(dst, uint64(epoch))
 	}
 	return dst
 }
@@ -116,13 +115,12 @@ func (r *reader) spans() []keys.Span {
 	return list(r, r.atMost(n-1, 2), func() keys.Span { return keys.Span{Start: r.bytes(), End: r.bytes()} })
 }
 
-// epoch reads what appendEpoch wrote, and returns a function that puts it into a context.
-func (r *reader) epoch() func(context.Context) context.Context {
+// epoch reads what appendEpoch wrote.
+func (r *reader) epoch() contract.AuthEpoch {
 	if len(r.rest) == 0 {
-		return func(ctx context.Context) context.Context { return ctx }
+		return contract.AnyEpoch
 	}
-	epoch := r.uvarint()
-	return func(ctx context.Context) context.Context { return authepoch.With(ctx, epoch) }
+	return contract.AuthEpoch(r.uvarint())
 }
 
 // done reports an error if a part of the message was missing or malformed. What follows the

@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/replicas"
-	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -23,7 +23,7 @@ type Config struct {
 	Cluster  *system.Cluster
 	Replicas *replicas.Set
 	// Leaders finds the leaders of data shards on other nodes.
-	Leaders router.Leaders
+	Leaders leader.Leaders
 	// Election is Raft's election timeout, and Timeout the request timeout.
 	Election, Timeout time.Duration
 	// Spacing is the least time between two pauses of the same keys. A new shard restarts its lease clock,
@@ -173,14 +173,14 @@ func (d *Driver) abort(ctx context.Context, reshard uint64, reason string) error
 
 // write proposes a command at a shard's leader, and returns when the local replica has applied it.
 func (d *Driver) write(ctx context.Context, replica *shard.Data, kind shard.Kind, command proto.Message) error {
-	caller := raft.Caller[router.Leader]{
+	caller := raft.Caller[leader.Leader]{
 		Replica: replica.Replica(), Here: replica, Timeout: d.c.Timeout,
-		Elsewhere: func() (router.Leader, bool) {
+		Elsewhere: func() (leader.Leader, bool) {
 			l := d.c.Leaders.Leader(replica.Replica().ShardID())
 			return l, l != nil
 		},
 	}
-	return caller.Call(ctx, func(ctx context.Context, l router.Leader) error {
+	return caller.Call(ctx, func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Write(ctx, nil, kind, command)
 		return err
 	})

@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -132,11 +133,11 @@ func TestHandOverWaitsUntilTheOtherServes(t *testing.T) {
 
 // countedLeaders counts how often the leader of a shard is looked up.
 type countedLeaders struct {
-	router.Leaders
+	leader.Leaders
 	asked atomic.Int64
 }
 
-func (l *countedLeaders) Leader(shardID uint64) router.Leader {
+func (l *countedLeaders) Leader(shardID uint64) leader.Leader {
 	l.asked.Add(1)
 	return l.Leaders.Leader(shardID)
 }
@@ -148,7 +149,7 @@ func TestCallsWaitForALeader(t *testing.T) {
 		t, p := c.tb, c.node(2)
 		leaders := &countedLeaders{Leaders: p.member.Leaders()}
 		r := router.New(router.Config{
-			System: p.cluster, Order: p.cluster, UserStore: p.cluster, Leaders: leaders, Replicas: p.local, Timeout: callTimeout,
+			System: p.cluster, Order: p.cluster, UserStore: p.cluster, PeerLeaders: leaders, Replicas: p.local, Timeout: callTimeout,
 		})
 		defer r.Close()
 		c.net.sever(around(2)...)

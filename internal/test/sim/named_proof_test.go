@@ -14,69 +14,73 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
-	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // leaderCalls makes each call that the router makes of a shard's leader, by name.
-var leaderCalls = map[string]func(context.Context, router.Leader) error{
-	"Write": func(ctx context.Context, l router.Leader) error {
+var leaderCalls = map[string]func(context.Context, leader.Leader) error{
+	"Write": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Write(ctx, nil, shard.KindLeaseGrant, &pb.LeaseGrantRequest{ID: idOfProof, TTL: 60})
 		return err
 	},
-	"Confirm": func(ctx context.Context, l router.Leader) error {
+	"Confirm": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Confirm(ctx)
 		return err
 	},
-	"Promise": func(ctx context.Context, l router.Leader) error {
+	"Promise": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Promise(ctx, 1, []keys.Span{keys.Point([]byte("a"))})
 		return err
 	},
-	"Raise": func(ctx context.Context, l router.Leader) error {
+	"Raise": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Raise(ctx, shard.Fence{Epoch: 1})
 		return err
 	},
-	"SweepTo": func(ctx context.Context, l router.Leader) error { return l.SweepTo(ctx, 1) },
-	"Renew":   func(ctx context.Context, l router.Leader) error { _, err := l.Renew(ctx, idOfProof); return err },
+	"SweepTo": func(ctx context.Context, l leader.Leader) error { return l.SweepTo(ctx, 1) },
+	"RenewAt": func(ctx context.Context, l leader.Leader) error { _, err := l.RenewAt(ctx, 0, idOfProof); return err },
 	// What proves a renewal ahead is what was proposed after it and has applied.
-	"RenewAhead": func(ctx context.Context, l router.Leader) error {
-		if _, err := l.RenewAhead(ctx, heldOfProof); err != nil {
+	"RenewAheadAt": func(ctx context.Context, l leader.Leader) error {
+		if _, err := l.RenewAheadAt(ctx, 0, heldOfProof); err != nil {
 			return err
 		}
 		_, err := l.Write(ctx, nil, shard.KindPut, &pb.PutRequest{Key: []byte("a/ahead")})
 		return err
 	},
-	"TimeToLive": func(ctx context.Context, l router.Leader) error {
-		_, _, err := l.TimeToLive(ctx, idOfProof, true)
+	"TimeToLiveAt": func(ctx context.Context, l leader.Leader) error {
+		_, _, err := l.TimeToLiveAt(ctx, 0, idOfProof, true)
 		return err
 	},
-	"AwaitEnded": func(ctx context.Context, l router.Leader) error { return l.AwaitEnded(ctx, idOfProof) },
-	"Register": func(ctx context.Context, l router.Leader) error {
+	"CommitBound": func(ctx context.Context, l leader.Leader) error { return failureOf(l.CommitBound(ctx)) },
+	"ReleaseLeases": func(ctx context.Context, l leader.Leader) error {
+		return failureOf(l.ReleaseLeases(ctx, []lease.Ref{{ID: heldOfProof}}))
+	},
+	"AwaitEnded": func(ctx context.Context, l leader.Leader) error { return l.AwaitEnded(ctx, idOfProof) },
+	"Register": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Register(ctx, heldOfProof, shardB)
 		return err
 	},
-	"Drop": func(ctx context.Context, l router.Leader) error {
+	"Drop": func(ctx context.Context, l leader.Leader) error {
 		return l.Drop(ctx, []lease.Ref{{ID: 7, Incarnation: 7}})
 	},
-	"Take": func(ctx context.Context, l router.Leader) error {
+	"Take": func(ctx context.Context, l leader.Leader) error {
 		id := commit.ID{Node: 3, Boot: 1, Counter: forwarded.Add(1)}
 		_, err := l.Take(ctx, nil, &shard.Step{Prepare: &commit.Prepare{
 			ID: id, Home: shardA, Writes: keys.NewSet(keys.Point(fmt.Append([]byte("a/taken"), id.Counter))),
 		}})
 		return err
 	},
-	"Finish": func(ctx context.Context, l router.Leader) error {
+	"Finish": func(ctx context.Context, l leader.Leader) error {
 		return l.Finish(ctx, []commit.Finish{{ID: commit.ID{Node: 3, Counter: 1}, Rev: 1}})
 	},
-	"Abort": func(ctx context.Context, l router.Leader) error {
+	"Abort": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Abort(ctx, commit.ID{Node: 3, Counter: 2})
 		return err
 	},
-	"Settled": func(ctx context.Context, l router.Leader) error {
+	"Settled": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Settled(ctx, commit.ID{Node: 3, Counter: 3})
 		return err
 	},
@@ -150,7 +154,6 @@ func TestNoCallOfALeaderIsAnsweredUnproved(t *testing.T) {
 		for name, call := range writeCalls {
 			calls[name] = func(ctx context.Context) error { return call(ctx, p.shards()[shardA]) }
 		}
-		calls["CommitBound"] = func(ctx context.Context) error { return failureOf(p.shards()[shardA].CommitBound(ctx)) }
 		for _, name := range ofSystem {
 			calls["oracle's "+name] = func(ctx context.Context) error { return oracleCalls[name](ctx, p.cluster.Here()) }
 		}

@@ -1,0 +1,82 @@
+// Package leader is the part of the contract by which a gateway calls a data shard's leader: on its own node,
+// on another, or through a holder of the shard.
+package leader
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// Leader has the calls that only the leader of a data shard can serve. shard.Data describes them.
+//
+// A call is made once. If it finds no leader or certainly had no effect, it returns raft.ErrNotLeader or
+// raft.ErrNotApplied. A write with an unknown outcome returns raft.ErrTimeout.
+type Leader interface {
+	Core
+	CommitBound(ctx context.Context) (index uint64, err error)
+	RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error)
+	RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error)
+	TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
+	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
+}
+
+var _ Leader = (*shard.Data)(nil)
+
+// Core has the calls that Leader shares with the released router.Leader, so it cannot change.
+type Core interface {
+	transactions
+	Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (result any, err error)
+	Confirm(ctx context.Context) (index uint64, err error)
+	Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error)
+	Raise(ctx context.Context, f shard.Fence) (index uint64, err error)
+	SweepTo(ctx context.Context, rev int64) error
+	AwaitEnded(ctx context.Context, id int64) error
+	Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error)
+	Drop(ctx context.Context, ended []lease.Ref) error
+}
+
+// transactions has the steps of cross-shard transactions.
+type transactions interface {
+	Take(ctx context.Context, g *shard.Guard, s *shard.Step) (result any, err error)
+	Finish(ctx context.Context, list []commit.Finish) error
+	Abort(ctx context.Context, id commit.ID) (commit.Outcome, error)
+	Settled(ctx context.Context, id commit.ID) (commit.Outcome, error)
+}
+
+// Leaders finds the leaders of shards on other nodes.
+type Leaders interface {
+	// Leader returns the leader of a shard as far as this node knows, nil if it is not
+	// known or is this node's own replica.
+	Leader(shardID uint64) Leader
+	// At returns the node that Leader is on, 0 where that is nil.
+	At(shardID uint64) (node uint64)
+	// Open asks a node whether it still coordinates a transaction; false where it does not
+	// answer.
+	Open(ctx context.Context, id commit.ID) bool
+	// Promise has a node promise all keys of shards that it leads up to rev, in one call.
+	// It returns, by shard, the indexes of what was promised; the rest is not, or not in time.
+	Promise(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
+}
+
+// Holders reaches the replicas on other nodes, for the shards of which this node has none.
+type Holders interface {
+	// Holder returns a node's replica of a shard. Its calls pass each status that the node sends to note,
+	// before they return, and nil if the node was unreachable.
+	Holder(to holder.Target, shardID uint64, note func(*holder.Status)) Holder
+}
+
+// Holder is a replica on another node. It takes the calls of a Leader, forwards them if it does not lead,
+// and returns a write's result. A read barrier returns shard.ErrFrozen if the shard is frozen.
+type Holder interface {
+	Leader
+	// Query reads the replica. Its errors are those of an idempotent call of a Leader.
+	Query(ctx context.Context, q *holder.Query) (*holder.Answer, error)
+}

@@ -1,0 +1,86 @@
+package contract
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/lease"
+)
+
+// AuthEpoch is the epoch of the users and roles against which a request was authorized. It accompanies the requests
+// that a leader serves without a log entry; a write has the epoch in its shard.Guard.
+type AuthEpoch uint64
+
+// AnyEpoch passes every auth epoch barrier. It stands for a caller of an earlier version, which sends no epoch.
+const AnyEpoch AuthEpoch = math.MaxUint64
+
+// OtherShards is how a data shard reaches the others. Calls go to the shard's leader, and are retried while they
+// certainly were not applied.
+type OtherShards interface {
+	SharedLeases
+	IdleLeases
+	Transactions
+	// KeepalivePending reports whether this node has read a keepalive for a lease and not yet served it.
+	KeepalivePending(id int64) bool
+	// Numbered reports that a shard which this node leads has proposed revisions up to rev. It does not block.
+	Numbered(shardID uint64, rev int64)
+}
+
+// SharedLeases is the part of OtherShards for leases with keys on several shards.
+type SharedLeases interface {
+	// Register records at a lease's owner that a shard may have keys of it. It may return lease.ErrNotFound.
+	Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error)
+	// Drop deletes a shard's keys of leases that have expired or were revoked.
+	Drop(ctx context.Context, shardID uint64, ended []lease.Ref) error
+	// EndsTogether reports whether End replaces Drop.
+	EndsTogether() bool
+	// End deletes such a lease and all its keys in one transaction. It is idempotent.
+	End(ctx context.Context, home uint64, ref lease.Ref) error
+}
+
+// IdleLeases is the part of OtherShards that drops the registrations of shards without keys of a lease.
+type IdleLeases interface {
+	// Unregisters reports whether all nodes can drop registrations.
+	Unregisters() bool
+	// Successors returns the active descendants of a shard that is known to be retired, and otherwise nil.
+	Successors(shardID uint64) []uint64
+	// ReleaseLeases calls shard.Data.ReleaseLeases at the leader of exactly that shard.
+	ReleaseLeases(ctx context.Context, shardID uint64, refs []lease.Ref) (released []lease.Ref, err error)
+}
+
+// Transactions is the part of OtherShards for cross-shard transactions.
+type Transactions interface {
+	// PreparesLess reports whether all nodes can prepare without a revision.
+	PreparesLess() bool
+	// WritesDeltas reports whether all nodes can read a state with deltas.
+	WritesDeltas() bool
+	// Finish applies committed transactions on a shard.
+	Finish(ctx context.Context, shardID uint64, list []commit.Finish) error
+	// Settled asks a transaction's primary shard for its outcome.
+	Settled(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error)
+	// Open reports whether a transaction's coordinator is still running it.
+	Open(ctx context.Context, id commit.ID) bool
+}
+
+// Observer measures a data shard's replica. Its methods are called concurrently and with locks held, so they must
+// not block or call the shard. shard.Observer describes those that are not in KeyObserver.
+type Observer interface {
+	KeyObserver
+	Applied(operation string, rejected bool, took time.Duration)
+	LeaseGranted(ttl int64)
+	LeasesEnded(all, expired int)
+	LeaseRenewed()
+	Swept(took, longest time.Duration)
+}
+
+// KeyObserver is the part of Observer for leased keys. Its methods are called while a command applies.
+type KeyObserver interface {
+	// LeaseExpired is called before the lease's keys on this shard are detached. shared says that it
+	// is registered on other shards.
+	LeaseExpired(id int64, shared bool)
+	// KeyDetached is called when a key is deleted or moves to another lease. rev is at least the key's
+	// create revision, and below that of any later key with the same name.
+	KeyDetached(id int64, key []byte, rev int64)
+}
