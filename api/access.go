@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // anyone in a list of origins or hosts stands for all.
@@ -24,7 +26,7 @@ type access struct {
 	// served where the request goes.
 	origins []string
 	// users is nil where a certificate's common name is nobody's name.
-	users Users
+	users contract.Users
 	next  http.Handler
 }
 

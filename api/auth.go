@@ -8,13 +8,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // authService is etcd's Auth service over Users.
 type authService struct {
 	pb.UnsafeAuthServer
 
-	users   Users
+	users   contract.Users
 	tokens  auth.Tokens
 	gate    *gate
 	headers headers

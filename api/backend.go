@@ -11,6 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
+// These interfaces are released and cannot change. The services call their counterparts in internal/contract.
+
 // Store is the keyspace as the KV service sees it. The router implements it.
 // Requests have passed validation; the context says whose they are. Response headers carry the revision alone;
 // the services add cluster, member and term. An error is a sentinel of a lower
@@ -97,19 +99,6 @@ type Users interface {
 	ChangeUsers(ctx context.Context, r *pb.InternalRaftRequest) error
 	// Login has a simple token made of prefix for a user whose password was right.
 	Login(ctx context.Context, user, prefix string) (token string, err error)
-}
-
-// disabledAuthProver is an optional extension of Users. The router implements it.
-type disabledAuthProver interface {
-	ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error)
-}
-
-// proveAuthDisabled reports whether a leader has confirmed users, in which auth is disabled.
-func proveAuthDisabled(ctx context.Context, u Users, users *auth.State) (proved bool, err error) {
-	if p, ok := u.(disabledAuthProver); ok {
-		return p.ProveAuthDisabled(ctx, users)
-	}
-	return true, u.ProveUsers(ctx, users)
 }
 
 // Cluster is what the services tell of the nodes. Placement implements it.

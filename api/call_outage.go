@@ -20,7 +20,7 @@ type outage struct {
 
 // checkLeaders updates the outage.
 func (l *limiter) checkLeaders() {
-	o := &outage{config: l.config, system: l.config.Cluster.Leader() == 0}
+	o := &outage{config: l.config, system: l.config.Backend.Cluster.Leader() == 0}
 	if c := l.config; c.Leaderless != nil && c.ShardsOfRange != nil && c.ShardOfLease != nil {
 		o.shards = c.Leaderless()
 	}

@@ -6,13 +6,15 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // clusterService is etcd's Cluster service.
 type clusterService struct {
 	pb.UnsafeClusterServer
 
-	cluster Cluster
+	cluster contract.Cluster
 	headers headers
 	gate    *gate
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -50,6 +51,8 @@ type Config struct {
 	Cluster     Cluster
 	Maintenance Maintenance
 	Users       Users
+	// Backend is for Latchkey's own server. Its fields that are not nil replace those above.
+	Backend contract.Backend
 	// Peers are the other nodes, whose calls may wait for locks; nil where there are none.
 	Peers lock.Peers
 	// Leaders provides the hints for routing clients; nil sends none.
@@ -139,6 +142,7 @@ type Config struct {
 // withDefaults returns the configuration with its zeros filled in, or an error
 // that names every fault.
 func (c Config) withDefaults() (Config, error) {
+	adaptBackend(&c)
 	if err := c.validate(); err != nil {
 		return Config{}, err
 	}
@@ -177,9 +181,9 @@ func setDefault[T comparable](field *T, value T) {
 func (c Config) validate() error {
 	var faults []error
 	for name, missing := range map[string]bool{
-		"Store": c.Store == nil, "Leases": c.Leases == nil, "Watches": c.Watches == nil,
-		"Cluster": c.Cluster == nil, "Maintenance": c.Maintenance == nil,
-		"Users": c.Users == nil, "Tokens": c.Tokens == nil,
+		"Store": c.Backend.Store == nil, "Leases": c.Backend.Leases == nil, "Watches": c.Backend.Watches == nil,
+		"Cluster": c.Backend.Cluster == nil, "Maintenance": c.Backend.Maintenance == nil,
+		"Users": c.Backend.Users == nil, "Tokens": c.Tokens == nil,
 		"Log": c.Log == nil, "Metrics": c.Metrics == nil,
 	} {
 		if missing {

@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
@@ -337,7 +338,7 @@ func timedOut(err error) bool {
 // orNoLeader turns a timeout into "no leader" if this node knows none. etcd does that for the calls that it
 // forwards to its leader outside the log. Only the system shard counts: clientv3 closes keepalive channels on
 // this error, and must not close those of healthy shards because one data shard is down.
-func orNoLeader(c Cluster, err error) error {
+func orNoLeader(c contract.Cluster, err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCTimeout) && c.Leader() == 0 {
 		return errNoLeader
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -30,7 +31,7 @@ const maxChecks = 4
 
 // gate finds out who calls, and sees to it that a call is done for its caller.
 type gate struct {
-	users  Users
+	users  contract.Users
 	tokens auth.Tokens
 	// certificates is set where the common name of a client's certificate is a
 	// user's name.
@@ -182,7 +183,7 @@ func (g *gate) prove(ctx context.Context, users *auth.State, needs need) (assume
 		if users.Enabled {
 			err = g.users.ProveUsers(ctx, users)
 		} else {
-			proved, err = proveAuthDisabled(ctx, g.users, users)
+			proved, err = g.users.ProveAuthDisabled(ctx, users)
 		}
 		switch {
 		case err == nil && !proved && needs.changes:

@@ -1,10 +1,14 @@
 package api
 
-import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+)
 
 // headers fills the headers of answers.
 type headers struct {
-	cluster Cluster
+	cluster contract.Cluster
 	// revision returns an issued revision that this node knows.
 	revision func() int64
 }

@@ -15,15 +15,16 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // healthChecks serves /health, /livez and /readyz.
 type healthChecks struct {
-	store   Store
-	own     Maintenance
-	cluster Cluster
+	store   contract.Store
+	own     contract.Maintenance
+	cluster contract.Cluster
 	timeout time.Duration
 	log     *slog.Logger
 
@@ -49,9 +50,9 @@ func newHealthChecks(c *Config) (*healthChecks, error) {
 		return prometheus.Opts{Namespace: "etcd", Subsystem: "server", Name: n, Help: help}
 	}
 	h := &healthChecks{
-		store:   c.Store,
-		own:     c.Maintenance,
-		cluster: c.Cluster,
+		store:   c.Backend.Store,
+		own:     c.Backend.Maintenance,
+		cluster: c.Backend.Cluster,
 		timeout: c.RequestTimeout,
 		log:     c.Log,
 		success: prometheus.NewCounter(prometheus.CounterOpts(
@@ -90,10 +91,7 @@ func (h *healthChecks) checkCurrent(ctx context.Context) error {
 	if err := h.readLinearizable(ctx); err != nil {
 		return err
 	}
-	if own, ok := h.own.(interface{ AwaitCaughtUp(context.Context) error }); ok {
-		return own.AwaitCaughtUp(ctx)
-	}
-	return nil
+	return h.own.AwaitCaughtUp(ctx)
 }
 
 // checkLearner fails where this node does not vote.
@@ -181,11 +179,7 @@ func (h *healthChecks) readLocal(ctx context.Context) error {
 
 // readLinearizable reads one key with a quorum.
 func (h *healthChecks) readLinearizable(ctx context.Context) error {
-	key := []byte{0}
-	if own, ok := h.own.(interface{ OwnKey() []byte }); ok {
-		key = own.OwnKey()
-	}
-	_, err := h.store.Range(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, KeysOnly: true, Limit: 1})
+	_, err := h.store.Range(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: h.own.OwnKey(), KeysOnly: true, Limit: 1})
 	if err != nil {
 		return errors.New(text(toStatus(err)))
 	}

@@ -88,7 +88,7 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 		control.next = withCaller(s.limiter.limitHTTP(beside(mux, v1), s.gateway.maxBody))
 	}
 	if s.gateway != nil && s.config.CertificateUsers {
-		control.users = s.config.Users
+		control.users = s.config.Backend.Users
 	}
 	handlers := make(map[Traffic]http.Handler)
 	handlers[AllTraffic] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

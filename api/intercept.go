@@ -13,13 +13,15 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // interceptors are the steps that every call passes before its service.
 type interceptors struct {
 	limiter  *limiter
-	cluster  Cluster
-	leases   Leases
+	cluster  contract.Cluster
+	leases   contract.Leases
 	streams  *streams
 	metrics  *promgrpc.ServerMetrics
 	clients  *clientMetrics
@@ -121,7 +123,7 @@ func (i *interceptors) admitStream(
 		return err
 	}
 	needsLeader, renews := requiresLeader(ss.Context()), info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
-	if needsLeader && i.cluster.Leader() == 0 && (!renews || !knowsDataLeader(i.leases)) {
+	if needsLeader && i.cluster.Leader() == 0 && (!renews || !i.leases.KnowsDataLeader()) {
 		return errNoLeader
 	}
 	c, err := i.limiter.begin(ss.Context())

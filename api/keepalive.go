@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/shardwait"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // clientv3 sends keepalives in bursts, half a second apart, and waits another half second before it reopens a
@@ -169,7 +169,7 @@ func (k *keepAlive) finish() error {
 
 // serve is a worker. It starts with r, continues with the queue of its lane, and then waits for more work.
 func (k *keepAlive) serve(ctx context.Context, r renewal) {
-	renewing := shardwait.With(ctx, func(shards []uint64) error {
+	admit := func(shards []uint64) error {
 		if successor, ok := k.queue.move(&r, shards); ok {
 			k.workers.Go(func() { k.serve(ctx, successor) })
 		}
@@ -177,9 +177,9 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 			return errRequeued
 		}
 		return nil
-	})
+	}
 	for ok := true; ok; {
-		if err := k.answer(renewing, r); err != nil && r.requests > 0 {
+		if err := k.answer(ctx, r, admit); err != nil && r.requests > 0 {
 			k.fail(err)
 			return
 		}
@@ -198,12 +198,12 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 
 // answer renews a lease and sends one response for each of its keepalives. An error ends the stream, even if
 // only one shard is unavailable: this node cannot know whether another one reaches that shard.
-func (k *keepAlive) answer(ctx context.Context, r renewal) error {
+func (k *keepAlive) answer(ctx context.Context, r renewal, admit contract.AdmitFunc) error {
 	// The header is from before the renewal, so the response proves that the lease lived at its revision.
 	header := k.service.headers.current()
-	resp, err := k.service.renew(ctx, r.id)
+	resp, err := k.service.renew(ctx, r.id, admit)
 	switch {
-	case err != nil && knowsDataLeader(k.service.leases):
+	case err != nil && k.service.leases.KnowsDataLeader():
 		return err
 	case err != nil:
 		return orNoLeader(k.service.headers.cluster, err)

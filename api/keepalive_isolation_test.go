@@ -19,24 +19,24 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/shardwait"
 )
 
 // keysElsewhere has one shard own all leases. Their keys are on the shards of twoShards.
-type keysElsewhere struct{ *twoShards }
+type keysElsewhere struct{ contract.Leases }
 
-func (s keysElsewhere) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	if err := shardwait.Announce(ctx, []uint64{0, shardBySign(id)}); err != nil {
+func (s keysElsewhere) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+	if err := admit([]uint64{0, shardBySign(id)}); err != nil {
 		return nil, err
 	}
-	return s.twoShards.LeaseRenew(ctx, id)
+	return s.Leases.LeaseRenew(ctx, id, nil)
 }
 
 func TestKeepAlivePassesLeasesWithKeysOnADeadShard(t *testing.T) {
 	const leases, repeats = 3 * maxKeepAliveWorkers, 2
 	s := &twoShards{outcomes: make(chan error)}
-	stream := keepAliveStream(t, start(t, func(c *Config) { s.Leases, c.Leases = c.Leases, keysElsewhere{s} }))
+	stream := keepAliveStream(t, start(t, func(c *Config) { s.Leases, c.Backend.Leases = c.Leases, keysElsewhere{adaptLeases(s)} }))
 	for i := range int64(leases * repeats) {
 		send(t, stream, -1-i%leases)
 	}
@@ -212,8 +212,8 @@ func TestShortLeasesSurviveOnAStreamWithADeadShard(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &shortLeases{ttl: run.ttl, timeout: 7*time.Second - time.Millisecond, last: time.Now()}
 			remote := &pipedLeases{service: &leaseService{
-				leases: s, headers: headers{cluster: n, revision: n.Revision}, streams: newStreams(slog.Default()),
-				gate: &gate{users: n}, shardOfLease: shardBySign, election: time.Second, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
+				leases: adaptLeases(s), headers: headers{cluster: adaptCluster(n), revision: n.Revision}, streams: newStreams(slog.Default()),
+				gate: &gate{users: adaptUsers(n)}, shardOfLease: shardBySign, election: time.Second, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
 			}}
 			client := clientv3.NewLeaseFromLeaseClient(remote, clientv3.NewCtxClient(t.Context(), clientv3.WithZapLogger(zap.NewNop())), time.Hour)
 			defer client.Close()
@@ -235,8 +235,8 @@ func TestUnsentResponsesPauseAKeepAliveStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keepalives = 100
 		remote := &pipedLeases{service: &leaseService{
-			leases: &shortLeases{ttl: 10}, headers: headers{cluster: n, revision: n.Revision}, streams: newStreams(slog.Default()),
-			gate: &gate{users: n}, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
+			leases: adaptLeases(&shortLeases{ttl: 10}), headers: headers{cluster: adaptCluster(n), revision: n.Revision}, streams: newStreams(slog.Default()),
+			gate: &gate{users: adaptUsers(n)}, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
 		}}
 		stream, err := remote.LeaseKeepAlive(t.Context())
 		check(t, err)

@@ -10,16 +10,6 @@ import (
 // clientv3's keepalive stream always requires a leader. Lease clocks run without the system shard, so for this
 // stream the leader of any data shard counts too.
 
-// dataLeaders is an optional extension of Leases, which the router implements.
-type dataLeaders interface {
-	KnowsDataLeader() bool
-}
-
-func knowsDataLeader(l Leases) bool {
-	shards, ok := l.(dataLeaders)
-	return ok && shards.KnowsDataLeader()
-}
-
 // leaderChecks is how often a keepalive stream checks for a leader in one election timeout.
 const leaderChecks = 2
 
@@ -38,7 +28,7 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 		case s.headers.cluster.Leader() != 0:
 			missed = 0
 		case missed < patience:
-		case !knowsDataLeader(s.leases):
+		case !s.leases.KnowsDataLeader():
 			return errNoLeader
 		case missed > patience && k.queue.stalled(): // a new stream lasts for two checks
 			return rpctypes.ErrGRPCTimeout

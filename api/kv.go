@@ -5,13 +5,15 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // kvService is etcd's KV service over a Store.
 type kvService struct {
 	pb.UnsafeKVServer
 
-	store   Store
+	store   contract.Store
 	headers headers
 	rules   *rules
 	admit   *admission
@@ -33,11 +35,6 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 	}
 	resp.Header = s.headers.fill(resp.Header)
 	return resp, nil
-}
-
-// rangeInShard is Range of keys of one shard, behind a proof of that shard alone.
-func (s *kvService) rangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.rangeBy(ctx, r, s.store.RangeInShard)
 }
 
 // rangeBy answers a range request by read, or with nothing where that does.
@@ -129,11 +126,10 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 
 // Txn runs a transaction. What reads only is served under every alarm.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return s.txn(ctx, r, anyPut(r, s.admit.needsReview))
+	return s.txn(ctx, r, costTxn(r), anyPut(r, s.admit.needsReview))
 }
 
-func (s *kvService) txn(ctx context.Context, r *pb.TxnRequest, reviewed bool) (*pb.TxnResponse, error) {
-	cost := costTxn(r)
+func (s *kvService) txn(ctx context.Context, r *pb.TxnRequest, cost int, reviewed bool) (*pb.TxnResponse, error) {
 	if err := s.admit.reserveUnless(ctx, reviewed, cost); err != nil {
 		return nil, err
 	}

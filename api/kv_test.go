@@ -74,10 +74,10 @@ func TestEndedContext(t *testing.T) {
 	n := newNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	ru, admit := testRules(), &admission{cluster: n, size: n.DBSize, quota: DefaultQuotaBytes}
-	h := headers{cluster: n, revision: n.Revision}
-	kv := &kvService{store: n, headers: h, rules: ru, admit: admit, gate: n.gate()}
-	le := &leaseService{leases: n, headers: h, rules: ru, admit: admit, gate: n.gate()}
+	ru, admit := testRules(), &admission{cluster: adaptCluster(n), size: n.DBSize, quota: DefaultQuotaBytes}
+	h := headers{cluster: adaptCluster(n), revision: n.Revision}
+	kv := &kvService{store: adaptStore(n), headers: h, rules: ru, admit: admit, gate: n.gate()}
+	le := &leaseService{leases: adaptLeases(n), headers: h, rules: ru, admit: admit, gate: n.gate()}
 	key := []byte("k")
 	for name, call := range map[string]func() error{
 		"Range":       func() error { _, err := kv.Range(ctx, &pb.RangeRequest{Key: key}); return err },

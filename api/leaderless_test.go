@@ -48,7 +48,7 @@ func TestLockStoreKeepsItsTimeouts(t *testing.T) {
 	n := newNode(t)
 	n.fail = raft.ErrTimeout
 	n.leader.Store(0)
-	store := lockStore{lease: &leaseService{leases: n, headers: headers{cluster: n}, gate: &gate{users: n}}}
+	store := lockStore{lease: &leaseService{leases: adaptLeases(n), headers: headers{cluster: adaptCluster(n)}, gate: &gate{users: adaptUsers(n)}}}
 	for _, err := range []error{
 		failure(store.LeaseRenew(t.Context(), 1)),
 		failure(store.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 1})),

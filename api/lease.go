@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -15,7 +16,7 @@ import (
 type leaseService struct {
 	pb.UnsafeLeaseServer
 
-	leases  Leases
+	leases  contract.Leases
 	headers headers
 	rules   *rules
 	admit   *admission
@@ -33,14 +34,19 @@ var _ pb.LeaseServer = (*leaseService)(nil)
 
 // LeaseGrant makes a lease. A time to live below the shortest is raised to it.
 func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	if err := s.admit.reserve(ctx, leaseOverhead); err != nil {
+	return s.grant(ctx, r, leaseOverhead)
+}
+
+// grant makes a lease that counts for cost bytes against the quota.
+func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost int) (*pb.LeaseGrantResponse, error) {
+	if err := s.admit.reserve(ctx, cost); err != nil {
 		return nil, err
 	}
 	resp, err := checked(ctx, s.gate, needUser, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
 		if err := s.rules.size(ctx, r); err != nil {
 			return nil, err
 		}
-		if err := s.admit.write(ctx, true); err != nil {
+		if err := s.admit.write(ctx, cost > 0); err != nil {
 			return nil, err
 		}
 		if r.GetTTL() > maxLeaseTTL {
@@ -114,9 +120,9 @@ func (s *leaseService) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest
 }
 
 // renew renews one lease. One that is not there gets the time to live 0.
-func (s *leaseService) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (s *leaseService) renew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	return checked(ctx, s.gate, needUser, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
-		resp, err := s.leases.LeaseRenew(ctx, id)
+		resp, err := s.leases.LeaseRenew(ctx, id, admit)
 		if errors.Is(err, lease.ErrNotFound) {
 			return &pb.LeaseKeepAliveResponse{ID: id}, nil
 		}

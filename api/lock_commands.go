@@ -10,24 +10,21 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
-var (
-	_ lockcmd.Store = lockStore{}
-	_ lockcmd.Host  = lockStore{}
-)
-
 // ApplyLock runs a lock command, with the admission and authentication of a transaction.
-func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
 	cost := leaseOverhead * len(c.GetGrants())
 	for _, op := range c.GetOps() {
 		if !op.GetDelete() {
 			cost += keyOverhead + len(op.GetKey()) + len(op.GetValue())
 		}
 	}
+	cost = charged(cost, quota)
 	// Tenant quotas apply only to new queue entries; see rewritesEntry.
-	reviewed := c.GetModRevision() == 0 && s.kv.admit.tenants.Covers(c.GetKey()) && !isBeyondQuota(ctx)
+	reviewed := c.GetModRevision() == 0 && s.kv.admit.tenants.Covers(c.GetKey()) && quota == contract.WithinQuota
 	if err := s.kv.admit.reserveUnless(ctx, reviewed, cost); err != nil {
 		return nil, err
 	}
@@ -36,13 +33,13 @@ func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.
 			return nil, err
 		}
 		if !reviewed {
-			return s.commands.ApplyLock(ctx, c)
+			return s.kv.store.ApplyLock(ctx, c)
 		}
 		p, err := s.kv.review(ctx, c.Txn(), leaseOverhead*len(c.GetGrants()))
 		if err != nil {
 			return nil, err
 		}
-		result, err := s.commands.ApplyLock(ctx, c)
+		result, err := s.kv.store.ApplyLock(ctx, c)
 		if err == nil && result.Status == lockcmd.Applied {
 			p.done(thenPath, nil)
 		} else {
@@ -53,48 +50,38 @@ func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.
 }
 
 // LeaseNear returns a lease ID on the shard of key.
-func (s lockStore) LeaseNear(key []byte) int64 { return s.commands.LeaseNear(key) }
+func (s lockStore) LeaseNear(key []byte) int64 { return s.kv.store.LeaseNear(key) }
 
 // RangeEntries reads the keys of locks.
 func (s lockStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.rangeBy(ctx, r, s.commands.RangeEntries)
+	return s.kv.rangeBy(ctx, r, s.kv.store.RangeEntries)
 }
 
 // RangeQueue reads a lock's queue.
 func (s lockStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.rangeBy(ctx, r, s.commands.RangeQueue)
+	return s.kv.rangeBy(ctx, r, s.kv.store.RangeQueue)
 }
 
 // RangeQueueInShard reads a lock's queue from its shard alone.
-func (s lockStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.rangeBy(ctx, r, s.commands.RangeQueueInShard)
+func (s lockStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	return s.kv.rangeBy(ctx, r, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return s.kv.store.RangeQueueInShard(ctx, r, scope)
+	})
 }
 
 // PeekQueue reads a lock's queue as this node knows it.
 func (s lockStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return peekQueue(ctx, s.kv.store, r, least)
-}
-
-// PeekQueue passes on the optional method of the wrapped Store.
-func (m measuredStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return peekQueue(ctx, m.Store, r, least)
-}
-
-func peekQueue(ctx context.Context, store Store, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	if p, ok := store.(lockcmd.Peeker); ok {
-		return p.PeekQueue(ctx, r, least)
-	}
-	return store.Peek(ctx, r, least)
+	return s.kv.store.PeekQueue(ctx, r, least)
 }
 
 // RangeLocal reads the local replica.
 func (s lockStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.commands.RangeLocal(ctx, r)
+	return s.kv.store.RangeLocal(ctx, r)
 }
 
-// AsServer returns a context that passes authentication and the quota.
+// AsServer returns a context that passes authentication.
 func (lockStore) AsServer(ctx context.Context) context.Context {
-	return beyondQuota(auth.With(ctx, auth.Server))
+	return auth.With(ctx, auth.Server)
 }
 
 // Rejected reports whether a status means that the request was refused before it could apply.

@@ -6,8 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // lockStore is what locks stand on: the services that clients are served by, so that every
@@ -15,21 +14,14 @@ import (
 type lockStore struct {
 	kv    *kvService
 	lease *leaseService
-	// commands is the store below kv.
-	commands lockcmd.Store
 	// watches are this node's.
-	watches Watches
+	watches contract.Watches
 }
 
-var (
-	_ lock.Store = lockStore{}
-	_ lock.Node  = lockStore{}
-)
-
 // Txn runs a transaction.
-func (s lockStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if isBeyondQuota(ctx) || rewritesEntry(r) {
-		return s.kv.txn(ctx, r, false)
+func (s lockStore) Txn(ctx context.Context, r *pb.TxnRequest, quota contract.Quota) (*pb.TxnResponse, error) {
+	if quota == contract.BeyondQuota || rewritesEntry(r) {
+		return s.kv.txn(ctx, r, charged(costTxn(r), quota), false)
 	}
 	return s.kv.Txn(ctx, r)
 }
@@ -40,8 +32,10 @@ func (s lockStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 }
 
 // RangeInShard reads keys of one shard.
-func (s lockStore) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.rangeInShard(ctx, r)
+func (s lockStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	return s.kv.rangeBy(ctx, r, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return s.kv.store.RangeInShard(ctx, r, scope)
+	})
 }
 
 // DeleteRange deletes keys.
@@ -50,8 +44,8 @@ func (s lockStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 }
 
 // LeaseGrant grants a lease.
-func (s lockStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return s.lease.LeaseGrant(ctx, r)
+func (s lockStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {
+	return s.lease.grant(ctx, r, charged(leaseOverhead, quota))
 }
 
 // LeaseRevoke ends a lease with its keys.
@@ -61,7 +55,7 @@ func (s lockStore) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*
 
 // LeaseRenew renews a lease.
 func (s lockStore) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	return s.lease.renew(ctx, id)
+	return s.lease.renew(ctx, id, nil)
 }
 
 // LeaseRenewAhead renews a lease, and leaves the proof to what is applied later.
@@ -94,8 +88,8 @@ func (s lockStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*
 
 // Prove reads keys of one shard, behind a proof of that shard, for the server itself.
 func (s lockStore) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.store.RangeInShard(auth.With(ctx, auth.Server), r)
+	return s.kv.store.RangeInShard(auth.With(ctx, auth.Server), r, nil)
 }
 
-// Watchers returns watchers of this node.
-func (s lockStore) Watchers() lock.Watchers { return s.watches.NewWatchGroup() }
+// NewWatchGroup returns watchers of this node.
+func (s lockStore) NewWatchGroup() contract.WatchGroup { return s.watches.NewWatchGroup() }

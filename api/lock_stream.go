@@ -35,9 +35,9 @@ func newCallMux(c *Config) *callmux.Server {
 		shardOf = func([]byte) uint64 { return 0 }
 	}
 	return callmux.NewServer(callmux.Config{
-		MemberID: c.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: errTooManyRequests,
+		MemberID: c.Backend.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: errTooManyRequests,
 		Barrier: func(ctx context.Context, key []byte) error {
-			_, err := c.Store.RangeInShard(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, CountOnly: true})
+			_, err := c.Backend.Store.RangeInShard(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, CountOnly: true}, nil)
 			return err
 		},
 	})

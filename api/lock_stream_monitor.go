@@ -7,6 +7,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -39,7 +40,7 @@ func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gon
 	if c.Err() != nil {
 		return false, c.Err()
 	}
-	watchers := p.steps.limiter.config.Watches.NewWatchGroup()
+	watchers := p.steps.limiter.config.Backend.Watches.NewWatchGroup()
 	defer watchers.Close()
 	// The watcher starts after an issued revision. A barrier of the shard alone could miss a write at or below that.
 	watchers.Add(1, mvcc.WatchOptions{Key: e.GetKey(), NoPut: true})
@@ -55,7 +56,7 @@ func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gon
 }
 
 // awaitEvent returns when a watcher has an event, or may have missed one to a compaction.
-func awaitEvent(ctx context.Context, watchers WatchGroup) error {
+func awaitEvent(ctx context.Context, watchers contract.WatchGroup) error {
 	for {
 		batch, ok, err := watchers.Poll()
 		if err != nil || len(batch.Events) > 0 || batch.CompactRev != 0 {

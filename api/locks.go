@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -33,7 +34,7 @@ type locksService struct {
 	streams  *streams
 	metrics  *lockmetrics.Metrics
 	timeline *timeline
-	cluster  Cluster
+	cluster  contract.Cluster
 	// leaderless may be nil.
 	leaderless func() []uint64
 }
@@ -182,7 +183,7 @@ func millis(ms int64) time.Duration {
 // Renew extends the time of a lock.
 func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*latchkeyv1.RenewResponse, error) {
 	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
-		l, err := s.locks.RenewLock(beyondQuota(ctx), r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
+		l, err := s.locks.RenewLock(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
 		if err != nil {
 			return nil, err
 		}
@@ -193,7 +194,7 @@ func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*
 // Release gives a lock back.
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
 	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
-		holds, err := s.locks.ReleaseHold(beyondQuota(ctx), r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
+		holds, err := s.locks.ReleaseHold(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
 		return &latchkeyv1.ReleaseResponse{Holds: int32(holds)}, err
 	})
 }
@@ -290,7 +291,7 @@ func (s *locksService) ForceRelease(
 	ctx context.Context, r *latchkeyv1.ForceReleaseRequest,
 ) (*latchkeyv1.ForceReleaseResponse, error) {
 	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ForceReleaseResponse, error) {
-		err := s.locks.ForceRelease(beyondQuota(ctx), r.GetLockKey(), r.GetFencingToken(), r.GetReason())
+		err := s.locks.ForceRelease(ctx, r.GetLockKey(), r.GetFencingToken(), r.GetReason())
 		if err == nil {
 			s.metrics.ForceReleased()
 		}

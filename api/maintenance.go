@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // What this server says of its version: that of the etcd whose API it speaks.
@@ -36,8 +37,8 @@ var (
 type maintenanceService struct {
 	pb.UnsafeMaintenanceServer
 
-	node    Maintenance
-	cluster Cluster
+	node    contract.Maintenance
+	cluster contract.Cluster
 	headers headers
 	gate    *gate
 	metrics *maintenanceMetrics

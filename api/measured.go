@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
@@ -36,58 +37,56 @@ func timed[Request, Response any](
 	return resp, err
 }
 
-// measured puts the measurement between the services and the layers below.
-func (t requestTimes) measured(c *Config) {
-	c.Store = measuredStore{c.Store, lockcmd.StoreOf(c.Store), t}
-	c.Leases = measuredLeases{c.Leases, t}
-	c.Users = measuredUsers{c.Users, t}
-	c.Cluster = measuredCluster{c.Cluster, t}
+// measure puts the measurement between the services and the layers below. The wrappers embed nothing, so a new
+// method does not compile until it is handled here.
+func (t requestTimes) measure(b *contract.Backend) {
+	b.Store = measuredStore{b.Store, t}
+	b.Leases = measuredLeases{b.Leases, t}
+	b.Users = measuredUsers{b.Users, t}
+	b.Cluster = measuredCluster{b.Cluster, t}
 }
 
 // measuredStore is a Store whose requests are measured.
 type measuredStore struct {
-	Store
-	lockCommands
-
+	store contract.Store
 	times requestTimes
 }
 
-// lockCommands lets a struct embed lockcmd.Store beside Store.
-type lockCommands = lockcmd.Store
-
 // ApplyLock counts as a transaction.
 func (m measuredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	return timed(ctx, m.times, "Txn", c, m.lockCommands.ApplyLock)
+	return timed(ctx, m.times, "Txn", c, m.store.ApplyLock)
 }
 
 // RangeEntries counts as a range request.
 func (m measuredStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeEntries)
+	return timed(ctx, m.times, "Range", r, m.store.RangeEntries)
 }
 
 // RangeQueue counts as a range request.
 func (m measuredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeQueue)
+	return timed(ctx, m.times, "Range", r, m.store.RangeQueue)
 }
 
 // RangeQueueInShard counts as a range request.
-func (m measuredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, m.lockCommands.RangeQueueInShard)
+func (m measuredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	return timed(ctx, m.times, "Range", r, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return m.store.RangeQueueInShard(ctx, r, scope)
+	})
 }
 
 // Range is the store's.
 func (m measuredStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, m.Store.Range)
+	return timed(ctx, m.times, "Range", r, m.store.Range)
 }
 
 // Put is the store's.
 func (m measuredStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	return timed(ctx, m.times, "Put", r, m.Store.Put)
+	return timed(ctx, m.times, "Put", r, m.store.Put)
 }
 
 // DeleteRange is the store's.
 func (m measuredStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return timed(ctx, m.times, "DeleteRange", r, m.Store.DeleteRange)
+	return timed(ctx, m.times, "DeleteRange", r, m.store.DeleteRange)
 }
 
 // Txn is the store's.
@@ -96,37 +95,87 @@ func (m measuredStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnRespon
 	if isReadOnly(r) {
 		kind = "ReadonlyTxn"
 	}
-	return timed(ctx, m.times, kind, r, m.Store.Txn)
+	return timed(ctx, m.times, kind, r, m.store.Txn)
 }
 
 // Compact is the store's.
 func (m measuredStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	return timed(ctx, m.times, "Compaction", r, m.Store.Compact)
+	return timed(ctx, m.times, "Compaction", r, m.store.Compact)
+}
+
+// RangeInShard is not measured.
+func (m measuredStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	return m.store.RangeInShard(ctx, r, scope)
+}
+
+// RangeLocal is not measured.
+func (m measuredStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return m.store.RangeLocal(ctx, r)
+}
+
+// LeaseRenewAhead is not measured.
+func (m measuredStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
+	return m.store.LeaseRenewAhead(ctx, id, key)
+}
+
+// LeaseNear is not measured.
+func (m measuredStore) LeaseNear(key []byte) int64 { return m.store.LeaseNear(key) }
+
+// Divided is not measured.
+func (m measuredStore) Divided(key, end []byte) bool { return m.store.Divided(key, end) }
+
+// Peek is not measured.
+func (m measuredStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return m.store.Peek(ctx, r, least)
+}
+
+// PeekQueue is not measured.
+func (m measuredStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return m.store.PeekQueue(ctx, r, least)
+}
+
+// RangeStream is not measured.
+func (m measuredStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	return m.store.RangeStream(ctx, r, maxBytes, emit)
 }
 
 // measuredLeases are Leases whose changes are measured.
 type measuredLeases struct {
-	Leases
-
-	times requestTimes
+	leases contract.Leases
+	times  requestTimes
 }
-
-// KnowsDataLeader passes on the optional method of the wrapped Leases.
-func (m measuredLeases) KnowsDataLeader() bool { return knowsDataLeader(m.Leases) }
 
 // LeaseGrant is the leases'.
 func (m measuredLeases) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return timed(ctx, m.times, "LeaseGrant", r, m.Leases.LeaseGrant)
+	return timed(ctx, m.times, "LeaseGrant", r, m.leases.LeaseGrant)
 }
 
 // LeaseRevoke is the leases'.
 func (m measuredLeases) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	return timed(ctx, m.times, "LeaseRevoke", r, m.Leases.LeaseRevoke)
+	return timed(ctx, m.times, "LeaseRevoke", r, m.leases.LeaseRevoke)
 }
+
+// LeaseRenew is not measured.
+func (m measuredLeases) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+	return m.leases.LeaseRenew(ctx, id, admit)
+}
+
+// LeaseTimeToLive is not measured.
+func (m measuredLeases) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	return m.leases.LeaseTimeToLive(ctx, r)
+}
+
+// LeaseLeases is not measured.
+func (m measuredLeases) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	return m.leases.LeaseLeases(ctx, r)
+}
+
+// KnowsDataLeader is not measured.
+func (m measuredLeases) KnowsDataLeader() bool { return m.leases.KnowsDataLeader() }
 
 // measuredUsers are Users whose changes are measured.
 type measuredUsers struct {
-	users Users
+	users contract.Users
 	times requestTimes
 }
 
@@ -140,7 +189,7 @@ func (m measuredUsers) ProveUsers(ctx context.Context, users *auth.State) error 
 
 // ProveAuthDisabled is the users'.
 func (m measuredUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
-	return proveAuthDisabled(ctx, m.users, users)
+	return m.users.ProveAuthDisabled(ctx, users)
 }
 
 // ConfirmUsers is the users'.
@@ -178,29 +227,73 @@ func changeOf(r *pb.InternalRaftRequest) string {
 
 // measuredCluster is a Cluster whose changes are measured.
 type measuredCluster struct {
-	Cluster
-
-	times requestTimes
+	cluster contract.Cluster
+	times   requestTimes
 }
 
 // RaiseAlarm is the cluster's.
 func (m measuredCluster) RaiseAlarm(ctx context.Context, member uint64, a pb.AlarmType) ([]*pb.AlarmMember, error) {
 	return timed(ctx, m.times, "Alarm", a, func(ctx context.Context, a pb.AlarmType) ([]*pb.AlarmMember, error) {
-		return m.Cluster.RaiseAlarm(ctx, member, a)
+		return m.cluster.RaiseAlarm(ctx, member, a)
 	})
 }
 
 // ClearAlarm is the cluster's.
 func (m measuredCluster) ClearAlarm(ctx context.Context, member uint64, a pb.AlarmType) ([]*pb.AlarmMember, error) {
 	return timed(ctx, m.times, "Alarm", a, func(ctx context.Context, a pb.AlarmType) ([]*pb.AlarmMember, error) {
-		return m.Cluster.ClearAlarm(ctx, member, a)
+		return m.cluster.ClearAlarm(ctx, member, a)
 	})
 }
 
-// ConfirmAlarms is the cluster's, if it is an alarmConfirmer.
-func (m measuredCluster) ConfirmAlarms(ctx context.Context) error {
-	return confirmAlarms(ctx, m.Cluster)
+// IsLearner is not measured.
+func (m measuredCluster) IsLearner() bool { return m.cluster.IsLearner() }
+
+// Members is not measured.
+func (m measuredCluster) Members(ctx context.Context, linearizable bool) ([]*pb.Member, error) {
+	return m.cluster.Members(ctx, linearizable)
 }
 
-// ConfirmSize is the cluster's, if it is an alarmConfirmer.
-func (m measuredCluster) ConfirmSize(ctx context.Context) error { return confirmSize(ctx, m.Cluster) }
+// AddMember is not measured.
+func (m measuredCluster) AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error) {
+	return m.cluster.AddMember(ctx, peerURLs, learner)
+}
+
+// PromoteMember is not measured.
+func (m measuredCluster) PromoteMember(ctx context.Context, id uint64) error {
+	return m.cluster.PromoteMember(ctx, id)
+}
+
+// RemoveMember is not measured.
+func (m measuredCluster) RemoveMember(ctx context.Context, id uint64) error {
+	return m.cluster.RemoveMember(ctx, id)
+}
+
+// UpdateMember is not measured.
+func (m measuredCluster) UpdateMember(ctx context.Context, id uint64, peerURLs []string) error {
+	return m.cluster.UpdateMember(ctx, id, peerURLs)
+}
+
+// Alarms is not measured.
+func (m measuredCluster) Alarms() []*pb.AlarmMember { return m.cluster.Alarms() }
+
+// ConfirmAlarms is not measured.
+func (m measuredCluster) ConfirmAlarms(ctx context.Context) error {
+	return m.cluster.ConfirmAlarms(ctx)
+}
+
+// ConfirmSize is not measured.
+func (m measuredCluster) ConfirmSize(ctx context.Context) error {
+	return m.cluster.ConfirmSize(ctx)
+}
+
+// ClusterID is not measured.
+func (m measuredCluster) ClusterID() uint64 { return m.cluster.ClusterID() }
+
+// MemberID is not measured.
+func (m measuredCluster) MemberID() uint64 { return m.cluster.MemberID() }
+
+// Term is not measured.
+func (m measuredCluster) Term() uint64 { return m.cluster.Term() }
+
+// Leader is not measured.
+func (m measuredCluster) Leader() uint64 { return m.cluster.Leader() }

@@ -8,27 +8,22 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // meteredStore lies between all services and the layers below, and gives every read a budget.Meter. It embeds
 // nothing, so a new method of the store does not compile until it is handled here.
 type meteredStore struct {
-	store    Store
-	commands lockcmd.Store
-	leases   Leases
-	budgets  *budget.Set
+	store   contract.Store
+	leases  contract.Leases
+	budgets *budget.Set
 }
-
-var (
-	_ lockcmd.Store  = (*meteredStore)(nil)
-	_ lockcmd.Peeker = (*meteredStore)(nil)
-)
 
 // meterReads puts a meteredStore in place of the store and the leases.
 func meterReads(c *Config) {
-	m := &meteredStore{store: c.Store, commands: lockcmd.StoreOf(c.Store), leases: c.Leases, budgets: c.Budgets}
-	c.Store, c.Leases = m, m
+	m := &meteredStore{store: c.Backend.Store, leases: c.Backend.Leases, budgets: c.Budgets}
+	c.Backend.Store, c.Backend.Leases = m, m
 }
 
 // metered calls the store, and again if the call had to wait for memory. If the result becomes a client's response,
@@ -60,29 +55,33 @@ func (m *meteredStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.Range
 }
 
 // RangeInShard is metered.
-func (m *meteredStore) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return metered(ctx, m, m.store.RangeInShard, r)
+func (m *meteredStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return m.store.RangeInShard(ctx, r, scope)
+	}, r)
 }
 
 // RangeQueue is metered.
 func (m *meteredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return metered(ctx, m, m.commands.RangeQueue, r)
+	return metered(ctx, m, m.store.RangeQueue, r)
 }
 
 // RangeQueueInShard is metered.
-func (m *meteredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return metered(ctx, m, m.commands.RangeQueueInShard, r)
+func (m *meteredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return m.store.RangeQueueInShard(ctx, r, scope)
+	}, r)
 }
 
 // RangeLocal is metered.
 func (m *meteredStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return metered(ctx, m, m.commands.RangeLocal, r)
+	return metered(ctx, m, m.store.RangeLocal, r)
 }
 
 // RangeEntries is metered. It lowers the limit until the keys fit.
 func (m *meteredStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	for {
-		resp, err := metered(ctx, m, m.commands.RangeEntries, r)
+		resp, err := metered(ctx, m, m.store.RangeEntries, r)
 		if !errors.Is(err, budget.ErrTooLarge) || r.GetLimit() <= 1 {
 			return resp, err
 		}
@@ -101,7 +100,7 @@ func (m *meteredStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64
 // PeekQueue is metered.
 func (m *meteredStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return peekQueue(ctx, m.store, r, least)
+		return m.store.PeekQueue(ctx, r, least)
 	}, r)
 }
 
@@ -159,7 +158,7 @@ func (m *meteredStore) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest
 
 // ApplyLock returns no keys.
 func (m *meteredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	return m.commands.ApplyLock(ctx, c)
+	return m.store.ApplyLock(ctx, c)
 }
 
 // Compact returns no keys.
@@ -178,15 +177,15 @@ func (m *meteredStore) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 }
 
 // LeaseRenew returns no keys.
-func (m *meteredStore) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	return m.leases.LeaseRenew(ctx, id)
+func (m *meteredStore) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+	return m.leases.LeaseRenew(ctx, id, admit)
 }
 
 // LeaseNear reads no keys.
-func (m *meteredStore) LeaseNear(key []byte) int64 { return m.commands.LeaseNear(key) }
+func (m *meteredStore) LeaseNear(key []byte) int64 { return m.store.LeaseNear(key) }
 
 // Divided reads no keys.
 func (m *meteredStore) Divided(key, end []byte) bool { return m.store.Divided(key, end) }
 
-// KnowsDataLeader passes on the optional method of the wrapped Leases.
-func (m *meteredStore) KnowsDataLeader() bool { return knowsDataLeader(m.leases) }
+// KnowsDataLeader reads no keys.
+func (m *meteredStore) KnowsDataLeader() bool { return m.leases.KnowsDataLeader() }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // options returns the name and help of a metric under etcd's names.
@@ -19,7 +21,7 @@ func options(subsystem, name, help string) prometheus.Opts {
 // nodeMetrics are what etcd's dashboards and alerts read of a node's state, under
 // etcd's names. They are looked up when they are asked for.
 func nodeMetrics(c *Config) []prometheus.Collector {
-	first := c.Cluster.Term()
+	first := c.Backend.Cluster.Term()
 	gauge := func(subsystem, name, help string, value func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts(options(subsystem, name, help)), value)
 	}
@@ -30,33 +32,33 @@ func nodeMetrics(c *Config) []prometheus.Collector {
 	}
 	return []prometheus.Collector{
 		gauge("server", "has_leader", "Whether there is a leader: 1 or 0.",
-			func() float64 { return truth(c.Cluster.Leader() != 0) }),
+			func() float64 { return truth(c.Backend.Cluster.Leader() != 0) }),
 		gauge("server", "is_leader", "Whether this node leads the system shard: 1 or 0.",
-			func() float64 { return truth(c.Cluster.Leader() == c.Cluster.MemberID()) }),
+			func() float64 { return truth(c.Backend.Cluster.Leader() == c.Backend.Cluster.MemberID()) }),
 		gauge("server", "is_learner", "Whether this node is a learner: 1 or 0.",
-			func() float64 { return truth(c.Cluster.IsLearner()) }),
+			func() float64 { return truth(c.Backend.Cluster.IsLearner()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts(
 			options("server", "leader_changes_seen_total", "System shard leader changes seen by this process.")),
-			func() float64 { return float64(c.Cluster.Term() - first + 1) }),
+			func() float64 { return float64(c.Backend.Cluster.Term() - first + 1) }),
 		gauge("server", "quota_backend_bytes", "Storage quota in bytes.",
 			func() float64 { return float64(c.QuotaBytes) }),
-		info("server", "id", "The node's id, in hexadecimal.", "server_id", strconv.FormatUint(c.Cluster.MemberID(), 16)),
+		info("server", "id", "The node's id, in hexadecimal.", "server_id", strconv.FormatUint(c.Backend.Cluster.MemberID(), 16)),
 		info("server", "version", "The version of etcd whose API is served.", "server_version", ServerVersion),
 		info("server", "go_version", "The version of Go.", "server_go_version", runtime.Version()),
 		info("cluster", "version", "The etcd API version of the cluster.", "cluster_version", clusterVersionShort),
 		gauge("mvcc", "db_total_size_in_bytes", "Logical size of all retained versions, in bytes.",
-			func() float64 { return float64(c.Maintenance.DBSize()) }),
+			func() float64 { return float64(c.Backend.Maintenance.DBSize()) }),
 		gauge("mvcc", "db_total_size_in_use_in_bytes", "Logical size of the current versions, in bytes.",
-			func() float64 { return float64(c.Maintenance.Status().DBSizeInUse) }),
+			func() float64 { return float64(c.Backend.Maintenance.Status().DBSizeInUse) }),
 		gauge("debugging_mvcc", "current_revision", "Latest revision known to this node.",
-			func() float64 { return float64(c.Maintenance.Revision()) }),
+			func() float64 { return float64(c.Backend.Maintenance.Revision()) }),
 		gauge("debugging_auth", "revision", "Latest auth revision known to this node.",
-			func() float64 { return authRevision(c.Users) }),
+			func() float64 { return authRevision(c.Backend.Users) }),
 	}
 }
 
 // authRevision returns 0 where there is none to be had: a node that is stopping.
-func authRevision(users Users) float64 {
+func authRevision(users contract.Users) float64 {
 	state, err := users.Users(context.Background())
 	if err != nil {
 		return 0

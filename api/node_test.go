@@ -363,7 +363,7 @@ func (n *node) Login(_ context.Context, user, prefix string) (token string, err 
 
 // gate returns what services made by hand look at callers with.
 func (n *node) gate() *gate {
-	return &gate{users: n, tokens: n.tokens, log: slog.New(slog.DiscardHandler)}
+	return &gate{users: adaptUsers(n), tokens: n.tokens, log: slog.New(slog.DiscardHandler)}
 }
 
 func (n *node) NewWatchGroup() WatchGroup { return storeGroup{n.store.NewGroup(), n} }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // DefaultQuotaBytes is the quota where none is set, etcd's.
@@ -23,7 +24,7 @@ const (
 // admission keeps the store from growing beyond its quota, and refuses what the
 // raised alarms forbid.
 type admission struct {
-	cluster Cluster
+	cluster contract.Cluster
 	// size returns the logical size in bytes of all retained versions and of the leases.
 	size func() int64
 	// quota is in bytes; negative means none.
@@ -37,53 +38,20 @@ type admission struct {
 	log     *slog.Logger
 }
 
-type beyondQuotaKey struct{}
-
-// beyondQuota returns a context whose writes are admitted in a full store. Releases and renewals can
-// rewrite a queue entry, and refusing them would strand locks or let them expire.
-func beyondQuota(ctx context.Context) context.Context {
-	return context.WithValue(ctx, beyondQuotaKey{}, true)
-}
-
-func isBeyondQuota(ctx context.Context) bool { return ctx.Value(beyondQuotaKey{}) != nil }
-
-// alarmConfirmer is an optional extension of Cluster, for a node that can lag. Concurrent calls share
-// their read barriers.
-type alarmConfirmer interface {
-	// ConfirmAlarms returns when Alarms reflects every change that was acknowledged before the call.
-	ConfirmAlarms(ctx context.Context) error
-	// ConfirmSize returns when DBSize reflects every such deletion and compaction.
-	ConfirmSize(ctx context.Context) error
-}
-
-func confirmAlarms(ctx context.Context, c Cluster) error {
-	if confirmer, ok := c.(alarmConfirmer); ok {
-		return confirmer.ConfirmAlarms(ctx)
-	}
-	return nil
-}
-
-func confirmSize(ctx context.Context, c Cluster) error {
-	if confirmer, ok := c.(alarmConfirmer); ok {
-		return confirmer.ConfirmSize(ctx)
-	}
-	return nil
-}
-
 func (a *admission) fits(cost int) bool { return a.quota < 0 || a.size()+int64(cost) < a.quota }
 
 // reserve refuses a request that would add cost bytes where there is no room,
 // after it has raised the NOSPACE alarm. A request that costs nothing passes.
 func (a *admission) reserve(ctx context.Context, cost int) error {
-	if cost == 0 || a.fits(cost) || isBeyondQuota(ctx) {
+	if cost == 0 || a.fits(cost) {
 		return nil
 	}
 	// Without a quorum, the node can neither raise the alarm nor learn of freed space.
-	if confirmAlarms(ctx, a.cluster) != nil || a.raised(pb.AlarmType_NOSPACE) {
+	if a.cluster.ConfirmAlarms(ctx) != nil || a.raised(pb.AlarmType_NOSPACE) {
 		return errNoSpace
 	}
 	// A size from before the operator's compaction would raise the disarmed alarm again.
-	_ = confirmSize(ctx, a.cluster) // after a failure, the known size counts
+	_ = a.cluster.ConfirmSize(ctx) // after a failure, the known size counts
 	if a.fits(cost) {
 		return nil
 	}
@@ -100,22 +68,22 @@ func (a *admission) write(ctx context.Context, grows bool) error {
 	if err := ctx.Err(); err != nil {
 		return toStatus(err)
 	}
-	if a.forbidden(ctx, grows) == nil {
+	if a.forbidden(grows) == nil {
 		return nil
 	}
-	if err := confirmAlarms(ctx, a.cluster); err != nil {
+	if err := a.cluster.ConfirmAlarms(ctx); err != nil {
 		return toStatus(err)
 	}
-	return a.forbidden(ctx, grows)
+	return a.forbidden(grows)
 }
 
 // forbidden returns the error of a known alarm that forbids a write. NOSPACE forbids only what makes the
 // store grow: deletions, compactions and the ends of leases make room.
-func (a *admission) forbidden(ctx context.Context, grows bool) error {
+func (a *admission) forbidden(grows bool) error {
 	switch alarms := a.cluster.Alarms(); {
 	case hasAlarm(alarms, pb.AlarmType_CORRUPT):
 		return errCorrupt
-	case grows && hasAlarm(alarms, pb.AlarmType_NOSPACE) && !isBeyondQuota(ctx):
+	case grows && hasAlarm(alarms, pb.AlarmType_NOSPACE):
 		return errNoSpace
 	default:
 		return nil
@@ -134,6 +102,14 @@ func hasAlarm(alarms []*pb.AlarmMember, kind pb.AlarmType) bool {
 		}
 	}
 	return false
+}
+
+// charged returns the part of a write's cost that counts against the quota.
+func charged(cost int, quota contract.Quota) int {
+	if quota == contract.BeyondQuota {
+		return 0
+	}
+	return cost
 }
 
 // costPut is what etcd reckons that a put adds, in bytes.

@@ -107,7 +107,7 @@ func NewServer(c Config) (*Server, error) {
 		conns:   newConnections(c.Budgets),
 		http:    make(map[Traffic]*http.Server),
 	}
-	s.times.measured(&s.config)
+	s.times.measure(&s.config.Backend)
 	meterReads(&s.config)
 	var opts []promgrpc.ServerMetricsOption
 	if c.ExtensiveMetrics {
@@ -127,7 +127,7 @@ func NewServer(c Config) (*Server, error) {
 	}
 	s.limiter = &limiter{config: &s.config, gate: services.gate, codec: codec}
 	steps := &interceptors{
-		limiter: s.limiter, cluster: c.Cluster, leases: c.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
+		limiter: s.limiter, cluster: c.Backend.Cluster, leases: c.Backend.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
 		requests: newRequestLog(s.log, services.gate, c.SlowRequest), hints: hints{leaders: c.Leaders, gate: services.gate},
 	}
 	s.grpc = grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams), grpc.NumStreamWorkers(streamWorkers))...)
@@ -175,10 +175,10 @@ func (s *Server) startBackground() {
 	c := &s.config
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stopWatching = cancel
-	s.background.Go(func() { s.streams.watchLeader(ctx, c.Cluster, c.ElectionTimeout) })
-	if source, ok := c.Maintenance.(revisionSource); ok {
-		s.background.Go(func() { s.timeline.follow(ctx, source, func() bool { return c.Cluster.Leader() != 0 }) })
-	}
+	s.background.Go(func() { s.streams.watchLeader(ctx, c.Backend.Cluster, c.ElectionTimeout) })
+	s.background.Go(func() {
+		s.timeline.follow(ctx, c.Backend.Maintenance, func() bool { return c.Backend.Cluster.Leader() != 0 })
+	})
 	s.background.Go(func() { s.served("pipe", s.inner.Serve(s.pipe)) })
 	s.background.Go(func() { s.watchBudgets(ctx) })
 }

@@ -11,7 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -33,25 +33,25 @@ type services struct {
 
 // services makes the services.
 func (s *Server) services() *services {
-	c := &s.config
-	h := headers{cluster: c.Cluster, revision: c.Maintenance.Revision}
+	c, b := &s.config, &s.config.Backend
+	h := headers{cluster: b.Cluster, revision: b.Maintenance.Revision}
 	ru := &rules{
 		maxTxnOps:       c.MaxTxnOps,
 		maxRequestBytes: c.MaxRequestBytes,
-		envelope:        envelopeOf(c.Cluster.MemberID()),
+		envelope:        envelopeOf(b.Cluster.MemberID()),
 		minLeaseTTL:     c.shortestLease(),
 	}
-	admit := &admission{cluster: c.Cluster, size: c.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log}
-	gate := &gate{users: c.Users, tokens: c.Tokens, certificates: c.CertificateUsers, log: s.log}
-	kv := &kvService{store: c.Store, headers: h, rules: ru, admit: admit, gate: gate}
+	admit := &admission{cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log}
+	gate := &gate{users: b.Users, tokens: c.Tokens, certificates: c.CertificateUsers, log: s.log}
+	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate}
 	leases := &leaseService{
-		leases: c.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate,
+		leases: b.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate,
 		shardOfLease: c.ShardOfLease, election: c.ElectionTimeout, keepalives: c.Budgets.Keepalives,
 	}
 	all := &services{
 		kv: kv,
 		watch: &watchService{
-			watches:  c.Watches,
+			watches:  b.Watches,
 			headers:  h,
 			streams:  s.streams,
 			metrics:  s.watches,
@@ -61,26 +61,27 @@ func (s *Server) services() *services {
 			interval: c.ProgressInterval,
 		},
 		lease:   leases,
-		cluster: &clusterService{cluster: c.Cluster, headers: h, gate: gate},
+		cluster: &clusterService{cluster: b.Cluster, headers: h, gate: gate},
 		auth: &authService{
-			users: c.Users, tokens: c.Tokens, gate: gate, headers: h, rules: ru, cost: c.BcryptCost, log: s.log,
+			users: b.Users, tokens: c.Tokens, gate: gate, headers: h, rules: ru, cost: c.BcryptCost, log: s.log,
 			passwords: passwordWork{cpu: c.Budgets.CPU},
 		},
 		maintenance: &maintenanceService{
-			node: c.Maintenance, cluster: c.Cluster, headers: h, gate: gate, metrics: s.upkeep, quota: c.QuotaBytes,
+			node: b.Maintenance, cluster: b.Cluster, headers: h, gate: gate, metrics: s.upkeep, quota: c.QuotaBytes,
 			hashes: c.Budgets.Hashes,
 		},
 		health: s.health,
 		gate:   gate,
 	}
-	below := lockStore{kv: kv, lease: leases, commands: lockcmd.StoreOf(c.Store), watches: c.Watches}
+	below := lockStore{kv: kv, lease: leases, watches: b.Watches}
 	s.locks = lock.New(lock.Config{
-		Store: below, Node: below, Peers: c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues,
+		Backend: contract.LockBackend{Store: below, Node: below, Host: below},
+		Peers:   c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues,
 	})
 	t := turns{locks: s.locks, streams: s.streams, headers: h}
 	all.lock, all.election = &lockService{turns: t, metrics: c.LockMetrics}, &electionService{turns: t}
 	all.locks = &locksService{
-		locks: s.locks, streams: s.streams, metrics: c.LockMetrics, timeline: &s.timeline, cluster: c.Cluster, leaderless: c.Leaderless,
+		locks: s.locks, streams: s.streams, metrics: c.LockMetrics, timeline: &s.timeline, cluster: b.Cluster, leaderless: c.Leaderless,
 	}
 	return all
 }

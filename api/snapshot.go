@@ -89,8 +89,6 @@ type snapshotWriter struct {
 	sendErr error
 }
 
-var _ backup.Announcer = (*snapshotWriter)(nil)
-
 // Announce sets the size of the backup.
 func (w *snapshotWriter) Announce(size int64) error {
 	if w.sent > 0 {

@@ -9,6 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // Starting returns what is served as MetricsTraffic while a node has no server yet: it is
@@ -16,8 +18,8 @@ import (
 func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, error) {
 	// What the checks measure counts from the server on.
 	c := Config{
-		Store: nothing{}, Maintenance: nothing{}, Cluster: nothing{}, Metrics: prometheus.NewRegistry(),
-		RequestTimeout: DefaultRequestTimeout, Log: log,
+		Backend: contract.Backend{Store: nothing{}, Maintenance: nothing{}, Cluster: nothing{}},
+		Metrics: prometheus.NewRegistry(), RequestTimeout: DefaultRequestTimeout, Log: log,
 	}
 	checks, err := newHealthChecks(&c)
 	if err != nil {
@@ -40,9 +42,9 @@ func (s *Server) Handler(t Traffic) (http.Handler, error) {
 
 // nothing is the layers below before they are there, as far as health checks ask.
 type nothing struct {
-	Store
-	Maintenance
-	Cluster
+	contract.Store
+	contract.Maintenance
+	contract.Cluster
 }
 
 // Range finds no leader.
@@ -52,6 +54,9 @@ func (nothing) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, erro
 
 // ReadOwn finds nothing that could be broken.
 func (nothing) ReadOwn(context.Context) error { return nil }
+
+// OwnKey is nil, because Range reads no key.
+func (nothing) OwnKey() []byte { return nil }
 
 // Leader is nobody.
 func (nothing) Leader() uint64 { return 0 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // noLeaderPatience is for how many election timeouts in a row a stream that
@@ -104,7 +106,7 @@ func (s *streams) endLeaderless() {
 
 // watchLeader ends the streams that require a leader whenever there has been none
 // at noLeaderPatience checks in a row. It returns when ctx ends.
-func (s *streams) watchLeader(ctx context.Context, cluster Cluster, election time.Duration) {
+func (s *streams) watchLeader(ctx context.Context, cluster contract.Cluster, election time.Duration) {
 	ticker := time.NewTicker(election)
 	defer ticker.Stop()
 	missed := 0

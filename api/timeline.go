@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 const (
@@ -20,14 +22,6 @@ const (
 	// minTimelineSamples is the length at which samples are first thinned. Years of them thin to about as many.
 	minTimelineSamples = 4096
 )
-
-// revisionSource is an optional part of Maintenance. Without it, events have no age.
-type revisionSource interface {
-	// PeekRevision returns the newest revision that this node knows.
-	PeekRevision() int64
-	// ClusterRevision returns a revision that is at least that of every acknowledged write.
-	ClusterRevision(ctx context.Context) (int64, error)
-}
 
 // timeline estimates the age of a revision from when this node first saw it. The store itself records no times.
 type timeline struct {
@@ -49,7 +43,7 @@ type revisionSample struct {
 
 // follow samples the revision until ctx ends. A node that was down, paused or without a leader sees old
 // revisions for the first time, so it first asks the cluster where those end.
-func (l *timeline) follow(ctx context.Context, source revisionSource, hasLeader func() bool) {
+func (l *timeline) follow(ctx context.Context, source contract.Revisions, hasLeader func() bool) {
 	sleep := func(d time.Duration) bool {
 		select {
 		case <-time.After(d):

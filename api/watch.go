@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -29,7 +30,7 @@ const (
 type watchService struct {
 	pb.UnsafeWatchServer
 
-	watches  Watches
+	watches  contract.Watches
 	headers  headers
 	streams  *streams
 	metrics  *watchMetrics
@@ -53,9 +54,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 		watches: make(map[int64]*watch),
 	}
 	defer w.group.Close()
-	if g, ok := w.group.(interface{ Pace(ctx context.Context) }); ok {
-		g.Pace(stream.Context())
-	}
+	w.group.Pace(stream.Context())
 	s.metrics.streams.Inc()
 	defer func() {
 		s.metrics.streams.Dec()
@@ -97,7 +96,7 @@ type watch struct {
 type watchStream struct {
 	service *watchService
 	stream  pb.Watch_WatchServer
-	group   WatchGroup
+	group   contract.WatchGroup
 	in      *inbox[pb.WatchRequest]
 
 	// judged brings the verdict on the create request that waits for one, nil while none

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -44,7 +45,7 @@ func (a *assumption) add() (start bool) {
 }
 
 // confirm asks a leader whether auth is still disabled, until all watches are confirmed or it is not.
-func (a *assumption) confirm(ctx context.Context, users Users) {
+func (a *assumption) confirm(ctx context.Context, users contract.Users) {
 	for ctx.Err() == nil {
 		a.mu.Lock()
 		created, more := a.created, a.confirmed < a.created
@@ -54,7 +55,7 @@ func (a *assumption) confirm(ctx context.Context, users Users) {
 			return
 		}
 		pause := confirmationRetryPause
-		switch proved, err := proveAuthDisabled(ctx, users, a.users); {
+		switch proved, err := users.ProveAuthDisabled(ctx, a.users); {
 		case errors.Is(err, router.ErrOutdated):
 			return // for good, since epochs only grow
 		case proved && err == nil:

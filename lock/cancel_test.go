@@ -7,24 +7,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // failingCommands times out all commands until it is repaired. The first one applies anyway.
 type failingCommands struct {
-	lockcmd.Store
+	contract.LockStore
 
 	used, repaired atomic.Bool
 }
 
-func (s *failingCommands) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+func (s *failingCommands) ApplyLock(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
 	if s.repaired.Load() {
-		return s.Store.ApplyLock(ctx, c)
+		return s.LockStore.ApplyLock(ctx, c, quota)
 	}
 	var err error
 	if !s.used.Swap(true) {
-		_, err = s.Store.ApplyLock(ctx, c)
+		_, err = s.LockStore.ApplyLock(ctx, c, quota)
 	}
 	return nil, errors.Join(raft.ErrTimeout, err)
 }
@@ -33,8 +34,8 @@ func (s *failingCommands) ApplyLock(ctx context.Context, c *lockcmd.Command) (*l
 func TestLockAdoptsAFailedAcquire(t *testing.T) {
 	run(t, whole, func(e *env) {
 		e.grant(1)
-		failing := &failingCommands{Store: e.commands}
-		e.commands = failing
+		failing := &failingCommands{LockStore: e.store}
+		e.store = failing
 		if _, err := e.Acquire(e.ctx(), &Request{Name: "l", Session: 1}); !errors.Is(err, raft.ErrTimeout) {
 			e.t.Fatalf("got %v", err)
 		}

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
@@ -155,7 +156,7 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 		Compare: compare,
 		Success: append([]*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})}, head...),
 		Failure: append([]*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: key})}, head...),
-	})
+	}, contract.WithinQuota)
 	if err != nil {
 		return false, err
 	}

@@ -5,6 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // Candidate is who campaigned for an election and leads.
@@ -43,7 +45,7 @@ func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.Resp
 			resp, err := s.store.Txn(ctx, &pb.TxnRequest{
 				Compare: unchanged(key, kv),
 				Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})},
-			})
+			}, contract.WithinQuota)
 			if err != nil || resp.Succeeded {
 				return resp.GetHeader(), err
 			}

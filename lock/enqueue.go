@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
@@ -164,9 +165,9 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	began, sent := t.s.now(), time.Now()
 	var result *lockcmd.Result
 	if c != nil {
-		result, err = t.s.execute(ctx, c)
+		result, err = t.s.execute(ctx, c, contract.WithinQuota)
 	} else {
-		result, err = t.s.resize(ctx, e)
+		result, err = t.s.resize(ctx, e, contract.WithinQuota)
 	}
 	if err != nil {
 		t.wrote = t.wrote || !t.s.host.Rejected(err)
@@ -199,12 +200,12 @@ func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 		e.Key = t.key
 		c = e.putCommand()
 	case r.Client != "":
-		c = e.grantCommand(t.s.commands.LeaseNear([]byte(t.key)))
+		c = e.grantCommand(t.s.store.LeaseNear([]byte(t.key)))
 	default:
-		lease := t.s.commands.LeaseNear([]byte(t.prefix))
+		lease := t.s.store.LeaseNear([]byte(t.prefix))
 		t.key = t.leaseKey(lease)
 		if t.divided() {
-			lease = t.s.commands.LeaseNear([]byte(t.key))
+			lease = t.s.store.LeaseNear([]byte(t.key))
 		}
 		e.Key = t.key
 		c = e.grantCommand(lease)

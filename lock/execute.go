@@ -5,26 +5,27 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // execute runs a command: as one Raft entry if possible, and otherwise in steps.
-func (s *Service) execute(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	result, err := s.commands.ApplyLock(ctx, c)
+func (s *Service) execute(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
+	result, err := s.store.ApplyLock(ctx, c, quota)
 	if err != nil || result.Status != lockcmd.Unsupported {
 		return result, err
 	}
-	return s.executeInSteps(ctx, c)
+	return s.executeInSteps(ctx, c, quota)
 }
 
 // executeInSteps runs a command through etcd's calls, during a rolling upgrade or across a split point.
 // It never revokes a lease that a client may know, because another key can be attached at any time. Such
 // a lease expires by itself.
-func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
 	if len(c.GetResizes()) > 0 {
 		return &lockcmd.Result{Status: lockcmd.NotResizable}, nil
 	}
-	if err := s.grantLeases(ctx, string(c.GetKey()), c.GetGrants()); err != nil {
+	if err := s.grantLeases(ctx, string(c.GetKey()), c.GetGrants(), quota); err != nil {
 		return nil, err
 	}
 	txn, required := c.Txn(), c.GetCheck().GetRequired()
@@ -36,7 +37,7 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command) (*lock
 			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: c.GetCheck().GetSince() + 1},
 		})
 	}
-	resp, err := s.store.Txn(ctx, txn)
+	resp, err := s.store.Txn(ctx, txn, quota)
 	switch {
 	case err == nil && resp.Succeeded:
 		return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: required}, nil
@@ -62,14 +63,14 @@ func (s *Service) discardLease(ctx context.Context, key string, id int64) {
 
 // grantLeases grants the leases of a command in steps. A lease and its lock-delay lease are granted by one
 // command if the cluster can, because only that makes them a pair.
-func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd.Lease) error {
+func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd.Lease, quota contract.Quota) error {
 	if len(leases) > 1 {
-		if result, err := s.commands.ApplyLock(ctx, &lockcmd.Command{Grants: leases}); err != nil || result.Status == lockcmd.Applied {
+		if result, err := s.store.ApplyLock(ctx, &lockcmd.Command{Grants: leases}, quota); err != nil || result.Status == lockcmd.Applied {
 			return err
 		}
 	}
 	for i, l := range leases {
-		if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}); err != nil {
+		if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}, quota); err != nil {
 			for _, granted := range leases[:i] {
 				s.discardLease(ctx, key, granted.GetId())
 			}
@@ -81,18 +82,19 @@ func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd
 
 // resize stores an entry whose TTL or delay has changed, and restarts its leases. They keep their IDs if
 // the shard can resize them in place. Otherwise the entry moves to new leases.
-func (s *Service) resize(ctx context.Context, e *Standing) (*lockcmd.Result, error) {
+func (s *Service) resize(ctx context.Context, e *Standing, quota contract.Quota) (*lockcmd.Result, error) {
 	c := e.resizeCommand()
-	result, err := s.execute(ctx, c)
+	result, err := s.execute(ctx, c, quota)
 	if err != nil || result.Status != lockcmd.NotResizable {
 		return result, err
 	}
-	return s.execute(ctx, e.grantCommand(s.commands.LeaseNear(c.GetKey())))
+	return s.execute(ctx, e.grantCommand(s.store.LeaseNear(c.GetKey())), quota)
 }
 
 // update changes an entry optimistically. decide returns the command for the entry that load has read, or
 // nil if there is nothing to do; both run again if the entry has changed. A hint, which may be stale or
 // nil, saves the first read. Only a command can result from it, since the shard verifies that.
+// update serves releases and cancellations, so no quota applies.
 func (s *Service) update(
 	ctx context.Context, hint *Standing, load func() (*Standing, error), decide func(*Standing) (*lockcmd.Command, error),
 ) error {
@@ -102,7 +104,7 @@ func (s *Service) update(
 	}
 	for {
 		if c != nil {
-			if result, err := s.execute(ctx, c); err != nil || result.Status == lockcmd.Applied {
+			if result, err := s.execute(ctx, c, contract.BeyondQuota); err != nil || result.Status == lockcmd.Applied {
 				return err
 			}
 		}

@@ -51,7 +51,7 @@ func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 		return nil, err
 	}
 	prefix := prefixOf([]byte(name))
-	resp, err := s.commands.RangeQueue(ctx, under(prefix))
+	resp, err := s.store.RangeQueue(ctx, under(prefix))
 	if err != nil {
 		return nil, err
 	}

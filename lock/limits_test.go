@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
@@ -88,7 +89,7 @@ func TestWithdrawalsLeaveRoomForOthers(t *testing.T) {
 func TestTimeoutsOutlastSlowWithdrawals(t *testing.T) {
 	run(t, whole, func(e *env) {
 		e.take(&Request{Name: "l", TTL: time.Hour})
-		e.commands = slowCommands{e.commands}
+		e.store = slowCommands{e.store}
 		var waiters sync.WaitGroup
 		for range 2*maxLeaving + 1 {
 			waiters.Go(func() {
@@ -102,14 +103,14 @@ func TestTimeoutsOutlastSlowWithdrawals(t *testing.T) {
 	})
 }
 
-type slowCommands struct{ lockcmd.Store }
+type slowCommands struct{ contract.LockStore }
 
-func (s slowCommands) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+func (s slowCommands) ApplyLock(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
 	time.Sleep(maxDeparture * 2 / 5)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return s.Store.ApplyLock(ctx, c)
+	return s.LockStore.ApplyLock(ctx, c, quota)
 }
 
 func TestSharedTryLocksInFlightAreBounded(t *testing.T) {
@@ -131,14 +132,14 @@ func TestSharedTryLocksInFlightAreBounded(t *testing.T) {
 }
 
 // deadProofs never proves a key of the lock "z".
-type deadProofs struct{ Node }
+type deadProofs struct{ contract.LockNode }
 
 func (n deadProofs) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if r.Key[0] == 'z' || ctx.Err() != nil {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return n.Node.Prove(ctx, r)
+	return n.LockNode.Prove(ctx, r)
 }
 
 func TestDeadlockProofsPassThoseOfADeadShard(t *testing.T) {

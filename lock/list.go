@@ -138,7 +138,7 @@ func (l *listing) byName(ctx context.Context) (*Page, error) {
 		}
 		r := under(dir)
 		r.Revision = l.rev
-		resp, err := l.s.commands.RangeQueue(ctx, r)
+		resp, err := l.s.store.RangeQueue(ctx, r)
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +178,7 @@ func (l *listing) scan(ctx context.Context, want int, visit func(dir string, kv 
 		r.RangeEnd = []byte{0}
 	}
 	for {
-		resp, err := l.s.commands.RangeEntries(ctx, r)
+		resp, err := l.s.store.RangeEntries(ctx, r)
 		if err != nil {
 			return "", err
 		}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // fillMemory gives the service a budget for queues, of which the server has used its whole share.
@@ -102,13 +102,13 @@ func TestListIsRefusedWithoutMemory(t *testing.T) {
 }
 
 // oversized is a store whose queues are too large for one read.
-type oversized struct{ lockcmd.Store }
+type oversized struct{ contract.LockStore }
 
 func (oversized) RangeQueue(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return nil, budget.ErrTooLarge
 }
 
-func (oversized) RangeQueueInShard(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (oversized) RangeQueueInShard(context.Context, *pb.RangeRequest, *contract.Scope) (*pb.RangeResponse, error) {
 	return nil, budget.ErrTooLarge
 }
 
@@ -117,7 +117,7 @@ func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
 		held, waiter := e.take(ask("a")), e.acquire(ask("b"))
 		e.take(&Request{Name: "l/nested", TTL: time.Minute})
 		waiting := e.queue().Waiters()[0].Token
-		e.commands = oversized{e.commands}
+		e.store = oversized{e.store}
 		urgent := budget.WithUrgent(e.ctx())
 		if _, err := e.RenewLock(urgent, "l", "b", waiting, 0); !errors.Is(err, ErrNotHolder) {
 			e.t.Errorf("renewal of the waiter: %v", err)
@@ -131,13 +131,13 @@ func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
 
 // measuredEntries notes the size of the largest read of a list.
 type measuredEntries struct {
-	lockcmd.Store
+	contract.LockStore
 
 	largest int
 }
 
 func (m *measuredEntries) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	resp, err := m.Store.RangeEntries(ctx, r)
+	resp, err := m.LockStore.RangeEntries(ctx, r)
 	m.largest = max(m.largest, proto.Size(resp))
 	return resp, err
 }
@@ -148,8 +148,8 @@ func TestListReadsLargeEntriesInSmallChunks(t *testing.T) {
 		for i := range locks {
 			e.take(&Request{Name: fmt.Sprint("n", i), TTL: time.Hour, Metadata: strings.Repeat("m", 4000)})
 		}
-		reads := &measuredEntries{Store: e.commands}
-		e.commands = reads
+		reads := &measuredEntries{LockStore: e.store}
+		e.store = reads
 		page, err := e.List(e.ctx(), &ListRequest{Prefix: "n", Holder: "m", Cursor: fmt.Sprint(locks - 1)})
 		check(e.t, err)
 		if len(page.Locks) != 1 || reads.largest > 3<<19 {

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -34,17 +35,15 @@ func (s *Service) Observe(ctx context.Context, name []byte, tell func(leader *mv
 }
 
 // clientWatchers returns watchers whose events count against the budgets of the client of ctx.
-func (s *Service) clientWatchers(ctx context.Context) Watchers {
-	w := s.node.Watchers()
-	if p, ok := w.(interface{ Pace(ctx context.Context) }); ok {
-		p.Pace(ctx)
-	}
+func (s *Service) clientWatchers(ctx context.Context) contract.WatchGroup {
+	w := s.node.NewWatchGroup()
+	w.Pace(ctx)
 	return w
 }
 
 // observer is one call of Observe.
 type observer struct {
-	watchers Watchers
+	watchers contract.WatchGroup
 	tell     func(leader *mvccpb.KeyValue, rev int64) error
 	// idle, unless it is nil, is called when there is nothing to see, and says when to call it
 	// again if there still is not.

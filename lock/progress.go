@@ -1,6 +1,10 @@
 package lock
 
-import "time"
+import (
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+)
 
 // progressInterval is the longest silence of a watch. Progress messages keep proxies from closing the
 // stream, and give the client a revision to resume from that compaction has not passed.
@@ -8,7 +12,7 @@ const progressInterval = 5 * time.Second
 
 // progress sends the messages of a watch.
 type progress struct {
-	watchers Watchers
+	watchers contract.WatchGroup
 	tell     func(rev int64, events []Event) error
 	// rev is a revision up to which all events have been sent, and sent the time of the last message.
 	rev  int64
@@ -26,9 +30,9 @@ func (p *progress) send(rev int64, events []Event) error {
 // must have been sent.
 func (p *progress) report() (next time.Duration, err error) {
 	rev, due := p.rev, time.Since(p.sent) >= progressInterval
-	if w, ok := p.watchers.(interface{ Progress() (int64, bool, bool) }); ok && (due || p.pending) {
-		var reached int64
-		if reached, ok, p.pending = w.Progress(); ok {
+	if due || p.pending {
+		reached, ok, later := p.watchers.Progress()
+		if p.pending = later; ok {
 			rev = reached
 		}
 	}

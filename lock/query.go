@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -30,6 +31,8 @@ type query struct {
 	upTo int64
 	// renewal makes the query independent of the system shard, and of other queries that wait for a slow tracker.
 	renewal bool
+	// scope, if set, lets a renewal's query see a state that is stale outside it.
+	scope *contract.Scope
 	// look runs once if the query succeeds. It must not block or keep the index.
 	look func(*index)
 }
@@ -84,9 +87,9 @@ func (s *Service) queryAtOnce(ctx context.Context, q query) error {
 
 func (s *Service) rangeFor(ctx context.Context, q query, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if q.renewal {
-		return s.commands.RangeQueueInShard(ctx, r)
+		return s.store.RangeQueueInShard(ctx, r, q.scope)
 	}
-	return s.commands.RangeQueue(ctx, r)
+	return s.store.RangeQueue(ctx, r)
 }
 
 // queryStore runs q without a tracker, however long the queue is.
@@ -171,15 +174,9 @@ func (tr *tracker) lookOrWait(q query, rev int64) <-chan struct{} {
 	return tr.next.done
 }
 
-// deliverer is an optional extension of Watchers, which router.WatchGroup implements.
-type deliverer interface {
-	Delivered(id, rev int64) bool
-}
-
 // passBarriers wakes the queries whose revision the tracker has reached. All polled events must have been applied.
 // The current barrier's revision is fixed, so later queries cannot starve it.
-func (tr *tracker) passBarriers(w Watchers) {
-	d, known := w.(deliverer)
+func (tr *tracker) passBarriers(w contract.WatchGroup) {
 	for {
 		tr.mu.Lock()
 		if tr.current == nil {
@@ -190,11 +187,13 @@ func (tr *tracker) passBarriers(w Watchers) {
 		if b == nil {
 			return
 		}
-		if known && rev < b.rev {
-			if !d.Delivered(only, b.rev) {
+		if rev < b.rev {
+			switch ok, later := w.Delivered(only, b.rev); {
+			case ok:
+				rev = b.rev
+			case later:
 				return
 			}
-			rev = b.rev
 		}
 		tr.mu.Lock()
 		tr.current, tr.rev = nil, rev

@@ -156,9 +156,29 @@ func (stalledWatchers) Poll() (mvcc.WatchBatch, bool, error) { return mvcc.Watch
 
 func (stalledWatchers) Delivered(_, _ int64) bool { return false }
 
+// plainNode has only the methods of the released interfaces.
+type plainNode struct{ Node }
+
+func (n plainNode) Watchers() Watchers { return struct{ Watchers }{n.Node.Watchers()} }
+
+func TestQueriesDoNotWaitForWatchersWithoutProgress(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.node = adaptBackend(&Config{Node: plainNode{e}}).Node
+		grants := e.takeShared(shortQueue+4, 0)
+		for range 2 {
+			_, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: []byte("unrelated")})
+			check(e.t, err)
+			began := time.Now()
+			if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); !valid || err != nil || time.Since(began) >= trackerPatience {
+				e.t.Errorf("valid %v after %v: %v", valid, time.Since(began), err)
+			}
+		}
+	})
+}
+
 func TestQueriesBypassAStalledTracker(t *testing.T) {
 	run(t, whole, func(e *env) {
-		e.node = stalledNode{e.node}
+		e.node = adaptBackend(&Config{Node: stalledNode{e}}).Node
 		grants := e.takeShared(shortQueue+4, 0)
 		e.release(grants[0])
 		if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); valid || err != nil {

@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
@@ -109,29 +108,21 @@ func (s *Service) find(ctx context.Context, name string, token int64) (e *Standi
 func (s *Service) hint(ctx context.Context, name, client string, token int64) *Standing {
 	prefix := prefixOf([]byte(name))
 	if client != "" {
-		resp, _ := s.commands.RangeLocal(ctx, &pb.RangeRequest{Key: []byte(clientKey(prefix, client))})
+		resp, _ := s.store.RangeLocal(ctx, &pb.RangeRequest{Key: []byte(clientKey(prefix, client))})
 		if e := withToken(prefix, resp, token); e != nil {
 			return e
 		}
 	}
 	r := oldest(prefix)
 	r.MinCreateRevision = token
-	resp, err := s.commands.RangeLocal(ctx, r)
+	resp, err := s.store.RangeLocal(ctx, r)
 	if err != nil {
 		// The queue may span shards, which would have to sort all its keys to find the oldest.
 		r = under(prefix)
 		r.Limit = shortQueue
-		resp, _ = s.peekQueue(ctx, r, 0)
+		resp, _ = s.node.PeekQueue(ctx, r, 0)
 	}
 	return withToken(prefix, resp, token)
-}
-
-// peekQueue is Node.Peek for a queue. It may omit other keys under the prefix.
-func (s *Service) peekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	if p, ok := s.node.(lockcmd.Peeker); ok {
-		return p.PeekQueue(ctx, r, least)
-	}
-	return s.node.Peek(ctx, r, least)
 }
 
 // withToken returns the first entry with a token in a response, which may be nil.
@@ -148,6 +139,6 @@ func withToken(prefix string, resp *pb.RangeResponse, token int64) *Standing {
 func (s *Service) mayBeBusy(ctx context.Context, prefix string) bool {
 	r := under(prefix)
 	r.Limit, r.KeysOnly = 1, true
-	resp, err := s.commands.RangeLocal(ctx, r)
+	resp, err := s.store.RangeLocal(ctx, r)
 	return err != nil || len(resp.Kvs) > 0
 }

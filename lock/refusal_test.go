@@ -10,27 +10,28 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // refusingStore fails all transactions, and the grants of leases above DefaultTTL. The caller then hangs up.
 type refusingStore struct {
-	Store
+	contract.LockStore
 
 	err    error
 	hangUp func()
 }
 
-func (s refusingStore) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) {
+func (s refusingStore) Txn(context.Context, *pb.TxnRequest, contract.Quota) (*pb.TxnResponse, error) {
 	s.hangUp()
 	return nil, s.err
 }
 
-func (s refusingStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+func (s refusingStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {
 	if r.TTL > DefaultTTL {
 		return nil, s.err
 	}
-	return s.Store.LeaseGrant(ctx, r)
+	return s.LockStore.LeaseGrant(ctx, r, quota)
 }
 
 func TestRefusedCallsLeaveNoLease(t *testing.T) {
@@ -49,7 +50,7 @@ func TestRefusedCallsLeaveNoLease(t *testing.T) {
 		} {
 			for _, refusal := range []error{auth.ErrPermissionDenied, budget.ErrExhausted, raft.ErrTooManyRequests} {
 				ctx, cancel := context.WithCancel(e.ctx())
-				e.store = refusingStore{e, refusal, cancel}
+				e.store = refusingStore{e.store, refusal, cancel}
 				before := e.leases()
 				if err := call(ctx); !errors.Is(err, refusal) || e.leases() != before {
 					e.t.Errorf("%s: got %v and %d more leases, want %v and none", name, err, e.leases()-before, refusal)

@@ -7,8 +7,10 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/internal/scope"
 )
 
 // Renew is RenewLock without the lease's ID.
@@ -31,7 +33,7 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 		return session, err
 	}
 	for {
-		e, err := s.findHolder(ctx, name, client, token)
+		e, err := s.findHolder(ctx, name, client, token, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -41,7 +43,7 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 		}
 		began := s.now()
 		e.TTL = s.leaseTTL(ttl)
-		result, err := s.resize(ctx, e)
+		result, err := s.resize(ctx, e, contract.BeyondQuota)
 		if err != nil {
 			return nil, err
 		}
@@ -52,9 +54,9 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 }
 
 // findHolder returns the entry with which a client holds a lock, or ErrNotHolder.
-func (s *Service) findHolder(ctx context.Context, name, client string, token int64) (e *Standing, err error) {
+func (s *Service) findHolder(ctx context.Context, name, client string, token int64, scope *contract.Scope) (e *Standing, err error) {
 	// The lease's clock runs without a quorum of the system shard, so a renewal must not need one.
-	err = s.query(ctx, query{name: name, upTo: token, renewal: true, look: func(x *index) { e = firstWithToken(x.places, token) }})
+	err = s.query(ctx, query{name: name, upTo: token, renewal: true, scope: scope, look: func(x *index) { e = firstWithToken(x.places, token) }})
 	if err == nil && (e == nil || e.Client != client || !e.Holds || parked(e.Calls)) {
 		return nil, ErrNotHolder
 	}
@@ -64,7 +66,7 @@ func (s *Service) findHolder(ctx context.Context, name, client string, token int
 // renewUnchanged is RenewLock without waiting for unrelated commands to be applied. It finds the holder in a state
 // that may be stale, and verifies that its entry is unchanged. ErrNotHolder only means that it cannot decide.
 func (s *Service) renewUnchanged(ctx context.Context, name, client string, token int64, ttl time.Duration) (*Session, error) {
-	e, err := s.findHolder(scope.With(ctx, new(scope.Scope)), name, client, token)
+	e, err := s.findHolder(ctx, name, client, token, new(contract.Scope))
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +88,11 @@ func (s *Service) renewInScope(ctx context.Context, e *Standing) (l Life, now *S
 	var renewing sync.WaitGroup
 	var failed error
 	renewing.Go(func() { l, failed = s.renewLeases(ctx, e) })
-	now, _, err = s.load(scope.With(ctx, &scope.Scope{Lease: e.Lease, Key: []byte(e.Key)}), e.Key)
+	key := []byte(e.Key)
+	resp, err := s.store.RangeInShard(ctx, &pb.RangeRequest{Key: key}, &contract.Scope{Lease: e.Lease, Key: key})
+	if kv := firstKey(resp); kv != nil {
+		now = standingOf(kv)
+	}
 	renewing.Wait()
 	switch {
 	case err != nil:

@@ -6,11 +6,8 @@ import (
 	"sync"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // Errors of calls.
@@ -26,62 +23,12 @@ var (
 	ErrClosed = errors.New("lock: the service is closed")
 )
 
-// Store is the keyspace and its leases. Calls are made with the context of the client's
-// call, and so with its rights; errors are passed on to the client as they are.
-type Store interface {
-	Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
-	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// RangeInShard is Range of keys of one shard, behind a proof of that shard alone.
-	RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
-	LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
-	LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
-	// LeaseRenew renews a lease at the moment of the call. A TTL of 0 says that there is no
-	// such lease.
-	LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error)
-	// LeaseRenewAhead renews a lease whose home has a key, and leaves the proof to what that shard applies
-	// later: until then proved answers nothing, and afterwards it is RangeInShard of a moment behind the
-	// call. A ttl of 0 says that nothing was renewed.
-	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
-		ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error)
-	// LeaseTimeToLive tells what a lease has left, a TTL of -1 that there is no such lease.
-	LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error)
-	// Divided reports whether keys of a range lie on several shards, so that no transaction
-	// can hold them all.
-	Divided(key, end []byte) bool
-}
-
-// Node is the keyspace as this node itself reads it. No rights are asked for it.
-type Node interface {
-	// Peek answers a range request from what the node knows at revision least or later.
-	Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
-	// Watchers returns watchers of what this node applies.
-	Watchers() Watchers
-	// Prove answers a range request for keys of one shard, behind a proof of that shard alone.
-	Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-}
-
-// Watchers are some watchers of the keyspace. One goroutine calls the methods.
-type Watchers interface {
-	// Add starts a watcher and returns a revision up to which it has been handed everything;
-	// without a start in o it is handed all after that.
-	Add(id int64, o mvcc.WatchOptions) (rev int64)
-	Remove(id int64) bool
-	// Ready is readable when Poll may have something.
-	Ready() <-chan struct{}
-	// Poll returns the next batch, or false.
-	Poll() (mvcc.WatchBatch, bool, error)
-	Close()
-}
-
 // Service has callers take turns. Close ends it.
 type Service struct {
-	store Store
-	node  Node
+	store contract.LockStore
+	node  contract.LockNode
+	host  contract.LockHost
 	peers Peers
-	// commands and host are the optional extensions of store, or their defaults.
-	commands lockcmd.Store
-	host     lockcmd.Host
 	// patience is how long a search for deadlocks waits for another node.
 	patience time.Duration
 	// now tells the time, which is passed on and decides nothing.
@@ -135,6 +82,8 @@ type Config struct {
 	// Store and Node are the keyspace.
 	Store Store
 	Node  Node
+	// Backend is for Latchkey's own server. Its fields that are not nil replace Store and Node.
+	Backend contract.LockBackend
 	// Peers are the other nodes; nil where there are none.
 	Peers Peers
 	// Patience is how long a search for deadlocks waits for a node that does not answer.
@@ -150,16 +99,13 @@ type Config struct {
 // New returns a service over a node's keyspace.
 func New(c Config) *Service {
 	ctx, stop := context.WithCancelCause(context.Background())
-	host, ok := c.Store.(lockcmd.Host)
-	if !ok {
-		host = routerHost{}
-	}
+	b := adaptBackend(&c)
 	if c.ShardOf == nil {
 		c.ShardOf = func([]byte) uint64 { return 0 }
 	}
 	return &Service{
-		commands: lockcmd.StoreOf(c.Store), host: host, waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked),
-		store: c.Store, node: c.Node, peers: c.Peers, patience: c.Patience, now: c.Now, memory: c.Memory,
+		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked),
+		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, patience: c.Patience, now: c.Now, memory: c.Memory,
 		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}

@@ -7,6 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // Session is a lease that locks share: with its end they end.
@@ -37,9 +39,9 @@ func (s *Service) OpenSessionFor(ctx context.Context, ttl time.Duration, name st
 	for {
 		r := &pb.LeaseGrantRequest{TTL: seconds(ttl)}
 		if name != "" {
-			r.ID = s.commands.LeaseNear([]byte(prefixOf([]byte(name))))
+			r.ID = s.store.LeaseNear([]byte(prefixOf([]byte(name))))
 		}
-		resp, err := s.store.LeaseGrant(ctx, r)
+		resp, err := s.store.LeaseGrant(ctx, r, contract.WithinQuota)
 		if r.ID != 0 && errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -211,7 +212,7 @@ const refusedPause = time.Second
 const only = 1
 
 func (tr *tracker) track(ctx context.Context) error {
-	w := tr.s.node.Watchers()
+	w := tr.s.node.NewWatchGroup()
 	defer w.Close()
 	for {
 		err := tr.trackFrom(ctx, w)
@@ -230,13 +231,13 @@ func (tr *tracker) track(ctx context.Context) error {
 }
 
 // trackFrom reads the queue as it is and follows it from there.
-func (tr *tracker) trackFrom(ctx context.Context, w Watchers) error {
+func (tr *tracker) trackFrom(ctx context.Context, w contract.WatchGroup) error {
 	end := keys.PrefixEnd([]byte(tr.prefix))
 	// The watcher is there before the queue is read: whatever the read does not show comes
 	// as an event.
 	from := w.Add(only, mvcc.WatchOptions{Key: []byte(tr.prefix), End: end})
 	defer w.Remove(only)
-	peek := tr.s.peekQueue
+	peek := tr.s.node.PeekQueue
 	if tr.allKeys {
 		peek = tr.s.node.Peek
 	}
@@ -255,7 +256,7 @@ func (tr *tracker) trackFrom(ctx context.Context, w Watchers) error {
 }
 
 // follow applies the watcher's events until ctx ends or the queue must be read again.
-func (tr *tracker) follow(ctx context.Context, w Watchers) error {
+func (tr *tracker) follow(ctx context.Context, w contract.WatchGroup) error {
 	for ctx.Err() == nil {
 		b, ok, err := w.Poll()
 		switch {

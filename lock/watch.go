@@ -61,7 +61,7 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 	if from > 0 {
 		span.Revision = max(from-1, 1)
 	}
-	resp, err := s.commands.RangeQueue(ctx, span)
+	resp, err := s.store.RangeQueue(ctx, span)
 	if err != nil {
 		return err
 	}

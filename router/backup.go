@@ -25,30 +25,30 @@ var ErrIncompleteBackup = errors.New("router: cannot take a backup: a shard has 
 // WriteSnapshot writes a backup: all leases, users and roles and all current keys of one
 // revision.
 func (r *Router) WriteSnapshot(ctx context.Context, w io.Writer) error {
-	return r.writeSnapshot(ctx, w, true)
+	return r.writeSnapshot(ctx, w, announcerOf(w), true)
 }
 
 // WriteCurrentSnapshot is like WriteSnapshot, but without a quorum it fails instead of using local state.
 func (r *Router) WriteCurrentSnapshot(ctx context.Context, w io.Writer) error {
-	return r.writeSnapshot(ctx, w, false)
+	return r.writeSnapshot(ctx, w, announcerOf(w), false)
 }
 
-func (r *Router) writeSnapshot(ctx context.Context, w io.Writer, allowStale bool) error {
+func (r *Router) writeSnapshot(ctx context.Context, w io.Writer, announce func(size int64) error, allowStale bool) error {
 	return r.reroute(ctx, func(rt *routing) error {
 		defer rt.retain()()
-		return rt.tryWriteSnapshot(ctx, w, allowStale)
+		return rt.tryWriteSnapshot(ctx, w, announce, allowStale)
 	})
 }
 
 // tryWriteSnapshot opens its views of all shards before it writes anything.
-func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer, allowStale bool) error {
+func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer, announce func(size int64) error, allowStale bool) error {
 	s, err := r.direct.backupState(ctx, allowStale)
 	if err != nil {
 		return err
 	}
 	defer s.close()
 	cluster := r.system.State()
-	return backup.Stream(w, func(w io.Writer) error { return s.write(ctx, w, cluster) })
+	return backup.Stream(w, announce, func(w io.Writer) error { return s.write(ctx, w, cluster) })
 }
 
 // write writes the backup. Every call writes the same bytes.

@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"errors"
+	"io"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
@@ -182,3 +183,13 @@ func (fallbacks) CommitBound(context.Context) (uint64, error) { return 0, errors
 
 // RecordFenced records nothing.
 func (fallbacks) RecordFenced(context.Context, uint64) error { return nil }
+
+var _ contract.ReleasedCommands = (*Router)(nil)
+
+// announcerOf returns the Announce method of a writer that came through a released WriteSnapshot, or nil.
+func announcerOf(w io.Writer) func(size int64) error {
+	if sized, ok := w.(contract.SnapshotWriter); ok {
+		return sized.Announce
+	}
+	return nil
+}

@@ -104,7 +104,7 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 	var a *holder.Answer
 	if err = at.reach(ctx, q.GetApplied()); err == nil {
 		for again := true; again; again = errors.Is(err, mvcc.ErrReplaced) && ctx.Err() == nil {
-			a, err = at.answer(withScope(ctx, q.GetScope()), q)
+			a, err = at.answer(ctx, q)
 		}
 	}
 	if errors.Is(err, errMoved) {
@@ -125,15 +125,16 @@ func (h held) reach(ctx context.Context, index uint64) error {
 
 func (h held) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, err error) {
 	a = new(holder.Answer)
+	scope := decodeScope(q.GetScope())
 	switch q := q.GetQuery().(type) {
 	case *holder.Query_Read:
-		return h.read(ctx, q.Read)
+		return h.read(ctx, q.Read, scope)
 	case *holder.Query_View:
 		return h.view(ctx, q.View)
 	case *holder.Query_ScopedBarrier:
-		return h.scopedBarrier(ctx)
+		return h.scopedBarrier(ctx, scope)
 	case *holder.Query_Lease:
-		return h.lease(ctx, q.Lease)
+		return h.lease(ctx, q.Lease, scope)
 	case *holder.Query_AllLeases:
 		return h.allLeases(ctx)
 	case *holder.Query_LeaseKeys:

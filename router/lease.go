@@ -10,14 +10,11 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sync/errgroup"
 
-	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/internal/shardwait"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -181,10 +178,10 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 
 // LeaseRenew renews a lease at the moment of the call.
 func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	return routed(ctx, r, id, (*routing).tryLeaseRenew)
+	return backend{r}.LeaseRenew(ctx, id, nil)
 }
 
-func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (r *routing) tryLeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	d, err := r.lease(id)
 	if err != nil {
 		return nil, err
@@ -193,7 +190,7 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAli
 	if err != nil {
 		return nil, err
 	}
-	if err := r.mayRenew(ctx, a, d, id); err != nil {
+	if err := r.mayRenew(ctx, a, d, id, admit); err != nil {
 		return nil, err
 	}
 	resp := &pb.LeaseKeepAliveResponse{Header: r.header(), ID: id}
@@ -233,7 +230,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := r.mayRenew(ctx, a, d, id); err != nil {
+	if err := r.mayRenew(ctx, a, d, id, nil); err != nil {
 		return 0, nil, err
 	}
 	var ahead shard.Ahead
@@ -241,7 +238,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 		ahead, err = l.RenewAheadAt(ctx, a.epoch(), id)
 		return a.refused(err)
 	})
-	passed := func(_ context.Context, at dataShard) error {
+	passed := func(_ context.Context, at dataShard, _ *contract.Scope) error {
 		if at != d || !local.Passed(ahead.Mark) || local.Frozen() {
 			return errNotPassed
 		}
@@ -388,98 +385,6 @@ func (r *routing) withHolders(home dataShard, registered []uint64) ([]dataShard,
 	return append([]dataShard{home}, slices.DeleteFunc(others, func(d dataShard) bool { return d == home })...), err
 }
 
-// everyKey checks the sender's right to every key of a lease that was attached before the
-// call, wherever it lies. With auth enabled it also confirms that the users and roles are current.
-func (r *routing) everyKey(ctx context.Context, a access, home dataShard, id int64, right func(auth.Identity, []byte, []byte) error) error {
-	if !a.users.Enabled {
-		return r.holdsOnAll(a)
-	}
-	if err := r.confirmScope(ctx, home); err != nil {
-		return err
-	}
-	if a.users.Admin(a.id) != nil {
-		if err := r.everyKeyOf(ctx, a, home, id, right); err != nil {
-			return err
-		}
-	}
-	return r.holdsOnAll(a)
-}
-
-// everyKeyOf is everyKey behind a proof that this node's replica of the home is the newest:
-// so are the shards that it names.
-func (r *routing) everyKeyOf(ctx context.Context, a access, home dataShard, id int64, right func(auth.Identity, []byte, []byte) error) error {
-	if id == 0 {
-		return nil // no lease has this ID, which would ask for the keys of all
-	}
-	owned, err := home.ownedLease(ctx, id)
-	if err != nil {
-		return err
-	}
-	holders, err := r.withHolders(home, owned.registered)
-	if err != nil {
-		return err
-	}
-	holders = slices.DeleteFunc(holders, func(d dataShard) bool { return a.covers(d, right) })
-	if err := r.confirmOthers(ctx, home, holders); err != nil {
-		return err
-	}
-	for _, d := range holders {
-		if err := a.everyKey(ctx, d, id, right); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// confirmOthers confirms the shards that may have keys of a lease, except its owner.
-func (r *routing) confirmOthers(ctx context.Context, home dataShard, holders []dataShard) error {
-	needed := []uint64{home.ShardID()}
-	for _, d := range holders {
-		if d != home {
-			needed = append(needed, d.ShardID())
-		}
-	}
-	if len(needed) == 1 {
-		return nil
-	}
-	if err := shardwait.Announce(ctx, needed); err != nil {
-		return err
-	}
-	g, ctx := errgroup.WithContext(ctx)
-	for _, id := range needed[1:] {
-		g.Go(func() error { return r.confirmScope(ctx, r.shards[id]) })
-	}
-	return g.Wait()
-}
-
-// mayUse checks the sender's right to use leases in a command for d: all that hangs on
-// them elsewhere must be the sender's to write. What hangs on them in d, and that users and
-// roles have not changed, is checked where the command applies.
-func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...int64) error {
-	if !d.Shape().Ordered || a.users.Admin(a.id) == nil {
-		return nil
-	}
-	for _, id := range leases {
-		home, err := r.lease(id)
-		if err != nil {
-			return err
-		}
-		if err := r.confirm(ctx, home); err != nil {
-			return err
-		}
-		err = r.everyKeyOf(ctx, a, home, id, func(id auth.Identity, key, end []byte) error {
-			if a.users.Write(id, key, end) != nil {
-				return a.users.Refusal(id)
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 var _ contract.OtherShards = (*Router)(nil)
 
 // Register has the home of a lease note that a shard may have keys of it. It returns shard.ErrFrozen if that
@@ -516,25 +421,6 @@ func (r *Router) Drop(ctx context.Context, shardID uint64, ended []lease.Ref) er
 		}
 		return err
 	})
-}
-
-// mayHear reports whether the sender may hear of the keys of a lease, which were looked up
-// before the call.
-func (r *routing) mayHear(ctx context.Context, a access, home dataShard, keys [][]byte) error {
-	if a.users.Enabled {
-		// A promise proves which keys there are, not which fences.
-		if err := r.confirm(ctx, home); err != nil {
-			return err
-		}
-	}
-	if a.users.Admin(a.id) != nil {
-		for _, key := range keys {
-			if err := a.users.Read(a.id, key, nil); err != nil {
-				return err
-			}
-		}
-	}
-	return r.holdsOnAll(a)
 }
 
 // LeaseLeases lists all leases by id, to those who may read all keys of all leases.

@@ -23,7 +23,7 @@ func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id 
 				return resp.LeaseRevokeResponse, err
 			}
 		}
-		owned, err := d.ownedLease(ctx, id)
+		owned, err := d.ownedLease(ctx, id, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -32,7 +32,7 @@ func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id 
 		}
 		rev, err := r.endTogether(ctx, a, d, commit.End{Lease: owned.ref})
 		if errors.Is(err, lease.ErrNotFound) {
-			now, failed := d.ownedLease(ctx, id)
+			now, failed := d.ownedLease(ctx, id, nil)
 			if failed != nil {
 				return nil, failed
 			}
@@ -74,7 +74,7 @@ func (r *routing) endTogether(ctx context.Context, a access, home dataShard, end
 
 // endLease makes one attempt at the end of a lease.
 func (t *coordinated) endLease(ctx context.Context, id commit.ID, open uint64) (int64, error) {
-	owned, err := t.home.ownedLease(ctx, t.end.Lease.ID)
+	owned, err := t.home.ownedLease(ctx, t.end.Lease.ID, nil)
 	if err != nil {
 		return 0, err
 	}

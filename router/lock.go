@@ -12,8 +12,6 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-var _ lockcmd.Store = (*Router)(nil)
-
 // ApplyLock runs a command of the lock API on the shard of its key.
 func (r *Router) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
 	return routed(ctx, r, c, (*routing).tryApplyLock)
@@ -130,14 +128,14 @@ func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.
 // RangeQueueInShard is RangeQueue with the consistency of RangeInShard. If the queue is on several shards, it
 // is RangeQueue.
 func (r *Router) RangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return routed(ctx, r, req, (*routing).tryRangeQueueInShard)
+	return backend{r}.RangeQueueInShard(ctx, req, nil)
 }
 
-func (r *routing) tryRangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) {
-		return r.tryRangeQueue(ctx, req)
+func (r *routing) tryRangeQueueInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
+	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) {
+		return r.tryRangeQueue(ctx, q.keys)
 	}
-	return r.rangeInShard(ctx, queueRequest(req), r.confirmScope)
+	return r.rangeInShard(ctx, q, r.confirmScope)
 }
 
 // PeekQueue is Peek for the keys that RangeQueue returns.

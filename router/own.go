@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -20,19 +21,22 @@ import (
 // whole order, but not always as high as that of the newest change of other shards. The
 // request is about the newest state.
 func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return routed(ctx, r, req, (*routing).tryRangeInShard)
+	return backend{r}.RangeInShard(ctx, req, nil)
 }
 
-func (r *routing) tryRangeInShard(ctx context.Context, req *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
-	if _, err := r.span(keys.FromRange(req.Key, req.RangeEnd)); errors.Is(err, ErrSeveralShards) && r.layout.State.Resharded() {
-		return r.tryRange(ctx, req) // a split has divided the keys since the caller looked
+func (r *routing) tryRangeInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
+	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) && r.layout.State.Resharded() {
+		return r.tryRange(ctx, q.keys) // a split has divided the keys since the caller looked
 	}
-	return r.rangeInShard(ctx, readRequest{keys: req}, r.confirmScope)
+	return r.rangeInShard(ctx, q, r.confirmScope)
 }
+
+// shardBarrier is a read barrier for a scope of one shard.
+type shardBarrier func(context.Context, dataShard, *contract.Scope) error
 
 // rangeInShard is RangeInShard behind a proof.
 func (r *routing) rangeInShard(
-	ctx context.Context, q readRequest, prove func(context.Context, dataShard) error,
+	ctx context.Context, q readRequest, prove shardBarrier,
 ) (resp *pb.RangeResponse, err error) {
 	req := q.keys
 	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
@@ -54,10 +58,10 @@ func (r *routing) rangeInShard(
 }
 
 func (r *routing) rangeInReplica(
-	ctx context.Context, read reading, q readRequest, prove func(context.Context, dataShard) error, check func(access) error,
+	ctx context.Context, read reading, q readRequest, prove shardBarrier, check func(access) error,
 ) (resp *pb.RangeResponse, err error) {
 	for {
-		l, err := r.openInShard(ctx, read, prove)
+		l, err := r.openInShard(ctx, read, q.scope, prove)
 		if err != nil {
 			return nil, err
 		}
@@ -73,9 +77,9 @@ func (r *routing) rangeInReplica(
 }
 
 // openInShard opens a local replica at its own revision, after a read barrier.
-func (r *routing) openInShard(ctx context.Context, read reading, prove func(context.Context, dataShard) error) (*view, error) {
+func (r *routing) openInShard(ctx context.Context, read reading, scope *contract.Scope, prove shardBarrier) (*view, error) {
 	for {
-		if err := prove(ctx, read.d); err != nil {
+		if err := prove(ctx, read.d, scope); err != nil {
 			return nil, err
 		}
 		// A transaction that holds keys by now may have been acknowledged.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -19,8 +20,8 @@ func (s *remoteShard) allLeases(ctx context.Context) ([]lease.Record, error) {
 	return records, err
 }
 
-func (s *remoteShard) ownedLease(ctx context.Context, id int64) (ownedLease, error) {
-	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_Lease{Lease: id}})
+func (s *remoteShard) ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error) {
+	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_Lease{Lease: id}})
 	if err != nil || len(a.GetLeases()) == 0 {
 		return ownedLease{}, err
 	}
@@ -46,8 +47,8 @@ func (s *remoteShard) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, 
 }
 
 // lease is the holder's side of ownedLease.
-func (h held) lease(ctx context.Context, id int64) (*holder.Answer, error) {
-	l, err := h.d.ownedLease(ctx, id)
+func (h held) lease(ctx context.Context, id int64, scope *contract.Scope) (*holder.Answer, error) {
+	l, err := h.d.ownedLease(ctx, id, scope)
 	if !l.exists {
 		return &holder.Answer{}, err
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -24,7 +25,9 @@ type readRequest struct {
 	queue bool
 	// valuePrefix, if set, lets keys omit the values that do not begin with it or have no lease.
 	valuePrefix []byte
-	txn         *pb.TxnRequest
+	// scope, if set, limits the barrier of a read that confirms only its own shard.
+	scope *contract.Scope
+	txn   *pb.TxnRequest
 }
 
 // response is a pb.RangeResponse or a pb.TxnResponse.
@@ -108,7 +111,7 @@ func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Fre
 		read.Request = &holder.Read_QueueRequest{QueueRequest: encoded}
 	}
 	leaderless := f == holder.Read_FRESHNESS_SERIALIZABLE
-	a, err := s.query(ctx, leaderless, &holder.Query{Query: &holder.Query_Read{Read: read}})
+	a, err := s.query(ctx, leaderless, &holder.Query{Scope: encodeScope(q.scope), Query: &holder.Query_Read{Read: read}})
 	if err != nil {
 		return nil, err
 	}
@@ -174,11 +177,12 @@ func decodeRead(read *holder.Read) (q readRequest, err error) {
 }
 
 // read is the holder's side of remoteShard.read.
-func (h held) read(ctx context.Context, read *holder.Read) (*holder.Answer, error) {
+func (h held) read(ctx context.Context, read *holder.Read, scope *contract.Scope) (*holder.Answer, error) {
 	q, err := decodeRead(read)
 	if err != nil {
 		return nil, err
 	}
+	q.scope = scope
 	l, err := h.openFresh(ctx, q, read.GetFreshness())
 	if err != nil {
 		return nil, err
@@ -197,7 +201,7 @@ func (h held) openFresh(ctx context.Context, q readRequest, f holder.Read_Freshn
 	case holder.Read_FRESHNESS_LINEARIZABLE, holder.Read_FRESHNESS_SERIALIZABLE:
 		return h.openView(ctx, q.spans(), fresh{serializable: f == holder.Read_FRESHNESS_SERIALIZABLE, rev: q.keys.GetRevision()})
 	case holder.Read_FRESHNESS_CONFIRMED:
-		return h.openInShard(ctx, reading{h.d, q.spans()}, h.confirmScope)
+		return h.openInShard(ctx, reading{h.d, q.spans()}, q.scope, h.confirmScope)
 	case holder.Read_FRESHNESS_STALE:
 		return h.viewOfNewest(h.d), nil
 	}

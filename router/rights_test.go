@@ -14,7 +14,6 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
-	"github.com/latchkey-db/latchkey/internal/shardwait"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -232,7 +231,7 @@ func TestRenewalAnnouncesTheShardsOfItsKeys(t *testing.T) {
 		}
 		var announced []uint64
 		full := errors.New("no room")
-		_, err = s.LeaseRenew(shardwait.With(ctx, func(shards []uint64) error { announced = shards; return full }), l.ID)
+		_, err = s.Backend().LeaseRenew(ctx, l.ID, func(shards []uint64) error { announced = shards; return full })
 		if len(announced) != 2 || !errors.Is(err, full) {
 			t.Errorf("announced %v: %v", announced, err)
 		}

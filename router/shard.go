@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -70,8 +71,8 @@ type shardWriter interface {
 	// upTo is call, after which reads see the entry at the index that fn returns. It returns shard.ErrFrozen if
 	// the shard is frozen by then: its leader still leads, but other shards may own its keys.
 	upTo(ctx context.Context, fn func(context.Context, leader.Leader) (index uint64, err error)) error
-	// scopedBarrier is a read barrier for the scope of ctx. After an error the caller needs an ordinary one.
-	scopedBarrier(ctx context.Context) error
+	// scopedBarrier is a read barrier for a scope. After an error the caller needs an ordinary one.
+	scopedBarrier(ctx context.Context, scope *contract.Scope) error
 	// proofs returns the read barriers that concurrent requests share.
 	proofs() *proofs
 	// Resolve takes a revision that the leader has closed.
@@ -112,7 +113,8 @@ type shardView interface {
 // shardLeases reads a shard's leases, in a state that includes this node's earlier writes and read barriers.
 type shardLeases interface {
 	allLeases(ctx context.Context) ([]lease.Record, error)
-	ownedLease(ctx context.Context, id int64) (ownedLease, error)
+	// ownedLease takes the scope of the preceding read barrier, and adds the registrations that this did not wait for.
+	ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error)
 	// everyKey calls check for the keys of a lease, or of all leases for 0, until it fails. check must not call the shard.
 	// It may skip the keys in except.
 	everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) error

@@ -9,9 +9,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/scope"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -163,12 +163,12 @@ func (s *localShard) allLeases(ctx context.Context) ([]lease.Record, error) {
 	return s.Leases(), nil
 }
 
-func (s *localShard) ownedLease(ctx context.Context, id int64) (ownedLease, error) {
+func (s *localShard) ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error) {
 	if err := s.awaitFloor(ctx); err != nil {
 		return ownedLease{}, err
 	}
 	var pending []uint64
-	if scope.From(ctx) != nil {
+	if scope != nil {
 		pending = s.PendingHolders(id)
 	}
 	ref, exists := s.LeaseRef(id)

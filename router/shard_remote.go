@@ -127,7 +127,7 @@ func (s *remoteShard) upTo(ctx context.Context, fn func(context.Context, leader.
 
 // query sends a query to a holder. With leaderless set, that may be one that knows no leader.
 func (s *remoteShard) query(ctx context.Context, leaderless bool, q *holder.Query) (a *holder.Answer, err error) {
-	q.Applied, q.Shown, q.Scope = s.floor(), s.r.shown.Load(), encodeScope(ctx)
+	q.Applied, q.Shown = s.floor(), s.r.shown.Load()
 	err = s.retry(ctx, leaderless, func(ctx context.Context, to holder.Target) error {
 		a, err = s.at(to).Query(ctx, q)
 		return err

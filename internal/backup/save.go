@@ -36,21 +36,15 @@ func Seal(w io.Writer, write func(io.Writer) error) error {
 	return err
 }
 
-// Announcer is a destination that needs the size of a backup before its first byte.
-type Announcer interface {
-	// Announce receives the size in bytes, without the padding and the SHA-256.
-	Announce(size int64) error
-}
-
-// Stream calls write to write a backup to w. If w is an Announcer, it first calls write to measure
-// the backup, so write must produce the same bytes twice.
-func Stream(w io.Writer, write func(io.Writer) error) error {
-	if a, ok := w.(Announcer); ok {
+// Stream calls write to write a backup to w. Unless announce is nil, it first receives the size without the padding
+// and the SHA-256. write is then called twice, and must produce the same bytes.
+func Stream(w io.Writer, announce func(size int64) error, write func(io.Writer) error) error {
+	if announce != nil {
 		size := &counter{}
 		if err := write(size); err != nil {
 			return err
 		}
-		if err := a.Announce(size.bytes); err != nil {
+		if err := announce(size.bytes); err != nil {
 			return err
 		}
 	}

@@ -1,5 +1,14 @@
 package contract
 
+import (
+	"context"
+	"math"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+)
+
 // The adapters of released interfaces share this file. Only files named deprecated.go may use it.
 
 // Optional returns v if it implements the optional interface T, and otherwise fallback.
@@ -8,4 +17,125 @@ func Optional[T any](v any, fallback T) T {
 		return extended
 	}
 	return fallback
+}
+
+// ReleasedReader has the reads that api.Store and lock.Store share.
+type ReleasedReader interface {
+	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved RangeFunc, err error)
+	Divided(key, end []byte) bool
+}
+
+// ReleasedCommands is the optional extension of api.Store and lock.Store that router.Router implements.
+type ReleasedCommands interface {
+	ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error)
+	LeaseNear(key []byte) int64
+	RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+}
+
+// AdaptedReader is a Reader over a released store. It ignores scopes, so its read barriers cover the whole shard.
+type AdaptedReader struct {
+	ReleasedReader
+	ReleasedCommands
+}
+
+// AdaptReader adapts a released store. If that has no lock commands, ApplyLock returns lockcmd.Unsupported.
+func AdaptReader(store ReleasedReader) AdaptedReader {
+	return AdaptedReader{store, Optional[ReleasedCommands](store, noCommands{store.Range})}
+}
+
+// RangeInShard ignores the scope.
+func (a AdaptedReader) RangeInShard(ctx context.Context, r *pb.RangeRequest, _ *Scope) (*pb.RangeResponse, error) {
+	return a.ReleasedReader.RangeInShard(ctx, r)
+}
+
+// RangeQueueInShard ignores the scope.
+func (a AdaptedReader) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, _ *Scope) (*pb.RangeResponse, error) {
+	return a.ReleasedCommands.RangeQueueInShard(ctx, r)
+}
+
+type noCommands struct{ read RangeFunc }
+
+// ApplyLock returns Unsupported.
+func (noCommands) ApplyLock(context.Context, *lockcmd.Command) (*lockcmd.Result, error) {
+	return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
+}
+
+// LeaseNear returns an ID of any shard.
+func (noCommands) LeaseNear([]byte) int64 { return lockcmd.DrawLease(0, math.MaxUint64) }
+
+// RangeEntries is Range.
+func (s noCommands) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.read(ctx, r)
+}
+
+// RangeQueue is Range.
+func (s noCommands) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.read(ctx, r)
+}
+
+// RangeQueueInShard is Range.
+func (s noCommands) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.read(ctx, r)
+}
+
+// RangeLocal is Range.
+func (s noCommands) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.read(ctx, r)
+}
+
+// ReleasedPeeker is the method that api.Store and lock.Node share.
+type ReleasedPeeker interface {
+	Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
+}
+
+// AdaptPeeker adds PeekQueue if p lacks it.
+func AdaptPeeker(p ReleasedPeeker) Peeker { return Optional[Peeker](p, plainPeeker{p}) }
+
+type plainPeeker struct{ ReleasedPeeker }
+
+// PeekQueue is Peek.
+func (p plainPeeker) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return p.Peek(ctx, r, least)
+}
+
+// AdaptWatchers adapts an api.WatchGroup or lock.Watchers.
+func AdaptWatchers(w Watchers) WatchGroup { return adaptedWatchers{w} }
+
+type adaptedWatchers struct{ Watchers }
+
+// Pace does nothing if the watchers lack the method.
+func (a adaptedWatchers) Pace(ctx context.Context) {
+	if w, has := a.Watchers.(interface{ Pace(context.Context) }); has {
+		w.Pace(ctx)
+	}
+}
+
+// Progress has no result if the watchers lack the method.
+func (a adaptedWatchers) Progress() (rev int64, ok, later bool) {
+	if w, has := a.Watchers.(interface{ Progress() (int64, bool, bool) }); has {
+		return w.Progress()
+	}
+	return 0, false, false
+}
+
+// ProgressOf has no result if the watchers lack the method.
+func (a adaptedWatchers) ProgressOf(id int64) (rev int64, ok, later bool) {
+	if w, has := a.Watchers.(interface {
+		ProgressOf(int64) (int64, bool, bool)
+	}); has {
+		return w.ProgressOf(id)
+	}
+	return 0, false, false
+}
+
+// Delivered has no result if the watchers lack the method.
+func (a adaptedWatchers) Delivered(id, rev int64) (ok, later bool) {
+	w, has := a.Watchers.(interface{ Delivered(id, rev int64) bool })
+	ok = has && w.Delivered(id, rev)
+	return ok, has && !ok
 }

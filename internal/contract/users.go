@@ -4,7 +4,22 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/auth"
 )
+
+// Users is the users and roles, as a gateway checks requests against them.
+type Users interface {
+	UserWriter
+	// Users returns the state that this node knows. Afterwards no request passes that was checked against an older one.
+	Users(ctx context.Context) (*auth.State, error)
+	// ProveUsers returns router.ErrOutdated unless a state from Users is still the newest.
+	ProveUsers(ctx context.Context, users *auth.State) error
+	// ProveAuthDisabled is ProveUsers for a state with auth disabled. proved is false if no leader has responded.
+	ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error)
+	// ConfirmUsers returns the newest state.
+	ConfirmUsers(ctx context.Context) (*auth.State, error)
+}
 
 // UserStore is the system shard as the store of users and roles.
 type UserStore interface {

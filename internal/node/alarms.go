@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/base/share"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -54,7 +54,7 @@ type clusterService struct {
 	node *Node
 }
 
-var _ api.Cluster = clusterService{}
+var _ contract.Cluster = clusterService{}
 
 // ConfirmAlarms returns when this node has applied every acknowledged change of the alarms.
 func (s clusterService) ConfirmAlarms(ctx context.Context) error {

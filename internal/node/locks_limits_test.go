@@ -32,7 +32,7 @@ func (u *lockUser) cycle() bool {
 func TestLockCycleIsTwoEntries(t *testing.T) {
 	c := newCluster(t, 1, "--initial-splits", "g,n,t")
 	c.start(c.machines...)
-	u, n := &lockUser{T: t, c: c}, services{Router: c.machines[0].node.router, node: c.machines[0].node}
+	u, n := &lockUser{T: t, c: c}, maintenance{node: c.machines[0].node}
 	before := n.Status().RaftAppliedIndex
 	u.cycle()
 	until(t, "the release is counted", func() bool { return n.Status().RaftAppliedIndex >= before+2 })

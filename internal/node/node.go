@@ -230,7 +230,6 @@ func (n *Node) openServer(o *Options) error {
 		return err
 	}
 	n.measureDisk()
-	view := services{Router: n.router, node: n}
 	var err error
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
@@ -246,8 +245,7 @@ func (n *Node) openServer(o *Options) error {
 	}
 	n.server, err = api.NewServer(api.Config{
 		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, ShardOfKey: n.router.ShardOfKey, Leaderless: n.router.Leaderless,
-		Store: view, Leases: n.router, Watches: view, Cluster: clusterService{n.member.Service(c.StrictReconfigCheck), n}, Maintenance: view,
-		Users: n.router, Peers: n.member.LockPeers(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
+		Backend: n.backend(c.StrictReconfigCheck), Peers: n.member.LockPeers(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
 		Log: o.Log, Metrics: n.metrics.registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery, ShardsOfRange: n.router.ShardsOfRange,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,

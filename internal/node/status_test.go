@@ -15,7 +15,7 @@ func TestStatusMovesWithWrites(t *testing.T) {
 		c := newCluster(t, 1, flags...)
 		c.start(c.machines...)
 		n := c.machines[0].node
-		s := services{Router: n.router, node: n}
+		s := maintenance{node: n}
 		before := s.Status()
 		if before.RaftIndex != before.RaftAppliedIndex || before.RaftIndex == 0 {
 			t.Errorf("at rest: %+v", before)

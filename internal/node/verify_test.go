@@ -141,7 +141,7 @@ func TestCorruptReplicaIsNamed(t *testing.T) {
 			if odd.node.writeBackup(t.Context(), io.Discard) == nil {
 				t.Error("the node takes a scheduled backup of corrupt data")
 			}
-			if err := (services{odd.node.router, odd.node}).WriteSnapshot(t.Context(), io.Discard); err == nil {
+			if err := odd.node.backend(true).Maintenance.WriteSnapshot(t.Context(), discardedBackup{io.Discard}); err == nil {
 				t.Error("the node makes a backup of what is wrong")
 			}
 
@@ -154,6 +154,10 @@ func TestCorruptReplicaIsNamed(t *testing.T) {
 		})
 	}
 }
+
+type discardedBackup struct{ io.Writer }
+
+func (discardedBackup) Announce(int64) error { return nil }
 
 func second[T any](_ T, err error) error { return err }
 

@@ -4,7 +4,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/lock/queue"
 )
+
+// EntryMark begins every value that matters to a lock's queue.
+const EntryMark = queue.Mark
 
 // Status is the outcome of a command. Only Applied changes anything.
 type Status int

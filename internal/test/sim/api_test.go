@@ -12,25 +12,26 @@ import (
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// backend completes a router to the API's interfaces.
+// backend completes a router to api.Maintenance.
 type backend struct{ *router.Router }
 
-func (b backend) NewWatchGroup() api.WatchGroup          { return b.Router.NewWatchGroup() }
 func (backend) Status() api.NodeStatus                   { return api.NodeStatus{} }
 func (backend) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
 
 // serveAPI serves the process's gRPC API in memory, and returns one connection to it.
 func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
-	c, b := p.node.c, backend{p.router}
+	c, b := p.node.c, p.router.Backend()
 	tokens, _, err := auth.NewTokens("simple", time.Minute)
 	if err != nil {
 		c.tb.Fatal(err)
 	}
 	server, err := api.NewServer(api.Config{
-		Budgets: p.member.Budgets, Delivery: p.member.Delivery, ShardsOfRange: p.router.ShardsOfRange, Store: b, Leases: p.router, Watches: b, Maintenance: b, Users: p.router, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
+		Budgets: p.member.Budgets, Delivery: p.member.Delivery, ShardsOfRange: p.router.ShardsOfRange,
+		Backend: contract.Backend{Store: b, Leases: b, Watches: b, Users: b}, Maintenance: backend{p.router}, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
 		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Tokens: tokens, DisableGateway: true,
 		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
 	})

@@ -10,6 +10,7 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -109,8 +110,8 @@ func (c *cluster) secondInLine(node uint64) (first inLine, second *later[*lock.G
 		c.node(1).grant(t, id, 3600)
 	}
 	near := c.node(1).locks()
-	store := aheadCounted{routed{c.node(node).router}, new(atomic.Int64), new(atomic.Int64)}
-	far := lock.New(lock.Config{Store: store, Node: store, Patience: time.Second, Now: time.Now})
+	store := aheadCounted{routed{c.node(node).router.Backend()}, new(atomic.Int64), new(atomic.Int64)}
+	far := lock.New(lock.Config{Backend: contract.LockBackend{Store: store, Node: store}, Patience: time.Second, Now: time.Now})
 	t.Cleanup(near.Close)
 	t.Cleanup(far.Close)
 	g, err := waiting(t.Context(), near, ids[0]).wait()
@@ -146,8 +147,8 @@ func TestLockGoesRoundAskedAhead(t *testing.T) {
 		var waits []*later[*lock.Grant]
 		services := make([]*lock.Service, nodes)
 		for i := range services {
-			store := aheadCounted{routed{c.node(uint64(i + 1)).router}, asked, proved}
-			services[i] = lock.New(lock.Config{Store: store, Node: store, Patience: time.Second, Now: time.Now})
+			store := aheadCounted{routed{c.node(uint64(i + 1)).router.Backend()}, asked, proved}
+			services[i] = lock.New(lock.Config{Backend: contract.LockBackend{Store: store, Node: store}, Patience: time.Second, Now: time.Now})
 			defer services[i].Close()
 		}
 		for i, id := range ids {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -23,7 +24,7 @@ func TestDeadlocksUnderFaults(t *testing.T) {
 		for i := range services {
 			p := c.node(uint64(i + 1))
 			services[i] = lock.New(lock.Config{
-				Store: routed{p.router}, Node: routed{p.router}, Peers: p.member.LockPeers(), Patience: time.Second, Now: time.Now,
+				Backend: contract.LockBackend{Store: routed{p.router.Backend()}, Node: routed{p.router.Backend()}}, Peers: p.member.LockPeers(), Patience: time.Second, Now: time.Now,
 			})
 			p.waits = services[i].Waits
 			defer services[i].Close()

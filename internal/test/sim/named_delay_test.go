@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -57,9 +58,9 @@ type placedLease struct {
 
 func (s placedLease) LeaseNear([]byte) int64 { return s.id }
 
-func (s placedLease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+func (s placedLease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {
 	defer s.other()
-	return s.routed.LeaseGrant(ctx, r)
+	return s.routed.LeaseGrant(ctx, r, quota)
 }
 
 // delayedLock runs a test in which root holds b/lock, on shard B, with a TTL of 3 s and a lock delay of 5 s.
@@ -73,11 +74,11 @@ func delayedLock(t *testing.T, fn func(c *cluster, locks *lock.Service, g *lock.
 				one.enableUsers(c.tb)
 				id, delay := c.pairAt(home)
 				others := c.leasesAt(home, 20)[10:]
-				store := placedLease{routed{one.router}, id, func() {
+				store := placedLease{routed{one.router.Backend()}, id, func() {
 					one.grant(c.tb, others[0], 100)
 					others = others[1:]
 				}}
-				locks := lock.New(lock.Config{Store: store, Node: store.routed, Patience: time.Second, Now: time.Now})
+				locks := lock.New(lock.Config{Backend: contract.LockBackend{Store: store, Node: store.routed}, Patience: time.Second, Now: time.Now})
 				defer locks.Close()
 				g, err := locks.Acquire(one.as(c.tb, auth.Root), &lock.Request{Name: "b/lock", Client: "c", TTL: 3 * time.Second, Delay: 5 * time.Second})
 				if err != nil || g.Lease != id {

@@ -13,19 +13,30 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
-	"github.com/latchkey-db/latchkey/router"
 )
 
 // routed is a router as locks stand on it.
-type routed struct{ *router.Router }
+type routed struct{ contract.Router }
 
-func (r routed) Watchers() lock.Watchers { return r.NewWatchGroup() }
+func (r routed) ApplyLock(ctx context.Context, c *lockcmd.Command, _ contract.Quota) (*lockcmd.Result, error) {
+	return r.Router.ApplyLock(ctx, c)
+}
+
+func (r routed) Txn(ctx context.Context, req *pb.TxnRequest, _ contract.Quota) (*pb.TxnResponse, error) {
+	return r.Router.Txn(ctx, req)
+}
+
+func (r routed) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest, _ contract.Quota) (*pb.LeaseGrantResponse, error) {
+	return r.Router.LeaseGrant(ctx, req)
+}
 
 func (r routed) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	resp, err := r.Router.LeaseRenew(ctx, id)
+	resp, err := r.Router.LeaseRenew(ctx, id, nil)
 	if errors.Is(err, lease.ErrNotFound) {
 		return &pb.LeaseKeepAliveResponse{ID: id}, nil
 	}
@@ -33,12 +44,12 @@ func (r routed) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveRes
 }
 
 func (r routed) Prove(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.RangeInShard(auth.With(ctx, auth.Server), req)
+	return r.RangeInShard(auth.With(ctx, auth.Server), req, nil)
 }
 
 // locks returns a service of locks over a node.
 func (p *process) locks() *lock.Service {
-	return lock.New(lock.Config{Store: routed{p.router}, Node: routed{p.router}, Patience: time.Second, Now: time.Now})
+	return lock.New(lock.Config{Backend: contract.LockBackend{Store: routed{p.router.Backend()}, Node: routed{p.router.Backend()}}, Patience: time.Second, Now: time.Now})
 }
 
 // A node that was cut off hears of everything late, and in order: first that the client

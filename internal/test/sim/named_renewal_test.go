@@ -12,8 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
-	"github.com/latchkey-db/latchkey/internal/scope"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/shard"
@@ -54,7 +54,7 @@ func (p *process) renewingLease(ctx context.Context, id int64) *later[*pb.LeaseK
 
 // holdLock acquires a/lock with a TTL of 3 s. The caller closes the service.
 func (p *process) holdLock(ctx context.Context) (*lock.Service, *lock.Grant) {
-	locks := lock.New(lock.Config{Store: routed{p.router}, Node: routed{p.router}, Patience: time.Second, Now: time.Now})
+	locks := p.locks()
 	g, err := locks.Acquire(ctx, &lock.Request{Name: "a/lock", Client: "c", TTL: 3 * time.Second})
 	if err != nil {
 		p.node.c.tb.Fatal(err)
@@ -91,7 +91,7 @@ func TestRenewalsPassUnrelatedCommands(t *testing.T) {
 
 func TestWaiterKeepsItsPlaceDuringABacklog(t *testing.T) {
 	waits := func(c *cluster, p *process) {
-		locks := lock.New(lock.Config{Store: routed{p.router}, Node: routed{p.router}, Patience: time.Second, Now: time.Now})
+		locks := p.locks()
 		defer locks.Close()
 		g, err := locks.Acquire(c.ctx, &lock.Request{Name: "a/lock", Client: "holder", TTL: time.Minute})
 		if err != nil {
@@ -119,7 +119,7 @@ func TestWaiterKeepsItsPlaceDuringABacklog(t *testing.T) {
 func TestEarlierLockIsRenewedWhileAnotherShardLags(t *testing.T) {
 	withLongBacklog(t, fourShards, func(c *cluster) {
 		p := c.node(1)
-		locks := lock.New(lock.Config{Store: routed{p.router}, Node: routed{p.router}, Patience: time.Second, Now: time.Now})
+		locks := p.locks()
 		defer locks.Close()
 		resume := c.stopApplyOf(shardB, 1, 2, 3)
 		defer resume()
@@ -283,7 +283,7 @@ func TestScopedBarrierFailsOnALockedKey(t *testing.T) {
 		d := a.leader(shardB)
 		bound := must(c.tb, meanwhile(func() (uint64, error) { return d.CommitBound(c.ctx) }))
 		for key, locked := range map[string]bool{"b/x": true, "b/y": false} {
-			if err := d.AwaitScope(c.ctx, bound, &scope.Scope{Key: []byte(key)}); (err != nil) != locked {
+			if err := d.AwaitScope(c.ctx, bound, &contract.Scope{Key: []byte(key)}); (err != nil) != locked {
 				c.tb.Errorf("%s: %v", key, err)
 			}
 		}

@@ -1,6 +1,4 @@
-// Package scope describes the state that a renewal depends on, so that its read barriers need not wait for
-// unrelated commands. See docs/design/renewals.md.
-package scope
+package contract
 
 import (
 	"context"
@@ -9,7 +7,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Scope is a part of a shard's state. Every scope includes the shard's descriptor, reshard phase and auth epoch barrier.
+// Scope is the part of a shard's state that a renewal depends on. A read with a scope may be stale outside it, so its
+// barrier need not wait for unrelated commands. A nil Scope is the whole shard. See docs/design/renewals.md.
+//
+// Every scope includes the shard's descriptor, reshard phase and auth epoch barrier.
 type Scope struct {
 	// Lease, if not 0, adds the existence and the TTL of a lease.
 	Lease int64
@@ -18,19 +19,6 @@ type Scope struct {
 	// Restricted adds the attachment of keys outside Writable to Lease.
 	Restricted bool
 	Writable   keys.Set
-}
-
-type contextKey struct{}
-
-// With returns a context whose single-shard reads may be stale outside s.
-func With(ctx context.Context, s *Scope) context.Context {
-	return context.WithValue(ctx, contextKey{}, s)
-}
-
-// From returns the scope of ctx, or nil.
-func From(ctx context.Context) *Scope {
-	s, _ := ctx.Value(contextKey{}).(*Scope)
-	return s
 }
 
 // hedgeDelay is how long an ordinary barrier runs alone. It is the cheaper one, because it decodes no entries.

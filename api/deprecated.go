@@ -1,0 +1,154 @@
+package api
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// adaptBackend moves the released fields of c into the nil fields of c.Backend. Afterwards the services can reach the
+// layers below only through Backend, which NewServer meters.
+func adaptBackend(c *Config) {
+	b := &c.Backend
+	fill(&b.Store, &c.Store, adaptStore)
+	fill(&b.Leases, &c.Leases, adaptLeases)
+	fill(&b.Watches, &c.Watches, func(w Watches) contract.Watches { return adaptedWatches{w} })
+	fill(&b.Users, &c.Users, adaptUsers)
+	fill(&b.Cluster, &c.Cluster, adaptCluster)
+	fill(&b.Maintenance, &c.Maintenance, adaptMaintenance)
+}
+
+func fill[Full, Released any](full *Full, released *Released, adapt func(Released) Full) {
+	if any(*full) == nil && any(*released) != nil {
+		*full = adapt(*released)
+	}
+	var none Released
+	*released = none
+}
+
+// adaptStore and adaptLeases test for the router's concrete type, because a wrapper that embeds it must keep
+// receiving the released calls.
+func adaptStore(s Store) contract.Store {
+	if r, ok := s.(*router.Router); ok {
+		return r.Backend()
+	}
+	return struct {
+		contract.AdaptedReader
+		contract.Peeker
+		unchangedCalls
+	}{contract.AdaptReader(s), contract.AdaptPeeker(s), s}
+}
+
+// unchangedCalls are the methods of Store that need no adapter.
+type unchangedCalls interface {
+	RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
+	Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error)
+	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
+	Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
+	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)
+}
+
+func adaptLeases(l Leases) contract.Leases {
+	if r, ok := l.(*router.Router); ok {
+		return r.Backend()
+	}
+	return adaptedLeases{l, contract.Optional[dataLeaders](l, fallbacks{})}
+}
+
+type adaptedLeases struct {
+	Leases
+	dataLeaders
+}
+
+// LeaseRenew announces no shards, so the renewal stays in the lane of the lease's owner.
+func (l adaptedLeases) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+	return l.Leases.LeaseRenew(ctx, id)
+}
+
+type adaptedWatches struct{ watches Watches }
+
+// NewWatchGroup adapts the group.
+func (w adaptedWatches) NewWatchGroup() contract.WatchGroup {
+	return contract.AdaptWatchers(w.watches.NewWatchGroup())
+}
+
+func adaptUsers(u Users) contract.Users { return contract.Optional[contract.Users](u, adaptedUsers{u}) }
+
+// releasedUsers lets a struct embed Users, which has a method of the same name.
+type releasedUsers = Users
+
+type adaptedUsers struct{ releasedUsers }
+
+// ProveAuthDisabled is ProveUsers.
+func (u adaptedUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
+	return true, u.ProveUsers(ctx, users)
+}
+
+func adaptCluster(c Cluster) contract.Cluster {
+	return contract.Optional[contract.Cluster](c, struct {
+		Cluster
+		fallbacks
+	}{Cluster: c})
+}
+
+func adaptMaintenance(m Maintenance) contract.Maintenance {
+	return adaptedMaintenance{
+		m, contract.Optional[contract.Revisions](m, fallbacks{}),
+		contract.Optional[catchingUp](m, fallbacks{}), contract.Optional[keyOwner](m, fallbacks{}),
+	}
+}
+
+type adaptedMaintenance struct {
+	Maintenance
+	contract.Revisions
+	catchingUp
+	keyOwner
+}
+
+// Status converts the status.
+func (m adaptedMaintenance) Status() contract.NodeStatus {
+	return contract.NodeStatus(m.Maintenance.Status())
+}
+
+// WriteSnapshot may announce no size, and the backup is then buffered.
+func (m adaptedMaintenance) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
+	return m.Maintenance.WriteSnapshot(ctx, w)
+}
+
+// The optional extensions of Leases and Maintenance.
+type (
+	dataLeaders interface{ KnowsDataLeader() bool }
+	catchingUp  interface{ AwaitCaughtUp(context.Context) error }
+	keyOwner    interface{ OwnKey() []byte }
+)
+
+// fallbacks has the methods that a released Leases, Cluster or Maintenance may lack.
+type fallbacks struct{}
+
+// KnowsDataLeader knows none, so only the system shard's leader counts.
+func (fallbacks) KnowsDataLeader() bool { return false }
+
+// ConfirmAlarms assumes that the node does not lag.
+func (fallbacks) ConfirmAlarms(context.Context) error { return nil }
+
+// ConfirmSize assumes that the node does not lag.
+func (fallbacks) ConfirmSize(context.Context) error { return nil }
+
+// AwaitCaughtUp assumes that the node does not lag.
+func (fallbacks) AwaitCaughtUp(context.Context) error { return nil }
+
+// OwnKey returns the lowest key.
+func (fallbacks) OwnKey() []byte { return []byte{0} }
+
+// PeekRevision knows no revision.
+func (fallbacks) PeekRevision() int64 { return 0 }
+
+// ClusterRevision never has a result, so events have no age.
+func (fallbacks) ClusterRevision(ctx context.Context) (int64, error) {
+	<-ctx.Done()
+	return 0, ctx.Err()
+}

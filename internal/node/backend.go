@@ -1,0 +1,146 @@
+package node
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+)
+
+// backend returns the layers below the API.
+func (n *Node) backend(strictReconfig bool) contract.Backend {
+	r := n.router.Backend()
+	return contract.Backend{
+		Store: guardedStore{r, n}, Leases: r, Watches: r, Users: r,
+		Cluster: clusterService{n.member.Service(strictReconfig), n}, Maintenance: maintenance{r, n},
+	}
+}
+
+// guardedStore rejects reads while a CORRUPT alarm names this node. It embeds nothing, so a new method of the store
+// does not compile until it is handled here.
+type guardedStore struct {
+	store contract.Store
+	node  *Node
+}
+
+// Range reads keys, unless what this node holds may be wrong.
+func (s guardedStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, r.GetSerializable()); err != nil {
+		return nil, err
+	}
+	return s.store.Range(ctx, r)
+}
+
+// RangeInShard reads keys of one shard, unless what this node holds may be wrong.
+func (s guardedStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
+	}
+	return s.store.RangeInShard(ctx, r, scope)
+}
+
+// LeaseRenewAhead renews a lease, and reads keys later, unless what this node holds may be wrong.
+func (s guardedStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
+	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
+) {
+	ttl, passed, err := s.store.LeaseRenewAhead(ctx, id, key)
+	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		if err := s.node.trusted(ctx, false); err != nil {
+			return nil, err
+		}
+		return passed(ctx, r)
+	}, err
+}
+
+// Peek reads what this node knows, unless that may be wrong.
+func (s guardedStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, true); err != nil {
+		return nil, err
+	}
+	return s.store.Peek(ctx, r, least)
+}
+
+// RangeStream is Range in chunks.
+func (s guardedStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	if err := s.node.trusted(ctx, r.GetSerializable()); err != nil {
+		return err
+	}
+	return s.store.RangeStream(ctx, r, maxBytes, emit)
+}
+
+// Txn runs a transaction, unless what this node holds may be wrong.
+func (s guardedStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
+	}
+	return s.store.Txn(ctx, r)
+}
+
+// ApplyLock runs a lock command, unless this node's data may be corrupt.
+func (s guardedStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
+	}
+	result, err := s.store.ApplyLock(ctx, c)
+	if err == nil {
+		s.node.quota.lockCommand()
+	}
+	return result, err
+}
+
+// RangeEntries reads the keys of locks, unless this node's data may be corrupt.
+func (s guardedStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
+	}
+	return s.store.RangeEntries(ctx, r)
+}
+
+// RangeQueue reads a lock's queue, unless this node's data may be corrupt.
+func (s guardedStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
+	}
+	return s.store.RangeQueue(ctx, r)
+}
+
+// RangeQueueInShard reads a lock's queue from its shard alone, unless this node's data may be corrupt.
+func (s guardedStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, false); err != nil {
+		return nil, err
+	}
+	return s.store.RangeQueueInShard(ctx, r, scope)
+}
+
+// RangeLocal is forwarded.
+func (s guardedStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.store.RangeLocal(ctx, r)
+}
+
+// LeaseNear reads no keys.
+func (s guardedStore) LeaseNear(key []byte) int64 { return s.store.LeaseNear(key) }
+
+// Divided reads no keys.
+func (s guardedStore) Divided(key, end []byte) bool { return s.store.Divided(key, end) }
+
+// PeekQueue is forwarded.
+func (s guardedStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return s.store.PeekQueue(ctx, r, least)
+}
+
+// Put needs no guard: package api rejects all writes under a CORRUPT alarm.
+func (s guardedStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
+	return s.store.Put(ctx, r)
+}
+
+// DeleteRange needs no guard: package api rejects all writes under a CORRUPT alarm.
+func (s guardedStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+	return s.store.DeleteRange(ctx, r)
+}
+
+// Compact needs no guard: package api rejects all writes under a CORRUPT alarm.
+func (s guardedStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
+	return s.store.Compact(ctx, r)
+}

@@ -1,0 +1,119 @@
+package node
+
+import (
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/contract"
+)
+
+// maintenance completes the router's storage to contract.Maintenance. It guards reads as guardedStore does.
+type maintenance struct {
+	storage contract.Storage
+	node    *Node
+}
+
+// WriteSnapshot writes a backup, unless what this node holds may be wrong.
+func (m maintenance) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
+	if err := m.node.trusted(ctx, false); err != nil {
+		return err
+	}
+	return m.storage.WriteSnapshot(ctx, w)
+}
+
+// ReadOwn reads what this node holds, unless that may be wrong.
+func (m maintenance) ReadOwn(ctx context.Context) error {
+	if err := m.node.trusted(ctx, true); err != nil {
+		return err
+	}
+	return m.storage.ReadOwn(ctx)
+}
+
+// AwaitCaughtUp waits for this node's replicas that have a leader, including those that the router does not use yet.
+func (m maintenance) AwaitCaughtUp(ctx context.Context) error {
+	if err := m.node.member.CheckJoined(); err != nil {
+		return err
+	}
+	if err := m.node.replicas.AwaitServing(ctx); err != nil {
+		return err
+	}
+	return m.node.router.AwaitCaughtUp(ctx)
+}
+
+// OwnKey returns the key that health checks read: the lowest of a shard that this node holds, or of any shard if it
+// holds none. It prefers a shard with a leader. If all nodes read the same shard, its failure would take all of them
+// out of a load balancer.
+func (m maintenance) OwnKey() []byte {
+	layout, leaderless := m.node.replicas.Layout(), m.node.router.Leaderless()
+	ranges := layout.State.Map.Ranges()
+	holdsAny := false
+	for _, r := range ranges {
+		holdsAny = holdsAny || layout.Shards[r.Shard] != nil
+	}
+	var key []byte
+	for _, r := range ranges {
+		if holdsAny && layout.Shards[r.Shard] == nil {
+			continue
+		}
+		if key = r.Keys.Start; !slices.Contains(leaderless, r.Shard) {
+			break
+		}
+	}
+	if len(key) == 0 {
+		return []byte{0} // the lowest key
+	}
+	return key
+}
+
+// Status tells the cluster's sizes and the node's places in the data shards' logs, added up. The sums of two nodes
+// with the same shards can be compared: one that lags in any log has the lower one.
+func (m maintenance) Status() contract.NodeStatus {
+	var status contract.NodeStatus
+	status.DBSize, status.DBSizeInUse = m.node.router.Sizes()
+	for _, d := range m.node.replicas.Serving() {
+		// The applied index first, which the committed one is then not below.
+		status.RaftAppliedIndex += d.Replica().Applied()
+		status.RaftIndex += d.Replica().Committed()
+	}
+	return status
+}
+
+// MoveLeader has a node lead the system shard, and the data shards that this one leads.
+func (m maintenance) MoveLeader(ctx context.Context, node uint64) error {
+	if !m.node.member.MoveLeaders(ctx, node) {
+		return api.ErrNotMoved
+	}
+	return nil
+}
+
+// PeekRevision returns no keys.
+func (m maintenance) PeekRevision() int64 { return m.storage.PeekRevision() }
+
+// ClusterRevision returns no keys.
+func (m maintenance) ClusterRevision(ctx context.Context) (int64, error) {
+	return m.storage.ClusterRevision(ctx)
+}
+
+// Revision returns no keys.
+func (m maintenance) Revision() int64 { return m.storage.Revision() }
+
+// DBSize returns no keys.
+func (m maintenance) DBSize() int64 { return m.storage.DBSize() }
+
+// HashKV is also served by a corrupt node, so that operators can compare the nodes.
+func (m maintenance) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {
+	return m.storage.HashKV(ctx, rev)
+}
+
+// Hash is also served by a corrupt node, so that operators can compare the nodes.
+func (m maintenance) Hash(ctx context.Context) (uint32, error) {
+	return m.storage.Hash(ctx)
+}
+
+// Defragment returns no keys.
+func (m maintenance) Defragment(ctx context.Context) error {
+	return m.storage.Defragment(ctx)
+}

@@ -1,0 +1,102 @@
+package lock
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// adaptBackend returns c.Backend, with the released fields adapted in place of its nil ones.
+func adaptBackend(c *Config) contract.LockBackend {
+	b := c.Backend
+	if b.Store == nil && c.Store != nil {
+		adapted := contract.AdaptReader(c.Store)
+		s := adaptedStore{releasedStore{c.Store}, adapted, adapted.ReleasedCommands}
+		// A wrapper that embeds the router must keep receiving the released calls, so this tests the concrete type.
+		if r, ok := c.Store.(*router.Router); ok {
+			s.Reader = r.Backend()
+		}
+		b.Store = s
+	}
+	if b.Node == nil {
+		b.Node = adaptedNode{contract.AdaptPeeker(c.Node), c.Node}
+	}
+	if b.Host == nil {
+		b.Host = contract.Optional[contract.LockHost](c.Store, routerHost{})
+	}
+	return b
+}
+
+// releasedStore embeds a Store one level deeper, so that the adapted methods take precedence.
+type releasedStore struct{ Store }
+
+// adaptedStore leaves quotas to the Store.
+type adaptedStore struct {
+	releasedStore
+	contract.Reader
+	commands contract.ReleasedCommands
+}
+
+// ApplyLock ignores the quota.
+func (s adaptedStore) ApplyLock(ctx context.Context, c *lockcmd.Command, _ contract.Quota) (*lockcmd.Result, error) {
+	return s.commands.ApplyLock(ctx, c)
+}
+
+// Txn ignores the quota.
+func (s adaptedStore) Txn(ctx context.Context, r *pb.TxnRequest, _ contract.Quota) (*pb.TxnResponse, error) {
+	return s.Store.Txn(ctx, r)
+}
+
+// LeaseGrant ignores the quota.
+func (s adaptedStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, _ contract.Quota) (*pb.LeaseGrantResponse, error) {
+	return s.Store.LeaseGrant(ctx, r)
+}
+
+type adaptedNode struct {
+	contract.Peeker
+	node Node
+}
+
+// Prove is forwarded.
+func (n adaptedNode) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return n.node.Prove(ctx, r)
+}
+
+// NewWatchGroup adapts the node's Watchers.
+func (n adaptedNode) NewWatchGroup() contract.WatchGroup {
+	return contract.AdaptWatchers(n.node.Watchers())
+}
+
+// routerHost is the host for a Store that calls the router directly.
+type routerHost struct{}
+
+// AsServer returns a context with the server's identity.
+func (routerHost) AsServer(ctx context.Context) context.Context { return auth.With(ctx, auth.Server) }
+
+// Rejected reports whether the router refused a request.
+func (routerHost) Rejected(err error) bool {
+	return mvcc.Rejected(err) || errors.Is(err, router.ErrSeveralShards) || errors.Is(err, auth.ErrPermissionDenied)
+}
+
+// Overloaded reports whether a budget or a leader's queue was full.
+func (routerHost) Overloaded(err error) bool {
+	return errors.Is(err, budget.ErrExhausted) || errors.Is(err, raft.ErrTooManyRequests)
+}
+
+// Transient reports whether the router timed out.
+func (routerHost) Transient(err error) bool { return errors.Is(err, raft.ErrTimeout) }
+
+// Stopping reports whether the context was cancelled with ErrClosed.
+func (routerHost) Stopping(ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrClosed) }
+
+// MinTTL returns one second.
+func (routerHost) MinTTL() int64 { return 1 }

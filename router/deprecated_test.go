@@ -1,0 +1,51 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// The calls pass both adapters: from the contract to a released Leader, and back.
+func TestReleasedLeaderServesLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, c := newRights(t)
+		defer s.close(t)
+		granted, err := s.LeaseGrant(by(t, c, "u"), &pb.LeaseGrantRequest{TTL: 100})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Users(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		id, owner := granted.ID, s.ShardOfLease(granted.ID)
+		if _, err := adaptLeader(s.shards[owner]).RenewAt(t.Context(), 0, id); !errors.Is(err, shard.ErrOutdated) {
+			t.Errorf("a shard.Data renews for an outdated epoch: %v", err)
+		}
+		_, err = s.Holding().AtLeader(t.Context(), owner, func(ctx context.Context, released Leader) error {
+			l := adaptLeader(struct{ Leader }{released})
+			if ttl, err := l.RenewAt(ctx, 0, id); err != nil || ttl != 100 {
+				t.Errorf("RenewAt: %d, %v", ttl, err)
+			}
+			if ahead, err := l.RenewAheadAt(ctx, 0, id); err != nil || ahead.TTL != 100 {
+				t.Errorf("RenewAheadAt: %+v, %v", ahead, err)
+			}
+			if life, _, err := l.TimeToLiveAt(ctx, 0, id, false); err != nil || life.TTL != 100 {
+				t.Errorf("TimeToLiveAt: %+v, %v", life, err)
+			}
+			if _, err := l.CommitBound(ctx); !errors.Is(err, errors.ErrUnsupported) {
+				t.Errorf("CommitBound of a leader without it: %v", err)
+			}
+			_, err := adaptLeader(released).CommitBound(ctx)
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
