@@ -114,8 +114,11 @@ func (s guardedStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest,
 	return s.store.RangeQueueInShard(ctx, r, scope)
 }
 
-// RangeLocal is forwarded.
+// RangeLocal reads the nearest replica, unless this node's data may be corrupt.
 func (s guardedStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, true); err != nil {
+		return nil, err
+	}
 	return s.store.RangeLocal(ctx, r)
 }
 
@@ -125,8 +128,11 @@ func (s guardedStore) LeaseNear(key []byte) int64 { return s.store.LeaseNear(key
 // Divided reads no keys.
 func (s guardedStore) Divided(key, end []byte) bool { return s.store.Divided(key, end) }
 
-// PeekQueue is forwarded.
+// PeekQueue reads a lock's queue as this node knows it, unless this node's data may be corrupt.
 func (s guardedStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, true); err != nil {
+		return nil, err
+	}
 	return s.store.PeekQueue(ctx, r, least)
 }
 

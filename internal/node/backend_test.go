@@ -1,0 +1,77 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+	"reflect"
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// servedWhileCorrupt lists the methods that a CORRUPT alarm does not stop in the node. Any other must be rejected.
+var servedWhileCorrupt = []string{
+	// Package api rejects these writes on all nodes.
+	"Put", "DeleteRange", "Compact", "LeaseGrant", "LeaseRevoke",
+	// Holders keep their leases and waiters their watches.
+	"LeaseRenew", "LeaseTimeToLive", "LeaseLeases", "NewWatchGroup",
+	// Operators examine and retire the node.
+	"Hash", "HashKV", "Status", "Defragment", "MoveLeader",
+	// These read no keys.
+	"AwaitCaughtUp", "ClusterRevision", "DBSize", "Divided", "KnowsDataLeader", "LeaseNear", "OwnKey", "PeekRevision", "Revision",
+}
+
+// callRead calls a function with a valid argument of each type, and then any function that it returns.
+func callRead(ctx context.Context, fn reflect.Value) error {
+	samples := []any{
+		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"), &pb.TxnRequest{}, &lockcmd.Command{}, 1 << 20,
+		discardedBackup{io.Discard}, func(*pb.RangeResponse) error { return nil },
+	}
+	var args []reflect.Value
+	for in := range fn.Type().Ins() {
+		arg := reflect.Zero(in)
+		if i := slices.IndexFunc(samples, func(s any) bool { return reflect.TypeOf(s).AssignableTo(in) }); i >= 0 {
+			arg = reflect.ValueOf(samples[i])
+		}
+		args = append(args, arg)
+	}
+	for _, result := range slices.Backward(fn.Call(args)) {
+		if err, failed := result.Interface().(error); failed {
+			return err
+		}
+		if result.Kind() == reflect.Func {
+			return callRead(ctx, result)
+		}
+	}
+	return nil
+}
+
+// The methods come from the contract, so a new read fails this test until it is guarded.
+func TestCorruptNodeRejectsEveryRead(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.start(c.machines...)
+	c.put("k", "v")
+	named := c.machines[1]
+	_, err := named.node.cluster.RaiseAlarm(t.Context(), named.node.cluster.MemberID(), pb.AlarmType_CORRUPT)
+	check(t, err)
+	c.named(named)
+	for m, want := range map[*machine]error{named: mvcc.ErrCorrupt, c.machines[0]: nil} {
+		b := m.node.backend(true)
+		for _, seam := range []any{&b.Store, &b.Leases, &b.Watches, &b.Maintenance} {
+			for method, fn := range reflect.ValueOf(seam).Elem().Methods() {
+				if slices.Contains(servedWhileCorrupt, method.Name) {
+					continue
+				}
+				if err := callRead(t.Context(), fn); !errors.Is(err, want) {
+					t.Errorf("%s on %s: %v, want %v", method.Name, m.name, err, want)
+				}
+			}
+		}
+	}
+}
