@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -63,10 +64,7 @@ func (a *assumption) confirm(ctx context.Context, users contract.Users) {
 			a.confirmed, pause = created, confirmationPause
 			a.mu.Unlock()
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		timing.Sleep(ctx, pause)
 	}
 }
 

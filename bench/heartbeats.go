@@ -9,6 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // The shape of Kubernetes' node heartbeats.
@@ -118,9 +120,7 @@ func followHeartbeats(ctx context.Context, c *clientv3.Client, from int64) error
 // compactPeriodically compacts up to the revision of one interval ago, as Kubernetes does.
 func compactPeriodically(ctx context.Context, c *clientv3.Client, rev int64) error {
 	for {
-		select {
-		case <-time.After(compactionInterval):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, compactionInterval) {
 			return nil
 		}
 		resp, err := c.Compact(ctx, rev)

@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -127,9 +128,7 @@ func sessions(ctx context.Context, o options, conns []*clientv3.Client) (work, e
 	return func(ctx context.Context, m *meter) error {
 		for {
 			start := time.Now()
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done():
+			if !timing.Sleep(ctx, time.Second) {
 				return nil
 			}
 			for _, s := range open {

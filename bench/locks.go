@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 func lock(ctx context.Context, o options, conns []*clientv3.Client) (work, error) {
@@ -27,9 +29,7 @@ func lock(ctx context.Context, o options, conns []*clientv3.Client) (work, error
 			start := time.Now()
 			if o.every > 0 {
 				start = due // a cycle that begins late counts its delay
-				select {
-				case <-time.After(time.Until(due)):
-				case <-ctx.Done():
+				if !timing.Sleep(ctx, time.Until(due)) {
 					return nil
 				}
 			}

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // redisLock is a key that is set if nobody has, for some time, and deleted by whoever set
@@ -40,11 +42,7 @@ func (l *redisLock) Lock(ctx context.Context) error {
 			if err != nil || reply == "+OK" {
 				return err
 			}
-			t := time.NewTimer(askAgain)
-			select {
-			case <-t.C:
-			case <-ctx.Done():
-				t.Stop()
+			if !timing.Sleep(ctx, askAgain) {
 				return ctx.Err()
 			}
 		}

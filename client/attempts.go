@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -116,10 +117,8 @@ func outcomeUnknown(err error) bool {
 
 // sleep waits for about d. If ctx ends first, it returns the cause.
 func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(hedge.Jitter(d)):
-		return nil
-	case <-ctx.Done():
+	if !timing.Sleep(ctx, hedge.Jitter(d)) {
 		return context.Cause(ctx)
 	}
+	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/callstream"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
@@ -127,7 +128,7 @@ func (ms *members) probe(m *member, old *link) {
 	case ms.byID[m.id] != m:
 		found.close()
 	case found == nil:
-		m.pause = min(max(2*m.pause, minProbePause), maxProbePause)
+		m.pause = timing.Backoff(m.pause, minProbePause, maxProbePause)
 		m.nextProbe = time.Now().Add(hedge.Jitter(m.pause))
 	default:
 		if found != old {

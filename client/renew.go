@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -44,10 +45,7 @@ func (s *Session) renew() {
 	interval := min(max(s.ttl/hedgesPerTTL, retryPause), time.Second)
 	for s.life.Err() == nil {
 		if wait := s.untilRenewal(); wait > 0 {
-			select {
-			case <-time.After(min(wait, time.Second)): // timers do not count a suspend
-			case <-s.life.Done():
-			}
+			timing.Sleep(s.life, min(wait, time.Second)) // timers do not count a suspend
 			continue
 		}
 		req := &request{c: s.c, leaseLeader: &s.leader, renews: s}

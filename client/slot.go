@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -175,7 +176,7 @@ func (sl *slot) sweep() {
 		case <-sl.wake:
 			delay = hedge.Delay
 		case <-time.After(delay):
-			delay = min(2*delay, maxSweepPause)
+			delay = timing.Backoff(delay, hedge.Delay, maxSweepPause)
 		case <-sl.s.life.Done():
 			return
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
@@ -155,9 +156,7 @@ func (s *Service) background(limit *budget.Grant, work func()) {
 // persist runs a cleanup after a delay and retries it. It reports whether the cleanup has succeeded.
 func (s *Service) persist(delay time.Duration, key string, cleanup func(context.Context) error) bool {
 	for range cancelRetries {
-		select {
-		case <-time.After(delay):
-		case <-s.ctx.Done():
+		if !timing.Sleep(s.ctx, delay) {
 			return false
 		}
 		if s.cleanUp(s.ctx, key, cleanup) == nil {

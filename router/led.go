@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -52,9 +53,7 @@ func whileLed(ctx context.Context, d dataShard, led func(dataShard) bool, wait f
 	defer cancel(nil)
 	checking.Go(func() {
 		for led(d) {
-			select {
-			case <-time.After(leaderCheckInterval):
-			case <-ctx.Done():
+			if !timing.Sleep(ctx, leaderCheckInterval) {
 				return
 			}
 		}

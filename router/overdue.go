@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // A transaction does not wait for long with keys in hand, whatever it waits for: a leader, a message that was lost, another
@@ -24,12 +26,8 @@ var errOverdue = errors.New("transaction step timed out")
 // ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.
 func (t *coordinated) whenOverdue(ctx context.Context, d dataShard, fn func()) (stop func() bool) {
 	return time.AfterFunc(t.stepTimeout, func() {
-		select {
-		case <-time.After(2 * t.r.answerTime(ctx, d)):
-			if ctx.Err() == nil {
-				fn()
-			}
-		case <-ctx.Done():
+		if timing.Sleep(ctx, 2*t.r.answerTime(ctx, d)) && ctx.Err() == nil {
+			fn()
 		}
 	}).Stop
 }

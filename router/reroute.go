@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -36,7 +37,7 @@ func (r *Router) reroute(ctx context.Context, attempt func(*routing) error) erro
 		case <-rt.layout.Current.Done():
 			pause = firstReroutePause
 		case <-time.After(pause):
-			pause = min(2*pause, maxReroutePause)
+			pause = timing.Backoff(pause, firstReroutePause, maxReroutePause)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-r.running.ctx.Done():

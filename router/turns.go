@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -36,9 +37,7 @@ func (r *Router) inTurn(ctx context.Context, shardID uint64, size int, write fun
 		if err = write(); !errors.Is(err, raft.ErrTooManyRequests) || time.Since(began) >= maxTurn {
 			return err
 		}
-		select {
-		case <-time.After(fullQueuePause/2 + rand.N(fullQueuePause)):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, fullQueuePause/2+rand.N(fullQueuePause)) {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -187,10 +188,7 @@ func (e *ender) drop(t *ends, shardID uint64, l *lane) {
 			e.d.log.Warn("lease revocations are delayed; retrying",
 				slog.Uint64("at", shardID), slog.Any("error", err))
 		}
-		select {
-		case <-time.After(endPause):
-		case <-t.ctx.Done():
-		}
+		timing.Sleep(t.ctx, endPause)
 	}
 }
 

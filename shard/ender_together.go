@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -60,10 +60,7 @@ func (e *ender) endTogether(t *ends, l *togetherLane) {
 			e.d.log.Warn("a cross-shard lease revocation is delayed; retrying",
 				slog.String("lease", fmt.Sprintf("%x", uint64(ref.ID))), slog.Any("shards", e.d.leases.Registered(ref.ID)), slog.Any("error", err))
 		}
-		select {
-		case <-time.After(endPause):
-		case <-t.ctx.Done():
-		}
+		timing.Sleep(t.ctx, endPause)
 	}
 }
 

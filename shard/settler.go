@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -207,10 +208,7 @@ func (s *settler) finish(t *settling, shardID uint64, l *finishes) {
 			s.d.log.Warn("cannot finish committed transactions; retrying",
 				slog.Uint64("at", shardID), slog.Any("error", err))
 		}
-		select {
-		case <-time.After(settlePause):
-		case <-t.ctx.Done():
-		}
+		timing.Sleep(t.ctx, settlePause)
 	}
 }
 

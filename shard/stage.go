@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"golang.org/x/time/rate"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -131,9 +132,7 @@ func (d *Data) freeze(ctx context.Context, p raft.Proposal) (raft.Outcome, error
 		}
 		d.settler.hurry()
 		d.replica.Hurry()
-		select {
-		case <-time.After(drainPoll):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, drainPoll) {
 			return raft.Outcome{}, context.Cause(ctx)
 		}
 	}

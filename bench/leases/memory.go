@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // longTTL outlasts every run, in seconds.
@@ -62,9 +63,7 @@ func (o options) highestRSS(ctx context.Context, n *faults.Node) (highest float6
 		if highest = max(highest, rss); err != nil || !time.Now().Before(end) {
 			return highest, err
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, 100*time.Millisecond) {
 			return 0, ctx.Err()
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -113,8 +114,8 @@ func (r running) idle(ctx context.Context, d time.Duration) (map[string]float64,
 	if err != nil {
 		return nil, err
 	}
-	if err := pause(ctx, d); err != nil {
-		return nil, err
+	if !timing.Sleep(ctx, d) {
+		return nil, ctx.Err()
 	}
 	ended, err := r.used(ctx)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 )
 
@@ -142,8 +143,8 @@ func (r running) launch(name string, command []string, dir string) (running, err
 func (r running) await(ctx context.Context, question, answer string) (running, error) {
 	for _, endpoint := range r.endpoints {
 		for !answers(ctx, endpoint, question, answer) {
-			if err := pause(ctx, 50*time.Millisecond); err != nil {
-				return r, errors.Join(fmt.Errorf("start: %w", err), r.close())
+			if !timing.Sleep(ctx, 50*time.Millisecond) {
+				return r, errors.Join(fmt.Errorf("start: %w", ctx.Err()), r.close())
 			}
 		}
 	}
@@ -167,16 +168,4 @@ func answers(ctx context.Context, endpoint, question, answer string) bool {
 	// ZooKeeper's answer comes in one piece, and what comes with an error is not it.
 	n, err := io.ReadAtLeast(c, said, len(answer))
 	return err == nil && bytes.Contains(said[:n], []byte(answer))
-}
-
-// pause waits for some time.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -16,6 +16,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -103,9 +104,7 @@ func (c *cluster) ready(ctx context.Context) (err error) {
 
 func poll(ctx context.Context, what string, ok func() bool) error {
 	for !ok() {
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, 200*time.Millisecond) {
 			return fmt.Errorf("wait for %s: %w", what, ctx.Err())
 		}
 	}

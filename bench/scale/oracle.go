@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -123,10 +124,7 @@ func (b *bench) ask(ctx context.Context, oracle raft.Oracle, pid, callers int) (
 		err       error
 	}
 	after := func(d time.Duration) (r reading) {
-		select {
-		case <-time.After(d):
-		case <-asking.Done():
-		}
+		timing.Sleep(asking, d)
 		r.at, r.responses = time.Now(), responses.Load()
 		r.cpu, r.err = rig.CPU(pid)
 		return r

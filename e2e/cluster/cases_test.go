@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -65,18 +66,18 @@ func TestDeposedLeaderRevokesNothing(t *testing.T) {
 						t.Errorf("lease %x is gone", id)
 						return
 					}
-					pause(ctx, time.Second)
+					timing.Sleep(ctx, time.Second)
 				}
 			})
 		}
-		pause(ctx, time.Second)
+		timing.Sleep(ctx, time.Second)
 		c.must(c.Nodes[leader].Freeze())
-		pause(ctx, time.Duration(testenv.Sized(6, 10))*time.Second)
+		timing.Sleep(ctx, time.Duration(testenv.Sized(6, 10))*time.Second)
 		if c.leader() == leader {
 			t.Fatal("nobody has taken over; the run shows nothing")
 		}
 		c.must(c.Nodes[leader].Thaw())
-		pause(ctx, 6*time.Second)
+		timing.Sleep(ctx, 6*time.Second)
 		cancel()
 		wg.Wait()
 		for r := range deletes {
@@ -85,15 +86,6 @@ func TestDeposedLeaderRevokesNothing(t *testing.T) {
 			}
 		}
 	})
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }
 
 // L15: a lease whose time passes while there is no quorum ends soon after there is one
@@ -110,7 +102,7 @@ func TestLeaseEndsAfterLostQuorum(t *testing.T) {
 		}
 		c.must(c.Nodes[1].Kill())
 		c.must(c.Nodes[2].Kill())
-		pause(t.Context(), 8*time.Second)
+		timing.Sleep(t.Context(), 8*time.Second)
 		c.must(c.Nodes[1].Launch())
 		c.must(c.Nodes[2].Launch())
 		c.healthy()
@@ -130,7 +122,7 @@ func TestLeaseEndsAfterLostQuorum(t *testing.T) {
 			if time.Since(recovered) > 5*time.Second+2*promptly {
 				t.Fatalf("%d keys and %d leases are left", left, len(leases.Leases))
 			}
-			pause(t.Context(), 100*time.Millisecond)
+			timing.Sleep(t.Context(), 100*time.Millisecond)
 		}
 	})
 }
@@ -208,7 +200,7 @@ func TestNoStaleReadFromPausedLeader(t *testing.T) {
 					}
 				})
 			}
-			pause(t.Context(), 50*time.Millisecond)
+			timing.Sleep(t.Context(), 50*time.Millisecond)
 			c.must(c.Nodes[leader].Thaw())
 			wg.Wait()
 			if answered.Load() == 0 {
@@ -233,7 +225,7 @@ func TestSessionsSurviveTheirNode(t *testing.T) {
 		}
 		for _, node := range []int{(c.leader() + 1) % 3, c.leader()} {
 			c.must(c.Nodes[node].Kill())
-			pause(t.Context(), time.Duration(testenv.Sized(3, 6))*time.Second)
+			timing.Sleep(t.Context(), time.Duration(testenv.Sized(3, 6))*time.Second)
 			c.must(c.Nodes[node].Launch())
 			c.healthy()
 		}
@@ -257,7 +249,7 @@ func TestNodeCutOffFromItsPeers(t *testing.T) {
 		all := c.all()
 		for node := range testenv.Sized(1, len(c.Nodes)) {
 			c.must(c.gear.Network.Isolate(node))
-			pause(t.Context(), 3*time.Second)
+			timing.Sleep(t.Context(), 3*time.Second)
 			try, stop := context.WithTimeout(t.Context(), 15*time.Second)
 			begin := time.Now()
 			if _, err := c.clients[node].Put(try, "m/cut", "x"); err == nil {

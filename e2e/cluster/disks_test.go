@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -74,11 +75,11 @@ func TestStuckDisk(t *testing.T) {
 			}
 		}
 		t.Logf("after %v others write to all shards", time.Since(begin))
-		pause(ctx, stuck-time.Since(begin))
+		timing.Sleep(ctx, stuck-time.Since(begin))
 		c.must(c.gear.Disks.Thaw(leader))
 		c.healthy()
 		awaitNone(ctx, t, other, inShards(shards, "left/"), begin.Add(stuck+(ttl+15)*time.Second))
-		pause(ctx, ttl*time.Second)
+		timing.Sleep(ctx, ttl*time.Second)
 		cancel()
 		renewing.Wait()
 		for _, prefix := range inShards(shards, "kept/") {
@@ -121,7 +122,7 @@ func renewThrough(ctx context.Context, t *testing.T, id clientv3.LeaseID, client
 			t.Errorf("lease %x is gone", id)
 			return
 		}
-		pause(ctx, time.Second)
+		timing.Sleep(ctx, time.Second)
 	}
 }
 
@@ -162,7 +163,7 @@ func awaitNone(ctx context.Context, t *testing.T, client *clientv3.Client, prefi
 			if time.Now().After(deadline) {
 				t.Fatalf("%v keys of %s are there, %v", r, prefix, err)
 			}
-			pause(ctx, 100*time.Millisecond)
+			timing.Sleep(ctx, 100*time.Millisecond)
 		}
 	}
 }
@@ -227,7 +228,7 @@ func (c *cluster) fillLogs(but int) (end func()) {
 				for ctx.Err() == nil {
 					if _, err := client.Put(ctx, key, value); err != nil {
 						disarm(ctx, client, err)
-						pause(ctx, 10*time.Millisecond)
+						timing.Sleep(ctx, 10*time.Millisecond)
 					}
 				}
 			})

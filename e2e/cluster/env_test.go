@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -114,7 +115,7 @@ func (c *cluster) until(what string, fn func(ctx context.Context) error) {
 		if time.Now().After(deadline) {
 			c.t.Fatalf("%s: %v", what, err)
 		}
-		pause(c.t.Context(), 20*time.Millisecond)
+		timing.Sleep(c.t.Context(), 20*time.Millisecond)
 	}
 }
 
@@ -171,7 +172,7 @@ func (c *cluster) gone(name string, limit time.Duration) {
 		if time.Now().After(deadline) {
 			c.t.Fatalf("%d keys of %s are left after %v", left, name, limit)
 		}
-		pause(c.t.Context(), 50*time.Millisecond)
+		timing.Sleep(c.t.Context(), 50*time.Millisecond)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // A partition leaves half of the nodes with one replica of a shard. To them the shard seems down, but the other half
@@ -75,7 +76,7 @@ func keepAliveFor(ctx context.Context, leases pb.LeaseClient, ids []int64, d tim
 			for _, id := range ids {
 				_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv returns the error
 			}
-			pause(ctx, 500*time.Millisecond)
+			timing.Sleep(ctx, 500*time.Millisecond)
 		}
 	})
 	renewed := make(map[int64]bool)

@@ -18,6 +18,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"google.golang.org/grpc/codes"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // keepers renew leases in all ways there are, and fail the test for an answer that makes
@@ -84,7 +86,7 @@ func (k *keepers) ended() {
 func (k *keepers) stream(ctx context.Context, node int, id clientv3.LeaseID) {
 	for ctx.Err() == nil {
 		k.judge(ctx, "stream", k.renew(ctx, node, id))
-		pause(ctx, 20*time.Millisecond)
+		timing.Sleep(ctx, 20*time.Millisecond)
 	}
 }
 
@@ -99,7 +101,7 @@ func (k *keepers) renew(ctx context.Context, node int, id clientv3.LeaseID) erro
 		if r, err = stream.Recv(); err == nil && r.TTL <= 0 {
 			k.t.Errorf("stream: lease %x is gone", id)
 		}
-		pause(ctx, 20*time.Millisecond)
+		timing.Sleep(ctx, 20*time.Millisecond)
 	}
 	return err
 }
@@ -109,7 +111,7 @@ func (k *keepers) once(ctx context.Context, node int, id clientv3.LeaseID) {
 	for ctx.Err() == nil {
 		_, err := k.clients[node].KeepAliveOnce(ctx, id)
 		k.judge(ctx, "renew once", err)
-		pause(ctx, 20*time.Millisecond)
+		timing.Sleep(ctx, 20*time.Millisecond)
 	}
 }
 
@@ -123,7 +125,7 @@ func (k *keepers) grants(ctx context.Context, node int) {
 			_, err = client.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: g.ID})
 			k.judge(ctx, "revoke", err)
 		}
-		pause(ctx, 20*time.Millisecond)
+		timing.Sleep(ctx, 20*time.Millisecond)
 	}
 }
 
@@ -132,7 +134,7 @@ func (k *keepers) json(ctx context.Context, node int, id clientv3.LeaseID) {
 	for ctx.Err() == nil {
 		k.post(ctx, node, "/v3/lease/keepalive", fmt.Sprintf(`{"ID":"%d"}`, id))
 		k.post(ctx, node, "/v3/lease/grant", `{"TTL":"5"}`)
-		pause(ctx, 50*time.Millisecond)
+		timing.Sleep(ctx, 50*time.Millisecond)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -172,7 +173,7 @@ func (k *lateKeepers) ask(ctx context.Context) {
 				_, err := k.clients[n%len(k.clients)].KeepAliveOnce(try, id)
 				cancel()
 				k.count(n%len(k.clients), err)
-				pause(ctx, time.Second)
+				timing.Sleep(ctx, time.Second)
 			}
 		})
 	}

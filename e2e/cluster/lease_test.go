@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -101,7 +102,7 @@ func (m *manyKeys) end(kill bool) {
 	others.Go(func() {
 		for !kill && ctx.Err() == nil {
 			_ = m.moveLeaders(ctx) // while leaders change there may be none to ask
-			pause(ctx, 50*time.Millisecond)
+			timing.Sleep(ctx, 50*time.Millisecond)
 		}
 	})
 	m.until("revoke", func(ctx context.Context) error {
@@ -134,7 +135,7 @@ func (m *manyKeys) read(ctx context.Context, c *clientv3.Client, prefix string) 
 			m.t.Errorf("a reader sees %d of %d keys of %s", r.Count, m.each, prefix)
 			return
 		}
-		pause(ctx, time.Millisecond)
+		timing.Sleep(ctx, time.Millisecond)
 	}
 }
 
@@ -146,7 +147,7 @@ func (m *manyKeys) put(ctx context.Context, c *clientv3.Client, key string, slow
 			m.t.Error(err)
 		}
 		slowest.Store(max(slowest.Load(), int64(time.Since(begin))))
-		pause(ctx, 10*time.Millisecond)
+		timing.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 
@@ -189,14 +190,14 @@ func TestRenewalsSurviveTheirLeader(t *testing.T) {
 				}
 				k.running.Go(func() { k.grants(ctx, i) })
 			}
-			pause(ctx, time.Second)
+			timing.Sleep(ctx, time.Second)
 			leader := c.leader()
 			c.must(c.Nodes[leader].Kill())
-			pause(ctx, 3*time.Second)
+			timing.Sleep(ctx, 3*time.Second)
 			c.must(c.Nodes[leader].Launch())
 			c.healthy()
 			before := k.renewed.Load()
-			pause(ctx, ttl*time.Second)
+			timing.Sleep(ctx, ttl*time.Second)
 			if k.renewed.Load() == before {
 				t.Error("the sessions' leases are not renewed any more")
 			}
@@ -311,17 +312,17 @@ func TestLeaseWithKeysInEveryShard(t *testing.T) {
 					t.Errorf("lease %x is gone", id)
 					return
 				}
-				pause(ctx, time.Second)
+				timing.Sleep(ctx, time.Second)
 			}
 		})
 	}
 	c.must(c.Nodes[1].Kill())
 	c.must(c.Nodes[2].Kill())
-	pause(t.Context(), 3*time.Second)
+	timing.Sleep(t.Context(), 3*time.Second)
 	c.must(c.Nodes[1].Launch())
 	c.must(c.Nodes[2].Launch())
 	c.healthy()
-	pause(t.Context(), 10*time.Second)
+	timing.Sleep(t.Context(), 10*time.Second)
 	for _, prefix := range inShards(c.shards, "kept") {
 		if n := c.count(prefix); n != 8 {
 			t.Errorf("%d of 8 keys are left in %s", n, prefix)
@@ -358,7 +359,7 @@ func (c *cluster) killWhileRevoking(id clientv3.LeaseID, after time.Duration) (k
 		_, _ = c.clients[(leader+1)%3].Revoke(c.bound(), id) // carried out or not
 	})
 	<-asked
-	pause(c.t.Context(), after)
+	timing.Sleep(c.t.Context(), after)
 	killed = time.Now()
 	c.must(c.Nodes[leader].Kill())
 	wg.Wait()

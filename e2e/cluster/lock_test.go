@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -186,11 +187,11 @@ func TestCampaignAfterAllStoodStill(t *testing.T) {
 			c.must(err)
 			old = append(old, s)
 		}
-		pause(t.Context(), 2*time.Second) // each client has had an answer, and counts from it
+		timing.Sleep(t.Context(), 2*time.Second) // each client has had an answer, and counts from it
 		for _, n := range c.Nodes {
 			c.must(n.Freeze())
 		}
-		pause(t.Context(), time.Duration(ttl)*time.Second*4/3)
+		timing.Sleep(t.Context(), time.Duration(ttl)*time.Second*4/3)
 		for i := range c.Nodes {
 			if i != leader {
 				c.must(c.Nodes[i].Thaw())

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // All nodes of a cluster are replaced under load: one by a node that is added before, one that lost its
@@ -131,7 +132,7 @@ func (l *loaded) busy() {
 	l.t.Helper()
 	const some = 100
 	for from := l.report.Operations.Load(); l.report.Operations.Load() < from+some; {
-		if pause(l.ctx, 20*time.Millisecond); l.ctx.Err() != nil {
+		if timing.Sleep(l.ctx, 20*time.Millisecond); l.ctx.Err() != nil {
 			l.t.Fatalf("only %d operations since a member came or went; broken so far: %q", l.report.Operations.Load()-from, l.report.Violations())
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -38,7 +39,7 @@ func TestRequestsWhileTheClusterIsMade(t *testing.T) {
 		}
 		for i := range c.Nodes {
 			c.must(c.Nodes[(i+round)%3].Launch())
-			pause(t.Context(), 200*time.Millisecond)
+			timing.Sleep(t.Context(), 200*time.Millisecond)
 		}
 		asking.Wait()
 		c.must(c.Close())
@@ -179,7 +180,7 @@ func (c *cluster) grow(want error) {
 				if time.Since(begin) > promptly {
 					c.t.Fatalf("%s at node %d: %v, want %v", what, i+1, err, want)
 				}
-				pause(c.t.Context(), 20*time.Millisecond)
+				timing.Sleep(c.t.Context(), 20*time.Millisecond)
 			}
 		}
 	}
@@ -217,7 +218,7 @@ func TestDefragmentUnderLoad(t *testing.T) {
 				if err := c.compactHead(ctx, c.clients[0]); err != nil && ctx.Err() == nil && !unavailable(err) {
 					t.Errorf("compact: %v", err)
 				}
-				pause(ctx, time.Duration(testenv.Sized(500, 5000))*time.Millisecond)
+				timing.Sleep(ctx, time.Duration(testenv.Sized(500, 5000))*time.Millisecond)
 			}
 		})
 		for i := range c.Nodes {
@@ -227,7 +228,7 @@ func TestDefragmentUnderLoad(t *testing.T) {
 			c.must(err)
 			t.Logf("node %d was defragmented in %v", i+1, time.Since(begin))
 		}
-		pause(ctx, 6*time.Second)
+		timing.Sleep(ctx, 6*time.Second)
 		cancel()
 		running.Wait()
 		l.kept()
@@ -285,7 +286,7 @@ func (l *upkeepLoad) put(ctx context.Context, node int) {
 		}
 		l.puts.Add(1)
 		l.slowest.Store(max(l.slowest.Load(), int64(time.Since(begin))))
-		pause(ctx, 14*time.Millisecond)
+		timing.Sleep(ctx, 14*time.Millisecond)
 	}
 }
 
@@ -332,7 +333,7 @@ func (c *cluster) killWhileDefragmenting(node int) {
 		_, err := c.clients[node].Defragment(ctx, c.Nodes[node].Client)
 		ended <- err
 	}()
-	pause(c.t.Context(), time.Duration(testenv.Sized(20, 200))*time.Millisecond)
+	timing.Sleep(c.t.Context(), time.Duration(testenv.Sized(20, 200))*time.Millisecond)
 	c.must(c.Nodes[node].Kill())
 	cancel() // or the client retries at the dead node until its deadline
 	c.t.Logf("the killed defragmentation ended with %v", <-ended)

@@ -22,6 +22,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -324,7 +325,7 @@ func (u *lockUsers) churn(name string) (stop func()) {
 	go func() {
 		token, err := cycle(0)
 		for ; err == nil && !stopped.Load(); token, err = cycle(token) {
-			pause(u.t.Context(), churnPause)
+			timing.Sleep(u.t.Context(), churnPause)
 		}
 		done <- err
 	}()

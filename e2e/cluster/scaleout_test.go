@@ -19,6 +19,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -143,7 +144,7 @@ func (s *scaling) phase(name string, run func()) {
 // retry calls fn until it succeeds.
 func (s *scaling) retry(what string, fn func() error) {
 	s.t.Helper()
-	for deadline := time.Now().Add(scalePatience); ; pause(s.t.Context(), 500*time.Millisecond) {
+	for deadline := time.Now().Add(scalePatience); ; timing.Sleep(s.t.Context(), 500*time.Millisecond) {
 		err := fn()
 		if err == nil {
 			return

@@ -22,6 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // smallVolume is a cluster whose third node has a volume of its own.
@@ -82,7 +83,7 @@ func (c *smallVolume) stop() {
 // fallBehind compacts the other nodes' logs past the stopped node.
 func (c *smallVolume) fallBehind() {
 	c.t.Helper()
-	pause(c.t.Context(), 5*time.Second) // a leader keeps its log for five election timeouts of silence
+	timing.Sleep(c.t.Context(), 5*time.Second) // a leader keeps its log for five election timeouts of silence
 	c.put("small", 260, 1)
 	for i := range 2 {
 		_, err := c.clients[i].Defragment(c.bound(), c.Nodes[i].Client)

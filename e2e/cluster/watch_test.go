@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -45,7 +46,7 @@ func TestWatchesSwitchNodesOverCrashes(t *testing.T) {
 		for range 5 {
 			node := c.mostWatched()
 			c.must(c.Nodes[node].Kill())
-			pause(t.Context(), time.Duration(testenv.Sized(1, 3))*time.Second)
+			timing.Sleep(t.Context(), time.Duration(testenv.Sized(1, 3))*time.Second)
 			c.must(c.Nodes[node].Launch())
 			c.healthy()
 		}
@@ -161,7 +162,7 @@ func TestWatchesOfNodeCutOff(t *testing.T) {
 		}
 		t.Logf("the watch that requires a leader ended after %v", time.Since(cut))
 		openTape(clientv3.WithRequireLeader(ctx), t, other, wrote[before-1]+1).want(wrote[before:], promptly)
-		for end := cut.Add(time.Duration(testenv.Sized(6, 30)) * time.Second); time.Now().Before(end); pause(ctx, time.Second) {
+		for end := cut.Add(time.Duration(testenv.Sized(6, 30)) * time.Second); time.Now().Before(end); timing.Sleep(ctx, time.Second) {
 			write()
 		}
 		patient.silent()

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -105,7 +106,7 @@ func (c *cluster) settles(t *testing.T, victim int, fault time.Time) (led, left 
 		if now > patience {
 			t.Fatalf("%v after a fault %d of %d shards have leaders, and transactions hold keys: %t", now, leading, c.shards, old)
 		}
-		pause(t.Context(), 5*time.Millisecond)
+		timing.Sleep(t.Context(), 5*time.Millisecond)
 	}
 }
 
@@ -134,7 +135,7 @@ func (w *crowd) run(ctx context.Context) {
 				if _, err := w.c.clients[id%len(w.c.clients)].Txn(try).Then(ops...).Commit(); err == nil {
 					w.done.Add(1)
 				} else {
-					pause(ctx, 20*time.Millisecond)
+					timing.Sleep(ctx, 20*time.Millisecond)
 				}
 				cancel()
 			}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Chains writes 1, 2, 3 ... into keys, each number only over the one before, and watches
@@ -52,7 +54,7 @@ func (c *Chains) Run(ctx context.Context) {
 }
 
 func (w *chain) write(ctx context.Context, r *Report, pause time.Duration) {
-	for ; ctx.Err() == nil; sleep(ctx, pause) {
+	for ; ctx.Err() == nil; timing.Sleep(ctx, pause) {
 		next := w.acked.Load() + 1
 		until(ctx, func(ctx context.Context) bool {
 			cond := clientv3.Compare(clientv3.Value(w.key), "=", strconv.FormatInt(next-1, 10))
@@ -99,7 +101,7 @@ func (w *chain) watch(ctx context.Context, r *Report) {
 				w.seen.Store(next - 1)
 			}
 		}
-		sleep(ctx, 10*time.Millisecond)
+		timing.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Groups puts groups of keys at once, deletes each by one range, and so on. A group lies on both
@@ -84,7 +86,7 @@ func (w *Groups) write(ctx context.Context, g *group, rnd *rand.Rand) {
 			}
 			return w.step(ctx, g)
 		})
-		sleep(ctx, between(rnd, 0, 2*groupPause))
+		timing.Sleep(ctx, between(rnd, 0, 2*groupPause))
 	}
 }
 
@@ -184,7 +186,7 @@ func (w *Groups) read(ctx context.Context, g *group, c *clientv3.Client) {
 			}
 			w.report.Operations.Add(1)
 		}
-		sleep(ctx, groupPause)
+		timing.Sleep(ctx, groupPause)
 	}
 }
 

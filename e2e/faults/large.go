@@ -7,6 +7,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -52,7 +54,7 @@ func (w *LargeValues) Run(ctx context.Context) {
 			w.report.Operations.Add(1)
 		}
 		cancel()
-		sleep(ctx, largePause)
+		timing.Sleep(ctx, largePause)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Leases keeps some leases alive, each renewed through any node that answers, and lets
@@ -60,7 +62,7 @@ func (l *Leases) begin(ctx context.Context, name string, i int) (id clientv3.Lea
 	before := time.Now()
 	g, err := c.Grant(ctx, l.TTL)
 	if err != nil {
-		sleep(ctx, 50*time.Millisecond)
+		timing.Sleep(ctx, 50*time.Millisecond)
 		return 0, nil, before, false
 	}
 	for _, k := range keys {
@@ -87,7 +89,7 @@ func (l *Leases) keep(ctx context.Context, i int) {
 			renewed = asked
 			l.report.Operations.Add(1)
 			l.present(ctx, n, id, keys, renewed)
-			sleep(ctx, ttl/4)
+			timing.Sleep(ctx, ttl/4)
 		case errors.Is(err, rpctypes.ErrLeaseNotFound):
 			if age := asked.Sub(renewed); age < ttl {
 				l.report.Violation("lease %x of %v ended %v after it was renewed", id, ttl, age)
@@ -145,6 +147,6 @@ func (l *Leases) abandon(ctx context.Context, i int) {
 			l.report.Violation("lease %x of %v is there after %v", id, ttl, age)
 			return
 		}
-		sleep(ctx, 200*time.Millisecond)
+		timing.Sleep(ctx, 200*time.Millisecond)
 	}
 }

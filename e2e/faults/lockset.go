@@ -9,6 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // LockSet has clients add numbers to sets in files, each under one lock: read the file,
@@ -92,7 +94,7 @@ func (l *LockSet) Run(ctx context.Context) {
 			rnd := rand.New(rand.NewPCG(l.seed, uint64(i)))
 			for ctx.Err() == nil {
 				if err := l.add(ctx, l.clients[i%len(l.clients)], rnd); err != nil {
-					sleep(ctx, 50*time.Millisecond)
+					timing.Sleep(ctx, 50*time.Millisecond)
 				}
 			}
 		})
@@ -126,7 +128,7 @@ func (l *LockSet) add(ctx context.Context, c *clientv3.Client, rnd *rand.Rand) e
 	if rnd.IntN(8) == 0 {
 		// As long as it stands still the process renews nothing.
 		s.Orphan()
-		sleep(ctx, time.Duration(rnd.IntN(2*lockTTL*1000))*time.Millisecond)
+		timing.Sleep(ctx, time.Duration(rnd.IntN(2*lockTTL*1000))*time.Millisecond)
 	}
 	number := l.added.Add(1)
 	unchecked[number] = true

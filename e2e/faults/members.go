@@ -17,6 +17,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // endPatience is how long a node that was removed may take to end.
@@ -153,7 +155,7 @@ func change(ctx context.Context, fn func(try context.Context) error) error {
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		sleep(ctx, 100*time.Millisecond)
+		timing.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 

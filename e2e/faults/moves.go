@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Moves moves replicas at random, one request after the other, through any node of a cluster with a
@@ -50,7 +51,7 @@ func (w *Moves) Run(ctx context.Context) {
 		_, err := w.anyNode().SetPlacement(try, &latchkeyv1.SetPlacementRequest{WindowSeconds: proto.Int64(5), DeadAfterSeconds: proto.Int64(8)})
 		return err
 	})
-	for ; ctx.Err() == nil; sleep(ctx, between(w.rnd, time.Second, 5*time.Second)) {
+	for ; ctx.Err() == nil; timing.Sleep(ctx, between(w.rnd, time.Second, 5*time.Second)) {
 		switch err := w.move(ctx, w.anyNode()); status.Code(err) {
 		case codes.OK:
 			w.Done.Add(1)

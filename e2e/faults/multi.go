@@ -14,6 +14,8 @@ import (
 	"github.com/anishathalye/porcupine"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // MultiRegisters reads and writes several keys on different shards by one transaction each, and
@@ -114,7 +116,7 @@ func (g *MultiRegisters) client(ctx context.Context, id int, rnd *rand.Rand) {
 		op.Return = int64(time.Since(g.begin))
 		if errors.Is(err, rpctypes.ErrNoSpace) {
 			// It did nothing.
-			sleep(ctx, multiPause)
+			timing.Sleep(ctx, multiPause)
 			continue
 		}
 		if err != nil {
@@ -131,9 +133,9 @@ func (g *MultiRegisters) client(ctx context.Context, id int, rnd *rand.Rand) {
 			seen = out.values[0]
 		}
 		g.report.Operations.Add(1)
-		sleep(ctx, multiPause)
+		timing.Sleep(ctx, multiPause)
 		if err != nil {
-			sleep(ctx, multiErrorPause)
+			timing.Sleep(ctx, multiErrorPause)
 		}
 	}
 }

@@ -14,6 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Mutexes has clients pass locks round with the recipe of etcd's client, and keeps what
@@ -140,7 +142,7 @@ func (m *Mutexes) turn(ctx context.Context, s *concurrency.Session, lock *mutexL
 			m.report.Violation("%s: token %d after %d", lock.name, token, last)
 		}
 	}
-	sleep(ctx, m.Hold)
+	timing.Sleep(ctx, m.Hold)
 	lock.inside.Add(-1)
 	// A lock that was not given back stays with the session.
 	until(ctx, func(try context.Context) bool {

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Nemesis does to a cluster what a minority of it may suffer, one fault at a time, and
@@ -113,7 +115,7 @@ const healTimeout = time.Minute
 func (n *Nemesis) Run(ctx context.Context, seed uint64) error {
 	rnd := rand.New(rand.NewPCG(seed, 77))
 	kinds := slices.Sorted(slices.Values(n.Kinds))
-	for sleep(ctx, n.Rest); ctx.Err() == nil; sleep(ctx, n.Rest) {
+	for timing.Sleep(ctx, n.Rest); ctx.Err() == nil; timing.Sleep(ctx, n.Rest) {
 		if err := n.strike(ctx, kinds[rnd.IntN(len(kinds))], rnd); err != nil {
 			return err
 		}
@@ -127,12 +129,12 @@ func (n *Nemesis) Each(ctx context.Context, seed uint64) error {
 	rnd := rand.New(rand.NewPCG(seed, 77))
 	kinds := slices.Sorted(slices.Values(n.Kinds))
 	for _, i := range rnd.Perm(len(kinds)) {
-		sleep(ctx, n.Rest)
+		timing.Sleep(ctx, n.Rest)
 		if err := n.strike(ctx, kinds[i], rnd); err != nil {
 			return err
 		}
 	}
-	sleep(ctx, n.Rest)
+	timing.Sleep(ctx, n.Rest)
 	return nil
 }
 
@@ -171,7 +173,7 @@ func (n *Nemesis) sustain(ctx context.Context, kind string, rnd *rand.Rand, begi
 	if err := begin(); err != nil {
 		return err
 	}
-	sleep(ctx, n.Longest/10+time.Duration(rnd.Int64N(int64(n.Longest)*9/10)))
+	timing.Sleep(ctx, n.Longest/10+time.Duration(rnd.Int64N(int64(n.Longest)*9/10)))
 	if kind == "kill-all" || kind == "power-cut-all" || kind == ShardOutage {
 		n.Report.outages.Add(int64(time.Since(began)))
 	}

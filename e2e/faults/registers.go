@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Registers reads and writes some keys through all nodes and has porcupine look for an
@@ -96,7 +98,7 @@ func (g *Registers) client(ctx context.Context, id int, rnd *rand.Rand) {
 		op.Return = int64(time.Since(g.begin))
 		if errors.Is(err, rpctypes.ErrNoSpace) {
 			// It did nothing.
-			sleep(ctx, registerPause)
+			timing.Sleep(ctx, registerPause)
 			continue
 		}
 		if err != nil {
@@ -113,7 +115,7 @@ func (g *Registers) client(ctx context.Context, id int, rnd *rand.Rand) {
 			seen[k] = out.value
 		}
 		g.report.Operations.Add(1)
-		sleep(ctx, registerPause)
+		timing.Sleep(ctx, registerPause)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Report collects what a run did and what was wrong.
@@ -112,7 +113,7 @@ func until(ctx context.Context, fn func(ctx context.Context) bool) {
 		if ok || ctx.Err() != nil {
 			return
 		}
-		sleep(ctx, 10*time.Millisecond)
+		timing.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 
@@ -128,15 +129,6 @@ func (r *Report) check(ctx context.Context, what string, fn func(ctx context.Con
 	})
 	if !done {
 		r.Violation("%s can't be checked", what)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
 	}
 }
 

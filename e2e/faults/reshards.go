@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -56,7 +57,7 @@ func (w *Reshards) String() string {
 
 // Run reshards until ctx ends.
 func (w *Reshards) Run(ctx context.Context) {
-	for ; ctx.Err() == nil; sleep(ctx, between(w.rnd, 50*time.Millisecond, 500*time.Millisecond)) {
+	for ; ctx.Err() == nil; timing.Sleep(ctx, between(w.rnd, 50*time.Millisecond, 500*time.Millisecond)) {
 		client := w.clients[w.rnd.IntN(len(w.clients))]
 		if keys, merge := w.choose(ctx, client); len(keys) > 0 {
 			w.reshard(ctx, client, keys, merge)
@@ -224,7 +225,7 @@ func (w *Reshards) settled(ctx context.Context) error {
 // LogProgress logs the counts and each node's disk use at an interval, until ctx ends.
 func (w *Reshards) LogProgress(ctx context.Context, nodes []*Node, interval time.Duration, log func(line string)) {
 	began := time.Now()
-	for sleep(ctx, interval); ctx.Err() == nil; sleep(ctx, interval) {
+	for timing.Sleep(ctx, interval); ctx.Err() == nil; timing.Sleep(ctx, interval) {
 		line := fmt.Sprintf("%v %v; disk use in MiB:", time.Since(began).Round(time.Second), w)
 		for _, n := range nodes {
 			if size, err := n.Stored(); err == nil {

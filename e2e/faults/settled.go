@@ -3,6 +3,8 @@ package faults
 import (
 	"context"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Unsettled are the metrics of what transactions over several shards have still to do on a node.
@@ -27,7 +29,7 @@ func CheckSettled(ctx context.Context, r *Report, c *Cluster) {
 					r.Violation("%s of %s is %v after %v (%v)", name, n.Name, left, settlePatience, err)
 					break
 				}
-				sleep(ctx, 50*time.Millisecond)
+				timing.Sleep(ctx, 50*time.Millisecond)
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -92,7 +93,7 @@ func (s *LeaseSurvival) during(ctx context.Context, n *Nemesis, kind string, beg
 	if kind == ShardOutage {
 		n.Report.outages.Add(int64(survivalFault + attempt))
 	}
-	if sleep(ctx, survivalFault); ctx.Err() != nil {
+	if timing.Sleep(ctx, survivalFault); ctx.Err() != nil {
 		return nil // the run ended, and a shorter fault proves nothing
 	}
 	probe, cancel := context.WithTimeout(context.WithoutCancel(ctx), attempt)

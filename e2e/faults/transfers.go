@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Transfers moves money between accounts that lie on all shards. The sum never changes: reads
@@ -119,7 +121,7 @@ func (w *Transfers) client(ctx context.Context, id int, rnd *rand.Rand) {
 		if err == nil {
 			w.report.Operations.Add(1)
 		}
-		sleep(ctx, between(rnd, 0, 2*registerPause))
+		timing.Sleep(ctx, between(rnd, 0, 2*registerPause))
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // watchRevisions watches a range from a revision until ctx ends, and hands over the events of
@@ -30,7 +32,7 @@ func watchRevisions(
 				events, from = events[n:], rev+1
 			}
 		}
-		sleep(ctx, 10*time.Millisecond)
+		timing.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Page runs the commands of a page in docs as they stand there, in one folder, with the server
@@ -129,9 +131,7 @@ func (p *Page) RunAgain(block string, replace ...string) string {
 		if err == nil {
 			return out.String()
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, time.Second) {
 			p.tb.Fatalf("commands %q: %v: %s", block, err, out)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // LongWait bounds every single wait of a case. It is much longer than what is
@@ -56,10 +58,7 @@ func UntilDone(ctx context.Context, fn func() error) error {
 		if err == nil || errors.Is(err, concurrency.ErrSessionExpired) || ctx.Err() != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(10 * time.Millisecond):
-		}
+		timing.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 

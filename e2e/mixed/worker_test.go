@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // patience bounds a call that nothing holds up but faults.
@@ -194,12 +196,8 @@ func left(ctx context.Context) time.Duration {
 
 // pause waits for some time.
 func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
+	if !timing.Sleep(ctx, d) {
 		return ctx.Err()
 	}
+	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const checkHelp = `.
@@ -72,10 +73,7 @@ func (c *checker) check(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
 			if status.Code(err) != codes.Unimplemented {
 				break
 			}
-			select {
-			case <-time.After(connectPause):
-			case <-ctx.Done():
-			}
+			timing.Sleep(ctx, connectPause)
 		}
 		return result, err
 	})

@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -110,10 +111,8 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 		if !hedge.Transient(err) {
 			return etcd, err
 		}
-		select {
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, backoff.After(err)) {
 			return nil, context.Cause(ctx)
-		case <-time.After(backoff.After(err)):
 		}
 	}
 }

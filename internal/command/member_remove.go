@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -140,12 +141,10 @@ func (r *removal) attempt(ctx context.Context) error {
 		r.shown = step
 		say(r.notes, "removing %s: %s", label(n), step)
 	}
-	select {
-	case <-time.After(removalPause):
-		return nil
-	case <-ctx.Done():
+	if !timing.Sleep(ctx, removalPause) {
 		return context.Cause(ctx)
 	}
+	return nil
 }
 
 // requestRemoval sends etcd's MemberRemove, which returns when the member is gone.

@@ -16,6 +16,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/admin"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // placer runs the subcommands of latchkey placement.
@@ -167,9 +168,7 @@ func (p *placer) drain(ctx context.Context, args []string) (*placementStatus, er
 			last = line
 			p.note(escape(line))
 		}
-		select {
-		case <-time.After(drainPoll):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, drainPoll) {
 			return nil, errors.New("interrupted; the drain continues")
 		}
 		// The drain goes on while nodes fail, and so does the wait.

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -35,10 +36,8 @@ func (in *inspector) watch(ctx context.Context, args []string) error {
 		if ctx.Err() == nil && (!retry || !started && time.Since(began) >= in.commandTimeout) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, backoff.After(err)) {
 			return nil
-		case <-time.After(backoff.After(err)):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -81,7 +82,7 @@ func (k *compaction) byPeriod(ctx context.Context) {
 	var noted []int64
 	var last int64
 	next := time.Now().Add(k.c.Period)
-	for tick(ctx, sample) {
+	for timing.Sleep(ctx, sample) {
 		noted = append(noted, k.c.Store.Revision())
 		if len(noted) > keep {
 			noted = noted[len(noted)-keep:]
@@ -98,7 +99,7 @@ func (k *compaction) byPeriod(ctx context.Context) {
 
 func (k *compaction) byRevisions(ctx context.Context) {
 	var last int64
-	for tick(ctx, revisionCompactionInterval) {
+	for timing.Sleep(ctx, revisionCompactionInterval) {
 		rev, err := k.c.Store.Retaining(ctx, k.c.Revisions)
 		if err != nil {
 			k.c.Log.Warn("cannot determine the revision for automatic compaction; retrying", slog.Any("error", err))
@@ -106,18 +107,6 @@ func (k *compaction) byRevisions(ctx context.Context) {
 		if rev > 0 && rev != last && k.compact(ctx, rev) {
 			last = rev
 		}
-	}
-}
-
-// tick waits for d; false says that the compaction is closed.
-func tick(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

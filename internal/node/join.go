@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -87,11 +88,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 				n.log.Warn("waiting for a cluster member to admit this node", slog.String("asked", m.Name), slog.String("error", said))
 			}
 		}
-		t := time.NewTimer(joinPause)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
+		if !timing.Sleep(ctx, joinPause) {
 			return datadir.Identity{}, context.Cause(ctx)
 		}
 	}

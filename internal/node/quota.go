@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
@@ -88,7 +89,7 @@ func (w *quotaWatch) run(ctx context.Context) {
 		}
 		if err := w.check(ctx); err != nil && ctx.Err() == nil {
 			w.log.Warn("compaction near the quota failed; retrying", slog.Any("error", err))
-			tick(ctx, quotaInterval)
+			timing.Sleep(ctx, quotaInterval)
 		}
 	}
 }

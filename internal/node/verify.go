@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/shard"
@@ -274,11 +275,7 @@ func (v *verifier) compareAll(ctx context.Context, id uint64) (sums map[uint64]u
 		if len(sums) >= len(v.nodes(id)) || v.shards()[id] == nil {
 			return sums, at, nil
 		}
-		t := time.NewTimer(verifyAgain)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
+		if !timing.Sleep(ctx, verifyAgain) {
 			v.log.Warn("the corruption check did not reach every node", slog.Uint64("shard", id), slog.Int("nodes", max(0, len(sums)-1)))
 			return sums, at, err
 		}

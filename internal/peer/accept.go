@@ -9,6 +9,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // acceptFrom serves the connections of a listener until that is closed.
@@ -25,14 +27,10 @@ func (m *Mesh) acceptFrom(l net.Listener) {
 			return
 		}
 		m.cfg.Log.Error("cannot accept peer connection", slog.String("address", l.Addr().String()), slog.String("error", err.Error()))
-		t := time.NewTimer(pause)
-		select {
-		case <-t.C:
-		case <-m.ctx.Done():
-			t.Stop()
+		if !timing.Sleep(m.ctx, pause) {
 			return
 		}
-		pause = min(2*pause, longestPause)
+		pause = timing.Backoff(pause, firstPause, longestPause)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // What a record in a message of calls is. Behind the byte comes the call's number;
@@ -150,10 +152,10 @@ func (l *link) run() {
 			}
 		}
 		l.report.report(err)
-		if !pause(l.ctx, wait) {
+		if !timing.Sleep(l.ctx, wait) {
 			return
 		}
-		wait = min(2*wait, longestPause)
+		wait = timing.Backoff(wait, firstPause, longestPause)
 	}
 }
 

@@ -7,7 +7,8 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // probeTimeouts is the interval between two trial connections to a reachable node, in units of Config.Timeout.
@@ -32,10 +33,10 @@ func (m *Mesh) keepStreams(ctx context.Context, node uint64) {
 				failed = true // the host has not started yet, or probeConnections reports the cause
 			}
 		}
-		if backoff = min(2*backoff, m.cfg.Timeout); !failed {
+		if backoff = timing.Backoff(backoff, 0, m.cfg.Timeout); !failed {
 			backoff = min(backoff, interval)
 		}
-		if !pause(ctx, backoff) {
+		if !timing.Sleep(ctx, backoff) {
 			return
 		}
 	}
@@ -46,10 +47,10 @@ func (m *Mesh) probeConnections(ctx context.Context, node uint64) {
 	traffic, log := m.cfg.Traffic(node), m.cfg.Log.With(slog.String("node", fmt.Sprintf("%x", node)))
 	defer traffic.ConnectFailing(false)
 	failing := false
-	for pause(ctx, probeTimeouts*m.cfg.Timeout) {
+	for timing.Sleep(ctx, probeTimeouts*m.cfg.Timeout) {
 		err := m.tryConnection(ctx, node)
 		// If the node has just died, its stream of calls ends during this pause.
-		if err != nil && !failing && pause(ctx, m.cfg.Timeout) {
+		if err != nil && !failing && timing.Sleep(ctx, m.cfg.Timeout) {
 			err = m.tryConnection(ctx, node)
 		}
 		if ctx.Err() != nil || failing == (err != nil) {
@@ -81,14 +82,4 @@ func (m *Mesh) tryConnection(ctx context.Context, node uint64) error {
 		errs = errors.Join(errs, fmt.Errorf("%s: %w", u, err))
 	}
 	return errs
-}
-
-// pause waits for d, and returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // retryPause lies between two attempts of a call that certainly did not apply.
@@ -50,11 +52,7 @@ func Retry(ctx context.Context, fn func(context.Context) error) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		pause := time.NewTimer(retryPause)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
+		if !timing.Sleep(ctx, retryPause) {
 			return context.Cause(ctx)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // A replica compacts ("cuts") its log after a number of applied entries, or when the log that the
@@ -141,9 +143,7 @@ func (r *Replica) CutLog(ctx context.Context) error {
 // poll waits for a condition that nothing signals.
 func poll(ctx context.Context, done func() bool) error {
 	for !done() {
-		select {
-		case <-time.After(cutPause):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, cutPause) {
 			return context.Cause(ctx)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -90,11 +92,7 @@ func (r *Replica) transferQuietly(
 // all, as long as that may still come.
 func (r *Replica) awaitQuiet(ctx context.Context, to uint64, applied func(context.Context) (uint64, error)) error {
 	for !r.quiet(ctx, applied) {
-		t := time.NewTimer(quietPause)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
+		if !timing.Sleep(ctx, quietPause) {
 			return context.Cause(ctx)
 		}
 		if _, ok := r.Follows(to); !ok {

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -18,7 +20,8 @@ const (
 // for the end of a random timeout: there is nobody to wait for. A replica that has others to ask
 // is left to Raft's timeouts, and so is one that takes longer to start than those.
 func (r *Replica) leadAlone() {
-	for pause := onlyVoterPause; pause < r.host.election(); pause *= 2 {
+	election := r.host.election()
+	for pause := onlyVoterPause; pause < election; pause = timing.Backoff(pause, onlyVoterPause, election) {
 		r.mu.Lock()
 		led, changed := r.closed || r.known.ReplicaID != 0, r.changed
 		r.mu.Unlock()

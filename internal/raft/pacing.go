@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // The pause of Resend after a failed transfer doubles between these bounds.
@@ -70,7 +72,7 @@ func (p *pacing) sent(to member, err error) {
 	if p.failed == nil {
 		p.failed = make(map[member]backoff)
 	}
-	p.failed[to] = backoff{time.Now(), min(max(2*p.failed[to].pause, firstResendPause), maxResendPause)}
+	p.failed[to] = backoff{time.Now(), timing.Backoff(p.failed[to].pause, firstResendPause, maxResendPause)}
 }
 
 // paused reports whether a transfer to a remote replica has failed too recently for another.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -103,9 +104,7 @@ func (n *Node) acquire(ctx context.Context, bytes int64) (budget.Grant, error) {
 		if g, err := n.events.Acquire(ctx, bytes); err == nil {
 			return g, nil
 		}
-		select {
-		case <-time.After(stallTick): // the budget's queue is full
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, stallTick) { // the budget's queue is full
 			return budget.Grant{}, context.Cause(ctx)
 		}
 	}

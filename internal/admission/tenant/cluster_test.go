@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -94,7 +95,7 @@ func (c *cluster) Confirm(ctx context.Context) (uint64, error) {
 	if c.silent.Load() {
 		return 0, raft.ErrNotLeader
 	}
-	pause(ctx, time.Duration(c.lag.Load()))
+	timing.Sleep(ctx, time.Duration(c.lag.Load()))
 	return 0, ctx.Err()
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/share"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -115,7 +116,7 @@ func (e *Enforcer) newAccount(prefix []byte) *account {
 	a.rate.peers = make(map[uint64]peerDemand)
 	a.refresh.Join, a.refresh.Go = share.Same, e.spawn
 	a.refresh.Ask = func(ctx context.Context, none struct{}) (struct{}, error) {
-		pause(ctx, refreshDelay)
+		timing.Sleep(ctx, refreshDelay)
 		e.pollAll(ctx, e.byShard(map[string]*account{string(prefix): a}, false))
 		return none, nil
 	}

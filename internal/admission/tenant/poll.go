@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -139,13 +141,13 @@ func (e *Enforcer) askLeader(ctx context.Context, r request) []usage {
 	defer cancel()
 	watching.Go(func() {
 		defer cancel()
-		for pause(ctx, pollTimeout); ctx.Err() == nil; pause(ctx, retryDelay) {
+		for timing.Sleep(ctx, pollTimeout); ctx.Err() == nil; timing.Sleep(ctx, retryDelay) {
 			if node := asked.Load(); node == 0 || node != e.c.Leader(r.Shard) {
 				return
 			}
 		}
 	})
-	for ; ctx.Err() == nil; pause(ctx, retryDelay) {
+	for ; ctx.Err() == nil; timing.Sleep(ctx, retryDelay) {
 		for _, node := range e.candidates(r.Shard) {
 			asked.Store(node)
 			if result, err := e.call(ctx, node, r); err == nil && len(result) == len(r.Prefixes) {
@@ -169,11 +171,4 @@ func (e *Enforcer) candidates(shard uint64) (nodes []uint64) {
 		}
 	}
 	return nodes
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -61,9 +63,7 @@ func (l *lag) check(shard uint64, s *shardLag) {
 			s.since = time.Time{}
 			l.mu.Unlock()
 		}
-		select {
-		case <-time.After(barrierInterval):
-		case <-l.ctx.Done():
+		if !timing.Sleep(l.ctx, barrierInterval) {
 			return
 		}
 	}

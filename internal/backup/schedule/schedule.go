@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup/store"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -88,7 +89,7 @@ func (s *Scheduler) run(ctx context.Context) {
 		}
 		wait, err := s.round(ctx)
 		if err != nil && ctx.Err() == nil {
-			wait, retry = min(retry, s.c.Interval), min(2*retry, lastRetry)
+			wait, retry = min(retry, s.c.Interval), timing.Backoff(retry, firstRetry, lastRetry)
 			s.failures.Add(1)
 			s.c.Log.Error("the scheduled backup failed; retrying", slog.Any("error", err))
 		} else {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -36,7 +38,7 @@ type retrying struct {
 
 // Accept waits for the next connection.
 func (l *retrying) Accept() (net.Conn, error) {
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+	for pause := firstPause; ; pause = timing.Backoff(pause, firstPause, maxPause) {
 		conn, err := l.Listener.Accept()
 		if !transient(err) {
 			return conn, err

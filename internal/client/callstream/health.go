@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // A stream is checked twice per heartbeat interval. It counts checks instead of time, so that a pause of this process
@@ -95,10 +97,7 @@ func (s *Stream) probe() {
 				return
 			}
 			// If the shard has only just recovered, the next heartbeat says so.
-			select {
-			case <-time.After(s.interval() * 3 / 2):
-			case <-s.ctx.Done():
-			}
+			timing.Sleep(s.ctx, s.interval()*3/2)
 			same := func(other []byte) bool { return bytes.Equal(key, other) }
 			if slices.ContainsFunc(s.heartbeat.Load().GetLagging(), same) && s.t.mayLeaveLag() {
 				s.shun()

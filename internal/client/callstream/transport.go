@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -126,7 +127,7 @@ func (t *Transport) retireLocked(s *Stream) {
 }
 
 func (t *Transport) backOffLocked() {
-	t.pause = min(max(2*t.pause, minPause), maxPause)
+	t.pause = timing.Backoff(t.pause, minPause, maxPause)
 	t.nextOpen = time.Now().Add(hedge.Jitter(t.pause))
 }
 

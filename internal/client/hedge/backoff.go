@@ -6,6 +6,8 @@ import (
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -26,7 +28,7 @@ func (b *Backoff) After(err error) time.Duration {
 		b.pause = 0
 		return Jitter(Delay)
 	}
-	b.pause = min(max(2*b.pause, firstBackoff), maxBackoff)
+	b.pause = timing.Backoff(b.pause, firstBackoff, maxBackoff)
 	least := max(b.pause, min(retryDelay(err), maxRetryDelay))
 	return least + rand.N(least/2)
 }

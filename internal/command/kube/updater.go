@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -39,10 +41,8 @@ func (u *Updater) Run(ctx context.Context) {
 			u.Log.LogAttrs(ctx, level, "update", slog.String("state", state))
 			logged = state
 		}
-		select {
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, pollInterval) {
 			return
-		case <-time.After(pollInterval):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
@@ -117,15 +118,12 @@ func (s *Search) Run(ctx context.Context) (admitted *datadir.Identity, err error
 }
 
 func (s *Search) repeat(ctx context.Context, p datadir.Member, attempts chan<- attempt) {
-	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
+	for pause := firstPause; ctx.Err() == nil; pause = timing.Backoff(pause, firstPause, longestPause) {
 		select {
 		case attempts <- s.try(ctx, p):
 		case <-ctx.Done():
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		timing.Sleep(ctx, pause)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
@@ -149,7 +150,7 @@ func (g *Guard) Check(ctx context.Context) error {
 	defer stop()
 	sometimes := rate.Sometimes{Interval: logInterval}
 	vetoLog := rate.Sometimes{Interval: logInterval}
-	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+	for pause := firstPause; ; pause = timing.Backoff(pause, firstPause, longestPause) {
 		verdicts := g.survey(ctx)
 		if ctx.Err() != nil {
 			return g.interrupted(context.Cause(ctx), verdicts)
@@ -174,10 +175,7 @@ func (g *Guard) Check(ctx context.Context) error {
 		} else if len(vetoes) == 0 && !anyOf(verdicts, undecided) && g.majorityAgrees(verdicts) {
 			return g.pass(verdicts)
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		timing.Sleep(ctx, pause)
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
@@ -94,9 +94,7 @@ func (g *Guard) survey(ctx context.Context) []verdict {
 // A silent peer makes a round long, and the other peers may start or stop meanwhile.
 func (g *Guard) refresh(ctx context.Context, v verdict) verdict {
 	for v.stance != admits && v.stance != objects {
-		select {
-		case <-time.After(longestPause):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, longestPause) {
 			return v
 		}
 		// A probe that the end of the round interrupts says nothing about the peer.

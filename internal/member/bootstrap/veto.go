@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
@@ -135,10 +136,7 @@ func (g *Guard) watchBackups(ctx context.Context) (stop func()) {
 			if g.noteBackups(found, err); found.Name != "" {
 				return
 			}
-			select {
-			case <-time.After(relistPause):
-			case <-ctx.Done():
-			}
+			timing.Sleep(ctx, relistPause)
 		}
 	})
 	return func() {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // Status is what a holder reports with every response, also with an error.
@@ -143,7 +145,7 @@ func (l *Locator) probeLocked() time.Duration {
 	if wait := l.gap - time.Since(l.probed); wait > 0 {
 		return wait
 	}
-	l.probed, l.gap = time.Now(), max(min(2*l.gap, l.c.Election/10), firstProbeGap)
+	l.probed, l.gap = time.Now(), timing.Backoff(l.gap, firstProbeGap, max(firstProbeGap, l.c.Election/10))
 	for _, node := range l.c.Nodes() {
 		if !l.probing[node] {
 			l.probing[node] = l.c.Go(func(ctx context.Context) { l.probe(ctx, node) }) == nil

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/relay"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -80,16 +81,7 @@ func (p *process) carry(ctx context.Context, c call, fn func(context.Context, *p
 }
 
 // pause waits and reports whether ctx lasted.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func pause(ctx context.Context, d time.Duration) bool { return timing.Sleep(ctx, d) }
 
 // mesh makes calls between nodes.
 type mesh struct{ p *process }
