@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/internal/backup/recovery"
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
@@ -85,7 +86,7 @@ func runRecover(ctx context.Context, paths []string, output string, options reco
 	if err := os.Rename(part, output); err != nil {
 		return err
 	}
-	return errors.Join(syncDir(filepath.Dir(output)), sayRecovered(s.Out, output, found))
+	return errors.Join(fsync.Dir(vfs.Default, filepath.Dir(output)), sayRecovered(s.Out, output, found))
 }
 
 // explainRecover replaces the advice in an error if that is meant for a running cluster or blames a directory wrongly.
@@ -133,15 +134,6 @@ func writeFile(path string, write func(io.Writer) error) error {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
-}
-
-// syncDir makes the names in a directory durable. Pebble's file system skips that on Windows, which denies it.
-func syncDir(path string) error {
-	d, err := vfs.Default.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // sayRecovered says what of each shard was taken, and what may be missing.

@@ -11,7 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	raftvfs "github.com/lni/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // logOwner is the file in which dragonboat says whose a log is.
@@ -63,7 +63,7 @@ func nameHost(fsys raftvfs.FS, dir, host string) error {
 	if err := fsys.Rename(fsys.PathJoin(dir, old), fsys.PathJoin(dir, host)); err != nil {
 		return fmt.Errorf("name log after host: %w", err)
 	}
-	if err := raftlog.SyncDir(fsys, dir); err != nil {
+	if err := fsync.Dir(fsys, dir); err != nil {
 		return fmt.Errorf("sync %s: %w", dir, err)
 	}
 	return nil
@@ -148,5 +148,5 @@ func replaceFile(fsys raftvfs.FS, dir, name string, content []byte) error {
 	if err := fsys.Rename(path+".new", path); err != nil {
 		return err
 	}
-	return raftlog.SyncDir(fsys, dir)
+	return fsync.Dir(fsys, dir)
 }

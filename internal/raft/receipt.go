@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
@@ -104,11 +105,7 @@ func (s staging) write(index uint64, n int, table []byte) error {
 
 // syncNames makes the names of the tables durable.
 func (s staging) syncNames() error {
-	dir, err := s.fs.OpenDir(s.dir) // Pebble's directory handle can be synced on every platform
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Dir(s.fs, s.dir)
 }
 
 // remove deletes the tables of one snapshot.

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // syncBytes bounds the unsynced data that an fsync of the Raft log on the same disk may wait for.
@@ -52,11 +53,7 @@ func (d *directory) Put(_ context.Context, name string, r io.Reader, _ int64) er
 	if err := errors.Join(d.fill(f, r), f.Close()); err != nil {
 		return err
 	}
-	dir, err := vfs.Default.OpenDir(d.path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Dir(vfs.Default, d.path)
 }
 
 func (d *directory) fill(f *os.File, r io.Reader) error {

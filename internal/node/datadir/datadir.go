@@ -25,6 +25,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // A directory has the lowest format that describes it, so that earlier releases open it if they can.
@@ -267,7 +269,7 @@ func makeDurably(fsys vfs.FS, path string) error {
 		return err
 	}
 	for _, dir := range parents {
-		if err := syncDir(fsys, dir); err != nil {
+		if err := fsync.Dir(fsys, dir); err != nil {
 			return err
 		}
 	}
@@ -441,7 +443,7 @@ func (d *Dir) begin(c Config) error {
 	}
 	// Before the identity says that they are there: a cut may leave either of two changes without
 	// the other.
-	if err := syncDir(d.fs, d.path); err != nil {
+	if err := fsync.Dir(d.fs, d.path); err != nil {
 		return fmt.Errorf("create subdirectories of %s: %w", d.path, err)
 	}
 	return nil
@@ -521,15 +523,7 @@ func (d *Dir) writeFile(dir, name string, content []byte) error {
 	if err := d.fs.Rename(path+newSuffix, path); err != nil {
 		return err
 	}
-	return syncDir(d.fs, dir)
-}
-
-func syncDir(fsys vfs.FS, path string) error {
-	f, err := fsys.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return fsync.Dir(d.fs, dir)
 }
 
 func (d *Dir) readFile(path string) ([]byte, error) {

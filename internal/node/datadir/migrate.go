@@ -3,6 +3,8 @@ package datadir
 import (
 	"errors"
 	"io/fs"
+
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // A directory of format 1 is migrated in three steps, and a crash may interrupt any of them:
@@ -36,7 +38,7 @@ func (d *Dir) migrate(convert Migration) error {
 	if err := d.fs.Rename(d.migratedLogs(), logs); err != nil {
 		return err
 	}
-	return syncDir(d.fs, d.path)
+	return fsync.Dir(d.fs, d.path)
 }
 
 // migrationPending reports whether a step of the migration remains.
@@ -63,7 +65,7 @@ func (d *Dir) convert(convert Migration) error {
 	if err := convert(&d.id, d.fs.PathJoin(d.path, raftDir), to); err != nil {
 		return errors.Join(err, d.fs.RemoveAll(to))
 	}
-	if err := errors.Join(syncTree(d.fs, to), syncDir(d.fs, d.path)); err != nil {
+	if err := errors.Join(syncTree(d.fs, to), fsync.Dir(d.fs, d.path)); err != nil {
 		return err
 	}
 	d.id.Migrated = true

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // predecessorFile is apart from node.json, in which earlier releases take an unknown field for damage.
@@ -28,7 +30,7 @@ func (d *Dir) SetPredecessor(p Predecessor) error {
 	}
 	b, err := json.Marshal(p)
 	if p == (Predecessor{}) {
-		err = errors.Join(d.fs.Remove(d.fs.PathJoin(d.path, predecessorFile)), syncDir(d.fs, d.path))
+		err = errors.Join(d.fs.Remove(d.fs.PathJoin(d.path, predecessorFile)), fsync.Dir(d.fs, d.path))
 	} else if err == nil {
 		err = d.writeFile(d.path, predecessorFile, b)
 	}

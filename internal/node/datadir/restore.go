@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 const (
@@ -104,7 +105,7 @@ func (d *Dir) makeBackup(save func(io.Writer) error) (sum []byte, err error) {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = syncDir(d.fs, dir)
+		err = fsync.Dir(d.fs, dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)

@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // syncInherited makes everything durable that an earlier process wrote. After a kill, its last
@@ -17,13 +19,13 @@ func (d *Dir) syncInherited() error {
 			return err
 		}
 	}
-	if err := syncDir(d.fs, d.path); err != nil || d.id.Whole {
+	if err := fsync.Dir(d.fs, d.path); err != nil || d.id.Whole {
 		return err
 	}
 	// The killed process may have created the ancestors too, unless they are inaccessible or read-only.
 	for dir := d.path; d.fs.PathDir(dir) != dir; {
 		dir = d.fs.PathDir(dir)
-		err := syncDir(d.fs, dir)
+		err := fsync.Dir(d.fs, dir)
 		if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL) {
 			return nil
 		}
@@ -54,7 +56,7 @@ func syncTree(fsys vfs.FS, path string) error {
 			return err
 		}
 	}
-	return syncDir(fsys, path)
+	return fsync.Dir(fsys, path)
 }
 
 // syncFile fsyncs an existing file. Windows requires a handle with write access for that.

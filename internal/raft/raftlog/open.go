@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/lni/vfs"
+
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // errReadOnly is returned for writes of a log that was opened to be read.
@@ -56,7 +58,7 @@ func Open(o Options) (*Log, error) {
 // copies that part.
 func (l *Log) resume(numbers []uint64) error {
 	// A killed process may have created the directory without syncing its parent.
-	if err := SyncDir(l.opts.FS, l.opts.FS.PathDir(l.opts.Dir)); err != nil {
+	if err := fsync.Dir(l.opts.FS, l.opts.FS.PathDir(l.opts.Dir)); err != nil {
 		return err
 	}
 	var now, later []uint64
@@ -93,7 +95,7 @@ func makeDir(fs vfs.FS, dir string) error {
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	return SyncDir(fs, above)
+	return fsync.Dir(fs, above)
 }
 
 // list returns the numbers of the files in a log's directory, the newest first.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // sparse is the part of a segment's length that its entries must have for it to stay: those of
@@ -120,7 +122,7 @@ func (l *Log) checkpoint(next *segment, kept []*segment, emptied map[*segment]bo
 		return err
 	}
 	next.end, next.synced = int64(len(b)), int64(len(b))
-	return SyncDir(l.opts.FS, l.opts.Dir)
+	return fsync.Dir(l.opts.FS, l.opts.Dir)
 }
 
 // copyEntries appends items with a replica's entries that the checkpoint must copy.

@@ -143,12 +143,3 @@ func closeAll(segments []*segment) (err error) {
 	}
 	return err
 }
-
-// SyncDir makes the names in a directory durable.
-func SyncDir(fs vfs.FS, dir string) error {
-	d, err := fs.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}

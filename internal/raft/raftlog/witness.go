@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"github.com/lni/vfs"
+
+	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
 // witnessName is the file that records how far the log has been fsynced. It holds one frame without a
@@ -50,7 +52,7 @@ func (w *witness) begin(o Options, s *segment) (err error) {
 		return err
 	}
 	if err = w.sync(); err == nil && first {
-		err = SyncDir(o.FS, o.Dir)
+		err = fsync.Dir(o.FS, o.Dir)
 	}
 	return err
 }
