@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"strings"
 	"syscall"
 
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
@@ -18,17 +17,26 @@ import (
 // errDiskAdvice is what an operator can do about a disk.
 const errDiskAdvice = "check the disk that holds the data directory and its free space, then start the node again"
 
+// diskError adds errDiskAdvice to an error.
+type diskError struct{ err error }
+
+// Error returns the failure and the advice.
+func (e *diskError) Error() string { return e.err.Error() + "; " + errDiskAdvice }
+
+// Unwrap returns the failure.
+func (e *diskError) Unwrap() error { return e.err }
+
 // diskFailed says what could not be written.
 func diskFailed(doing string, err error) error {
-	return fmt.Errorf("%s: %w; %s", doing, err, errDiskAdvice)
+	return fmt.Errorf("%s: %w", doing, &diskError{err})
 }
 
 // withDiskAdvice adds the advice to a system call's error that lacks it, as those of dragonboat's snapshot files do.
 func withDiskAdvice(err error) error {
-	if !errors.As(err, new(syscall.Errno)) || strings.Contains(err.Error(), errDiskAdvice) {
+	if !errors.As(err, new(syscall.Errno)) || errors.As(err, new(*diskError)) {
 		return err
 	}
-	return fmt.Errorf("%w; %s", err, errDiskAdvice)
+	return &diskError{err}
 }
 
 // endOnPanic is deferred around what writes. It tells fatal of an error that a storage
