@@ -45,6 +45,9 @@ func (e *exitError) Error() string {
 	return e.err.Error()
 }
 
+// Unwrap returns the failure, if there is one.
+func (e *exitError) Unwrap() error { return e.err }
+
 // newRoot returns the command tree.
 func newRoot(s Streams) *cobra.Command {
 	root := &cobra.Command{
@@ -101,7 +104,7 @@ func Run(ctx context.Context, args []string, s Streams) int {
 	}
 	if text := err.Error(); text != "" {
 		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(redact.URLs(text))) // there is nowhere else to report to
-		for _, line := range diagnose(cmd.Context(), text) {                               //nolint:contextcheck // derived from ctx
+		for _, line := range diagnose(cmd.Context(), err) {                                //nolint:contextcheck // derived from ctx
 			_, _ = fmt.Fprintf(s.Err, "  %s\n", escape(redact.URLs(line)))
 		}
 	}

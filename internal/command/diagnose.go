@@ -23,8 +23,8 @@ type connectionKey struct{}
 
 // diagnose returns a line on each endpoint if a command failed with errNoAnswer. It needs no login, so it
 // works without a quorum.
-func diagnose(ctx context.Context, failure string) []string {
-	if !strings.Contains(failure, errNoAnswer.Error()) {
+func diagnose(ctx context.Context, failure error) []string {
+	if !errors.Is(failure, errNoAnswer) {
 		return nil
 	}
 	c, ok := ctx.Value(connectionKey{}).(*connection)

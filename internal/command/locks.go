@@ -72,14 +72,6 @@ func (in *inspector) connected(s Streams, run func(context.Context, []string) er
 	}
 }
 
-// withoutCode strips the "rpc error" prefix from a gRPC error.
-func withoutCode(err error) error {
-	if s, ok := status.FromError(err); ok && err != nil {
-		return errors.New(s.Message())
-	}
-	return err
-}
-
 // anySize lifts gRPC's limit of 4 MiB per response, which a page of locks with metadata can exceed.
 var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
 

@@ -15,6 +15,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -152,16 +153,23 @@ func (m *memberAdmin) requestRemoval(ctx context.Context, id uint64) error {
 	ctx, cancel := m.bounded(ctx)
 	defer cancel()
 	_, err := m.cluster.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})
+	return decodeRemoval(err)
+}
+
+// decodeRemoval restores the sentinels of MemberRemove's errors, which differ only by their texts on the wire.
+func decodeRemoval(err error) error {
 	switch {
 	case err == nil, errors.Is(err, rpctypes.ErrGRPCMemberNotFound):
 		return nil
 	case rpctypes.ErrorDesc(err) == rpctypes.ErrUnhealthy.Error():
 		return errOthersUnhealthy
+	case strings.Contains(err.Error(), strings.TrimPrefix(system.ErrLeaving.Error(), "system: ")):
+		return &messageError{withoutCode(err).Error(), system.ErrLeaving}
 	}
 	return err
 }
 
 // mayPass reports whether a later request for a removal may succeed without an operator's help.
 func mayPass(err error) bool {
-	return hedge.Transient(err) || wrongNode(err) || errors.Is(err, errOthersUnhealthy) || strings.Contains(err.Error(), "a removal is unfinished")
+	return hedge.Transient(err) || wrongNode(err) || errors.Is(err, errOthersUnhealthy) || errors.Is(err, system.ErrLeaving)
 }

@@ -145,7 +145,7 @@ func explainShardError(err error) error {
 	case code == codes.AlreadyExists, code == codes.NotFound:
 		text += "; no shard was changed"
 	}
-	return errors.New(text)
+	return reword(err, text)
 }
 
 func (sh *sharder) list(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {

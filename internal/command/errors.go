@@ -1,0 +1,36 @@
+package command
+
+import (
+	"errors"
+
+	"google.golang.org/grpc/status"
+)
+
+// messageError is a message for the user that matches a sentinel without printing it.
+type messageError struct {
+	text     string
+	sentinel error
+}
+
+// Error returns the message.
+func (e *messageError) Error() string { return e.text }
+
+// Unwrap returns the sentinel.
+func (e *messageError) Unwrap() error { return e.sentinel }
+
+// reword replaces an error's text. It drops the gRPC status, so that the error is not explained twice, and keeps
+// only errNoAnswer, which diagnose needs.
+func reword(err error, text string) error {
+	if errors.Is(err, errNoAnswer) {
+		return &messageError{text, errNoAnswer}
+	}
+	return errors.New(text)
+}
+
+// withoutCode reduces a gRPC status to its message.
+func withoutCode(err error) error {
+	if s, ok := status.FromError(err); ok && err != nil {
+		return reword(err, s.Message())
+	}
+	return err
+}
