@@ -7,13 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
-	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -47,8 +45,7 @@ func (n *Node) discover(ctx context.Context, o *Options) error {
 	listed := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool { return m.Name == c.Name })
 	admitted, err := n.guard.Discover(ctx, listed, n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
 		a, err := ask.member(ctx, m.PeerURLs)
-		// The text is the same in every release.
-		if refused := new(*peer.RefusedError); errors.As(err, refused) && strings.HasSuffix((*refused).Text, system.ErrFirstMember.Error()) {
+		if errors.Is(err, system.ErrFirstMember) {
 			err = bootstrap.ErrInitial
 		}
 		return a.identity(c), err

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -135,8 +136,22 @@ func (j *joiner) member(ctx context.Context, urls []string) (a admission, err er
 	if err == nil {
 		err = json.Unmarshal(told, &a)
 	}
-	return a, err
+	return a, decodeRefusal(err)
 }
+
+// decodeRefusal restores system.ErrFirstMember, which crosses the wire only as text. The text is the same in every release.
+func decodeRefusal(err error) error {
+	if refused, ok := errors.AsType[*peer.RefusedError](err); ok && strings.HasSuffix(refused.Text, system.ErrFirstMember.Error()) {
+		return firstMemberError{err}
+	}
+	return err
+}
+
+// firstMemberError is a refusal that also matches system.ErrFirstMember.
+type firstMemberError struct{ error }
+
+// Unwrap returns the refusal and the sentinel.
+func (e firstMemberError) Unwrap() []error { return []error{e.error, system.ErrFirstMember} }
 
 func wrongSecret(err error) bool {
 	var refused *peer.RefusedError
