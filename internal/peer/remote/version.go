@@ -23,9 +23,10 @@ func Version(ctx context.Context, mesh Mesh, node uint64, announce uint32) (supp
 	return supported, hold, r.done()
 }
 
-// unsupported turns an earlier release's rejection of a method into errors.ErrUnsupported.
+// unsupported turns an earlier release's rejection of a method into errors.ErrUnsupported. The rejection has no
+// code of its own, and the first release puts a prefix before its text.
 func unsupported(err error, method byte) error {
-	if err != nil && strings.Contains(err.Error(), fmt.Sprintf("method %d", method)) {
+	if f, ok := errors.AsType[failure](err); ok && strings.HasSuffix(f.text, fmt.Sprintf("%v: method %d", errMalformed, method)) {
 		return errors.ErrUnsupported
 	}
 	return err
