@@ -168,7 +168,7 @@ func Start(h *raft.Host, c DataConfig) (*Data, error) {
 	d.sweeper.start()
 	_, err = h.Start(raft.ReplicaConfig{
 		ShardID: c.ShardID, ReplicaID: c.ReplicaID, Members: c.Members,
-		Machine: d, Leads: d.keeper, Oracle: c.Oracle, Bind: func(r *raft.Replica) { d.replica = r },
+		Machine: d, StartRun: d.startRun, Leads: d.keeper, Oracle: c.Oracle, Bind: func(r *raft.Replica) { d.replica = r },
 		Observe: d.observe, Resolved: d.Resolve, Numbered: d.numbered,
 	})
 	if err != nil {
@@ -422,7 +422,9 @@ func (d *Data) AwaitSwept(ctx context.Context, rev int64) error {
 }
 
 // Apply starts a run of commands.
-func (d *Data) Apply(b *pebble.Batch) raft.Run {
+func (d *Data) Apply(b *pebble.Batch) raft.Run { return d.startRun(b) }
+
+func (d *Data) startRun(b *pebble.Batch) raft.OverflowingRun {
 	r := &dataRun{d: d, batch: b, fence: d.Fence(), stage: d.Stage()}
 	r.w = d.store.NewWriter(b, runLeases{r})
 	r.w.LimitBatch(raft.MaxBatchBytes)

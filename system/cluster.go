@@ -93,7 +93,8 @@ func Start(c Config) (*Cluster, error) {
 	cluster.holding.Store(c.HoldVersion)
 	cluster.witnesses = newWitnesses(cluster, c.Witness)
 	_, err := c.Host.Start(raft.ReplicaConfig{
-		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Machine: c.Machine, Leads: cluster.counter,
+		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets,
+		Machine: c.Machine, StartRun: raft.WithoutOverflow(c.Machine), Leads: cluster.counter,
 		Bind: func(r *raft.Replica) { cluster.replica = r },
 	})
 	if err != nil {

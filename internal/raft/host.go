@@ -265,6 +265,8 @@ type ReplicaConfig struct {
 	Members map[uint64]string
 	// Machine applies the commands.
 	Machine Machine
+	// StartRun is called in place of Machine.Apply. If it is nil, Machine.Apply is adapted.
+	StartRun StartRun
 	// Leads is told of the terms served; may be nil.
 	Leads Leadership
 	// Oracle numbers the commands that need it; may be nil where none does.
@@ -293,6 +295,7 @@ func (h *Host) newReplica(c ReplicaConfig) *Replica {
 		nh:        h.nh,
 		session:   h.nh.GetNoOPSession(c.ShardID),
 		machine:   c.Machine,
+		startRun:  c.startRun(),
 		leads:     c.Leads,
 		oracle:    c.Oracle,
 		syncer:    h.cfg.Syncer,

@@ -172,9 +172,9 @@ func (o *Offline) read(index uint64) ([]raftpb.Entry, error) {
 	return entries, err
 }
 
-// Replay applies to the state, whose machine is m, all entries of the log that it lacks.
-func (o *Offline) Replay(m Machine) error {
-	o.replica.machine = m
+// Replay applies to the state all entries of the log that it lacks.
+func (o *Offline) Replay(startRun StartRun) error {
+	o.replica.startRun = startRun
 	if _, err := o.state.Open(nil); err != nil {
 		return err
 	}

@@ -23,10 +23,25 @@ const overflowTableBytes = 64 << 20
 
 // OverflowingRun is a Run whose changes may exceed the size of a Pebble batch.
 type OverflowingRun interface {
+	Run
+
 	// Overflow is called after Finish. It returns the records that are to be set in addition to the batch,
 	// in key order, or nil if there are none. None of their keys is in the batch.
 	Overflow() iter.Seq2[[]byte, []byte]
 }
+
+// StartRun starts a run of commands whose changes go into b and into the run's overflow.
+type StartRun func(b *pebble.Batch) OverflowingRun
+
+// WithoutOverflow returns the StartRun of a machine that puts all its changes into the batch.
+func WithoutOverflow(m Machine) StartRun {
+	return func(b *pebble.Batch) OverflowingRun { return batchRun{m.Apply(b)} }
+}
+
+type batchRun struct{ Run }
+
+// Overflow returns no records.
+func (batchRun) Overflow() iter.Seq2[[]byte, []byte] { return nil }
 
 // ingest commits a batch and its overflow atomically, as tables. The state stays a prefix of the log: every
 // batch of the replica has the progress key, so Pebble flushes the earlier ones before it adds the tables.

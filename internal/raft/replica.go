@@ -24,6 +24,7 @@ type Replica struct {
 	nh        *dragonboat.NodeHost
 	session   *client.Session
 	machine   Machine
+	startRun  StartRun
 	leads     Leadership
 	oracle    Oracle
 	syncer    *Syncer

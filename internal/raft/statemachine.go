@@ -61,7 +61,7 @@ func (s *stateMachine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	b := s.db.NewBatch()
 	// Closed, its memory serves the next one. Only a batch that was not committed tells an error.
 	defer func() { _ = b.Close() }()
-	run := s.r.machine.Apply(b)
+	run := s.r.startRun(b)
 	p := s.progress
 	var done []settlement
 	for i := range entries {
@@ -92,12 +92,10 @@ func (s *stateMachine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	return entries, nil
 }
 
-func (s *stateMachine) commit(b *pebble.Batch, run Run) error {
+func (s *stateMachine) commit(b *pebble.Batch, run OverflowingRun) error {
 	defer endOnPanic(s.r.fatal, "write state")
-	if run, ok := run.(OverflowingRun); ok {
-		if overflow := run.Overflow(); overflow != nil {
-			return s.ingest(b, overflow)
-		}
+	if overflow := run.Overflow(); overflow != nil {
+		return s.ingest(b, overflow)
 	}
 	return b.Commit(pebble.NoSync)
 }
