@@ -295,12 +295,11 @@ func endOf(ctx context.Context) error {
 
 // lockStreamStatus returns the status that ends a lock stream.
 func lockStreamStatus(err error) error {
-	text := func() string { return strings.Replace(err.Error(), "callmux:", "latchkey:", 1) }
 	switch {
 	case errors.Is(err, callmux.ErrMalformed):
-		return invalid(text())
+		return invalid("latchkey: " + err.Error())
 	case errors.Is(err, callmux.ErrLimit):
-		return status.Error(codes.ResourceExhausted, text())
+		return status.Error(codes.ResourceExhausted, "latchkey: "+err.Error())
 	}
 	return toStatus(err)
 }

@@ -23,8 +23,8 @@ const (
 
 // Errors that end a stream.
 var (
-	ErrMalformed = errors.New("callmux: malformed lock stream")
-	ErrLimit     = errors.New("callmux: the lock stream exceeds a limit")
+	ErrMalformed = errors.New("malformed lock stream")
+	ErrLimit     = errors.New("the lock stream exceeds a limit")
 )
 
 // Peer is the connection of one stream, and the handler of its calls.

@@ -244,6 +244,8 @@ func statusErrors(s *source) []string {
 // forOperators lists, by package, the exported errors that end a node, keep it from
 // starting or tell of a backup: the operator reads them as they are.
 var forOperators = map[string]string{
+	"internal/api/callmux": "ErrMalformed ErrLimit", // read by the client of a lock stream
+
 	"internal/placement/driver":  "ErrCancelled",
 	"internal/placement/planner": "ErrUnsafe",
 	"internal/member/bootstrap":  "ErrRefused",
