@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -20,11 +21,17 @@ type messageStream interface {
 	RecvCompress() string
 }
 
+// uncompressedStream returns the transport stream of a call, if its messages can be read directly.
+func uncompressedStream(ctx context.Context) (messageStream, bool) {
+	s, ok := grpc.ServerTransportStreamFromContext(ctx).(messageStream)
+	return s, ok && s.RecvCompress() == ""
+}
+
 // receive reads the request of a unary call once there is memory for it. Until then flow control keeps all but
 // 64 KiB of it at the client.
 func (c *budgetedCall) receive(into any, decode func(any) error) error {
-	s, ok := grpc.ServerTransportStreamFromContext(c).(messageStream)
-	if !ok || s.RecvCompress() != "" {
+	s, ok := uncompressedStream(c)
+	if !ok {
 		if err := decode(into); err != nil {
 			return err
 		}

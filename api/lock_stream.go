@@ -10,7 +10,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
@@ -61,8 +60,8 @@ type streamPeer struct {
 
 // Receive reads a batch. It refuses an oversized one unread, unless that is compressed.
 func (p *streamPeer) Receive() (*latchkeyv1.CallBatch, error) {
-	s, ok := grpc.ServerTransportStreamFromContext(p.stream.Context()).(messageStream)
-	if !ok || s.RecvCompress() != "" {
+	s, ok := uncompressedStream(p.stream.Context())
+	if !ok {
 		batch, err := p.stream.Recv()
 		return batch, cmp.Or(err, checkBatchSize(int64(proto.Size(batch))))
 	}
