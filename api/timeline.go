@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -44,20 +45,12 @@ type revisionSample struct {
 // follow samples the revision until ctx ends. A node that was down, paused or without a leader sees old
 // revisions for the first time, so it first asks the cluster where those end.
 func (l *timeline) follow(ctx context.Context, source contract.Revisions, hasLeader func() bool) {
-	sleep := func(d time.Duration) bool {
-		select {
-		case <-time.After(d):
-			return true
-		case <-ctx.Done():
-			return false
-		}
-	}
-	for more := true; more; more = sleep(timelineRetryPause) {
+	for more := true; more; more = timing.Sleep(ctx, timelineRetryPause) {
 		rev, err := source.ClusterRevision(ctx)
 		for err == nil {
 			now := time.Now()
 			l.record(rev, now)
-			if !sleep(timelineInterval) {
+			if !timing.Sleep(ctx, timelineInterval) {
 				return
 			}
 			rev = source.PeekRevision()

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock/queue"
@@ -216,12 +217,8 @@ func (tr *tracker) track(ctx context.Context) error {
 	defer w.Close()
 	for {
 		err := tr.trackFrom(ctx, w)
-		if tr.outlasts(err) {
-			select {
-			case <-time.After(refusedPause):
-				continue
-			case <-ctx.Done():
-			}
+		if tr.outlasts(err) && timing.Sleep(ctx, refusedPause) {
+			continue
 		}
 		// A read that timed out, as during a slow reshard, must not cost the waiters their positions.
 		if !errors.Is(err, errReadAgain) && (!errors.Is(err, raft.ErrTimeout) || ctx.Err() != nil) {
