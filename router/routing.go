@@ -6,28 +6,28 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
-	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
 // Replicas provides a node's current layout. The set of package internal/replicas implements it.
 type Replicas interface {
-	Layout() *replicas.Layout
+	Layout() *layout.Layout
 }
 
 // fixedShards is the Replicas of a router that was configured with a map of shards.
 type fixedShards struct {
 	system System
 	shards map[uint64]*shard.Data
-	layout atomic.Pointer[replicas.Layout]
+	layout atomic.Pointer[layout.Layout]
 }
 
 // Layout returns the shards under the system shard's present map.
-func (f *fixedShards) Layout() *replicas.Layout {
+func (f *fixedShards) Layout() *layout.Layout {
 	l, state := f.layout.Load(), f.system.State()
 	if l == nil || l.State.Cluster.Epoch != state.Cluster.Epoch {
-		l = replicas.NewLayout(state, f.shards)
+		l = layout.New(state, f.shards)
 		f.layout.Store(l)
 	}
 	return l
@@ -37,7 +37,7 @@ func (f *fixedShards) Layout() *replicas.Layout {
 // throughout. It is immutable.
 type routing struct {
 	*Router
-	layout *replicas.Layout
+	layout *layout.Layout
 	pieces shardmap.Map
 	// shards are all shards of the map, by ID. Whatever must cover the keyspace uses these.
 	shards map[uint64]dataShard

@@ -1,46 +1,19 @@
 package replicas
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Layout is one version of the shard map together with the local replicas of its shards. It is
-// immutable.
-type Layout struct {
-	// State is a system state of the layout's epoch. Only its map and shard records belong to the layout.
-	State *system.State
-	// Shards are the local replicas that the node serves from, by ID. With partial replication, the other
-	// shards of the map are served by other nodes.
-	Shards map[uint64]*shard.Data
-	// Bypassed are the shards whose local replicas this node's own clients should not wait for.
-	Bypassed map[uint64]bool
-	// Current ends when the node has a newer layout.
-	Current context.Context //nolint:containedctx // its lifetime is the layout's
-	replace context.CancelFunc
-}
-
-// NewLayout returns the layout of a state, with those of the replicas that are in its map.
-func NewLayout(state *system.State, replicas map[uint64]*shard.Data) *Layout {
-	l := &Layout{State: state, Shards: make(map[uint64]*shard.Data)}
-	l.Current, l.replace = context.WithCancel(context.Background())
-	for _, p := range state.Map {
-		if d := replicas[p.Shard]; d != nil {
-			l.Shards[p.Shard] = d
-		}
-	}
-	return l
-}
-
 // Layout returns the layout by which the node routes requests, or nil before Start.
-func (s *Set) Layout() *Layout { return s.layout.Load() }
+func (s *Set) Layout() *layout.Layout { return s.layout.Load() }
 
 // Serving returns the replicas of the current layout by shard ID. The map must not be changed.
 func (s *Set) Serving() map[uint64]*shard.Data {
@@ -62,9 +35,9 @@ func (s *Set) publishLocked(state *system.State) {
 	if old != nil && old.State.Cluster.Epoch == state.Cluster.Epoch {
 		return
 	}
-	next := NewLayout(state, s.Running())
-	if old != nil && len(old.lacking()) == 0 && len(next.lacking()) > 0 {
-		next.replace()
+	next := layout.New(state, s.Running())
+	if old != nil && len(old.Lacking()) == 0 && len(next.Lacking()) > 0 {
+		next.Retire()
 		return
 	}
 	s.switchLocked(next)
@@ -82,9 +55,9 @@ func (s *Set) publishPartialLocked(state *system.State) {
 	if old != nil && s.awaitsTargetsLocked(old.State, state) {
 		state = old.State
 	}
-	next := NewLayout(state, usable)
+	next := layout.New(state, usable)
 	if old != nil && old.State.Cluster.Epoch == state.Cluster.Epoch && maps.Equal(old.Shards, next.Shards) {
-		next.replace()
+		next.Retire()
 		return
 	}
 	s.switchLocked(next)
@@ -119,18 +92,18 @@ func (s *Set) Bypass(shardIDs []uint64) {
 	}
 	s.mu.lock()
 	defer s.mu.unlock()
-	next := NewLayout(s.Layout().State, s.Layout().Shards)
+	next := layout.New(s.Layout().State, s.Layout().Shards)
 	next.Bypassed = bypassed
 	s.switchLocked(next)
 }
 
 // switchLocked makes a layout the current one. If its Bypassed is nil, it inherits that. s.mu must be held.
-func (s *Set) switchLocked(next *Layout) {
+func (s *Set) switchLocked(next *layout.Layout) {
 	if old := s.Layout(); old != nil && next.Bypassed == nil {
 		next.Bypassed = old.Bypassed
 	}
 	if old := s.layout.Swap(next); old != nil {
-		old.replace()
+		old.Retire()
 	}
 	s.notify()
 }

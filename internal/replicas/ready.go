@@ -129,17 +129,7 @@ func (s *Set) shapeLoop(ctx context.Context) {
 
 // Lacking returns the shards of which this node holds no state yet. It must serve no client meanwhile.
 // With partial replication there are none, because other nodes serve them.
-func (s *Set) Lacking() []uint64 { return s.Layout().lacking() }
-
-func (l *Layout) lacking() (shards []uint64) {
-	for id, d := range l.Shards {
-		if !d.Shape().HasShape() {
-			shards = append(shards, id)
-		}
-	}
-	slices.Sort(shards)
-	return shards
-}
+func (s *Set) Lacking() []uint64 { return s.Layout().Lacking() }
 
 // AwaitState waits until no shard is lacking. A node that is being removed may wait until it stops.
 func (s *Set) AwaitState(ctx context.Context) error {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -48,7 +49,7 @@ type Set struct {
 	// running holds an immutable map of the started replicas by shard ID.
 	running atomic.Pointer[map[uint64]*shard.Data]
 	// layout is nil until Start.
-	layout atomic.Pointer[Layout]
+	layout atomic.Pointer[layout.Layout]
 	// servedAll says that AwaitServing has found all of the node's shards in the layout.
 	servedAll atomic.Bool
 

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -16,10 +16,10 @@ type hiding struct {
 	hides func(shardID uint64) bool
 
 	mu          sync.Mutex
-	real, shown *replicas.Layout
+	real, shown *layout.Layout
 }
 
-func (h *hiding) Layout() *replicas.Layout {
+func (h *hiding) Layout() *layout.Layout {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if layout := h.set.Layout(); layout != h.real {
