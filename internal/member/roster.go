@@ -13,7 +13,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/leadership"
-	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -226,11 +225,11 @@ func (r *Roster) Says(other uint64) peer.Membership {
 // Admit judges another node. A node that was announced with another data directory is
 // turned away for good: it may have voted, and does not know it any more. So is one that was removed.
 func (r *Roster) Admit(h peer.Hello) error {
-	self := replicas.Node{ID: r.self, Instance: r.instance, Joined: r.joined}
+	self := localNode{ID: r.self, Instance: r.instance, Joined: r.joined}
 	for _, m := range r.first {
 		self.First = append(self.First, m.ID)
 	}
-	newer, err := self.Admit(r.system.State(), replicas.Peer{ID: h.Node, Instance: h.Instance, Members: h.Version, Other: h.Other})
+	newer, err := self.admit(r.system.State(), peerClaim{ID: h.Node, Instance: h.Instance, Members: h.Version, Other: h.Other})
 	switch {
 	case errors.Is(err, system.ErrRemoved):
 		return peer.ErrRemoved

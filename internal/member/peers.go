@@ -1,4 +1,4 @@
-package replicas
+package member
 
 import (
 	"errors"
@@ -7,8 +7,8 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Node is what a node knows about itself from its data directory.
-type Node struct {
+// localNode is what a node knows about itself from its data directory.
+type localNode struct {
 	ID       uint64
 	Instance string
 	// First are the cluster's first nodes, or if Joined the members when this node joined.
@@ -16,8 +16,8 @@ type Node struct {
 	Joined bool
 }
 
-// Peer is what another node says when it connects.
-type Peer struct {
+// peerClaim is what another node says when it connects.
+type peerClaim struct {
 	ID       uint64
 	Instance string
 	// Members counts the membership changes that it knows.
@@ -26,12 +26,12 @@ type Peer struct {
 	Other string
 }
 
-// Admit decides whether a peer may talk to the node's replicas. Its errors are those of system.State.Admits.
+// admit decides whether a peer may talk to the node's replicas. Its errors are those of system.State.Admits.
 //
 // All other members may have been replaced while the node was down. An unknown peer is therefore admitted,
 // with newer set, if it knows more membership changes and the node's directory ID, which only members know.
 // It may have been removed since; Raft's terms and logs judge what it says.
-func (n *Node) Admit(state *system.State, p Peer) (newer bool, err error) {
+func (n *localNode) admit(state *system.State, p peerClaim) (newer bool, err error) {
 	err = state.Admits(p.ID, p.Instance)
 	if !errors.Is(err, system.ErrNotMember) {
 		return false, err
