@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -83,6 +84,32 @@ func Open(db *pebble.DB, prefix []byte) (*Machine, error) { return system.Open(d
 //
 // Deprecated: Use system.Start.
 func Start(c Config) (*Cluster, error) { return system.Start(c) }
+
+// SystemShard is the ID of the system shard, and FirstDataShard that of the first data shard.
+const (
+	SystemShard    = shardmap.SystemShard
+	FirstDataShard = shardmap.FirstDataShard
+)
+
+// Piece assigns the positions from its Start up to the next piece's to its Shard.
+type Piece = shardmap.Piece
+
+// Map is the sorted list of pieces. Locate returns those that a range touches, and Owned the
+// positions of one shard.
+type Map = shardmap.Map
+
+// FirstMap divides the users' keys at the splits and the leases into equal parts.
+func FirstMap(splits [][]byte) Map { return shardmap.FirstMap(splits) }
+
+// Lead says which node leads a shard.
+type Lead struct {
+	Shard, Node uint64
+}
+
+// Handover is a leadership that a node should give to another.
+type Handover struct {
+	Shard, To uint64
+}
 
 // NextHandover returns the leadership that node self should hand over so that the
 // leaders of shards are spread evenly over nodes, those fit to lead, self among

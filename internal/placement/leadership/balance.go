@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-
-	"github.com/latchkey-db/latchkey/placement"
 )
+
+// shardLeader names the node that leads a shard.
+type shardLeader struct{ Shard, Node uint64 }
+
+// handover is a leadership that this node should transfer to another.
+type handover struct{ Shard, To uint64 }
 
 // balance is what a node knows when it decides whether it leads too many shards.
 type balance struct {
@@ -20,7 +24,7 @@ type balance struct {
 }
 
 // countLeads returns how many of some shards each node leads.
-func countLeads(leads []placement.Lead) map[uint64]int {
+func countLeads(leads []shardLeader) map[uint64]int {
 	count := make(map[uint64]int)
 	for _, lead := range leads {
 		count[lead.Node]++
@@ -33,7 +37,7 @@ func (b balance) load(node uint64) int { return 2*b.count[node] + rank(node == b
 
 // next returns the leadership that self should transfer. The target must end up with less load than self
 // has now, so that no leadership passes back and forth.
-func (b balance) next() (h placement.Handover, ok bool) {
+func (b balance) next() (h handover, ok bool) {
 	nodes := slices.Concat(slices.Collect(maps.Values(b.targets))...)
 	if len(nodes) == 0 {
 		return h, false
@@ -44,7 +48,7 @@ func (b balance) next() (h placement.Handover, ok bool) {
 	}
 	shards := slices.DeleteFunc(slices.Sorted(maps.Keys(b.targets)), func(id uint64) bool { return !slices.Contains(b.targets[id], to) })
 	// Nodes that start together pick different shards for the same target.
-	return placement.Handover{Shard: shards[to%uint64(len(shards))], To: to}, true
+	return handover{Shard: shards[to%uint64(len(shards))], To: to}, true
 }
 
 // exclude rules a node out as a target.

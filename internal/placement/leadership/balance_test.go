@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/latchkey-db/latchkey/placement"
 )
 
 func TestBalance(t *testing.T) {
@@ -17,17 +15,17 @@ func TestBalance(t *testing.T) {
 		oracle  uint64
 		count   map[uint64]int
 		targets targets
-		want    placement.Handover
+		want    handover
 	}{
-		{"even", 0, map[uint64]int{1: 1, 2: 1}, targets{7: {1, 2}}, placement.Handover{}},
-		{"one more", 0, map[uint64]int{1: 1}, targets{7: {1, 2}}, placement.Handover{}},
-		{"two more", 0, map[uint64]int{1: 2, 2: 1}, targets{7: {1, 2}, 8: {1, 3}}, placement.Handover{Shard: 8, To: 3}},
-		{"the idle node holds neither shard", 0, map[uint64]int{1: 2, 2: 1, 3: 0}, targets{7: {1, 2}, 8: {1, 2}}, placement.Handover{}},
-		{"the oracle gives way", 1, map[uint64]int{1: 1}, targets{7: {1, 2}}, placement.Handover{Shard: 7, To: 2}},
-		{"but not to a busier node", 1, map[uint64]int{1: 1, 2: 1}, targets{7: {1, 2}}, placement.Handover{}},
-		{"and gets nothing back", 2, map[uint64]int{1: 1}, targets{7: {1, 2}}, placement.Handover{}},
-		{"it loses a tie", 2, map[uint64]int{1: 2}, targets{7: {1, 2, 3}}, placement.Handover{Shard: 7, To: 3}},
-		{"and takes its share", 2, map[uint64]int{1: 2}, targets{7: {1, 2}}, placement.Handover{Shard: 7, To: 2}},
+		{"even", 0, map[uint64]int{1: 1, 2: 1}, targets{7: {1, 2}}, handover{}},
+		{"one more", 0, map[uint64]int{1: 1}, targets{7: {1, 2}}, handover{}},
+		{"two more", 0, map[uint64]int{1: 2, 2: 1}, targets{7: {1, 2}, 8: {1, 3}}, handover{Shard: 8, To: 3}},
+		{"the idle node holds neither shard", 0, map[uint64]int{1: 2, 2: 1, 3: 0}, targets{7: {1, 2}, 8: {1, 2}}, handover{}},
+		{"the oracle gives way", 1, map[uint64]int{1: 1}, targets{7: {1, 2}}, handover{Shard: 7, To: 2}},
+		{"but not to a busier node", 1, map[uint64]int{1: 1, 2: 1}, targets{7: {1, 2}}, handover{}},
+		{"and gets nothing back", 2, map[uint64]int{1: 1}, targets{7: {1, 2}}, handover{}},
+		{"it loses a tie", 2, map[uint64]int{1: 2}, targets{7: {1, 2, 3}}, handover{Shard: 7, To: 3}},
+		{"and takes its share", 2, map[uint64]int{1: 2}, targets{7: {1, 2}}, handover{Shard: 7, To: 2}},
 	} {
 		if got, _ := (balance{self: 1, oracle: tc.oracle, count: tc.count, targets: tc.targets}).next(); got != tc.want {
 			t.Errorf("%s: %+v, want %+v", tc.name, got, tc.want)

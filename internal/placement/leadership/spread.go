@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -118,14 +117,14 @@ func (s *Spreader) Close() {
 }
 
 // leads returns who leads the data shards, as this node knows it.
-func (s *Spreader) leads(data map[uint64]*raft.Replica) []placement.Lead {
-	leads := make([]placement.Lead, 0, len(data))
+func (s *Spreader) leads(data map[uint64]*raft.Replica) []shardLeader {
+	leads := make([]shardLeader, 0, len(data))
 	for id, r := range data {
 		if node := s.leader(r); node != 0 {
-			leads = append(leads, placement.Lead{Shard: id, Node: node})
+			leads = append(leads, shardLeader{Shard: id, Node: node})
 		}
 	}
-	slices.SortFunc(leads, func(a, b placement.Lead) int { return int(a.Shard) - int(b.Shard) })
+	slices.SortFunc(leads, func(a, b shardLeader) int { return int(a.Shard) - int(b.Shard) })
 	return leads
 }
 
