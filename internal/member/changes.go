@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -182,7 +183,7 @@ func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 		},
 		caughtUp: func(id uint64) bool {
 			if state.Placement.Factor != 0 {
-				return s.caughtUp(ctx, id, []members.Group{s.Replica()}) // the data shards have their own majorities
+				return s.caughtUp(ctx, id, []control.Group{s.Replica()}) // the data shards have their own majorities
 			}
 			return s.caughtUp(ctx, id, s.shared(id))
 		},
@@ -190,16 +191,16 @@ func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 }
 
 // shared returns this node's replicas of the shards that another node is to have, too.
-func (s Service) shared(id uint64) []members.Group {
+func (s Service) shared(id uint64) []control.Group {
 	state := s.State()
-	return slices.DeleteFunc(s.member.groups(), func(g members.Group) bool {
+	return slices.DeleteFunc(s.member.groups(), func(g control.Group) bool {
 		replica := state.ReplicaOf(g.ShardID(), id)
 		return state.Partial() && g.ShardID() != shardmap.SystemShard && (replica == 0 || state.Leaves(g.ShardID(), replica))
 	})
 }
 
 // caughtUp reports whether a node has applied about as much as some replicas of this one.
-func (s Service) caughtUp(ctx context.Context, id uint64, groups []members.Group) bool {
+func (s Service) caughtUp(ctx context.Context, id uint64, groups []control.Group) bool {
 	if id == s.MemberID() {
 		return true
 	}
@@ -227,10 +228,10 @@ func (s Service) Votes(ctx context.Context, id uint64) bool {
 }
 
 // groups returns this node's replicas.
-func (m *Member) groups() []members.Group {
-	all := []members.Group{hooked[members.Group](m.c.Hooks.Group, m.Cluster.Replica())}
+func (m *Member) groups() []control.Group {
+	all := []control.Group{hooked[control.Group](m.c.Hooks.Group, m.Cluster.Replica())}
 	for _, r := range m.Replicas.Groups() {
-		all = append(all, hooked[members.Group](m.c.Hooks.Group, r))
+		all = append(all, hooked[control.Group](m.c.Hooks.Group, r))
 	}
 	return all
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
@@ -80,7 +80,7 @@ type Hooks struct {
 	// changed, and the adoption of a compaction.
 	Oracle   func(Oracle) Oracle
 	Replicas func(router.Replicas) router.Replicas
-	Group    func(members.Group) members.Group
+	Group    func(control.Group) control.Group
 	Sweep    func(Sweep) Sweep
 	// Frame sees each frame of Raft messages before it takes a route, and returns the frame to send.
 	Frame func(frame []byte) []byte

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -48,7 +48,7 @@ type Roster struct {
 	zones map[uint64]string
 }
 
-var _ leadership.Members = (*Roster)(nil)
+var _ control.Members = (*Roster)(nil)
 
 // newRoster returns what a node's directory says. alone is the node as its flags have it, for one whose directory
 // names no others.

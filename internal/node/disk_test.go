@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 )
 
 func TestNearlyFullDiskStopsWrites(t *testing.T) {
@@ -95,7 +95,7 @@ func TestWorkThatDoesNotFitIsRefused(t *testing.T) {
 		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte{'a' + byte(i)}, Value: value})
 		check(t, err)
 	}
-	if err := n.member.Resharding.Split(t.Context(), [][]byte{[]byte("d")}, nil); !errors.Is(err, reshard.ErrNoRoom) || !strings.Contains(err.Error(), "needs 73 MiB") {
+	if err := n.member.Resharding.Split(t.Context(), [][]byte{[]byte("d")}, nil); !errors.Is(err, control.ErrNoRoom) || !strings.Contains(err.Error(), "needs 73 MiB") {
 		t.Errorf("split: %v", err)
 	}
 	other := n.space.Claim(1 << 30)

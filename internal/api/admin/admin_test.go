@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -26,7 +26,7 @@ func TestOutcomes(t *testing.T) {
 // These errors are hard to provoke in a real process, and clients rely on them to mean that nothing changed.
 func TestRefusalsKeepTheirDetails(t *testing.T) {
 	for is, code := range map[error]codes.Code{
-		reshard.ErrNoRoom: codes.ResourceExhausted, reshard.ErrAborted: codes.Aborted, reshard.ErrMembers: codes.FailedPrecondition,
+		control.ErrNoRoom: codes.ResourceExhausted, control.ErrAborted: codes.Aborted, control.ErrMembers: codes.FailedPrecondition,
 	} {
 		err := fmt.Errorf("%w: details", is)
 		if got := status.Convert(new(placement).status(err)); got.Code() != code || got.Message() != "latchkey: "+err.Error() {

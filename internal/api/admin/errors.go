@@ -9,9 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/internal/format/quota"
-	"github.com/latchkey-db/latchkey/internal/placement/driver"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -26,15 +25,15 @@ var refusals = []struct {
 	{shardmap.ErrNoSplit, codes.NotFound},
 	{shardmap.ErrTooMany, codes.FailedPrecondition},
 	{system.ErrVersionForReshard, codes.FailedPrecondition},
-	{reshard.ErrBusy, codes.FailedPrecondition},
-	{reshard.ErrMembers, codes.FailedPrecondition},
-	{reshard.ErrLearner, codes.FailedPrecondition},
-	{reshard.ErrAlarm, codes.FailedPrecondition},
-	{reshard.ErrNoRoom, codes.ResourceExhausted},
-	{reshard.ErrAborted, codes.Aborted},
-	{reshard.ErrApart, codes.FailedPrecondition},
+	{control.ErrBusy, codes.FailedPrecondition},
+	{control.ErrMembers, codes.FailedPrecondition},
+	{control.ErrLearner, codes.FailedPrecondition},
+	{control.ErrAlarm, codes.FailedPrecondition},
+	{control.ErrNoRoom, codes.ResourceExhausted},
+	{control.ErrAborted, codes.Aborted},
+	{control.ErrApart, codes.FailedPrecondition},
 	{planner.ErrUnsafe, codes.FailedPrecondition},
-	{driver.ErrCancelled, codes.Aborted},
+	{control.ErrCancelled, codes.Aborted},
 	{system.ErrVersionForPlacement, codes.FailedPrecondition},
 	{system.ErrStale, codes.Aborted},
 	{system.ErrBadFactor, codes.FailedPrecondition},

@@ -8,8 +8,8 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -89,7 +89,7 @@ func (s *Service) list() *latchkeyv1.ListShardsResponse {
 		list.Shards = append(list.Shards, shard)
 	}
 	if rec := state.Reshard; rec.Running {
-		list.Reshard = reshardOf(reshard.Progress{
+		list.Reshard = reshardOf(control.Progress{
 			Sources: rec.Sources, Targets: rec.Targets, CopiedBytes: rec.CopiedBytes, TotalBytes: rec.TotalBytes, Throttled: rec.Throttle != 0,
 		})
 	}
@@ -100,6 +100,6 @@ func replicaOf(state *system.State, node uint64) *latchkeyv1.Replica {
 	return &latchkeyv1.Replica{MemberId: node, Name: state.Nodes[node].Name, Learner: state.Nodes[node].Learner}
 }
 
-func reshardOf(p reshard.Progress) *latchkeyv1.Reshard {
+func reshardOf(p control.Progress) *latchkeyv1.Reshard {
 	return &latchkeyv1.Reshard{Sources: p.Sources, Targets: p.Targets, CopiedBytes: p.CopiedBytes, TotalBytes: p.TotalBytes, Throttled: p.Throttled}
 }

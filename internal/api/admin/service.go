@@ -15,9 +15,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
 	"github.com/latchkey-db/latchkey/internal/health"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/system"
@@ -106,14 +106,14 @@ func (p *placement) ListShards(ctx context.Context, _ *latchkeyv1.ListShardsRequ
 
 // Split adds split points.
 func (p *placement) Split(r *latchkeyv1.SplitRequest, stream progressStream) error {
-	return p.reshard(stream, "Split", r.GetKeys(), func(ctx context.Context, progress func(reshard.Progress)) error {
+	return p.reshard(stream, "Split", r.GetKeys(), func(ctx context.Context, progress func(control.Progress)) error {
 		return p.s.c.Driver.Split(ctx, r.GetKeys(), progress)
 	})
 }
 
 // Merge removes a split point.
 func (p *placement) Merge(r *latchkeyv1.MergeRequest, stream progressStream) error {
-	return p.reshard(stream, "Merge", [][]byte{r.GetKey()}, func(ctx context.Context, progress func(reshard.Progress)) error {
+	return p.reshard(stream, "Merge", [][]byte{r.GetKey()}, func(ctx context.Context, progress func(control.Progress)) error {
 		if len(r.GetKey()) == 0 {
 			return fmt.Errorf("%w: it is empty", shardmap.ErrBadKey)
 		}
@@ -121,11 +121,11 @@ func (p *placement) Merge(r *latchkeyv1.MergeRequest, stream progressStream) err
 	})
 }
 
-func (p *placement) reshard(stream progressStream, action string, keys [][]byte, run func(context.Context, func(reshard.Progress)) error) error {
+func (p *placement) reshard(stream progressStream, action string, keys [][]byte, run func(context.Context, func(control.Progress)) error) error {
 	ctx := stream.Context()
 	// Quoting keeps binary keys, and the borders between keys, in a JSON log.
 	err := p.change(ctx, action, fmt.Sprintf("%q", keys), func() error {
-		return run(ctx, func(at reshard.Progress) {
+		return run(ctx, func(at control.Progress) {
 			_ = stream.Send(&latchkeyv1.ReshardProgress{Reshard: reshardOf(at)}) // a broken stream ends ctx
 		})
 	})

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
@@ -19,7 +19,7 @@ import (
 // error the outcome is unknown.
 var causes = []error{
 	shardmap.ErrBadKey, shardmap.ErrIsSplit, shardmap.ErrNoSplit, shardmap.ErrTooMany, system.ErrVersionForReshard,
-	reshard.ErrBusy, reshard.ErrMembers, reshard.ErrApart, reshard.ErrManual, reshard.ErrAlarm, reshard.ErrNoRoom, reshard.ErrAborted,
+	control.ErrBusy, control.ErrMembers, control.ErrApart, control.ErrManual, control.ErrAlarm, control.ErrNoRoom, control.ErrAborted,
 	raft.ErrNotLeader,
 }
 
@@ -68,8 +68,8 @@ func (d *Driver) Serve(ctx context.Context, request []byte) ([]byte, error) {
 	switch {
 	case err != nil:
 	case c.GetReshard() != nil:
-		if err = d.reshardHere(ctx, c.GetReshard(), nil); errors.As(err, new(*reshard.ElsewhereError)) {
-			err = reshard.ErrMembers // the replicas have moved since the caller looked
+		if err = d.reshardHere(ctx, c.GetReshard(), nil); errors.As(err, new(*control.ElsewhereError)) {
+			err = control.ErrMembers // the replicas have moved since the caller looked
 		}
 	case !c.GetStatus():
 		err = errors.New("unknown placement call")
@@ -89,7 +89,7 @@ func (d *Driver) Serve(ctx context.Context, request []byte) ([]byte, error) {
 	return proto.Marshal(reply)
 }
 
-func (d *Driver) reshardHere(ctx context.Context, c *ReshardCall, progress func(reshard.Progress)) error {
+func (d *Driver) reshardHere(ctx context.Context, c *ReshardCall, progress func(control.Progress)) error {
 	switch r := d.c.Reshard; {
 	case !c.GetMerge() && c.GetAutomatic():
 		return r.AutoSplit(ctx, c.GetKeys(), progress)
@@ -105,8 +105,8 @@ func (d *Driver) reshardHere(ctx context.Context, c *ReshardCall, progress func(
 }
 
 // reshard runs a split or merge on this node, or on one that holds the sources.
-func (d *Driver) reshard(ctx context.Context, c *ReshardCall, progress func(reshard.Progress)) error {
-	var elsewhere *reshard.ElsewhereError
+func (d *Driver) reshard(ctx context.Context, c *ReshardCall, progress func(control.Progress)) error {
+	var elsewhere *control.ElsewhereError
 	if err := d.reshardHere(ctx, c, progress); !errors.As(err, &elsewhere) {
 		return err
 	}
@@ -122,7 +122,7 @@ func (d *Driver) reshard(ctx context.Context, c *ReshardCall, progress func(resh
 		state, changed := d.c.Cluster.Changes()
 		if rec := state.Reshard; progress != nil && rec.Running && rec.Worker == worker && (rec.ID != last.ID || rec.Beats != last.Beats) {
 			last = rec
-			progress(reshard.Progress{Sources: rec.Sources, Targets: rec.Targets, CopiedBytes: rec.CopiedBytes, TotalBytes: rec.TotalBytes, Throttled: rec.Throttle != 0})
+			progress(control.Progress{Sources: rec.Sources, Targets: rec.Targets, CopiedBytes: rec.CopiedBytes, TotalBytes: rec.TotalBytes, Throttled: rec.Throttle != 0})
 		}
 		select {
 		case err := <-done:

@@ -7,14 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/system"
 )
-
-// ErrCancelled is returned for a move that started and was undone.
-var ErrCancelled = errors.New("the move was cancelled, and the shard keeps its replicas; see latchkey placement status")
 
 const (
 	// confirmFor is how long an operator's request waits for the reports that show it to be safe.
@@ -61,7 +58,7 @@ func (d *Driver) Move(ctx context.Context, shardID, from, to uint64, started fun
 			return err
 		}
 		if state.Reshard.Running && slices.Contains(state.Reshard.Sources, shardID) {
-			return reshard.ErrBusy
+			return control.ErrBusy
 		}
 		return view.CheckMove(&view.Shards[slices.IndexFunc(view.Shards, func(s planner.Shard) bool { return s.ID == shardID })], from, to)
 	})
@@ -83,7 +80,7 @@ func (d *Driver) Move(ctx context.Context, shardID, from, to uint64, started fun
 		switch {
 		case record.NextReplica <= added: // this node's state does not have the move yet
 		case record.Replicas[added] == 0, record.Replicas[old] != 0 && !record.Move.Running:
-			return ErrCancelled
+			return control.ErrCancelled
 		case record.Replicas[old] == 0 && record.Joining != added:
 			return nil
 		}
@@ -126,15 +123,15 @@ func (d *Driver) Set(ctx context.Context, edit func(*system.PlacementRecord)) er
 }
 
 // Split is reshard.Driver.Split for shards on any nodes.
-func (d *Driver) Split(ctx context.Context, at [][]byte, progress func(reshard.Progress)) error {
+func (d *Driver) Split(ctx context.Context, at [][]byte, progress func(control.Progress)) error {
 	return d.reshard(ctx, &ReshardCall{Keys: at}, progress)
 }
 
 // Merge is reshard.Driver.Merge for shards on any nodes. It first moves the second shard to the nodes of the first.
-func (d *Driver) Merge(ctx context.Context, at []byte, progress func(reshard.Progress)) error {
+func (d *Driver) Merge(ctx context.Context, at []byte, progress func(control.Progress)) error {
 	for {
 		err := d.reshard(ctx, &ReshardCall{Keys: [][]byte{at}, Merge: true}, progress)
-		if !errors.Is(err, reshard.ErrApart) {
+		if !errors.Is(err, control.ErrApart) {
 			return err
 		}
 		state := d.c.Cluster.State()
@@ -146,7 +143,7 @@ func (d *Driver) Merge(ctx context.Context, at []byte, progress func(reshard.Pro
 		from := slices.IndexFunc(right, func(n uint64) bool { return !slices.Contains(left, n) })
 		to := slices.IndexFunc(left, func(n uint64) bool { return !slices.Contains(right, n) })
 		if from < 0 || to < 0 {
-			return fmt.Errorf("%w: shards %v have different numbers of replicas; retry when latchkey placement plan is empty", reshard.ErrApart, plan.Sources)
+			return fmt.Errorf("%w: shards %v have different numbers of replicas; retry when latchkey placement plan is empty", control.ErrApart, plan.Sources)
 		}
 		if err := d.Move(ctx, plan.Sources[1], right[from], left[to], func() {}); err != nil {
 			return fmt.Errorf("move shard %d to the nodes of shard %d: %w", plan.Sources[1], plan.Sources[0], err)

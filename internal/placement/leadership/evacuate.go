@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -12,7 +13,7 @@ const maxEvacuationDoublings = 6
 
 // Evacuation chooses the successors of a leader with a slow disk. It is not safe for concurrent use.
 type Evacuation struct {
-	Members  Members
+	Members  control.Members
 	Election time.Duration
 
 	attempts map[uint64]evacuated

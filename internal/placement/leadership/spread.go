@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
@@ -73,7 +74,7 @@ type Config struct {
 	System *raft.Replica
 	Data   func() map[uint64]*raft.Replica
 	// Members are the cluster's.
-	Members Members
+	Members control.Members
 	// State returns the system shard's state, and Reported the node that last reported that it leads a
 	// shard, 0 for none. Only Start needs Reported.
 	State    func() *system.State

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -33,7 +34,7 @@ const settleFactor = 4
 type Succession struct {
 	self uint64
 	// members are the cluster's.
-	members Members
+	members control.Members
 	// heartbeat is Raft's heartbeat, and election the shortest timeout of an election.
 	heartbeat, election time.Duration
 	// unheard counts, for each other node, this node's own heartbeats since something was
@@ -69,20 +70,9 @@ type Candidate interface {
 	Campaign(lost uint64)
 }
 
-// Members are the members of a cluster as a node knows them now.
-type Members interface {
-	// Voters returns the nodes that vote and stay, in rising order.
-	Voters() []uint64
-	// VotersOf returns those of them whose replica of a shard votes and stays, in rising order.
-	VotersOf(shardID uint64) []uint64
-	// NodeOf and ReplicaOf map the replicas of a shard to nodes, 0 for none.
-	NodeOf(shardID, replicaID uint64) uint64
-	ReplicaOf(shardID, node uint64) uint64
-}
-
 // NewSuccession returns the succession of the node self. ask asks a node whether it misses
 // another, heartbeat is Raft's heartbeat, and election the shortest timeout of an election.
-func NewSuccession(self uint64, members Members, heartbeat, election time.Duration,
+func NewSuccession(self uint64, members control.Members, heartbeat, election time.Duration,
 	ask func(ctx context.Context, node, missing uint64) (bool, error),
 ) *Succession {
 	return &Succession{

@@ -2,7 +2,6 @@ package reshard
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -10,79 +9,36 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// The reasons for which a reshard does not start, beside those of package shardmap and
-// system.ErrVersionForReshard. Nothing was changed.
-var (
-	// ErrBusy is returned while another reshard runs.
-	ErrBusy = errors.New("another split or merge is running; retry when it has finished")
-	// ErrMembers is returned while a replica of a source is joining or leaving.
-	ErrMembers = errors.New("a membership change is in progress; retry when it has finished")
-	// ErrAlarm is returned while an alarm is raised.
-	ErrAlarm = errors.New("cannot reshard while an alarm is raised; fix its cause and disarm it")
-	// ErrLearner is returned on a learner, which has no replicas of the new shards until they serve.
-	ErrLearner = errors.New("a learner cannot reshard; send the request to a voting member")
-	// ErrApart is returned if the shards that a reshard would replace are not on the same nodes.
-	ErrApart = errors.New("the shards are not on the same nodes")
-	// ErrManual is returned for an automatic merge at a split point that an operator chose.
-	ErrManual = errors.New("a manual split point cannot be merged automatically")
-	// ErrNoRoom is returned if the worker's disk has too little space for the copy.
-	ErrNoRoom = errors.New("not enough disk space for the copy")
-)
-
-// ErrAborted is returned for a reshard that started and was given up. The old shards serve.
-var ErrAborted = errors.New("the reshard was aborted, and the old shards serve")
-
-// ElsewhereError is returned by a node that does not hold the shards that a reshard would replace. Nothing
-// was changed.
-type ElsewhereError struct {
-	// Nodes hold these shards, so each of them accepts the request.
-	Nodes []uint64
-}
-
-// Error names the nodes.
-func (e *ElsewhereError) Error() string {
-	return fmt.Sprintf("this node does not hold the shards; send the request to one of the members %x", e.Nodes)
-}
-
-// Progress is the state of a reshard.
-type Progress struct {
-	// Sources and Targets are shard IDs in key order.
-	Sources, Targets []uint64
-	// CopiedBytes of about TotalBytes have been copied.
-	CopiedBytes, TotalBytes int64
-	// Throttled says that writes to the sources are slowed down, so that the copy catches up.
-	Throttled bool
-}
-
 // Split adds split points and returns when the new shards serve on this node. progress may be nil.
 //
 // If ctx ends after the reshard has started, the reshard goes on. The outcome is then unknown, as it is
 // after raft.ErrTimeout and raft.ErrStopped.
-func (d *Driver) Split(ctx context.Context, at [][]byte, progress func(Progress)) error {
+func (d *Driver) Split(ctx context.Context, at [][]byte, progress func(control.Progress)) error {
 	return d.reshard(ctx, progress, request{plan: split(at)})
 }
 
 // Merge removes a split point. It is like Split otherwise.
-func (d *Driver) Merge(ctx context.Context, at []byte, progress func(Progress)) error {
+func (d *Driver) Merge(ctx context.Context, at []byte, progress func(control.Progress)) error {
 	return d.reshard(ctx, progress, request{plan: merge(at)})
 }
 
 // AutoSplit is Split for the placement driver. AutoMerge may remove its split points.
-func (d *Driver) AutoSplit(ctx context.Context, at [][]byte, progress func(Progress)) error {
+func (d *Driver) AutoSplit(ctx context.Context, at [][]byte, progress func(control.Progress)) error {
 	return d.reshard(ctx, progress, request{plan: split(at), automatic: true})
 }
 
-// AutoMerge is Merge for the placement driver. It returns ErrManual unless AutoSplit made the split point.
-func (d *Driver) AutoMerge(ctx context.Context, at []byte, progress func(Progress)) error {
+// AutoMerge is Merge for the placement driver. It returns control.ErrManual unless AutoSplit made the split point.
+func (d *Driver) AutoMerge(ctx context.Context, at []byte, progress func(control.Progress)) error {
 	return d.reshard(ctx, progress, request{automatic: true, plan: func(s *system.State) (shardmap.Plan, error) {
 		p, err := merge(at)(s)
 		if err == nil && !s.Shards[p.Sources[1]].AutoSplit {
-			err = ErrManual
+			err = control.ErrManual
 		}
 		return p, err
 	}})
@@ -103,10 +59,10 @@ type request struct {
 	automatic bool
 }
 
-func (d *Driver) reshard(ctx context.Context, progress func(Progress), req request) error {
+func (d *Driver) reshard(ctx context.Context, progress func(control.Progress), req request) error {
 	nonce := max(rand.Uint64(), 1)
 	if !d.nonce.CompareAndSwap(0, nonce) {
-		return ErrBusy
+		return control.ErrBusy
 	}
 	w, err := d.begin(ctx, req, nonce)
 	if err == nil {
@@ -121,7 +77,9 @@ func (d *Driver) reshard(ctx context.Context, progress func(Progress), req reque
 		state, changed := d.c.Cluster.Changes()
 		if rec := state.Reshard; progress != nil && rec.Running && rec.ID == w.id && (rec.ID != last.ID || rec.Beats != last.Beats) {
 			last = rec
-			progress(Progress{rec.Sources, rec.Targets, rec.CopiedBytes, rec.TotalBytes, rec.Throttle != 0})
+			progress(control.Progress{
+				Sources: rec.Sources, Targets: rec.Targets, CopiedBytes: rec.CopiedBytes, TotalBytes: rec.TotalBytes, Throttled: rec.Throttle != 0,
+			})
 		}
 		select {
 		case err := <-w.done:
@@ -170,7 +128,7 @@ func (d *Driver) begin(ctx context.Context, req request, nonce uint64) (*worker,
 			if d.c.Cluster.State().Reshard.Nonce == nonce {
 				return newWorker(d, p, state.Cluster.Epoch), nil
 			}
-			err = ErrBusy // the state changed meanwhile; the next pass tells how
+			err = control.ErrBusy // the state changed meanwhile; the next pass tells how
 		}
 		if time.Now().After(deadline) {
 			return nil, err
@@ -187,18 +145,18 @@ func (d *Driver) check(state *system.State, p shardmap.Plan) error {
 	case !state.Reshards():
 		return system.ErrVersionForReshard
 	case state.Nodes[d.c.Cluster.MemberID()].Learner && !state.Partial():
-		return ErrLearner
+		return control.ErrLearner
 	case state.Reshard.Running:
-		return ErrBusy
+		return control.ErrBusy
 	case len(state.Alarms) > 0:
-		return fmt.Errorf("%w: %s", ErrAlarm, state.Alarms[0].Type)
+		return fmt.Errorf("%w: %s", control.ErrAlarm, state.Alarms[0].Type)
 	}
 	if err := d.checkNodes(state, p); err != nil {
 		return err
 	}
 	// The copy is stored twice for a while: in the targets' state and in their Raft logs.
 	if err := d.c.CheckSpace(2 * uint64(d.size(p.Sources))); err != nil {
-		return fmt.Errorf("%w: %w; compact the history or add space", ErrNoRoom, err)
+		return fmt.Errorf("%w: %w; compact the history or add space", control.ErrNoRoom, err)
 	}
 	return nil
 }
@@ -210,11 +168,11 @@ func (d *Driver) checkNodes(state *system.State, p shardmap.Plan) error {
 	switch {
 	case changing(state, p.Sources):
 	case !state.Colocated(p.Sources) && len(p.Targets) > len(p.Sources):
-		return fmt.Errorf("%w: the keys lie in shards %v; split one shard at a time", ErrApart, p.Sources)
+		return fmt.Errorf("%w: the keys lie in shards %v; split one shard at a time", control.ErrApart, p.Sources)
 	case !state.Colocated(p.Sources):
-		return fmt.Errorf("%w: move the replicas of shards %v together before a merge", ErrApart, p.Sources)
+		return fmt.Errorf("%w: move the replicas of shards %v together before a merge", control.ErrApart, p.Sources)
 	case !slices.Contains(holders, d.c.Cluster.MemberID()):
-		return &ElsewhereError{Nodes: holders}
+		return &control.ElsewhereError{Nodes: holders}
 	}
 	return nil
 }
@@ -241,12 +199,12 @@ func (d *Driver) size(shardIDs []uint64) (bytes int64) {
 // these must be exactly the voters of each source's group.
 func (d *Driver) ready(state *system.State, p shardmap.Plan) error {
 	if changing(state, p.Sources) {
-		return ErrMembers
+		return control.ErrMembers
 	}
 	for _, id := range p.Sources {
 		source := d.c.Replicas.Serving()[id]
 		if source == nil || !source.Shape().HasShape() || source.Frozen() {
-			return ErrBusy
+			return control.ErrBusy
 		}
 		var voters []uint64
 		for _, node := range state.Holders(id) {
@@ -254,7 +212,7 @@ func (d *Driver) ready(state *system.State, p shardmap.Plan) error {
 		}
 		slices.Sort(voters)
 		if _, have := source.Replica().Voters(); !slices.Equal(slices.Sorted(maps.Keys(have)), voters) {
-			return ErrMembers
+			return control.ErrMembers
 		}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
@@ -69,7 +70,7 @@ func (w *worker) run(ctx context.Context) error {
 			failure = errors.New(state.Reshard.Failure)
 		}
 		log.Warn("aborted a reshard", slog.Any("error", failure))
-		return fmt.Errorf("%w: %v", ErrAborted, failure) //nolint:errorlint // the cause must not pass for an unknown outcome
+		return fmt.Errorf("%w: %v", control.ErrAborted, failure) //nolint:errorlint // the cause must not pass for an unknown outcome
 	}
 	w.d.c.Stall(ctx, "committed")
 	if err := w.d.await(ctx, w.serves); err != nil {

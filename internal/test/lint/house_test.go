@@ -246,12 +246,12 @@ func statusErrors(s *source) []string {
 var forOperators = map[string]string{
 	"internal/api/callmux": "ErrMalformed ErrLimit", // read by the client of a lock stream
 
-	"internal/placement/driver":  "ErrCancelled",
+	"internal/placement/control": "*",
 	"internal/placement/planner": "ErrUnsafe",
 	"internal/member/bootstrap":  "ErrRefused",
 	"internal/node/datadir":      "*", "internal/node": "*", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
-	"internal/backup/recovery": "*", "internal/backup/restore": "ErrLost", "internal/placement/reshard": "*", "internal/placement/shardmap": "*",
+	"internal/backup/recovery": "*", "internal/backup/restore": "ErrLost", "internal/placement/shardmap": "*",
 }
 
 // sentinels finds errors that other packages meet and that don't begin with the name of

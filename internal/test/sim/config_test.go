@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
@@ -111,16 +111,16 @@ func (p *process) hooks() member.Hooks {
 			return &hiding{set: set, hides: func(shardID uint64) bool { return hides(p.node.id, shardID) }}
 		}
 	}
-	h.Group = func(g members.Group) members.Group { return fixedGroup{g} }
+	h.Group = func(g control.Group) control.Group { return fixedGroup{g} }
 	if c.monitor != nil {
-		h.Group = func(g members.Group) members.Group { return watchedGroup{g, p} }
+		h.Group = func(g control.Group) control.Group { return watchedGroup{g, p} }
 	}
 	return h
 }
 
 // fixedGroup keeps the membership driver idle in a cluster whose members never change. The driver's reads take a mutex
 // that dragonboat holds during a stalled apply, and fake time stands still while a goroutine waits for a mutex.
-type fixedGroup struct{ members.Group }
+type fixedGroup struct{ control.Group }
 
 func (fixedGroup) Serving() uint64 { return 0 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -139,11 +139,11 @@ func (p *process) election() time.Duration {
 
 // watchedGroup is a replica whose steps of membership the monitor hears of.
 type watchedGroup struct {
-	members.Group
+	control.Group
 	p *process
 }
 
-var _ members.Group = watchedGroup{}
+var _ control.Group = watchedGroup{}
 
 func (g watchedGroup) Members(ctx context.Context) (raft.Members, error) {
 	m, err := g.Group.Members(ctx)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 )
 
 // Only a holder reshards, targets are born on the sources' nodes, and a merge needs its sources together.
@@ -17,12 +17,12 @@ func TestReshardsWithinACopyset(t *testing.T) {
 	copysets(t, 6, func(c *cluster) {
 		c.putAtLeader(shardB, "b/1")
 		c.putAtLeader(shardB, "b/z")
-		var elsewhere *reshard.ElsewhereError
+		var elsewhere *control.ElsewhereError
 		if _, err := c.node(1).splitting("b/m").wait(); !errors.As(err, &elsewhere) || !slices.Equal(elsewhere.Nodes, []uint64{4, 5, 6}) {
 			t.Fatalf("a split on a node without the shard: %v", err)
 		}
-		c.node(4).merging("b").ends(reshard.ErrApart)
-		if _, err := c.node(4).splitting("a/m", "b/m").wait(); !errors.Is(err, reshard.ErrApart) || strings.Contains(err.Error(), "merge") {
+		c.node(4).merging("b").ends(control.ErrApart)
+		if _, err := c.node(4).splitting("a/m", "b/m").wait(); !errors.Is(err, control.ErrApart) || strings.Contains(err.Error(), "merge") {
 			t.Fatalf("a split of shards on different nodes: %v", err)
 		}
 		c.node(4).splitting("b/m").commits()
@@ -36,7 +36,7 @@ func TestReshardsWithinACopyset(t *testing.T) {
 		for node := uint64(1); node <= 3; node++ {
 			c.moveReplica(left, node+3, node)
 		}
-		if err := c.node(1).member.Resharding.AutoMerge(c.ctx, []byte("b"), nil); !errors.Is(err, reshard.ErrManual) {
+		if err := c.node(1).member.Resharding.AutoMerge(c.ctx, []byte("b"), nil); !errors.Is(err, control.ErrManual) {
 			t.Fatalf("an automatic merge of an initial split: %v", err)
 		}
 		c.node(1).merging("b").commits()
@@ -59,7 +59,7 @@ func TestMoveAbortsTheReshardOfItsShard(t *testing.T) {
 		c.startMove(shardA, 3, 4)
 		resume()
 		split.aborts()
-		c.node(1).splitting("a/m").ends(reshard.ErrMembers)
+		c.node(1).splitting("a/m").ends(control.ErrMembers)
 		heal()
 		c.awaitMove(shardA)
 		next := c.records().Cluster.NextShard

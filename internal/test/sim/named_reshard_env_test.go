@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -60,7 +60,7 @@ func (o operation) commits() {
 
 func (o operation) aborts() {
 	o.c.tb.Helper()
-	o.ends(reshard.ErrAborted)
+	o.ends(control.ErrAborted)
 }
 
 // holdAt starts a reshard and returns when its worker has reached a step. The worker stays there, whatever

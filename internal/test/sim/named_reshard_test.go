@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/shard"
@@ -56,20 +56,20 @@ func TestBadReshardsChangeNothing(t *testing.T) {
 		p.splitting("x", "x").ends(shardmap.ErrBadKey)
 		p.merging("x").ends(shardmap.ErrNoSplit)
 		c.diskFull.Store(true)
-		c.splitB().ends(reshard.ErrNoRoom)
+		c.splitB().ends(control.ErrNoRoom)
 		c.diskFull.Store(false)
 		if next := p.cluster.State().Cluster.NextShard; next != firstTarget {
 			c.tb.Errorf("shards were created up to %d", next)
 		}
 		o, resume := c.holdAt("copied keys", c.splitB)
-		p.merging("c").ends(reshard.ErrBusy)
-		c.node(2).merging("c").ends(reshard.ErrBusy)
+		p.merging("c").ends(control.ErrBusy)
+		c.node(2).merging("c").ends(control.ErrBusy)
 		if _, err := p.cluster.RaiseAlarm(c.ctx, 1, pb.AlarmType_NOSPACE); err != nil {
 			c.tb.Fatal(err)
 		}
 		resume()
 		o.aborts()
-		c.splitB().ends(reshard.ErrAlarm)
+		c.splitB().ends(control.ErrAlarm)
 		c.awaitTidy()
 	})
 }
@@ -438,7 +438,7 @@ func TestReshardsAndMembers(t *testing.T) {
 		o.aborts()
 		learner := c.admit(1, urls, address("disks", 100))
 		c.revive(learner)
-		learner.running().splitting("b/m").ends(reshard.ErrLearner)
+		learner.running().splitting("b/m").ends(control.ErrLearner)
 		c.splitB().commits()
 		c.awaitTidy()
 		for id, d := range learner.running().shards() {
@@ -452,7 +452,7 @@ func TestReshardsAndMembers(t *testing.T) {
 		if err := p.cluster.RemoveMember(c.ctx, 3, 0); err != nil {
 			t.Fatal(err)
 		}
-		p.merging("b/m").ends(reshard.ErrMembers)
+		p.merging("b/m").ends(control.ErrMembers)
 		c.setInterfere(func(call) interference { return interference{} })
 		c.eventually("the node is removed", func() bool { return p.cluster.State().Removed[3].ID != 0 })
 		p.merging("b/m").commits()

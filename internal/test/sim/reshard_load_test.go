@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -163,7 +163,7 @@ func TestWritesAreThrottledForTheCopy(t *testing.T) {
 			return n, nil
 		})
 		time.Sleep(200 * time.Millisecond)
-		err := p.member.Resharding.Split(c.ctx, [][]byte{[]byte("b/m")}, func(p reshard.Progress) {
+		err := p.member.Resharding.Split(c.ctx, [][]byte{[]byte("b/m")}, func(p control.Progress) {
 			throttled.CompareAndSwap(false, p.Throttled)
 		})
 		done.Store(true)

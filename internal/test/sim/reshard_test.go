@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
@@ -35,13 +35,13 @@ func (w *workload) reshardOnce(rnd *rand.Rand) {
 		err = p.member.Resharding.Split(p.ctx, at, nil)
 	}
 	expected := []error{
-		nil, reshard.ErrAborted, reshard.ErrBusy, reshard.ErrMembers, reshard.ErrLearner, shardmap.ErrIsSplit, shardmap.ErrNoSplit, raft.ErrTimeout, raft.ErrStopped,
+		nil, control.ErrAborted, control.ErrBusy, control.ErrMembers, control.ErrLearner, shardmap.ErrIsSplit, shardmap.ErrNoSplit, raft.ErrTimeout, raft.ErrStopped,
 		system.ErrVersionForReshard, context.Canceled,
 	}
 	if !slices.ContainsFunc(expected, func(e error) bool { return errors.Is(err, e) }) {
 		w.tb.Errorf("reshard at node %d: %v", p.node.id, err)
 	}
-	if errors.Is(err, reshard.ErrAborted) {
+	if errors.Is(err, control.ErrAborted) {
 		w.tb.Log(err)
 	}
 }
