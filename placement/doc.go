@@ -1,8 +1,6 @@
-// Package placement maps the keyspace to shards. It has only types
-// and pure functions; package system stores the map.
+// Package placement is the placement service, which runs on every member. It starts and stops the member's data
+// replicas, moves replicas and leaders between nodes, splits and merges shards, and checks the cluster's health.
 //
-//	Map           the owner of each position
-//	FirstMap      the map of a new cluster
-//
-// Positions order lease IDs first and keys second (see keys.Position and keys.LeasePosition).
+// [NewService] is its only entry point. The other exported names remain for programs written against earlier
+// releases. DESIGN.md lists the service's parts.
 package placement

@@ -13,7 +13,8 @@ import (
 // shardServer returns the server of the peer calls that need no router.
 func (m *Member) shardServer() remote.Server {
 	return remote.Server{
-		System: m.Cluster.Here(), SystemLog: m.Cluster.Replica(), Shard: m.Replicas.Get, Unfit: m.unfit, Report: m.Board.Receive, Probe: m.serveProbe,
+		System: m.Cluster.Here(), SystemLog: m.Cluster.Replica(), Shard: m.Replicas.Get,
+		Unfit: m.Placement.Unfit, Report: m.Board.Receive, Probe: m.Placement.Probe,
 	}
 }
 
@@ -21,7 +22,7 @@ func (m *Member) shardServer() remote.Server {
 func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetrics func(batch []byte) error) {
 	s := m.shardServer()
 	s.Waits, s.LockMetrics = waits, lockMetrics
-	s.Disk, s.TakeOver = m.reportDisk, m.takeOver
+	s.Disk, s.TakeOver = m.Placement.Disk, m.Placement.TakeOver
 	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding(), m.Budgets)
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
@@ -31,7 +32,7 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 }
 
 func (m *Member) handle(s remote.Server) {
-	s.Missed = m.succession.Misses
+	s.Missed = m.Placement.Missed
 	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return s.Handle(ctx, request) })
 }
 

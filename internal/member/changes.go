@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
@@ -234,20 +233,6 @@ func (m *Member) groups() []control.Group {
 		all = append(all, hooked[control.Group](m.c.Hooks.Group, r))
 	}
 	return all
-}
-
-// driveMembers starts what makes the replicas of the shards that this node leads those of the record.
-func (m *Member) driveMembers() *members.Driver {
-	return members.Start(members.Config{
-		Record: m.Cluster, Groups: m.groups, Applied: m.applied, Log: m.log,
-		Yield: m.spreader.Yield, Linger: m.c.Timeout,
-		Host: func(shardID, node uint64) string {
-			if shardID == shardmap.SystemShard {
-				return HostID(systemHost, node)
-			}
-			return HostID(dataHost, node)
-		},
-	})
 }
 
 // followMembers reaches the nodes that become members, and forgets those that are removed, until ctx ends.

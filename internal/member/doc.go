@@ -1,5 +1,5 @@
 // Package member assembles a cluster member from a peer network, file systems and timeouts: the Raft hosts, the
-// system shard, the data replicas, the router, and the background work on leaders, members and placement. The
+// system shard, the placement service with the data replicas, the router, and the membership changes. The
 // server and the simulator both use it.
 //
 // A member starts in steps, between which its owner does its own work:

@@ -36,7 +36,7 @@ func (m *Member) Open(network peer.Network) (err error) {
 		c.Resolve = func(target string) (string, bool) { return target, true }
 		c.Tick, c.HeartbeatTicks, c.ElectionTicks = m.c.Tick, uint64(m.c.Heartbeat/m.c.Tick), uint64(m.c.Election/m.c.Tick)
 		c.Syncer, c.LogWrites, c.Log = m.syncer, &m.logWrites, m.log
-		c.Wire = &wire{m.Network.HostWire(name), &hosts{name: name, nodes: m.Roster.reachable}, m.succession.Heard, m.diskStuck, m.c.Hooks.Frame}
+		c.Wire = &wire{m.Network.HostWire(name), &hosts{name: name, nodes: m.Roster.reachable}, m.Placement.Heard, m.diskStuck, m.c.Hooks.Frame}
 		return raft.OpenHost(c)
 	}
 	if m.SystemHost, err = open(systemHost, 1); err != nil {

@@ -16,14 +16,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/relay"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
-	"github.com/latchkey-db/latchkey/internal/placement/driver"
-	"github.com/latchkey-db/latchkey/internal/placement/leadership"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -31,20 +27,21 @@ import (
 // Member is one member of a cluster. Each exported field is set by the step that its comment names, and is
 // read-only afterwards.
 type Member struct {
-	// Roster, Budgets and Delivery are set by New.
-	Roster   *Roster
-	Budgets  *budget.Set
-	Delivery *delivery.Node
+	// Roster, Budgets, Delivery and Placement are set by New.
+	Roster    *Roster
+	Budgets   *budget.Set
+	Delivery  *delivery.Node
+	Placement control.Service
 	// Network, SystemHost and DataHost are set by Open.
 	Network              peer.Network
 	SystemHost, DataHost *raft.Host
 	// Cluster and Replicas are set by StartSystem. Replicas then owns DataHost.
 	Cluster  *system.Cluster
-	Replicas *replicas.Set
+	Replicas control.ReplicaSet
 	// Resharding, Reporter and Placing are set by Join.
-	Resharding *reshard.Driver
+	Resharding control.Resharder
 	Reporter   *reports.Reporter
-	Placing    *driver.Driver
+	Placing    control.Driver
 	// Router and Tenants are set by StartRouter.
 	Router  *router.Router
 	Tenants *tenant.Enforcer
@@ -60,17 +57,13 @@ type Member struct {
 	relay         *relay.Network
 	syncer        *raft.Syncer
 	logWrites     raft.LogWrites
-	disk          *leadership.Disk
-	succession    *leadership.Succession
-	spreader      *leadership.Spreader
-	members       *members.Driver
 	silence       silence
 	// caughtUp is set once Join has succeeded.
 	caughtUp atomic.Bool
 	// fullyJoined is set once CheckJoined has succeeded.
 	fullyJoined atomic.Bool
-	// leaving is set when the member begins to stop, and removed when it learns of its removal.
-	leaving, removed atomic.Bool
+	// removed is set when the member learns of its removal.
+	removed atomic.Bool
 
 	// ctx ends the background goroutines.
 	ctx        context.Context //nolint:containedctx // lives as long as the member
@@ -89,11 +82,7 @@ func New(c Config) (*Member, error) {
 	}
 	m.Budgets = budget.NewSet(c.Limits)
 	m.Delivery = delivery.NewNode(m.Budgets)
-	m.disk = leadership.NewDisk(c.Election)
-	m.succession = leadership.NewSuccession(id.NodeID, m.Roster, c.Heartbeat, c.Election,
-		func(ctx context.Context, node, missing uint64) (bool, error) {
-			return remote.Missed(ctx, m.Network, node, missing)
-		})
+	m.Placement = m.newPlacement()
 	m.ctx, m.stop = context.WithCancel(context.Background())
 	return m, nil
 }
@@ -118,7 +107,7 @@ func (m *Member) Refused(e *peer.RefusedError) {
 }
 
 // Gone is peer.Config.Gone.
-func (m *Member) Gone(node uint64) { m.succession.Lost(node) }
+func (m *Member) Gone(node uint64) { m.Placement.Lost(node) }
 
 // Unhurried is peer.Config.Unhurried.
 func Unhurried(request, answer []byte) bool { return remote.Unhurried(relay.Unwrap(request), answer) }
@@ -131,13 +120,10 @@ func (m *Member) Removed() bool { return m.removed.Load() }
 
 // Close stops whatever has started, and closes the network and the hosts. The state store stays open.
 func (m *Member) Close() {
-	if m.members != nil {
-		m.members.Close()
-	}
-	m.stopPlacement()
+	m.Placement.StopDrivers()
 	m.stop()
 	m.background.Wait()
-	m.stopLeading()
+	m.Placement.Close()
 	if m.Router != nil {
 		m.Tenants.Close()
 		m.Router.Close()

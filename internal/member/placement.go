@@ -2,51 +2,42 @@ package member
 
 import (
 	"context"
+	"time"
 
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
-	"github.com/latchkey-db/latchkey/internal/placement/driver"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
-	"github.com/latchkey-db/latchkey/internal/placement/sample"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 )
 
-// startPlacement starts the node's reports on the shards that it leads, and its placement driver.
-func (m *Member) startPlacement() {
-	m.Reporter = reports.Start(reports.Config{
-		Self: m.Roster.self, Board: &m.Board, State: m.Cluster.State, Replicas: m.Replicas.Running, Advise: new(sample.Sampler).Advise,
-		Send: func(ctx context.Context, node uint64, report []byte) error {
-			return remote.SendReport(ctx, m.Network, node, report)
-		},
-	})
-	if m.c.Hooks.ManualPlacement {
-		return
-	}
-	m.Placing = driver.Start(driver.Config{
-		Cluster: m.Cluster, Board: &m.Board, Reshard: m.Resharding, Timeout: m.c.Timeout, Log: m.log,
-		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
-			return remote.CallPlacement(ctx, m.Network, node, request)
-		},
+func (m *Member) newPlacement() control.Service {
+	return placement.NewService(control.Config{
+		Self: m.Roster.self, Roster: m.Roster, Board: &m.Board, LogWrites: &m.logWrites, DiskStuck: m.diskStuck,
+		SystemHostID: func(node uint64) string { return HostID(systemHost, node) },
+		DataHostID:   func(node uint64) string { return HostID(dataHost, node) },
+		Observer:     m.c.Observer, Heartbeat: m.c.Heartbeat, Election: m.c.Election, Timeout: m.c.Timeout,
+		ReshardSpacing: m.c.ReshardSpacing, CheckSpace: m.c.CheckSpace, ReshardStep: m.c.Hooks.ReshardStep,
+		ManualLeaders: m.c.Hooks.ManualLeaders, ManualPlacement: m.c.Hooks.ManualPlacement,
+		Go: m.background.Go, Fail: m.c.Fail, Log: m.log,
 	})
 }
 
-// stopPlacement stops the placement driver, the reports and the driver of reshards, which start together.
-func (m *Member) stopPlacement() {
-	if m.Placing != nil {
-		m.Placing.Close()
-	}
-	if m.Resharding != nil {
-		m.Reporter.Close()
-		m.Resharding.Close()
-	}
-}
+// diskStuck reports whether a write of a log hangs for longer than it takes others to miss a
+// leader.
+func (m *Member) diskStuck() bool { return m.logWrites.Stuck(2 * m.c.Election) }
 
-// startResharding starts the driver of reshards. It runs before the node serves, because a crash may have
-// left shards that only a driver activates.
-func (m *Member) startResharding() {
-	m.Resharding = reshard.Start(reshard.Config{
-		Cluster: m.Cluster, Replicas: m.Replicas,
-		Leaders:  m.Leaders(),
-		Election: m.c.Election, Timeout: m.c.Timeout, Log: m.log,
-		Spacing: m.c.ReshardSpacing, CheckSpace: m.c.CheckSpace, Stall: m.c.Hooks.ReshardStep,
-	})
+// handOverWhenLeaving hands over what this node leads while it is being removed, until ctx ends.
+func (m *Member) handOverWhenLeaving(ctx context.Context) {
+	for {
+		_, changed := m.Cluster.Changes()
+		var again <-chan time.Time
+		if m.Roster.Leaving() {
+			m.Placement.DrainLeaders(ctx)
+			again = time.After(m.c.Election) // what could not be handed over is tried again
+		}
+		select {
+		case <-changed:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+	}
 }

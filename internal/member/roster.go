@@ -48,7 +48,7 @@ type Roster struct {
 	zones map[uint64]string
 }
 
-var _ control.Members = (*Roster)(nil)
+var _ control.Roster = (*Roster)(nil)
 
 // newRoster returns what a node's directory says. alone is the node as its flags have it, for one whose directory
 // names no others.
@@ -194,8 +194,8 @@ func (r *Roster) Name(node uint64) string {
 	return cmp.Or(name, fmt.Sprintf("%x", node))
 }
 
-// leaving reports whether this node is being removed.
-func (r *Roster) leaving() bool { return r.system.State().Nodes[r.self].Leaving }
+// Leaving reports whether this node is being removed.
+func (r *Roster) Leaving() bool { return r.system.State().Nodes[r.self].Leaving }
 
 // URLs returns where a node is reached: where the cluster says, and before there is one
 // where the flags say.

@@ -12,8 +12,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -38,10 +38,9 @@ func (m *Member) StartSystem() (err error) {
 	if err != nil {
 		return err
 	}
-	m.Replicas = replicas.New(replicas.Config{
-		Host: m.DataHost, State: m.Cluster.Changes, Self: m.Roster.self, First: first, Oracle: m.oracle(), Observer: m.c.Observer,
-		HostID:   func(node uint64) string { return HostID(dataHost, node) },
-		Election: m.c.Election, Linger: 2 * m.c.Timeout, Fail: m.c.Fail, Log: m.log,
+	m.Replicas = m.Placement.Open(control.Node{
+		Network: m.Network, SystemHost: m.SystemHost, DataHost: m.DataHost, Cluster: m.Cluster, Oracle: m.oracle(), First: first,
+		Leaders: m.Leaders, Groups: m.groups, Applied: m.applied,
 	})
 	m.handle(remote.Server{System: m.Cluster.Here()})
 	m.background.Go(func() { m.followMembers(m.ctx) })
@@ -95,14 +94,12 @@ func (m *Member) startData() error {
 		return err
 	}
 	m.handle(m.shardServer())
-	m.startResharding()
-	m.startPlacement()
+	m.Resharding, m.Reporter, m.Placing = m.Placement.StartDrivers()
 	return nil
 }
 
 // StartRouter creates the router. It is called once, after the data replicas have started.
 func (m *Member) StartRouter() {
-	m.spreader = m.newSpreader()
 	m.Router = router.New(router.Config{
 		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, PeerLeaders: m.Leaders(), Self: m.Roster.self,
 		Replicas:    hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
@@ -110,7 +107,7 @@ func (m *Member) StartRouter() {
 		Reports:     &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 	})
-	m.Replicas.Connect(m.Router)
+	m.Placement.Connect(m.Router)
 	m.startTenants()
 }
 
@@ -120,8 +117,7 @@ func (m *Member) Run(ctx context.Context) error {
 		m.log.Warn("serializable reads may return older revisions than before the restart", slog.String("error", err.Error()))
 	}
 	m.logHold()
-	m.startLeading()
-	m.members = m.driveMembers()
+	m.Placement.Run(m.ctx)
 	m.startAutopilot()
 	m.background.Go(func() { m.announceZone(m.ctx, m.record()) })
 	m.background.Go(func() { m.handOverWhenLeaving(m.ctx) })
@@ -208,7 +204,7 @@ func (m *Member) records(self system.NodeRecord) []system.NodeRecord {
 // get one, and serves nobody until it hears that it has been removed.
 func (m *Member) awaitShapes(ctx context.Context) error {
 	stop := sayWaiting(ctx, func() {
-		m.log.Warn("waiting for local replicas to receive their initial state", slog.Any("shards", m.Replicas.Lacking()), slog.Bool("being_removed", m.Roster.leaving()))
+		m.log.Warn("waiting for local replicas to receive their initial state", slog.Any("shards", m.Replicas.Lacking()), slog.Bool("being_removed", m.Roster.Leaving()))
 	})
 	defer stop()
 	return m.Replicas.AwaitState(ctx)

@@ -11,8 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -184,7 +184,7 @@ func withoutVote(r *raft.Replica) float64 {
 
 // follow registers what is looked up in the shards when it is asked for: the sums
 // over those of this node.
-func (m *metrics) follow(cluster *system.Cluster, local *replicas.Set) error {
+func (m *metrics) follow(cluster *system.Cluster, local control.Replicas) error {
 	groups := func(value func(*raft.Replica) float64) func() float64 {
 		return func() float64 {
 			sum := value(cluster.Replica())

@@ -28,7 +28,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -79,7 +79,7 @@ type Node struct {
 	member   *member.Member
 	// cluster, replicas and router are the member's, once it has started them.
 	cluster  *system.Cluster
-	replicas *replicas.Set
+	replicas control.Replicas
 	router   *router.Router
 	// server is there, and serves, when the node has joined its cluster, or has waited for a
 	// quorum for long.
@@ -225,7 +225,7 @@ func (n *Node) openServer(o *Options) error {
 	if err := n.metrics.follow(n.cluster, n.replicas); err != nil {
 		return err
 	}
-	n.metrics.followDisk(n.member.DiskSlow)
+	n.metrics.followDisk(n.member.Placement.DiskSlow)
 	if err := n.metrics.know(n.member.Roster, n.mesh.Reached); err != nil {
 		return err
 	}
@@ -234,7 +234,7 @@ func (n *Node) openServer(o *Options) error {
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
-		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Survey: n.member.Survey, SetExcluded: n.member.Service(true).SetExcluded,
+		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Check: n.member.Placement.Check, SetExcluded: n.member.Service(true).SetExcluded,
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
 	})
 	if err := n.metrics.registry.Register(n.admin); err != nil {
@@ -336,7 +336,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, removedDrain)
 		defer cancel()
 	}
-	n.member.Leave(ctx)
+	n.member.Placement.Leave(ctx)
 	n.stopServing(ctx)
 	if n.cluster != nil {
 		// Numbers are resumed by the next term: this process hands out no more.

@@ -6,7 +6,6 @@ import (
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/health"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -21,12 +20,11 @@ func (c *checks) CheckCluster(ctx context.Context, r *latchkeyv1.CheckClusterReq
 	if err := c.host.RequireRoot(ctx); err != nil {
 		return nil, err
 	}
-	survey := c.s.c.Survey(ctx)
-	stop, err := selectNodes(survey.State, r.GetStop())
+	check, err := c.s.c.Check(ctx, func(state *system.State) ([]uint64, error) { return selectNodes(state, r.GetStop()) })
 	if err != nil {
 		return nil, c.status(err)
 	}
-	return health.Check(survey, stop), nil
+	return check, nil
 }
 
 // selectNodes returns the members with one of some names, IDs or zones. An ambiguous word selects all its matches.

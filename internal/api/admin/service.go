@@ -14,12 +14,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
-	"github.com/latchkey-db/latchkey/internal/health"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
-	"github.com/latchkey-db/latchkey/internal/placement/driver"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
-	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -27,8 +24,8 @@ import (
 type Config struct {
 	Cluster *system.Cluster
 	// Replicas must have been started.
-	Replicas *replicas.Set
-	Driver   *driver.Driver
+	Replicas control.Replicas
+	Driver   control.Driver
 	// Board and Reporter give the figures of remote and local shards.
 	Board    *reports.Board
 	Reporter *reports.Reporter
@@ -36,8 +33,8 @@ type Config struct {
 	Budgets  *budget.Set
 	// AskVersion is member.Member.AskVersion.
 	AskVersion func(ctx context.Context, node uint64, announce uint32) (supported uint32, hold bool, err error)
-	// Survey is member.Member.Survey.
-	Survey func(context.Context) health.Survey
+	// Check is control.Service.Check.
+	Check func(ctx context.Context, stop func(*system.State) ([]uint64, error)) (*latchkeyv1.ClusterCheck, error)
 	// SetExcluded bars a name from automatic joining, or lets it join again.
 	SetExcluded func(ctx context.Context, name string, excluded bool) error
 	// Election is Raft's election timeout.

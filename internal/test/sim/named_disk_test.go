@@ -129,7 +129,7 @@ func TestSlowDiskIsRoutedAround(t *testing.T) {
 			}
 			c.slowDisk(1, 0)
 			time.Sleep(12 * time.Second)
-			if p := c.node(1); p.member.DiskSlow() || len(p.local.Layout().Bypassed) > 0 {
+			if p := c.node(1); p.member.Placement.DiskSlow() || len(p.local.Layout().Bypassed) > 0 {
 				c.tb.Error("the idle node has not noticed that its disk has recovered")
 			}
 		})
@@ -146,7 +146,7 @@ func TestSlowDisksWithoutAFastQuorumChangeNothing(t *testing.T) {
 				}
 			})
 			for _, p := range c.alive() {
-				if p.member.DiskSlow() || c.terms() != terms {
+				if p.member.Placement.DiskSlow() || c.terms() != terms {
 					c.tb.Errorf("with slow disks on %v, node %d counts as slow or a leader has changed", slow, p.node.id)
 				}
 			}
@@ -220,14 +220,14 @@ func TestSlowDiskLeadsAsALastResort(t *testing.T) {
 		c.bypass(3, 120*time.Millisecond)
 		ctx, cancel := context.WithTimeout(c.ctx, time.Minute)
 		defer cancel()
-		c.node(1).member.Leave(ctx)
+		c.node(1).member.Placement.Leave(ctx)
 		for _, id := range c.shards() {
 			if node := c.leader(ctx, id).node.id; node != 2 {
 				c.tb.Errorf("node %d leads shard %d", node, id)
 			}
 		}
 		time.Sleep(time.Second) // node 3 learns of the new terms
-		if !c.node(2).member.MoveLeaders(ctx, 3) {
+		if !c.node(2).member.Placement.MoveLeaders(ctx, 3) {
 			c.tb.Error("the slow node has declined the system shard")
 		}
 	})

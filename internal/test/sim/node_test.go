@@ -15,8 +15,8 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/internal/replicas"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
@@ -75,7 +75,7 @@ type process struct {
 	*member.Roster
 	// cluster, local and router are the member's.
 	cluster *system.Cluster
-	local   *replicas.Set
+	local   control.ReplicaSet
 	router  *router.Router
 	// handler serves calls of other nodes.
 	handler atomic.Pointer[func(context.Context, uint64, []byte) []byte]

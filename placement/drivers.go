@@ -1,0 +1,57 @@
+package placement
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/internal/placement/driver"
+	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/placement/sample"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+)
+
+// startPlacement starts the node's reports on the shards that it leads, and its placement driver.
+func (s *service) startPlacement() {
+	s.reporter = reports.Start(reports.Config{
+		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: new(sample.Sampler).Advise,
+		Send: func(ctx context.Context, node uint64, report []byte) error {
+			return remote.SendReport(ctx, s.node.Network, node, report)
+		},
+	})
+	if s.c.ManualPlacement {
+		return
+	}
+	s.driver = driver.Start(driver.Config{
+		Cluster: s.node.Cluster, Board: s.c.Board, Reshard: s.resharder, Timeout: s.c.Timeout, Log: s.c.Log,
+		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+			return remote.CallPlacement(ctx, s.node.Network, node, request)
+		},
+	})
+}
+
+// startResharding starts the driver of reshards. It runs before the node serves, because a crash may have
+// left shards that only a driver activates.
+func (s *service) startResharding() {
+	s.resharder = reshard.Start(reshard.Config{
+		Cluster: s.node.Cluster, Replicas: s.replicas,
+		Leaders:  s.node.Leaders(),
+		Election: s.c.Election, Timeout: s.c.Timeout, Log: s.c.Log,
+		Spacing: s.c.ReshardSpacing, CheckSpace: s.c.CheckSpace, Stall: s.c.ReshardStep,
+	})
+}
+
+// driveMembers starts what makes the replicas of the shards that this node leads those of the record.
+func (s *service) driveMembers() *members.Driver {
+	return members.Start(members.Config{
+		Record: s.node.Cluster, Groups: s.node.Groups, Applied: s.node.Applied, Log: s.c.Log,
+		Yield: s.spreader.Yield, Linger: s.c.Timeout,
+		Host: func(shardID, node uint64) string {
+			if shardID == shardmap.SystemShard {
+				return s.c.SystemHostID(node)
+			}
+			return s.c.DataHostID(node)
+		},
+	})
+}

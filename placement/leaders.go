@@ -1,0 +1,81 @@
+package placement
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+)
+
+func (s *service) newSpreader() *leadership.Spreader {
+	return leadership.NewSpreader(leadership.Config{
+		Self: s.c.Self, Members: s.c.Roster, System: s.node.Cluster.Replica(), Data: s.replicas.Groups,
+		State: s.node.Cluster.State, Reported: func(shardID uint64) uint64 {
+			report, _ := s.c.Board.Shard(shardID)
+			return report.Node
+		},
+		Applied: s.node.Applied, Slow: s.peerSlow, Release: s.node.Cluster.Release, Election: s.c.Election, Log: s.c.Log,
+	})
+}
+
+// startLeading starts leader balancing, fast failover and the slow-disk policy.
+func (s *service) startLeading(ctx context.Context) {
+	if s.c.ManualLeaders {
+		return
+	}
+	s.spreader.Start()
+	s.succession.Start(s.candidates())
+	s.c.Go(func() { s.followLayout(ctx) })
+	s.c.Go(func() { s.watchDisk(ctx) })
+}
+
+// followLayout keeps fast failover in step with the shards that serve, until ctx ends.
+func (s *service) followLayout(ctx context.Context) {
+	for ctx.Err() == nil {
+		layout := s.replicas.Layout()
+		s.succession.Follow(s.candidates())
+		select {
+		case <-layout.Current.Done():
+		case <-ctx.Done():
+		}
+	}
+}
+
+// candidates returns this node's replicas of the shards that serve.
+func (s *service) candidates() []leadership.Candidate {
+	all := []leadership.Candidate{s.node.Cluster.Replica()}
+	for _, r := range s.replicas.Groups() {
+		all = append(all, r)
+	}
+	return all
+}
+
+// Heard records a Raft message from a node.
+func (s *service) Heard(node uint64) { s.succession.Heard(node) }
+
+// Lost starts the failover of the shards that a node led.
+func (s *service) Lost(node uint64) { s.succession.Lost(node) }
+
+// Missed is remote.Server.Missed.
+func (s *service) Missed(node uint64) bool { return s.succession.Misses(node) }
+
+// Unfit reports whether this node must take over nothing.
+func (s *service) Unfit() bool { return s.leaving.Load() || s.c.Roster.Leaving() || s.c.DiskStuck() }
+
+// MoveLeaders transfers this node's leaderships to another, and reports whether that took over the system shard.
+func (s *service) MoveLeaders(ctx context.Context, node uint64) bool {
+	return s.spreader.Move(ctx, node)
+}
+
+// Leave transfers this node's leaderships before it stops, and declines new ones.
+func (s *service) Leave(ctx context.Context) {
+	s.leaving.Store(true)
+	s.Close()
+	s.DrainLeaders(ctx)
+}
+
+// DrainLeaders transfers this node's leaderships to any other nodes.
+func (s *service) DrainLeaders(ctx context.Context) {
+	if s.spreader != nil {
+		s.spreader.Drain(ctx)
+	}
+}

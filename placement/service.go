@@ -1,0 +1,103 @@
+package placement
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/internal/placement/driver"
+	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+	"github.com/latchkey-db/latchkey/internal/placement/members"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// service implements control.Service. Each field is set by the step that its comment names, and is read-only afterwards.
+type service struct {
+	// c, disk and succession are set by NewService.
+	c          control.Config
+	disk       *leadership.Disk
+	succession *leadership.Succession
+	// node and replicas are set by Open.
+	node     control.Node
+	replicas *replicas.Set
+	// resharder, reporter and driver are set by StartDrivers.
+	resharder *reshard.Driver
+	reporter  *reports.Reporter
+	driver    *driver.Driver
+	// router and spreader are set by Connect.
+	router   *router.Router
+	spreader *leadership.Spreader
+	// members is set by Run.
+	members *members.Driver
+	// leaving is set by Leave.
+	leaving atomic.Bool
+}
+
+// NewService returns a member's placement service, which has not started yet. It is for Latchkey's own server:
+// its argument and result are internal types that may change in any release.
+func NewService(c control.Config) control.Service {
+	s := &service{c: c, disk: leadership.NewDisk(c.Election)}
+	s.succession = leadership.NewSuccession(c.Self, c.Roster, c.Heartbeat, c.Election,
+		func(ctx context.Context, node, missing uint64) (bool, error) {
+			return remote.Missed(ctx, s.node.Network, node, missing)
+		})
+	return s
+}
+
+// Open creates the set of data replicas.
+func (s *service) Open(n control.Node) control.ReplicaSet {
+	s.node = n
+	s.replicas = replicas.New(replicas.Config{
+		Host: n.DataHost, State: n.Cluster.Changes, Self: s.c.Self, First: n.First, Oracle: n.Oracle, Observer: s.c.Observer,
+		HostID: s.c.DataHostID, Election: s.c.Election, Linger: 2 * s.c.Timeout, Fail: s.c.Fail, Log: s.c.Log,
+	})
+	return s.replicas
+}
+
+// StartDrivers starts resharding, the reports and the placement driver.
+func (s *service) StartDrivers() (control.Resharder, *reports.Reporter, control.Driver) {
+	s.startResharding()
+	s.startPlacement()
+	if s.driver == nil {
+		return s.resharder, s.reporter, nil // a nil pointer would make a non-nil interface
+	}
+	return s.resharder, s.reporter, s.driver
+}
+
+// Connect gives the service and the replicas the node's router.
+func (s *service) Connect(r *router.Router) {
+	s.router, s.spreader = r, s.newSpreader()
+	s.replicas.Connect(r)
+}
+
+// Run starts the work on leaders and on the members of Raft groups.
+func (s *service) Run(ctx context.Context) {
+	s.startLeading(ctx)
+	s.members = s.driveMembers()
+}
+
+// StopDrivers stops the drivers and the reports, in the reverse order of their start.
+func (s *service) StopDrivers() {
+	if s.members != nil {
+		s.members.Close()
+	}
+	if s.driver != nil {
+		s.driver.Close()
+	}
+	if s.resharder != nil {
+		s.reporter.Close()
+		s.resharder.Close()
+	}
+}
+
+// Close stops leader balancing and fast failover.
+func (s *service) Close() {
+	s.succession.Close()
+	if s.spreader != nil {
+		s.spreader.Close()
+	}
+}

@@ -1,0 +1,127 @@
+package placement
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/health"
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// probeElections is how many election timeouts a replica has to confirm that it is current. Its node has one more
+// to respond.
+const probeElections = 2
+
+// Check probes all members and evaluates their responses.
+func (s *service) Check(ctx context.Context, stop func(*system.State) ([]uint64, error)) (*latchkeyv1.ClusterCheck, error) {
+	survey := s.survey(ctx)
+	nodes, err := stop(survey.State)
+	if err != nil {
+		return nil, err
+	}
+	return health.Check(survey, nodes), nil
+}
+
+// survey probes all members. It needs no quorum.
+func (s *service) survey(ctx context.Context) health.Survey {
+	before := s.node.Cluster.State().Cluster
+	first := s.surveyOnce(ctx)
+	if after := first.State.Cluster; after.Epoch != before.Epoch || after.Members != before.Members {
+		return s.surveyOnce(ctx) // the probes missed a new shard or member
+	}
+	return first
+}
+
+func (s *service) surveyOnce(ctx context.Context) health.Survey {
+	ctx, cancel := context.WithTimeout(ctx, (probeElections+1)*s.c.Election)
+	defer cancel()
+	unlinked := s.unlinked()
+	probes := gather(s.c.Roster.Nodes(), func(node uint64) (health.Probe, error) { return s.probeNode(ctx, node) })
+	// A node may have exited while the survey waited for a slower one.
+	for _, node := range s.unlinked() {
+		if !slices.Contains(unlinked, node) {
+			delete(probes, node)
+		}
+	}
+	return health.Survey{Self: s.c.Self, State: s.node.Cluster.State(), Probes: probes}
+}
+
+// unlinked returns the other members to which this node has no direct connection.
+func (s *service) unlinked() []uint64 {
+	return slices.DeleteFunc(s.c.Roster.Nodes(), func(node uint64) bool {
+		_, connected := s.node.Network.ReachedFor(node)
+		return connected || node == s.c.Self
+	})
+}
+
+// gather calls get concurrently for each ID, and returns the results of the calls that succeed.
+func gather[T any](ids []uint64, get func(id uint64) (T, error)) map[uint64]T {
+	results := make(map[uint64]T, len(ids))
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, id := range ids {
+		wg.Go(func() {
+			if result, err := get(id); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				results[id] = result
+			}
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+func (s *service) probeNode(ctx context.Context, node uint64) (p health.Probe, _ error) {
+	if node == s.c.Self {
+		return s.probeLocal(ctx), nil
+	}
+	response, err := remote.Probe(ctx, s.node.Network, node)
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+		return s.probeLegacy(ctx, node), nil
+	case errors.Is(err, raft.ErrStopped):
+		return health.Probe{Unfit: "is starting"}, nil
+	case err == nil:
+		err = json.Unmarshal(response, &p)
+	}
+	return p, err
+}
+
+// probeLegacy asks a node of an earlier release how far its replicas have applied.
+func (s *service) probeLegacy(ctx context.Context, node uint64) health.Probe {
+	state := s.node.Cluster.State()
+	shards := append(slices.Collect(maps.Keys(state.Shards)), shardmap.SystemShard)
+	return health.Probe{Legacy: true, Replicas: gather(shards, func(shard uint64) (health.Replica, error) {
+		applied, err := s.node.Applied(ctx, node, shard)
+		return health.Replica{ID: state.ReplicaOf(shard, node), Applied: applied}, err
+	})}
+}
+
+// probeLocal probes the local replicas.
+func (s *service) probeLocal(ctx context.Context) health.Probe {
+	state, replicas := s.node.Cluster.State(), []*raft.Replica{s.node.Cluster.Replica()}
+	for id, d := range s.replicas.Running() {
+		if state.Active(id) && !state.Dropped(id, d.Replica().ReplicaID()) {
+			replicas = append(replicas, d.Replica())
+		}
+	}
+	p := health.Probe{Replicas: health.ProbeReplicas(ctx, replicas, probeElections*s.c.Election), Unlinked: s.unlinked()}
+	if s.leaving.Load() {
+		p.Unfit = "is shutting down"
+	} else if s.c.DiskStuck() {
+		p.Unfit = "has a stalled disk"
+	}
+	return p
+}
+
+// Probe is remote.Server.Probe.
+func (s *service) Probe(ctx context.Context) ([]byte, error) { return json.Marshal(s.probeLocal(ctx)) }
