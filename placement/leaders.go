@@ -3,7 +3,7 @@ package placement
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/placement/leadership"
+	"github.com/latchkey-db/latchkey/placement/internal/leadership"
 )
 
 func (s *service) newSpreader() *leadership.Spreader {

@@ -6,12 +6,12 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
-	"github.com/latchkey-db/latchkey/internal/placement/driver"
-	"github.com/latchkey-db/latchkey/internal/placement/leadership"
-	"github.com/latchkey-db/latchkey/internal/placement/members"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
-	"github.com/latchkey-db/latchkey/internal/replicas"
+	"github.com/latchkey-db/latchkey/placement/internal/driver"
+	"github.com/latchkey-db/latchkey/placement/internal/leadership"
+	"github.com/latchkey-db/latchkey/placement/internal/members"
+	"github.com/latchkey-db/latchkey/placement/internal/replicas"
+	"github.com/latchkey-db/latchkey/placement/internal/reshard"
 	"github.com/latchkey-db/latchkey/router"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
-	"github.com/latchkey-db/latchkey/internal/placement/leadership"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/placement/internal/leadership"
 )
 
 // diskWatch measures the member's disk, and routes around it while it is slow. See docs/design/slow-disks.md.

@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Replicas provides a node's current layout. The set of package internal/replicas implements it.
+// Replicas provides a node's current layout. The set of package placement/internal/replicas implements it.
 type Replicas interface {
 	Layout() *layout.Layout
 }

@@ -28,7 +28,7 @@ var layers = [][]group{
 	{{"command", "cmd internal/command"}},
 	{{"node", "internal/node"}},
 	{{"api", "api internal/api"}, {"member", "internal/member"}},
-	{{"lock", "lock"}, {"placement", "placement internal/health internal/replicas internal/placement"}},
+	{{"lock", "lock"}, {"placement", "placement"}},
 	{{"calls", "internal/peer/remote internal/placement/control"}},
 	{{"router", "router"}, {"restore", "internal/backup/restore internal/backup/recovery"}},
 	{{"views", "internal/contract/leader internal/placement/layout internal/placement/reports internal/admission/tenant"}},

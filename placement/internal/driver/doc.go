@@ -3,4 +3,4 @@
 // moves, and a node that holds the sources carries out a split or merge. See docs/design/placement.md.
 package driver
 
-//go:generate go run -C ../../../tools ./protogen ../internal placement/driver/call.proto
+//go:generate go run -C ../../../tools ./protogen .. placement/internal/driver/call.proto

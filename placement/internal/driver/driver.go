@@ -9,7 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/reshard"
+	"github.com/latchkey-db/latchkey/placement/internal/reshard"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: placement/driver/call.proto
+// source: placement/internal/driver/call.proto
 
 package driver
 
@@ -35,7 +35,7 @@ type Call struct {
 
 func (x *Call) Reset() {
 	*x = Call{}
-	mi := &file_placement_driver_call_proto_msgTypes[0]
+	mi := &file_placement_internal_driver_call_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -47,7 +47,7 @@ func (x *Call) String() string {
 func (*Call) ProtoMessage() {}
 
 func (x *Call) ProtoReflect() protoreflect.Message {
-	mi := &file_placement_driver_call_proto_msgTypes[0]
+	mi := &file_placement_internal_driver_call_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -60,7 +60,7 @@ func (x *Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Call.ProtoReflect.Descriptor instead.
 func (*Call) Descriptor() ([]byte, []int) {
-	return file_placement_driver_call_proto_rawDescGZIP(), []int{0}
+	return file_placement_internal_driver_call_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Call) GetCall() isCall_Call {
@@ -118,7 +118,7 @@ type ReshardCall struct {
 
 func (x *ReshardCall) Reset() {
 	*x = ReshardCall{}
-	mi := &file_placement_driver_call_proto_msgTypes[1]
+	mi := &file_placement_internal_driver_call_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -130,7 +130,7 @@ func (x *ReshardCall) String() string {
 func (*ReshardCall) ProtoMessage() {}
 
 func (x *ReshardCall) ProtoReflect() protoreflect.Message {
-	mi := &file_placement_driver_call_proto_msgTypes[1]
+	mi := &file_placement_internal_driver_call_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -143,7 +143,7 @@ func (x *ReshardCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReshardCall.ProtoReflect.Descriptor instead.
 func (*ReshardCall) Descriptor() ([]byte, []int) {
-	return file_placement_driver_call_proto_rawDescGZIP(), []int{1}
+	return file_placement_internal_driver_call_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ReshardCall) GetKeys() [][]byte {
@@ -181,7 +181,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_placement_driver_call_proto_msgTypes[2]
+	mi := &file_placement_internal_driver_call_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -193,7 +193,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_placement_driver_call_proto_msgTypes[2]
+	mi := &file_placement_internal_driver_call_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -206,7 +206,7 @@ func (x *Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reply.ProtoReflect.Descriptor instead.
 func (*Reply) Descriptor() ([]byte, []int) {
-	return file_placement_driver_call_proto_rawDescGZIP(), []int{2}
+	return file_placement_internal_driver_call_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Reply) GetError() string {
@@ -230,11 +230,11 @@ func (x *Reply) GetStatus() []byte {
 	return nil
 }
 
-var File_placement_driver_call_proto protoreflect.FileDescriptor
+var File_placement_internal_driver_call_proto protoreflect.FileDescriptor
 
-const file_placement_driver_call_proto_rawDesc = "" +
+const file_placement_internal_driver_call_proto_rawDesc = "" +
 	"\n" +
-	"\x1bplacement/driver/call.proto\x12\x18latchkey.internal.driver\"k\n" +
+	"$placement/internal/driver/call.proto\x12\x18latchkey.internal.driver\"k\n" +
 	"\x04Call\x12A\n" +
 	"\areshard\x18\x01 \x01(\v2%.latchkey.internal.driver.ReshardCallH\x00R\areshard\x12\x18\n" +
 	"\x06status\x18\x02 \x01(\bH\x00R\x06statusB\x06\n" +
@@ -246,27 +246,27 @@ const file_placement_driver_call_proto_rawDesc = "" +
 	"\x05Reply\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06status\x18\x03 \x01(\fR\x06statusB;Z9github.com/latchkey-db/latchkey/internal/placement/driverb\x06proto3"
+	"\x06status\x18\x03 \x01(\fR\x06statusB;Z9github.com/latchkey-db/latchkey/placement/internal/driverb\x06proto3"
 
 var (
-	file_placement_driver_call_proto_rawDescOnce sync.Once
-	file_placement_driver_call_proto_rawDescData []byte
+	file_placement_internal_driver_call_proto_rawDescOnce sync.Once
+	file_placement_internal_driver_call_proto_rawDescData []byte
 )
 
-func file_placement_driver_call_proto_rawDescGZIP() []byte {
-	file_placement_driver_call_proto_rawDescOnce.Do(func() {
-		file_placement_driver_call_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_placement_driver_call_proto_rawDesc), len(file_placement_driver_call_proto_rawDesc)))
+func file_placement_internal_driver_call_proto_rawDescGZIP() []byte {
+	file_placement_internal_driver_call_proto_rawDescOnce.Do(func() {
+		file_placement_internal_driver_call_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_placement_internal_driver_call_proto_rawDesc), len(file_placement_internal_driver_call_proto_rawDesc)))
 	})
-	return file_placement_driver_call_proto_rawDescData
+	return file_placement_internal_driver_call_proto_rawDescData
 }
 
-var file_placement_driver_call_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
-var file_placement_driver_call_proto_goTypes = []any{
+var file_placement_internal_driver_call_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_placement_internal_driver_call_proto_goTypes = []any{
 	(*Call)(nil),        // 0: latchkey.internal.driver.Call
 	(*ReshardCall)(nil), // 1: latchkey.internal.driver.ReshardCall
 	(*Reply)(nil),       // 2: latchkey.internal.driver.Reply
 }
-var file_placement_driver_call_proto_depIdxs = []int32{
+var file_placement_internal_driver_call_proto_depIdxs = []int32{
 	1, // 0: latchkey.internal.driver.Call.reshard:type_name -> latchkey.internal.driver.ReshardCall
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
@@ -275,12 +275,12 @@ var file_placement_driver_call_proto_depIdxs = []int32{
 	0, // [0:1] is the sub-list for field type_name
 }
 
-func init() { file_placement_driver_call_proto_init() }
-func file_placement_driver_call_proto_init() {
-	if File_placement_driver_call_proto != nil {
+func init() { file_placement_internal_driver_call_proto_init() }
+func file_placement_internal_driver_call_proto_init() {
+	if File_placement_internal_driver_call_proto != nil {
 		return
 	}
-	file_placement_driver_call_proto_msgTypes[0].OneofWrappers = []any{
+	file_placement_internal_driver_call_proto_msgTypes[0].OneofWrappers = []any{
 		(*Call_Reshard)(nil),
 		(*Call_Status)(nil),
 	}
@@ -288,17 +288,17 @@ func file_placement_driver_call_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_placement_driver_call_proto_rawDesc), len(file_placement_driver_call_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_placement_internal_driver_call_proto_rawDesc), len(file_placement_internal_driver_call_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_placement_driver_call_proto_goTypes,
-		DependencyIndexes: file_placement_driver_call_proto_depIdxs,
-		MessageInfos:      file_placement_driver_call_proto_msgTypes,
+		GoTypes:           file_placement_internal_driver_call_proto_goTypes,
+		DependencyIndexes: file_placement_internal_driver_call_proto_depIdxs,
+		MessageInfos:      file_placement_internal_driver_call_proto_msgTypes,
 	}.Build()
-	File_placement_driver_call_proto = out.File
-	file_placement_driver_call_proto_goTypes = nil
-	file_placement_driver_call_proto_depIdxs = nil
+	File_placement_internal_driver_call_proto = out.File
+	file_placement_internal_driver_call_proto_goTypes = nil
+	file_placement_internal_driver_call_proto_depIdxs = nil
 }

@@ -12,8 +12,8 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
-	"github.com/latchkey-db/latchkey/internal/health"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
+	"github.com/latchkey-db/latchkey/placement/internal/health"
 	"github.com/latchkey-db/latchkey/system"
 )
 
