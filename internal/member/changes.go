@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -161,11 +162,7 @@ func (s Service) judged(ctx context.Context, known func(*system.State) bool, cha
 // await waits until a change has been carried out, or ctx ends: it goes on then.
 func (s Service) await(ctx context.Context, done func(ctx context.Context) bool) error {
 	for !done(ctx) {
-		t := time.NewTimer(memberPoll)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
+		if !timing.Sleep(ctx, memberPoll) {
 			return context.Cause(ctx)
 		}
 	}

@@ -4,7 +4,8 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // zoneElections is how many election timeouts a new cluster that has a quorum waits for the zones of its other nodes.
@@ -20,10 +21,7 @@ func (m *Member) awaitZones(ctx context.Context) map[uint64]string {
 		if !used || len(zones) == nodes || nodes == m.c.Factor || m.Cluster.ClusterID() != 0 || ctx.Err() != nil {
 			return zones
 		}
-		select {
-		case <-time.After(m.c.Heartbeat):
-		case <-ctx.Done():
-		}
+		timing.Sleep(ctx, m.c.Heartbeat)
 	}
 }
 

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/system"
@@ -46,9 +46,7 @@ func (s *Service) listChanged(ctx context.Context) *latchkeyv1.ListShardsRespons
 		if !slices.ContainsFunc(list.GetShards(), func(shard *latchkeyv1.Shard) bool { return shard.GetLeader() == nil }) {
 			return list
 		}
-		select {
-		case <-time.After(reports.Interval / 10):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, reports.Interval/10) {
 			return list
 		}
 	}

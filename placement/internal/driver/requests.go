@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
@@ -42,9 +43,7 @@ func (d *Driver) confirm(ctx context.Context, check func(*system.State, *planner
 		if err := check(state, view); !errors.Is(err, planner.ErrUnsafe) || time.Since(began) >= confirmFor {
 			return state, err
 		}
-		select {
-		case <-time.After(confirmPoll):
-		case <-ctx.Done():
+		if !timing.Sleep(ctx, confirmPoll) {
 			return nil, context.Cause(ctx)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/placement/internal/health"
 	"github.com/latchkey-db/latchkey/system"
@@ -35,10 +36,7 @@ func (d *Driver) Status(ctx context.Context, wait time.Duration) *latchkeyv1.Pla
 				return status
 			}
 		}
-		select {
-		case <-time.After(confirmPoll):
-		case <-ctx.Done():
-		}
+		timing.Sleep(ctx, confirmPoll)
 	}
 	status := d.status()
 	status.Stale = true

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -67,10 +68,7 @@ func probeReplica(ctx context.Context, r *raft.Replica, wait time.Duration) Repl
 		if err == nil {
 			return describe(true, members.Version, members.Voters)
 		}
-		select {
-		case <-time.After(wait / attempts):
-		case <-ctx.Done():
-		}
+		timing.Sleep(ctx, wait/attempts)
 	}
 	version, voters := r.Voters()
 	return describe(false, version, voters)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
@@ -142,7 +144,7 @@ func (d *Disk) becomeSlowLocked(latency time.Duration) {
 	if time.Since(d.lastBad) > d.hold+longest {
 		d.hold = 0
 	}
-	d.hold = min(max(2*d.hold, firstHoldElections*d.election), longest)
+	d.hold = timing.Backoff(d.hold, firstHoldElections*d.election, longest)
 	d.slowLatency, d.lastBad = latency, time.Now()
 }
 

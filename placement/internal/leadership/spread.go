@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -55,7 +56,7 @@ func (b *backoff) offered(node uint64, taken bool) {
 	if b.until == nil {
 		b.until, b.last = make(map[uint64]time.Time), make(map[uint64]time.Duration)
 	}
-	b.last[node] = min(max(2*b.last[node], firstBackoff), longestBackoff)
+	b.last[node] = timing.Backoff(b.last[node], firstBackoff, longestBackoff)
 	b.until[node] = time.Now().Add(b.last[node])
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -181,7 +182,10 @@ func (c *copier) added(ctx context.Context, t *target, bytes int) error {
 	if err := c.send(ctx, t); err != nil || !c.paced {
 		return err
 	}
-	return sleep(ctx, min(time.Since(began), maxPacePause))
+	if !timing.Sleep(ctx, min(time.Since(began), maxPacePause)) {
+		return context.Cause(ctx)
+	}
+	return nil
 }
 
 // flush sends the chunks that are not full yet, and with all also the empty ones.

@@ -202,13 +202,3 @@ func (d *Driver) await(ctx context.Context, done func(*system.State) bool) error
 		}
 	}
 }
-
-// sleep waits for a duration, or until ctx ends.
-func sleep(ctx context.Context, duration time.Duration) error {
-	select {
-	case <-time.After(duration):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}

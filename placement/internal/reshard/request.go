@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -133,8 +134,8 @@ func (d *Driver) begin(ctx context.Context, req request, nonce uint64) (*worker,
 		if time.Now().After(deadline) {
 			return nil, err
 		}
-		if err := sleep(ctx, d.c.Election/10); err != nil {
-			return nil, err
+		if !timing.Sleep(ctx, d.c.Election/10) {
+			return nil, context.Cause(ctx)
 		}
 	}
 }

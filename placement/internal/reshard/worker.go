@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -160,8 +161,8 @@ func (w *worker) catchUp(ctx context.Context, c *copier) error {
 		switch {
 		case wait > 0:
 			bytes = 0
-			if err := sleep(ctx, min(wait, w.d.c.Election/4)); err != nil {
-				return err
+			if !timing.Sleep(ctx, min(wait, w.d.c.Election/4)) {
+				return context.Cause(ctx)
 			}
 		case bytes <= caughtUpBytes:
 			return nil
@@ -210,8 +211,8 @@ func (w *worker) freeze(ctx context.Context, c *copier) error {
 				if err != nil && !errors.Is(err, raft.ErrTimeout) && !errors.Is(err, shard.ErrFrozen) {
 					return err
 				}
-				if err := sleep(ctx, w.d.c.Election/100); err != nil {
-					return err
+				if !timing.Sleep(ctx, w.d.c.Election/100) {
+					return context.Cause(ctx)
 				}
 			}
 			return nil
