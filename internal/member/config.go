@@ -7,11 +7,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // SilentElections is how many election timeouts a peer may be silent before its streams and their calls are
@@ -60,7 +60,7 @@ type Config struct {
 	// Tokens, if not nil, follows logins.
 	Tokens auth.Sessions
 	// Observer, if not nil, observes the data replicas.
-	Observer shard.Observer
+	Observer contract.Observer
 	// Suspect, if not nil, is router.Config.Suspect.
 	Suspect func() bool
 	// Fail receives an error after which the member must stop. It must end the context of the start, and not block.

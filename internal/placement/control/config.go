@@ -5,11 +5,11 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -26,7 +26,7 @@ type Config struct {
 	// SystemHostID and DataHostID return the NodeHostIDs of a node's Raft hosts.
 	SystemHostID, DataHostID func(node uint64) string
 	// Observer, if not nil, observes the data replicas.
-	Observer shard.Observer
+	Observer contract.Observer
 
 	// Heartbeat and Election are Raft's intervals, and Timeout bounds a request.
 	Heartbeat, Election, Timeout time.Duration

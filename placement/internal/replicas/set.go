@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -32,7 +33,7 @@ type Config struct {
 	HostID func(node uint64) string
 	// Oracle and Observer are passed to each replica.
 	Oracle   raft.Oracle
-	Observer shard.Observer
+	Observer contract.Observer
 	// Election is Raft's election timeout.
 	Election time.Duration
 	// Linger is how long a removed replica, or that of a retired shard, keeps running, so that requests in flight
@@ -61,7 +62,7 @@ type Set struct {
 
 	// mu orders changes of running and layout, and protects the fields below.
 	mu     slowMutex
-	others shard.OtherShards
+	others contract.OtherShards
 	// stopped sums the counters of the replicas that were stopped.
 	stopped mvcc.Stats
 	// awaitedEpoch is the latest map whose targets the node has waited for, at most until awaitedUntil.
@@ -124,7 +125,7 @@ func (s *Set) Changes() <-chan struct{} { return *s.changed.Load() }
 func (s *Set) notify() { close(*s.changed.Swap(new(make(chan struct{})))) }
 
 // Connect tells present and future replicas how to reach other shards.
-func (s *Set) Connect(others shard.OtherShards) {
+func (s *Set) Connect(others contract.OtherShards) {
 	s.mu.lock()
 	defer s.mu.unlock()
 	s.others = others
