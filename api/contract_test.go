@@ -81,15 +81,15 @@ func (closedRouter) RangeInShard(context.Context, *pb.RangeRequest) (*pb.RangeRe
 	return nil, io.ErrClosedPipe
 }
 
-func (closedRouter) LeaseRenew(context.Context, int64) (*pb.LeaseKeepAliveResponse, error) {
-	return nil, io.ErrClosedPipe
+func (closedRouter) LeaseRenew(ctx context.Context, _ int64) (*pb.LeaseKeepAliveResponse, error) {
+	return nil, contract.Carried[contract.AdmitFunc](ctx, nil)(nil)
 }
 
 func TestAdaptersDoNotBypassAWrapperOfTheRouter(t *testing.T) {
 	if _, err := adaptStore(closedRouter{}).RangeInShard(t.Context(), nil, new(contract.Scope)); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("RangeInShard: %v", err)
 	}
-	if _, err := adaptLeases(closedRouter{}).LeaseRenew(t.Context(), 1, func([]uint64) error { return nil }); !errors.Is(err, io.ErrClosedPipe) {
+	if _, err := adaptLeases(closedRouter{}).LeaseRenew(t.Context(), 1, func([]uint64) error { return io.ErrClosedPipe }); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("LeaseRenew: %v", err)
 	}
 }

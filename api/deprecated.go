@@ -7,7 +7,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/router"
 )
 
 // adaptBackend moves the released fields of c into the nil fields of c.Backend. Afterwards the services can reach the
@@ -30,12 +29,7 @@ func fill[Full, Released any](full *Full, released *Released, adapt func(Release
 	*released = none
 }
 
-// adaptStore and adaptLeases test for the router's concrete type, because a wrapper that embeds it must keep
-// receiving the released calls.
 func adaptStore(s Store) contract.Store {
-	if r, ok := s.(*router.Router); ok {
-		return r.Backend()
-	}
 	return struct {
 		contract.AdaptedReader
 		contract.Peeker
@@ -53,9 +47,6 @@ type unchangedCalls interface {
 }
 
 func adaptLeases(l Leases) contract.Leases {
-	if r, ok := l.(*router.Router); ok {
-		return r.Backend()
-	}
 	return adaptedLeases{l, contract.Optional[dataLeaders](l, fallbacks{})}
 }
 
@@ -64,9 +55,9 @@ type adaptedLeases struct {
 	dataLeaders
 }
 
-// LeaseRenew announces no shards, so the renewal stays in the lane of the lease's owner.
-func (l adaptedLeases) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
-	return l.Leases.LeaseRenew(ctx, id)
+// LeaseRenew carries admit.
+func (l adaptedLeases) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+	return l.Leases.LeaseRenew(contract.Carry(ctx, admit), id)
 }
 
 type adaptedWatches struct{ watches Watches }

@@ -20,12 +20,7 @@ func adaptBackend(c *Config) contract.LockBackend {
 	b := c.Backend
 	if b.Store == nil && c.Store != nil {
 		adapted := contract.AdaptReader(c.Store)
-		s := adaptedStore{releasedStore{c.Store}, adapted, adapted.ReleasedCommands}
-		// A wrapper that embeds the router must keep receiving the released calls, so this tests the concrete type.
-		if r, ok := c.Store.(*router.Router); ok {
-			s.Reader = r.Backend()
-		}
-		b.Store = s
+		b.Store = adaptedStore{releasedStore{c.Store}, adapted, adapted.ReleasedCommands}
 	}
 	if b.Node == nil {
 		b.Node = adaptedNode{contract.AdaptPeeker(c.Node), c.Node}

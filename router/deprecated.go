@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
@@ -35,7 +37,7 @@ func (r *Router) LiveSize() (size int64) {
 	return size
 }
 
-// Leader has the calls of a data shard's leader, without auth epochs. The methods are those of shard.Data.
+// Leader has the calls of a data shard's leader. The methods are those of shard.Data.
 type Leader interface {
 	leader.Core
 	Renew(ctx context.Context, id int64) (ttl int64, err error)
@@ -106,12 +108,9 @@ func (a adaptedHolders) Holder(to holder.Target, shardID uint64, note func(*hold
 	}{adaptLeader(h), h}
 }
 
-// adaptLeader completes a released Leader to the contract. It tests for the concrete type, because a wrapper that
-// embeds a shard.Data must keep receiving the released calls.
+// adaptLeader completes a released Leader to the contract. It never uses a RenewAt that l may have, because a wrapper
+// that embeds a shard.Data must keep receiving the released calls.
 func adaptLeader(l Leader) leader.Leader {
-	if d, ok := l.(*shard.Data); ok {
-		return d
-	}
 	return adaptedLeader{l, contract.Optional[LeaseReleaser](l, fallbacks{}), contract.Optional[commitBounder](l, fallbacks{})}
 }
 
@@ -119,7 +118,7 @@ type commitBounder interface {
 	CommitBound(ctx context.Context) (index uint64, err error)
 }
 
-// adaptedLeader checks no auth epochs, like a leader of an earlier version.
+// adaptedLeader carries auth epochs through the released methods.
 type adaptedLeader struct {
 	Leader
 	LeaseReleaser
@@ -127,18 +126,18 @@ type adaptedLeader struct {
 }
 
 // RenewAt is Renew.
-func (l adaptedLeader) RenewAt(ctx context.Context, _ contract.AuthEpoch, id int64) (int64, error) {
-	return l.Renew(ctx, id)
+func (l adaptedLeader) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
+	return l.Renew(contract.Carry(ctx, epoch), id)
 }
 
 // RenewAheadAt is RenewAhead.
-func (l adaptedLeader) RenewAheadAt(ctx context.Context, _ contract.AuthEpoch, id int64) (shard.Ahead, error) {
-	return l.RenewAhead(ctx, id)
+func (l adaptedLeader) RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error) {
+	return l.RenewAhead(contract.Carry(ctx, epoch), id)
 }
 
 // TimeToLiveAt is TimeToLive.
-func (l adaptedLeader) TimeToLiveAt(ctx context.Context, _ contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error) {
-	return l.TimeToLive(ctx, id, keys)
+func (l adaptedLeader) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error) {
+	return l.TimeToLive(contract.Carry(ctx, epoch), id, keys)
 }
 
 // AtLeader is CallLeader for a function that takes a Leader.
@@ -149,19 +148,19 @@ func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.
 // releasedLeader is the inverse of adaptedLeader.
 type releasedLeader struct{ leader.Leader }
 
-// Renew is RenewAt for any epoch.
+// Renew is RenewAt for the carried epoch.
 func (l releasedLeader) Renew(ctx context.Context, id int64) (int64, error) {
-	return l.RenewAt(ctx, contract.AnyEpoch, id)
+	return l.RenewAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// RenewAhead is RenewAheadAt for any epoch.
+// RenewAhead is RenewAheadAt for the carried epoch.
 func (l releasedLeader) RenewAhead(ctx context.Context, id int64) (shard.Ahead, error) {
-	return l.RenewAheadAt(ctx, contract.AnyEpoch, id)
+	return l.RenewAheadAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// TimeToLive is TimeToLiveAt for any epoch.
+// TimeToLive is TimeToLiveAt for the carried epoch.
 func (l releasedLeader) TimeToLive(ctx context.Context, id int64, keys bool) (shard.LeaseLife, bool, error) {
-	return l.TimeToLiveAt(ctx, contract.AnyEpoch, id, keys)
+	return l.TimeToLiveAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id, keys)
 }
 
 // adaptUserStore completes a released UserStore to the contract.
@@ -192,4 +191,24 @@ func announcerOf(w io.Writer) func(size int64) error {
 		return sized.Announce
 	}
 	return nil
+}
+
+// RangeInShard answers a range request for keys of one shard, behind a proof of that shard
+// alone: no number of the oracle is asked for. It shows every change of the keys that was
+// acknowledged before the call. Its revision is that of the shard's state, which is one of the
+// whole order, but not always as high as that of the newest change of other shards. The
+// request is about the newest state.
+func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.RangeInShard(ctx, req, contract.Carried[*contract.Scope](ctx, nil))
+}
+
+// RangeQueueInShard is RangeQueue with the consistency of RangeInShard. If the queue is on several shards, it
+// is RangeQueue.
+func (r *Router) RangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.RangeQueueInShard(ctx, req, contract.Carried[*contract.Scope](ctx, nil))
+}
+
+// LeaseRenew renews a lease at the moment of the call.
+func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	return backend{r}.LeaseRenew(ctx, id, contract.Carried[contract.AdmitFunc](ctx, nil))
 }

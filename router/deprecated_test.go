@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -20,22 +21,26 @@ func TestReleasedLeaderServesLeases(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.Users(t.Context()); err != nil {
+		users, err := s.Users(t.Context())
+		if err != nil {
 			t.Fatal(err)
 		}
-		id, owner := granted.ID, s.ShardOfLease(granted.ID)
-		if _, err := adaptLeader(s.shards[owner]).RenewAt(t.Context(), 0, id); !errors.Is(err, shard.ErrOutdated) {
-			t.Errorf("a shard.Data renews for an outdated epoch: %v", err)
+		id, owner, epoch := granted.ID, s.ShardOfLease(granted.ID), contract.AuthEpoch(users.Epoch)
+		if _, err := adaptLeader(struct{ Leader }{s.shards[owner]}).RenewAt(t.Context(), 0, id); !errors.Is(err, shard.ErrOutdated) {
+			t.Errorf("a wrapped shard.Data renews for an outdated epoch: %v", err)
 		}
 		_, err = s.Holding().AtLeader(t.Context(), owner, func(ctx context.Context, released Leader) error {
 			l := adaptLeader(struct{ Leader }{released})
-			if ttl, err := l.RenewAt(ctx, 0, id); err != nil || ttl != 100 {
+			if _, err := l.RenewAt(ctx, epoch-1, id); !errors.Is(err, shard.ErrOutdated) {
+				t.Errorf("a wrapped holder renews for an outdated epoch: %v", err)
+			}
+			if ttl, err := l.RenewAt(ctx, epoch, id); err != nil || ttl != 100 {
 				t.Errorf("RenewAt: %d, %v", ttl, err)
 			}
-			if ahead, err := l.RenewAheadAt(ctx, 0, id); err != nil || ahead.TTL != 100 {
+			if ahead, err := l.RenewAheadAt(ctx, epoch, id); err != nil || ahead.TTL != 100 {
 				t.Errorf("RenewAheadAt: %+v, %v", ahead, err)
 			}
-			if life, _, err := l.TimeToLiveAt(ctx, 0, id, false); err != nil || life.TTL != 100 {
+			if life, _, err := l.TimeToLiveAt(ctx, epoch, id, false); err != nil || life.TTL != 100 {
 				t.Errorf("TimeToLiveAt: %+v, %v", life, err)
 			}
 			if _, err := l.CommitBound(ctx); !errors.Is(err, errors.ErrUnsupported) {

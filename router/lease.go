@@ -176,11 +176,6 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 	return resp.LeaseRevokeResponse, nil
 }
 
-// LeaseRenew renews a lease at the moment of the call.
-func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	return backend{r}.LeaseRenew(ctx, id, nil)
-}
-
 func (r *routing) tryLeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	d, err := r.lease(id)
 	if err != nil {

@@ -125,12 +125,6 @@ func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.
 	return r.readRange(ctx, queueRequest(req))
 }
 
-// RangeQueueInShard is RangeQueue with the consistency of RangeInShard. If the queue is on several shards, it
-// is RangeQueue.
-func (r *Router) RangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return backend{r}.RangeQueueInShard(ctx, req, nil)
-}
-
 func (r *routing) tryRangeQueueInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
 	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) {
 		return r.tryRangeQueue(ctx, q.keys)

@@ -15,15 +15,6 @@ import (
 
 // What the server itself asks of the keyspace while it carries out calls of clients.
 
-// RangeInShard answers a range request for keys of one shard, behind a proof of that shard
-// alone: no number of the oracle is asked for. It shows every change of the keys that was
-// acknowledged before the call. Its revision is that of the shard's state, which is one of the
-// whole order, but not always as high as that of the newest change of other shards. The
-// request is about the newest state.
-func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return backend{r}.RangeInShard(ctx, req, nil)
-}
-
 func (r *routing) tryRangeInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
 	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) && r.layout.State.Resharded() {
 		return r.tryRange(ctx, q.keys) // a split has divided the keys since the caller looked

@@ -192,19 +192,19 @@ func (d *Data) WriteElsewhere(
 	return d.Forward(ctx, send, g, kind, request)
 }
 
-// Renew is RenewAt without the check of the auth epoch.
+// Renew is RenewAt for a router.Leader. It checks the auth epoch only if the call comes from a router.
 func (d *Data) Renew(ctx context.Context, id int64) (int64, error) {
-	return d.RenewAt(ctx, contract.AnyEpoch, id)
+	return d.RenewAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// RenewAhead is RenewAheadAt without the check of the auth epoch.
+// RenewAhead is RenewAheadAt for a router.Leader. It checks the auth epoch only if the call comes from a router.
 func (d *Data) RenewAhead(ctx context.Context, id int64) (a Ahead, err error) {
-	return d.RenewAheadAt(ctx, contract.AnyEpoch, id)
+	return d.RenewAheadAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// TimeToLive is TimeToLiveAt without the check of the auth epoch.
+// TimeToLive is TimeToLiveAt for a router.Leader. It checks the auth epoch only if the call comes from a router.
 func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, bool, error) {
-	return d.TimeToLiveAt(ctx, contract.AnyEpoch, id, keys)
+	return d.TimeToLiveAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id, keys)
 }
 
 // IdleShards is an optional extension of OtherShards. Without it, registrations last as long as their leases.

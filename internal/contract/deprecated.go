@@ -19,6 +19,19 @@ func Optional[T any](v any, fallback T) T {
 	return fallback
 }
 
+type carriedKey[T any] struct{}
+
+// Carry takes a parameter through a released signature that lacks it. A program's wrapper passes the context on to a
+// released method of the router or the shard, which recovers the parameter with Carried.
+func Carry[T *Scope | AuthEpoch | AdmitFunc](ctx context.Context, parameter T) context.Context {
+	return context.WithValue(ctx, carriedKey[T]{}, parameter)
+}
+
+// Carried returns the parameter that Carry has added, or fallback.
+func Carried[T *Scope | AuthEpoch | AdmitFunc](ctx context.Context, fallback T) T {
+	return Optional(ctx.Value(carriedKey[T]{}), fallback)
+}
+
 // ReleasedReader has the reads that api.Store and lock.Store share.
 type ReleasedReader interface {
 	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
@@ -37,7 +50,7 @@ type ReleasedCommands interface {
 	RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 
-// AdaptedReader is a Reader over a released store. It ignores scopes, so its read barriers cover the whole shard.
+// AdaptedReader is a Reader over a released store.
 type AdaptedReader struct {
 	ReleasedReader
 	ReleasedCommands
@@ -48,14 +61,14 @@ func AdaptReader(store ReleasedReader) AdaptedReader {
 	return AdaptedReader{store, Optional[ReleasedCommands](store, noCommands{store.Range})}
 }
 
-// RangeInShard ignores the scope.
-func (a AdaptedReader) RangeInShard(ctx context.Context, r *pb.RangeRequest, _ *Scope) (*pb.RangeResponse, error) {
-	return a.ReleasedReader.RangeInShard(ctx, r)
+// RangeInShard carries the scope.
+func (a AdaptedReader) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *Scope) (*pb.RangeResponse, error) {
+	return a.ReleasedReader.RangeInShard(Carry(ctx, scope), r)
 }
 
-// RangeQueueInShard ignores the scope.
-func (a AdaptedReader) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, _ *Scope) (*pb.RangeResponse, error) {
-	return a.ReleasedCommands.RangeQueueInShard(ctx, r)
+// RangeQueueInShard carries the scope.
+func (a AdaptedReader) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *Scope) (*pb.RangeResponse, error) {
+	return a.ReleasedCommands.RangeQueueInShard(Carry(ctx, scope), r)
 }
 
 type noCommands struct{ read RangeFunc }

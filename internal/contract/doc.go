@@ -11,6 +11,8 @@
 // each constructor adapts those once, in its package's deprecated.go.
 //
 // Whatever weakens or skips a check is a parameter: Scope, AuthEpoch and Quota. A context carries only the caller's
-// identity and the accounts that pay for the call. A wrapper that guards or meters does not embed what it wraps, so a
-// new method does not compile until every wrapper handles it.
+// identity, its connection and the accounts that pay for the call. The exception is Carry, which only the adapters use.
+//
+// A wrapper that guards or meters does not embed what it wraps, so a new method
+// does not compile until every wrapper handles it.
 package contract

@@ -67,7 +67,7 @@ func sideChannels(s *source, declared map[string]bool) []string {
 	if s.test() || path.Base(s.name) == "deprecated.go" || strings.HasPrefix(s.name, "e2e/") {
 		return nil
 	}
-	faults := uses(s, module+"/internal/contract", map[string]bool{"Optional": true}, "adapts a released interface with contract.")
+	faults := uses(s, module+"/internal/contract", map[string]bool{"Optional": true, "Carry": true, "Carried": true}, "adapts a released interface with contract.")
 	for n := range ast.Preorder(s.file) {
 		var asserted []ast.Expr
 		switch n := n.(type) {
