@@ -113,7 +113,7 @@ type shardView interface {
 // shardLeases reads a shard's leases, in a state that includes this node's earlier writes and read barriers.
 type shardLeases interface {
 	allLeases(ctx context.Context) ([]lease.Record, error)
-	// ownedLease takes the scope of the preceding read barrier, and adds the registrations that this did not wait for.
+	// ownedLease needs the scope of the preceding read barrier. With a scope, it includes pending registrations.
 	ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error)
 	// everyKey calls check for the keys of a lease, or of all leases for 0, until it fails. check must not call the shard.
 	// It may skip the keys in except.

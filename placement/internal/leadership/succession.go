@@ -28,7 +28,7 @@ const settleFactor = 4
 //   - a node that lost one shard because it was silent is not waited for in the others:
 //     a majority has missed it for an election timeout already.
 //
-// Status for election is safe at any time; a mistake costs a change of leader. Not all
+// Standing for election is safe at any time; a mistake costs a change of leader. Not all
 // may stand at once, since each would vote for itself: nodes take turns, in an order
 // that differs from shard to shard and spreads the leaders.
 type Succession struct {
