@@ -30,7 +30,8 @@ var servedWhileCorrupt = []string{
 func callRead(ctx context.Context, fn reflect.Value) error {
 	samples := []any{
 		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"), &pb.TxnRequest{}, &lockcmd.Command{}, 1 << 20,
-		discardedBackup{io.Discard}, func(*pb.RangeResponse) error { return nil },
+		discardedBackup{io.Discard},
+		func(*pb.RangeResponse) error { return nil },
 	}
 	var args []reflect.Value
 	for in := range fn.Type().Ins() {
