@@ -111,7 +111,7 @@ func (a adaptedHolders) Holder(to holder.Target, shardID uint64, note func(*hold
 // adaptLeader completes a released Leader to the contract. It never uses a RenewAt that l may have, because a wrapper
 // that embeds a shard.Data must keep receiving the released calls.
 func adaptLeader(l Leader) leader.Leader {
-	return adaptedLeader{l, contract.Optional[LeaseReleaser](l, fallbacks{}), contract.Optional[commitBounder](l, fallbacks{})}
+	return adaptedLeader{l, contract.Optional[LeaseReleaser](l, fallbacks{}), contract.Optional[commitBounder](l, fallbacks{}), leader.Unbatched{}}
 }
 
 type commitBounder interface {
@@ -123,6 +123,7 @@ type adaptedLeader struct {
 	Leader
 	LeaseReleaser
 	commitBounder
+	leader.Unbatched
 }
 
 // RenewAt is Renew.

@@ -79,7 +79,7 @@ func (h *Holding) CallLeader(ctx context.Context, shardID uint64, fn func(contex
 	err = raft.ErrNotLeader
 	if at.d.AwaitBegun(ctx) == nil {
 		if l, ok := at.d.calls.Leader(); ok {
-			err = fn(ctx, heldLeader{l, at})
+			err = fn(ctx, heldLeader{to: l, at: at})
 		}
 	}
 	return at.status(), err

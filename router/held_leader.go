@@ -15,6 +15,8 @@ import (
 
 // heldLeader completes read barriers on the holder's replica, which is what the gateway will read.
 type heldLeader struct {
+	leader.Unbatched
+
 	to leader.Leader
 	at held
 }

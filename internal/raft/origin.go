@@ -24,7 +24,7 @@ import (
 // returns what became of it. Errors are those of Submit. send need not return before its
 // context ends.
 func (r *Replica) Forward(ctx context.Context, send func(context.Context, CommandID, uint64) error) (any, error) {
-	e, err := r.Expect()
+	e, err := r.Expect(1)
 	if err != nil {
 		return nil, err
 	}
@@ -33,50 +33,60 @@ func (r *Replica) Forward(ctx context.Context, send func(context.Context, Comman
 	if err := r.Go(func(context.Context) {
 		defer cancel()
 		r.Stall("aimed")
-		e.Sent(send(sending, e.ID, e.Term))
+		e.Sent(0, send(sending, e.ID(0), e.Term))
 	}); err != nil {
 		cancel()
 		e.Forget()
 		return nil, err
 	}
-	result, err := e.Await(ctx)
+	o := e.Await(ctx)[0]
 	if ctx.Err() != nil {
 		cancel()
 	}
-	return result, err
+	return o.Result, o.Err
 }
 
-// Expected is a command that this node hands to the leader on another.
+// Expected is a list of commands that this node hands to the leader on another.
 type Expected struct {
-	ID CommandID
-	// Term is the only one in which the leader may propose it.
+	awaited
+
+	// Term is the only one in which the leader may propose them.
 	Term uint64
 
-	r    *Replica
-	done chan Outcome
+	r     *Replica
+	first uint64
 }
 
-// Sent takes the leader's response. That decides the outcome only if it says that the command will never apply.
-func (e *Expected) Sent(err error) {
-	if err != nil && !unknown(err) && e.r.came(e.ID) != nil {
-		e.done <- Outcome{Err: err}
+// ID returns the ID of command i.
+func (e *Expected) ID(i int) CommandID {
+	return CommandID{Origin: e.r.host.origin, Sequence: e.first + uint64(i)}
+}
+
+// Sent takes the leader's response for command i. That decides the outcome only if it says that the command will never apply.
+func (e *Expected) Sent(i int, err error) {
+	if err != nil && !unknown(err) && e.r.came(e.ID(i)) != nil {
+		e.settle(i, Outcome{Err: err})
 	}
 }
 
-// Await returns the outcome. Errors are those of Submit.
-func (e *Expected) Await(ctx context.Context) (any, error) {
-	select {
-	case o := <-e.done:
-		return o.Result, o.Err
-	case <-ctx.Done():
+// Await returns the outcomes. Errors are those of Submit.
+func (e *Expected) Await(ctx context.Context) []Outcome {
+	outcomes, abandoned := e.await(ctx)
+	if abandoned > 0 {
 		e.Forget()
-		e.r.observer.ProposalFailed()
-		return nil, context.Cause(ctx)
 	}
+	for range abandoned {
+		e.r.observer.ProposalFailed()
+	}
+	return outcomes
 }
 
 // Forget ends the expectation.
-func (e *Expected) Forget() { e.r.came(e.ID) }
+func (e *Expected) Forget() {
+	for i := range e.calls {
+		e.r.came(e.ID(i))
+	}
+}
 
 // unknown reports whether an error leaves open whether a command applies.
 func unknown(err error) bool {
@@ -84,9 +94,10 @@ func unknown(err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// Expect names a command that the caller is about to send. The caller must await or forget it.
-func (r *Replica) Expect() (*Expected, error) {
-	e := &Expected{ID: r.host.nextID(), r: r, done: make(chan Outcome, 1)}
+// Expect names n commands that the caller is about to send. The caller must await or forget them.
+func (r *Replica) Expect(n int) (*Expected, error) {
+	e := &Expected{r: r, first: r.host.sequence.Add(uint64(n)) - uint64(n) + 1}
+	e.init(n)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -99,7 +110,9 @@ func (r *Replica) Expect() (*Expected, error) {
 		r.expected = make(map[uint64]*call)
 	}
 	e.Term = r.known.Term
-	r.expected[e.ID.Sequence] = &call{Proposal: Proposal{Term: e.Term}, settled: func(o Outcome) { e.done <- o }}
+	for i := range e.calls {
+		e.calls[i].Term, r.expected[e.ID(i).Sequence] = e.Term, &e.calls[i]
+	}
 	return e, nil
 }
 

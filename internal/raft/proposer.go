@@ -140,6 +140,10 @@ func (r *Replica) fitsQueueLocked(bytes int) bool {
 func (r *Replica) submit(c *call) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return r.submitLocked(c)
+}
+
+func (r *Replica) submitLocked(c *call) error {
 	switch {
 	case r.closed:
 		return ErrStopped

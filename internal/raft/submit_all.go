@@ -4,54 +4,45 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 )
 
-// SubmitAll queues n commands, which propose returns, and waits for all. A command's error is nil if it has applied,
-// whatever its result. Otherwise it is that of propose, or has the same meaning as for Submit.
-func (r *Replica) SubmitAll(ctx context.Context, n int, propose func(i int) (Proposal, error)) []error {
-	if ctx.Err() != nil || n == 0 {
-		return slices.Repeat([]error{context.Cause(ctx)}, n)
+// SubmitAll queues n commands, which propose returns, and waits for all outcomes. An error is that of propose, or has
+// the same meaning as for Submit.
+func (r *Replica) SubmitAll(ctx context.Context, n int, propose func(i int) (Proposal, error)) []Outcome {
+	if ctx.Err() != nil {
+		return slices.Repeat([]Outcome{{Err: context.Cause(ctx)}}, n)
 	}
-	calls, errs, done := make([]call, n), make([]error, n), make(chan struct{})
-	var finished atomic.Int64
-	finish := func(i int, err error) {
-		if errs[i] = err; finished.Add(1) == int64(n) {
-			close(done)
+	a, refused := new(awaited), make([]error, n)
+	a.init(n)
+	for i := range a.calls {
+		c := &a.calls[i]
+		if c.Proposal, refused[i] = propose(i); refused[i] == nil && len(c.Payload) > MaxPayload {
+			refused[i] = ErrRequestTooLarge
 		}
 	}
-	for i := range calls {
-		c := &calls[i]
-		c.settled = func(o Outcome) {
-			if o.failed() {
-				r.observer.ProposalFailed()
-			}
-			if o.Applied {
-				o.Err = nil
-			}
-			finish(i, o.Err)
+	// The proposer must see all at once. Otherwise a deferred command could miss the others' entry, and delay their outcomes.
+	r.mu.Lock()
+	for i := range a.calls {
+		if refused[i] == nil {
+			refused[i] = r.submitLocked(&a.calls[i])
 		}
-		var err error
-		if c.Proposal, err = propose(i); err == nil && len(c.Payload) > MaxPayload {
-			err = ErrRequestTooLarge
-		}
-		if err == nil {
-			err = r.submit(c)
-		}
+	}
+	r.mu.Unlock()
+	for i, err := range refused {
 		if err != nil {
-			finish(i, err)
+			a.settle(i, Outcome{Err: err})
 		}
 	}
-	select {
-	case <-done:
+	outcomes, abandoned := a.await(ctx)
+	if abandoned == 0 {
 		r.Stall("settled")
-		return errs
-	case <-ctx.Done():
-		for i := range calls {
-			calls[i].abandoned.Store(true)
-		}
-		return slices.Repeat([]error{context.Cause(ctx)}, n)
 	}
+	for i := range outcomes {
+		if o := &outcomes[i]; o.Err != nil && refused[i] == nil && (o.failed() || a.calls[i].abandoned.Load()) {
+			r.observer.ProposalFailed()
+		}
+	}
+	return outcomes
 }
 
 // failed reports whether an outcome counts as a failed proposal.

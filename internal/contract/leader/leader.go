@@ -4,6 +4,7 @@ package leader
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -21,11 +23,20 @@ import (
 // raft.ErrNotApplied. A write with an unknown outcome returns raft.ErrTimeout.
 type Leader interface {
 	Core
+	WriteBatch(ctx context.Context, commands []shard.Sent, requests []proto.Message) []raft.Outcome
 	CommitBound(ctx context.Context) (index uint64, err error)
 	RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error)
 	RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error)
 	TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
 	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
+}
+
+// Unbatched is embedded by a Leader that takes only single writes.
+type Unbatched struct{}
+
+// WriteBatch proposes nothing.
+func (Unbatched) WriteBatch(_ context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
+	return slices.Repeat([]raft.Outcome{{Err: raft.ErrWouldWait}}, len(commands))
 }
 
 var _ Leader = (*shard.Data)(nil)

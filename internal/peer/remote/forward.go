@@ -5,11 +5,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -47,6 +49,9 @@ type forwardBatch struct {
 type forwarded struct {
 	sent     shard.Sent
 	expected *raft.Expected
+	// index is the command's among the expected ones, and lone says that there is no other.
+	index int
+	lone  bool
 }
 
 // Write puts a request through the leader's log. This node's replica reports the outcome.
@@ -61,22 +66,35 @@ func (l *remoteLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kin
 
 func (l *remoteLeader) writeInBatch(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
 	return shard.ForwardBy(request, func(payload []byte) (any, error) {
-		e, err := l.data.Replica().Expect()
-		if err != nil {
-			return nil, err
-		}
-		b, err := l.enqueue(forwarded{shard.Sent{ID: e.ID, Term: e.Term, Guard: g, Kind: kind, Request: payload}, e})
-		if err != nil {
-			e.Forget()
-			return nil, err
-		}
-		defer b.leave()
-		result, err := e.Await(ctx)
-		if err != nil && ctx.Err() != nil {
+		o := l.WriteBatch(ctx, []shard.Sent{{Guard: g, Kind: kind, Request: payload}}, nil)[0]
+		return o.Result, o.Err
+	})
+}
+
+// WriteBatch sends small commands together with those of other callers.
+func (l *remoteLeader) WriteBatch(ctx context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
+	if l.forwarder == nil {
+		return leader.Unbatched{}.WriteBatch(ctx, commands, nil)
+	}
+	e, err := l.data.Replica().Expect(len(commands))
+	if err != nil {
+		return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
+	}
+	joined, err := l.enqueue(commands, e)
+	var outcomes []raft.Outcome
+	if err == nil {
+		outcomes = e.Await(ctx)
+	} else {
+		e.Forget()
+		outcomes = slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
+	}
+	for _, b := range joined {
+		if ctx.Err() != nil {
 			b.abandoned.Store(true)
 		}
-		return result, err
-	})
+		b.leave()
+	}
+	return outcomes
 }
 
 // leave cancels the call once nobody waits for its remaining commands, so that the leader drops them.
@@ -86,26 +104,33 @@ func (b *forwardBatch) leave() {
 	}
 }
 
-// enqueue adds a command to the open batch, or starts one. The caller must leave the batch.
-func (l *remoteLeader) enqueue(c forwarded) (*forwardBatch, error) {
+// enqueue adds commands to the open batch and to new ones. The caller must leave those batches. The only error is
+// raft.ErrStopped, which leaves the outcomes unknown.
+func (l *remoteLeader) enqueue(commands []shard.Sent, e *raft.Expected) (joined []*forwardBatch, _ error) {
 	f, target := l.forwarder, forwardTarget{l.data, l.node}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	b := f.open[target]
-	if b == nil || len(b.commands) >= maxForwardCommands || b.bytes >= maxForwardBytes {
-		next := new(forwardBatch)
-		next.users.Store(1)
-		if err := l.data.Replica().Go(func(ctx context.Context) { l.sendBatch(ctx, next) }); err != nil {
-			return nil, err
+	for i, s := range commands {
+		if b == nil || len(b.commands) >= maxForwardCommands || b.bytes >= maxForwardBytes {
+			next := &forwardBatch{commands: make([]forwarded, 0, len(commands)-i)}
+			next.users.Store(1)
+			if err := l.data.Replica().Go(func(ctx context.Context) { l.sendBatch(ctx, next) }); err != nil {
+				return joined, err
+			}
+			if f.open == nil {
+				f.open = make(map[forwardTarget]*forwardBatch)
+			}
+			b, f.open[target] = next, next
 		}
-		if f.open == nil {
-			f.open = make(map[forwardTarget]*forwardBatch)
+		if i == 0 || len(b.commands) == 0 {
+			b.users.Add(1)
+			joined = append(joined, b)
 		}
-		b, f.open[target] = next, next
+		s.ID, s.Term = e.ID(i), e.Term
+		b.commands, b.bytes = append(b.commands, forwarded{s, e, i, len(commands) == 1}), b.bytes+len(s.Request)
 	}
-	b.commands, b.bytes = append(b.commands, c), b.bytes+len(c.sent.Request)
-	b.users.Add(1)
-	return b, nil
+	return joined, nil
 }
 
 // sendBatch sends a batch after the goroutines that are ready to run have had a chance to join it.
@@ -122,12 +147,13 @@ func (l *remoteLeader) sendBatch(ctx context.Context, b *forwardBatch) {
 	f.mu.Unlock()
 	b.leave()
 	l.data.Replica().Stall("aimed")
-	if len(b.commands) == 1 {
-		b.commands[0].expected.Sent(l.forward(ctx, b.commands[0].sent))
+	// This call may wait for a key lock, which would delay a caller's other commands.
+	if c := &b.commands[0]; len(b.commands) == 1 && c.lone {
+		c.expected.Sent(c.index, l.forward(ctx, c.sent))
 		return
 	}
 	for i, err := range l.forwardMany(ctx, b) {
-		b.commands[i].expected.Sent(err)
+		b.commands[i].expected.Sent(b.commands[i].index, err)
 	}
 }
 

@@ -41,11 +41,14 @@ var _ leader.Holders = Holders{}
 // Holder returns a node's replica of a shard.
 func (h Holders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) leader.Holder {
 	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note, meters: h.Meters}
-	return &remoteHolder{shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
+	return &remoteHolder{shardCalls: shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
 }
 
 // remoteHolder is a replica on another node.
-type remoteHolder struct{ shardCalls }
+type remoteHolder struct {
+	shardCalls
+	leader.Unbatched
+}
 
 // Write has the holder put a request through the log, and returns the result.
 func (h *remoteHolder) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {

@@ -24,6 +24,11 @@ import (
 
 // leaderCalls makes each call that the router makes of a shard's leader, by name.
 var leaderCalls = map[string]func(context.Context, leader.Leader) error{
+	"WriteBatch": func(ctx context.Context, l leader.Leader) error {
+		put := &pb.PutRequest{Key: []byte("a/batched")}
+		payload, _ := raft.EncodeRequest(put)
+		return l.WriteBatch(ctx, []shard.Sent{{Kind: shard.KindPut, Request: payload}}, []proto.Message{put})[0].Err
+	},
 	"Write": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Write(ctx, nil, shard.KindLeaseGrant, &pb.LeaseGrantRequest{ID: idOfProof, TTL: 60})
 		return err
