@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -72,13 +73,13 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 			return nil, err
 		}
 	}
-	a := s.newAttempt(r)
-	if !a.try {
-		// A node without room for another waiter still grants free locks.
-		limit := s.admit(ctx, s.waiting, names...)
-		if a.try = limit == nil; !a.try {
-			defer limit.Release()
-		}
+	return s.newAttempt(ctx, names, r).run(ctx, names)
+}
+
+// run takes the locks or cleans up, and ends the attempt.
+func (a *attempt) run(ctx context.Context, names []string) ([]*Grant, error) {
+	if a.limit != nil {
+		defer a.limit.Release()
 	}
 	grants, err := a.acquireInTurn(ctx, names)
 	if err == nil {
@@ -88,10 +89,10 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 	switch {
 	case failed != nil && isRefusal(err):
 		return nil, failed // a refusal would claim that the request has left the queue
-	case a.try && r.Wait > 0 && errors.As(err, new(*NotGrantedError)):
+	case a.try && a.r.Wait > 0 && errors.As(err, new(*NotGrantedError)):
 		return nil, ErrTooManyWaiters
 	default:
-		return nil, s.toCaller(ctx, err)
+		return nil, a.s.toCaller(ctx, err)
 	}
 }
 
@@ -104,17 +105,25 @@ type attempt struct {
 	// try is set if the attempt does not wait. Otherwise it waits until deadline.
 	try      bool
 	deadline time.Time
+	// limit is the share of MaxWaiters of an attempt that may wait.
+	limit *budget.Grant
 	// ttl is the TTL of the locks' own leases in seconds, or 0 with a session.
 	ttl int64
 	// tickets has an element for each lock, in order.
 	tickets []*ticket
 }
 
-func (s *Service) newAttempt(r *Request) *attempt {
+// newAttempt returns an attempt, which the caller must run.
+func (s *Service) newAttempt(ctx context.Context, names []string, r *Request) *attempt {
 	a := &attempt{s: s, r: r, id: rand.Text()[:attemptIDLength], try: r.Wait == 0, deadline: time.Now().Add(r.Wait)}
 	a.request = cmp.Or(r.ID, a.id)
 	if r.Session == 0 {
 		a.ttl = s.leaseTTL(r.TTL)
+	}
+	if !a.try {
+		// A node without room for another waiter still grants free locks.
+		a.limit = s.admit(ctx, s.waiting, names...)
+		a.try = a.limit == nil
 	}
 	return a
 }
@@ -144,7 +153,7 @@ func (a *attempt) acquireInTurn(ctx context.Context, names []string) ([]*Grant, 
 
 // acquire takes the locks one by one.
 func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error) {
-	for _, name := range names {
+	for _, name := range names[len(a.tickets):] { // a Prepared has its ticket already
 		t := a.newTicket(name)
 		a.tickets = append(a.tickets, t)
 		// A try-lock examines all queues before it writes to any.
@@ -158,6 +167,9 @@ func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error)
 	var err error
 	if grants[len(names)-1], err = takeAll(ctx, a.tickets); err != nil {
 		return nil, err
+	}
+	if len(names) == 1 {
+		return grants, ctx.Err()
 	}
 	// The earlier locks have aged meanwhile, and may have been force-released.
 	var g errgroup.Group

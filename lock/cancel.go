@@ -166,13 +166,3 @@ func (s *Service) persist(delay time.Duration, key string, cleanup func(context.
 	}
 	return false
 }
-
-// outlast returns a context that ends maxDeparture after ctx, or when done is called.
-func outlast(ctx context.Context) (_ context.Context, done func()) {
-	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(maxDeparture, cancel) })
-	return detached, func() {
-		stop()
-		cancel()
-	}
-}

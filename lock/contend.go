@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
@@ -140,7 +141,7 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
-	ctx, done := outlast(ctx)
+	ctx, done := timing.Outlast(ctx, maxDeparture)
 	defer done()
 	key := []byte(c.Key)
 	var head []*pb.RequestOp
@@ -185,7 +186,7 @@ func (c *contender) checkWaiting(ctx context.Context) error {
 	if c.first || c.removable {
 		return nil
 	}
-	ctx, done := outlast(c.s.host.AsServer(ctx))
+	ctx, done := timing.Outlast(c.s.host.AsServer(ctx), maxDeparture)
 	defer done()
 	resp, err := c.s.store.Range(ctx, c.head())
 	if err != nil {

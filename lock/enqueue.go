@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
@@ -23,6 +24,8 @@ type ticket struct {
 	found *Standing
 	check *lockcmd.Check
 
+	// first has the outcome of the first command if the caller has run that, until write records it.
+	first *Prepared
 	// wrote is set once a command of the ticket may have applied.
 	wrote bool
 	// entry is the queue entry as last seen, and nil until the attempt is listed in it. rev is the highest
@@ -149,6 +152,10 @@ func (t *ticket) enqueue(ctx context.Context) error {
 // write runs one command that lists the attempt. It awaits the outcome even if the caller hangs up, so
 // that the cancellation cannot overtake the command.
 func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
+	if first := t.first; first != nil {
+		t.first = nil
+		return t.record(first.enlistment, first.result, first.err)
+	}
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -160,15 +167,28 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	if err != nil {
 		return 0, err
 	}
-	ctx, done := outlast(ctx)
+	ctx, done := timing.Outlast(ctx, maxDeparture)
 	defer done()
-	began, sent := t.s.now(), time.Now()
+	l := t.newEnlistment(e)
 	var result *lockcmd.Result
 	if c != nil {
 		result, err = t.s.execute(ctx, c, contract.WithinQuota)
 	} else {
 		result, err = t.s.resize(ctx, e, contract.WithinQuota)
 	}
+	return t.record(l, result, err)
+}
+
+// enlistment is an entry that a command is about to store, with the time before the command by both clocks.
+type enlistment struct {
+	entry       *Standing
+	began, sent time.Time
+}
+
+func (t *ticket) newEnlistment(e *Standing) enlistment { return enlistment{e, t.s.now(), time.Now()} }
+
+// record takes the outcome of a command that lists the attempt.
+func (t *ticket) record(l enlistment, result *lockcmd.Result, err error) (lockcmd.Status, error) {
 	if err != nil {
 		t.wrote = t.wrote || !t.s.host.Rejected(err)
 		return 0, err
@@ -176,11 +196,11 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	if result.Status == lockcmd.NotResizable {
 		return 0, t.cannotGrow()
 	}
-	if result.Status == lockcmd.Applied {
+	if e := l.entry; result.Status == lockcmd.Applied {
 		e.mod = result.Header.Revision
 		t.wrote, t.entry, t.rev, t.secure = true, e, max(t.rev, e.mod), e.Holds || result.Clear
 		if t.found == nil {
-			e.Token, t.leased, t.renewed = e.mod, began, sent
+			e.Token, t.leased, t.renewed = e.mod, l.began, l.sent
 		}
 	}
 	return result.Status, nil

@@ -26,46 +26,58 @@ func (s *Service) Release(ctx context.Context, name, client string, token int64,
 // number of holds left. The last hold frees the lock. Releasing a lock that was already released or has
 // expired succeeds and changes nothing.
 func (s *Service) ReleaseHold(ctx context.Context, name, client string, token int64, request string) (holds int, err error) {
-	if err := checkToken(name, client, token); err != nil {
+	if err := checkRelease(name, client, token, request); err != nil {
 		return 0, err
 	}
-	if len(request) > MaxClient {
-		return 0, tooLong("request_id", MaxClient)
-	}
 	load := func() (*Standing, error) { return s.find(ctx, name, token) }
-	err = s.update(ctx, s.hint(ctx, name, client, token), load, func(e *Standing) (*lockcmd.Command, error) {
-		holds = 0
-		if e == nil || e.Guards {
-			return nil, nil
-		}
-		if e.Client != client {
-			return nil, ErrNotHolder
-		}
-		named := request == "" || callIndex(e.Calls, request) >= 0
-		if e.Calls = active(e.Calls); len(e.Calls) == 0 && named {
-			return e.deleteCommand(), nil // a parked entry, or one of etcd's recipes
-		}
-		holds = len(e.Calls)
-		i := holds - 1
-		if request != "" {
-			i = callIndex(e.Calls, request)
-		} else if i >= 0 && e.Calls[i].ID == etcdRequest {
-			i-- // that hold ends with Unlock
-		}
-		switch {
-		case i < 0 && (request == "" || wasReleased(&e.Entry, request)):
-			return nil, nil
-		case i < 0:
-			return nil, ErrUnknownRequest
-		}
-		if holds--; holds == 0 {
-			return e.deleteCommand(), nil
-		}
-		e.Released = append(e.Released[max(0, len(e.Released)+1-maxReleased):], digest(e.Calls[i].ID))
-		e.Calls = slices.Delete(e.Calls, i, i+1)
-		return e.putCommand(), nil
+	err = s.update(ctx, s.hint(ctx, name, client, token), load, func(e *Standing) (c *lockcmd.Command, err error) {
+		c, holds, err = e.releaseCommand(client, request)
+		return c, err
 	})
 	return holds, err
+}
+
+func checkRelease(name, client string, token int64, request string) error {
+	if err := checkToken(name, client, token); err != nil {
+		return err
+	}
+	if len(request) > MaxClient {
+		return tooLong("request_id", MaxClient)
+	}
+	return nil
+}
+
+// releaseCommand returns the command that releases a hold, or nil if there is nothing to do, and the holds that
+// are left. It changes e, which may be nil.
+func (e *Standing) releaseCommand(client, request string) (_ *lockcmd.Command, holds int, _ error) {
+	if e == nil || e.Guards {
+		return nil, 0, nil
+	}
+	if e.Client != client {
+		return nil, 0, ErrNotHolder
+	}
+	named := request == "" || callIndex(e.Calls, request) >= 0
+	if e.Calls = active(e.Calls); len(e.Calls) == 0 && named {
+		return e.deleteCommand(), 0, nil // a parked entry, or one of etcd's recipes
+	}
+	holds = len(e.Calls)
+	i := holds - 1
+	if request != "" {
+		i = callIndex(e.Calls, request)
+	} else if i >= 0 && e.Calls[i].ID == etcdRequest {
+		i-- // that hold ends with Unlock
+	}
+	switch {
+	case i < 0 && (request == "" || wasReleased(&e.Entry, request)):
+		return nil, holds, nil
+	case i < 0:
+		return nil, holds, ErrUnknownRequest
+	case holds == 1:
+		return e.deleteCommand(), 0, nil
+	}
+	e.Released = append(e.Released[max(0, len(e.Released)+1-maxReleased):], digest(e.Calls[i].ID))
+	e.Calls = slices.Delete(e.Calls, i, i+1)
+	return e.putCommand(), holds - 1, nil
 }
 
 // ForceRelease removes the holder or waiter with a token. Given the token of an expired holder, it lifts

@@ -75,7 +75,7 @@ const (
 
 // maxDeparture is how long that may take each of them. Without a majority nobody can leave, and
 // a server that stops waits for those who try.
-const maxDeparture = 10 * time.Second
+const maxDeparture = contract.MaxDeparture
 
 // Config is what a Service is made of.
 type Config struct {

@@ -1,0 +1,16 @@
+package timing
+
+import (
+	"context"
+	"time"
+)
+
+// Outlast returns a context that ends d after ctx, or when done is called.
+func Outlast(ctx context.Context, d time.Duration) (_ context.Context, done func()) {
+	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(d, cancel) })
+	return detached, func() {
+		stop()
+		cancel()
+	}
+}

@@ -1,0 +1,65 @@
+package lock
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+)
+
+// Prepared is an Acquire whose first command the caller runs, so that the server can batch the commands of many calls.
+type Prepared struct {
+	enlistment
+
+	ticket *ticket
+	// result and err are the command's outcome.
+	result *lockcmd.Result
+	err    error
+}
+
+// Prepare starts an Acquire and returns its first command. The caller runs that within the quota, awaits the outcome
+// even if its client hangs up, and then calls Finish. Prepare returns nil and has no effect if the request is invalid, or needs
+// more than a read of the local replica first.
+func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.Command) {
+	names := []string{r.Name}
+	if r.check(names) != nil || r.Session != 0 && r.TTL > 0 {
+		return nil, nil
+	}
+	a := s.newAttempt(ctx, names, r)
+	t := a.newTicket(r.Name)
+	if a.try && (r.kind().Sharable() || s.mayBeBusy(ctx, t.prefix)) {
+		return nil, nil // a try-lock holds no limit
+	}
+	a.tickets = []*ticket{t}
+	e, c, _ := t.create()
+	return &Prepared{enlistment: t.newEnlistment(e), ticket: t}, c
+}
+
+// Settle takes the outcome of the command, and reports whether Finish has nothing to wait for. Without a call
+// of Settle, Finish assumes that the command has had no effect.
+func (p *Prepared) Settle(result *lockcmd.Result, err error) (granted bool) {
+	t := p.ticket
+	p.result, p.err, t.first = result, err, p
+	if err != nil || result.Status != lockcmd.Applied || !result.Clear {
+		return false
+	}
+	// This is the condition of grantAtOnce, with a margin.
+	return t.r.SkipRenewal || p.entry.Own && t.s.now().Sub(p.began) < life(p.began, p.entry.TTL).TTL/4
+}
+
+// Finish completes the Acquire. It returns what AcquireAll returns.
+func (p *Prepared) Finish(ctx context.Context) ([]*Grant, error) {
+	return p.ticket.run(ctx, []string{p.ticket.name})
+}
+
+// PrepareRelease returns the first command of ReleaseHold, which no quota applies to. If the command applies, the release is
+// complete and holds are left. If it has no effect or is nil, the caller must call ReleaseHold.
+func (s *Service) PrepareRelease(ctx context.Context, name, client string, token int64, request string) (c *lockcmd.Command, holds int) {
+	if checkRelease(name, client, token, request) != nil {
+		return nil, 0
+	}
+	if queue := under(prefixOf([]byte(name))); s.store.Divided(queue.Key, queue.RangeEnd) {
+		return nil, 0
+	}
+	c, holds, _ = s.hint(ctx, name, client, token).releaseCommand(client, request)
+	return c, holds
+}
