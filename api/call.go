@@ -105,17 +105,51 @@ func (c *budgetedCall) markHolder() {
 
 // serve admits a unary call and runs it.
 func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+	ctx = c.classify(ctx, req)
+	if err := c.takePlace(ctx, req); err != nil {
+		return nil, toStatus(err)
+	}
+	return c.build(ctx, req, handler)
+}
+
+// classify marks the connection of a lock holder, and the context of an urgent request.
+func (c *budgetedCall) classify(ctx context.Context, req any) context.Context {
 	switch req.(type) {
 	case *pb.LeaseGrantRequest, *latchkeyv1.AcquireRequest, *latchkeyv1.OpenSessionRequest:
 		c.markHolder()
 	}
 	if isUrgent(req) {
-		ctx = c.urgent(ctx)
+		return c.urgent(ctx)
 	}
-	if err := c.takePlace(ctx, req); err != nil {
-		return nil, toStatus(err)
+	return ctx
+}
+
+// tryPlaces is takePlace for n small calls like req, whose shard has a leader. It reports whether all have room at once.
+func (c *budgetedCall) tryPlaces(ctx context.Context, req any, n int) (ok bool) {
+	from := c.l.config.Budgets.Calls
+	if awaitsLock(req) {
+		if from = c.l.config.Budgets.Waiters; c.beginWait() != nil {
+			return false
+		}
 	}
-	return c.build(ctx, req, handler)
+	c.place, ok = from.TryAcquireEach(ctx, int64(n))
+	return ok
+}
+
+// split returns one of the calls of tryPlaces as a call of its own, which the caller must end. It keeps its place, because
+// it may have written already and must not be refused.
+func (c *budgetedCall) split(ctx context.Context) *budgetedCall {
+	one := &budgetedCall{
+		Context: budget.WithClient(ctx, budget.ClientOf(c)), l: c.l, conn: c.conn, place: c.place.Split(1), meter: c.l.config.Budgets.Meter(grpcCopies),
+	}
+	one.conn.begin()
+	if c.pinned {
+		one.pin()
+	}
+	if c.long {
+		one.occupy()
+	}
+	return one
 }
 
 // takePlace counts a call as in flight. Calls that wait for a leader or a lock have budgets of their own, so

@@ -34,7 +34,19 @@ func adaptStore(s Store) contract.Store {
 		contract.AdaptedReader
 		contract.Peeker
 		unchangedCalls
-	}{contract.AdaptReader(s), contract.AdaptPeeker(s), s}
+		unbatched
+	}{contract.AdaptReader(s), contract.AdaptPeeker(s), s, unbatched{}}
+}
+
+// unbatched keeps all writes on the released methods.
+type unbatched struct{}
+
+// BatchShard accepts no shard.
+func (unbatched) BatchShard([]byte) (uint64, bool) { return 0, false }
+
+// WriteBatch declines everything.
+func (unbatched) WriteBatch(_ context.Context, _ uint64, writes []*contract.Write, _ func()) {
+	contract.Fail(writes, contract.ErrDeclined)
 }
 
 // unchangedCalls are the methods of Store that need no adapter.

@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"slices"
+	"time"
 	"unicode/utf8"
 
-	promgrpc "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/recovery"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -23,7 +23,7 @@ type interceptors struct {
 	cluster  contract.Cluster
 	leases   contract.Leases
 	streams  *streams
-	metrics  *promgrpc.ServerMetrics
+	metrics  *grpcMetrics
 	clients  *clientMetrics
 	log      *slog.Logger
 	requests *requestLog
@@ -39,9 +39,7 @@ func (i *interceptors) unary() []grpc.UnaryServerInterceptor {
 // so that these see a panic as an error.
 func (i *interceptors) perCall() []grpc.UnaryServerInterceptor {
 	return []grpc.UnaryServerInterceptor{
-		i.metrics.UnaryServerInterceptor(),
-		i.logUnary,
-		i.requests.unary,
+		i.observeUnary,
 		recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(i.recovered)),
 		i.admitUnary,
 	}
@@ -61,7 +59,7 @@ func (i *interceptors) options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(i.unary()...),
 		grpc.ChainStreamInterceptor(
-			i.metrics.StreamServerInterceptor(),
+			i.metrics.stream,
 			i.logStream,
 			recovery.StreamServerInterceptor(recovery.WithRecoveryHandlerContext(i.recovered)),
 			i.admitStream,
@@ -76,12 +74,34 @@ func (i *interceptors) recovered(ctx context.Context, p any) error {
 	return errPanic
 }
 
-func (i *interceptors) logUnary(
-	ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
-) (any, error) {
-	resp, err := handler(ctx, req)
-	i.logFailure(ctx, info.FullMethod, err)
+// observeUnary writes the metrics, the audit record and the log records of a unary call.
+func (i *interceptors) observeUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	o := i.observe(info.FullMethod, 1)
+	resp, err := i.requests.unary(ctx, req, info, handler)
+	o.end(ctx, req, err)
 	return resp, err
+}
+
+// observation is the start of some unary calls of one method.
+type observation struct {
+	steps  *interceptors
+	method string
+	series *methodMetrics
+	began  time.Time
+}
+
+// observe starts n calls. The caller must end each.
+func (i *interceptors) observe(method string, n int) observation {
+	series := i.metrics.of(method, nil)
+	series.beginUnary(n)
+	return observation{steps: i, method: method, series: series, began: time.Now()}
+}
+
+func (o *observation) end(ctx context.Context, req any, err error) {
+	took := time.Since(o.began)
+	o.steps.requests.ended(ctx, req, o.method, took, err)
+	o.steps.logFailure(ctx, o.method, err)
+	o.series.end(took, countSuccess(o.series.sent, err))
 }
 
 func (i *interceptors) logStream(
@@ -101,16 +121,24 @@ func (i *interceptors) logFailure(ctx context.Context, method string, err error)
 func (i *interceptors) admitUnary(
 	ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
-	if i.cluster.IsLearner() && !forLearner(req) {
-		return nil, errForLearner
-	}
-	if err := i.admit(ctx, "unary"); err != nil {
+	if err := i.admitCalls(ctx, req, 1); err != nil {
 		return nil, err
 	}
-	if requiresLeader(ctx) && i.cluster.Leader() == 0 {
-		return nil, errNoLeader
-	}
 	return callOf(ctx).serve(ctx, req, handler)
+}
+
+// admitCalls checks that this node serves n unary calls like req.
+func (i *interceptors) admitCalls(ctx context.Context, req any, n int) error {
+	if i.cluster.IsLearner() && !forLearner(req) {
+		return errForLearner
+	}
+	if err := i.admit(ctx, "unary", n); err != nil {
+		return err
+	}
+	if requiresLeader(ctx) && i.cluster.Leader() == 0 {
+		return errNoLeader
+	}
+	return nil
 }
 
 func (i *interceptors) admitStream(
@@ -119,7 +147,7 @@ func (i *interceptors) admitStream(
 	if i.cluster.IsLearner() && info.FullMethod != pb.Maintenance_Snapshot_FullMethodName {
 		return errForLearner
 	}
-	if err := i.admit(ss.Context(), "stream"); err != nil {
+	if err := i.admit(ss.Context(), "stream", 1); err != nil {
 		return err
 	}
 	needsLeader, renews := requiresLeader(ss.Context()), info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
@@ -155,8 +183,8 @@ func forLearner(req any) bool {
 	return false
 }
 
-// admit judges a call of a kind by its metadata, and counts it.
-func (i *interceptors) admit(ctx context.Context, kind string) error {
+// admit checks the metadata of n calls of a kind, and counts them.
+func (i *interceptors) admit(ctx context.Context, kind string, n int) error {
 	version := noVersion
 	if values := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey); len(values) > 0 {
 		version = values[0]
@@ -164,7 +192,7 @@ func (i *interceptors) admit(ctx context.Context, kind string) error {
 	if !utf8.ValidString(version) {
 		return errInvalidClientAPIVersion
 	}
-	i.clients.count(kind, version)
+	i.clients.count(kind, version, n)
 	return nil
 }
 

@@ -16,15 +16,7 @@ import (
 
 // ApplyLock runs a lock command, with the admission and authentication of a transaction.
 func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
-	cost := leaseOverhead * len(c.GetGrants())
-	for _, op := range c.GetOps() {
-		if !op.GetDelete() {
-			cost += keyOverhead + len(op.GetKey()) + len(op.GetValue())
-		}
-	}
-	cost = charged(cost, quota)
-	// Tenant quotas apply only to new queue entries; see rewritesEntry.
-	reviewed := c.GetModRevision() == 0 && s.kv.admit.tenants.Covers(c.GetKey()) && quota == contract.WithinQuota
+	cost, reviewed := s.kv.admit.costLock(c, quota)
 	if err := s.kv.admit.reserveUnless(ctx, reviewed, cost); err != nil {
 		return nil, err
 	}
@@ -47,6 +39,18 @@ func (s lockStore) ApplyLock(ctx context.Context, c *lockcmd.Command, quota cont
 		}
 		return result, err
 	})
+}
+
+// costLock returns what a lock command adds to the store, and whether a tenant quota has to review it.
+func (a *admission) costLock(c *lockcmd.Command, quota contract.Quota) (cost int, reviewed bool) {
+	cost = leaseOverhead * len(c.GetGrants())
+	for _, op := range c.GetOps() {
+		if !op.GetDelete() {
+			cost += keyOverhead + len(op.GetKey()) + len(op.GetValue())
+		}
+	}
+	// Tenant quotas apply only to new queue entries; see rewritesEntry.
+	return charged(cost, quota), c.GetModRevision() == 0 && a.tenants.Covers(c.GetKey()) && quota == contract.WithinQuota
 }
 
 // LeaseNear returns a lease ID on the shard of key.

@@ -26,6 +26,8 @@ type lockStreamService struct {
 	mux     *callmux.Server
 	steps   *interceptors
 	methods streamMethods
+	kv      *kvService
+	locks   *locksService
 }
 
 func newCallMux(c *Config) *callmux.Server {
@@ -35,6 +37,7 @@ func newCallMux(c *Config) *callmux.Server {
 	}
 	return callmux.NewServer(callmux.Config{
 		MemberID: c.Backend.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: errTooManyRequests,
+		MaxGroup: maxGroup(c.Budgets.Limits),
 		Barrier: func(ctx context.Context, key []byte) error {
 			_, err := c.Backend.Store.RangeInShard(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, CountOnly: true}, nil)
 			return err

@@ -96,10 +96,17 @@ func (p *streamPeer) Run(c *callmux.Call) (err error) {
 	default:
 		err = unimplemented("latchkey: the call has no request that this server knows")
 	}
-	if err == nil && p.wantsHints && p.steps.hints.leaders != nil {
-		c.Result.Leader = p.steps.hints.of(c, routed).Message()
+	if err == nil {
+		p.addHint(c, c, routed)
 	}
 	return err
+}
+
+// addHint names the leader in the result of a successful call, if the client has asked for that.
+func (p *streamPeer) addHint(ctx context.Context, c *callmux.Call, req any) {
+	if p.wantsHints && p.steps.hints.leaders != nil {
+		c.Result.Leader = p.steps.hints.of(ctx, req).Message()
+	}
 }
 
 func checkEntry(e *latchkeyv1.QueueEntry) error {

@@ -52,9 +52,17 @@ func locking[Response any](ctx context.Context, s *locksService, call func(conte
 		defer done()
 	}
 	resp, err = call(ctx)
+	return resp, s.status(ctx, err)
+}
+
+// status returns the error for the client of a call.
+func (s *locksService) status(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
 	var d *lock.DeadlockError
 	switch {
-	case err != nil && ctx.Err() != nil:
+	case ctx.Err() != nil:
 		err = endOf(ctx)
 	case errors.As(err, &d):
 		err = deadlocked(s.deadlock(d))
@@ -62,7 +70,7 @@ func locking[Response any](ctx context.Context, s *locksService, call func(conte
 	if err = lockStatus(err); timedOut(err) {
 		err = s.explainTimeout(err)
 	}
-	return resp, err
+	return err
 }
 
 // explainTimeout adds the likely cause to a timeout.
@@ -127,9 +135,15 @@ func (s *locksService) acquire(
 		g, err = s.locks.Acquire(ctx, asked)
 		grants = []*lock.Grant{g}
 	}
+	return s.acquired(ctx, r, began, grants, err)
+}
+
+// acquired measures the result of an acquire, and returns its response.
+func (s *locksService) acquired(
+	ctx context.Context, r *latchkeyv1.AcquireRequest, began time.Time, grants []*lock.Grant, err error,
+) (*latchkeyv1.AcquireResponse, error) {
 	s.measureAcquire(ctx, r, began, grants, err)
-	var late *lock.NotGrantedError
-	if errors.As(err, &late) {
+	if late, ok := errors.AsType[*lock.NotGrantedError](err); ok {
 		resp := &latchkeyv1.AcquireResponse{
 			LockKey: late.Queue.Name, Position: int32(late.Position), Holders: s.places(late.Queue.Holders()), Revision: late.Queue.Revision,
 		}

@@ -16,7 +16,12 @@ type keptLoginKey struct{}
 
 // keepLogin returns the context for a call whose token needs to be valid only at its first step.
 func keepLogin(ctx context.Context) context.Context {
-	return context.WithValue(ctx, keptLoginKey{}, new(keptLogin))
+	return new(keptLogin).in(ctx)
+}
+
+// in returns a context whose steps use the login.
+func (l *keptLogin) in(ctx context.Context) context.Context {
+	return context.WithValue(ctx, keptLoginKey{}, l)
 }
 
 func keptLoginOf(ctx context.Context) *keptLogin {

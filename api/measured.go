@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -27,13 +28,17 @@ func newRequestTimes() requestTimes {
 	}, []string{"type", "success"})}
 }
 
+func (t requestTimes) of(kind string, err error) prometheus.Observer {
+	return t.seconds.WithLabelValues(kind, strconv.FormatBool(err == nil))
+}
+
 // timed calls a layer below and measures how long it takes.
 func timed[Request, Response any](
 	ctx context.Context, t requestTimes, kind string, r Request, call func(context.Context, Request) (Response, error),
 ) (Response, error) {
 	began := time.Now()
 	resp, err := call(ctx, r)
-	t.seconds.WithLabelValues(kind, strconv.FormatBool(err == nil)).Observe(time.Since(began).Seconds())
+	t.of(kind, err).Observe(time.Since(began).Seconds())
 	return resp, err
 }
 
@@ -55,6 +60,23 @@ type measuredStore struct {
 // ApplyLock counts as a transaction.
 func (m measuredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
 	return timed(ctx, m.times, "Txn", c, m.store.ApplyLock)
+}
+
+// BatchShard is not measured.
+func (m measuredStore) BatchShard(key []byte) (uint64, bool) { return m.store.BatchShard(key) }
+
+// WriteBatch counts each write that it has not declined as a transaction.
+func (m measuredStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
+	began := time.Now()
+	m.store.WriteBatch(ctx, shard, writes, waiting)
+	took, succeeded := time.Since(began).Seconds(), m.times.of("Txn", nil)
+	for _, w := range writes {
+		if w.Err == nil {
+			succeeded.Observe(took)
+		} else if !errors.Is(w.Err, contract.ErrDeclined) {
+			m.times.of("Txn", w.Err).Observe(took)
+		}
+	}
 }
 
 // RangeEntries counts as a range request.

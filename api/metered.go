@@ -161,6 +161,14 @@ func (m *meteredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lock
 	return m.store.ApplyLock(ctx, c)
 }
 
+// BatchShard reads no keys.
+func (m *meteredStore) BatchShard(key []byte) (uint64, bool) { return m.store.BatchShard(key) }
+
+// WriteBatch returns no keys.
+func (m *meteredStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
+	m.store.WriteBatch(ctx, shard, writes, waiting)
+}
+
 // Compact returns no keys.
 func (m *meteredStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	return m.store.Compact(ctx, r)

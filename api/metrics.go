@@ -145,9 +145,9 @@ func newClientMetrics() *clientMetrics {
 	}
 }
 
-// count counts a call of a kind, "unary" or "stream".
-func (m *clientMetrics) count(kind, version string) {
-	m.requests.WithLabelValues(kind, m.label(version)).Inc()
+// count counts n calls of a kind, "unary" or "stream".
+func (m *clientMetrics) count(kind, version string, n int) {
+	m.requests.WithLabelValues(kind, m.label(version)).Add(float64(n))
 }
 
 // label returns what a client of this version is counted under.

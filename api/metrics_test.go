@@ -36,11 +36,11 @@ func TestDefragmentationShows(t *testing.T) {
 // Clients can't make labels without end.
 func TestClientVersionsAreBounded(t *testing.T) {
 	m := newClientMetrics()
-	m.count("unary", noVersion)
-	m.count("unary", strings.Repeat("9", maxVersionLength+1))
+	m.count("unary", noVersion, 1)
+	m.count("unary", strings.Repeat("9", maxVersionLength+1), 1)
 	for i := range 2 * maxClientVersions {
-		m.count("unary", fmt.Sprint(i))
-		m.count("unary", "0")
+		m.count("unary", fmt.Sprint(i), 1)
+		m.count("unary", "0", 1)
 	}
 	registry := prometheus.NewRegistry()
 	check(t, registry.Register(m.requests))

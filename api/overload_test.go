@@ -35,6 +35,7 @@ type limited struct {
 	server   *Server
 	budgets  *budget.Set
 	listener *bufconn.Listener
+	batches  *batchingStore
 }
 
 func withLimits(t *testing.T, limits budget.Limits, test func(*limited)) {
@@ -44,6 +45,8 @@ func withLimits(t *testing.T, limits budget.Limits, test func(*limited)) {
 		c := l.config(t)
 		c.Budgets, c.Leaderless, c.ShardOfLease = l.budgets, func() []uint64 { return []uint64{2} }, func(int64) uint64 { return 1 }
 		c.ShardsOfRange = func(key, _ []byte) []uint64 { return []uint64{1 + uint64(bytes.Count(key, []byte("dead")))} }
+		l.batches = &batchingStore{Store: adaptStore(c.Store)}
+		c.Backend.Store = l.batches
 		var err error
 		l.server, err = NewServer(c)
 		check(t, err)

@@ -46,12 +46,17 @@ func (l *requestLog) unary(ctx context.Context, req any, info *grpc.UnaryServerI
 		})
 		return resp, err
 	}
-	began := time.Now()
-	resp, err := handler(ctx, req)
-	if took := time.Since(began); took > l.slow && !mayBlock(req) {
-		l.logSlow(ctx, req, info.FullMethod, took, err)
+	return handler(ctx, req)
+}
+
+// ended logs a slow request, unless its audit record has the duration.
+func (l *requestLog) ended(ctx context.Context, req any, method string, took time.Duration, err error) {
+	if took <= l.slow || mayBlock(req) {
+		return
 	}
-	return resp, err
+	if _, _, ok := audited(req); !ok {
+		l.logSlow(ctx, req, method, took, err)
+	}
 }
 
 // audit runs a change and writes its audit record.

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	promgrpc "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
 	"github.com/soheilhy/cmux"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -109,12 +108,8 @@ func NewServer(c Config) (*Server, error) {
 	}
 	s.times.measure(&s.config.Backend)
 	meterReads(&s.config)
-	var opts []promgrpc.ServerMetricsOption
-	if c.ExtensiveMetrics {
-		opts = append(opts, promgrpc.WithServerHandlingTimeHistogram())
-	}
-	metrics := promgrpc.NewServerMetrics(opts...)
-	if err := c.Metrics.Register(metrics); err != nil {
+	metrics, err := newGRPCMetrics(c.Metrics, c.ExtensiveMetrics)
+	if err != nil {
 		return nil, fmt.Errorf("register gRPC metrics: %w", err)
 	}
 	codec, err := newCountingCodec(c.Metrics)
@@ -140,8 +135,10 @@ func NewServer(c Config) (*Server, error) {
 	}
 	register(s.grpc)
 	s.mux = newCallMux(&s.config)
-	latchkeyv1.RegisterLockStreamServer(s.grpc, &lockStreamService{mux: s.mux, steps: steps, methods: newStreamMethods(steps, services)})
-	metrics.InitializeMetrics(s.grpc)
+	latchkeyv1.RegisterLockStreamServer(s.grpc, &lockStreamService{
+		mux: s.mux, steps: steps, methods: newStreamMethods(steps, services), kv: services.kv, locks: services.locks,
+	})
+	metrics.initialize(s.grpc)
 	// All clients of the gateway share one connection, which no client's bound may
 	// hold up.
 	s.inner = grpc.NewServer(s.options(steps, codec, math.MaxUint32)...)

@@ -177,7 +177,7 @@ func TestClientVersion(t *testing.T) {
 	i := &interceptors{cluster: adaptCluster(r.node), streams: r.server.streams, clients: newClientMetrics(), log: r.server.log}
 	for version, want := range map[string]error{"3.7": nil, "": nil, "\xff\xfe": errInvalidClientAPIVersion} {
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("client-api-version", version))
-		if err := i.admit(ctx, "unary"); !errors.Is(err, want) {
+		if err := i.admit(ctx, "unary", 1); !errors.Is(err, want) {
 			t.Errorf("version %q: %v, want %v", version, err, want)
 		}
 	}

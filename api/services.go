@@ -26,7 +26,7 @@ type services struct {
 	maintenance pb.MaintenanceServer
 	lock        v3lockpb.LockServer
 	election    v3electionpb.ElectionServer
-	locks       latchkeyv1.LocksServer
+	locks       *locksService
 	health      *health.Server
 	gate        *gate
 }

@@ -51,8 +51,13 @@ func (ru *rules) around(id auth.Identity) int {
 // size refuses a write that is too large for etcd's log, of the sender that ctx
 // names.
 func (ru *rules) size(ctx context.Context, m proto.Message) error {
+	return ru.encodedSize(ru.around(auth.From(ctx)), proto.Size(m))
+}
+
+// encodedSize is size for a request of so many bytes, with the result of around.
+func (ru *rules) encodedSize(around, bytes int) error {
 	// Each kind of request has a field number below 16, so its tag is one byte.
-	if ru.around(auth.From(ctx))+1+protowire.SizeBytes(proto.Size(m)) > ru.maxRequestBytes {
+	if around+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
 		return errRequestTooLarge
 	}
 	return nil

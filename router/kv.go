@@ -303,7 +303,7 @@ func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) com
 // write puts a command through the log of d.
 func write[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *routing, d dataShard, c command) (resp Response, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
-		return r.inTurn(ctx, d.ShardID(), proto.Size(c.request), func() error {
+		return r.inTurn(ctx, d.ShardID(), 1+proto.Size(c.request)/bytesPerWrite, func() error {
 			result, err := writeReserved(ctx, l, d, c)
 			if err != nil {
 				return c.access.refused(err)

@@ -103,7 +103,7 @@ func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dat
 // them elsewhere must be the sender's to write. What hangs on them in d, and that users and
 // roles have not changed, is checked where the command applies.
 func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...int64) error {
-	if !d.Shape().Ordered || a.users.Admin(a.id) == nil {
+	if !a.checksElsewhere(d, leases) {
 		return nil
 	}
 	for _, id := range leases {
@@ -125,6 +125,11 @@ func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...i
 		}
 	}
 	return nil
+}
+
+// checksElsewhere reports whether the use of leases in a command for d needs a check on other shards.
+func (a access) checksElsewhere(d dataShard, leases []int64) bool {
+	return len(leases) > 0 && d.Shape().Ordered && a.users.Admin(a.id) != nil
 }
 
 // mayHear reports whether the sender may hear of the keys of a lease, which were looked up

@@ -32,10 +32,7 @@ func (r *routing) tryApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcm
 	if err != nil {
 		return nil, err
 	}
-	leases := c.Attaches()
-	for _, l := range c.GetResizes() {
-		leases = append(leases, l.GetId())
-	}
+	leases := a.leasesOf(c)
 	if err := a.mayLock(c); err != nil {
 		return nil, err
 	}
@@ -43,6 +40,18 @@ func (r *routing) tryApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcm
 		return nil, err
 	}
 	return write[*lockcmd.Result](ctx, r, d, a.command(shard.KindLock, c, leases...))
+}
+
+// leasesOf returns the existing leases whose use by a lock command needs a permission.
+func (a access) leasesOf(c *lockcmd.Command) []int64 {
+	if !a.users.Enabled {
+		return nil
+	}
+	leases := c.Attaches()
+	for _, l := range c.GetResizes() {
+		leases = append(leases, l.GetId())
+	}
+	return leases
 }
 
 // grantLockLeases grants a lock's lease and its lock-delay lease as a pair, on their own shard.
@@ -71,6 +80,9 @@ func (a access) mayLock(c *lockcmd.Command) error {
 
 // lockShard returns the shard that owns all keys and new leases of a command, or ErrSeveralShards.
 func (r *routing) lockShard(c *lockcmd.Command) (dataShard, error) {
+	if d := r.sole(); d != nil {
+		return d, nil
+	}
 	reads, writes := c.Spans()
 	d, err := r.span(reads[0])
 	if err != nil {

@@ -111,6 +111,9 @@ func (r *Router) replaced(d dataShard) bool {
 // span returns the shard that owns all keys of s. One without keys is anybody's: that is
 // whoever owns its start.
 func (r *routing) span(s keys.Span) (dataShard, error) {
+	if d := r.sole(); d != nil {
+		return d, nil
+	}
 	if s.Empty() {
 		s = keys.Point(s.Start)
 	}
@@ -142,6 +145,14 @@ func (r *routing) only(pieces []shardmap.Piece) (dataShard, error) {
 		return nil, fmt.Errorf("%w: shard %d", errUnplaced, pieces[0].Shard)
 	}
 	return d, nil
+}
+
+// sole returns the shard of an unsplit keyspace, or nil.
+func (r *routing) sole() dataShard {
+	if len(r.pieces) != 1 {
+		return nil
+	}
+	return r.shards[r.pieces[0].Shard]
 }
 
 // whole returns the shard that owns the whole keyspace.

@@ -376,7 +376,7 @@ func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *s
 		if s.Prepare == nil || t.end.Decided {
 			return take() // a decision frees key locks, and an expiry has no client
 		}
-		return t.r.inTurn(ctx, d.ShardID(), 0, take)
+		return t.r.inTurn(ctx, d.ShardID(), 1, take)
 	})
 	return result, err
 }

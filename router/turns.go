@@ -20,10 +20,10 @@ const (
 	fullQueuePause = 20 * time.Millisecond
 )
 
-// inTurn runs one attempt at a write of a size in bytes, when its client has room in this gateway's window for the shard.
+// inTurn runs one attempt at some writes, when their client has room in this gateway's window for the shard.
 // While the turn lasts, it retries if other gateways have filled the leader's queue.
-func (r *Router) inTurn(ctx context.Context, shardID uint64, size int, write func() error) error {
-	turn, err := r.budgets.Writes.Of(shardID).Acquire(ctx, int64(1+size/bytesPerWrite))
+func (r *Router) inTurn(ctx context.Context, shardID uint64, writes int, write func() error) error {
+	turn, err := r.budgets.Writes.Of(shardID).Acquire(ctx, int64(writes))
 	if err != nil {
 		return err
 	}

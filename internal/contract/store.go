@@ -13,6 +13,7 @@ import (
 type Store interface {
 	Reader
 	Peeker
+	Batcher
 	// RangeStream passes the response to emit in chunks of about maxBytes. The last has the header, more and count.
 	RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
 	Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error)

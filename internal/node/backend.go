@@ -90,6 +90,24 @@ func (s guardedStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockc
 	return result, err
 }
 
+// BatchShard reads no keys.
+func (s guardedStore) BatchShard(key []byte) (uint64, bool) { return s.store.BatchShard(key) }
+
+// WriteBatch makes lock writes, unless this node's data may be corrupt.
+func (s guardedStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
+	if s.node.suspect() {
+		contract.Fail(writes, contract.ErrDeclined)
+		return
+	}
+	s.store.WriteBatch(ctx, shard, writes, waiting)
+	for _, w := range writes {
+		if _, ok := w.Result.(*lockcmd.Result); ok {
+			s.node.quota.lockCommand()
+			return
+		}
+	}
+}
+
 // RangeEntries reads the keys of locks, unless this node's data may be corrupt.
 func (s guardedStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if err := s.node.trusted(ctx, false); err != nil {

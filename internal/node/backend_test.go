@@ -17,13 +17,13 @@ import (
 // servedWhileCorrupt lists the methods that a CORRUPT alarm does not stop in the node. Any other must be rejected.
 var servedWhileCorrupt = []string{
 	// Package api rejects these writes on all nodes.
-	"Put", "DeleteRange", "Compact", "LeaseGrant", "LeaseRevoke",
+	"Put", "DeleteRange", "Compact", "LeaseGrant", "LeaseRevoke", "WriteBatch",
 	// Holders keep their leases and waiters their watches.
 	"LeaseRenew", "LeaseTimeToLive", "LeaseLeases", "NewWatchGroup",
 	// Operators examine and retire the node.
 	"Hash", "HashKV", "Status", "Defragment", "MoveLeader",
 	// These read no keys.
-	"AwaitCaughtUp", "ClusterRevision", "DBSize", "Divided", "KnowsDataLeader", "LeaseNear", "OwnKey", "PeekRevision", "Revision",
+	"AwaitCaughtUp", "BatchShard", "ClusterRevision", "DBSize", "Divided", "KnowsDataLeader", "LeaseNear", "OwnKey", "PeekRevision", "Revision",
 }
 
 // callRead calls a function with a valid argument of each type, and then any function that it returns.

@@ -87,6 +87,20 @@ func (b *Budget) TryAcquire(ctx context.Context, n int64) (Grant, bool) {
 	return g, g.n > 0
 }
 
+// TryAcquireEach takes n units if n calls of TryAcquire for one unit each would all succeed. Unlike one large request,
+// it always leaves room for a newcomer.
+func (b *Budget) TryAcquireEach(ctx context.Context, n int64) (Grant, bool) {
+	first, ok := b.TryAcquire(ctx, 1)
+	if !ok {
+		return Grant{}, false
+	}
+	others, ok := b.TryAcquire(ctx, n-1)
+	if first.n += others.n; !ok {
+		first.Release()
+	}
+	return first, ok
+}
+
 // Contended reports whether a connection other than conn waits for ordinary capacity.
 func (b *Budget) Contended(conn string) bool {
 	if b == nil {
@@ -106,6 +120,13 @@ type Grant struct {
 
 // Release returns the grant to its budget. Further calls do nothing.
 func (g *Grant) Release() { g.Shrink(0) }
+
+// Split moves up to n units to a new grant.
+func (g *Grant) Split(n int64) Grant {
+	n = min(n, g.n)
+	g.n -= n
+	return Grant{holder: g.holder, n: n}
+}
 
 // Shrink returns all but n units.
 func (g *Grant) Shrink(n int64) {

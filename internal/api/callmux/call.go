@@ -3,6 +3,7 @@ package callmux
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -18,8 +19,11 @@ type Call struct {
 	Request *latchkeyv1.Call
 	Result  latchkeyv1.CallResult
 
-	s      *stream
-	cancel context.CancelFunc
+	s *stream
+	// A running call has either a group, or a context of its own with cancel. These fields change only under the stream's mu.
+	group    *Group
+	cancel   context.CancelFunc
+	canceled atomic.Bool
 	// size is that of the result, and memory its reservation, if any.
 	size   int
 	memory budget.Grant
@@ -53,14 +57,56 @@ func (c *Call) Waiting(key string) {
 	signal(s.wake)
 }
 
-// run executes the call and queues its result.
-func (c *Call) run() {
+// cancelLocked ends the call as a disconnect would.
+func (c *Call) cancelLocked() {
+	switch {
+	case c.cancel != nil:
+		c.cancel()
+	case c.group != nil && !c.canceled.Load():
+		c.group.leaveLocked()
+	}
+	c.canceled.Store(true)
+}
+
+// Canceled reports whether the client has cancelled the call. The context of a call in a group does not show that.
+func (c *Call) Canceled() bool { return c.canceled.Load() }
+
+// start executes the call on a goroutine of its own, from the beginning.
+func (c *Call) start() {
 	s := c.s
-	s.starting.Done()
-	defer s.running.Done()
-	err := s.peer.Run(c)
-	if c.cancel(); err != nil && s.ctx.Err() != nil {
-		return // the stream's own error tells the client why
+	s.starting.Add(1)
+	c.Detach(func() error {
+		s.starting.Done()
+		return s.peer.Run(c)
+	})
+}
+
+// Detach takes the call out of its group, gives it a context that its cancellation ends, and has another goroutine run
+// rest. That fills in the result.
+func (c *Call) Detach(rest func() error) {
+	s := c.s
+	s.mu.Lock()
+	if c.Context, c.cancel = context.WithCancel(c.Context); c.canceled.Load() {
+		c.cancel()
+	} else if c.group != nil {
+		c.group.leaveLocked()
+	}
+	c.group = nil
+	s.mu.Unlock()
+	s.server.workers.start(func() {
+		defer s.running.Done()
+		err := rest()
+		if c.cancel(); c.seal(err) {
+			s.finish(c)
+		}
+	})
+}
+
+// seal completes the result, and reports whether it is to be sent.
+func (c *Call) seal(err error) bool {
+	s := c.s
+	if err != nil && s.ctx.Err() != nil {
+		return false // the stream's own error tells the client why
 	}
 	if err != nil {
 		c.fail(err)
@@ -75,13 +121,20 @@ func (c *Call) run() {
 		}
 	}
 	s.backlog.Add(int64(c.size))
+	return true
+}
+
+// finish queues sealed results.
+func (s *stream) finish(calls ...*Call) {
 	s.mu.Lock()
-	delete(s.calls, c.Result.Id)
-	delete(s.waits, c.Result.Id)
-	s.finished = append(s.finished, c)
-	first := len(s.finished) == 1
+	first := len(s.finished) == 0
+	for _, c := range calls {
+		delete(s.calls, c.Result.Id)
+		delete(s.waits, c.Result.Id)
+	}
+	s.finished = append(s.finished, calls...)
 	s.mu.Unlock()
-	if first {
+	if first && len(calls) > 0 {
 		signal(s.wake)
 	}
 }

@@ -37,11 +37,17 @@ type Peer interface {
 	WithToken(ctx context.Context, token string) context.Context
 	// Run executes a call and fills in its result.
 	Run(c *Call) error
+	// GroupOf returns the key of the calls that a call can run with, or false. It must not wait.
+	GroupOf(r *latchkeyv1.Call) (GroupKey, bool)
+	// Admit returns the function that runs a group, or nil to have Run execute each call. It must not wait.
+	Admit(g *Group) func()
 }
 
 // Config describes a node.
 type Config struct {
 	MemberID uint64
+	// MaxGroup is the largest number of calls in a group.
+	MaxGroup int
 	// ShardOf returns the shard of a key.
 	ShardOf func(key []byte) uint64
 	// Barrier returns nil once the node is up to date with the shard of a key.

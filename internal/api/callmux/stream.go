@@ -21,7 +21,7 @@ type stream struct {
 	wake, drained chan struct{}
 	// backlog is the size of the results in finished.
 	backlog atomic.Int64
-	// starting counts the calls that no worker has begun, and running those without a result.
+	// starting counts the calls and groups that no worker has begun, and running those that have not ended.
 	starting, running sync.WaitGroup
 	heartbeatDue      *time.Timer
 
@@ -93,9 +93,7 @@ func (s *stream) read(ctx context.Context) error {
 		if batch.GetToken() != "" {
 			authenticated = s.peer.WithToken(ctx, batch.GetToken()) //nolint:fatcontext // derived from ctx, not from itself
 		}
-		for _, c := range s.register(authenticated, batch) {
-			s.server.workers.start(c)
-		}
+		s.startAll(authenticated, s.register(authenticated, batch))
 		// A flood must not create goroutines faster than the budgets can refuse their calls.
 		s.starting.Wait()
 	}
@@ -125,19 +123,17 @@ func (s *stream) register(ctx context.Context, batch *latchkeyv1.CallBatch) []*C
 	}
 	calls := make([]*Call, len(batch.GetCalls()))
 	for i, r := range batch.GetCalls() {
-		c := &Call{s: s, Request: r, Result: latchkeyv1.CallResult{Id: r.GetId()}}
-		c.Context, c.cancel = context.WithCancel(ctx) //nolint:fatcontext // one child for each call
+		c := &Call{Context: ctx, s: s, Request: r, Result: latchkeyv1.CallResult{Id: r.GetId()}}
 		calls[i], s.calls[r.GetId()] = c, c
 	}
 	if s.resting && len(calls) > 0 {
 		s.resting = false
 		s.heartbeatDue.Reset(heartbeatInterval)
 	}
-	s.starting.Add(len(calls))
 	s.running.Add(len(calls))
 	for _, id := range batch.GetCancel() {
 		if c := s.calls[id]; c != nil {
-			c.cancel()
+			c.cancelLocked()
 		}
 	}
 	return calls

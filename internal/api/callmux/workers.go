@@ -15,39 +15,39 @@ type workers struct {
 	running sync.WaitGroup
 
 	mu   sync.Mutex
-	idle []chan *Call
+	idle []chan func()
 	// unused is the lowest length of idle since trimmer started. trimmer is nil while idle is empty.
 	unused  int
 	trimmer *time.Timer
 	closed  bool
 }
 
-func (w *workers) start(c *Call) {
+func (w *workers) start(job func()) {
 	w.mu.Lock()
 	last := len(w.idle) - 1
 	if last < 0 {
 		w.mu.Unlock()
-		next := make(chan *Call, 1)
-		next <- c
+		next := make(chan func(), 1)
+		next <- job
 		w.running.Go(func() { w.work(next) })
 		return
 	}
 	next := w.idle[last]
 	w.idle, w.unused = w.idle[:last], min(w.unused, last)
 	w.mu.Unlock()
-	next <- c
+	next <- job
 }
 
-func (w *workers) work(next chan *Call) {
-	for c := range next {
-		if c.run(); !w.rest(next) {
+func (w *workers) work(next chan func()) {
+	for job := range next {
+		if job(); !w.rest(next) {
 			return
 		}
 	}
 }
 
 // rest makes a worker available, unless the pool is closed.
-func (w *workers) rest(next chan *Call) bool {
+func (w *workers) rest(next chan func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed {

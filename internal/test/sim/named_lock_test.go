@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
@@ -23,7 +24,19 @@ import (
 // routed is a router as locks stand on it.
 type routed struct{ contract.Router }
 
+// ApplyLock offers the commands with an even mod revision, which include all new entries, to a batch first.
 func (r routed) ApplyLock(ctx context.Context, c *lockcmd.Command, _ contract.Quota) (*lockcmd.Result, error) {
+	if id, ok := r.BatchShard(c.GetKey()); ok && len(c.GetKey()) > 0 && c.GetModRevision()%2 == 0 {
+		payload, err := raft.EncodeRequest(c)
+		if err != nil {
+			return nil, err
+		}
+		w := &contract.Write{Request: c, Payload: payload}
+		if r.WriteBatch(ctx, id, []*contract.Write{w}, func() {}); !errors.Is(w.Err, contract.ErrDeclined) {
+			result, _ := w.Result.(*lockcmd.Result)
+			return result, w.Err
+		}
+	}
 	return r.Router.ApplyLock(ctx, c)
 }
 

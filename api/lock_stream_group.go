@@ -1,0 +1,191 @@
+package api
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/callmux"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/contract"
+)
+
+const (
+	// maxGroupCalls bounds a group. The stream's batch bounds its bytes.
+	maxGroupCalls = 256
+	// groupsPerWindow is how many groups fit into the window of writes, so that clients still take turns there.
+	groupsPerWindow = 8
+	// maxPreparing bounds the reads before a group's writes. They are local, unless the shard has just left this node.
+	maxPreparing = 100 * time.Millisecond
+)
+
+func maxGroup(l budget.Limits) int {
+	if l.Writes == 0 {
+		return maxGroupCalls
+	}
+	return int(min(max(l.Writes/groupsPerWindow, 1), maxGroupCalls))
+}
+
+// groupKind describes calls that the budgets and the quota treat alike.
+type groupKind struct {
+	method string
+	needs  need
+	quota  contract.Quota
+}
+
+// The kinds of groups.
+const (
+	blockingAcquires = iota
+	tryLocks
+	releases
+	removals
+)
+
+var groupKinds = [...]groupKind{
+	blockingAcquires: {latchkeyv1.Locks_Acquire_FullMethodName, needUser, contract.WithinQuota},
+	tryLocks:         {latchkeyv1.Locks_Acquire_FullMethodName, needUser, contract.WithinQuota},
+	releases:         {latchkeyv1.Locks_Release_FullMethodName, needUser, contract.BeyondQuota},
+	removals:         {pb.KV_Txn_FullMethodName, needNothing, contract.BeyondQuota},
+}
+
+// GroupOf groups small acquires, releases and removals by shard.
+func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (key callmux.GroupKey, ok bool) {
+	var req any
+	var at []byte
+	switch r := c.GetRequest().(type) {
+	case *latchkeyv1.Call_Acquire:
+		req, at, ok = r.Acquire, []byte(r.Acquire.GetLockKey()+"/"), len(r.Acquire.GetKeys()) == 0
+		if key.Kind = tryLocks; awaitsLock(req) {
+			key.Kind = blockingAcquires
+		}
+	case *latchkeyv1.Call_Release:
+		req, at, ok, key.Kind = r.Release, []byte(r.Release.GetLockKey()+"/"), true, releases
+	case *latchkeyv1.Call_Remove:
+		req, at, ok, key.Kind = r.Remove, r.Remove.GetKey(), checkEntry(r.Remove) == nil, removals
+	}
+	// A removal's transaction has its key twice, and must be small enough to be urgent. A traced call needs a context of its own.
+	l := p.steps.limiter
+	if !ok || messageSize(req) > budget.FreeBytes/3 || l.config.Tracing != nil || l.lacksLeader(req) {
+		return key, false
+	}
+	key.Shard, ok = p.kv.store.BatchShard(at)
+	return key, ok
+}
+
+// callGroup runs the first writes of some calls as one batch. A call that needs more continues on its own goroutine.
+type callGroup struct {
+	peer *streamPeer
+	mux  *callmux.Group
+	// places has the budgets of the calls that are still in the group, which are listed in calls.
+	places *budgetedCall
+	calls  []*groupedCall
+}
+
+// Admit takes the places of a group's calls. Without room for all, each call waits or is refused by itself.
+func (p *streamPeer) Admit(mux *callmux.Group) func() {
+	places, err := p.steps.limiter.begin(mux)
+	if err != nil {
+		return nil
+	}
+	sample := unaryRequest(mux.Calls[0].Request)
+	ctx := places.classify(places, sample)
+	if !places.tryPlaces(ctx, sample, len(mux.Calls)) {
+		places.end()
+		return nil
+	}
+	return func() {
+		defer places.end()
+		(&callGroup{peer: p, mux: mux, places: places}).run(ctx)
+	}
+}
+
+func (g *callGroup) run(ctx context.Context) {
+	steps, kind, n := g.peer.steps, &groupKinds[g.mux.Key.Kind], len(g.mux.Calls)
+	start := &groupStart{peer: g.peer, observation: steps.observe(kind.method, n)}
+	g.calls = make([]*groupedCall, n)
+	for i, c := range g.mux.Calls {
+		g.calls[i] = &groupedCall{groupStart: start, call: c, request: unaryRequest(c.Request)}
+	}
+	if err := steps.admitCalls(ctx, g.calls[0].request, n); err != nil {
+		for _, c := range g.calls {
+			g.mux.Finish(c.call, c.end(ctx, nil, err))
+		}
+		return
+	}
+	if kind.method == latchkeyv1.Locks_Acquire_FullMethodName {
+		// The cleanup of a cancelled acquire must not overtake its command.
+		var done func()
+		ctx, done = timing.Outlast(start.login.in(ctx), contract.MaxDeparture)
+		defer done()
+	}
+	g.write(ctx, kind)
+	for _, c := range g.calls {
+		if !c.settle() || c.call.Canceled() || g.mux.Err() != nil {
+			g.detach(c)
+			continue
+		}
+		resp, err := c.resume(ctx, c.request)
+		g.mux.Finish(c.call, c.end(ctx, resp, err))
+	}
+}
+
+// write gives each call that stays in the group the outcome of its first write.
+func (g *callGroup) write(ctx context.Context, kind *groupKind) {
+	defer func() {
+		if p := recover(); p != nil {
+			contract.Fail(g.writes(), g.peer.steps.recovered(ctx, p))
+		}
+	}()
+	preparing := ctx
+	if g.mux.Key.Kind != removals {
+		var cancel context.CancelFunc
+		preparing, cancel = context.WithTimeout(ctx, maxPreparing)
+		defer cancel()
+	}
+	for _, c := range g.calls {
+		if c.call.Canceled() || g.mux.Err() != nil || !c.prepare(preparing) {
+			c.write.Err = contract.ErrDeclined
+		}
+	}
+	if g.detachDeclined(); len(g.calls) > 0 {
+		g.peer.kv.writeBatch(ctx, kind, g.mux.Key.Shard, g.writes(), g.detachDeclined)
+	}
+}
+
+func (g *callGroup) writes() []*contract.Write {
+	writes := make([]*contract.Write, len(g.calls))
+	for i, c := range g.calls {
+		writes[i] = &c.write
+	}
+	return writes
+}
+
+// detachDeclined lets the calls without a write in the batch proceed, so that they do not wait for it.
+func (g *callGroup) detachDeclined() {
+	staying := g.calls[:0]
+	for _, c := range g.calls {
+		if c.declined() {
+			g.detach(c)
+		} else {
+			staying = append(staying, c)
+		}
+	}
+	g.calls = staying
+}
+
+// detach continues a call on its own goroutine. A waiter can stay for long, so it keeps no reference to the group.
+func (g *callGroup) detach(c *groupedCall) {
+	own := g.places.split(c.call)
+	c.call.Detach(func() error {
+		defer own.end()
+		ctx := own.classify(own, c.request)
+		if c.acquire != nil {
+			ctx = c.login.in(ctx)
+		}
+		resp, err := own.build(ctx, c.request, c.resume)
+		return c.end(ctx, resp, err)
+	})
+}

@@ -1,0 +1,126 @@
+package api
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/callmux"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/lock"
+)
+
+// groupStart is the state that the calls of a group share until each has ended.
+type groupStart struct {
+	peer        *streamPeer
+	observation observation
+	login       keptLogin
+}
+
+// groupedCall is an acquire, release or removal, split at its first write.
+type groupedCall struct {
+	*groupStart
+
+	call *callmux.Call
+	// request is that of the unary method.
+	request proto.Message
+	write   contract.Write
+	// acquire is set for a prepared acquire, and holds for a prepared release.
+	acquire *lock.Prepared
+	holds   int
+}
+
+// unaryRequest returns the request of the unary method behind a call that GroupOf accepts.
+func unaryRequest(c *latchkeyv1.Call) proto.Message {
+	switch r := c.GetRequest().(type) {
+	case *latchkeyv1.Call_Acquire:
+		return r.Acquire
+	case *latchkeyv1.Call_Release:
+		return r.Release
+	default:
+		return removal(c.GetRemove())
+	}
+}
+
+// prepare sets the request of the first write. It returns false if the call does not begin with one.
+func (c *groupedCall) prepare(ctx context.Context) bool {
+	var command *lockcmd.Command
+	switch locks := c.peer.locks.locks; r := c.request.(type) {
+	case *latchkeyv1.AcquireRequest:
+		if asked, err := asked(r); err == nil {
+			asked.Waiting = c.call.Waiting
+			c.acquire, command = locks.Prepare(ctx, asked)
+		}
+	case *latchkeyv1.ReleaseRequest:
+		command, c.holds = locks.PrepareRelease(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
+	case *pb.TxnRequest:
+		c.write.Request = r
+		return c.peer.kv.rules.txn(r) == nil
+	}
+	c.write.Request = command
+	return command != nil
+}
+
+func (c *groupedCall) declined() bool { return errors.Is(c.write.Err, contract.ErrDeclined) }
+
+// settle takes the outcome of the first write, and reports whether resume has nothing to wait for.
+func (c *groupedCall) settle() bool {
+	result, _ := c.write.Result.(*lockcmd.Result)
+	switch {
+	case c.declined():
+	case c.acquire != nil:
+		return c.acquire.Settle(result, toStatus(c.write.Err))
+	case result != nil && result.Status != lockcmd.Applied:
+		c.write.Err = contract.ErrDeclined // the release was prepared from a stale entry
+	}
+	return !c.declined()
+}
+
+// resume is the unary handler from the first write on. If that was declined, it is the whole handler.
+func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = c.peer.steps.recovered(ctx, p)
+		}
+	}()
+	switch locks := c.peer.locks; r := req.(type) {
+	case *latchkeyv1.AcquireRequest:
+		if c.acquire != nil {
+			grants, err := c.acquire.Finish(ctx)
+			resp, err := locks.acquired(ctx, r, c.observation.began, grants, err)
+			return resp, locks.status(ctx, err)
+		}
+		if c.declined() {
+			return locks.Acquire(ctx, r)
+		}
+	case *latchkeyv1.ReleaseRequest:
+		if c.declined() {
+			return locks.Release(ctx, r)
+		}
+		return &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}, locks.status(ctx, toStatus(c.write.Err))
+	case *pb.TxnRequest:
+		if c.declined() {
+			return c.peer.kv.Txn(ctx, r)
+		}
+	}
+	return c.write.Result, toStatus(c.write.Err)
+}
+
+// end records the end of the call and fills in its result. It returns err.
+func (c *groupedCall) end(ctx context.Context, resp any, err error) error {
+	if c.observation.end(ctx, c.request, err); err != nil {
+		return err
+	}
+	switch r := resp.(type) {
+	case *latchkeyv1.AcquireResponse:
+		c.call.Result.Response = &latchkeyv1.CallResult_Acquire{Acquire: r}
+	case *latchkeyv1.ReleaseResponse:
+		c.call.Result.Response = &latchkeyv1.CallResult_Release{Release: r}
+	}
+	c.peer.addHint(ctx, c.call, c.request)
+	return nil
+}
