@@ -21,10 +21,14 @@ type Call struct {
 	// window is nil unless the call has or awaits a place in one. The stream's mu protects it and cancelled.
 	window    *window
 	cancelled bool
-	// Only findSlow changes age and closes slow.
-	age  time.Duration
-	slow chan struct{}
-	// done is closed when result or err is set.
+	// Only findSlow uses age.
+	age time.Duration
+	// wake is closed when the call has finished or is slow. The stream's mu protects woken, which says so.
+	wake  chan struct{}
+	woken bool
+	// finished is set after result and err.
+	finished atomic.Bool
+	// done is nil until Done is called, which most calls finish without. The stream's mu protects it.
 	done   chan struct{}
 	result *latchkeyv1.CallResult
 	err    error
@@ -34,14 +38,25 @@ type Call struct {
 func (c *Call) Stream() *Stream { return c.s }
 
 // Done is closed when the call has its result, or its stream has ended.
-func (c *Call) Done() <-chan struct{} { return c.done }
+func (c *Call) Done() <-chan struct{} {
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	if c.done == nil {
+		if c.done = make(chan struct{}); c.Finished() {
+			close(c.done)
+		}
+	}
+	return c.done
+}
 
 // Finished reports whether Done is closed.
-func (c *Call) Finished() bool { return isClosed(c.done) }
+func (c *Call) Finished() bool { return c.finished.Load() }
 
 // Result waits for the call. The end of its stream is a transient error.
 func (c *Call) Result() (*latchkeyv1.CallResult, error) {
-	<-c.done
+	if !c.Finished() {
+		<-c.Done()
+	}
 	return c.result, c.err
 }
 
@@ -55,11 +70,17 @@ func (c *Call) Waiting() bool { return c.waiting.Load() && c.Live() }
 // or it is so slow that another node should be tried.
 func (c *Call) Await(ctx context.Context) bool {
 	select {
-	case <-c.done:
-	case <-c.slow:
+	case <-c.wake:
 	case <-ctx.Done():
 	}
 	return c.Finished()
+}
+
+func (c *Call) wakeLocked() {
+	if !c.woken {
+		c.woken = true
+		close(c.wake)
+	}
 }
 
 // AwaitFor reports whether the call finishes within d and before ctx ends.
@@ -67,7 +88,7 @@ func (c *Call) AwaitFor(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
-	case <-c.done:
+	case <-c.Done():
 		return true
 	case <-timer.C:
 	case <-ctx.Done():
@@ -78,7 +99,7 @@ func (c *Call) AwaitFor(ctx context.Context, d time.Duration) bool {
 // AwaitEnd returns when the call is no longer Live or ctx has ended.
 func (c *Call) AwaitEnd(ctx context.Context) {
 	select {
-	case <-c.done:
+	case <-c.Done():
 	case <-c.s.failed:
 	case <-ctx.Done():
 	}

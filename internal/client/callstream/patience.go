@@ -40,13 +40,13 @@ func (s *Stream) findSlow() {
 			return true
 		}
 		c.age += tick
-		if slow := c.age >= max(busyPatience, usual) || c.age >= hedge.Delay && (quiet || c.waiting.Load()); slow && !isClosed(c.slow) {
-			close(c.slow)
+		if c.age >= max(busyPatience, usual) || c.age >= hedge.Delay && (quiet || c.waiting.Load()) {
+			c.wakeLocked()
 		}
 		if c.age >= busyPatience && c.window != nil {
 			expired = append(expired, c)
 		}
-		return c.window == nil && isClosed(c.slow)
+		return c.window == nil && c.woken
 	})
 	if len(p.calls) > 0 {
 		time.AfterFunc(hedge.Jitter(tick), s.findSlow)

@@ -75,10 +75,7 @@ func (s *Stream) Start(request *latchkeyv1.Call) *Call {
 	if s == nil {
 		return nil
 	}
-	c := &Call{
-		s: s, request: request, size: proto.Size(request) + callOverhead, before: s.progress.Load(),
-		slow: make(chan struct{}), done: make(chan struct{}),
-	}
+	c := &Call{s: s, request: request, size: proto.Size(request) + callOverhead, before: s.progress.Load(), wake: make(chan struct{})}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.size > maxCallBytes || s.draining.Load() {
@@ -106,7 +103,10 @@ func (s *Stream) finishLocked(c *Call, err error) {
 	delete(s.calls, c.request.GetId())
 	s.unfinished.Add(-1)
 	c.err, s.bytes = err, s.bytes-c.size
-	close(c.done)
+	c.finished.Store(true)
+	if c.wakeLocked(); c.done != nil {
+		close(c.done)
+	}
 }
 
 // Draining reports whether the stream has stopped taking calls.

@@ -117,7 +117,7 @@ func TestBurstWaitsInTheClient(t *testing.T) {
 		}
 		cancelled := e.acquire("a")
 		cancelled.Cancel()
-		if time.Sleep(time.Second); !e.remove().Await(t.Context()) || e.acquires.Load() != acquireWindow || isClosed(last.slow) {
+		if time.Sleep(time.Second); !e.remove().Await(t.Context()) || e.acquires.Load() != acquireWindow || isClosed(last.wake) {
 			t.Fatalf("%d acquires were sent; the rest must neither time out nor delay a release", e.acquires.Load())
 		}
 		// The first are never answered, as on a shard without a quorum.
