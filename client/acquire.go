@@ -54,7 +54,7 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	sl, free, err := s.reserve(ctx, name, wait)
+	sl, err := s.reserve(ctx, name, wait)
 	if err != nil {
 		return nil, err
 	}
@@ -73,11 +73,11 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 	case s.life.Err() != nil:
 		err = context.Cause(s.life)
 	case err == nil:
-		return s.newGrant(sl, p, free), nil
+		return s.newGrant(sl, p), nil
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
 	}
-	free(true)
+	sl.disown(true)
 	return nil, err
 }
 

@@ -27,7 +27,7 @@ func (g *Grant) Proclaim(ctx context.Context, value string) error {
 	defer cancel()
 	kv, err := g.s.c.get(ctx, g.key)
 	for err == nil && g.Lost() == nil {
-		if kv.GetCreateRevision() != int64(g.token) {
+		if kv.GetCreateRevision() != g.token {
 			g.taken()
 			break
 		}
@@ -42,7 +42,7 @@ func (g *Grant) Proclaim(ctx context.Context, value string) error {
 			break
 		}
 		kv, err = g.s.c.get(ctx, g.key)
-		if kv.GetCreateRevision() == int64(g.token) && string(kv.Value) == value {
+		if kv.GetCreateRevision() == g.token && string(kv.Value) == value {
 			break // another attempt wrote it
 		}
 	}

@@ -1,26 +1,31 @@
 package client
 
 import (
+	"cmp"
 	"context"
-	"time"
+	"sync"
 
 	"github.com/latchkey-db/latchkey/fence"
 )
 
 // Grant is a lock held by a session. It is safe for concurrent use.
 type Grant struct {
-	s     *Session
-	name  string
-	key   string
-	token fence.Token
+	// The grant owns its slot until it calls free.
+	*slot
+	place
+
 	// shared is set if the lock's mode admits other holders. The mode is stored in the key's value.
 	shared bool
-	// held ends with the session's life, or before it.
-	held held
-	// free lets the session ask for the lock again.
-	free func(orphan bool)
-	// watching starts the watch of the key.
-	watching *time.Timer
+	freed  sync.Once
+	// pending is protected by the session's mu.
+	pending pendingWatch
+
+	// mu protects the remaining fields.
+	mu sync.Mutex
+	// held is nil until the holder or the watch needs a context. It ends with the session's life, or before it.
+	held *held
+	// cause is why the grant ended while held was nil.
+	cause error
 }
 
 // held is the context of a grant. Like a lifetime it looks at the clock itself.
@@ -42,21 +47,10 @@ func (h held) Done() <-chan struct{} {
 	return h.Context.Done()
 }
 
-// watchDelay is how long a grant lasts before its key is watched. A shorter hold costs the servers no
-// watch. The watch starts at the grant's revision, so it misses nothing.
-const watchDelay = 10 * time.Millisecond
-
 // newGrant returns the grant of a key, which is watched from then on.
-func (s *Session) newGrant(sl *slot, p place, free func(orphan bool)) *Grant {
-	ctx, cancel := context.WithCancelCause(s.life)
-	g := &Grant{s: s, name: sl.name, key: sl.key, token: fence.Token(p.token), held: held{ctx, cancel, s.life}, free: free}
-	g.watching = time.AfterFunc(watchDelay, func() {
-		s.start(func() {
-			if s.c.awaitDeleted(ctx, g.key, p) {
-				g.taken()
-			}
-		})
-	})
+func (s *Session) newGrant(sl *slot, p place) *Grant {
+	g := &Grant{slot: sl, place: p}
+	s.scheduleWatch(g)
 	return g
 }
 
@@ -65,7 +59,7 @@ func (g *Grant) Name() string { return g.name }
 
 // Token returns the fencing token. An exclusive holder's token is greater than that of every earlier
 // holder.
-func (g *Grant) Token() fence.Token { return g.token }
+func (g *Grant) Token() fence.Token { return fence.Token(g.token) }
 
 // Key returns the key of the holder's queue entry, relative to the client's namespace.
 func (g *Grant) Key() string { return g.key }
@@ -73,32 +67,78 @@ func (g *Grant) Key() string { return g.key }
 // Context returns a context that is cancelled when the grant ends: on release, before the lease can
 // expire, or when the client learns of a force-release. It has no deadline, because renewals extend
 // the lease.
-func (g *Grant) Context() context.Context { return g.held }
+func (g *Grant) Context() context.Context { return g.context() }
+
+// context returns held, which it creates if necessary.
+func (g *Grant) context() *held {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.held == nil {
+		parent := g.s.life.Context
+		if g.cause != nil {
+			parent = context.WithoutCancel(parent) // the session may have ended since, for another reason
+		}
+		ctx, cancel := context.WithCancelCause(parent)
+		g.held = &held{ctx, cancel, g.s.life}
+		if g.cause != nil {
+			cancel(g.cause)
+		}
+	}
+	return g.held
+}
 
 // Lost returns nil while the lock is held, and then ErrExpired, ErrTaken, ErrReleased or ErrClosed.
 func (g *Grant) Lost() error {
-	if g.held.Err() == nil {
-		return nil
-	}
-	return context.Cause(g.held.Context)
+	_ = g.s.life.Err() // ends the session if it is time
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.lostLocked()
 }
+
+func (g *Grant) lostLocked() error {
+	if g.held != nil {
+		return context.Cause(g.held.Context)
+	}
+	return cmp.Or(g.cause, context.Cause(g.s.life.Context))
+}
+
+// end ends the grant and its watch. The first cause stays, which may be the session's.
+func (g *Grant) end(cause error) {
+	g.s.unscheduleWatch(g)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.held != nil {
+		g.held.cancel(cause)
+	} else {
+		g.cause = cmp.Or(g.lostLocked(), cause)
+	}
+}
+
+// free lets the session ask for the lock again. Only the first call counts, because the slot may then have another owner.
+func (g *Grant) free(orphan bool) { g.freed.Do(func() { g.disown(orphan) }) }
 
 // Release cancels the grant's context and then releases the lock. It is idempotent.
 //
 // An error means that the release is not confirmed yet, for example because ctx has ended. The session
 // then releases the lock in the background.
 func (g *Grant) Release(ctx context.Context) error {
-	g.held.cancel(ErrReleased)
-	g.watching.Stop()
+	g.end(ErrReleased)
 	ctx, cancel := g.s.cleanup(ctx)
 	defer cancel()
-	err := g.s.c.remove(ctx, g.key, int64(g.token))
+	err := g.s.c.remove(ctx, g.key, g.token)
 	g.free(err != nil)
 	return err
 }
 
+// watch runs until the grant ends.
+func (g *Grant) watch() {
+	if g.s.c.awaitDeleted(g.context().Context, g.key, g.place) {
+		g.taken()
+	}
+}
+
 // taken ends a grant whose key has been deleted.
 func (g *Grant) taken() {
-	g.held.cancel(ErrTaken)
+	g.end(ErrTaken)
 	g.free(false)
 }

@@ -48,7 +48,7 @@ func (s *Session) term(ctx context.Context, election, value string, work func(co
 	if err == nil {
 		leading, cancel := g.joined(ctx)
 		defer cancel()
-		err = work(leading, g.token)
+		err = work(leading, g.Token())
 		if g.Lost() == nil {
 			return false, cmp.Or(err, context.Cause(ctx))
 		}
@@ -60,8 +60,8 @@ func (s *Session) term(ctx context.Context, election, value string, work func(co
 // joined returns a context that ends with the grant or with ctx, and has the values and deadline of ctx.
 func (g *Grant) joined(ctx context.Context) (context.Context, context.CancelFunc) {
 	// It derives from the grant, so that Err reports an expiry immediately after a pause of the process.
-	both, cancel := bounded(g.held, ctx)
-	return joinedContext{held{Context: both, life: g.held.life}, ctx}, cancel
+	both, cancel := bounded(g.Context(), ctx)
+	return joinedContext{held{Context: both, life: g.s.life}, ctx}, cancel
 }
 
 type joinedContext struct {

@@ -32,8 +32,9 @@ type Session struct {
 	closed bool
 	// slots are those of the locks that the session has or asks for. Protected by mu.
 	slots map[string]*slot
-	// doubts is protected by mu.
-	doubts doubts
+	// doubts and unwatched are protected by mu.
+	doubts    doubts
+	unwatched unwatched
 }
 
 // retryPause is the delay between a failed attempt and the next.

@@ -40,7 +40,7 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 		g, err := s.acquire(waiting, name, wait, opts)
 		if err == nil {
 			group.grants = append(group.grants, g)
-			context.AfterFunc(g.held, func() { end(g.Lost()) })
+			context.AfterFunc(g.Context(), func() { end(g.Lost()) })
 			err = group.Lost()
 		}
 		if err != nil {

@@ -3,8 +3,7 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
-	"sync"
+	"strconv"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -33,7 +32,7 @@ type slot struct {
 	s         *Session
 	name, key string
 	owned     chan struct{}
-	// wake asks the sweeper for another pass.
+	// wake asks the sweeper for another pass. It is nil until a sweeper starts.
 	wake chan struct{}
 
 	// The session's mu protects the remaining fields.
@@ -41,7 +40,8 @@ type slot struct {
 	// users counts the owner, callers waiting to own the slot, and the sweeper.
 	users int
 	// inFlight counts the attempts that may still create the entry.
-	inFlight   int
+	inFlight int
+	// doubtUntil is 0 unless an attempt has had an unknown outcome.
 	doubtUntil time.Duration
 	sweeping   bool
 	// attempts counts the attempts of the current owner. With more than one, a duplicate may have
@@ -49,25 +49,22 @@ type slot struct {
 	attempts int
 }
 
-// reserve makes the caller the owner of the name's slot. The caller gives it up by calling free, and
-// passes true if its queue entry may still exist.
-func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot, free func(orphan bool), err error) {
+// reserve makes the caller the owner of the name's slot. The caller gives it up by calling disown once.
+func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot, err error) {
 	s.mu.Lock()
 	sl := s.slotLocked(name)
 	sl.users++
 	s.mu.Unlock()
-	var once sync.Once
-	free = func(orphan bool) { once.Do(func() { sl.disown(orphan) }) }
 	select {
 	case sl.owned <- struct{}{}:
-		return sl, free, nil
+		return sl, nil
 	default:
 		err = ErrNotAcquired
 	}
 	if wait {
 		select {
 		case sl.owned <- struct{}{}:
-			return sl, free, nil
+			return sl, nil
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
@@ -75,7 +72,7 @@ func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot,
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sl.leaveLocked()
-	return nil, nil, err
+	return nil, err
 }
 
 // slotLocked returns the slot of a name, which it creates if necessary. The caller must add a user to a new one.
@@ -83,12 +80,15 @@ func (s *Session) slotLocked(name string) *slot {
 	sl := s.slots[name]
 	if sl == nil {
 		// The key is the one that etcd's recipes use.
-		sl = &slot{s: s, name: name, key: fmt.Sprintf("%s/%x", name, int64(s.id)), owned: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+		var hex [16]byte
+		key := name + "/" + string(strconv.AppendInt(hex[:0], int64(s.id), 16))
+		sl = &slot{s: s, name: name, key: key, owned: make(chan struct{}, 1)}
 		s.slots[name] = sl
 	}
 	return sl
 }
 
+// disown ends the ownership. orphan says that the owner's queue entry may still exist.
 func (sl *slot) disown(orphan bool) {
 	s := sl.s
 	s.mu.Lock()
@@ -107,7 +107,7 @@ func (sl *slot) sweepLocked() {
 	case sl.sweeping:
 		sl.wakeLocked()
 	case !sl.s.closed:
-		sl.sweeping = true
+		sl.sweeping, sl.wake = true, make(chan struct{}, 1)
 		sl.users++
 		sl.s.running.Go(sl.sweep)
 	}
@@ -119,7 +119,9 @@ func (sl *slot) leaveLocked() {
 	}
 }
 
-func (sl *slot) inDoubtLocked() bool { return sl.inFlight > 0 || sl.s.c.clock() < sl.doubtUntil }
+func (sl *slot) inDoubtLocked() bool {
+	return sl.inFlight > 0 || sl.doubtUntil != 0 && sl.s.c.clock() < sl.doubtUntil
+}
 
 func (sl *slot) wakeLocked() {
 	select {
