@@ -36,7 +36,7 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 	if err != nil {
 		return nil, err
 	}
-	g, err := s.acquireBy(ctx, name, wait, func(ctx context.Context, sl *slot) (place, error) { return s.take(ctx, line{slot: sl}, wait, o) })
+	g, err := s.acquireBy(ctx, name, wait, func(sc *scope, sl *slot) (place, error) { return s.take(sc, line{slot: sl}, wait, &o) })
 	if err != nil {
 		return nil, err
 	}
@@ -45,27 +45,27 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 }
 
 // acquireBy calls take as the owner of the name's slot and turns the result into a grant.
-func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take func(context.Context, *slot) (place, error)) (*Grant, error) {
+func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take func(*scope, *slot) (place, error)) (*Grant, error) {
 	if name == "" {
 		return nil, errEmptyName
 	}
-	ctx, cancel := s.within(ctx)
-	defer cancel()
-	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
+	sc := &scope{s: s, caller: ctx}
+	defer sc.close()
+	if err := sc.cause(); err != nil {
+		return nil, err
 	}
-	sl, err := s.reserve(ctx, name, wait)
+	sl, err := s.reserve(sc, name, wait)
 	if err != nil {
 		return nil, err
 	}
 	var p place
-	for _, err = sl.clear(ctx); err == nil; {
-		p, err = take(ctx, sl)
+	for _, err = sl.clear(sc); err == nil; {
+		p, err = take(sc, sl)
 		if !errors.Is(err, errOtherEntry) && status.Code(err) != codes.FailedPrecondition {
 			break
 		}
 		// A delayed attempt of an earlier acquire may have created the entry first.
-		if found, clearErr := sl.clear(ctx); found {
+		if found, clearErr := sl.clear(sc); found {
 			err = clearErr
 		}
 	}
@@ -82,17 +82,17 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 }
 
 // take acquires through the lock service if possible, and through the KV API otherwise.
-func (s *Session) take(ctx context.Context, l line, wait bool, o *options) (place, error) {
+func (s *Session) take(sc *scope, l line, wait bool, o *options) (place, error) {
 	if !s.c.plain.Load() && s.c.keysAreLiteral() {
-		p, err := s.askService(ctx, l, wait, o)
+		p, err := s.askService(sc, l, wait, o)
 		if status.Code(err) != codes.Unimplemented {
 			return p, err
 		}
 		s.c.plain.Store(true)
 	}
-	p, err := l.acquire(ctx, o.value(), wait)
+	p, err := l.acquire(sc.context(), o.value(), wait)
 	if err == nil {
-		s.c.probeWrapper(ctx, l.key, p)
+		s.c.probeWrapper(sc.context(), l.key, p)
 	}
 	return p, err
 }
@@ -101,7 +101,7 @@ func (s *Session) take(ctx context.Context, l line, wait bool, o *options) (plac
 const maxBlock = 365 * 24 * time.Hour
 
 // askService acquires through the lock service. All attempts carry the same request ID.
-func (s *Session) askService(ctx context.Context, l line, wait bool, o *options) (place, error) {
+func (s *Session) askService(sc *scope, l line, wait bool, o *options) (place, error) {
 	if !utf8.ValidString(l.name) || !utf8.ValidString(o.client) || !utf8.ValidString(o.metadata) {
 		return place{}, fmt.Errorf("%w: the lock name, client ID and metadata must be valid UTF-8", ErrOption)
 	}
@@ -116,7 +116,7 @@ func (s *Session) askService(ctx context.Context, l line, wait bool, o *options)
 		r.BlockTimeMs, r.KeepPosition = maxBlock.Milliseconds(), true
 	}
 	for {
-		resp, err := (&acquisition{line: l, request: request{c: s.c}, message: r}).run(ctx)
+		resp, err := (&acquisition{line: l, request: request{c: s.c}, message: r}).run(sc)
 		switch {
 		case err != nil:
 			return place{}, deadlockOr(err)
@@ -125,7 +125,7 @@ func (s *Session) askService(ctx context.Context, l line, wait bool, o *options)
 		case !wait:
 			return place{}, ErrNotAcquired
 		}
-		if err := sleep(ctx, retryPause); err != nil {
+		if err := sleep(sc.context(), retryPause); err != nil {
 			return place{}, err
 		}
 	}

@@ -33,13 +33,16 @@ func As(client string) Option { return func(o *options) { o.client = client } }
 // Metadata stores text with the queue entry. Anyone who can inspect the lock can read it.
 func Metadata(s string) Option { return func(o *options) { o.metadata = s } }
 
-func newOptions(opts []Option) (*options, error) {
+func newOptions(opts []Option) (options, error) {
+	if len(opts) == 0 {
+		return options{}, nil // without an allocation
+	}
 	o := new(options)
 	for _, opt := range opts {
 		opt(o)
 	}
 	if o.of < 0 || o.of > math.MaxInt32 || o.permits < 0 || o.permits > o.of || (o.of > 0) != (o.permits > 0) || o.shared && o.of > 0 {
-		return nil, ErrOption
+		return options{}, ErrOption
 	}
-	return o, nil
+	return *o, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -44,32 +45,38 @@ type acquisition struct {
 }
 
 // run returns the first definite result.
-func (a *acquisition) run(ctx context.Context) (*latchkeyv1.AcquireResponse, error) {
-	patience := hedge.Jitter(a.c.conns.latency.Patience())
-	first := a.startStreamed(ctx)
-	if first != nil {
-		// The slot has an owner meanwhile, so this attempt needs no tracking unless it outlasts the call.
-		if !first.Await(ctx) {
-			if ctx.Err() != nil && first.Withdraw() {
-				return nil, context.Cause(ctx)
-			}
-			patience = 0
-		} else if result, err := first.result(); !outcomeUnknown(err) && !callstream.NeedsLogin(err) {
+func (a *acquisition) run(sc *scope) (*latchkeyv1.AcquireResponse, error) {
+	first := a.startStreamed(sc.caller, false)
+	if first == nil {
+		first = a.startStreamed(sc.context(), true)
+	}
+	// The slot has an owner meanwhile, so this attempt needs no tracking unless it outlasts the call.
+	slow := first != nil && !sc.await(first.Call)
+	if slow {
+		if err := sc.cause(); err != nil && first.Withdraw() {
+			return nil, err
+		}
+	} else if first != nil {
+		if result, err := first.result(); !outcomeUnknown(err) && !callstream.NeedsLogin(err) {
 			return result.GetAcquire(), err
 		}
 	}
+	var patience time.Duration
+	if !slow {
+		patience = hedge.Jitter(a.c.conns.latency.Patience())
+	}
 	a.unary, a.unclaimed, a.checked = newWaiter(a.line), first, first
 	defer a.returned.Store(true)
-	resp, err := enqueue(ctx, a.slot, patience, a.send, a.overdue)
+	resp, err := enqueue(sc.context(), a.slot, patience, a.send, a.overdue)
 	if err == nil {
 		first.overtaken()
 	}
 	return resp, err
 }
 
-// startStreamed starts an attempt on a stream, unless that stream has been tried.
-func (a *acquisition) startStreamed(ctx context.Context) *streamed {
-	use := streamUse{key: a.key[:len(a.name)+1], patient: true}
+// startStreamed starts an attempt on a stream, unless that stream has been tried. It blocks only if patient is set.
+func (a *acquisition) startStreamed(ctx context.Context, patient bool) *streamed {
+	use := streamUse{key: a.key[:len(a.name)+1], patient: patient}
 	a.mu.Lock()
 	if a.latest != nil && !a.rejoin {
 		use.not = a.latest.Stream()
@@ -107,7 +114,7 @@ func (a *acquisition) nextStreamed(ctx context.Context) (*streamed, error) {
 	a.unclaimed = nil
 	a.mu.Unlock()
 	for attempt == nil {
-		if attempt = a.startStreamed(ctx); attempt != nil || a.c.mayFallBack(ctx) {
+		if attempt = a.startStreamed(ctx, true); attempt != nil || a.c.mayFallBack(ctx) {
 			break
 		}
 		if latest := a.latestAttempt(); latest != nil && !latest.Finished() || a.unaries.Load() > 0 {

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"errors"
 	"strconv"
 	"time"
@@ -50,7 +49,7 @@ type slot struct {
 }
 
 // reserve makes the caller the owner of the name's slot. The caller gives it up by calling disown once.
-func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot, err error) {
+func (s *Session) reserve(sc *scope, name string, wait bool) (_ *slot, err error) {
 	s.mu.Lock()
 	sl := s.slotLocked(name)
 	sl.users++
@@ -65,8 +64,8 @@ func (s *Session) reserve(ctx context.Context, name string, wait bool) (_ *slot,
 		select {
 		case sl.owned <- struct{}{}:
 			return sl, nil
-		case <-ctx.Done():
-			err = context.Cause(ctx)
+		case <-sc.context().Done():
+			err = sc.cause()
 		}
 	}
 	s.mu.Lock()
@@ -150,18 +149,18 @@ func (sl *slot) track() (done func(error)) {
 }
 
 // clear deletes an orphan on behalf of the slot's owner, and reports whether there was one.
-func (sl *slot) clear(ctx context.Context) (found bool, err error) {
+func (sl *slot) clear(sc *scope) (found bool, err error) {
 	sl.s.mu.Lock()
 	sweeping := sl.sweeping
 	sl.s.mu.Unlock()
 	if !sweeping {
 		return false, nil
 	}
-	kv, err := sl.s.c.get(ctx, sl.key)
+	kv, err := sl.s.c.get(sc.context(), sl.key)
 	if kv == nil {
 		return false, err
 	}
-	return true, sl.s.c.remove(ctx, sl.key, kv.CreateRevision)
+	return true, sl.s.c.remove(sc.context(), sl.key, kv.CreateRevision)
 }
 
 // sweep deletes orphans until no more can appear or the session ends.

@@ -68,8 +68,12 @@ func (c *Call) Waiting() bool { return c.waiting.Load() && c.Live() }
 
 // Await waits until the call has finished, and then returns true. It returns false if ctx ends, the call is Waiting,
 // or it is so slow that another node should be tried.
-func (c *Call) Await(ctx context.Context) bool {
+func (c *Call) Await(ctx context.Context) bool { return c.AwaitUntil(ctx, nil) }
+
+// AwaitUntil is like Await, but also returns when stop is closed.
+func (c *Call) AwaitUntil(ctx context.Context, stop <-chan struct{}) bool {
 	select {
+	case <-stop:
 	case <-c.wake:
 	case <-ctx.Done():
 	}
