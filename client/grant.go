@@ -123,9 +123,7 @@ func (g *Grant) free(orphan bool) { g.freed.Do(func() { g.disown(orphan) }) }
 // then releases the lock in the background.
 func (g *Grant) Release(ctx context.Context) error {
 	g.end(ErrReleased)
-	ctx, cancel := g.s.cleanup(ctx)
-	defer cancel()
-	err := g.s.c.remove(ctx, g.key, g.token)
+	err := g.s.c.removeBy(ctx, g.key, g.token, g.s.cleanupDeadline())
 	g.free(err != nil)
 	return err
 }

@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -34,29 +33,6 @@ func (c *Client) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, err 
 		kv = resp.Kvs[0]
 	}
 	return kv, nil
-}
-
-// remove deletes a key if it still has the given create revision, so a delayed duplicate does nothing.
-func (c *Client) remove(ctx context.Context, key string, created int64) error {
-	r := &request{c: c}
-	var first *streamed
-	if !c.wrapped() && ctx.Err() == nil {
-		entry := &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: created}
-		first = r.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Remove{Remove: entry}}, streamUse{key: key})
-	}
-	if first != nil && first.awaitOrFallBack(ctx) {
-		if _, err := first.result(); err == nil {
-			return nil
-		}
-	}
-	kv := r.kv()
-	_, err := hedge.Within(ctx, hedge.Limits{Latency: &c.conns.latency}, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		return kv.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", created)).Then(clientv3.OpDelete(key)).Commit()
-	})
-	if err == nil {
-		first.overtaken()
-	}
-	return err
 }
 
 // awaitPoll waits until the caller's next poll is due.

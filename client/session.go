@@ -74,7 +74,7 @@ func (s *Session) Close(ctx context.Context) error {
 		defer cancel()
 	}
 	revoked := make(chan error, 1)
-	go func() { revoked <- s.revoke(detached) }() // ends within the bound of cleanup
+	go func() { revoked <- s.revoke(detached) }() // ends by cleanupDeadline
 	select {
 	case err := <-revoked:
 		return err
@@ -84,7 +84,7 @@ func (s *Session) Close(ctx context.Context) error {
 }
 
 func (s *Session) revoke(ctx context.Context) error {
-	ctx, cancel := s.cleanup(ctx)
+	ctx, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
 	defer cancel()
 	leases := (&request{c: s.c}).leases()
 	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) { return leases.Revoke(ctx, s.id) })
@@ -103,10 +103,8 @@ func (s *Session) start(fn func()) {
 	}
 }
 
-// cleanup bounds a release or revocation, so that a deferred call returns even without a quorum.
-func (s *Session) cleanup(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, max(s.ttl, 10*time.Second))
-}
+// cleanupDeadline bounds a release or revocation, so that a deferred call returns even without a quorum.
+func (s *Session) cleanupDeadline() time.Time { return time.Now().Add(max(s.ttl, 10*time.Second)) }
 
 // within returns a context that also ends with the session.
 func (s *Session) within(ctx context.Context) (context.Context, context.CancelFunc) {

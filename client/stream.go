@@ -118,13 +118,18 @@ func (r *request) stream(ctx context.Context, call *latchkeyv1.Call, use streamU
 	return a
 }
 
-// awaitOrFallBack is Await, but keeps waiting on a working stream until the client can afford a hedge.
-func (a *streamed) awaitOrFallBack(ctx context.Context) (finished bool) {
-	finished = a.Await(ctx)
-	for !finished && a.Live() && ctx.Err() == nil && !a.r.c.transport.MayFallBack() {
-		finished = a.AwaitFor(ctx, hedge.Delay)
+// awaitFallback keeps waiting for a slow attempt on a working stream until the client can afford a hedge.
+func (a *streamed) awaitFallback(ctx context.Context) (finished bool) {
+	for a.Live() && ctx.Err() == nil && !a.r.c.transport.MayFallBack() {
+		a.AwaitFor(ctx, hedge.Delay)
 	}
-	return finished
+	return a.Finished()
+}
+
+// succeeded is result for a caller that retries after any error.
+func (a *streamed) succeeded() bool {
+	_, err := a.result()
+	return err == nil
 }
 
 // result waits for the attempt and learns from its outcome.
