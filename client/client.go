@@ -55,7 +55,7 @@ func New(etcd *clientv3.Client) *Client {
 	open, markClosed := context.WithCancelCause(context.Background())
 	conns := connectionsOf(etcd)
 	return &Client{
-		etcd: etcd, conns: conns, transport: conns.streams, clock: systemClock, attemptTime: attemptTime, auditInterval: auditInterval,
+		etcd: etcd, conns: conns, transport: conns.streams, clock: conns.suspend.clock, attemptTime: attemptTime, auditInterval: auditInterval,
 		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed,
 		hedges: hedge.Limits{Budget: hedge.NewBudget(), Latency: &conns.latency},
 	}
@@ -149,7 +149,7 @@ func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*
 		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
 		slots: make(map[string]*slot),
 	}
-	s.life = newLifetime(c.clock, resp.sent, s.ttl)
+	s.life = newLifetime(&c.conns.suspend, resp.sent, s.ttl)
 	if !c.adopt(s) {
 		s.life.end(ErrClosed) // the lease has no keys and expires by itself
 		return nil, ErrClosed

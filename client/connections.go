@@ -45,6 +45,8 @@ type connections struct {
 	proxied atomic.Bool
 	lanes   lanes
 	latency hedge.Latency
+	// suspend is shared, because a program may create a Client for each session.
+	suspend suspendCheck
 	// streams are the lock streams of the Clients without routing, and hinted those of the others.
 	streams, hinted *callstream.Transport
 
@@ -64,7 +66,7 @@ var allConnections sync.Map
 
 func connectionsOf(etcd *clientv3.Client) *connections {
 	alive, end := context.WithCancelCause(context.Background())
-	cs := &connections{etcd: etcd, own: etcd.ActiveConnection(), alive: alive, dials: make(map[string]*dials)}
+	cs := &connections{etcd: etcd, own: etcd.ActiveConnection(), alive: alive, suspend: suspendCheck{clock: systemClock}, dials: make(map[string]*dials)}
 	cs.lanes.conns, cs.streams, cs.hinted = cs, cs.newTransport(alive, nil), cs.newTransport(leaderhint.Ask(alive), nil)
 	cs.current.Store(cs.own)
 	found, loaded := allConnections.LoadOrStore(etcd, cs)

@@ -27,17 +27,15 @@ type lifetime struct {
 
 // newLifetime returns one that lasts for a lease that was granted or renewed by a request
 // sent at a time, with a time to live.
-func newLifetime(c clock, sent, ttl time.Duration) *lifetime {
+func newLifetime(c *suspendCheck, sent, ttl time.Duration) *lifetime {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	l := &lifetime{Context: ctx, cancel: cancel, clock: c, until: sent + safe(ttl)}
+	l := &lifetime{Context: ctx, cancel: cancel, clock: c.clock, until: sent + safe(ttl)}
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.timer = time.AfterFunc(min(l.until-c(), checkInterval), l.check)
+	l.timer = time.AfterFunc(l.until-l.clock(), l.check)
+	l.mu.Unlock()
+	c.add(l)
 	return l
 }
-
-// checkInterval bounds how late Done is closed after a system suspend, which Go's timers do not count.
-const checkInterval = 100 * time.Millisecond
 
 // marginParts is how many parts of a time to live there are, of which one is left out: the
 // clocks of this process and of the server may run at different rates, by far less.
@@ -57,7 +55,7 @@ func (l *lifetime) renewed(sent, ttl time.Duration) {
 	l.until = max(l.until, sent+safe(ttl))
 }
 
-// check ends the context if it is time.
+// check ends the context if it is time, and otherwise sets the timer by the clock.
 func (l *lifetime) check() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,7 +64,7 @@ func (l *lifetime) check() {
 		l.cancel(ErrExpired)
 		return
 	}
-	l.timer.Reset(min(left, checkInterval))
+	l.timer.Reset(left)
 }
 
 // end ends the context for a reason.
@@ -82,6 +80,13 @@ func (l *lifetime) left() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.until - l.clock()
+}
+
+// endsBy reports whether the lease may have ended at a time of the clock, without another renewal.
+func (l *lifetime) endsBy(t time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.until <= t
 }
 
 // Err returns nil while the lease certainly lasts.

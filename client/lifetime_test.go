@@ -21,7 +21,7 @@ func (c *testClock) now() time.Duration { return time.Since(c.began) + time.Dura
 func TestLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(c.now, 0, 10*time.Second)
+		l := newLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
 		time.Sleep(9 * time.Second)
 		if l.Err() != nil {
 			t.Fatal("over after 9 of 10 s")
@@ -55,7 +55,7 @@ func TestLifetime(t *testing.T) {
 func TestLifetimeOfTheStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(c.now, 0, 10*time.Second)
+		l := newLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
 		defer l.end(ErrClosed)
 		derived, cancel := context.WithCancel(l)
 		defer cancel()
@@ -74,11 +74,10 @@ func TestLifetimeOfTheStopped(t *testing.T) {
 // A goroutine that is already blocked on Done wakes promptly after a suspend.
 func TestDoneAfterSuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var suspended atomic.Int64
-		began := time.Now()
-		done := newLifetime(func() time.Duration { return time.Since(began) + time.Duration(suspended.Load()) }, 0, time.Minute).Done()
+		c := &testClock{began: time.Now()}
+		done := newLifetime(&suspendCheck{clock: c.now}, 0, time.Minute).Done()
 		time.Sleep(time.Second)
-		suspended.Store(int64(time.Hour))
+		c.stopped.Store(int64(time.Hour))
 		resumed := time.Now()
 		<-done
 		if late := time.Since(resumed); late > checkInterval {
@@ -87,10 +86,39 @@ func TestDoneAfterSuspend(t *testing.T) {
 	})
 }
 
+// A suspend that is shorter than the TTL leaves every timer late.
+func TestLifetimesEndOnTimeAfterBriefSuspend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &testClock{began: time.Now()}
+		shared := &suspendCheck{clock: c.now}
+		for range 2 { // the check stops after the last lifetime, and starts again
+			sent := c.now()
+			var done []<-chan struct{}
+			ttls := []time.Duration{5 * time.Second, 7 * time.Second, time.Minute}
+			for _, ttl := range ttls {
+				done = append(done, newLifetime(shared, sent, ttl).Done())
+			}
+			newLifetime(shared, sent, time.Hour).end(ErrClosed)
+			c.stopped.Add(int64(3333 * time.Millisecond))
+			for i, ttl := range ttls {
+				if <-done[i]; c.now()-sent != safe(ttl) {
+					t.Errorf("a TTL of %v ended after %v, want %v", ttl, c.now()-sent, safe(ttl))
+				}
+			}
+			time.Sleep(2 * checkInterval)
+			shared.mu.Lock()
+			if n := len(shared.lifetimes); n > 0 {
+				t.Errorf("%d ended lifetimes are still checked", n)
+			}
+			shared.mu.Unlock()
+		}
+	})
+}
+
 func TestLifetimeEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(c.now, 0, 10*time.Second)
+		l := newLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
 		l.end(ErrClosed)
 		l.end(ErrExpired)
 		if !errors.Is(context.Cause(l), ErrClosed) || !errors.Is(l.Err(), context.Canceled) {
@@ -104,7 +132,7 @@ func TestLifetimeEnds(t *testing.T) {
 func TestLifetimeTimerAndClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(c.now, c.now(), 10*time.Second)
+		l := newLifetime(&suspendCheck{clock: c.now}, c.now(), 10*time.Second)
 		c.stopped.Add(int64(-time.Second)) // the clock has lost a second against the timer
 		time.Sleep(9600 * time.Millisecond)
 		synctest.Wait()
