@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -56,7 +57,7 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 	}
 	sl, err := s.reserve(sc, name, wait)
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(s.life.cause(), err)
 	}
 	var p place
 	for _, err = sl.clear(sc); err == nil; {
@@ -69,9 +70,10 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 			err = clearErr
 		}
 	}
-	switch {
-	case s.life.Err() != nil:
-		err = context.Cause(s.life)
+	// Reading the clock after the response ensures that an expired session gets no grant.
+	switch ended := s.life.cause(); {
+	case ended != nil:
+		err = ended
 	case err == nil:
 		return s.newGrant(sl, p), nil
 	case ctx.Err() != nil:

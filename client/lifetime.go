@@ -97,6 +97,14 @@ func (l *lifetime) Err() error {
 	return l.Context.Err()
 }
 
+// cause is like Err, but returns the reason.
+func (l *lifetime) cause() error {
+	if l.Err() == nil {
+		return nil
+	}
+	return context.Cause(l.Context)
+}
+
 // Done is closed when the lease may have ended.
 func (l *lifetime) Done() <-chan struct{} {
 	_ = l.Err() // closes it if it is time

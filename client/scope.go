@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/latchkey-db/latchkey/internal/client/callstream"
@@ -8,6 +9,8 @@ import (
 
 // scope bounds an acquire, which ends with its caller's context or with its session. A context that joins the two
 // is expensive, and an acquire with a prompt response does without one. Only the caller's goroutine may use a scope.
+//
+// cause and await do not read the clock, so they notice an expiry up to checkInterval after a suspend.
 type scope struct {
 	s *Session
 	// caller does not end with the session, so nothing may block on it alone.
@@ -27,16 +30,10 @@ func (sc *scope) context() context.Context {
 
 // cause returns why the caller's context or the session has ended, or nil.
 func (sc *scope) cause() error {
-	switch {
-	case sc.caller.Err() != nil:
-		return context.Cause(sc.caller)
-	case sc.s.life.Err() != nil:
-		return context.Cause(sc.s.life)
-	}
-	return nil
+	return cmp.Or(context.Cause(sc.caller), context.Cause(sc.s.life.Context))
 }
 
-// await is call.Await within the scope. It leaves the clock to the lifetime's timer.
+// await is call.Await within the scope.
 func (sc *scope) await(call *callstream.Call) (finished bool) {
 	return call.AwaitUntil(sc.caller, sc.s.life.Context.Done())
 }
