@@ -75,19 +75,22 @@ type Call struct {
 
 // Value returns the value of the entry's key.
 func (e *Entry) Value() []byte {
-	text, err := json.Marshal(e)
-	if err != nil {
-		return nil // strings and numbers always marshal
-	}
-	return append([]byte(Mark), text...)
+	var buf [256]byte
+	return append([]byte(nil), e.appendJSON(append(buf[:0], Mark...))...)
 }
 
 // EntryOf returns what a key's value says of its place. One that this package has not
 // written is an exclusive place of nobody it knows.
 func EntryOf(kv *mvccpb.KeyValue) Entry {
 	text, ok := bytes.CutPrefix(kv.Value, []byte(Mark))
-	e := Entry{}
-	if !ok || json.Unmarshal(text, &e) != nil {
+	if !ok {
+		return Entry{Mode: Exclusive}
+	}
+	if e, ok := parseEntry(text); ok {
+		return e
+	}
+	var e Entry
+	if json.Unmarshal(text, &e) != nil {
 		return Entry{Mode: Exclusive}
 	}
 	return e
