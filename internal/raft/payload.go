@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/format/fastpb"
 )
 
 // Fields of a message that this version does not know are left out before it is proposed: a
@@ -15,6 +16,9 @@ import (
 
 // EncodeRequest returns the payload of a command that is one of etcd's messages.
 func EncodeRequest(m proto.Message) ([]byte, error) {
+	if payload, ok := fastpb.Marshal(m); ok {
+		return payload, nil
+	}
 	if hasUnknown(m.ProtoReflect()) {
 		m = proto.Clone(m)
 		dropUnknown(m.ProtoReflect())
