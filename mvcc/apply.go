@@ -32,8 +32,11 @@ func (w *Writer) Put(req *pb.PutRequest, o Opts) (*pb.PutResponse, error) {
 func (w *Writer) DeleteRange(req *pb.DeleteRangeRequest, o Opts) (*pb.DeleteRangeResponse, error) {
 	w.begin(o)
 	defer w.end()
-	resp, err := w.deleteRange(req, o.Want)
-	if err != nil {
+	var resp *pb.DeleteRangeResponse
+	if o.Want {
+		resp = &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}}
+	}
+	if err := w.deleteRange(req, resp); err != nil {
 		return nil, fmt.Errorf("delete %q: %w", req.Key, err)
 	}
 	if resp != nil {
@@ -134,11 +137,11 @@ func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 		var err error
 		switch op := op.GetRequest().(type) {
 		case *pb.RequestOp_RequestRange:
-			var a pb.ResponseOp_ResponseRange
 			if resp != nil {
+				var a pb.ResponseOp_ResponseRange
 				a.ResponseRange, err = w.rangeKeys(context.Background(), op.RequestRange)
+				out = &pb.ResponseOp{Response: &a}
 			}
-			out = &pb.ResponseOp{Response: &a}
 		case *pb.RequestOp_RequestPut:
 			if resp == nil {
 				err = w.put(op.RequestPut, nil)
@@ -151,9 +154,13 @@ func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 			err = w.put(op.RequestPut, &puts[0].put)
 			puts = puts[1:]
 		case *pb.RequestOp_RequestDeleteRange:
-			var a pb.ResponseOp_ResponseDeleteRange
-			a.ResponseDeleteRange, err = w.deleteRange(op.RequestDeleteRange, resp != nil)
-			out = &pb.ResponseOp{Response: &a}
+			if resp == nil {
+				err = w.deleteRange(op.RequestDeleteRange, nil)
+				break
+			}
+			a := new(deleteAnswer)
+			out = a.link()
+			err = w.deleteRange(op.RequestDeleteRange, &a.deleted)
 		case *pb.RequestOp_RequestTxn:
 			var a pb.ResponseOp_ResponseTxn
 			if resp != nil {
@@ -197,6 +204,21 @@ func countPuts(ops []*pb.RequestOp) (n int) {
 func (a *putAnswer) link() *pb.ResponseOp {
 	a.put.Header = &a.header
 	a.choice.ResponsePut = &a.put
+	a.op.Response = &a.choice
+	return &a.op
+}
+
+// deleteAnswer is the response to a delete within a transaction, in one allocation.
+type deleteAnswer struct {
+	op      pb.ResponseOp
+	choice  pb.ResponseOp_ResponseDeleteRange
+	deleted pb.DeleteRangeResponse
+	header  pb.ResponseHeader
+}
+
+func (a *deleteAnswer) link() *pb.ResponseOp {
+	a.deleted.Header = &a.header
+	a.choice.ResponseDeleteRange = &a.deleted
 	a.op.Response = &a.choice
 	return &a.op
 }
@@ -247,8 +269,8 @@ func (w *Writer) put(req *pb.PutRequest, resp *pb.PutResponse) error {
 	return nil
 }
 
-// deleteRange deletes the keys of a range.
-func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, want bool) (*pb.DeleteRangeResponse, error) {
+// deleteRange deletes the keys of a range. It fills resp, which has a header, unless that is nil.
+func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, resp *pb.DeleteRangeResponse) error {
 	w.counters.deletes.Add(1)
 	var victims []*item
 	if len(req.RangeEnd) == 0 {
@@ -261,25 +283,21 @@ func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, want bool) (*pb.DeleteR
 			return true
 		})
 	}
-	var resp *pb.DeleteRangeResponse
-	if want {
-		resp = &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}, Deleted: int64(len(victims))}
-		if req.PrevKv && len(victims) > 0 {
-			var err error
-			if resp.PrevKvs, err = w.kvs(context.Background(), &pb.RangeRequest{}, victims); err != nil {
-				return nil, err
-			}
+	if resp != nil && req.PrevKv && len(victims) > 0 {
+		var err error
+		if resp.PrevKvs, err = w.kvs(context.Background(), &pb.RangeRequest{}, victims); err != nil {
+			return err
 		}
 	}
 	for _, old := range victims {
 		if err := w.kill(old); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	if resp != nil {
-		resp.Header.Revision = w.rev
+		resp.Header.Revision, resp.Deleted = w.rev, int64(len(victims))
 	}
-	return resp, nil
+	return nil
 }
 
 // kill writes the tombstone of a key, whose current version is old.

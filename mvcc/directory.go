@@ -72,8 +72,7 @@ func (w *Writer) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccp
 		kv, err = w.kv(it)
 		return err == nil && fn(kv)
 	}
-	span := keys.Span{Start: dir, End: keys.PrefixEnd(dir)}
-	if after > 0 && w.count(span) > longDirectory {
+	if after > 0 && w.count(keys.Span{Start: dir, End: keys.PrefixEnd(dir)}) > longDirectory {
 		// Replicas differ in whether they have the index, so both paths must visit the same keys in the same order.
 		if w.counters.byCreation.Store(true); w.creations != nil {
 			for _, key := range w.createdAfter(dir, after) {
@@ -84,7 +83,8 @@ func (w *Writer) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccp
 			return err
 		}
 	}
-	w.ascend(span, visit)
+	w.probe.key = dir
+	w.cur.AscendHint(&w.probe, func(it *item) bool { return bytes.HasPrefix(it.key, dir) && visit(it) }, &w.hint)
 	return err
 }
 

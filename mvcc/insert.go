@@ -67,7 +67,7 @@ func (w *Writer) insert(rev int64, ops []Placed) error {
 		case *pb.RequestOp_RequestPut:
 			err = w.put(op.RequestPut, nil)
 		case *pb.RequestOp_RequestDeleteRange:
-			_, err = w.deleteRange(op.RequestDeleteRange, false)
+			err = w.deleteRange(op.RequestDeleteRange, nil)
 		default:
 			err = ErrEmptyOp
 		}

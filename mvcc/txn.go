@@ -238,8 +238,16 @@ func (r *reader) runReads(ctx context.Context, b *branch, resp *pb.TxnResponse) 
 // newTxnResponse returns the answer of a transaction on branch b, with an empty
 // header and room for the answers of its operations.
 func newTxnResponse(b *branch) *pb.TxnResponse {
-	return &pb.TxnResponse{
-		Header: &pb.ResponseHeader{}, Succeeded: b.succeeded,
-		Responses: make([]*pb.ResponseOp, len(b.ops)),
+	a := new(struct {
+		txn    pb.TxnResponse
+		header pb.ResponseHeader
+		few    [2]*pb.ResponseOp
+	})
+	a.txn.Header, a.txn.Succeeded = &a.header, b.succeeded
+	if n := len(b.ops); n <= len(a.few) {
+		a.txn.Responses = a.few[:n:n]
+	} else {
+		a.txn.Responses = make([]*pb.ResponseOp, n)
 	}
+	return &a.txn
 }

@@ -41,7 +41,8 @@ type Opts struct {
 // not get to Publish leaves the Store unusable until Reload.
 //
 // A Writer keeps the keys and values of the requests it is given, in memory and
-// in the events it publishes: the caller must not change them afterwards.
+// in the events it publishes: the caller must not change them afterwards. It does
+// not keep the messages, so the caller may reuse those.
 type Writer struct {
 	reader
 	s       *Store
