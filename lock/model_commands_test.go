@@ -41,10 +41,10 @@ func FuzzCommand(f *testing.F) {
 			return
 		}
 		_, create := holder()
-		_, err := create.Apply(m, false)
+		_, err := new(lockcmd.Applier).Apply(m, create, false)
 		check(t, err)
 		kvs, ttls := maps.Clone(m.kvs), maps.Clone(m.ttls)
-		if r, err := c.Apply(m, true); (err != nil || r.Status != lockcmd.Applied) && (!maps.Equal(kvs, m.kvs) || !maps.Equal(ttls, m.ttls)) {
+		if r, err := new(lockcmd.Applier).Apply(m, c, true); (err != nil || r.Status != lockcmd.Applied) && (!maps.Equal(kvs, m.kvs) || !maps.Equal(ttls, m.ttls)) {
 			t.Fatalf("%v was refused (%v, %v) and changed the state", c, r, err)
 		}
 		for key, kv := range m.kvs {
@@ -60,11 +60,11 @@ type commanded struct{ *memory }
 
 func (m commanded) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
 	return scheduled(ctx, m.memory, "write "+string(c.Queue().Start), func() (*lockcmd.Result, error) {
-		r, err := c.Apply(m, true)
+		r, err := new(lockcmd.Applier).Apply(m, c, true)
 		if err == nil {
 			r.Header = m.header()
 		}
-		return r, err
+		return &r, err
 	})
 }
 

@@ -11,12 +11,20 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/internal/format/fastpb"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
+
+// applyScratch is memory that one command after another reuses. No outcome depends on its previous content.
+type applyScratch struct {
+	decoder fastpb.Decoder
+	guards  guardReader
+	locks   lockcmd.Applier
+}
 
 // dataRun applies a run of commands to a data shard.
 type dataRun struct {
@@ -40,6 +48,8 @@ type dataRun struct {
 	undecided error
 	// failed is what a shadow could not be written for.
 	failed error
+	// lockState is that of the running lock command.
+	lockState lockState
 
 	// What the leader's clock and the sweeper hear of once the run is committed.
 	granted   []lease.Record
@@ -109,15 +119,16 @@ func (r *dataRun) outcome(result any, err error) (any, error, error) {
 
 // run runs one command without anything around it.
 func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
+	decoder := &r.d.scratch.decoder
 	switch Kind(c.Kind) {
 	case KindPut:
-		result, err = applyOwned(r, c, want, new(pb.PutRequest), r.w.Put)
+		result, err = applyOwned(r, c, want, decoder.Put, r.w.Put)
 	case KindDeleteRange:
-		result, err = applyOwned(r, c, want, new(pb.DeleteRangeRequest), r.w.DeleteRange)
+		result, err = applyOwned(r, c, want, decoder.DeleteRange, r.w.DeleteRange)
 	case KindTxn:
-		result, err = applyOwned(r, c, want, new(pb.TxnRequest), r.w.Txn)
+		result, err = applyOwned(r, c, want, decoder.Txn, r.w.Txn)
 	case KindLock:
-		result, err = applyOwned(r, c, want, new(lockcmd.Command), r.lock)
+		result, err = applyOwned(r, c, want, decoder.Lock, r.lock)
 	case KindCompact:
 		result, err = apply(c, want, new(pb.CompactionRequest), r.compact)
 	case KindLeaseGrant, KindLeaseGrants, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseAging, kindLeaseFresh,
@@ -195,22 +206,25 @@ func apply[Request proto.Message, Response any](
 	return run(request, mvcc.Opts{Number: c.Number, Compacted: c.Compacted, Want: want})
 }
 
-// applyOwned is apply of a request for keys, which the shard must own.
+// applyOwned is apply of a request for keys, which the shard must own. run may keep the request's keys and values,
+// but not its messages.
 func applyOwned[Request proto.Message, Response any](
-	r *dataRun, c raft.Command, want bool, request Request, run func(Request, mvcc.Opts) (Response, error),
+	r *dataRun, c raft.Command, want bool, decode func([]byte) (Request, bool), run func(Request, mvcc.Opts) (Response, error),
 ) (any, error) {
-	return apply(c, want, request, func(request Request, o mvcc.Opts) (resp Response, err error) {
-		if !r.all || r.shape.Ordered {
-			reads, writes, _ := touches(request)
-			if !r.owns(reads) || !r.owns(writes) {
-				return resp, errNotOwned
-			}
-			if r.w.Meets(reads, writes) {
-				return resp, errHeld
-			}
+	request, err := decodeWith(decode, c.Payload)
+	if err != nil {
+		return nil, err
+	}
+	if !r.all || r.shape.Ordered {
+		reads, writes, _ := touches(request)
+		if !r.owns(reads) || !r.owns(writes) {
+			return nil, errNotOwned
 		}
-		return run(request, o)
-	})
+		if r.w.Meets(reads, writes) {
+			return nil, errHeld
+		}
+	}
+	return run(request, mvcc.Opts{Number: c.Number, Compacted: c.Compacted, Want: want})
 }
 
 func (r *dataRun) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: r.w.Rev()} }

@@ -9,7 +9,7 @@ import (
 
 // guarded applies a command that a user sent, if the guard lets it pass.
 func (r *dataRun) guarded(c raft.Command, want bool) (result any, rejected, failed error) {
-	g, rest, err := cutGuard(c.Payload)
+	g, rest, err := r.d.scratch.guards.cut(c.Payload)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -58,15 +58,22 @@ func eachLeaseRef(payload []byte, fn func(leaseRef) error) error {
 }
 
 func (r *dataRun) grant(req *pb.LeaseGrantRequest, _ mvcc.Opts) (*pb.LeaseGrantResponse, error) {
-	if !r.home(req.ID) {
-		return nil, errNotOwned
-	}
-	rec, err := r.d.leases.Grant(r.batch, req.ID, req.TTL)
+	rec, err := r.createLease(req.ID, req.TTL)
 	if err != nil {
 		return nil, err
 	}
-	r.granted = append(r.granted, rec)
 	return &pb.LeaseGrantResponse{Header: r.header(), ID: rec.ID, TTL: rec.TTL}, nil
+}
+
+func (r *dataRun) createLease(id, ttl int64) (lease.Record, error) {
+	if !r.home(id) {
+		return lease.Record{}, errNotOwned
+	}
+	rec, err := r.d.leases.Grant(r.batch, id, ttl)
+	if err == nil {
+		r.granted = append(r.granted, rec)
+	}
+	return rec, err
 }
 
 // grantApart grants all leases or none, and responds for the first. It skips an incarnation before them, so that they

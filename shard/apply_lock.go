@@ -14,12 +14,17 @@ func (r *dataRun) lock(c *lockcmd.Command, o mvcc.Opts) (*lockcmd.Result, error)
 			return nil, errNotOwned
 		}
 	}
-	result, err := c.Apply(&lockState{Writer: r.w, run: r, number: o.Number}, o.Want)
-	if err != nil {
+	r.lockState = lockState{Writer: r.w, run: r, number: o.Number}
+	result, err := r.d.scratch.locks.Apply(&r.lockState, c, o.Want)
+	if err != nil || !o.Want {
 		return nil, err
 	}
-	result.Header = &pb.ResponseHeader{Revision: max(r.w.Rev(), o.Number)}
-	return result, nil
+	response := &struct {
+		result lockcmd.Result
+		header pb.ResponseHeader
+	}{result: result}
+	response.result.Header, response.header.Revision = &response.header, max(r.w.Rev(), o.Number)
+	return &response.result, nil
 }
 
 // lockState is the shard as one lock command sees it.
@@ -62,7 +67,7 @@ func (s *lockState) Attachable(id int64) error {
 
 // Grant creates a lease.
 func (s *lockState) Grant(l *lockcmd.Lease) error {
-	_, err := s.run.grant(&pb.LeaseGrantRequest{ID: l.GetId(), TTL: l.GetTtl()}, mvcc.Opts{})
+	_, err := s.run.createLease(l.GetId(), l.GetTtl())
 	return err
 }
 

@@ -129,6 +129,8 @@ type Data struct {
 	staging staging
 	// retained counts the long reads of the replica.
 	retained atomic.Int64
+	// scratch belongs to the goroutine that applies commands.
+	scratch applyScratch
 	// applyTime is ApplyTime in nanoseconds.
 	applyTime atomic.Int64
 	// tap is nil unless requests are being sampled.

@@ -1,10 +1,12 @@
 package shard
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -129,6 +131,40 @@ var errBadGuard = errors.New("malformed guarded command")
 
 // cutGuard reads what appendGuard wrote and returns what follows.
 func cutGuard(src []byte) (g Guard, rest []byte, err error) {
+	if g, rest, err = cutGuardLeases(src, nil); len(g.Leases) > 0 {
+		g.Writable, rest, err = keys.CutSet(rest)
+	}
+	return g, rest, err
+}
+
+// guardReader reads the guards of consecutive commands, which often come from one user and have the same writable keys.
+type guardReader struct {
+	leases []int64
+	// writable is the last set that was read, and encoded is a copy of its encoding.
+	writable keys.Set
+	encoded  []byte
+}
+
+// cut is cutGuard, but the guard is valid only until the next call.
+func (r *guardReader) cut(src []byte) (Guard, []byte, error) {
+	g, src, err := cutGuardLeases(src, r.leases[:0])
+	if len(g.Leases) == 0 {
+		return g, src, err
+	}
+	// The encoding of a set is never a prefix of that of another.
+	if len(r.encoded) == 0 || !bytes.HasPrefix(src, r.encoded) {
+		set, rest, err := keys.CutSet(src)
+		if err != nil {
+			return Guard{}, nil, err
+		}
+		r.writable, r.encoded = set, append(r.encoded[:0], src[:len(src)-len(rest)]...)
+	}
+	r.leases, g.Writable = g.Leases, r.writable
+	return g, src[len(r.encoded):], nil
+}
+
+// cutGuardLeases reads a guard up to its writable keys, which follow if it has leases. It appends those to leases.
+func cutGuardLeases(src []byte, leases []int64) (g Guard, rest []byte, err error) {
 	var n int
 	if g.Epoch, n = binary.Uvarint(src); n <= 0 {
 		return Guard{}, nil, errBadGuard
@@ -139,9 +175,7 @@ func cutGuard(src []byte) (g Guard, rest []byte, err error) {
 		return Guard{}, nil, errBadGuard
 	}
 	src = src[n:]
-	if count == 0 {
-		return g, src, nil
-	}
+	g.Leases = leases
 	for range count {
 		id, n := binary.Varint(src)
 		if n <= 0 {
@@ -150,8 +184,7 @@ func cutGuard(src []byte) (g Guard, rest []byte, err error) {
 		g.Leases = append(g.Leases, id)
 		src = src[n:]
 	}
-	g.Writable, rest, err = keys.CutSet(src)
-	return g, rest, err
+	return g, src, nil
 }
 
 // Fence returns the fence that this replica has applied. Whoever has read the
@@ -181,7 +214,8 @@ func guarded(g *Guard, kind Kind, payload []byte) (Kind, []byte) {
 	if g == nil {
 		return kind, payload
 	}
-	return kindGuarded, append(append(appendGuard(nil, g), byte(kind)), payload...)
+	var buf [128]byte
+	return kindGuarded, slices.Concat(appendGuard(buf[:0], g), []byte{byte(kind)}, payload)
 }
 
 // EveryKey reports whether ok holds for every key of a lease, as this replica has

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/internal/format/fastpb"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -39,8 +40,9 @@ func readFootprint(r *raft.Replica, index uint64) (*footprint, error) {
 	f := &footprint{
 		index: index, leases: make(map[int64]bool), attached: make(map[int64][][]byte), registered: make(map[int64][]uint64),
 	}
+	var decoder fastpb.Decoder
 	err := r.EachCommand(index, func(c raft.Command) {
-		f.everything = f.everything || f.add(Kind(c.Kind), c.Payload) != nil
+		f.everything = f.everything || f.add(&decoder, Kind(c.Kind), c.Payload) != nil
 	})
 	f.bytes = itemBytes * (len(f.leases) + len(f.registered) + len(f.writes))
 	for _, s := range f.writes {
@@ -59,14 +61,14 @@ func (f *footprint) conflicts(s *contract.Scope) bool {
 var errUnscoped = errors.New("the command can affect every renewal")
 
 // add adds a command. An error means that it conflicts with all scopes, which is the default for a new kind.
-func (f *footprint) add(kind Kind, payload []byte) (err error) {
+func (f *footprint) add(decoder *fastpb.Decoder, kind Kind, payload []byte) (err error) {
 	switch kind { //nolint:exhaustive // see the default
 	case kindGuarded:
 		_, payload, err = cutGuard(payload)
 	case kindAttached:
 		_, payload, err = cutVerdicts(payload)
 	case KindPut, KindDeleteRange, KindTxn, KindLock, KindLeaseGrant, KindLeaseGrants, KindLeaseRevoke, KindLeaseRevokeHere:
-		request, err := (&Sent{Kind: kind, Request: payload}).request()
+		request, err := (&Sent{Kind: kind, Request: payload}).decode(decoder)
 		f.addRequest(request)
 		return err
 	case kindLeaseExpire, kindLeaseEnd, kindLeaseDrop, kindLeaseForget:
@@ -96,7 +98,7 @@ func (f *footprint) add(kind Kind, payload []byte) (err error) {
 	if err != nil || len(payload) == 0 {
 		return errUnscoped
 	}
-	return f.add(Kind(payload[0]), payload[1:])
+	return f.add(decoder, Kind(payload[0]), payload[1:])
 }
 
 func (f *footprint) addRequest(request any) {
@@ -114,7 +116,11 @@ func (f *footprint) addRequest(request any) {
 	case *lockcmd.Grants:
 		f.addLeases(req.GetLeases())
 	case *lockcmd.Command:
-		mvcc.EachPut(req.Txn(), f.addPut)
+		for _, op := range req.GetOps() {
+			if !op.GetDelete() {
+				f.addPut(&pb.PutRequest{Key: op.GetKey(), Lease: op.GetLease()})
+			}
+		}
 		f.addLeases(req.GetGrants())
 		f.addLeases(req.GetResizes())
 		for _, id := range req.GetRevokes() {

@@ -13,7 +13,7 @@ func TestFootprintNamesTheLeaseThatEnds(t *testing.T) {
 	}
 	for _, kind := range []Kind{kindLeaseExpire, kindLeaseEnd, kindLeaseDrop, kindLeaseForget} {
 		f := &footprint{leases: make(map[int64]bool)}
-		if err := f.add(kind, appendLeaseRef(nil, leaseRef{id: 7})); err != nil || !conflictsOnlyWith(f, 7) {
+		if err := f.add(nil, kind, appendLeaseRef(nil, leaseRef{id: 7})); err != nil || !conflictsOnlyWith(f, 7) {
 			t.Errorf("kind %v: %+v, %v", kind, f, err)
 		}
 	}

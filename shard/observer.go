@@ -66,7 +66,7 @@ var operations = map[Kind]string{
 	KindFreeze: "", KindThaw: "", KindCopy: "", KindActivate: "",
 }
 
-// observe tells of a command that was applied.
+// observe tells of a command that was applied. It runs on the goroutine that applies commands.
 func (d *Data) observe(c raft.Command, rejected error, took time.Duration) {
 	d.applyTime.Add(int64(took))
 	if name := d.operation(c); name != "" {
@@ -83,7 +83,7 @@ func (d *Data) operation(c raft.Command) string {
 		var rest []byte
 		var err error
 		if Kind(c.Kind) == kindGuarded {
-			_, rest, err = cutGuard(c.Payload)
+			_, rest, err = d.scratch.guards.cut(c.Payload)
 		} else {
 			_, rest, err = cutVerdicts(c.Payload)
 		}

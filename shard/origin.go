@@ -6,12 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/format/commit"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -34,11 +31,10 @@ func (s *Sent) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, s.ID.Origin)
 	dst = binary.AppendUvarint(dst, s.ID.Sequence)
 	dst = binary.AppendUvarint(dst, s.Term)
-	kind, payload := s.Kind, s.Request
 	if s.Guard != nil {
-		kind, payload = guarded(s.Guard, kind, payload)
+		dst = appendGuard(append(dst, byte(kindGuarded)), s.Guard)
 	}
-	return append(append(dst, byte(kind)), payload...)
+	return append(append(dst, byte(s.Kind)), s.Request...)
 }
 
 var errBadSent = errors.New("malformed forwarded command")
@@ -68,39 +64,6 @@ func CutSent(src []byte) (s Sent, err error) {
 	}
 	s.Kind, s.Request = Kind(src[0]), src[1:]
 	return s, nil
-}
-
-// request decodes what the command carries.
-func (s *Sent) request() (proto.Message, error) {
-	var m proto.Message
-	switch s.Kind { //nolint:exhaustive // the others are not sent
-	case KindPut:
-		m = new(pb.PutRequest)
-	case KindDeleteRange:
-		m = new(pb.DeleteRangeRequest)
-	case KindTxn:
-		m = new(pb.TxnRequest)
-	case KindLock:
-		m = new(lockcmd.Command)
-	case KindFreeze, KindThaw, KindActivate:
-		m = new(reshardcmd.Step)
-	case KindCopy:
-		m = new(reshardcmd.Chunk)
-	case KindCompact:
-		m = new(pb.CompactionRequest)
-	case KindLeaseGrant:
-		m = new(pb.LeaseGrantRequest)
-	case KindLeaseGrants:
-		m = new(lockcmd.Grants)
-	case KindLeaseRevoke, KindLeaseRevokeHere:
-		m = new(pb.LeaseRevokeRequest)
-	default:
-		return nil, fmt.Errorf("%w: kind %d", errBadSent, s.Kind)
-	}
-	if err := raft.DecodeRequest(s.Request, m); err != nil {
-		return nil, fmt.Errorf("%w: %w", errBadSent, err)
-	}
-	return m, nil
 }
 
 // WriteForwarded puts a command of another node through the log. It returns nil when the command

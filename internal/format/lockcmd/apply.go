@@ -15,7 +15,7 @@ type State interface {
 	// Get and EachLeasedChild are those of mvcc.Writer.
 	Get(key []byte) *mvccpb.KeyValue
 	EachLeasedChild(dir []byte, after, before int64, fn func(*mvccpb.KeyValue) bool) error
-	// Write runs ops at one revision.
+	// Write runs ops at one revision. It may keep their keys and values, but not the messages.
 	Write(ops []*pb.RequestOp) error
 
 	// Lease describes a lease that this shard owns. It returns false if there is none.
@@ -37,32 +37,41 @@ type LeaseInfo struct {
 	Pinned bool
 }
 
+// Applier applies commands one at a time, and reuses its memory between them. The zero value is ready for use, and must
+// not be copied afterwards.
+type Applier struct {
+	writes writes
+	scan   scan
+	// visit is scan.visit, bound once.
+	visit func(*mvccpb.KeyValue) bool
+}
+
 // Apply evaluates the command's conditions and, if they hold, makes its changes. The caller sets the
 // result's header. If want is false nobody reads the result, and an optional Check is skipped.
-func (c *Command) Apply(s State, want bool) (*Result, error) {
+func (a *Applier) Apply(s State, c *Command, want bool) (Result, error) {
 	current := s.Get(c.GetKey())
 	if current.GetModRevision() != c.GetModRevision() {
-		return &Result{Status: Stale}, nil
+		return Result{Status: Stale}, nil
 	}
-	r := &Result{Status: c.checkLeases(s)}
+	r := Result{Status: c.checkLeases(s)}
 	if r.Status != Applied {
 		return r, nil
 	}
-	for _, id := range c.Attaches() {
+	for _, id := range c.appendAttaches(make([]int64, 0, 2)) {
 		if err := s.Attachable(id); err != nil {
-			return nil, err
+			return Result{}, err
 		}
 	}
 	if check := c.GetCheck(); check != nil && (want || check.GetRequired()) {
 		var err error
-		if r.Clear, err = check.passes(s, keys.Directory(c.GetKey()), current); err != nil {
-			return nil, err
+		if r.Clear, err = a.passes(s, check, keys.Directory(c.GetKey()), current); err != nil {
+			return Result{}, err
 		}
 		if !r.Clear && check.GetRequired() {
-			return &Result{Status: Blocked}, nil
+			return Result{Status: Blocked}, nil
 		}
 	}
-	return r, c.change(s)
+	return r, a.change(s, c)
 }
 
 func (c *Command) checkLeases(s State) Status {
@@ -81,27 +90,41 @@ func (c *Command) checkLeases(s State) Status {
 }
 
 // passes reports whether no entry ahead of current blocks it. A nil current stands for a new entry.
-func (c *Check) passes(s State, dir []byte, current *mvccpb.KeyValue) (bool, error) {
+func (a *Applier) passes(s State, c *Check, dir []byte, current *mvccpb.KeyValue) (bool, error) {
 	before := int64(math.MaxInt64)
 	if current != nil {
 		before = current.CreateRevision
 	}
-	passes, room := true, c.GetRoom()
-	err := s.EachLeasedChild(dir, c.GetSince(), before, func(kv *mvccpb.KeyValue) bool {
-		if !queue.IsEntry(string(dir), kv) {
-			return true
-		}
-		if passes = c.GetShared() || c.GetCapacity() > 0; passes {
-			e := queue.EntryOf(kv)
-			room -= int64(e.Permits)
-			passes = (e.Mode == queue.Shared) == c.GetShared() && int64(e.Of) == c.GetCapacity() && room >= 0
-		}
-		return passes
-	})
-	return passes, err
+	if a.visit == nil {
+		a.visit = a.scan.visit
+	}
+	a.scan = scan{check: c, dir: dir, room: c.GetRoom(), passes: true}
+	err := s.EachLeasedChild(dir, c.GetSince(), before, a.visit)
+	return a.scan.passes, err
 }
 
-func (c *Command) change(s State) error {
+// scan evaluates a Check against the keys ahead in the queue.
+type scan struct {
+	check  *Check
+	dir    []byte
+	room   int64
+	passes bool
+}
+
+func (s *scan) visit(kv *mvccpb.KeyValue) bool {
+	if !queue.IsEntry(string(s.dir), kv) {
+		return true
+	}
+	c := s.check
+	if s.passes = c.GetShared() || c.GetCapacity() > 0; s.passes {
+		e := queue.EntryOf(kv)
+		s.room -= int64(e.Permits)
+		s.passes = (e.Mode == queue.Shared) == c.GetShared() && int64(e.Of) == c.GetCapacity() && s.room >= 0
+	}
+	return s.passes
+}
+
+func (a *Applier) change(s State, c *Command) error {
 	for _, l := range c.GetGrants() {
 		if err := s.Grant(l); err != nil {
 			return err
@@ -112,7 +135,7 @@ func (c *Command) change(s State) error {
 			return err
 		}
 	}
-	if err := s.Write(c.Writes()); err != nil {
+	if err := s.Write(a.writes.of(c.GetOps())); err != nil {
 		return err
 	}
 	for _, id := range c.GetRevokes() {

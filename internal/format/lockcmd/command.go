@@ -56,18 +56,7 @@ func (c *Command) Txn() *pb.TxnRequest {
 }
 
 // Writes returns the command's ops as operations of a transaction.
-func (c *Command) Writes() []*pb.RequestOp {
-	ops := make([]*pb.RequestOp, len(c.GetOps()))
-	for i, op := range c.GetOps() {
-		ops[i] = &pb.RequestOp{}
-		if op.GetDelete() {
-			ops[i].Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: op.GetKey()}}
-		} else {
-			ops[i].Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: op.GetKey(), Value: op.GetValue(), Lease: op.GetLease()}}
-		}
-	}
-	return ops
-}
+func (c *Command) Writes() []*pb.RequestOp { return new(writes).of(c.GetOps()) }
 
 // Spans returns the keys that the command reads and writes.
 func (c *Command) Spans() (reads, writes []keys.Span) {
@@ -81,7 +70,9 @@ func (c *Command) Spans() (reads, writes []keys.Span) {
 }
 
 // Attaches returns the existing leases that the command attaches keys to.
-func (c *Command) Attaches() (ids []int64) {
+func (c *Command) Attaches() []int64 { return c.appendAttaches(nil) }
+
+func (c *Command) appendAttaches(ids []int64) []int64 {
 	for _, op := range c.GetOps() {
 		if id := op.GetLease(); id != 0 && !c.creates(id) {
 			ids = append(ids, id)

@@ -1,0 +1,60 @@
+package shard
+
+import (
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/format/fastpb"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// decodeWith is raft.DecodeRequest, but first tries fast, a method of a fastpb.Decoder.
+func decodeWith[M proto.Message](fast func([]byte) (M, bool), payload []byte) (M, error) {
+	m, ok := fast(payload)
+	if ok {
+		return m, nil
+	}
+	// The decoder's own message would keep a large request in memory.
+	m = m.ProtoReflect().New().Interface().(M) //nolint:errcheck // New keeps the type
+	return m, raft.DecodeRequest(payload, m)
+}
+
+// request decodes the command's request into a message that the caller may keep.
+func (s *Sent) request() (proto.Message, error) { return s.decode(new(fastpb.Decoder)) }
+
+// decode decodes the command's request. The message is valid until the decoder's next call; its keys and values stay valid.
+func (s *Sent) decode(d *fastpb.Decoder) (m proto.Message, err error) {
+	into := func(m proto.Message) (proto.Message, error) { return m, raft.DecodeRequest(s.Request, m) }
+	switch s.Kind { //nolint:exhaustive // the others are not sent
+	case KindPut:
+		m, err = decodeWith(d.Put, s.Request)
+	case KindDeleteRange:
+		m, err = decodeWith(d.DeleteRange, s.Request)
+	case KindTxn:
+		m, err = decodeWith(d.Txn, s.Request)
+	case KindLock:
+		m, err = decodeWith(d.Lock, s.Request)
+	case KindFreeze, KindThaw, KindActivate:
+		m, err = into(new(reshardcmd.Step))
+	case KindCopy:
+		m, err = into(new(reshardcmd.Chunk))
+	case KindCompact:
+		m, err = into(new(pb.CompactionRequest))
+	case KindLeaseGrant:
+		m, err = into(new(pb.LeaseGrantRequest))
+	case KindLeaseGrants:
+		m, err = into(new(lockcmd.Grants))
+	case KindLeaseRevoke, KindLeaseRevokeHere:
+		m, err = into(new(pb.LeaseRevokeRequest))
+	default:
+		return nil, fmt.Errorf("%w: kind %d", errBadSent, s.Kind)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errBadSent, err)
+	}
+	return m, nil
+}
