@@ -2,7 +2,6 @@ package node
 
 import (
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -35,6 +34,7 @@ type metrics struct {
 	fsync, commit          prometheus.Histogram
 	logBytes, loading      prometheus.Gauge
 	apply                  *prometheus.HistogramVec
+	applySeries            applySeries
 	slowApplies            prometheus.Counter
 	failedProposals        prometheus.Counter
 	slowReads, failedReads prometheus.Counter
@@ -133,7 +133,7 @@ func (m *metrics) StateCommitted(took time.Duration) { m.commit.Observe(took.Sec
 
 // Applied measures a command.
 func (m *metrics) Applied(operation string, rejected bool, took time.Duration) {
-	m.apply.WithLabelValues("v3", operation, strconv.FormatBool(!rejected)).Observe(took.Seconds())
+	m.applySeries.get(m.apply, operation, rejected).Observe(took.Seconds())
 	if took > slowApply {
 		m.slowApplies.Inc()
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -143,6 +144,11 @@ func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done [
 	if calls != nil && uint64(len(calls)) != h.count {
 		return done, fmt.Errorf("batch %d of term %d: %d commands, %d expected", h.number, h.term, h.count, len(calls))
 	}
+	if calls != nil {
+		done = slices.Grow(done, len(calls))
+	}
+	// A command starts when the previous one ends, so it costs one read of the monotonic clock.
+	began, elapsed := time.Now(), time.Duration(0)
 	for i := range h.count {
 		c, err := r.command(h.numbered)
 		if err != nil {
@@ -155,13 +161,14 @@ func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done [
 		} else {
 			waits = s.r.came(c.ID)
 		}
-		began := time.Now()
 		result, rejected, failed := run.Command(c, waits != nil)
 		if failed != nil {
 			return done, fmt.Errorf("batch %d of term %d, command %d: %w", h.number, h.term, i, failed)
 		}
 		if s.r.observe != nil {
-			s.r.observe(c, rejected, time.Since(began))
+			before := elapsed
+			elapsed = time.Since(began)
+			s.r.observe(c, rejected, elapsed-before)
 		}
 		if waits != nil {
 			done = append(done, settlement{waits, Outcome{result, rejected, true}})
