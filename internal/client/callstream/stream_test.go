@@ -282,3 +282,20 @@ func TestPatienceWithASlowNodeEndsWithItsHeartbeats(t *testing.T) {
 		})
 	}
 }
+
+func TestDoneClosesOnlyWithTheResult(t *testing.T) {
+	run(t, func(e *env) {
+		if c := e.remove(); !c.Await(e.ctx) || !isClosed(c.Done()) {
+			e.t.Error("Done is open after the result")
+		}
+		c := e.acquire("a")
+		done := c.Done()
+		if c.Await(e.ctx) || isClosed(done) {
+			e.t.Error("a slow call counts as finished")
+		}
+		c.Stream().hangUp()
+		if _, err := c.Result(); !hedge.Transient(err) || !isClosed(c.Done()) || c.Done() != done {
+			e.t.Errorf("the stream's end did not finish the call: %v", err)
+		}
+	})
+}

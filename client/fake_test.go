@@ -1,0 +1,162 @@
+package client
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
+)
+
+const fakeTTL = time.Minute
+
+// fake is a session in fake time. Interceptors play a server that has no keys and grants every lock.
+type fake struct {
+	*Session
+
+	clock      testClock
+	clockReads atomic.Int64
+	// Streams, or unary calls other than those for the lease, get no responses while these are set.
+	streamFrozen, unaryFrozen atomic.Bool
+	// onCall, if set, runs before the response to a call on a stream.
+	onCall atomic.Pointer[func(*latchkeyv1.Call)]
+	// monitors receives the monitors, which wait until the test reports a deletion.
+	monitors chan fakeMonitor
+}
+
+type fakeMonitor struct {
+	key     string
+	began   time.Time
+	deleted func()
+}
+
+// newFake must be called in a synctest bubble.
+func newFake(t *testing.T) *fake {
+	t.Helper()
+	f := &fake{clock: testClock{began: time.Now()}, monitors: make(chan fakeMonitor, 1000)}
+	etcd, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{"127.0.0.1:1"}, Logger: etcdlog.New(slog.New(slog.DiscardHandler)),
+		DialOptions: []grpc.DialOption{
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }),
+			grpc.WithChainUnaryInterceptor(f.unary), grpc.WithChainStreamInterceptor(f.stream),
+		},
+	})
+	check(t, err)
+	t.Cleanup(func() { _ = etcd.Close(); time.Sleep(time.Minute) })
+	connectionsOf(etcd).suspend.clock = func() time.Duration { f.clockReads.Add(1); return f.clock.now() }
+	f.Session = open(t, New(etcd), fakeTTL, "")
+	return f
+}
+
+func (f *fake) hold(t *testing.T, name string) *Grant {
+	t.Helper()
+	g, err := f.Acquire(t.Context(), name)
+	check(t, err)
+	return g
+}
+
+// suspend lets the lease expire without running a timer.
+func (f *fake) suspend() { f.clock.stopped.Add(int64(fakeTTL)) }
+
+func (f *fake) freeze() {
+	f.streamFrozen.Store(true)
+	f.unaryFrozen.Store(true)
+}
+
+func (f *fake) sweeps(name string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.slots[name] != nil && f.slots[name].sweeping
+}
+
+var fakeGrant = &latchkeyv1.CallResult_Acquire{
+	Acquire: &latchkeyv1.AcquireResponse{Acquired: true, Revision: 7, Grants: []*latchkeyv1.Grant{{FencingToken: 7}}},
+}
+
+func (f *fake) unary(ctx context.Context, _ string, _, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+	switch resp := resp.(type) {
+	case *pb.LeaseGrantResponse:
+		resp.Header, resp.ID, resp.TTL = new(pb.ResponseHeader), 0xab, int64(fakeTTL.Seconds())
+		return nil
+	case *pb.LeaseRevokeResponse:
+		resp.Header = new(pb.ResponseHeader)
+		return nil
+	case *latchkeyv1.Session:
+		resp.SessionId, resp.TtlMs = 0xab, fakeTTL.Milliseconds()
+		return nil
+	case *pb.RangeResponse:
+		resp.Header = new(pb.ResponseHeader)
+	case *pb.TxnResponse:
+		resp.Header = new(pb.ResponseHeader)
+	case *latchkeyv1.AcquireResponse:
+		resp.Acquired, resp.Revision, resp.Grants = true, 7, fakeGrant.Acquire.Grants
+	}
+	if f.unaryFrozen.Load() {
+		<-ctx.Done()
+	}
+	return status.FromContextError(ctx.Err()).Err()
+}
+
+func (f *fake) stream(ctx context.Context, _ *grpc.StreamDesc, _ *grpc.ClientConn, _ string, _ grpc.Streamer, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+	s := &fakeStream{f: f, ctx: ctx, batches: make(chan *latchkeyv1.ResultBatch, 1000)}
+	s.respond(&latchkeyv1.ResultBatch{Heartbeat: &latchkeyv1.Heartbeat{MemberId: 1, IntervalMs: 1000}})
+	return s, nil
+}
+
+type fakeStream struct {
+	grpc.ClientStream
+
+	f       *fake
+	ctx     context.Context
+	batches chan *latchkeyv1.ResultBatch
+}
+
+func (s *fakeStream) respond(b *latchkeyv1.ResultBatch) {
+	if !s.f.streamFrozen.Load() {
+		s.batches <- b
+	}
+}
+
+func (s *fakeStream) Header() (metadata.MD, error) { return nil, nil }
+
+func (s *fakeStream) SendMsg(m any) error {
+	batch, _ := m.(*latchkeyv1.CallBatch)
+	for _, c := range batch.GetCalls() {
+		if hook := s.f.onCall.Load(); hook != nil {
+			(*hook)(c)
+		}
+		result := &latchkeyv1.ResultBatch{Results: []*latchkeyv1.CallResult{{Id: c.GetId()}}}
+		if c.GetMonitor() != nil {
+			s.respond(&latchkeyv1.ResultBatch{Waiting: []uint64{c.GetId()}})
+			s.f.monitors <- fakeMonitor{string(c.GetMonitor().GetKey()), time.Now(), func() { s.respond(result) }}
+			continue
+		}
+		if c.GetAcquire() != nil {
+			result.Results[0].Response = fakeGrant
+		}
+		s.respond(result)
+	}
+	return nil
+}
+
+func (s *fakeStream) RecvMsg(m any) error {
+	select {
+	case b := <-s.batches:
+		if into, ok := m.(*latchkeyv1.ResultBatch); ok {
+			into.Results, into.Waiting, into.Heartbeat = b.Results, b.Waiting, b.Heartbeat
+		}
+		return nil
+	case <-s.ctx.Done():
+		return s.ctx.Err()
+	}
+}
