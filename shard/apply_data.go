@@ -24,6 +24,8 @@ type applyScratch struct {
 	decoder fastpb.Decoder
 	guards  guardReader
 	locks   lockcmd.Applier
+	// positions is the span whose ownership is being checked.
+	positions keys.Span
 }
 
 // dataRun applies a run of commands to a data shard.
@@ -216,7 +218,7 @@ func applyOwned[Request proto.Message, Response any](
 		return nil, err
 	}
 	if !r.all || r.shape.Ordered {
-		reads, writes, _ := touches(request)
+		reads, writes, _ := appendTouches(make([]keys.Span, 0, 4), make([]keys.Span, 0, 4), request)
 		if !r.owns(reads) || !r.owns(writes) {
 			return nil, errNotOwned
 		}

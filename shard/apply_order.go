@@ -68,8 +68,9 @@ func (r *dataRun) owns(spans []keys.Span) bool {
 	if r.all {
 		return true
 	}
+	positions := &r.d.scratch.positions
 	for _, s := range spans {
-		if !r.shape.Owned.Covers(keys.Positions(s)) {
+		if keys.FillPositions(positions, s); !r.shape.Owned.Covers(*positions) {
 			return false
 		}
 	}
@@ -145,11 +146,16 @@ func (r *dataRun) sweep(payload []byte) error {
 // touches returns the keys that a request names to read, and those that it may write. It reports
 // false for a request whose keys are known only where it applies.
 func touches(request any) (reads, writes []keys.Span, known bool) {
+	return appendTouches(nil, nil, request)
+}
+
+// appendTouches is touches, but appends to lists that the caller can reuse.
+func appendTouches(reads, writes []keys.Span, request any) (_, _ []keys.Span, known bool) {
 	switch req := request.(type) {
 	case *pb.PutRequest:
-		writes = []keys.Span{keys.Point(req.Key)}
+		writes = append(writes, keys.Point(req.Key))
 	case *pb.DeleteRangeRequest:
-		writes = []keys.Span{keys.FromRange(req.Key, req.RangeEnd)}
+		writes = append(writes, keys.FromRange(req.Key, req.RangeEnd))
 	case *pb.TxnRequest:
 		mvcc.EachSpan(req, func(s keys.Span, write bool) bool {
 			if write {
@@ -160,9 +166,9 @@ func touches(request any) (reads, writes []keys.Span, known bool) {
 			return true
 		})
 	case *lockcmd.Command:
-		reads, writes = req.Spans()
+		reads, writes = req.AppendSpans(reads, writes)
 	default:
-		return nil, nil, false
+		return reads, writes, false
 	}
 	return reads, writes, true
 }

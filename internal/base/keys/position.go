@@ -47,6 +47,15 @@ func Positions(s Span) Span {
 	return Span{Start: Position(s.Start), End: EndPosition(s.End)}
 }
 
+// FillPositions sets dst to Positions(s), and reuses its memory.
+func FillPositions(dst *Span, s Span) {
+	dst.Start = append(append(dst.Start[:0], keySection), s.Start...)
+	dst.End = append(append(dst.End[:0], keySection), s.End...)
+	if s.Unbounded() {
+		dst.End[0]++
+	}
+}
+
 // LeasePositions returns the span of the position of one lease.
 func LeasePositions(id int64) Span {
 	at := LeasePosition(id)

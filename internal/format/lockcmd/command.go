@@ -59,14 +59,17 @@ func (c *Command) Txn() *pb.TxnRequest {
 func (c *Command) Writes() []*pb.RequestOp { return new(writes).of(c.GetOps()) }
 
 // Spans returns the keys that the command reads and writes.
-func (c *Command) Spans() (reads, writes []keys.Span) {
+func (c *Command) Spans() (reads, writes []keys.Span) { return c.AppendSpans(nil, nil) }
+
+// AppendSpans is Spans, but appends to lists that the caller can reuse.
+func (c *Command) AppendSpans(reads, writes []keys.Span) (_, _ []keys.Span) {
 	for _, op := range c.GetOps() {
 		writes = append(writes, keys.Point(op.GetKey()))
 	}
 	if c.GetCheck() != nil {
-		return []keys.Span{c.Queue()}, writes
+		return append(reads, c.Queue()), writes
 	}
-	return []keys.Span{keys.Point(c.GetKey())}, writes
+	return append(reads, keys.Point(c.GetKey())), writes
 }
 
 // Attaches returns the existing leases that the command attaches keys to.
