@@ -10,7 +10,9 @@ import (
 
 // applySeries caches the few series of the apply histogram, so that a command needs no label lookup. A series is still
 // created on first use.
-type applySeries struct{ known atomic.Pointer[[]outcomeSeries] }
+type applySeries struct {
+	known atomic.Pointer[[]outcomeSeries]
+}
 
 type outcomeSeries struct {
 	operation string

@@ -97,7 +97,7 @@ func (p *parser) stringMember(name string) string {
 	return p.string(",")
 }
 
-func (p *parser) intMember(name string, bits int) int64 {
+func (p *parser) intMember(name string, bits int) int64 { //nolint:unparam // strconv.IntSize depends on the platform
 	if !p.next(name) {
 		return 0
 	}

@@ -56,7 +56,7 @@ func (r *reader) int(field byte) int64 {
 
 func (r *reader) bool(field byte) bool { return r.int(field) != 0 }
 
-func (r *reader) bytes(field byte) []byte {
+func (r *reader) bytes(field byte) []byte { //nolint:unparam // callers name every field
 	if !r.next(bytesTag(field)) {
 		return nil
 	}
