@@ -32,6 +32,8 @@ type Options struct {
 	Args []string
 	// PeerTLS has nodes reach each other over TLS, as Args say.
 	PeerTLS bool
+	// ClientTLS gives every node a second client address on loopback, which serves TLS as Args say.
+	ClientTLS bool
 	// Network, if not nil, gives every node a namespace of its own.
 	Network *Network
 	// Disks, if not nil, gives every node a file system of its own for its directory.
@@ -50,7 +52,9 @@ type Cluster struct {
 type Node struct {
 	Name   string
 	Client string // host:port
-	args   []string
+	// ClientTLS is the host:port for TLS, if Options asked for one.
+	ClientTLS string
+	args      []string
 	// cluster are the flags that say of which cluster the node is.
 	cluster []string
 	// peer is where other nodes reach it, and data its directory.
@@ -87,6 +91,14 @@ func New(o Options) (*Cluster, error) {
 		if o.PeerTLS {
 			n.peer = "https://" + peer
 		}
+		listen := "http://" + client
+		if o.ClientTLS {
+			addrs, err := freeport.Addrs(1)
+			if err != nil {
+				return nil, err
+			}
+			n.ClientTLS, listen = addrs[0], listen+",https://"+addrs[0]
+		}
 		data := o.Dir
 		if o.Disks != nil {
 			n.disk = o.Disks.disks[i]
@@ -95,7 +107,7 @@ func New(o Options) (*Cluster, error) {
 		n.data = filepath.Join(data, name)
 		n.args = append([]string{
 			"--name", name, "--data-dir", n.data,
-			"--listen-client-urls", "http://" + client, "--advertise-client-urls", "http://" + client,
+			"--listen-client-urls", listen, "--advertise-client-urls", "http://" + client,
 			"--listen-peer-urls", n.peer, "--initial-advertise-peer-urls", n.peer,
 		}, o.Args...)
 		if i < o.Nodes {
