@@ -34,10 +34,10 @@ func lock(ctx context.Context, o options, conns []*clientv3.Client) (work, error
 				}
 			}
 			if err := mu.Lock(ctx); err != nil {
-				return err
+				return premature(ctx, err)
 			}
 			if err := mu.Unlock(ctx); err != nil {
-				return err
+				return premature(ctx, err)
 			}
 			m.add(start)
 		}

@@ -12,7 +12,8 @@
 //	bulk       each client writes -batch keys of its own in a transaction
 //	range      each client reads all of -keys keys in one range, or -limit of them, or
 //	           with -past as they were before each was written anew
-//	lock       each client locks and unlocks a lock of its own, with -every at a fixed rate
+//	lock       each client locks and unlocks a lock of its own, with -every at a fixed rate;
+//	           with -p99 it searches for the highest open-loop rate that meets this latency
 //	handoff    the clients take turns at -locks locks; an operation is one hand-off,
 //	           its time from the call of Unlock to the return of the next holder's Lock
 //	waiters    all clients but one wait for a lock; then it passes through them, once
@@ -35,12 +36,14 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -72,6 +75,10 @@ type options struct {
 	every     time.Duration
 	duration  time.Duration
 	warmup    time.Duration
+	p99       time.Duration
+	pids      []int
+	user      string
+	tls       bool
 	// routing has a client for each connection if the store is "routing".
 	routing map[*clientv3.Client]*client.Client
 }
@@ -98,6 +105,14 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.DurationVar(&o.every, "every", 0, "`time` between watched writes, or between a client's lock cycles; 0 for no pause")
 	f.DurationVar(&o.duration, "for", 10*time.Second, "how long to measure")
 	f.DurationVar(&o.warmup, "warmup", time.Second, "how long to run before")
+	f.DurationVar(&o.p99, "p99", 0, "search for the highest rate of lock cycles at which the p99 of an acquire is under this `time`")
+	f.Func("pid", "`process` of a local server whose CPU time -p99 reports; may be repeated", func(text string) error {
+		pid, err := strconv.Atoi(text)
+		o.pids = append(o.pids, pid)
+		return err
+	})
+	f.StringVar(&o.user, "user", "", "`name:password` for gRPC connections")
+	f.BoolVar(&o.tls, "insecure-tls", false, "use TLS for gRPC connections, without verifying the servers' certificates")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -108,6 +123,9 @@ func parse(args []string, out io.Writer) (options, error) {
 	with := worksWith[o.store]
 	if !slices.Contains(stores, o.store) || with != nil && !slices.Contains(with, o.work) {
 		return o, fmt.Errorf("no %s with %q", o.work, o.store)
+	}
+	if o.p99 > 0 && (o.work != "lock" || !slices.Contains([]string{"etcd", "http", "grpc", "client"}, o.store)) {
+		return o, errors.New("-p99 needs -work lock, and -store etcd, http, grpc or client")
 	}
 	if min(o.clients, o.conns, o.keys, o.batch, o.locks, o.over) < 1 || min(o.valueSize, o.among) < 0 || o.limit < 0 || o.duration <= 0 {
 		return o, errors.New("clients, conns, keys, batch, locks, over and for must be positive")
@@ -138,11 +156,14 @@ func (o options) dial() (conns []*clientv3.Client, hangUp func(), err error) {
 	if slices.Contains(ofOthers, o.store) {
 		return conns, hangUp, nil
 	}
+	config := clientv3.Config{DialTimeout: 5 * time.Second, Logger: etcdlog.New(slog.New(slog.DiscardHandler))}
+	config.Username, config.Password, _ = strings.Cut(o.user, ":")
+	if o.tls {
+		config.TLS = &tls.Config{InsecureSkipVerify: true}
+	}
 	for i := range conns {
-		conns[i], err = clientv3.New(clientv3.Config{
-			Endpoints: o.endpointsOf(i), DialTimeout: 5 * time.Second, Logger: etcdlog.New(slog.New(slog.DiscardHandler)),
-		})
-		if err != nil {
+		config.Endpoints = o.endpointsOf(i)
+		if conns[i], err = clientv3.New(config); err != nil {
 			return conns, hangUp, fmt.Errorf("dial: %w", err)
 		}
 	}
@@ -165,23 +186,14 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 			o.routing[c] = client.NewRouting(c)
 		}
 	}
+	if o.p99 > 0 {
+		return search(ctx, o, conns, out)
+	}
 	do, err := works[o.work](ctx, o, conns)
 	if err != nil {
 		return err
 	}
-	m := &meter{}
-	begin := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, o.warmup+o.duration)
-	defer cancel()
-	time.AfterFunc(o.warmup, func() {
-		m.start()
-		// Whoever measures the servers begins now, too. The report tells if nobody can be told.
-		_, _ = fmt.Fprintln(out, "measuring")
-	})
-	if err := do(ctx, m); err != nil && ctx.Err() == nil {
-		return err
-	}
-	return m.report(out, o, min(time.Since(begin)-o.warmup, o.duration))
+	return measure(ctx, o, do, out)
 }
 
 // each returns the work of running fn once for every client, side by side, until the
@@ -224,39 +236,12 @@ func ended(err error) bool {
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// meter collects the times of operations.
-type meter struct {
-	mu sync.Mutex
-	// on is set when the warm-up is over; protected by mu, as times is.
-	on    bool
-	times []time.Duration
-}
-
-func (m *meter) start() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.on = true
-}
-
-// add counts one operation that began at start.
-func (m *meter) add(start time.Time) {
-	d := time.Since(start)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.on {
-		m.times = append(m.times, d)
+// premature turns a timeout or cancellation before the end of the run into an error that ended does not match.
+// Otherwise its client would stop unnoticed.
+func premature(ctx context.Context, err error) error {
+	deadline, limited := ctx.Deadline()
+	if !ended(err) || ctx.Err() != nil || limited && time.Until(deadline) < time.Second {
+		return err
 	}
-}
-
-func (m *meter) report(out io.Writer, o options, took time.Duration) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.times) == 0 {
-		return errors.New("no operation was done")
-	}
-	slices.Sort(m.times)
-	at := func(p float64) time.Duration { return m.times[int(p*float64(len(m.times)-1))].Round(time.Microsecond) }
-	_, err := fmt.Fprintf(out, "work=%s clients=%d ops=%d ops/s=%.0f p50=%v p99=%v max=%v\n",
-		o.work, o.clients, len(m.times), float64(len(m.times))/took.Seconds(), at(0.5), at(0.99), at(1))
-	return err
+	return errors.New("a call ended before the run did: " + err.Error())
 }

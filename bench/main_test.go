@@ -83,17 +83,17 @@ func TestPlacesLieOnAllShards(t *testing.T) {
 func TestReport(t *testing.T) {
 	m := &meter{}
 	m.add(time.Now()) // before the meter is on
-	if err := m.report(io.Discard, options{}, time.Second); err == nil {
+	if err := m.report(io.Discard, options{}, time.Second, 0); err == nil {
 		t.Error("the report of nothing is no error")
 	}
 	for i := range 101 {
-		m.times = append(m.times, time.Duration(101-i)*time.Millisecond)
+		m.times.add(time.Duration(101-i) * time.Millisecond)
 	}
 	var out bytes.Buffer
-	if err := m.report(&out, options{work: "put", clients: 3}, 2*time.Second); err != nil {
+	if err := m.report(&out, options{work: "put", clients: 3}, 2*time.Second, 202*time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := out.String(), "work=put clients=3 ops=101 ops/s=50 p50=51ms p99=100ms max=101ms\n"; got != want {
+	if got, want := out.String(), "work=put clients=3 ops=101 ops/s=50 p50=51ms p99=100ms max=101ms client-cpu/op=2ms\n"; got != want {
 		t.Errorf("report is %q, want %q", got, want)
 	}
 }
@@ -106,8 +106,8 @@ func TestFanCountsItsOwnEvents(t *testing.T) {
 		{Type: clientv3.EventTypePut, Kv: &mvccpb.KeyValue{Key: []byte("other"), Value: []byte("no time")}},
 		{Type: clientv3.EventTypeDelete, Kv: &mvccpb.KeyValue{Key: []byte("mine")}},
 	}
-	if err := f.count(time.Now(), events, m); err != nil || len(m.times) != 1 {
-		t.Errorf("counted %d events, %v", len(m.times), err)
+	if err := f.count(time.Now(), events, m); err != nil || m.times.count != 1 {
+		t.Errorf("counted %d events, %v", m.times.count, err)
 	}
 	if err := f.count(time.Now(), []*clientv3.Event{{Kv: &mvccpb.KeyValue{Key: []byte("mine"), Value: []byte("x")}}}, m); err == nil {
 		t.Error("an event without a time is no error")

@@ -27,6 +27,8 @@ type group struct {
 	title   string
 	nodes   int
 	figures []figure
+	// secure turns on auth, and TLS for clients and peers.
+	secure bool
 }
 
 // metrics are those that are printed: the memory of each only where something is counted.
@@ -52,8 +54,9 @@ type figure struct {
 	// prepared says that what it counts is there before it is measured, so that the memory of each is
 	// that which the servers have more by then.
 	prepared bool
-	// api is the protocol of the lock API by which locks are taken of all servers but the first,
-	// to which concurrency.Mutex is left; empty for the same with all.
+	// search says that bench searches for the highest rate that meets a latency.
+	search bool
+	// api is the protocol for servers that have the lock API. The others, and all if it is empty, use concurrency.Mutex.
 	api string
 	// apiOnly leaves servers out that have no choice of shards, and so are not Latchkey.
 	apiOnly bool
@@ -102,6 +105,14 @@ var figures = []group{
 		{key: "stream-2048", title: "lock cycle, 2,048 goroutines on 4 connections", work: work("lock", 2048, "-conns", "4"), api: "client", shards: sixteen, metric: rate},
 		{key: "stream-routing", title: "lock cycle, 2,048 goroutines of 4 routing clients", work: work("lock", 2048, "-conns", "4"), api: "routing", shards: sixteen, metric: rate},
 	}},
+	{title: "Three nodes with auth and TLS, package client; etcd uses concurrency.Mutex", nodes: 3, secure: true, figures: []figure{
+		{key: "stream-secure", title: "lock cycle with auth and TLS, 2,048 goroutines", work: work("lock", 2048, "-conns", "4"), api: "client", shards: one, metric: rate, baseline: "stream-2048"},
+	}},
+	{title: "Three nodes, sustained load of package client; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{
+		{key: "sustained", title: "lock cycle, 2,048 goroutines on 4 connections", work: work("lock", 2048, "-conns", "4"), api: "client", shards: one, metric: rate},
+	}},
+	openLoop("client"),
+	openLoop("grpc"),
 	{title: "Three nodes, many connections of package client; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{
 		{key: "stream-conns", title: "500 lock cycles/s on 4,000 connections", work: work("lock", 4000, "-conns", "4000", "-every", "8s"), api: "client", shards: one, metric: serverCPU},
 	}},
@@ -138,6 +149,14 @@ var figures = []group{
 			key: "leases", title: "100,000 leases with a key each, 512 clients", work: work("leases", 512, "-keys", "100000"), shards: one, metric: memory, counted: true,
 		},
 	}},
+}
+
+// openLoop is the search for the highest rate of 4,000 separate services, by a protocol of the lock API.
+func openLoop(api string) group {
+	return group{title: "Three nodes, open loop on 4,000 connections, by " + api + "; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{{
+		key: "open-loop-" + api, title: "most lock cycles with the p99 of an acquire under 10 ms", api: api, shards: one, metric: rate, search: true,
+		work: work("lock", 4000, "-conns", "4000", "-p99", "10ms", "-for", "1m"),
+	}}}
 }
 
 // waiting is a lock that passes through 10,000 clients that wait for it, by a protocol of the lock API.

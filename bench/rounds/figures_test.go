@@ -132,3 +132,10 @@ func TestParse(t *testing.T) {
 		}
 	}
 }
+
+func TestServersWithTheLockAPIUseIt(t *testing.T) {
+	etcd, latchkey, f := running{store: "etcd"}, running{store: "etcd", lockAPI: true}, figure{api: "client"}
+	if got := []string{etcd.storeFor(f), latchkey.storeFor(f), latchkey.storeFor(figure{})}; !slices.Equal(got, []string{"etcd", "client", "etcd"}) {
+		t.Errorf("stores are %v", got)
+	}
+}

@@ -125,9 +125,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	}
 	r := report{Date: time.Now().UTC(), Seconds: o.duration.Seconds()}
 	r.setMachine()
-	b := bench{options: o, driver: driver, dir: dir}
+	b := bench{options: o, driver: driver, dir: dir, progress: progress}
 	for r.Rounds < o.rounds {
-		samples, err := b.round(ctx, r.Rounds, progress)
+		samples, err := b.round(ctx, r.Rounds)
 		if err != nil && r.Rounds == 0 {
 			return err
 		}

@@ -28,12 +28,13 @@ type bench struct {
 	options
 	// driver is the binary of bench, dir a folder that has all binaries.
 	driver, dir string
+	progress    io.Writer
 }
 
 // round measures all groups once.
-func (b bench) round(ctx context.Context, round int, progress io.Writer) (samples []sample, err error) {
+func (b bench) round(ctx context.Context, round int) (samples []sample, err error) {
 	for _, g := range b.groups {
-		if _, err := fmt.Fprintf(progress, "round %d of %d: %s\n", round+1, b.rounds, g.title); err != nil {
+		if _, err := fmt.Fprintf(b.progress, "round %d of %d: %s\n", round+1, b.rounds, g.title); err != nil {
 			return nil, err
 		}
 		variants := g.variants(b.servers)
@@ -56,14 +57,14 @@ func (b bench) round(ctx context.Context, round int, progress io.Writer) (sample
 func (b bench) measure(ctx context.Context, g group, v variant, round int) (samples []sample) {
 	dir := filepath.Join(b.dir, "nodes")
 	nodes := g.nodes
-	add := func(f figure, values map[string]float64, err error) {
-		s := sample{Figure: f.key, Server: v.name(), Nodes: nodes, Shards: v.shards, Round: round, Values: values}
+	add := func(f figure, s sample, err error) {
+		s.Figure, s.Server, s.Nodes, s.Shards, s.Round = f.key, v.name(), nodes, v.shards, round
 		if err != nil {
 			s.Failed, s.Values = err.Error(), nil
 		}
 		samples = append(samples, s)
 	}
-	r, err := v.start(ctx, g.nodes, dir)
+	r, err := v.start(ctx, g, dir)
 	if err == nil {
 		nodes = len(r.nodes)
 	}
@@ -72,14 +73,11 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 			continue
 		}
 		if err != nil {
-			add(f, nil, err)
+			add(f, sample{}, err)
 			continue
 		}
-		if f.api != "" && (f.apiOnly || v.server.name != b.servers[0].name) {
-			r.store = f.api
-		}
-		values, failed := b.figure(ctx, r, f)
-		add(f, values, failed)
+		s, failed := b.figure(ctx, r, f)
+		add(f, s, failed)
 	}
 	if err == nil {
 		err = r.close()
@@ -91,21 +89,66 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 }
 
 // figure measures one figure.
-func (b bench) figure(ctx context.Context, r running, f figure) (map[string]float64, error) {
+func (b bench) figure(ctx context.Context, r running, f figure) (s sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, b.warmup+b.duration+patience)
 	defer cancel()
 	if f.work == nil {
-		return r.idle(ctx, b.duration)
+		s.Values, err = r.idle(ctx, b.duration)
+		return s, err
 	}
 	length, warmup := b.duration, b.warmup
 	if f.counted {
 		length, warmup = patience, 0
 	}
-	args := append([]string{
-		"-store", r.store, "-endpoints", strings.Join(r.endpoints, ","), "-conns", strconv.Itoa(connections * len(r.nodes)),
+	args := slices.Concat([]string{
+		"-store", r.storeFor(f), "-endpoints", strings.Join(r.endpoints, ","), "-conns", strconv.Itoa(connections * len(r.nodes)),
 		"-for", length.String(), "-warmup", warmup.String(),
-	}, f.work...)
-	return r.drive(ctx, b.driver, args, f)
+	}, r.flags, f.work)
+	drive := r.drive
+	if f.search {
+		drive = r.search
+	}
+	s.Values, err = drive(ctx, b.driver, args, f, func(line string) error {
+		var p point
+		if _, err := fmt.Sscanf(line+"\n", rig.WindowLine, &p.Second, &p.Rate); err == nil {
+			if err := r.sampleSizes(&p); err != nil {
+				return err
+			}
+			s.Timeline = append(s.Timeline, p)
+			line += fmt.Sprintf(" resident=%.0fMiB anonymous=%.0fMiB disk=%.0fMiB", p.Resident, p.Anonymous, p.Disk)
+		} else if !f.search {
+			return nil
+		}
+		_, err := fmt.Fprintln(b.progress, line)
+		return err
+	})
+	return s, err
+}
+
+// storeFor returns the protocol by which a figure takes locks of these servers.
+func (r running) storeFor(f figure) string {
+	if f.api != "" && r.lockAPI {
+		return f.api
+	}
+	return r.store
+}
+
+// search is drive for a figure that searches for a rate. Its values are those of the best trial, or a rate of 0.
+func (r running) search(ctx context.Context, driver string, args []string, _ figure, progress func(string) error) (map[string]float64, error) {
+	for _, n := range r.nodes {
+		args = append(args, "-pid", strconv.Itoa(n.pid))
+	}
+	result, err := rig.Drive(ctx, driver, args, func() error { return nil }, progress)
+	if err != nil || result.Rate == 0 {
+		return map[string]float64{rate: 0}, err
+	}
+	values := valuesOf(result)
+	values[serverCPU] = result.ServerCPU.Seconds() * 1e6
+	return values, nil
+}
+
+func valuesOf(r rig.Result) map[string]float64 {
+	return map[string]float64{rate: r.Rate, p50: r.P50.Seconds() * 1000, p99: r.P99.Seconds() * 1000, clientCPU: r.ClientCPU.Seconds() * 1e6}
 }
 
 // idle measures what the server uses while nobody asks it anything.
@@ -127,7 +170,7 @@ func (r running) idle(ctx context.Context, d time.Duration) (map[string]float64,
 }
 
 // drive has bench do the work of a figure.
-func (r running) drive(ctx context.Context, driver string, args []string, f figure) (map[string]float64, error) {
+func (r running) drive(ctx context.Context, driver string, args []string, f figure, progress func(string) error) (map[string]float64, error) {
 	before, err := r.used(ctx)
 	if err != nil {
 		return nil, err
@@ -136,7 +179,7 @@ func (r running) drive(ctx context.Context, driver string, args []string, f figu
 	result, err := rig.Drive(ctx, driver, args, func() (err error) {
 		began, err = r.used(ctx)
 		return err
-	})
+	}, progress)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +188,7 @@ func (r running) drive(ctx context.Context, driver string, args []string, f figu
 		return nil, err
 	}
 	ops := result.Ops
-	values := map[string]float64{rate: result.Rate, p50: result.P50.Seconds() * 1000, p99: result.P99.Seconds() * 1000}
+	values := valuesOf(result)
 	r.add(values, began, ended, ops)
 	if f.counted {
 		with := ended
@@ -154,6 +197,5 @@ func (r running) drive(ctx context.Context, driver string, args []string, f figu
 		}
 		values[ofEach] = grown(before, with) / ops * 1024
 	}
-	values[clientCPU] = float64(result.CPU.Microseconds()) / ops
 	return values, nil
 }

@@ -82,6 +82,7 @@ func (p page) markdown(charts string) string {
 			fmt.Fprintf(&b, "![%s](%s/%s.svg)\n", f.title, charts, f.key)
 		}
 	}
+	p.timelines(&b)
 	if err := r.failures(); err != nil {
 		fmt.Fprintf(&b, "\n## Failed\n\n```\n%v\n```\n", err)
 	}
@@ -110,6 +111,9 @@ func (p page) cell(f figure, v variant, metric string) string {
 	values := p.report.values(f.key, v.name(), metric)
 	if len(values) == 0 {
 		return ""
+	}
+	if f.search && metric == rate && rig.Median(slices.Collect(maps.Values(values))) == 0 {
+		return "no rate qualifies"
 	}
 	var ratios []string
 	if first := p.first(f); v.name() != first.name() {

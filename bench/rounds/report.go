@@ -29,6 +29,8 @@ type sample struct {
 	Shards int                `json:"shards"`
 	Round  int                `json:"round"`
 	Values map[string]float64 `json:"values,omitempty"`
+	// Timeline has the windows of a long run.
+	Timeline []point `json:"timeline,omitempty"`
 	// Failed says why there are no values, or why they are not to be trusted.
 	Failed string `json:"failed,omitempty"`
 }

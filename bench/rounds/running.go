@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
@@ -17,12 +18,17 @@ type running struct {
 	endpoints []string
 	nodes     []node
 	close     func() error
+	// lockAPI says that they serve the lock API, and flags are what bench needs to connect.
+	lockAPI bool
+	flags   []string
 }
 
 // node is one process.
 type node struct {
 	name string
 	pid  int
+	// data is its data directory, or empty if that is unknown.
+	data string
 	// syncs returns how often the node has made its log durable; nil if it does not tell.
 	syncs func(context.Context) (float64, error)
 }
@@ -31,7 +37,7 @@ type node struct {
 const startTimeout = time.Minute
 
 // start starts a variant on empty directories in dir, and waits until it serves.
-func (v variant) start(ctx context.Context, nodes int, dir string) (r running, err error) {
+func (v variant) start(ctx context.Context, g group, dir string) (r running, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return r, err
 	}
@@ -41,16 +47,21 @@ func (v variant) start(ctx context.Context, nodes int, dir string) (r running, e
 		return v.server.rival.start(ctx, v.server.command, dir)
 	}
 	command := v.command()
-	c, err := faults.New(faults.Options{Binary: command[0], Args: command[1:], Nodes: nodes, Dir: dir})
+	if g.secure {
+		command = append(command, "--auto-tls", "--peer-auto-tls")
+	}
+	c, err := faults.New(faults.Options{Binary: command[0], Args: command[1:], Nodes: g.nodes, Dir: dir, PeerTLS: g.secure, ClientTLS: g.secure})
 	if err != nil {
 		return r, err
 	}
 	if err := c.Start(ctx); err != nil {
 		return r, errors.Join(fmt.Errorf("start: %w", err), c.Close())
 	}
-	r = running{store: "etcd", endpoints: c.Endpoints(), close: c.Close}
+	if r, err = setUp(ctx, c, g.secure); err != nil {
+		return r, errors.Join(fmt.Errorf("set up: %w", err), c.Close())
+	}
 	for _, n := range c.Nodes {
-		r.nodes = append(r.nodes, node{name: n.Name, pid: n.PID(), syncs: func(ctx context.Context) (float64, error) {
+		r.nodes = append(r.nodes, node{name: n.Name, pid: n.PID(), data: filepath.Join(dir, n.Name), syncs: func(ctx context.Context) (float64, error) {
 			return patiently(func() (float64, error) { return n.Metric(ctx, "etcd_disk_wal_fsync_duration_seconds_count") })
 		}})
 	}

@@ -130,7 +130,7 @@ func (b *bench) cycles(ctx context.Context, c *cluster, w workload) (rate float6
 	}, func() (err error) {
 		began, err = c.cpu()
 		return err
-	})
+	}, nil)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -3,6 +3,7 @@ package rig
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,12 +19,16 @@ type Result struct {
 	// Ops counts the operations after the warm-up, and Rate is their number per second.
 	Ops, Rate float64
 	P50, P99  time.Duration
-	// CPU is the CPU time of the command after the warm-up.
-	CPU time.Duration
+	// ClientCPU and ServerCPU are CPU time per operation. Only a search reports the servers'.
+	ClientCPU, ServerCPU time.Duration
 }
 
-// Drive runs driver, a binary of command bench. It calls measuring when the warm-up ends.
-func Drive(ctx context.Context, driver string, args []string, measuring func() error) (Result, error) {
+// WindowLine is the format in which bench prints the end of a window, in seconds, and its rate.
+const WindowLine = "window end=%ds ops/s=%d\n"
+
+// Drive runs driver, a binary of command bench. It calls measuring when the warm-up ends, and progress, unless it is nil,
+// with every other line of output.
+func Drive(ctx context.Context, driver string, args []string, measuring func() error, progress func(line string) error) (Result, error) {
 	cmd := exec.CommandContext(ctx, driver, args...)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -35,12 +40,12 @@ func Drive(ctx context.Context, driver string, args []string, measuring func() e
 		return Result{}, err
 	}
 	var last string
-	var warmup time.Duration
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		if last = lines.Text(); last == "measuring" {
-			warmup, err = CPU(cmd.Process.Pid)
 			err = errors.Join(err, measuring())
+		} else if progress != nil {
+			err = errors.Join(err, progress(last))
 		}
 	}
 	if failed := cmd.Wait(); failed != nil {
@@ -49,24 +54,24 @@ func Drive(ctx context.Context, driver string, args []string, measuring func() e
 	if err = errors.Join(err, lines.Err()); err != nil {
 		return Result{}, err
 	}
-	r, err := parseResult(last)
-	r.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime() - warmup
-	return r, err
+	return parseResult(last)
 }
 
 // resultLine is the last line that bench prints.
-var resultLine = regexp.MustCompile(`ops=(\d+) ops/s=(\d+) p50=(\S+) p99=(\S+) `)
+var resultLine = regexp.MustCompile(`ops=(\d+) ops/s=(\d+) p50=(\S+) p99=(\S+) max=\S+ client-cpu/op=(\S+)(?: server-cpu/op=(\S+))?`)
 
 func parseResult(text string) (r Result, _ error) {
 	m := resultLine.FindStringSubmatch(text)
 	if m == nil {
 		return r, fmt.Errorf("bench printed %q", text)
 	}
-	var errs [4]error
+	var errs [6]error
 	r.Ops, errs[0] = strconv.ParseFloat(m[1], 64)
 	r.Rate, errs[1] = strconv.ParseFloat(m[2], 64)
 	r.P50, errs[2] = time.ParseDuration(m[3])
 	r.P99, errs[3] = time.ParseDuration(m[4])
+	r.ClientCPU, errs[4] = time.ParseDuration(m[5])
+	r.ServerCPU, errs[5] = time.ParseDuration(cmp.Or(m[6], "0"))
 	return r, errors.Join(errs[:]...)
 }
 

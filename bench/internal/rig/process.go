@@ -18,6 +18,13 @@ func CPU(pid int) (time.Duration, error) {
 	return parseStat(string(text))
 }
 
+// OwnCPU returns the CPU time that this process has used.
+func OwnCPU() time.Duration {
+	var u syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // it fails only for invalid arguments
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
 // parseStat returns the time in user and in kernel mode that Linux tells of a process.
 func parseStat(text string) (sum time.Duration, err error) {
 	// Linux counts in hundredths of a second.
@@ -49,15 +56,20 @@ func RSS(pid int) (float64, error) {
 }
 
 // PeakRSS returns the most memory that a process has held, in MiB.
-func PeakRSS(pid int) (float64, error) {
+func PeakRSS(pid int) (float64, error) { return statusMiB(pid, "VmHWM") }
+
+// Anonymous returns the resident memory of a process without its mapped files, in MiB.
+func Anonymous(pid int) (float64, error) { return statusMiB(pid, "RssAnon") }
+
+func statusMiB(pid int, field string) (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
-	_, rest, _ := strings.Cut(string(text), "VmHWM:")
+	_, rest, _ := strings.Cut(string(text), field+":")
 	var kib float64
 	if _, err := fmt.Sscan(rest, &kib); err != nil {
-		return 0, fmt.Errorf("read peak memory of process %d: %w", pid, err)
+		return 0, fmt.Errorf("read %s of process %d: %w", field, pid, err)
 	}
 	return kib / 1024, nil
 }

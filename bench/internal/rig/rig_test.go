@@ -91,14 +91,14 @@ func wellFormed(t *testing.T, text string) {
 }
 
 func TestParseResult(t *testing.T) {
-	r, err := parseResult("work=put clients=8 ops=4500 ops/s=1500 p50=980µs p99=1.25s max=2s\n")
+	r, err := parseResult("work=put clients=8 ops=4500 ops/s=1500 p50=980µs p99=1.25s max=2s client-cpu/op=7ns server-cpu/op=9ns\n")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r != (Result{Ops: 4500, Rate: 1500, P50: 980 * time.Microsecond, P99: 1250 * time.Millisecond}) {
+	if r != (Result{Ops: 4500, Rate: 1500, P50: 980 * time.Microsecond, P99: 1250 * time.Millisecond, ClientCPU: 7, ServerCPU: 9}) {
 		t.Errorf("parsed %+v", r)
 	}
-	for _, text := range []string{"", "measuring", "ops=1 ops/s=1 p50=soon p99=1s max=1s"} {
+	for _, text := range []string{"", "measuring", "ops=1 ops/s=1 p50=soon p99=1s max=1s client-cpu/op=1s"} {
 		if _, err := parseResult(text); err == nil {
 			t.Errorf("parsed %q", text)
 		}
