@@ -213,6 +213,7 @@ func (r limitedRegistrar) RegisterService(d *grpc.ServiceDesc, service any) {
 	wrapped.Methods = slices.Clone(d.Methods)
 	for i, m := range d.Methods {
 		wrapped.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, steps grpc.UnaryServerInterceptor) (any, error) {
+			growStack(0)
 			c, err := r.l.begin(ctx)
 			if err != nil {
 				return nil, err
@@ -226,4 +227,14 @@ func (r limitedRegistrar) RegisterService(d *grpc.ServiceDesc, service any) {
 		}
 	}
 	r.ServiceRegistrar.RegisterService(&wrapped, service)
+}
+
+// growStack gives a new goroutine the 16 KiB of stack that a write needs. Growing it in steps deep in the call
+// would copy many more frames. The parameter and the result keep the compiler from dropping the array.
+//
+//go:noinline
+func growStack(i int) byte {
+	var room [10 << 10]byte
+	room[i] = 1
+	return room[i/2]
 }
