@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/format/fastpb"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -28,8 +29,9 @@ func (d *Data) WriteBatch(ctx context.Context, commands []Sent, requests []proto
 
 // WriteForwardedBatch is WriteBatch for the commands of another node. The errors are those of WriteForwarded.
 func (d *Data) WriteForwardedBatch(ctx context.Context, commands []Sent) []error {
+	var decoder fastpb.Decoder
 	outcomes := d.replica.SubmitAll(ctx, len(commands), func(i int) (raft.Proposal, error) {
-		request, err := commands[i].request()
+		request, err := commands[i].decode(&decoder)
 		if err != nil {
 			return raft.Proposal{}, err
 		}
