@@ -85,14 +85,14 @@ func TestManyChangesOfOneCommand(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	// Each step ends behind an entry.
+	// Each pass ends after an entry, and each step reads the versions of one change.
 	steps := 0
 	for done := false; !done; steps++ {
-		if done, err = e.s.Sweep(1); err != nil || steps > 10 {
+		if done, err = e.s.Sweep(1); err != nil || steps > 2*n {
 			t.Fatal(steps, err)
 		}
 	}
-	if steps < 6 || e.entries(t) != 1 || e.s.Size() != int64(len("other")+len("v")+versionOverhead) {
+	if steps < 2*n || e.entries(t) != 1 || e.s.Size() != int64(len("other")+len("v")+versionOverhead) {
 		t.Errorf("swept in %d steps: %d entries, %d bytes left", steps, e.entries(t), e.s.Size())
 	}
 }

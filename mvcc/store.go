@@ -93,7 +93,10 @@ func Open(db *pebble.DB, prefix []byte) (*Store, error) {
 // BeginReload announces that the caller is about to replace the store's content
 // in Pebble. From now on reads of open Views answer ErrReplaced and watchers
 // are silent, until Reload. The caller keeps Sweep from running meanwhile.
-func (s *Store) BeginReload() { s.generation.Add(1) }
+func (s *Store) BeginReload() {
+	s.generation.Add(1)
+	s.sweep.abandon()
+}
 
 // Reload takes over the content that lies in Pebble now. Watchers go on from
 // where they are: what they have missed they read from history, and those whose

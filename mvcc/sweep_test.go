@@ -1,10 +1,11 @@
 package mvcc
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -42,22 +43,23 @@ func TestSweepSkipsDeletedVersionsCheaply(t *testing.T) {
 			defer e.close()
 			e.churn(keys, changesPerKey, name == "locks")
 			for e.s.Stats().Swept < keys*(changesPerKey/2-20) {
-				if _, err := e.s.Sweep(4 * keys); err != nil {
+				if _, err := e.s.Sweep(keys); err != nil {
 					t.Fatal(err)
 				}
 			}
-			r := sweepRun{s: e.s, bound: e.s.sweep.bound, next: e.s.sweep.next, batch: e.db.NewBatch()}
+			r := newSweepPass(e.s, e.s.sweep.next, e.s.sweep.bound)
 			defer r.batch.Close()
-			if _, err := r.collect(4 * keys); err != nil {
+			if err := r.collect(4 * keys); err != nil {
 				t.Fatal(err)
 			}
+			slices.SortFunc(r.keys, func(a, b changedKey) int { return cmp.Compare(a.key, b.key) })
 			iter, err := e.db.NewIter(e.s.layout.versionBounds())
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer iter.Close()
-			err = r.visit(iter)
-			if steps := iter.Stats().ForwardStepCount[pebble.InternalIterCall]; err != nil || steps > 2*changesPerKey || r.versions != 4*keys {
+			err = r.visit(iter, 4*keys)
+			if steps := iter.Stats().InternalStats.PointCount; err != nil || steps > 2*changesPerKey || r.versions != 4*keys {
 				t.Errorf("removed %d versions in %d steps: %v", r.versions, steps, err)
 			}
 		})
@@ -76,7 +78,7 @@ func BenchmarkSweep(b *testing.B) {
 				b.StartTimer()
 				for done := false; !done; {
 					var err error
-					if done, err = e.s.Sweep(8192); err != nil {
+					if done, err = e.s.Sweep(32768); err != nil {
 						b.Fatal(err)
 					}
 				}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -12,13 +13,20 @@ import (
 )
 
 const (
-	// sweepStep bounds the changes that one step looks at. Larger steps read fewer blocks, but each shard's
-	// step takes about 200 bytes per change.
-	sweepStep = 8192
+	// sweepStep bounds the changes that one step looks at, and the keys of a pass. A saturated node may take tens of
+	// milliseconds to resume after a pause, so small steps would fall behind the writers. Each shard's pass takes
+	// about 300 bytes per key.
+	sweepStep = 32768
+	// Concurrent sweeps share sharedSweepStep, down to minSweepStep each, which bounds their memory.
+	sharedSweepStep = 4 * sweepStep
+	minSweepStep    = sweepStep / 8
 	// sweepPause lies between two steps, so that requests are served between
 	// them, and before another look at versions that readers hold.
 	sweepPause = 5 * time.Millisecond
 )
+
+// runningSweeps counts the sweeps of this process.
+var runningSweeps atomic.Int32
 
 // sweeper removes from the disk what compaction made superfluous, a step at a
 // time. Its goroutine runs only while there is something to remove.
@@ -85,6 +93,8 @@ func (s *sweeper) run() {
 // sweep takes steps until nothing is left, the sweeper is closed or the disk fails.
 func (s *sweeper) sweep() error {
 	defer s.host.EndOnPanic("remove compacted versions")
+	runningSweeps.Add(1)
+	defer runningSweeps.Add(-1)
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	began, longest := time.Now(), time.Duration(0)
@@ -96,7 +106,7 @@ func (s *sweeper) sweep() error {
 		}
 		s.busy.Lock()
 		step := time.Now()
-		done, err := s.store.Sweep(sweepStep)
+		done, err := s.store.Sweep(min(max(sharedSweepStep/int(runningSweeps.Load()), minSweepStep), sweepStep))
 		longest = max(longest, time.Since(step))
 		s.busy.Unlock()
 		if err != nil {

@@ -1,0 +1,36 @@
+package mvcc
+
+import "github.com/cockroachdb/pebble/v2"
+
+// minRangeDeletion is the number of adjacent records from which one range deletion replaces their point deletions.
+// Readers pay more for a range deletion: after each new one, Pebble sorts all those in the memtable again.
+const minRangeDeletion = 16
+
+// eraser deletes sequences of adjacent records.
+type eraser struct {
+	batch *pebble.Batch
+	// keys[:n] are the storage keys of the current sequence. If there are more, the last place has the latest.
+	keys [minRangeDeletion][]byte
+	n    int
+}
+
+// add extends the sequence. No record may lie between key and the previous one, now or when the batch commits.
+func (e *eraser) add(key []byte) {
+	e.n = min(e.n+1, len(e.keys))
+	e.keys[e.n-1] = append(e.keys[e.n-1][:0], key...)
+}
+
+// flush ends the sequence and writes its deletion. Once the batch has maxSweepBytes, a sequence adds at most two keys.
+func (e *eraser) flush() error {
+	n := e.n
+	e.n = 0
+	if n == len(e.keys) || n > 2 && e.batch.Len()+n*len(e.keys[0]) > maxSweepBytes {
+		return e.batch.DeleteRange(e.keys[0], append(e.keys[n-1], 0), nil)
+	}
+	for _, key := range e.keys[:n] {
+		if err := e.batch.Delete(key, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
