@@ -37,17 +37,21 @@ func stateCache(memory int64) int64 {
 	return 2*stateMemtable + min(max(cmp.Or(memory/blockCacheShare, maxBlockCache), minBlockCache), maxBlockCache)
 }
 
-func (n *Node) openState(o *Options) error {
-	cache := pebble.NewCache(stateCache(limitsOf(o.Config).Memory))
-	defer cache.Unref()
-	options := raft.StateOptions(o.StateFS, pebbleLogger{log: o.Log, fatal: o.Fatal})
-	options.Cache, options.MemTableSize, options.MaxOpenFiles = cache, stateMemtable, stateFiles()
+// stateOptions returns the options of a serving node's Pebble. memory is as for stateCache.
+func stateOptions(fsys vfs.FS, log pebble.Logger, memory int64) *pebble.Options {
+	options := raft.StateOptions(fsys, log)
+	options.CacheSize, options.MemTableSize, options.MaxOpenFiles = stateCache(memory), stateMemtable, stateFiles()
 	// Versions of many keys overlap the whole keyspace, so each compaction of L0 rewrites the next level. They are made rarer,
 	// and filters keep the lookup of a version from reading a block of every table.
 	options.L0CompactionThreshold = 12
 	options.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
 	// A sweep beside heavy writes exceeds the default of 12, which stops every shard for seconds. A deep L0 slows the sweep instead.
 	options.L0StopWritesThreshold = 64
+	return options
+}
+
+func (n *Node) openState(o *Options) error {
+	options := stateOptions(o.StateFS, pebbleLogger{log: o.Log, fatal: o.Fatal}, limitsOf(o.Config).Memory)
 	options.EventListener = &pebble.EventListener{
 		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged,
 	}
