@@ -43,7 +43,7 @@ func stateOptions(fsys vfs.FS, log pebble.Logger, memory int64) *pebble.Options 
 	options.CacheSize, options.MemTableSize, options.MaxOpenFiles = stateCache(memory), stateMemtable, stateFiles()
 	// Versions of many keys overlap the whole keyspace, so each compaction of L0 rewrites the next level. They are made rarer,
 	// and filters keep the lookup of a version from reading a block of every table.
-	options.L0CompactionThreshold = 12
+	options.L0CompactionThreshold = 32
 	options.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
 	// A sweep beside heavy writes exceeds the default of 12, which stops every shard for seconds. A deep L0 slows the sweep instead.
 	options.L0StopWritesThreshold = 64
