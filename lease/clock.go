@@ -89,35 +89,6 @@ type Clock struct {
 	ages   queue
 }
 
-const (
-	slotEnd = iota
-	slotAge
-	slotCount
-)
-
-// timer is a lease on the clock. All moments are in the clock's own time. It has no pointers, and
-// takes 64 bytes with its ID.
-type timer struct {
-	ttl time.Duration
-	// deadline is the moment after which the lease may end.
-	deadline time.Duration
-	// ageAt is the remainder at which the lease is next logged as aging.
-	//
-	// Invariant: 0 <= ageAt <= ttl.
-	ageAt time.Duration
-	// at is the moment that the timer is filed under in each queue, and index its place there,
-	// or absent.
-	at    [slotCount]time.Duration
-	index [slotCount]int32
-	// mark counts the remainders handed out for the log; aged says that the last
-	// one may still stand there.
-	mark   uint32
-	aged   bool
-	ending bool
-	// inherited says that the lease has been silent since the term began.
-	inherited bool
-}
-
 // NewClock returns a clock without leases that expects to be advanced about
 // every tick, a positive duration.
 func NewClock(tick time.Duration) *Clock {
@@ -134,24 +105,47 @@ func NewClock(tick time.Duration) *Clock {
 // records. Each has its full TTL from now, or its logged remainder if it is
 // aging. A lease that is ending has no deadline and is never due.
 func (c *Clock) Start(now time.Duration, records []Record) {
+	c.reset(now, len(records))
+	for _, r := range records {
+		c.inherit(r)
+	}
+}
+
+// StartFrom is Start with the leases of a table, whose records it does not copy. It returns those that are
+// ending, by ascending ID. It holds the table's read lock meanwhile.
+func (c *Clock) StartFrom(now time.Duration, table *Table) (ending []Record) {
+	c.reset(now, table.Len())
+	table.eachRecord(func(r Record) {
+		if c.inherit(r); r.Ending {
+			ending = append(ending, r)
+		}
+	})
+	return sortedByID(ending)
+}
+
+// reset forgets every lease and makes room for count of them.
+func (c *Clock) reset(now time.Duration, count int) {
 	*c = *NewClock(c.tick)
 	c.fired = now
-	c.ends.heap, c.ages.heap = make([]uint32, 0, len(records)), make([]uint32, 0, len(records))
-	for _, r := range records {
-		pos, t := c.add(r.ID, r.TTL)
-		if r.Ending {
-			t.ending = true
-			continue
-		}
-		t.deadline = t.ttl
-		if r.Aging > 0 {
-			t.deadline = min(t.ttl, r.Aging)
-			t.mark, t.aged = 1, true
-		}
-		t.inherited = true
-		t.ageAt = t.deadline - min(t.deadline/2, t.ttl/inheritedPart, inheritedSilence)
-		c.schedule(pos)
+	c.ends.heap, c.ages.heap = make([]uint32, 0, count), make([]uint32, 0, count)
+	c.timers.reserve(count)
+}
+
+// inherit adds a lease of an earlier term.
+func (c *Clock) inherit(r Record) {
+	pos, t := c.add(r.ID, r.TTL)
+	if r.Ending {
+		t.set(timerEnding)
+		return
 	}
+	t.deadline = t.ttl()
+	if r.Aging > 0 {
+		t.deadline = min(t.deadline, r.Aging)
+		t.checkpointed()
+	}
+	t.set(timerInherited)
+	t.at[slotAge] = min(t.deadline/2, t.ttl()/inheritedPart, inheritedSilence)
+	c.schedule(pos)
 }
 
 // Advance is a firing: it moves the clock up to now, by two ticks at most. A
@@ -180,12 +174,12 @@ func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 	switch {
 	case t == nil:
 		return Renewal{Status: Unknown}
-	case t.ending:
+	case t.is(timerEnding):
 		return Renewal{Status: Ending}
 	}
 	c.renew(now, pos)
-	if t.aged {
-		return Renewal{Status: Aged, Mark: t.mark}
+	if t.is(timerAged) {
+		return Renewal{Status: Aged, Mark: t.mark()}
 	}
 	return Renewal{Status: Live}
 }
@@ -194,8 +188,8 @@ func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 // before it was proposed: a remainder that was handed out since then stands
 // behind it, and the lease stays aged.
 func (c *Clock) Fresh(id int64, mark uint32) {
-	if t := c.timers.get(id); t != nil && t.mark == mark {
-		t.aged = false
+	if t := c.timers.get(id); t != nil && t.mark() == mark {
+		t.unset(timerAged)
 	}
 }
 
@@ -233,7 +227,7 @@ func (c *Clock) Due(limit int) []int64 {
 			c.ends.refile(t, t.deadline)
 			continue
 		}
-		t.ending = true
+		t.set(timerEnding)
 		c.ends.remove(t)
 		c.ages.remove(t)
 		due = append(due, id)
@@ -260,10 +254,10 @@ func (c *Clock) MayBeAging() bool { return c.time >= c.quiet && c.ages.reached(c
 // and at once due, unless it is renewed first.
 func (c *Clock) Withdraw(id int64) {
 	pos, t := c.find(id)
-	if t == nil || !t.ending {
+	if t == nil || !t.is(timerEnding) {
 		return
 	}
-	t.ending = false
+	t.unset(timerEnding)
 	c.schedule(pos)
 	// It goes after the leases that are due by now, so that those which cannot end do not starve them.
 	c.ends.refile(t, max(t.deadline, c.time))
@@ -275,7 +269,7 @@ func (c *Clock) End(id int64) {
 	if t == nil {
 		return
 	}
-	t.ending = true
+	t.set(timerEnding)
 	c.ends.remove(t)
 	c.ages.remove(t)
 }
@@ -283,7 +277,7 @@ func (c *Clock) End(id int64) {
 // Ending reports whether the end of lease id is under way.
 func (c *Clock) Ending(id int64) bool {
 	t := c.timers.get(id)
-	return t != nil && t.ending
+	return t != nil && t.is(timerEnding)
 }
 
 // AgingDue returns up to limit leases that should be logged as aging: silent for
@@ -300,7 +294,7 @@ func (c *Clock) AgingDue(limit int) []Aging {
 		if t == nil {
 			break
 		}
-		if at := t.deadline - t.ageAt; at > t.at[slotAge] {
+		if at := t.nextCheckpoint(); at > t.at[slotAge] {
 			c.ages.refile(t, at)
 			continue
 		}
@@ -309,13 +303,12 @@ func (c *Clock) AgingDue(limit int) []Aging {
 			c.ages.remove(t)
 			continue
 		}
-		t.ageAt = remaining / 2
-		if t.inherited {
-			t.ageAt = max(t.ageAt, remaining-c.time/2)
+		next := remaining / 2
+		if t.is(timerInherited) {
+			next = max(next, remaining-c.time/2)
 		}
-		t.mark++
-		t.aged = true
-		c.ages.refile(t, t.deadline-t.ageAt)
+		t.checkpointed()
+		c.ages.refile(t, t.deadline-next)
 		aging = append(aging, Aging{ID: id, Remaining: remaining})
 	}
 	return aging
@@ -352,16 +345,16 @@ func (c *Clock) step() time.Duration { return maxTicks * c.tick }
 
 func (c *Clock) renew(now time.Duration, pos uint32) {
 	t := &c.timers.at(pos).value
-	t.deadline = addTime(c.at(now), t.ttl)
-	t.ageAt = t.ttl / 2
-	t.inherited = false
+	t.deadline = addTime(c.at(now), t.ttl())
+	t.set(timerRenewed)
+	t.unset(timerInherited)
 	c.schedule(pos)
 }
 
 func (c *Clock) schedule(pos uint32) {
 	t := &c.timers.at(pos).value
 	c.ends.schedule(pos, t.deadline)
-	c.ages.schedule(pos, t.deadline-t.ageAt)
+	c.ages.schedule(pos, t.nextCheckpoint())
 }
 
 // find returns the timer of a lease with its position, or nil.
@@ -377,20 +370,8 @@ func (c *Clock) find(id int64) (pos uint32, t *timer) {
 func (c *Clock) add(id, ttl int64) (pos uint32, t *timer) {
 	c.Remove(id)
 	t = c.timers.put(id)
-	*t = timer{ttl: seconds(ttl), index: [slotCount]int32{absent, absent}}
+	*t = newTimer(ttl)
 	return c.timers.n - 1, t
-}
-
-// seconds returns n seconds, 0 for a negative n, the longest duration for one
-// that is too large.
-func seconds(n int64) time.Duration {
-	switch {
-	case n <= 0:
-		return 0
-	case n > math.MaxInt64/int64(time.Second):
-		return math.MaxInt64
-	}
-	return time.Duration(n) * time.Second
 }
 
 // addTime returns the sum of two durations that are not negative, or the longest

@@ -299,7 +299,7 @@ func TestClockForgets(t *testing.T) {
 // needsFresh reports whether a remainder of lease id may stand in the log.
 func (c *Clock) needsFresh(id int64) bool {
 	t := c.timers.get(id)
-	return t != nil && t.aged
+	return t != nil && t.is(timerAged)
 }
 
 // A transaction whose primary shard is down can keep more leases from expiring than one command takes.

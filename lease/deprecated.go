@@ -12,7 +12,7 @@ type Standing = Status
 // Deprecated: Use the result of Renew.
 func (c *Clock) NeedsFresh(id int64) bool {
 	t := c.timers.get(id)
-	return t != nil && t.aged
+	return t != nil && t.is(timerAged)
 }
 
 // Bury is the former name of DropTombstone.

@@ -26,7 +26,7 @@ func (t *Table) ScanRegistered(from, limit int) (byShard map[uint64][]Ref, next 
 			limit--
 		}
 		for _, shard := range it.value.shards() {
-			if e := t.leases.get(it.id); !e.ending {
+			if e := t.leases.get(it.id); !e.ending() {
 				byShard[shard] = append(byShard[shard], Ref{it.id, e.incarnation})
 			}
 		}

@@ -61,9 +61,7 @@ func (m *idMap[V]) put(id int64) *V {
 	if v := m.get(id); v != nil {
 		return v
 	}
-	if 3*(m.len()+1) > 2*len(m.slots) {
-		m.reindex(max(minSlots, 2*len(m.slots)))
-	}
+	m.reserve(m.len() + 1)
 	last := int(m.n / chunkLen)
 	if last == len(m.chunks) {
 		// The first chunk starts empty, so that a shard with few leases stays small.
@@ -73,6 +71,17 @@ func (m *idMap[V]) put(id int64) *V {
 	m.n++
 	m.slots[m.slot(id)] = m.n
 	return &m.at(m.n - 1).value
+}
+
+// reserve grows the index for count items.
+func (m *idMap[V]) reserve(count int) {
+	size := len(m.slots)
+	for 3*count > 2*size {
+		size = max(minSlots, 2*size)
+	}
+	if size > len(m.slots) {
+		m.reindex(size)
+	}
 }
 
 // remove deletes id if it is present. The last item moves to its position.

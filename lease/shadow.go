@@ -54,7 +54,7 @@ func (t *Table) Register(b *pebble.Batch, id int64, shard uint64) (incarnation u
 	switch {
 	case e == nil:
 		return 0, ErrNotFound
-	case e.ending:
+	case e.ending():
 		return 0, ErrEnding
 	}
 	shards := t.attachments.get(id).shards()

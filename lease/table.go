@@ -65,20 +65,33 @@ type Table struct {
 // entries in the memory of the table and of the leader's clock.
 const Bytes = 256
 
-// entry is a Record without its ID. It has no pointers.
+// entry is a Record without its ID, and without Intact, which follows from Table.halfEnded. It has no pointers, and
+// takes 32 bytes with its ID.
 type entry struct {
-	ttl            int64
-	incarnation    uint64
-	aging          time.Duration
-	ending, intact bool
+	ttl         int64
+	incarnation uint64
+	// state is Aging shifted left by one bit, which holds Ending.
+	state uint64
 }
 
 func entryOf(r Record) entry {
-	return entry{ttl: r.TTL, incarnation: r.Incarnation, aging: r.Aging, ending: r.Ending, intact: r.Intact}
+	e := entry{ttl: r.TTL, incarnation: r.Incarnation, state: uint64(r.Aging) << 1}
+	if r.Ending {
+		e.state |= 1
+	}
+	return e
 }
 
-func (e *entry) record(id int64) Record {
-	return Record{ID: id, TTL: e.ttl, Incarnation: e.incarnation, Aging: e.aging, Ending: e.ending, Intact: e.intact}
+func (e *entry) ending() bool { return e.state&1 != 0 }
+
+// recordLocked returns the record of an entry. t.mu must be held.
+func (t *Table) recordLocked(id int64, e *entry) Record {
+	r := Record{ID: id, TTL: e.ttl, Incarnation: e.incarnation, Aging: time.Duration(e.state >> 1), Ending: e.ending()}
+	if r.Ending {
+		_, half := t.halfEnded[id]
+		r.Intact = !half
+	}
+	return r
 }
 
 // attachment is the part of a lease that has pointers. It is separate so that a lease without keys costs
@@ -124,7 +137,7 @@ func (t *Table) Reload() error {
 	if err != nil {
 		return err
 	}
-	leases, err := t.loadRecords()
+	leases, halfEnded, err := t.loadRecords()
 	if err != nil {
 		return err
 	}
@@ -145,10 +158,7 @@ func (t *Table) Reload() error {
 	defer t.mu.Unlock()
 	t.leases, t.attachments, t.granted = leases, attachments, granted
 	t.shadows, t.tombstones = shadows, tombstones
-	t.halfEnded, t.orphans = make(map[int64]struct{}), make(map[int64]*keySet)
-	for id, e := range leases.all() {
-		t.noteEndLocked(e.record(id))
-	}
+	t.halfEnded, t.orphans = halfEnded, make(map[int64]*keySet)
 	t.countLocked()
 	return nil
 }
@@ -178,17 +188,20 @@ func (t *Table) loadCounter() (uint64, error) {
 	return n, nil
 }
 
-func (t *Table) loadRecords() (idMap[entry], error) {
-	var leases idMap[entry]
-	err := t.each(kindRecord, func(id int64, rest, value []byte) error {
+func (t *Table) loadRecords() (leases idMap[entry], halfEnded map[int64]struct{}, err error) {
+	halfEnded = make(map[int64]struct{})
+	err = t.each(kindRecord, func(id int64, rest, value []byte) error {
 		if len(rest) != 0 {
 			return errCorrupt
 		}
 		r, err := decodeRecord(id, value)
 		*leases.put(id) = entryOf(r)
+		if r.Ending && !r.Intact {
+			halfEnded[id] = struct{}{}
+		}
 		return err
 	})
-	return leases, err
+	return leases, halfEnded, err
 }
 
 // Grant adds a lease with a time to live of ttl seconds. It fails with ErrExists
@@ -197,7 +210,7 @@ func (t *Table) Grant(b *pebble.Batch, id, ttl int64) (Record, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.leases.get(id); e != nil {
-		if e.ending {
+		if e.ending() {
 			return Record{}, ErrEnding
 		}
 		return Record{}, ErrExists
@@ -287,9 +300,9 @@ func (t *Table) change(b *pebble.Batch, id int64, f func(*Record)) error {
 	if e == nil {
 		return ErrNotFound
 	}
-	r := e.record(id)
+	r := t.recordLocked(id, e)
 	f(&r)
-	if r == e.record(id) {
+	if r == t.recordLocked(id, e) {
 		return nil
 	}
 	if err := t.write(b, r); err != nil {
@@ -361,7 +374,7 @@ func (t *Table) Exists(id int64) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if e := t.leases.get(id); e != nil {
-		return !e.ending
+		return !e.ending()
 	}
 	_, ok := t.shadows[id]
 	return ok
@@ -383,7 +396,7 @@ func (t *Table) Get(id int64) (Record, bool) {
 	if e == nil {
 		return Record{}, false
 	}
-	return e.record(id), true
+	return t.recordLocked(id, e), true
 }
 
 // OfGrant returns the record of one grant of a lease.
@@ -395,14 +408,23 @@ func (t *Table) OfGrant(r Ref) (Record, bool) {
 // All returns the records of all leases by ascending id. The slice is the
 // caller's.
 func (t *Table) All() []Record {
+	all := make([]Record, 0, t.Len())
+	t.eachRecord(func(r Record) { all = append(all, r) })
+	return sortedByID(all)
+}
+
+// eachRecord calls fn for all leases of one state, in no particular order. fn must not call the table.
+func (t *Table) eachRecord(fn func(Record)) {
 	t.mu.RLock()
-	all := make([]Record, 0, t.leases.len())
+	defer t.mu.RUnlock()
 	for id, e := range t.leases.all() {
-		all = append(all, e.record(id))
+		fn(t.recordLocked(id, e))
 	}
-	t.mu.RUnlock()
-	slices.SortFunc(all, func(a, b Record) int { return cmp.Compare(a.ID, b.ID) })
-	return all
+}
+
+func sortedByID(records []Record) []Record {
+	slices.SortFunc(records, func(a, b Record) int { return cmp.Compare(a.ID, b.ID) })
+	return records
 }
 
 // Keys returns the keys of lease id in ascending order, nil when there are none.

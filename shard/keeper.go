@@ -72,9 +72,7 @@ func (k *keeper) restart() {
 func (k *keeper) startLocked() {
 	k.clock = lease.NewClock(raft.LeadershipTick)
 	k.granted = k.d.leases.Granted()
-	records := k.d.leases.All()
-	k.clock.Start(k.now(), records)
-	k.d.ender.began(records)
+	k.d.ender.began(k.clock.StartFrom(k.now(), k.d.leases))
 	k.d.settler.began()
 	k.expiring, k.aging = false, false
 }

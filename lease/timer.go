@@ -1,0 +1,82 @@
+package lease
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	slotEnd = iota
+	slotAge
+	slotCount
+)
+
+// timer is a lease on the clock. All moments are in the clock's own time. It has no pointers, and
+// takes 48 bytes with its ID.
+type timer struct {
+	// deadline is the moment after which the lease may end.
+	deadline time.Duration
+	// at is the moment that the timer is or was last filed under in each queue, and index its place there,
+	// or absent.
+	at    [slotCount]time.Duration
+	index [slotCount]int32
+	// packed holds, from its lowest bit: the TTL in seconds, the flags, and the mark.
+	packed uint64
+}
+
+const (
+	// ttlBits fit the seconds of the longest duration, so that no TTL is shortened.
+	ttlBits   = 34
+	ttlMask   = 1<<ttlBits - 1
+	markShift = ttlBits + 4
+)
+
+type timerFlag uint64
+
+const (
+	// timerAged says that the last checkpoint may still stand in the log.
+	timerAged timerFlag = 1 << (ttlBits + iota)
+	// timerEnding says that the lease's end is in flight or decided.
+	timerEnding
+	// timerInherited says that the lease has been silent since the term began.
+	timerInherited
+	// timerRenewed says that the lease was granted or renewed in this term, and not checkpointed since.
+	timerRenewed
+)
+
+// newTimer returns a timer that is in no queue. ttl is in seconds.
+func newTimer(ttl int64) timer {
+	return timer{packed: uint64(min(max(ttl, 0), ttlMask)), index: [slotCount]int32{absent, absent}}
+}
+
+func (t *timer) is(f timerFlag) bool { return t.packed&uint64(f) != 0 }
+func (t *timer) set(f timerFlag)     { t.packed |= uint64(f) }
+func (t *timer) unset(f timerFlag)   { t.packed &^= uint64(f) }
+
+// ttl returns the TTL, or the longest duration if it is longer.
+func (t *timer) ttl() time.Duration {
+	seconds := time.Duration(t.packed & ttlMask)
+	if seconds > math.MaxInt64/time.Second {
+		return math.MaxInt64
+	}
+	return seconds * time.Second
+}
+
+// mark counts the checkpoints. It wraps after 2^26 of them, which take months; it must differ only during one renewal.
+func (t *timer) mark() uint32 { return uint32(t.packed >> markShift) }
+
+// checkpointed notes that a remainder was handed out for the log.
+func (t *timer) checkpointed() {
+	t.packed += 1 << markShift
+	t.set(timerAged)
+	t.unset(timerRenewed)
+}
+
+// nextCheckpoint returns the moment at which the lease is next logged as aging. Only a renewal moves that
+// moment without refiling the timer.
+func (t *timer) nextCheckpoint() time.Duration {
+	if t.is(timerRenewed) {
+		return t.deadline - t.ttl()/2
+	}
+	return t.at[slotAge]
+}
