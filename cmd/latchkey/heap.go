@@ -15,7 +15,7 @@ const (
 	// room is by how many bytes the heap may grow between two collections.
 	room = 64 << 20
 	// Percents of the live heap by which it may grow: the least, Go's default, and the most.
-	leastPercent   = 25
+	leastPercent   = 10
 	defaultPercent = 100
 	mostPercent    = 400
 )
@@ -59,7 +59,13 @@ func percent(live, scanned uint64) int {
 	if live > 0 {
 		p = int(min(mostPercent, max(room*100/live, min(defaultPercent, 2*scanned*100/live))))
 	}
-	return max(p-p%step, leastPercent)
+	p -= p % step
+	if live > room {
+		// The part with pointers gets the same allowance as a small heap.
+		const fineStep = 5
+		p = min(max(p, step), int(mostPercent*scanned/live)/fineStep*fineStep)
+	}
+	return max(p, leastPercent)
 }
 
 // heapShare is the part of a container's memory that the Go runtime may use. The rest is for
