@@ -5,7 +5,7 @@
 //
 // It prints two lines, each from a new node:
 //
-//	memory  the resident memory in MiB when idle, after -leases grants without keys, and after a restart.
+//	memory  the resident/anonymous memory in MiB when idle, after -leases grants without keys, and after a restart.
 //	        The last two are the highest readings within -settle.
 //	expiry  -expiring leases with one key each reach their deadlines within about a second. "last" is the
 //	        time from the last deadline to the last delete event. "p50" and "max" are the delays of single

@@ -3,11 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
@@ -17,7 +17,7 @@ const longTTL = 3600
 
 // memory measures the resident memory of a node with many leases.
 func (o options) memory(ctx context.Context, n *faults.Node, c *clientv3.Client) (string, error) {
-	idle, err := rig.RSS(n.PID())
+	idle, err := footprintOf(n.PID())
 	if err != nil {
 		return "", err
 	}
@@ -28,7 +28,7 @@ func (o options) memory(ctx context.Context, n *faults.Node, c *clientv3.Client)
 	if err != nil {
 		return "", fmt.Errorf("grant: %w", err)
 	}
-	granted, err := o.highestRSS(ctx, n)
+	granted, err := o.highest(ctx, n)
 	if err != nil {
 		return "", err
 	}
@@ -40,7 +40,7 @@ func (o options) memory(ctx context.Context, n *faults.Node, c *clientv3.Client)
 		return "", err
 	}
 	startup := time.Since(began)
-	restarted, err := o.highestRSS(ctx, n)
+	restarted, err := o.highest(ctx, n)
 	if err != nil {
 		return "", err
 	}
@@ -52,19 +52,38 @@ func (o options) memory(ctx context.Context, n *faults.Node, c *clientv3.Client)
 	if len(list.Leases) != o.leases {
 		return "", fmt.Errorf("the node has %d leases after the restart, expected %d", len(list.Leases), o.leases)
 	}
-	return fmt.Sprintf("memory leases=%d idle=%.0f granted=%.0f restarted=%.0f startup=%v",
+	return fmt.Sprintf("memory leases=%d idle=%v granted=%v restarted=%v startup=%v",
 		o.leases, idle, granted, restarted, startup.Round(10*time.Millisecond)), nil
 }
 
-// highestRSS samples the node's resident memory for o.settle and returns the maximum in MiB.
-func (o options) highestRSS(ctx context.Context, n *faults.Node) (highest float64, err error) {
+// footprint is a process's memory in MiB. The anonymous part of the resident memory excludes the mapped binary.
+type footprint struct{ resident, anonymous float64 }
+
+func (f footprint) String() string { return fmt.Sprintf("%.0f/%.0f", f.resident, f.anonymous) }
+
+func footprintOf(pid int) (footprint, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+	if err != nil {
+		return footprint{}, err
+	}
+	var size, resident, shared float64
+	if _, err := fmt.Sscan(string(text), &size, &resident, &shared); err != nil {
+		return footprint{}, fmt.Errorf("read memory of process %d: %w", pid, err)
+	}
+	page := float64(os.Getpagesize()) / (1 << 20)
+	return footprint{resident * page, (resident - shared) * page}, nil
+}
+
+// highest samples the node's memory for o.settle and returns the maxima.
+func (o options) highest(ctx context.Context, n *faults.Node) (highest footprint, err error) {
 	for end := time.Now().Add(o.settle); ; {
-		rss, err := rig.RSS(n.PID())
-		if highest = max(highest, rss); err != nil || !time.Now().Before(end) {
+		now, err := footprintOf(n.PID())
+		highest = footprint{max(highest.resident, now.resident), max(highest.anonymous, now.anonymous)}
+		if err != nil || !time.Now().Before(end) {
 			return highest, err
 		}
 		if !timing.Sleep(ctx, 100*time.Millisecond) {
-			return 0, ctx.Err()
+			return footprint{}, ctx.Err()
 		}
 	}
 }
