@@ -55,11 +55,11 @@ func (t *timer) unset(f timerFlag)   { t.packed &^= uint64(f) }
 
 // ttl returns the TTL, or the longest duration if it is longer.
 func (t *timer) ttl() time.Duration {
-	seconds := time.Duration(t.packed & ttlMask)
-	if seconds > math.MaxInt64/time.Second {
+	seconds := t.packed & ttlMask
+	if seconds > math.MaxInt64/uint64(time.Second) {
 		return math.MaxInt64
 	}
-	return seconds * time.Second
+	return time.Duration(seconds) * time.Second
 }
 
 // mark counts the checkpoints. It wraps after 2^26 of them, which take months; it must differ only during one renewal.
