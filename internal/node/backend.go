@@ -83,6 +83,9 @@ func (s guardedStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockc
 	if err := s.node.trusted(ctx, false); err != nil {
 		return nil, err
 	}
+	if err := s.node.quota.throttle.wait(ctx, c); err != nil {
+		return nil, err
+	}
 	result, err := s.store.ApplyLock(ctx, c)
 	if err == nil {
 		s.node.quota.lockCommand()

@@ -4,7 +4,9 @@ package node
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -139,5 +141,23 @@ func testWaiterWithInvalidToken(t *testing.T, keep bool) {
 	}
 	if retry := call(post, "/api/v1/locks/acquire", wait); keep && retry.num("fencing_token") != first.num("fencing_token") {
 		t.Errorf("the retry got %v instead of the entry %v", retry, first)
+	}
+}
+
+// An open view stands in for a slow sweep.
+func TestThrottleIsArmedWhileCompactionLags(t *testing.T) {
+	c := newCluster(t, 1, "--quota-backend-bytes", "200000")
+	c.start(c.machines...)
+	u, n := &lockUser{T: t, c: c}, c.machines[0].node
+	view := slices.Collect(maps.Values(n.replicas.Serving()))[0].Store().View()
+	defer view.Close()
+	for !n.quota.nearlyFull() {
+		u.cycle()
+	}
+	until(t, "the throttle is armed", func() bool { return n.quota.throttle.from.Load() > 0 })
+	view.Close()
+	until(t, "the throttle is disarmed", func() bool { return n.quota.throttle.from.Load() == 0 })
+	if size := n.router.DBSize(); size < 120000 || size >= 150000 {
+		t.Errorf("the compaction left %d bytes", size)
 	}
 }

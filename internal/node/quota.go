@@ -26,6 +26,8 @@ const (
 	// History is compacted only while it takes at least 1/minHistoryShare of the quota. A store that is
 	// full of current keys thus keeps some history for its watchers.
 	minHistoryShare = 20
+	// A compaction takes one in compactionParts of the revisions, which spreads the work evenly over time.
+	compactionParts = 16
 )
 
 // quotaWatch warns when the store reaches 75% of its quota. Users of the lock API do not expect to manage
@@ -37,6 +39,7 @@ type quotaWatch struct {
 	// mayCompact reports whether the default applies: in a new cluster without compaction flags.
 	mayCompact func() bool
 	log        *slog.Logger
+	throttle   *throttle
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -56,6 +59,7 @@ func (n *Node) watchQuota(c *config.Config) {
 		store: n.router, quota: cmp.Or(c.QuotaBytes, api.DefaultQuotaBytes), log: n.log, wake: make(chan struct{}, 1), stop: stop,
 		mayCompact: func() bool { return !c.CompactionConfigured && n.cluster.State().Cluster.Created != 0 },
 	}
+	w.throttle = &throttle{quota: w.quota, size: w.store.DBSize}
 	w.running.Go(func() { w.run(ctx) })
 	n.quota = w
 }
@@ -94,9 +98,10 @@ func (w *quotaWatch) run(ctx context.Context) {
 	}
 }
 
-// check compacts the older half of the revisions until the store is below the threshold.
+// check compacts the oldest revisions until the store is below the threshold. Each further compaction takes twice the
+// share, up to half.
 func (w *quotaWatch) check(ctx context.Context) error {
-	for w.nearlyFull() {
+	for parts := int64(compactionParts); w.nearlyFull(); parts = max(parts/2, 2) {
 		retained, current := w.store.Sizes()
 		if time.Since(w.warned) >= quotaWarningInterval {
 			w.warned = time.Now()
@@ -104,14 +109,19 @@ func (w *quotaWatch) check(ctx context.Context) error {
 				slog.Int64("size_bytes", retained), slog.Int64("history_bytes", retained-current), slog.Int64("quota_bytes", w.quota))
 		}
 		if !w.locksUsed.Load() || !w.mayCompact() || w.store.Reclaimable() < w.quota/minHistoryShare {
-			return nil
+			break
 		}
+		w.throttle.arm()
 		// Another node's compaction may be about to free enough.
 		compacted, err := w.store.AwaitCompacted(ctx)
-		rev := compacted + (w.store.Revision()-compacted)/2
-		if err != nil || rev == compacted || !w.nearlyFull() {
+		if err != nil {
 			return err
 		}
+		revisions := w.store.Revision() - compacted
+		if revisions < 2 || !w.nearlyFull() {
+			break
+		}
+		rev := compacted + max(revisions/parts, 1)
 		// A physical compaction would wait for shards without a leader too.
 		switch _, err := w.store.Compact(ctx, &pb.CompactionRequest{Revision: rev}); {
 		case errors.Is(err, mvcc.ErrCompacted):
@@ -125,5 +135,6 @@ func (w *quotaWatch) check(ctx context.Context) error {
 		w.log.Info("compacted older history to stay within the quota; set --auto-compaction-retention to choose a policy",
 			slog.Int64("revision", rev), slog.Int64("size_bytes", w.store.DBSize()))
 	}
+	w.throttle.disarm()
 	return nil
 }

@@ -1,0 +1,52 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+)
+
+// maxAcquireDelay is the delay of an acquire at the quota.
+const maxAcquireDelay = 500 * time.Millisecond
+
+// throttle slows acquires that outrun the default compaction. Removing a version can cost more than writing it, so a
+// saturated node would otherwise reach its quota.
+type throttle struct {
+	// quota and size, which is that of the store, are in bytes.
+	quota int64
+	size  func() int64
+	// from is the size above which acquires are delayed, or 0 while no compaction is needed.
+	from atomic.Int64
+}
+
+// arm lets writers use half of the space that is free now at full speed. It has no effect if the throttle is armed.
+func (t *throttle) arm() {
+	size := t.size()
+	t.from.CompareAndSwap(0, min(size+(t.quota-size)/2, t.quota-1))
+}
+
+func (t *throttle) disarm() { t.from.Store(0) }
+
+// wait delays a command that creates a queue entry, in proportion to the excess size. Releases and renewals never wait.
+func (t *throttle) wait(ctx context.Context, c *lockcmd.Command) error {
+	from := t.from.Load()
+	if from == 0 || !createsEntry(c) {
+		return nil
+	}
+	share := min(float64(t.size()-from)/float64(t.quota-from), 1)
+	if share > 0 && !timing.Sleep(ctx, time.Duration(share*float64(maxAcquireDelay))) {
+		return context.Cause(ctx)
+	}
+	return nil
+}
+
+func createsEntry(c *lockcmd.Command) bool {
+	return c.GetModRevision() == 0 && slices.ContainsFunc(c.GetOps(), func(op *lockcmd.Op) bool {
+		return !op.GetDelete() && bytes.Equal(op.GetKey(), c.GetKey())
+	})
+}
