@@ -96,9 +96,9 @@ func (s guardedStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockc
 // BatchShard reads no keys.
 func (s guardedStore) BatchShard(key []byte) (uint64, bool) { return s.store.BatchShard(key) }
 
-// WriteBatch makes lock writes, unless this node's data may be corrupt.
+// WriteBatch makes lock writes, unless this node's data may be corrupt or acquires are throttled.
 func (s guardedStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
-	if s.node.suspect() {
+	if s.node.suspect() || s.node.quota.throttle.delays(writes) {
 		contract.Fail(writes, contract.ErrDeclined)
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
@@ -32,17 +33,31 @@ func (t *throttle) arm() {
 
 func (t *throttle) disarm() { t.from.Store(0) }
 
-// wait delays a command that creates a queue entry, in proportion to the excess size. Releases and renewals never wait.
+// wait sleeps for a command's delay.
 func (t *throttle) wait(ctx context.Context, c *lockcmd.Command) error {
-	from := t.from.Load()
-	if from == 0 || !createsEntry(c) {
-		return nil
-	}
-	share := min(float64(t.size()-from)/float64(t.quota-from), 1)
-	if share > 0 && !timing.Sleep(ctx, time.Duration(share*float64(maxAcquireDelay))) {
+	if d := t.delay(c); d > 0 && !timing.Sleep(ctx, d) {
 		return context.Cause(ctx)
 	}
 	return nil
+}
+
+// delay is proportional to the excess size for a command that creates a queue entry. Releases and renewals never wait.
+func (t *throttle) delay(c *lockcmd.Command) time.Duration {
+	from := t.from.Load()
+	if from == 0 || !createsEntry(c) {
+		return 0
+	}
+	return time.Duration(min(max(float64(t.size()-from)/float64(t.quota-from), 0), 1) * float64(maxAcquireDelay))
+}
+
+// delays reports whether any write of a batch has a delay.
+func (t *throttle) delays(writes []*contract.Write) bool {
+	for _, w := range writes {
+		if c, ok := w.Request.(*lockcmd.Command); ok && createsEntry(c) {
+			return t.delay(c) > 0
+		}
+	}
+	return false
 }
 
 func createsEntry(c *lockcmd.Command) bool {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
@@ -21,6 +22,9 @@ func TestThrottle(t *testing.T) {
 			began := time.Now()
 			if err := th.wait(t.Context(), c); err != nil || time.Since(began) != want {
 				t.Errorf("%v waited %v at size %d, want %v: %v", c, time.Since(began), at, want, err)
+			}
+			if th.delays([]*contract.Write{{Request: c}}) != (want > 0) {
+				t.Errorf("a batch treats %v differently at size %d", c, at)
 			}
 		}
 		th.arm()
