@@ -33,6 +33,9 @@ type Opts struct {
 	// Want says that somebody waits for the answer. Without it a command that is
 	// not rejected answers nil.
 	Want bool
+	// ShortLived lets a key that the command creates go into the journal. Releases without a journal cannot open the
+	// store afterwards. Replicas need not agree on it.
+	ShortLived bool
 }
 
 // Writer applies the commands of one batch. Its calls see what earlier ones of
