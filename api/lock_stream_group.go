@@ -117,11 +117,14 @@ func (g *callGroup) run(ctx context.Context) {
 	}
 	if kind.method == latchkeyv1.Locks_Acquire_FullMethodName {
 		// The cleanup of a cancelled acquire must not overtake its command.
-		var done func()
-		ctx, done = timing.Outlast(start.login.in(ctx), contract.MaxDeparture)
-		defer done()
+		ctx = start.login.in(ctx)
+		writing, done := timing.Outlast(ctx, contract.MaxDeparture)
+		g.write(writing, kind)
+		done()
+		ctx = context.WithoutCancel(ctx) // a cleanup must not run on this goroutine
+	} else {
+		g.write(ctx, kind)
 	}
-	g.write(ctx, kind)
 	for _, c := range g.calls {
 		if !c.settle() || c.call.Canceled() || g.mux.Err() != nil {
 			g.detach(c)

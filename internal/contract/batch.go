@@ -39,8 +39,8 @@ func Fail(writes []*Write, err error) {
 type Batcher interface {
 	// BatchShard returns the shard of a key, or false if WriteBatch would decline all writes to it. It never waits.
 	BatchShard(key []byte) (shard uint64, ok bool)
-	// WriteBatch sets the outcome of every write. It declines a write that fails a check, needs another shard, would wait
-	// for a key lock or needs a retry. It calls waiting before it waits for the shard, so that the caller can proceed with
+	// WriteBatch sets the outcome of every write. It declines a write that fails a check, needs another shard, would delay
+	// the others for a key lock or needs a retry. It calls waiting before it waits for the shard, so that the caller can proceed with
 	// the writes that are declined by then. It no longer changes those.
 	WriteBatch(ctx context.Context, shard uint64, writes []*Write, waiting func())
 }
