@@ -34,14 +34,13 @@ func (v *View) attachedAt(ctx context.Context, lease int64, now [][]byte) (list 
 	if err != nil {
 		return nil, err
 	}
-	iter, err := v.db.NewIter(v.layout.versionBounds())
+	f, err := v.openChanged(keys.Span{}, v.rev)
 	if err != nil {
 		return nil, fmt.Errorf("read past: %w", err)
 	}
-	defer func() { err = closeAfter(iter, err) }()
-	f := newForward(iter)
+	defer func() { err = closeAfter(f, err) }()
 	for _, key := range changed {
-		then, err := v.versionAt(&f, key, v.rev)
+		then, err := v.versionAt(f, key, v.rev)
 		if err != nil {
 			return nil, fmt.Errorf("read past of %q: %w", key, err)
 		}

@@ -38,6 +38,14 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, mo
 			changed = append(changed, s.clone(h.key))
 		}
 	}
+	scan := journalScan{span: span, from: rev + 1, to: r.top, maxWork: min(most, math.MaxInt/(2*journalPerRecord))*journalPerRecord + 2*indexWork}
+	err = r.journal.scan(&scan, func(c *journalChange) bool {
+		changed = append(changed, s.clone(c.key))
+		return true
+	})
+	if err != nil || scan.from <= scan.to {
+		return nil, false, err
+	}
 	slices.SortFunc(changed, bytes.Compare)
 	return slices.CompactFunc(changed, bytes.Equal), true, h.err
 }
@@ -45,15 +53,14 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, mo
 // findBehind gives c the versions in span as of revision rev, since which the keys
 // in changed and no others have changed.
 func (r *reader) findBehind(ctx context.Context, span keys.Span, rev int64, changed [][]byte, c *pastCollector) (err error) {
-	iter, err := r.db.NewIter(r.layout.versionBounds())
+	f, err := r.openChanged(span, rev)
 	if err != nil {
 		return fmt.Errorf("read past: %w", err)
 	}
-	defer func() { err = closeAfter(iter, err) }()
-	f := newForward(iter)
+	defer func() { err = closeAfter(f, err) }()
 	// then takes the next of the changed keys as it was.
 	then := func() error {
-		v, err := r.versionAt(&f, changed[0], rev)
+		v, err := r.versionAt(f, changed[0], rev)
 		if err != nil {
 			return fmt.Errorf("read past of %q: %w", changed[0], err)
 		}
@@ -93,9 +100,31 @@ func (r *reader) findBehind(ctx context.Context, span keys.Span, rev int64, chan
 	return err
 }
 
+// changedVersions has the earlier versions of keys that have changed since a revision.
+type changedVersions struct {
+	forward
+
+	// journaled has those without a record, in key order.
+	journaled []*item
+}
+
+// openChanged returns the argument of versionAt for the changed keys in a span. The caller must close it.
+func (r *reader) openChanged(span keys.Span, rev int64) (*changedVersions, error) {
+	journaled, err := r.journal.deletedAfter(span, rev)
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(journaled, inStorageOrder)
+	iter, err := r.db.NewIter(r.layout.versionBounds())
+	return &changedVersions{newForward(iter), journaled}, err
+}
+
 // versionAt returns the newest version of key up to revision rev, a dead one if there
 // is none. It is valid until f moves.
-func (r *reader) versionAt(f *forward, key []byte, rev int64) (*pastVersion, error) {
+func (r *reader) versionAt(f *changedVersions, key []byte, rev int64) (*pastVersion, error) {
+	if i, ok := slices.BinarySearchFunc(f.journaled, key, func(it *item, key []byte) int { return bytes.Compare(it.key, key) }); ok {
+		return pastOf(f.journaled[i]), nil
+	}
 	r.buf = r.layout.appendVersion(r.buf[:0], key, rev, maxSub)
 	head := r.buf[:len(r.buf)-stampLen]
 	v := &pastVersion{key: key, rec: record{dead: true}}

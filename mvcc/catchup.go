@@ -69,14 +69,15 @@ type catchUp struct {
 	largest int
 	// cut, if not 0, is the first revision of a group that did not fit into the batch.
 	cut int64
+	// journaled has the range's changes in the journal. Their events count in revs and bytes before they are merged.
+	journaled []lookup
 	// versions is for looking up records and previous versions.
 	versions *pebble.Iterator
 	buf      []byte
 }
 
-// run reads from c.from on: to c.to, or until a batch is full,
-// or for as long as one step may take.
-func (c *catchUp) run() (err error) {
+// runRecords is run without the journal.
+func (c *catchUp) runRecords() (err error) {
 	c.versions, err = c.s.db.NewIter(c.s.layout.versionBounds())
 	if err != nil {
 		return err
@@ -148,11 +149,18 @@ func (c *catchUp) runPoint() (err error) {
 
 // load reads the event of a change, unless the watcher does not want it.
 func (c *catchUp) load(l *lookup) error {
-	key, at := l.key, l.at
-	l.loaded = true
-	it, err := c.version(key, at)
-	if err != nil || c.w.drops(it.dead) {
+	it, err := c.version(l.key, l.at)
+	if err != nil {
 		return err
+	}
+	return c.describe(l, it, func() (*item, error) { return c.before(l.key, l.at.rev) })
+}
+
+// describe completes load, given the change's version and a function that returns the previous one.
+func (c *catchUp) describe(l *lookup, it *item, before func() (*item, error)) error {
+	key, at := l.key, l.at
+	if l.loaded = true; c.w.drops(it.dead) {
+		return nil
 	}
 	ev := &mvccpb.Event{Kv: &mvccpb.KeyValue{}}
 	it.fill(ev.Kv)
@@ -163,7 +171,7 @@ func (c *catchUp) load(l *lookup) error {
 	size := len(key) + int(it.size) + eventOverhead
 	// The state before a revision is known if that is not compacted.
 	if c.w.opts.PrevKV && at.rev > max(c.compact, c.w.opts.Compacted) && (it.dead || it.create != it.mod) {
-		prev, err := c.before(key, at.rev)
+		prev, err := before()
 		if err != nil {
 			return err
 		}

@@ -19,6 +19,9 @@ type lookup struct {
 
 // add adds a change to the group, and flushes the group if it is likely to fill the batch.
 func (c *catchUp) add(key []byte, at stamp) error {
+	if c.inJournal(at.rev) {
+		return nil // it may have been promoted after c.versions was opened
+	}
 	c.group, c.largest = append(c.group, lookup{key: key, at: at}), max(c.largest, len(key))
 	n := len(c.group)
 	// The first event is loaded alone, to estimate the size of the others.

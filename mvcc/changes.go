@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 )
@@ -18,19 +19,29 @@ func (v *View) changesBack(ctx context.Context, fn func(rev int64) bool) (err er
 		return fmt.Errorf("read history: %w", err)
 	}
 	defer func() { err = closeAfter(history, err) }()
+	journaled, err := v.journal.revsUpTo(v.top)
 	last := int64(-1)
-	for ok := history.Last(); ok; ok = history.Prev() {
-		if err := ctx.Err(); err != nil {
-			return err
+	for stored := history.Last(); err == nil; err = cmp.Or(err, history.Error(), ctx.Err()) {
+		var at stamp
+		if stored {
+			if at, _, err = v.layout.splitHistory(history.Key()); err != nil {
+				return err
+			}
 		}
-		at, _, err := v.layout.splitHistory(history.Key())
-		if err != nil {
-			return err
+		switch newest := len(journaled) - 1; {
+		case newest >= 0 && journaled[newest] > max(at.rev, v.compact):
+			if at.rev, journaled = journaled[newest], journaled[:newest]; newest == 0 {
+				journaled, err = v.journal.revsUpTo(at.rev - 1)
+			}
+		case stored:
+			stored = history.Prev()
+		default:
+			return history.Error()
 		}
 		if at.rev != last && !fn(at.rev) {
-			return nil
+			return err
 		}
 		last = at.rev
 	}
-	return history.Error()
+	return err
 }

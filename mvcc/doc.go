@@ -27,6 +27,7 @@
 //	k | escaped key | ^revision | ^sub  ->  create, version, lease, value | tombstone
 //	h | revision | sub                  ->  key
 //	h | revision | sub | n              ->  length, key, length, key …
+//	a | …                               ->  the journal of short-lived keys (docs/design/journal.md)
 //	m | "applied"                       ->  revision, compaction, bytes added
 //	m | "swept"                         ->  swept up to, bytes removed
 //	t | transaction                     ->  bound, shared key locks, exclusive key locks

@@ -28,6 +28,9 @@ var (
 // content was replaced. A new View answers.
 var ErrReplaced = errors.New("mvcc: store was replaced under the view")
 
+// ErrJournaled is returned by HashRetained if the journal has retained changes. SumRetained covers those.
+var ErrJournaled = errors.New("mvcc: the history cannot be hashed in key order")
+
 // ErrCorrupt is returned when stored data is not what this package writes.
 var ErrCorrupt = errors.New("mvcc: corrupt data")
 

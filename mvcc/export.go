@@ -47,7 +47,7 @@ func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error)
 	for from, n := []byte(nil), exportStep; n == exportStep && compact > 0; {
 		n = 0
 		var failed error
-		err := e.v.scanPast(ctx, keys.Span{Start: from}, compact, func(v *pastVersion) bool {
+		err := e.v.eachPastOrDead(ctx, keys.Span{Start: from}, compact, func(v *pastVersion) bool {
 			if !v.rec.dead && v.at.rev < compact {
 				copied := exported(v)
 				copied.Compacted = true
@@ -90,6 +90,35 @@ func (e *Export) History(ctx context.Context, emit func(*reshardcmd.Version) err
 
 // step emits whole revisions, up to revision end or about exportStep changes.
 func (e *Export) step(end int64, emit func(*reshardcmd.Version) error) (err error) {
+	var journaled []*item
+	scan := journalScan{from: e.next, to: end, maxWork: exportStep / journalPerRecord}
+	err = e.v.s.state.Load().journal.scan(&scan, func(c *journalChange) bool {
+		journaled = append(journaled, cloned(c.version()))
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	emitBelow := func(rev int64) (err error) {
+		for ; err == nil && len(journaled) > 0 && journaled[0].mod < rev; journaled = journaled[1:] {
+			err = emit(exportedChange(journaled[0]))
+		}
+		return err
+	}
+	err = e.stepRecords(scan.from-1, func(it *item) error {
+		if err := emitBelow(it.mod); err != nil || len(journaled) > 0 && journaled[0].mod == it.mod {
+			return err // a promoted creation is in both
+		}
+		return emit(exportedChange(it))
+	})
+	if err != nil {
+		return err
+	}
+	return emitBelow(e.next)
+}
+
+// stepRecords is step without the journal.
+func (e *Export) stepRecords(end int64, emit func(*item) error) (err error) {
 	r := &e.v.reader
 	h, err := openHistory(r.db, r.layout, stamp{rev: e.next}, end)
 	if err != nil {
@@ -120,16 +149,19 @@ func (e *Export) step(end int64, emit func(*reshardcmd.Version) error) (err erro
 			it.sub = byKey
 			byKey++
 		}
-		err = emit(&reshardcmd.Version{
-			Key: it.key, Value: it.value, Revision: it.mod, SubRevision: it.sub,
-			CreateRevision: it.create, Version: it.version, Lease: it.lease, Deleted: it.dead,
-		})
-		if err != nil {
+		if err := emit(it); err != nil {
 			return err
 		}
 	}
 	e.next = end + 1
 	return h.err
+}
+
+func exportedChange(it *item) *reshardcmd.Version {
+	return &reshardcmd.Version{
+		Key: it.key, Value: it.value, Revision: it.mod, SubRevision: it.sub,
+		CreateRevision: it.create, Version: it.version, Lease: it.lease, Deleted: it.dead,
+	}
 }
 
 // exported returns a live version in memory of its own.

@@ -3,8 +3,8 @@ package mvcc
 import (
 	"bytes"
 	"fmt"
-	"hash"
 	"hash/crc32"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
@@ -18,18 +18,29 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // compacted up to rev, and swept. It returns the revision it hashed at and the compaction
 // revision. It returns ErrCompacted, ErrFutureRev, ErrHeld, ErrReplaced or a fault of storage.
 func (v *View) HashKV(rev int64) (sum uint32, compactRev, hashRev int64, err error) {
-	return v.hashUpTo(rev, func(rev int64) int64 { return rev })
+	return v.hashUpTo(rev, v.hashState)
 }
 
 // HashRetained hashes the versions up to revision rev, or up to the newest for 0, that a
 // store compacted where this one is must retain: the history between that compaction and rev
-// as well. It returns what HashKV does.
+// as well. It returns what HashKV does, or ErrJournaled.
 func (v *View) HashRetained(rev int64) (sum uint32, compactRev, hashRev int64, err error) {
-	return v.hashUpTo(rev, func(int64) int64 { return v.floor })
+	return v.hashUpTo(rev, func(rev int64) (sum uint32, err error) {
+		if v.journal.last >= max(v.compact, 1) {
+			return 0, ErrJournaled
+		}
+		err = v.eachRetained(rev, v.floor, func(_ []byte, _ stamp, k, record []byte) { sum = hashRecord(sum, k, record) })
+		return sum, err
+	})
 }
 
-// hashUpTo hashes the versions up to rev that a compaction at the floor of that must retain.
-func (v *View) hashUpTo(rev int64, floor func(rev int64) int64) (sum uint32, compactRev, hashRev int64, err error) {
+// SumRetained covers the same versions as HashRetained, with or without a journal. Its result is a different one.
+func (v *View) SumRetained(rev int64) (sum uint32, compactRev, hashRev int64, err error) {
+	return v.hashUpTo(rev, v.sumRetained)
+}
+
+// hashUpTo checks a revision, and calls hash with it.
+func (v *View) hashUpTo(rev int64, hash func(rev int64) (uint32, error)) (sum uint32, compactRev, hashRev int64, err error) {
 	switch {
 	case rev > v.rev:
 		return 0, 0, 0, ErrFutureRev
@@ -41,30 +52,96 @@ func (v *View) hashUpTo(rev int64, floor func(rev int64) int64) (sum uint32, com
 	if rev > v.HeldFrom() {
 		return 0, 0, 0, ErrHeld
 	}
-	h := crc32.New(castagnoli)
-	if err := v.settle(v.hashVersions(h, rev, floor(rev))); err != nil {
+	sum, err = hash(rev)
+	if err := v.settle(err); err != nil {
 		return 0, 0, 0, fmt.Errorf("hash versions: %w", err)
 	}
-	return h.Sum32(), v.floor, rev, nil
+	return sum, v.floor, rev, nil
 }
 
 // Hash hashes the whole state: the retained versions, the revision and the
 // compaction revision.
 func (v *View) Hash() (uint32, error) {
-	h := crc32.New(castagnoli)
-	if err := v.settle(v.hashVersions(h, v.rev, v.floor)); err != nil {
+	sum, err := v.sumRetained(v.rev)
+	if err := v.settle(err); err != nil {
 		return 0, fmt.Errorf("hash versions: %w", err)
 	}
-	write(h, keys.AppendInt64(keys.AppendInt64(nil, v.rev), v.compact))
-	return h.Sum32(), nil
+	return crc32.Update(sum, castagnoli, keys.AppendInt64(keys.AppendInt64(nil, v.rev), v.compact)), nil
 }
 
-// write feeds b to h, which never fails.
-func write(h hash.Hash32, b []byte) { _, _ = h.Write(b) }
+func hashRecord(sum uint32, k, record []byte) uint32 {
+	return crc32.Update(crc32.Update(sum, castagnoli, k), castagnoli, record)
+}
 
-// hashVersions feeds the versions up to rev that a compaction at floor must retain to h, in
-// key order and newest first.
-func (v *View) hashVersions(h hash.Hash32, rev, floor int64) (err error) {
+// hashItem is hashRecord for a version whose value is in memory.
+func (v *View) hashItem(sum uint32, it *item) uint32 {
+	v.buf = appendRecord(layout{}.appendVersion(v.buf[:0], it.key, it.mod, it.sub), it, it.value)
+	return crc32.Update(sum, castagnoli, v.buf)
+}
+
+// hashState hashes the versions that a compaction at rev must retain, in key order.
+func (v *View) hashState(rev int64) (sum uint32, err error) {
+	journaled, err := v.journal.liveAt(keys.Span{}, rev)
+	if err != nil {
+		return 0, err
+	}
+	err = v.journal.scan(&journalScan{from: rev, to: rev}, func(c *journalChange) bool {
+		if c.deletes() {
+			journaled = append(journaled, cloned(c.version()))
+		}
+		return true
+	})
+	if err != nil {
+		return 0, err
+	}
+	slices.SortFunc(journaled, inStorageOrder)
+	err = v.eachRetained(rev, rev, func(key []byte, _ stamp, k, record []byte) {
+		for ; len(journaled) > 0 && bytes.Compare(journaled[0].key, key) < 0; journaled = journaled[1:] {
+			sum = v.hashItem(sum, journaled[0])
+		}
+		if len(journaled) == 0 || !bytes.Equal(journaled[0].key, key) { // otherwise it was promoted after the view
+			sum = hashRecord(sum, k, record)
+		}
+	})
+	for _, it := range journaled {
+		sum = v.hashItem(sum, it)
+	}
+	return sum, err
+}
+
+// sumRetained adds up the checksums of the retained versions up to rev.
+func (v *View) sumRetained(rev int64) (sum uint32, err error) {
+	// A CRC is linear, so the same damage to two versions would cancel out too often in a plain sum.
+	add := func(crc uint32) { sum += uint32(uint64(crc) * uint64(crc^0x9e3779b9) >> 16) }
+	young := make(map[int64]bool)
+	for _, it := range v.journal.youngIn(keys.Span{}) {
+		if young[it.mod] = true; it.mod <= rev {
+			add(v.hashItem(0, it))
+		}
+	}
+	err = v.journal.scan(&journalScan{from: v.floor, to: v.journal.last}, func(c *journalChange) bool {
+		if created := c.created(); c.deletes() && c.create <= rev && c.rev > v.floor {
+			add(v.hashItem(0, &created))
+		}
+		if tombstone := c.version(); c.deletes() && c.rev <= rev {
+			add(v.hashItem(0, &tombstone))
+		}
+		return true
+	})
+	if err != nil {
+		return 0, err
+	}
+	err = v.eachRetained(rev, v.floor, func(_ []byte, at stamp, k, record []byte) {
+		if !young[at.rev] { // otherwise it was promoted after the view
+			add(hashRecord(0, k, record))
+		}
+	})
+	return sum, err
+}
+
+// eachRetained calls fn with the records up to rev that a compaction at floor must retain, in key order and newest
+// first. k is the storage key without the store's prefix.
+func (v *View) eachRetained(rev, floor int64, fn func(key []byte, at stamp, k, record []byte)) (err error) {
 	l := v.layout
 	iter, err := v.db.NewIter(l.versionBounds())
 	if err != nil {
@@ -100,8 +177,7 @@ func (v *View) hashVersions(h hash.Hash32, rev, floor int64) (err error) {
 		if rec.dead && at.rev < floor {
 			continue
 		}
-		write(h, k[len(l.prefix):])
-		write(h, b)
+		fn(key, at, k[len(l.prefix):], b)
 	}
 	return iter.Error()
 }

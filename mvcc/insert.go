@@ -58,7 +58,7 @@ func (w *Writer) InsertUnheld(rev int64, ops []Placed) error {
 }
 
 func (w *Writer) insert(rev int64, ops []Placed) error {
-	w.number, w.numbered, w.killed = rev, false, false
+	w.number, w.numbered, w.killed, w.shortLived = rev, false, false, false
 	w.pending.base = min(w.pending.base, rev-1)
 	for _, p := range ops {
 		w.sub = p.Place

@@ -29,6 +29,8 @@ type item struct {
 	sub  uint32
 	// dead marks a tombstone; trees never hold one.
 	dead bool
+	// young marks a creation that only the journal had when the item was current. Its value stays in memory.
+	young bool
 }
 
 func (it *item) stamp() stamp { return stamp{it.mod, it.sub} }

@@ -13,6 +13,7 @@ import (
 
 // The sub-prefixes below the store's own prefix. Others belong to others.
 const (
+	spaceJournal  = 'a'
 	spaceVersions = 'k'
 	spaceHistory  = 'h'
 	spaceMeta     = 'm'
@@ -202,12 +203,14 @@ func uvarintLen(v uint64) int {
 
 func varintLen(v int64) int { return uvarintLen(uint64(v)<<1 ^ uint64(v>>63)) }
 
-// The names of the meta records. Sweep writes the second, applying the others, so
+// The names of the meta records. Sweep writes those named swept, applying the others, so
 // that neither ever overwrites what the other has counted.
 const (
-	metaApplied = "applied"
-	metaSwept   = "swept"
-	metaBase    = "base"
+	metaApplied      = "applied"
+	metaSwept        = "swept"
+	metaBase         = "base"
+	metaJournal      = "journal"
+	metaJournalSwept = "journal-swept"
 )
 
 // applied is what applying commands has brought about.

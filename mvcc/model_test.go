@@ -167,6 +167,7 @@ type heldView struct {
 
 func (x *machine) writer() *Writer {
 	if x.w == nil {
+		x.s.journalLimits = tinyJournal
 		x.w = x.s.NewWriter(x.db.NewBatch(), &x.leases)
 		x.w.LimitBatch(int(x.w.Rev()%3) * 50) // two of three batches overflow
 	}
@@ -174,7 +175,7 @@ func (x *machine) writer() *Writer {
 }
 
 func (x *machine) opts(t *rapid.T) Opts {
-	o := Opts{Want: rapid.IntRange(0, 5).Draw(t, "want") > 0}
+	o := Opts{Want: rapid.IntRange(0, 5).Draw(t, "want") > 0, ShortLived: rapid.IntRange(0, 3).Draw(t, "short-lived") < 3}
 	if x.promised > x.m.rev || rapid.IntRange(0, 5).Draw(t, "ordered") == 0 {
 		o.Number = max(x.m.rev, x.promised) + rapid.Int64Range(1, 3).Draw(t, "gap")
 	}
@@ -411,7 +412,7 @@ func (x *machine) release(t *rapid.T) {
 // hash returns the hash of the state at rev, and that of the history up to it.
 func (x *machine) hash(t *rapid.T, rev int64) (sums [2]uint32) {
 	x.view(func(v *View, _ *model) {
-		for i, hash := range []func(int64) (uint32, int64, int64, error){v.HashKV, v.HashRetained} {
+		for i, hash := range []func(int64) (uint32, int64, int64, error){v.HashKV, v.SumRetained} {
 			var err error
 			if sums[i], _, _, err = hash(rev); err != nil {
 				t.Fatalf("hash: %v", err)

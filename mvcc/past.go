@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 
@@ -92,7 +91,7 @@ func (c *pastCollector) past(v *pastVersion) {
 	it := &c.block[0]
 	c.block = c.block[1:]
 	*it = newItem(c.slab.clone(v.key), v.at, v.rec)
-	if !c.bare && (c.copied+len(v.rec.value) <= eagerBytes || v.at.rev > c.stored) {
+	if !c.bare && (c.copied+len(v.rec.value) <= eagerBytes || v.at.rev > c.stored || v.young) {
 		c.copied += len(v.rec.value)
 		it.value = c.slab.clone(v.rec.value)
 	}
@@ -116,6 +115,15 @@ type pastVersion struct {
 	key []byte
 	at  stamp
 	rec record
+	// young says that the version may have no record from which to load its value.
+	young bool
+}
+
+// pastOf returns a version whose value is in memory.
+func pastOf(it *item) *pastVersion {
+	return &pastVersion{key: it.key, at: it.stamp(), young: it.young, rec: record{
+		dead: it.dead, create: it.create, version: it.version, lease: it.lease, value: it.value,
+	}}
 }
 
 // item returns v with its value, in memory of its own.
@@ -128,6 +136,11 @@ func (v *pastVersion) item() *item {
 // eachPast calls fn for each key in span that lived at revision rev, in key
 // order, until fn returns false.
 func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn func(*pastVersion) bool) error {
+	return r.eachPastOrDead(ctx, span, rev, func(v *pastVersion) bool { return v.rec.dead || fn(v) })
+}
+
+// eachPastOrDead is eachPast that also passes the tombstones that it comes across.
+func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, fn func(*pastVersion) bool) error {
 	if span.Empty() {
 		return nil
 	}
@@ -137,7 +150,7 @@ func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn fun
 	}
 	stopped := false
 	emit := func(v *pastVersion) bool {
-		stopped = !v.rec.dead && !fn(v)
+		stopped = !fn(v)
 		return !stopped
 	}
 	err = r.scanPast(ctx, span, rev, func(v *pastVersion) bool {
@@ -159,28 +172,25 @@ func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn fun
 	return err
 }
 
-// overlay returns, in key order, the newest version up to rev of each key in
-// span that the running batch has written: Pebble does not show them yet.
+// overlay returns, in key order, the versions in span as of rev that have no record in Pebble: those in the journal,
+// and those of the running batch.
 func (r *reader) overlay(span keys.Span, rev int64) ([]*pastVersion, error) {
-	if r.pending == nil || rev <= r.pending.base {
-		return nil, nil
+	items, err := r.journal.liveAt(span, rev)
+	if err != nil {
+		return nil, err
 	}
-	newest := make(map[string]*item)
-	for _, c := range r.pending.changes {
-		if c.it.mod <= rev && span.Contains(c.it.key) {
-			newest[string(c.it.key)] = c.it
+	if r.pending != nil && rev > r.pending.base {
+		for _, c := range r.pending.changes {
+			if c.it.mod <= rev && span.Contains(c.it.key) {
+				items = append(items, c.it)
+			}
 		}
 	}
-	over := make([]*pastVersion, 0, len(newest))
-	for _, k := range slices.Sorted(maps.Keys(newest)) {
-		it := newest[k]
-		value, err := r.value(it)
-		if err != nil {
-			return nil, err
-		}
-		over = append(over, &pastVersion{key: it.key, at: it.stamp(), rec: record{
-			dead: it.dead, create: it.create, version: it.version, lease: it.lease, value: value,
-		}})
+	slices.SortFunc(items, inStorageOrder)
+	items = slices.CompactFunc(items, func(a, b *item) bool { return bytes.Equal(a.key, b.key) })
+	over := make([]*pastVersion, len(items))
+	for i, it := range items {
+		over[i] = pastOf(it)
 	}
 	return over, nil
 }

@@ -128,7 +128,7 @@ func (g *Group) readLocked(w *watcher, c *catchUp) (WatchBatch, error) {
 		if !c.quick {
 			c.final = min(st.rev, st.resolvedOf())
 		}
-		err := c.run()
+		err := c.run(st.journal)
 		g.s.hub.mu.Lock()
 		if g.s.generation.Load() != st.generation || w.state == watcherRemoved || c.discard {
 			return WatchBatch{}, nil

@@ -20,6 +20,8 @@ type reader struct {
 	db     *pebble.DB
 	layout layout
 	cur    *tree
+	// journal is that of the published state, also in a Writer.
+	journal *journal
 	// creations is nil where there is no index of them, or not all of it.
 	creations *creationTree
 	// rev is the newest revision to be seen and compact the oldest.

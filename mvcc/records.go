@@ -19,10 +19,14 @@ type records struct {
 
 // sort puts the records in the order of their Pebble keys. All runs sort before all versions.
 func (r *records) sort() {
-	byStamp := func(a, b *item) int { return cmp.Or(cmp.Compare(a.mod, b.mod), cmp.Compare(a.sub, b.sub)) }
 	slices.SortFunc(r.runs, func(a, b run) int { return byStamp(a.items[0], b.items[0]) })
-	slices.SortFunc(r.versions, func(a, b *item) int { return cmp.Or(bytes.Compare(a.key, b.key), byStamp(b, a)) })
+	slices.SortFunc(r.versions, inStorageOrder)
 }
+
+func byStamp(a, b *item) int { return cmp.Or(cmp.Compare(a.mod, b.mod), cmp.Compare(a.sub, b.sub)) }
+
+// inStorageOrder orders versions by key, and newest first.
+func inStorageOrder(a, b *item) int { return cmp.Or(bytes.Compare(a.key, b.key), byStamp(b, a)) }
 
 // destination returns the list for the next record.
 func (w *Writer) destination() *records {

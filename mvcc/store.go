@@ -28,6 +28,9 @@ type Store struct {
 	holds     *holds
 	// holdRecords are the holds as Pebble has them.
 	holdRecords *delta.Records
+	// tail is the working journal.
+	tail          journalTail
+	journalLimits journalLimits
 	// live is the logical size of the versions in cur.
 	live int64
 
@@ -57,8 +60,9 @@ type state struct {
 	holds    *holds
 	// base is the revision of the newest change up to compact that there ever
 	// was: whoever has seen it has missed nothing by compaction.
-	base int64
-	cur  *tree
+	base    int64
+	cur     *tree
+	journal *journal
 	// creations is nil unless the index of them has all current keys.
 	creations *creationTree
 	live      int64
@@ -79,7 +83,7 @@ type epoch struct {
 // Open returns the store that lies below prefix in db, an empty one at revision
 // 1 if there is none. It reads all versions once. The store keeps prefix.
 func Open(db *pebble.DB, prefix []byte) (*Store, error) {
-	s := &Store{db: db, layout: layout{prefix: slices.Clone(prefix)}, scanLimits: defaultScanLimits}
+	s := &Store{db: db, layout: layout{prefix: slices.Clone(prefix)}, scanLimits: defaultScanLimits, journalLimits: defaultJournalLimits}
 	s.hub.init()
 	st, err := s.load()
 	if err != nil {
@@ -123,7 +127,7 @@ func (s *Store) Reload() error {
 // install makes st, which load returned, the store's state.
 func (s *Store) install(st *state) {
 	s.cur, s.creations, s.holds, s.live = st.cur.Copy(), creations{}, st.holds.copy(), st.live
-	s.slices = new(sliceList)
+	s.tail.cur, s.slices = s.cur, new(sliceList)
 	s.sweep.reset(st.epoch)
 	s.state.Store(st)
 }
@@ -151,6 +155,13 @@ func (s *Store) load() (*state, error) {
 			st.rev, st.compact, done.rev, st.added, done.removed, ErrCorrupt)
 	}
 	if err := s.loadCurrent(st); err != nil {
+		return nil, err
+	}
+	if err := s.loadJournal(st); err != nil {
+		return nil, err
+	}
+	s.sweep.journalDone = 0 // no sweep runs during a load
+	if err := readMeta(s.db, s.layout.meta(metaJournalSwept), &s.sweep.journalDone); err != nil {
 		return nil, err
 	}
 	if err := s.loadHolds(st); err != nil {

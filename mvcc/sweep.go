@@ -25,6 +25,10 @@ type sweeper struct {
 	next stamp
 	// pass is the pass in progress, or nil. Invariant: it started at next, for bound.
 	pass *sweepPass
+	// journalDone is the compaction revision up to which the journal is swept.
+	journalDone int64
+	// inJournal is set between the steps that sweep the journal up to bound.
+	inJournal bool
 }
 
 // load takes over what Pebble says of earlier sweeps.
@@ -44,7 +48,7 @@ func (w *sweeper) abandon() {
 func (w *sweeper) reset(e *epoch) {
 	w.mu.Lock()
 	w.bound = w.done.Load()
-	w.next, w.pass = stamp{rev: w.bound}, nil
+	w.next, w.pass, w.inJournal = stamp{rev: w.bound}, nil, false
 	w.mu.Unlock()
 	w.epochs.mu.Lock()
 	w.epochs.list = []*epoch{e}
@@ -74,11 +78,19 @@ func (s *Store) Sweep(limit int) (done bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.pass == nil {
-		if bound := w.epochs.bound(); bound != w.bound {
+		// The bound stays until the journal is swept, so that frequent compactions cannot starve the passes.
+		if bound := w.epochs.bound(); bound != w.bound && !w.inJournal {
 			// What had to stay at the last bound may have to go now.
 			w.bound, w.next.sub = bound, 0
 		}
 		if w.bound > w.done.Load() {
+			done, err := s.sweepJournalLocked(limit)
+			if err != nil {
+				return false, fmt.Errorf("sweep the journal: %w", err)
+			}
+			if w.inJournal = !done; !done {
+				return false, nil
+			}
 			w.pass = newSweepPass(s, w.next, w.bound)
 		}
 	}

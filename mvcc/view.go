@@ -25,7 +25,7 @@ func (s *Store) View() *View {
 	st := s.pin()
 	return &View{s: s, st: st, pinned: st, reader: reader{
 		db: s.db, layout: s.layout, cur: st.cur, creations: st.creations, rev: st.rev, top: st.rev, compact: st.compact, floor: st.compact,
-		counters: &s.counters,
+		counters: &s.counters, journal: st.journal,
 	}}
 }
 

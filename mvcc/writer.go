@@ -58,6 +58,10 @@ type Writer struct {
 	unsorted records
 	// overflow is what the batch has no room for.
 	overflow overflow
+	// candidate is the last change if it can go into the journal. It is stored with the next one.
+	candidate change
+	// promoted says that the tree has changed by a promotion.
+	promoted bool
 	// added and live follow the sizes of applied.added and Store.live.
 	added, live int64
 	// base follows state.base.
@@ -79,6 +83,8 @@ type Writer struct {
 	sub      uint32
 	// killed says that a tombstone is among them.
 	killed bool
+	// shortLived is Opts.ShortLived.
+	shortLived bool
 }
 
 // pending is what a batch has written so far.
@@ -95,7 +101,7 @@ type pending struct {
 // batch's items, before readers see them.
 func (p *pending) dropValues() {
 	for i := range p.changes {
-		if it := p.changes[i].it; it.size > inlineValue {
+		if it := p.changes[i].it; it.size > inlineValue && !it.young {
 			it.value = nil
 		}
 	}
@@ -118,7 +124,7 @@ func (s *Store) NewWriter(b *pebble.Batch, leases Leases) *Writer {
 	w.reader = reader{
 		db: s.db, layout: s.layout, cur: s.cur, creations: s.creations.working(),
 		rev: st.rev, top: st.rev, compact: st.compact, floor: st.compact,
-		pending: &w.pending, counters: &s.counters,
+		pending: &w.pending, counters: &s.counters, journal: st.journal,
 	}
 	return w
 }
@@ -132,7 +138,7 @@ func (w *Writer) Compacted() int64 { return w.compact }
 
 // begin starts a command. What it sees of the past ends just below its number.
 func (w *Writer) begin(o Opts) {
-	w.sub, w.killed = 0, false
+	w.sub, w.killed, w.shortLived = 0, false, o.ShortLived
 	w.floor = w.compact
 	if o.Compacted > 0 {
 		w.floor = max(w.floor, o.Compacted)
@@ -176,13 +182,13 @@ func (w *Writer) Reach(rev int64) {
 func (w *Writer) write(it, old *item, value []byte) error {
 	it.mod, it.sub = w.number, w.sub
 	w.sub++
+	newest := w.number > w.rev
 	w.rev, w.top = max(w.rev, w.number), max(w.top, w.number)
 	w.changed = true
 	it.size, it.value = int32(len(value)), value
-	if err := w.storeVersion(it); err != nil {
+	if err := w.store(it, old, newest); err != nil {
 		return err
 	}
-	w.note(it)
 	w.pending.changes = append(w.pending.changes, change{it: it, prev: w.before(it.key, old)})
 	w.killed = w.killed || it.dead
 	w.added += it.bytes()
@@ -258,6 +264,11 @@ func (w *Writer) newestChange(rev int64) (newest int64, err error) {
 			newest = max(newest, mod)
 		}
 	}
+	journaled, err := w.journal.revsUpTo(rev)
+	if err != nil {
+		return 0, err
+	}
+	newest = slices.Max(append(journaled, newest))
 	history, err := w.db.NewIter(w.layout.historyBounds(stamp{}, rev))
 	if err != nil {
 		return 0, err
@@ -275,6 +286,9 @@ func (w *Writer) newestChange(rev int64) (newest int64, err error) {
 func (w *Writer) Finish() error {
 	if !w.changed {
 		return nil
+	}
+	if err := w.finishJournal(); err != nil {
+		return err
 	}
 	w.endRun()
 	if err := w.storeRecords(); err != nil {
@@ -305,13 +319,14 @@ func (w *Writer) Publish() {
 	st := &state{
 		applied: applied{rev: w.rev, compact: w.compact, added: w.added}, base: w.base,
 		cur: old.cur, creations: old.creations, live: w.live, holds: old.holds,
-		generation: old.generation, epoch: old.epoch,
+		journal: old.journal, generation: old.generation, epoch: old.epoch,
 	}
-	if len(w.pending.changes) > 0 {
+	if len(w.pending.changes) > 0 || w.promoted || s.tail.sealed != old.journal.sealed {
 		if s.counters.byCreation.Load() {
 			s.creations.grow(s.cur, creationsStep)
 		}
 		st.cur, st.creations = s.cur.Copy(), s.creations.published()
+		st.journal = s.tail.published(st.cur)
 	}
 	if w.reheld {
 		st.holds = s.holds.copy()

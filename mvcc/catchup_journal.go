@@ -1,0 +1,68 @@
+package mvcc
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// run reads from c.from on: to c.to, until a batch is full, or for as long as one step may take. It gives
+// the journal half of each limit, and then reads the other changes up to the revision that the journal has reached.
+func (c *catchUp) run(j *journal) error {
+	work, room := c.s.scanLimits.step, maxCatchUpBytes
+	if c.quick {
+		work = c.s.scanLimits.quick
+	}
+	if c.small {
+		room = maxSmallBytes / 2
+	}
+	scan := journalScan{span: c.w.span, from: c.from, to: c.to, maxWork: work * journalPerRecord / 2}
+	err := j.scan(&scan, func(change *journalChange) bool {
+		it := cloned(change.version())
+		l := lookup{key: it.key, at: it.stamp()}
+		_ = c.describe(&l, it, func() (*item, error) { return cloned(change.created()), nil }) // only that function could fail
+		c.journaled, c.revs, c.bytes = append(c.journaled, l), c.revs+1, c.bytes+l.size
+		return c.revs < maxCatchUpRevs/2 && c.bytes < room/2
+	})
+	c.s.counters.scanned.Add(int64(scan.work / journalPerRecord))
+	limited := scan.from <= scan.to
+	if c.discard = limited && c.quick; err == nil && !c.discard {
+		c.to = scan.from - 1
+		err = c.runRecords()
+		c.mergeJournaled()
+	}
+	c.to, c.full, c.work = scan.to, c.full || limited, c.work+scan.work/journalPerRecord
+	return err
+}
+
+func (c *catchUp) inJournal(rev int64) bool {
+	_, found := slices.BinarySearchFunc(c.journaled, rev, func(l lookup, rev int64) int { return cmp.Compare(l.at.rev, rev) })
+	return found
+}
+
+// mergeJournaled adds the journal's events below c.from to the batch.
+func (c *catchUp) mergeJournaled() {
+	if len(c.journaled) == 0 {
+		return
+	}
+	events, places, next := c.events, c.places, 0
+	c.events, c.places = nil, nil
+	takeBelow := func(rev int64) {
+		for ; next < len(events) && events[next].Kv.ModRevision < rev; next++ {
+			if c.events = append(c.events, events[next]); c.w.opts.Places {
+				c.places = append(c.places, places[next])
+			}
+		}
+	}
+	for _, l := range c.journaled {
+		if l.at.rev >= c.from || l.event == nil {
+			c.bytes -= l.size
+			continue
+		}
+		takeBelow(l.at.rev)
+		if c.events = append(c.events, l.event); c.w.opts.Places {
+			c.places = append(c.places, l.at.sub)
+		}
+	}
+	takeBelow(math.MaxInt64)
+}

@@ -1,0 +1,115 @@
+package mvcc
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+)
+
+// The journal stores short-lived keys in revision order; see docs/design/journal.md.
+
+// The parts of spaceJournal.
+const (
+	journalBlocks = 0
+	journalIndex  = 1
+)
+
+// journalKey returns the storage key of the block that ends at rev, or the prefix of the index of the segment that does.
+func (l layout) journalKey(part byte, rev int64) []byte {
+	return keys.AppendInt64(append(l.start(spaceJournal), part), max(rev, 0))
+}
+
+// journalBounds returns the bounds of the blocks or indexes that end at from or later.
+func (l layout) journalBounds(part byte, from int64) *pebble.IterOptions {
+	return &pebble.IterOptions{LowerBound: l.journalKey(part, from), UpperBound: append(l.start(spaceJournal), part+1)}
+}
+
+// journalRev returns the revision in a storage key of the journal.
+func (l layout) journalRev(k []byte) (int64, error) {
+	rev, _, err := keys.CutInt64(k[len(l.prefix)+2:])
+	if err != nil {
+		return 0, fmt.Errorf("split journal key %x: %w", k, ErrCorrupt)
+	}
+	return rev, nil
+}
+
+// journalChange is the creation or deletion of a key at rev. The other fields describe the creation in both cases.
+type journalChange struct {
+	rev, create, lease int64
+	key, value         []byte
+}
+
+func (c *journalChange) deletes() bool { return c.rev != c.create }
+
+// created returns the created version, which shares the change's memory.
+func (c *journalChange) created() item {
+	return item{key: c.key, value: c.value, size: int32(len(c.value)), create: c.create, mod: c.create, version: 1, lease: c.lease, young: true}
+}
+
+// version returns the version at rev, which shares the change's memory.
+func (c *journalChange) version() item {
+	if c.deletes() {
+		return item{key: c.key, mod: c.rev, dead: true}
+	}
+	return c.created()
+}
+
+// cloned returns a version in memory of its own.
+func cloned(it item) *item {
+	it.key, it.value = bytes.Clone(it.key), bytes.Clone(it.value)
+	return &it
+}
+
+// appendJournalChange appends the change at rev that creates or deletes a version. previous is the revision of the
+// block's last change, or 0.
+func appendJournalChange(block []byte, previous, rev int64, created *item) []byte {
+	block = binary.AppendUvarint(binary.AppendUvarint(block, uint64(rev-previous)), uint64(rev-created.mod))
+	block = binary.LittleEndian.AppendUint64(block, uint64(created.lease))
+	return appendSized(appendSized(block, created.key), created.value)
+}
+
+// cut replaces c, which is the block's previous change or zero, by the next one. It returns the rest of the block.
+func (c *journalChange) cut(block []byte) (rest []byte, err error) {
+	step, n := binary.Uvarint(block)
+	age, m := binary.Uvarint(block[max(n, 0):])
+	if n <= 0 || m <= 0 || len(block) < n+m+8 || step == 0 || step > uint64(math.MaxInt64-c.rev) || age >= uint64(c.rev)+step {
+		return nil, fmt.Errorf("read journal after revision %d: %w", c.rev, ErrCorrupt)
+	}
+	c.rev += int64(step)
+	c.create, c.lease = c.rev-int64(age), int64(binary.LittleEndian.Uint64(block[n+m:]))
+	if c.key, rest, err = cutSized(block[n+m+8:]); err == nil {
+		c.value, rest, err = cutSized(rest)
+	}
+	return rest, err
+}
+
+func appendSized(dst, b []byte) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
+}
+
+func cutSized(src []byte) (b, rest []byte, err error) {
+	size, n := binary.Uvarint(src)
+	if n <= 0 || size > uint64(len(src)-n) {
+		return nil, nil, fmt.Errorf("read journal: %w", ErrCorrupt)
+	}
+	end := n + int(size)
+	return src[n:end:end], src[end:], nil
+}
+
+// eachInBlock calls fn with the changes of the iterator's block, and reports whether fn has returned true for all.
+// A change is valid during the call.
+func eachInBlock(iter *pebble.Iterator, fn func(*journalChange) bool) (all bool, err error) {
+	block, err := iter.ValueAndErr()
+	c := new(journalChange)
+	for err == nil && len(block) > 0 {
+		if block, err = c.cut(block); err == nil && !fn(c) {
+			return false, nil
+		}
+	}
+	return err == nil, err
+}

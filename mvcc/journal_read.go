@@ -1,0 +1,197 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/tidwall/btree"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+)
+
+// journal reads the short-lived keys of one state. It is immutable once published.
+type journal struct {
+	db     *pebble.DB
+	layout layout
+	// cur has the state's current keys.
+	cur *tree
+	// last is the revision of the newest change, and sealed that of the newest in a sealed segment. 0 means none.
+	last, sealed int64
+	// open has the keys of the changes above sealed. aged includes all young keys up to sealed.
+	open, aged *keySet
+}
+
+// youngIn returns the young keys in a span.
+func (j *journal) youngIn(span keys.Span) (young []*item) {
+	if j.last == 0 {
+		return nil
+	}
+	var probe item
+	var hint btree.PathHint
+	for _, set := range []*keySet{j.aged, j.open} {
+		set.Ascend(span.Start, func(key []byte) bool {
+			if probe.key = key; !span.Contains(key) {
+				return false
+			}
+			if it, ok := j.cur.GetHint(&probe, &hint); ok && it.young && (it.mod <= j.sealed) == (set == j.aged) {
+				young = append(young, it)
+			}
+			return true
+		})
+	}
+	return young
+}
+
+// deletedAfter returns the versions in a span that were live at rev, and whose deletion is in the journal.
+func (j *journal) deletedAfter(span keys.Span, rev int64) (deleted []*item, err error) {
+	if rev >= j.last {
+		return nil, nil
+	}
+	err = j.scan(j.deletionsAfter(span, rev), func(c *journalChange) bool {
+		if c.create <= rev {
+			deleted = append(deleted, cloned(c.created()))
+		}
+		return true
+	})
+	return deleted, err
+}
+
+// deletionsAfter returns the scan of deletedAfter. A key is young until the end of the segment after its own.
+func (j *journal) deletionsAfter(span keys.Span, rev int64) *journalScan {
+	return &journalScan{span: span, from: min(rev, j.last) + 1, to: j.last, maxSegments: 2}
+}
+
+// liveAt returns the versions in a span that were live at rev and were not promoted.
+func (j *journal) liveAt(span keys.Span, rev int64) ([]*item, error) {
+	deleted, err := j.deletedAfter(span, rev)
+	return append(deleted, slices.DeleteFunc(j.youngIn(span), func(it *item) bool { return it.mod > rev })...), err
+}
+
+const (
+	// journalPerRecord is how many changes of the journal cost as much to read as one record in key order.
+	journalPerRecord = 4
+	// indexWork is the cost of consulting a segment's index, in changes.
+	indexWork = 64
+)
+
+// journalScan selects the changes of a span between two revisions, inclusive.
+type journalScan struct {
+	span keys.Span
+	// from advances. It is above to after a complete scan.
+	from, to int64
+	// maxSegments and maxWork, unless 0, end the scan early. work counts the changes examined.
+	maxSegments, maxWork, work int
+}
+
+func (s *journalScan) spent() bool { return s.maxWork > 0 && s.work >= s.maxWork }
+
+// scan calls fn with each selected change in order, and stops after a change for which it returns false. The change is
+// valid during the call.
+func (j *journal) scan(s *journalScan, fn func(*journalChange) bool) error {
+	if j.last > 0 && !s.span.Empty() {
+		for segments := 0; s.from <= min(s.to, j.last); segments++ {
+			if segments > 0 && (segments == s.maxSegments || s.spent()) {
+				return nil
+			}
+			end, matches, err := j.segment(s.from, s.span)
+			if err != nil {
+				return err
+			}
+			if end, s.work = min(end, s.to), s.work+indexWork; matches {
+				if all, err := j.scanBlocks(s, end, fn); !all {
+					return err
+				}
+			}
+			s.from = end + 1
+		}
+	}
+	s.from = max(s.from, s.to+1)
+	return nil
+}
+
+// scanBlocks is scan up to revision end, without the index. It reports whether it got there.
+func (j *journal) scanBlocks(s *journalScan, end int64, fn func(*journalChange) bool) (all bool, _ error) {
+	iter, err := j.db.NewIter(j.layout.journalBounds(journalBlocks, s.from))
+	if err != nil {
+		return false, err
+	}
+	stopped := false
+	visit := func(c *journalChange) bool {
+		if s.from <= c.rev && c.rev <= end {
+			s.from, s.work = c.rev+1, s.work+1
+			stopped = s.span.Contains(c.key) && !fn(c) || s.spent()
+		}
+		return !stopped && c.rev < end
+	}
+	for more := iter.First(); more; more = more && iter.Next() {
+		more, err = eachInBlock(iter, visit)
+	}
+	err = closeAfter(iter, cmp.Or(err, iter.Error()))
+	return !stopped && err == nil, err
+}
+
+// segment returns the last revision of the first segment that ends at rev or later, and whether it has a key in a span.
+func (j *journal) segment(rev int64, span keys.Span) (end int64, matches bool, err error) {
+	if rev <= j.sealed && j.sealed > 0 {
+		// Without an index the sealed segments are swept, and the reader had no change left in them.
+		if end, matches, err = j.sealedSegment(rev, span); err != nil || end != 0 && end <= j.sealed {
+			return end, matches, err
+		}
+	}
+	j.open.Ascend(span.Start, func(key []byte) bool {
+		matches = span.Contains(key)
+		return false
+	})
+	return j.last, matches, nil
+}
+
+// sealedSegment is segment by the index. end is 0 if there is none.
+func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches bool, err error) {
+	iter, err := j.db.NewIter(j.layout.journalBounds(journalIndex, rev))
+	if err != nil {
+		return 0, false, err
+	}
+	defer func() { err = closeAfter(iter, err) }()
+	if !iter.First() {
+		return 0, false, iter.Error()
+	}
+	if end, err = j.layout.journalRev(iter.Key()); err != nil {
+		return 0, false, err
+	}
+	head := j.layout.journalKey(journalIndex, end)
+	if !iter.SeekGE(slices.Concat(head, span.Start)) || !bytes.HasPrefix(iter.Key(), head) {
+		return end, false, iter.Error()
+	}
+	// The record ends with the key in its storage key, which is not below the span.
+	list, err := iter.ValueAndErr()
+	for err == nil {
+		var key []byte
+		if key, list, err = cutSized(list); err == nil && bytes.Compare(key, span.Start) >= 0 {
+			return end, span.Contains(key), nil
+		}
+	}
+	return 0, false, err
+}
+
+// revsUpTo returns the revisions up to rev, in order, of the newest block that has any.
+func (j *journal) revsUpTo(rev int64) (revs []int64, err error) {
+	if rev = min(rev, j.last); rev <= 0 {
+		return nil, nil
+	}
+	iter, err := j.db.NewIter(j.layout.journalBounds(journalBlocks, 0))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = closeAfter(iter, err) }()
+	for ok := iter.SeekGE(j.layout.journalKey(journalBlocks, rev)); ok && err == nil; ok = len(revs) == 0 && iter.Prev() {
+		_, err = eachInBlock(iter, func(c *journalChange) bool {
+			if c.rev <= rev {
+				revs = append(revs, c.rev)
+			}
+			return c.rev < rev
+		})
+	}
+	return revs, cmp.Or(err, iter.Error())
+}

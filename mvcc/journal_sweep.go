@@ -1,0 +1,56 @@
+package mvcc
+
+import (
+	"errors"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+)
+
+// sweepJournalLocked takes one step in sweeping the journal up to the sweep's bound, and reports whether it got there.
+// s.sweep.mu must be held.
+func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
+	w, j := &s.sweep, s.state.Load().journal
+	from := w.journalDone
+	if from >= w.bound || j.last == 0 || j.last < from {
+		return true, nil
+	}
+	// Only pairs count: a creation without a deletion was promoted, and counts with its record. A compaction at
+	// the deletion removes the creation, and a later one the tombstone.
+	out, versions, to := swept{rev: w.done.Load(), removed: w.removed.Load()}, int64(0), w.bound
+	budget := stepBudget{limit, maxStepBytes}
+	_, err = j.scanBlocks(&journalScan{from: from}, to, func(c *journalChange) bool {
+		budget.count, budget.bytes = budget.count-1, budget.bytes-len(c.key)-len(c.value)
+		if budget.spent() && c.rev > from {
+			to = c.rev
+		}
+		if created := c.created(); c.deletes() && c.rev > from {
+			out.removed, versions = out.removed+created.bytes(), versions+1
+		}
+		if tombstone := c.version(); c.deletes() && c.rev < to {
+			out.removed, versions = out.removed+tombstone.bytes(), versions+1
+		}
+		return c.rev < to
+	})
+	if err != nil {
+		return false, err
+	}
+	l, batch := s.layout, s.db.NewBatch()
+	err = errors.Join(
+		batch.DeleteRange(l.journalKey(journalBlocks, from), l.journalKey(journalBlocks, to), nil),
+		batch.DeleteRange(l.journalKey(journalIndex, from), l.journalKey(journalIndex, to), nil),
+		batch.Set(l.meta(metaJournalSwept), keys.AppendInt64(nil, to), nil),
+		batch.Set(l.meta(metaSwept), out.encode(), nil),
+	)
+	if err == nil {
+		err = batch.Commit(pebble.NoSync)
+	}
+	if err = closeAfter(batch, err); err != nil {
+		return false, err
+	}
+	s.counters.swept.Add(versions)
+	w.load(out)
+	w.journalDone = to
+	return to == w.bound, nil
+}

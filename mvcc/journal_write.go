@@ -1,0 +1,179 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+
+	"github.com/tidwall/btree"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+)
+
+const (
+	// maxYoungBytes bounds the key and value of a young key, which stay in memory.
+	maxYoungBytes = 1 << 10
+	// blockOverhead stands for the cost of reading a block, and segmentKeyOverhead for the memory of a key, in bytes.
+	blockOverhead, segmentKeyOverhead = 128, 48
+)
+
+// journalLimits are the sizes in bytes at which the parts of the journal are complete. Tests lower them.
+type journalLimits struct {
+	block, indexRecord int
+	// segment is for the blocks of a segment, and segmentKeys for its distinct keys.
+	segment, segmentKeys int
+}
+
+var defaultJournalLimits = journalLimits{block: 16 << 10, indexRecord: 2 << 10, segment: 4 << 20, segmentKeys: 512 << 10}
+
+// keySet is a copy-on-write set of keys.
+type keySet = btree.BTreeG[[]byte]
+
+func newKeySet() *keySet {
+	return btree.NewBTreeGOptions(func(a, b []byte) bool { return bytes.Compare(a, b) < 0 }, btree.Options{Degree: treeDegree, NoLocks: true})
+}
+
+// journalTail is the journal as the applying goroutine sees it.
+type journalTail struct {
+	journal
+
+	// bytes and keyBytes are the sizes of the open segment, as journalLimits counts them.
+	bytes, keyBytes int
+	// block has the changes that are not in the batch yet.
+	block []byte
+}
+
+// addKey adds a key to the open segment.
+func (t *journalTail) addKey(key []byte) {
+	if _, ok := t.open.Get(key); !ok {
+		t.open.Set(bytes.Clone(key))
+		t.keyBytes += len(key) + segmentKeyOverhead
+	}
+}
+
+// published returns the journal for readers of the tree cur.
+func (t *journalTail) published(cur *tree) *journal {
+	j := t.journal
+	j.cur, j.open = cur, t.open.Copy()
+	return &j
+}
+
+// store writes version it, which follows old. newest says that no earlier change has reached its revision.
+func (w *Writer) store(it, old *item, newest bool) error {
+	if err := w.storeCandidate(it.mod); err != nil {
+		return err
+	}
+	creates := old == nil && w.shortLived && len(it.key)+len(it.value) <= maxYoungBytes
+	if newest && it.sub == 0 && (creates || it.dead && old.young) {
+		w.candidate = change{it, old}
+		return nil
+	}
+	return w.storeRecordsOf(it, old)
+}
+
+// storeCandidate journals the candidate, unless the next change has the same revision.
+func (w *Writer) storeCandidate(next int64) error {
+	c, t := w.candidate, &w.s.tail
+	if c.it == nil {
+		return nil
+	}
+	if w.candidate = (change{}); c.it.mod == next {
+		return w.storeRecordsOf(c.it, c.prev)
+	}
+	created, previous := cmp.Or(c.prev, c.it), t.last
+	if c.it.young = !c.it.dead; c.it.young || created.mod <= t.sealed {
+		t.addKey(created.key)
+	}
+	if len(t.block) == 0 {
+		previous = 0
+	}
+	if t.block, t.last = appendJournalChange(t.block, previous, c.it.mod, created), c.it.mod; len(t.block) < w.s.journalLimits.block {
+		return nil
+	}
+	return w.storeBlock()
+}
+
+// storeRecordsOf writes a version and its history entry. It first promotes old if that is young.
+func (w *Writer) storeRecordsOf(it, old *item) error {
+	if old != nil && old.young {
+		if err := w.storeRecordsOf(old, nil); err != nil {
+			return err
+		}
+	}
+	if err := w.storeVersion(it); err != nil {
+		return err
+	}
+	w.note(it)
+	return nil
+}
+
+func (w *Writer) storeBlock() error {
+	t := &w.s.tail
+	block := t.block
+	if len(block) == 0 {
+		return nil
+	}
+	t.block, t.bytes = block[:0], t.bytes+len(block)+blockOverhead
+	return w.batch.Set(w.layout.journalKey(journalBlocks, t.last), block, nil)
+}
+
+// finishJournal writes the batch's last block, and promotes and seals what is due.
+func (w *Writer) finishJournal() error {
+	if err := cmp.Or(w.storeCandidate(0), w.storeBlock()); err != nil {
+		return err
+	}
+	if w.compact != w.s.state.Load().compact {
+		if _, err := w.promote(w.compact); err != nil {
+			return err
+		}
+	}
+	if t, limits := &w.s.tail, &w.s.journalLimits; t.bytes >= limits.segment || t.keyBytes >= limits.segmentKeys {
+		return w.seal()
+	}
+	return nil
+}
+
+// promote gives the young keys up to a revision their records, and returns the keys that stay young. No command may
+// follow in the batch, because it could not read the promoted values.
+func (w *Writer) promote(upTo int64) (staying [][]byte, _ error) {
+	for _, it := range w.s.tail.youngIn(keys.Span{}) {
+		if it.mod > upTo {
+			staying = append(staying, it.key)
+			continue
+		}
+		if err := w.storeRecordsOf(it, nil); err != nil {
+			return nil, err
+		}
+		promoted := *it
+		if promoted.young = false; promoted.size > inlineValue {
+			promoted.value = nil
+		}
+		w.cur.Set(&promoted)
+		w.promoted = true
+	}
+	return staying, nil
+}
+
+// seal closes the open segment, and promotes the young keys of the one before.
+func (w *Writer) seal() error {
+	t := &w.s.tail
+	staying, err := w.promote(t.sealed)
+	if err != nil {
+		return err
+	}
+	var record []byte
+	for i, key := range t.open.Items() {
+		if record = appendSized(record, key); len(record) < w.s.journalLimits.indexRecord && i < t.open.Len()-1 {
+			continue
+		}
+		if err := w.batch.Set(append(w.layout.journalKey(journalIndex, t.last), key...), record, nil); err != nil {
+			return err
+		}
+		record = record[:0]
+	}
+	meta := keys.AppendInt64(keys.AppendInt64(nil, t.sealed), t.last)
+	t.sealed, t.open, t.aged, t.bytes, t.keyBytes = t.last, newKeySet(), newKeySet(), 0, 0
+	for _, key := range staying {
+		t.aged.Set(key)
+	}
+	return w.batch.Set(w.layout.meta(metaJournal), meta, nil)
+}
