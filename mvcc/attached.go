@@ -34,7 +34,7 @@ func (v *View) attachedAt(ctx context.Context, lease int64, now [][]byte) (list 
 	if err != nil {
 		return nil, err
 	}
-	f, err := v.openChanged(keys.Span{}, v.rev)
+	f, err := v.openChanged(ctx, keys.Span{}, v.rev)
 	if err != nil {
 		return nil, fmt.Errorf("read past: %w", err)
 	}

@@ -39,7 +39,7 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, mo
 		}
 	}
 	scan := journalScan{span: span, from: rev + 1, to: r.top, maxWork: min(most, math.MaxInt/(2*journalPerRecord))*journalPerRecord + 2*indexWork}
-	err = r.journal.scan(&scan, func(c *journalChange) bool {
+	err = r.scanJournal(ctx, &scan, func(c *journalChange) bool {
 		changed = append(changed, s.clone(c.key))
 		return true
 	})
@@ -53,7 +53,7 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, mo
 // findBehind gives c the versions in span as of revision rev, since which the keys
 // in changed and no others have changed.
 func (r *reader) findBehind(ctx context.Context, span keys.Span, rev int64, changed [][]byte, c *pastCollector) (err error) {
-	f, err := r.openChanged(span, rev)
+	f, err := r.openChanged(ctx, span, rev)
 	if err != nil {
 		return fmt.Errorf("read past: %w", err)
 	}
@@ -109,8 +109,8 @@ type changedVersions struct {
 }
 
 // openChanged returns the argument of versionAt for the changed keys in a span. The caller must close it.
-func (r *reader) openChanged(span keys.Span, rev int64) (*changedVersions, error) {
-	journaled, err := r.journal.deletedAfter(span, rev)
+func (r *reader) openChanged(ctx context.Context, span keys.Span, rev int64) (*changedVersions, error) {
+	journaled, err := r.deletedAfter(ctx, span, rev)
 	if err != nil {
 		return nil, err
 	}

@@ -94,7 +94,7 @@ func (w *work) scan(ctx context.Context, req *pb.RangeRequest, own *ownPuts) err
 	if req.Revision > 0 {
 		// Apply filters the batch's changes, and then reads every stored key, although the revision may be current now.
 		_, puts := own.within(keys.Span{})
-		return cmp.Or(w.add(storageWork+int64(puts)), w.past(ctx, span), w.journaled(span, req.Revision))
+		return cmp.Or(w.add(storageWork+int64(puts)), w.past(ctx, span), w.journaled(ctx, span, req.Revision))
 	}
 	if req.CountOnly || len(req.RangeEnd) == 0 {
 		return nil
@@ -127,13 +127,13 @@ func (w *work) past(ctx context.Context, span keys.Span) error {
 }
 
 // journaled counts what a read at a past revision examines in the journal.
-func (w *work) journaled(span keys.Span, rev int64) error {
+func (w *work) journaled(ctx context.Context, span keys.Span, rev int64) error {
 	j := w.r.journal
 	if j.last == 0 {
 		return nil
 	}
 	scan := j.deletionsAfter(span, rev)
-	err := j.scan(scan, func(*journalChange) bool { return true })
+	err := w.r.scanJournal(ctx, scan, func(*journalChange) bool { return true })
 	return cmp.Or(err, w.add(int64(scan.work+len(j.youngIn(span)))*storageWork/journalPerRecord))
 }
 

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"hash/crc32"
 	"slices"
@@ -81,7 +82,7 @@ func (v *View) hashItem(sum uint32, it *item) uint32 {
 
 // hashState hashes the versions that a compaction at rev must retain, in key order.
 func (v *View) hashState(rev int64) (sum uint32, err error) {
-	journaled, err := v.journal.liveAt(keys.Span{}, rev)
+	journaled, err := v.journaledAt(context.Background(), keys.Span{}, rev)
 	if err != nil {
 		return 0, err
 	}

@@ -3,11 +3,13 @@ package mvcc
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/tidwall/btree"
 
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
@@ -45,11 +47,11 @@ func (j *journal) youngIn(span keys.Span) (young []*item) {
 }
 
 // deletedAfter returns the versions in a span that were live at rev, and whose deletion is in the journal.
-func (j *journal) deletedAfter(span keys.Span, rev int64) (deleted []*item, err error) {
-	if rev >= j.last {
+func (r *reader) deletedAfter(ctx context.Context, span keys.Span, rev int64) (deleted []*item, err error) {
+	if rev >= r.journal.last {
 		return nil, nil
 	}
-	err = j.scan(j.deletionsAfter(span, rev), func(c *journalChange) bool {
+	err = r.scanJournal(ctx, r.journal.deletionsAfter(span, rev), func(c *journalChange) bool {
 		if c.create <= rev {
 			deleted = append(deleted, cloned(c.created()))
 		}
@@ -63,10 +65,10 @@ func (j *journal) deletionsAfter(span keys.Span, rev int64) *journalScan {
 	return &journalScan{span: span, from: min(rev, j.last) + 1, to: j.last, maxSegments: 2}
 }
 
-// liveAt returns the versions in a span that were live at rev and were not promoted.
-func (j *journal) liveAt(span keys.Span, rev int64) ([]*item, error) {
-	deleted, err := j.deletedAfter(span, rev)
-	return append(deleted, slices.DeleteFunc(j.youngIn(span), func(it *item) bool { return it.mod > rev })...), err
+// journaledAt returns the versions in a span that were live at rev and were not promoted.
+func (r *reader) journaledAt(ctx context.Context, span keys.Span, rev int64) ([]*item, error) {
+	deleted, err := r.deletedAfter(ctx, span, rev)
+	return append(deleted, slices.DeleteFunc(r.journal.youngIn(span), func(it *item) bool { return it.mod > rev })...), err
 }
 
 const (
@@ -83,6 +85,8 @@ type journalScan struct {
 	from, to int64
 	// maxSegments and maxWork, unless 0, end the scan early. work counts the changes examined.
 	maxSegments, maxWork, work int
+	// pause, unless nil, is called after each block. Its error ends the scan.
+	pause func() error
 }
 
 func (s *journalScan) spent() bool { return s.maxWork > 0 && s.work >= s.maxWork }
@@ -111,6 +115,25 @@ func (j *journal) scan(s *journalScan, fn func(*journalChange) bool) error {
 	return nil
 }
 
+// scanJournal is journal.scan for a request. It ends with ctx, and a long scan takes a turn of the CPU budget.
+func (r *reader) scanJournal(ctx context.Context, s *journalScan, fn func(*journalChange) bool) error {
+	if r.turn == (budget.Grant{}) {
+		defer func() {
+			r.turn.Release()
+			r.turn = budget.Grant{}
+		}()
+	}
+	counted := 0
+	s.pause = func() error {
+		if s.work-counted < ctxInterval {
+			return nil
+		}
+		counted += ctxInterval
+		return r.scanned(ctx)
+	}
+	return r.journal.scan(s, fn)
+}
+
 // scanBlocks is scan up to revision end, without the index. It reports whether it got there.
 func (j *journal) scanBlocks(s *journalScan, end int64, fn func(*journalChange) bool) (all bool, _ error) {
 	iter, err := j.db.NewIter(j.layout.journalBounds(journalBlocks, s.from))
@@ -126,7 +149,10 @@ func (j *journal) scanBlocks(s *journalScan, end int64, fn func(*journalChange) 
 		return !stopped && c.rev < end
 	}
 	for more := iter.First(); more; more = more && iter.Next() {
-		more, err = eachInBlock(iter, visit)
+		if more, err = eachInBlock(iter, visit); more && s.pause != nil {
+			err = s.pause()
+			more = err == nil
+		}
 	}
 	err = closeAfter(iter, cmp.Or(err, iter.Error()))
 	return !stopped && err == nil, err

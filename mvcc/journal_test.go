@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -269,6 +270,11 @@ func TestPastReadsOfTheJournalCountAsWork(t *testing.T) {
 	}
 	v := e.s.View()
 	defer v.Close()
+	gone, cancel := context.WithCancel(background)
+	cancel()
+	if _, err := v.Range(gone, &pb.RangeRequest{Key: []byte("l/1"), Revision: 2}); !errors.Is(err, context.Canceled) {
+		t.Errorf("a read without a caller: %v", err)
+	}
 	for key, want := range map[string]error{"l/1": budget.ErrTooMuchWork, "other": nil} {
 		read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(key), Revision: 2}}}
 		if _, _, err := v.EstimateWrite(background, &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{read}, 128)}, 1<<30); !errors.Is(err, want) {

@@ -144,7 +144,7 @@ func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, 
 	if span.Empty() {
 		return nil
 	}
-	over, err := r.overlay(span, rev)
+	over, err := r.overlay(ctx, span, rev)
 	if err != nil {
 		return err
 	}
@@ -174,8 +174,8 @@ func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, 
 
 // overlay returns, in key order, the versions in span as of rev that have no record in Pebble: those in the journal,
 // and those of the running batch.
-func (r *reader) overlay(span keys.Span, rev int64) ([]*pastVersion, error) {
-	items, err := r.journal.liveAt(span, rev)
+func (r *reader) overlay(ctx context.Context, span keys.Span, rev int64) ([]*pastVersion, error) {
+	items, err := r.journaledAt(ctx, span, rev)
 	if err != nil {
 		return nil, err
 	}
