@@ -22,6 +22,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"sync"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -42,6 +43,8 @@ const (
 	// checkingFormat is that of a node with Identity.Listed or Objectors. Earlier releases would create a cluster with it.
 	// A node that was restored with a Plan, or has a Successor, has it too.
 	checkingFormat = 5
+	// journalFormat is that of a node with Identity.Journal. Earlier releases cannot read the locks in a journal.
+	journalFormat = 6
 )
 
 const (
@@ -121,6 +124,8 @@ type Identity struct {
 	// Successor is set after a node with the state auto has learned of its removal. It is the instance under which
 	// the node asks to join again.
 	Successor string `json:"successor,omitempty"`
+	// Journal says that the state or a received snapshot may hold a journal of short-lived keys.
+	Journal bool `json:"journal,omitempty"`
 	// Whole is set once the first start has made all files. Until then nothing in the
 	// directory is worth keeping.
 	Whole bool `json:"whole"`
@@ -128,6 +133,9 @@ type Identity struct {
 
 // format is the version that a directory has with this identity.
 func (id *Identity) format() int {
+	if id.Journal {
+		return journalFormat
+	}
 	if id.Listed || len(id.Objectors) > 0 || id.Successor != "" || id.Restore.planned() {
 		return checkingFormat
 	}
@@ -178,7 +186,9 @@ type Config struct {
 type Dir struct {
 	fs   vfs.FS
 	path string
-	id   Identity
+	// mu protects id in Identity and MarkJournal, which are called while replicas run.
+	mu sync.Mutex
+	id Identity
 	// checked says that node.json had a checksum when it was read.
 	checked bool
 	lock    io.Closer
@@ -536,7 +546,11 @@ func (d *Dir) readFile(path string) ([]byte, error) {
 }
 
 // Identity returns what the directory says of its node.
-func (d *Dir) Identity() Identity { return d.id }
+func (d *Dir) Identity() Identity {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.id
+}
 
 // Raft returns the directory of the Raft log of the host called name.
 func (d *Dir) Raft(name string) string { return d.fs.PathJoin(d.path, raftDir, name) }
