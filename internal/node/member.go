@@ -41,7 +41,7 @@ func (n *Node) newMember(o *Options) (err error) {
 		Storage: raft.HostConfig{
 			DB: n.state, StateFS: o.StateFS, StateDir: n.dir.State(), TempDir: n.dir.Temp(), Budget: n.space, RaftFS: o.RaftFS,
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, c.SnapshotCount), KeptEntries: cmp.Or(o.KeptEntries, c.SnapshotCatchUpEntries),
-			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal,
+			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal, MarkJournal: n.dir.MarkJournal,
 		},
 		RaftDir: n.dir.Raft, Defragment: n.defragment, CheckSpace: func(bytes uint64) error { return n.space.Check(bytes, 0) },
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,

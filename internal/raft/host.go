@@ -63,6 +63,10 @@ type HostConfig struct {
 	StateDir string
 	// Budget bounds the space of received snapshots; nil is no bound.
 	Budget *diskspace.Budget
+	// MarkJournal durably marks the data directory as one that may hold a journal (docs/design/journal.md). It must
+	// succeed before a journal record is stored, and is called repeatedly and concurrently. If it is nil, the host's
+	// replicas start no journal, but accept one in a snapshot.
+	MarkJournal func() error
 	// RaftFS is the file system of the log; nil is the operating system's.
 	RaftFS config.IFS
 	// Wire carries Raft's messages, nil for a host that reaches no other.
@@ -243,6 +247,9 @@ func logConfig(shards uint64) config.LogDBConfig {
 
 // DB returns the Pebble that keeps the state of the replicas.
 func (h *Host) DB() *pebble.DB { return h.cfg.DB }
+
+// JournalMarker returns HostConfig.MarkJournal, which may be nil.
+func (h *Host) JournalMarker() func() error { return h.cfg.MarkJournal }
 
 // Log returns the logger for what operators should see.
 func (h *Host) Log() *slog.Logger { return h.cfg.Log }

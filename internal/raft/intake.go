@@ -126,7 +126,7 @@ func (in *intake) begin(part raftpb.Chunk) bool {
 	if t.tables.claim.Resize(in.expected) == nil {
 		t.tables.expected = in.expected
 	}
-	t.start(prefix)
+	t.start(prefix, cfg.MarkJournal)
 	in.current = t
 	return true
 }

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,7 +12,7 @@ import (
 )
 
 // Below a replica's prefix every owner has a letter of its own: the machine's
-// (mvcc 'h', 'k', 'm', 't'; lease 'l'; system 's'; a data shard's shape 'b', stage 'e', fence 'f' and
+// (mvcc 'a', 'h', 'k', 'm', 't'; lease 'l'; system 's'; a data shard's shape 'b', stage 'e', fence 'f' and
 // transactions 'c'; delta 'd') and the replica's.
 const (
 	// replicaTag opens the prefix of every replica's keys.
@@ -20,8 +21,13 @@ const (
 	progressTag byte = 'x'
 
 	// ownerTags are the letters of all owners, the replica's among them.
-	ownerTags = "bcdefhklmstx"
+	ownerTags = "abcdefhklmstx"
 )
+
+// inJournal reports whether a key without its replica's prefix belongs to mvcc's journal or to the journal's metadata.
+func inJournal(key []byte) bool {
+	return bytes.HasPrefix(key, []byte("a")) || bytes.HasPrefix(key, []byte("mjournal"))
+}
 
 // checkTags returns an error if the records of a replica have an owner that this version
 // does not know.

@@ -40,14 +40,35 @@ type transfer struct {
 }
 
 // start converts the stream in the background.
-func (t *transfer) start(prefix []byte) {
+func (t *transfer) start(prefix []byte, markJournal func() error) {
 	in, out := io.Pipe()
 	t.stream, t.done = out, make(chan struct{})
 	go func() {
 		defer close(t.done)
-		t.err = t.tables.finish(copyRecords(&t.tables, prefix, in, nil))
+		records := &journalGuard{to: &t.tables, prefixLen: len(prefix), mark: markJournal}
+		t.err = t.tables.finish(copyRecords(records, prefix, in, nil))
 		_ = in.CloseWithError(t.err) // never fails
 	}()
+}
+
+// journalGuard marks the data directory before it passes on the first record of a journal. The cluster version cannot
+// decide that, because this node's replica of the system shard may lag the snapshot's sender.
+type journalGuard struct {
+	to        recordWriter
+	prefixLen int
+	// mark is HostConfig.MarkJournal until that has succeeded, and then nil.
+	mark func() error
+}
+
+// Set adds a record.
+func (g *journalGuard) Set(key, value []byte) error {
+	if g.mark != nil && inJournal(key[g.prefixLen:]) {
+		if err := g.mark(); err != nil {
+			return err
+		}
+		g.mark = nil
+	}
+	return g.to.Set(key, value)
 }
 
 // add converts one chunk. A chunk holds one block, the tail of the file (received.go) or nothing.
