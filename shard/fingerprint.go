@@ -8,7 +8,7 @@ import (
 )
 
 // Fingerprint is a hash of a data shard's versions. Replicas that hold the same have the
-// same Sum wherever Rev and Floor are the same.
+// same Sum wherever Rev and Floor are the same, if the same method computed it.
 type Fingerprint struct {
 	// Rev is the newest revision in it, Floor the compaction that was in force, -1 for
 	// none.
@@ -18,8 +18,19 @@ type Fingerprint struct {
 
 // Fingerprint hashes what this replica holds up to revision rev, 0 for its newest, as if
 // it had been compacted at floor, if it has not been further. It waits until the replica
-// is as far as rev.
+// is as far as rev. It returns mvcc.ErrJournaled if the replica retains changes in a journal.
 func (d *Data) Fingerprint(ctx context.Context, rev, floor int64) (Fingerprint, error) {
+	return d.fingerprint(ctx, rev, floor, (*mvcc.View).HashRetained)
+}
+
+// SumFingerprint is like Fingerprint, but also covers a journal. The results of the two are not comparable.
+func (d *Data) SumFingerprint(ctx context.Context, rev, floor int64) (Fingerprint, error) {
+	return d.fingerprint(ctx, rev, floor, (*mvcc.View).SumRetained)
+}
+
+func (d *Data) fingerprint(
+	ctx context.Context, rev, floor int64, hash func(*mvcc.View, int64) (uint32, int64, int64, error),
+) (Fingerprint, error) {
 	for {
 		applied := d.replica.Applied()
 		if d.store.Rev() >= rev && (d.Frozen() || !d.paused()) {
@@ -35,7 +46,7 @@ func (d *Data) Fingerprint(ctx context.Context, rev, floor int64) (Fingerprint, 
 	for ctx.Err() == nil {
 		v := d.store.View()
 		v.Forget(floor)
-		sum, floor, rev, err := v.HashRetained(rev)
+		sum, floor, rev, err := hash(v, rev)
 		v.Close()
 		if !errors.Is(err, mvcc.ErrReplaced) {
 			return Fingerprint{Rev: rev, Floor: floor, Sum: sum}, err

@@ -20,7 +20,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 13
+	Version = 14
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 
@@ -57,6 +57,8 @@ const (
 	metersResponses = 13
 	// batchesForwards is the first version whose leaders take several forwarded commands in one call.
 	batchesForwards = 13
+	// writesJournal is the first version whose data shards may have a journal, and are compared by sums.
+	writesJournal = 14
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -76,6 +78,9 @@ func (s *State) PreparesLess() bool { return s.allows(preparesLess) }
 
 // WritesDeltas reports whether all nodes can read a state with deltas (internal/format/delta).
 func (s *State) WritesDeltas() bool { return s.allows(writesDeltas) }
+
+// WritesJournal reports whether all nodes can read and compare a state with a journal (docs/design/journal.md).
+func (s *State) WritesJournal() bool { return s.allows(writesJournal) }
 
 // CommandsLocks reports whether all nodes can apply lock commands.
 func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }

@@ -111,6 +111,7 @@ func TestClusterOfALaterVersion(t *testing.T) {
 func TestWhatVersionsAllow(t *testing.T) {
 	for version, allowed := range map[uint32]func(*State) bool{
 		3: (*State).CommitsWide, 4: (*State).EndsTogether, 5: (*State).PreparesLess, 7: (*State).WritesDeltas,
+		14: (*State).WritesJournal,
 	} {
 		before, from := &State{Cluster: ClusterRecord{Version: version - 1}}, &State{Cluster: ClusterRecord{Version: version}}
 		if allowed(before) || !allowed(from) {

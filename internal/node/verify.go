@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -43,8 +44,9 @@ type verifier struct {
 	nodes func(shardID uint64) []uint64
 	// shards returns the local replicas of the shards that serve.
 	shards func() map[uint64]*shard.Data
-	// ask hashes a shard as another node holds it.
-	ask func(ctx context.Context, node, shardID uint64, rev, floor int64) (shard.Fingerprint, error)
+	// summed replaces ordered once journals reports that replicas may have a journal.
+	ordered, summed hashKind
+	journals        func() bool
 	// alarms are those that are on, raise turns one of a corrupt member on.
 	alarms func() []*pb.AlarmMember
 	raise  func(ctx context.Context, member uint64) error
@@ -56,10 +58,19 @@ type verifier struct {
 	wg   sync.WaitGroup
 }
 
+// hashKind is one way to hash a shard, on this node and on another. Hashes of different kinds are not comparable.
+type hashKind struct {
+	local func(d *shard.Data, ctx context.Context, rev, floor int64) (shard.Fingerprint, error)
+	ask   func(ctx context.Context, node, shardID uint64, rev, floor int64) (shard.Fingerprint, error)
+}
+
 // newVerifier returns the verifier of a node.
 func newVerifier(n *Node) *verifier {
 	return &verifier{
-		self: n.member.Roster.Self(), shards: n.replicas.Serving, ask: n.member.Leaders().Fingerprint, alarms: n.cluster.Alarms,
+		self: n.member.Roster.Self(), shards: n.replicas.Serving, alarms: n.cluster.Alarms,
+		ordered:  hashKind{(*shard.Data).Fingerprint, n.member.Leaders().Fingerprint},
+		summed:   hashKind{(*shard.Data).SumFingerprint, n.member.Leaders().SumFingerprint},
+		journals: func() bool { return n.cluster.State().WritesJournal() },
 		raise: func(ctx context.Context, member uint64) error {
 			_, err := n.cluster.RaiseAlarm(ctx, member, pb.AlarmType_CORRUPT)
 			return err
@@ -145,19 +156,30 @@ func (v *verifier) check(ctx context.Context, id uint64) (all bool) {
 func (v *verifier) compare(ctx context.Context, shardID uint64) (sums map[uint64]uint32, at shard.Fingerprint, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fingerprintTimeout)
 	defer cancel()
+	if !v.journals() {
+		// A journal proves that the version has risen, even if this node has not seen that yet.
+		if sums, at, err = v.compareBy(ctx, v.ordered, shardID); !errors.Is(err, mvcc.ErrJournaled) {
+			return sums, at, err
+		}
+	}
+	return v.compareBy(ctx, v.summed, shardID)
+}
+
+// compareBy is compare with one kind of hash. A node that cannot compute it is not in sums.
+func (v *verifier) compareBy(ctx context.Context, kind hashKind, shardID uint64) (sums map[uint64]uint32, at shard.Fingerprint, err error) {
 	d := v.shards()[shardID]
 	if d == nil {
 		return nil, at, nil // it was resharded meanwhile
 	}
 	floor := int64(-1)
 	for range fingerprintAttempts {
-		at, err = d.Fingerprint(ctx, 0, floor)
+		at, err = kind.local(d, ctx, 0, floor)
 		if err != nil {
 			return nil, at, err
 		}
 		sums = map[uint64]uint32{v.self: at.Sum}
 		floor = at.Floor
-		for node, f := range v.others(ctx, shardID, at) {
+		for node, f := range v.others(ctx, kind, shardID, at) {
 			if f.Floor == at.Floor {
 				sums[node] = f.Sum
 			}
@@ -171,7 +193,7 @@ func (v *verifier) compare(ctx context.Context, shardID uint64) (sums map[uint64
 }
 
 // others has the other nodes hash a shard, side by side, and returns what they answered.
-func (v *verifier) others(ctx context.Context, shardID uint64, at shard.Fingerprint) map[uint64]shard.Fingerprint {
+func (v *verifier) others(ctx context.Context, kind hashKind, shardID uint64, at shard.Fingerprint) map[uint64]shard.Fingerprint {
 	answers := make(map[uint64]shard.Fingerprint)
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -180,7 +202,7 @@ func (v *verifier) others(ctx context.Context, shardID uint64, at shard.Fingerpr
 			continue
 		}
 		wg.Go(func() {
-			f, err := v.ask(ctx, node, shardID, at.Rev, at.Floor)
+			f, err := kind.ask(ctx, node, shardID, at.Rev, at.Floor)
 			if err != nil {
 				v.log.Debug("a replica could not be compared", slog.Uint64("shard", shardID),
 					slog.String("node", fmt.Sprintf("%x", node)), slog.Any("error", err))

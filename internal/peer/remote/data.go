@@ -37,6 +37,8 @@ const (
 	methodReleaseLeases byte = 33
 	methodCommitBound   byte = 70
 	methodForwardMany   byte = 71
+	// methodSumFingerprint replaces methodFingerprint from cluster version 14 on.
+	methodSumFingerprint byte = 72
 	// methodOpen is about a transaction, and answered by the node that coordinates it.
 	methodOpen byte = 42
 	// methodMissed is about a node, and answered by every other.
@@ -75,8 +77,16 @@ func (l *Leaders) Applied(ctx context.Context, node, shardID uint64) (index uint
 }
 
 // Fingerprint hashes a shard as another node's replica holds it.
-func (l *Leaders) Fingerprint(ctx context.Context, node, shardID uint64, rev, floor int64) (f shard.Fingerprint, err error) {
-	request := binary.AppendUvarint([]byte{methodFingerprint}, shardID)
+func (l *Leaders) Fingerprint(ctx context.Context, node, shardID uint64, rev, floor int64) (shard.Fingerprint, error) {
+	return l.fingerprint(ctx, node, binary.AppendUvarint([]byte{methodFingerprint}, shardID), rev, floor)
+}
+
+// SumFingerprint calls shard.Data.SumFingerprint on another node's replica. An earlier release returns an error.
+func (l *Leaders) SumFingerprint(ctx context.Context, node, shardID uint64, rev, floor int64) (shard.Fingerprint, error) {
+	return l.fingerprint(ctx, node, binary.AppendUvarint([]byte{methodSumFingerprint}, shardID), rev, floor)
+}
+
+func (l *Leaders) fingerprint(ctx context.Context, node uint64, request []byte, rev, floor int64) (f shard.Fingerprint, err error) {
 	r, err := ask(ctx, l.Mesh, node, binary.AppendVarint(binary.AppendVarint(request, rev), floor))
 	if err != nil {
 		return f, err

@@ -52,6 +52,8 @@ var proofs = map[byte]string{
 	methodPlacement:     "the system shard's log",
 	methodLockMetrics:   "the sender alone: it only feeds metrics",
 	methodWaits:         "the asked node, which alone knows its calls: who asks proves the places that it tells of, and asks again",
+
+	methodSumFingerprint: "that of methodFingerprint",
 }
 
 // nobody leads the system shard.

@@ -235,7 +235,7 @@ func (s *Server) data(ctx context.Context, method byte, r *reader) ([]byte, erro
 	if err := r.done(); err != nil {
 		return nil, err
 	}
-	if method != methodFingerprint {
+	if method != methodFingerprint && method != methodSumFingerprint {
 		if err := d.Replica().AwaitBegun(ctx); err != nil {
 			return nil, err
 		}
@@ -261,13 +261,22 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 		return indexed(d.CommitBound)
 	},
 	methodFingerprint: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
-		rev, floor := r.varint(), r.varint()
-		return func(ctx context.Context, dst []byte) ([]byte, error) {
-			f, err := d.Fingerprint(ctx, rev, floor)
-			dst = binary.AppendVarint(binary.AppendVarint(dst, f.Rev), f.Floor)
-			return binary.AppendUvarint(dst, uint64(f.Sum)), err
-		}
+		return serveFingerprint(d.Fingerprint, r)
 	},
+	methodSumFingerprint: func(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+		return serveFingerprint(d.SumFingerprint, r)
+	},
+}
+
+func serveFingerprint(
+	hash func(ctx context.Context, rev, floor int64) (shard.Fingerprint, error), r *reader,
+) func(context.Context, []byte) ([]byte, error) {
+	rev, floor := r.varint(), r.varint()
+	return func(ctx context.Context, dst []byte) ([]byte, error) {
+		f, err := hash(ctx, rev, floor)
+		dst = binary.AppendVarint(binary.AppendVarint(dst, f.Rev), f.Floor)
+		return binary.AppendUvarint(dst, uint64(f.Sum)), err
+	}
 }
 
 // leaderCalls are like dataCalls, for the methods that a holder also takes and forwards.
