@@ -68,6 +68,8 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 		t.Fatal(err)
 	}
 	host, err := raft.OpenHost(raft.HostConfig{
+		MarkJournal: func() error { return nil },
+
 		Dir: "/raft", Name: "test", NodeHostID: hostID, Address: "here",
 		Resolve:      func(id string) (string, bool) { return "here", id == hostID },
 		DeploymentID: 1, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 1, ElectionTicks: 10,
@@ -119,6 +121,8 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 type withDeltas struct{ *Router }
 
 func (withDeltas) WritesDeltas() bool { return true }
+
+func (withDeltas) WritesJournal() bool { return true }
 
 // tally is an oracle that always leads.
 type tally struct {

@@ -105,6 +105,9 @@ func (r *Router) PreparesLess() bool { return r.system.State().PreparesLess() }
 // WritesDeltas reports whether all nodes can read a state with deltas.
 func (r *Router) WritesDeltas() bool { return r.system.State().WritesDeltas() }
 
+// WritesJournal reports whether all nodes can read a state with a journal.
+func (r *Router) WritesJournal() bool { return r.system.State().WritesJournal() }
+
 // wideTxn runs a transaction over several shards, which names keys to write.
 func (r *routing) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(access) error) (*pb.TxnResponse, error) {
 	t, err := r.newWide(req)

@@ -52,6 +52,8 @@ type dataRun struct {
 	failed error
 	// lockState is that of the running lock command.
 	lockState lockState
+	// journalChecked says that the run has checked whether it may start a journal.
+	journalChecked bool
 
 	// What the leader's clock and the sweeper hear of once the run is committed.
 	granted   []lease.Record

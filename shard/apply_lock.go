@@ -1,6 +1,8 @@
 package shard
 
 import (
+	"log/slog"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -27,6 +29,35 @@ func (r *dataRun) lock(c *lockcmd.Command, o mvcc.Opts) (*lockcmd.Result, error)
 	return &response.result, nil
 }
 
+// journals reports whether lock commands may use the journal. Replicas need not agree on that, so one that cannot
+// mark its data directory writes ordinary records, and retries in its next batch.
+func (r *dataRun) journals() bool {
+	j := &r.d.journal
+	if j.allowed || r.journalChecked {
+		return j.allowed
+	}
+	r.journalChecked = true
+	if others := r.d.others.Load(); j.mark == nil || others == nil || !(*others).WritesJournal() {
+		return false
+	}
+	err := j.mark()
+	if err != nil && !j.warned {
+		j.warned = true
+		r.d.log.Warn("cannot raise the data directory's format, so locks are slower; check the disk", slog.Any("error", err))
+	}
+	j.allowed = err == nil
+	return j.allowed
+}
+
+// journalUse is a replica's permission to write a journal.
+type journalUse struct {
+	// mark is raft.HostConfig.MarkJournal.
+	mark func() error
+	// Invariant: allowed is set only after the cluster version permits a journal and mark has succeeded.
+	allowed bool
+	warned  bool
+}
+
 // lockState is the shard as one lock command sees it.
 type lockState struct {
 	*mvcc.Writer
@@ -38,7 +69,7 @@ type lockState struct {
 
 // Write runs ops at the command's revision.
 func (s *lockState) Write(ops []*pb.RequestOp) error {
-	_, err := s.Txn(&pb.TxnRequest{Success: ops}, mvcc.Opts{Number: s.number})
+	_, err := s.Txn(&pb.TxnRequest{Success: ops}, mvcc.Opts{Number: s.number, ShortLived: s.run.journals()})
 	return err
 }
 

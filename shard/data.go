@@ -129,8 +129,9 @@ type Data struct {
 	staging staging
 	// retained counts the long reads of the replica.
 	retained atomic.Int64
-	// scratch belongs to the goroutine that applies commands.
+	// scratch and journal belong to the goroutine that applies commands.
 	scratch applyScratch
+	journal journalUse
 	// applyTime is ApplyTime in nanoseconds.
 	applyTime atomic.Int64
 	// tap is nil unless requests are being sampled.
@@ -163,6 +164,7 @@ func Start(h *raft.Host, c DataConfig) (*Data, error) {
 		return nil, err
 	}
 	d.observer, d.log = adaptObserver(c.Observer), h.Log().With(slog.Uint64("shard", c.ShardID))
+	d.journal.mark = h.JournalMarker()
 	if c.Changed != nil {
 		d.staging.changed = c.Changed
 	}

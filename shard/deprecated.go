@@ -217,6 +217,8 @@ type IdleShards interface {
 
 type keepaliveQueue interface{ KeepalivePending(id int64) bool }
 
+type journalGate interface{ WritesJournal() bool }
+
 // adaptOthers completes a released OtherShards to the contract.
 func adaptOthers(o OtherShards) contract.OtherShards {
 	if full, ok := o.(contract.OtherShards); ok {
@@ -226,7 +228,8 @@ func adaptOthers(o OtherShards) contract.OtherShards {
 		OtherShards
 		IdleShards
 		keepaliveQueue
-	}{o, contract.Optional[IdleShards](o, fallbacks{}), contract.Optional[keepaliveQueue](o, fallbacks{})}
+		journalGate
+	}{o, contract.Optional[IdleShards](o, fallbacks{}), contract.Optional[keepaliveQueue](o, fallbacks{}), fallbacks{}}
 }
 
 // adaptObserver completes a released Observer to the contract.
@@ -256,3 +259,6 @@ func (fallbacks) ReleaseLeases(context.Context, uint64, []lease.Ref) ([]lease.Re
 
 // KeepalivePending postpones no expiry.
 func (fallbacks) KeepalivePending(int64) bool { return false }
+
+// WritesJournal keeps all keys out of the journal.
+func (fallbacks) WritesJournal() bool { return false }

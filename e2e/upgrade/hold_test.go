@@ -44,7 +44,8 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	program, held := filepath.Join(dir, "program"), filepath.Join(dir, "held")
 	succeed(t, os.WriteFile(held, fmt.Appendf(nil, "#!/bin/sh\nexec '%s' \"$@\" --hold-cluster-version --backup-url '%s'\n", now, dir), 0o700))
 	succeed(t, os.Symlink(old, program))
-	c, err := faults.New(faults.Options{Binary: program, Nodes: 3, Dir: dir, Args: []string{"--initial-splits", faults.Splits(4)}})
+	args := []string{"--initial-splits", faults.Splits(4), "--corrupt-check-time=500ms"} // a false alarm would fail the locks
+	c, err := faults.New(faults.Options{Binary: program, Nodes: 3, Dir: dir, Args: args})
 	succeed(t, err)
 	defer func() {
 		succeed(t, c.Close())
@@ -136,8 +137,12 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	}
 	locks.check(ctx, len(c.Nodes))
 	if pending {
+		for version(ctx, t, last) != system.Version {
+			locks.check(ctx, len(c.Nodes))
+		}
+		locks.check(ctx, len(c.Nodes)) // this lock starts the node's journal
 		launch(old, last)
-		refusal := fmt.Sprintf("version is %d, but this binary supports at most %v", system.Version, before)
+		const refusal = "data directory has an unknown format: 6"
 		if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
 			t.Errorf("a late rollback: ended %v, %v", ended, how)
 		}

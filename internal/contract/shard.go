@@ -22,6 +22,8 @@ type OtherShards interface {
 	SharedLeases
 	IdleLeases
 	Transactions
+	// WritesJournal reports whether all nodes can read a state with a journal.
+	WritesJournal() bool
 	// KeepalivePending reports whether this node has read a keepalive for a lease and not yet served it.
 	KeepalivePending(id int64) bool
 	// Numbered reports that a shard which this node leads has proposed revisions up to rev. It does not block.

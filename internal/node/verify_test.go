@@ -19,6 +19,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
 func TestJudge(t *testing.T) {
@@ -84,10 +86,15 @@ func (m *machine) corrupt() (members []uint64) {
 
 func (m *machine) kv(t *testing.T) pb.KVClient {
 	t.Helper()
+	return pb.NewKVClient(m.plainConn(t))
+}
+
+func (m *machine) plainConn(t *testing.T) *grpc.ClientConn {
+	t.Helper()
 	c, err := grpc.NewClient(m.node.Addrs()[0].String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	return pb.NewKVClient(c)
+	return c
 }
 
 // named waits until the alarms on all nodes that run name one machine and nothing else.
@@ -153,6 +160,54 @@ func TestCorruptReplicaIsNamed(t *testing.T) {
 			c.put("a", "again")
 		})
 	}
+}
+
+// A node compares one kind of hash, whether or not it has seen the version rise, and finds damage with either kind.
+func TestCorruptionCheckWithJournal(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.start(c.machines...)
+	first, odd := c.machines[0], c.machines[1]
+	compare := func(when string, format int, want ...uint64) {
+		t.Helper()
+		for _, m := range c.machines {
+			until(t, "the version to rise", m.node.verifier.journals)
+		}
+		for _, seen := range []bool{false, true} {
+			v := newVerifier(first.node)
+			v.journals = func() bool { return seen }
+			for id := range v.shards() {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				sums, _, err := v.compareAll(ctx, id)
+				cancel()
+				if err != nil || len(sums) != 3 || !slices.Equal(judge(3, sums), want) {
+					t.Fatalf("%s, version seen %v: %v, %v", when, seen, sums, err)
+				}
+			}
+		}
+		if got := odd.node.dir.Identity().Format; got != format {
+			t.Errorf("%s: directory format %d, want %d", when, got, format)
+		}
+	}
+	falsify := func(from, to string) {
+		c.stop(odd)
+		odd.falsify(t, from, to)
+		c.start(odd)
+	}
+	oddID := odd.node.cluster.MemberID()
+	c.put("k", "right-value")
+	c.holds("k", "right-value")
+	falsify("right-value", "wrong-value")
+	compare("with a damaged key", 2, oddID)
+	falsify("wrong-value", "right-value")
+	compare("without a journal", 2)
+	_, err := latchkeyv1.NewLocksClient(first.plainConn(t)).Acquire(t.Context(), &latchkeyv1.AcquireRequest{
+		LockKey: "l", ClientId: "c", RequestId: "1", LeaseTimeMs: 600_000, Metadata: "right-lock",
+	})
+	check(t, err)
+	compare("with a journal", 6)
+	falsify("right-lock", "wrong-lock")
+	compare("with a damaged journal", 6, oddID)
 }
 
 type discardedBackup struct{ io.Writer }

@@ -54,6 +54,8 @@ func (p *process) config() member.Config {
 	return member.Config{
 		Identity: n.identity, Name: n.name, Autopilot: o.autopilot,
 		Storage: raft.HostConfig{
+			MarkJournal: func() error { return nil },
+
 			DB: p.db, StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft,
 			SnapshotEntries: o.snapshotEntries, KeptEntries: o.snapshotEntries / 10, KeptBytes: 1,
 			Stall: func(shardID uint64, at string) { c.stall(n.id, shardID, at) }, BeforeSync: p.awaitDisk,
