@@ -19,6 +19,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // routed is a router as locks stand on it.
@@ -198,7 +200,25 @@ func TestLockUnderFaults(t *testing.T) {
 		if err != nil || r.Count > 0 {
 			t.Errorf("keys are left: %v, %v", r, err)
 		}
+		c.compareJournals(shardA)
 	})
+}
+
+// compareJournals checks that all replicas of a shard have a journal, and the same history.
+func (c *cluster) compareJournals(shardID uint64) {
+	t := c.tb
+	var want shard.Fingerprint
+	for i, p := range c.alive() {
+		d := p.shards()[shardID]
+		got, err := d.SumFingerprint(t.Context(), want.Rev, -1)
+		if err != nil || i > 0 && got != want {
+			t.Errorf("node %d: %+v, %v, want %+v", p.node.id, got, err, want)
+		}
+		if _, err := d.Fingerprint(t.Context(), 0, -1); !errors.Is(err, mvcc.ErrJournaled) {
+			t.Errorf("node %d has no journal: %v", p.node.id, err)
+		}
+		want = got
+	}
 }
 
 // turnsTaken is who was told that it has the lock.
