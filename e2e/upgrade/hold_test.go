@@ -99,7 +99,10 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	roll(held, c.Nodes[:2]...)
 	if pending {
 		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
-		expect("check --stop n2", "(?s)n3 runs an older release.*It is safe to stop n2")
+	}
+	expect("check --stop n2", "It is safe to stop n2")
+	if r == thirdRelease { // it has no probe
+		expect("check --stop n2", "n3 runs an older release")
 	}
 	roll(held, last)
 	if r == thirdRelease {
