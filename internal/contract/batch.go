@@ -10,7 +10,7 @@ import (
 
 // ErrDeclined is the outcome of a write that a batch has not made. It had no effect, and the caller makes it with
 // the single call.
-var ErrDeclined = errors.New("the write cannot be part of a batch")
+var ErrDeclined = errors.New("contract: the write cannot be part of a batch")
 
 // MaxDeparture is how long the lock service waits for a command or a cleanup after its caller has gone.
 const MaxDeparture = 10 * time.Second

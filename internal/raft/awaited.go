@@ -20,7 +20,7 @@ type awaited struct {
 }
 
 // errPending marks an outcome that has not arrived.
-var errPending = errors.New("raft: the command is in flight")
+var errPending = errors.New("the command is in flight")
 
 // init prepares n calls.
 func (a *awaited) init(n int) {
