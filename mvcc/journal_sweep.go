@@ -36,6 +36,11 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	// Pebble drops a table without rewriting it only if one deletion covers it, and nothing else rewrites old blocks soon.
+	// So the deletion sometimes starts at the beginning. Always doing so would fill the memtable with nested ranges.
+	if w.journalDeleted += maxStepBytes - budget.bytes; to == w.bound && w.journalDeleted >= s.journalLimits.segment {
+		from, w.journalDeleted = 0, 0
+	}
 	l, batch := s.layout, s.db.NewBatch()
 	err = errors.Join(
 		batch.DeleteRange(l.journalKey(journalBlocks, from), l.journalKey(journalBlocks, to), nil),

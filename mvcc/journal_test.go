@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -281,4 +282,35 @@ func TestPastReadsOfTheJournalCountAsWork(t *testing.T) {
 			t.Errorf("%s: %v, want %v", key, err, want)
 		}
 	}
+}
+
+func TestSmallCompactionsFreeTheJournalsTables(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// No compaction of L0 may do the work.
+		o := &pebble.Options{FS: vfs.NewMem(), Logger: quiet{t}, L0CompactionThreshold: 100, L0StopWritesThreshold: 100}
+		o.TargetFileSizes[0] = 16 << 10
+		db, err := pebble.Open("", o)
+		mustSucceed(t, err)
+		defer db.Close()
+		e := &env{t: t, db: db, leases: fakeLeases{attached: make(map[string]int64)}}
+		e.s, err = Open(db, []byte("p"))
+		mustSucceed(t, err)
+		e.s.journalLimits.segment = 64 << 10
+		for range 400 {
+			cycle(e, "l/1", false)
+		}
+		blocks := e.s.layout.journalBounds(journalBlocks, 0)
+		mustSucceed(t, db.Compact(background, blocks.LowerBound, blocks.UpperBound, false))
+		before, err := db.EstimateDiskUsage(blocks.LowerBound, blocks.UpperBound)
+		mustSucceed(t, err)
+		for rev := int64(100); rev <= 800; rev += 100 {
+			mustSucceed(t, e.compact(rev))
+			e.sweepAll()
+			mustSucceed(t, db.Flush())
+			synctest.Wait()
+		}
+		if after, err := db.EstimateDiskUsage(blocks.LowerBound, blocks.UpperBound); err != nil || after > before/2 {
+			t.Errorf("%d of %d bytes are left: %v", after, before, err)
+		}
+	})
 }

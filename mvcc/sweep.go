@@ -27,6 +27,8 @@ type sweeper struct {
 	pass *sweepPass
 	// journalDone is the compaction revision up to which the journal is swept.
 	journalDone int64
+	// journalDeleted counts the bytes swept since the last deletion that started at the journal's beginning.
+	journalDeleted int
 	// inJournal is set between the steps that sweep the journal up to bound.
 	inJournal bool
 }
