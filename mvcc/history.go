@@ -1,7 +1,6 @@
 package mvcc
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -42,7 +41,7 @@ func (r *run) appendEntry(l layout, key, value []byte) (k, v []byte) {
 		return key, append(value, r.items[0].key...)
 	}
 	for _, it := range r.items {
-		value = append(binary.AppendUvarint(value, uint64(len(it.key))), it.key...)
+		value = appendSized(value, it.key)
 	}
 	return keys.AppendUint32(key, uint32(len(r.items))), value
 }
@@ -133,12 +132,11 @@ func (h *history) entry() bool {
 
 // cut takes the next key off the list of a run.
 func (h *history) cut() bool {
-	n, head := binary.Uvarint(h.list)
-	if head <= 0 || n > uint64(len(h.list)-head) {
+	key, rest, err := cutSized(h.list)
+	if err != nil {
 		h.err = fmt.Errorf("read history at %d: %w", h.at.rev, ErrCorrupt)
 		return false
 	}
-	end := head + int(n)
-	h.key, h.list = h.list[head:end], h.list[end:]
+	h.key, h.list = key, rest
 	return true
 }
