@@ -99,5 +99,8 @@ func manageHeap(memory int64, log *slog.Logger) (started func()) {
 		return func() {}
 	}
 	debug.SetGCPercent(startupPercent)
-	return paceHeap
+	return func() {
+		debug.FreeOSMemory() // an idle node would keep the garbage of startup for minutes
+		paceHeap()
+	}
 }
