@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/http"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -28,7 +29,7 @@ type bucket struct {
 }
 
 // newBucket uses static credentials only, so the client contacts no metadata service.
-func newBucket(at backup.Location, environ []string) (*bucket, error) {
+func newBucket(at backup.Location, environ []string, transport *http.Transport) (*bucket, error) {
 	env := make(map[string]string)
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
@@ -51,7 +52,7 @@ func newBucket(at backup.Location, environ []string) (*bucket, error) {
 		return nil, err
 	}
 	client, err := minio.New(u.Host, &minio.Options{
-		Creds: credentials.NewStaticV4(id, secret, env["AWS_SESSION_TOKEN"]), Secure: u.Scheme == "https", Region: region,
+		Creds: credentials.NewStaticV4(id, secret, env["AWS_SESSION_TOKEN"]), Secure: u.Scheme == "https", Region: region, Transport: transport,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("create S3 client: %w", err)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"io"
 
+	"github.com/minio/minio-go/v7"
+
 	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
@@ -25,5 +27,9 @@ func Open(at backup.Location, environ []string) (Store, error) {
 	if at.Bucket == "" {
 		return newDirectory(at.Path), nil
 	}
-	return newBucket(at, environ)
+	transport, err := minio.DefaultTransport(true)
+	if err != nil {
+		return nil, err
+	}
+	return newBucket(at, environ, transport)
 }
