@@ -17,9 +17,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
-// partBytes is the memory that an upload uses. S3 allows 10,000 parts, which limits a backup to 156 GiB.
-const partBytes = 16 << 20
-
 // bucket is a Store under a prefix of an S3 bucket.
 type bucket struct {
 	client *minio.Client
@@ -51,6 +48,9 @@ func newBucket(at backup.Location, environ []string, transport *http.Transport) 
 	if err != nil {
 		return nil, err
 	}
+	if s3utils.IsGoogleEndpoint(*u) {
+		region = cmp.Or(region, "auto") // looking it up would need a permission on the bucket
+	}
 	client, err := minio.New(u.Host, &minio.Options{
 		Creds: credentials.NewStaticV4(id, secret, env["AWS_SESSION_TOKEN"]), Secure: u.Scheme == "https", Region: region, Transport: transport,
 	})
@@ -72,13 +72,6 @@ func (b *bucket) List(ctx context.Context, prefix string) (names []string, _ err
 		names = append(names, strings.TrimPrefix(o.Key, b.prefix))
 	}
 	return names, ctx.Err() // a cancelled listing may end without an error
-}
-
-// Put implements Store.
-func (b *bucket) Put(ctx context.Context, name string, r io.Reader, size int64) error {
-	// Buckets with object lock require the MD5 header.
-	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, r, size, minio.PutObjectOptions{PartSize: partBytes, SendContentMd5: true})
-	return err
 }
 
 // Get implements Store.
