@@ -10,6 +10,7 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/iotest"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -94,7 +95,7 @@ func TestUnknownRecord(t *testing.T) {
 func TestCutAndDamaged(t *testing.T) {
 	whole := file(written(t, 40))
 	for n := sha256.Size + len("latchkey backup 1\n"); n < len(whole); n++ {
-		if _, err := read(whole[:n], backup.Contents{}); !errors.Is(err, backup.ErrCut) {
+		if _, err := read(whole[:n], backup.Contents{}); !errors.Is(err, backup.ErrCut) || !errors.Is(err, backup.ErrDamaged) {
 			t.Fatalf("%d of %d bytes: %v", n, len(whole), err)
 		}
 	}
@@ -116,8 +117,20 @@ func TestCutAndDamaged(t *testing.T) {
 	if _, err := read(file(written(t, 40)[:700]), backup.Contents{}); err == nil {
 		t.Error("a backup without its end is read")
 	}
-	if _, err := backup.Read(io.MultiReader(bytes.NewReader(whole[:600])), int64(len(whole)), backup.Contents{}); !errors.Is(err, backup.ErrCut) {
-		t.Errorf("a file that is shorter than it was: %v", err)
+	if _, err := read(file(append([]byte("latchkey backup 1\n"), bytes.Repeat([]byte{0xff}, 11)...)), backup.Contents{}); !errors.Is(err, backup.ErrDamaged) {
+		t.Errorf("an overlong varint: %v", err)
+	}
+}
+
+func TestFailedTransferIsNotDamage(t *testing.T) {
+	whole := file(written(t, 3))
+	for _, cause := range []error{io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe} {
+		for n := range whole {
+			_, err := backup.Read(io.MultiReader(bytes.NewReader(whole[:n]), iotest.ErrReader(cause)), int64(len(whole)), backup.Contents{})
+			if !errors.Is(err, backup.ErrUnreadable) || !errors.Is(err, cause) || errors.Is(err, backup.ErrDamaged) {
+				t.Fatalf("%v after %d bytes: %v", cause, n, err)
+			}
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
@@ -18,17 +19,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/format/quota"
-)
-
-var (
-	// ErrForeign is returned for a file that is no backup at all.
-	ErrForeign = errors.New("the file is neither a Latchkey backup nor an etcd snapshot")
-	// ErrVersion is returned for a backup of another version of the format.
-	ErrVersion = errors.New("unsupported backup format version")
-	// ErrCut is returned for a backup whose last part is not there.
-	ErrCut = errors.New("the backup is truncated")
-	// ErrDamaged is returned for a backup that was changed.
-	ErrDamaged = errors.New("the backup is damaged")
 )
 
 // Contents hears of the records of a backup, in their order. What is nil is not asked for. An
@@ -69,7 +59,14 @@ type Summary struct {
 }
 
 // Read reads a file as etcdctl has saved it, of size bytes, and checks all of it.
+// If r fails or ends before size bytes, the error matches ErrUnreadable.
 func Read(r io.Reader, size int64, c Contents) (Summary, error) {
+	in := &input{from: r, left: size}
+	summary, err := parse(in, size, c)
+	return summary, cmp.Or(in.err, err)
+}
+
+func parse(r io.Reader, size int64, c Contents) (Summary, error) {
 	whole := sha256.New()
 	in := &reader{
 		in: bufio.NewReaderSize(io.TeeReader(io.LimitReader(r, size-sha256.Size), whole), 256<<10), left: size - sha256.Size,
@@ -266,10 +263,10 @@ func (r *reader) ReadByte() (byte, error) {
 	return b, err
 }
 
-// ended says what it means that a backup ends too early.
+// ended classifies an early end or an overlong varint. Read overrides the result if the input has failed.
 func ended(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("%w: it has no end record", ErrCut)
 	}
-	return err
+	return fmt.Errorf("%w: %w", ErrDamaged, err)
 }

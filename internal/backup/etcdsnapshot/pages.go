@@ -3,6 +3,7 @@ package etcdsnapshot
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"io"
@@ -42,37 +43,44 @@ type meta struct {
 	root, end, transaction uint64
 }
 
+var errMeta = fmt.Errorf("%w: its meta pages are invalid", backup.ErrDamaged)
+
 // readMeta reads a meta page if it is whole.
-func readMeta(in io.ReaderAt, at int64) (m meta, whole bool) {
+func readMeta(in io.ReaderAt, at int64) (m meta, _ error) {
 	var page [headBytes + metaBytes]byte
-	if _, err := in.ReadAt(page[:], at); err != nil {
-		return m, false
+	if _, err := in.ReadAt(page[:], at); errors.Is(err, io.EOF) {
+		return m, errMeta
+	} else if err != nil {
+		return m, backup.Unreadable(err)
 	}
 	b := page[headBytes:]
 	sum := fnv.New64a()
 	_, _ = sum.Write(b[:metaBytes-8]) // never fails
 	if binary.NativeEndian.Uint32(b) != metaMagic || binary.NativeEndian.Uint32(b[4:]) != metaVersion || binary.NativeEndian.Uint64(b[metaBytes-8:]) != sum.Sum64() {
-		return m, false
+		return m, errMeta
 	}
 	m = meta{
 		pageSize: binary.NativeEndian.Uint32(b[8:]), root: binary.NativeEndian.Uint64(b[16:]),
 		end: binary.NativeEndian.Uint64(b[40:]), transaction: binary.NativeEndian.Uint64(b[48:]),
 	}
-	return m, m.pageSize >= minPageSize && m.pageSize <= maxPageSize && m.pageSize&(m.pageSize-1) == 0
+	if m.pageSize < minPageSize || m.pageSize > maxPageSize || m.pageSize&(m.pageSize-1) != 0 {
+		return m, errMeta
+	}
+	return m, nil
 }
 
 // findMeta returns the meta page that counts. Both must be whole: without the newer one bbolt would take
 // the state of the transaction before.
-func findMeta(in io.ReaderAt) (meta, bool) {
-	first, whole := readMeta(in, 0)
-	if !whole {
-		return first, false
+func findMeta(in io.ReaderAt) (meta, error) {
+	first, err := readMeta(in, 0)
+	if err != nil {
+		return first, err
 	}
-	second, whole := readMeta(in, int64(first.pageSize))
+	second, err := readMeta(in, int64(first.pageSize))
 	if second.transaction > first.transaction {
-		return second, whole
+		return second, err
 	}
-	return first, whole
+	return first, err
 }
 
 // checkPages checks all pages that the buckets of a database consist of: that bbolt can read them.
@@ -80,9 +88,9 @@ func findMeta(in io.ReaderAt) (meta, bool) {
 // them read beyond the file, which ends the process as no recover can prevent in a goroutine
 // that is bbolt's, or go round in a circle until memory is used up.
 func checkPages(in io.ReaderAt, size int64) error {
-	m, found := findMeta(in)
-	if !found {
-		return fmt.Errorf("%w: its meta pages are invalid", backup.ErrDamaged)
+	m, err := findMeta(in)
+	if err != nil {
+		return err
 	}
 	if m.end > uint64(size)/uint64(m.pageSize) {
 		return fmt.Errorf("%w: the file is too short for %d pages of %d bytes", backup.ErrCut, m.end, m.pageSize)
@@ -141,7 +149,7 @@ func (w *pages) read(id uint64) (page, error) {
 	}
 	var head [headBytes]byte
 	if _, err := w.in.ReadAt(head[:], int64(id*w.size)); err != nil {
-		return none, err
+		return none, backup.Unreadable(err)
 	}
 	more := uint64(binary.NativeEndian.Uint32(head[12:]))
 	if own := binary.NativeEndian.Uint64(head[:]); own != id {
@@ -158,7 +166,7 @@ func (w *pages) read(id uint64) (page, error) {
 	}
 	b := make([]byte, (more+1)*w.size)
 	if _, err := w.in.ReadAt(b, int64(id*w.size)); err != nil {
-		return none, err
+		return none, backup.Unreadable(err)
 	}
 	return parse(b, id), nil
 }

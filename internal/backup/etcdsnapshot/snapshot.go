@@ -84,10 +84,10 @@ func check(path string, skipHash bool) (err error) {
 func checkHash(f io.Reader, size int64) error {
 	sum, want := sha256.New(), make([]byte, sha256.Size)
 	if _, err := io.CopyN(sum, f, size); err != nil {
-		return err
+		return backup.Unreadable(err)
 	}
 	if _, err := io.ReadFull(f, want); err != nil {
-		return err
+		return backup.Unreadable(err)
 	}
 	if !bytes.Equal(sum.Sum(nil), want) {
 		return fmt.Errorf("%w: SHA-256 mismatch", backup.ErrDamaged)
