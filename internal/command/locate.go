@@ -1,13 +1,11 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -46,9 +44,9 @@ func fileAt(ctx context.Context, at backup.Location, environ []string) (_ opener
 	parent, name := at, ""
 	if at.Bucket == "" {
 		// The resolved path stays valid when it is cleaned.
-		resolved, err := filepath.EvalSymlinks(at.Path)
-		if info, failed := os.Stat(at.Path); failed != nil || err != nil || info.IsDir() {
-			return nil, false, cmp.Or(failed, err)
+		resolved, isDir, err := store.Resolve(ctx, at.Path)
+		if err != nil || isDir {
+			return nil, false, err
 		}
 		parent.Path, name = filepath.Split(resolved)
 	} else {

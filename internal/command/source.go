@@ -2,12 +2,12 @@ package command
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
@@ -24,17 +24,23 @@ type source interface {
 
 // openBackup opens and checks the backup at a path or URL.
 func openBackup(ctx context.Context, arg string, skipHash bool, s Streams) (from source, err error) {
+	defer func() {
+		if err != nil && ctx.Err() != nil {
+			err = errInterrupted
+		}
+	}()
 	at, open, err := locate(ctx, arg, s)
 	if err != nil {
 		return nil, err
 	}
-	if at.Bucket == "" && isEtcdSnapshot(at.Path) {
-		from, err = etcdsnapshot.Open(at.Path, skipHash)
-	} else {
-		from, err = openOwn(open)
+	from, err = openOwn(open)
+	if errors.Is(err, backup.ErrForeign) && at.Bucket == "" {
+		from, err = openEtcd(open, at.Path, skipHash)
 	}
 	switch {
-	case errors.Is(err, backup.ErrCut), errors.Is(err, backup.ErrDamaged):
+	case errors.Is(err, backup.ErrUnreadable):
+		return nil, fmt.Errorf("%s: %w; the backup may be intact, so check the storage and retry", at, err)
+	case errors.Is(err, backup.ErrDamaged):
 		return nil, fmt.Errorf("%s: %w; use another copy or take a new backup", at, err)
 	case errors.Is(err, backup.ErrForeign) && at.Bucket != "":
 		return nil, fmt.Errorf("%s is not a Latchkey backup; if it is an etcd snapshot, download it first", at)
@@ -46,13 +52,20 @@ func openBackup(ctx context.Context, arg string, skipHash bool, s Streams) (from
 	return from, nil
 }
 
-func isEtcdSnapshot(path string) bool {
-	f, err := os.Open(path)
+// openEtcd opens a local file if it starts like an etcd snapshot.
+func openEtcd(open opener, path string, skipHash bool) (source, error) {
+	r, _, err := open()
 	if err != nil {
-		return false
+		return nil, err
 	}
-	defer func() { _ = f.Close() }()
-	return etcdsnapshot.Is(f)
+	head, err := io.ReadAll(io.LimitReader(r, backup.Align))
+	if err := cmp.Or(err, r.Close()); err != nil {
+		return nil, err
+	}
+	if !etcdsnapshot.Is(bytes.NewReader(head)) {
+		return nil, backup.ErrForeign
+	}
+	return etcdsnapshot.Open(path, skipHash)
 }
 
 // own is a backup of Latchkey. It is read anew for each use, so that one in S3 needs no local space.
@@ -77,6 +90,9 @@ func (o *own) read(w io.Writer, c backup.Contents) (backup.Summary, error) {
 	// The buffer keeps a write error that io.ReadFull would drop.
 	out := bufio.NewWriter(w)
 	summary, err := backup.Read(io.TeeReader(r, out), size, c)
+	if errors.Is(err, context.Canceled) {
+		err = errInterrupted
+	}
 	return summary, cmp.Or(out.Flush(), err, r.Close())
 }
 

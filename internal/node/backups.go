@@ -39,23 +39,12 @@ func (b *backups) open(c config.Backup) (err error) {
 	return nil
 }
 
-// find is bootstrap.Config.Backups. It abandons a file system call that hangs, which cannot be cancelled.
-func (b *backups) find(ctx context.Context) (bootstrap.Backups, error) {
+// find is bootstrap.Config.Backups.
+func (b *backups) find(ctx context.Context) (found bootstrap.Backups, err error) {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	var found bootstrap.Backups
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		found.Name, found.Revision, err = store.Highest(ctx, b.store)
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return found, err
-	case <-ctx.Done():
-		return bootstrap.Backups{}, ctx.Err()
-	}
+	found.Name, found.Revision, err = store.Highest(ctx, b.store)
+	return found, err
 }
 
 func (b *backups) close() {

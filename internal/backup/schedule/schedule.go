@@ -20,7 +20,7 @@ const (
 	firstRetry, lastRetry = 5 * time.Second, 5 * time.Minute
 	// maxSkew is how far in the future a backup may be dated and still count as recent.
 	maxSkew = time.Minute
-	// closeTimeout bounds the wait for a file system call, which cannot be cancelled.
+	// closeTimeout bounds the wait for the cleanup of an aborted backup.
 	closeTimeout = 2 * time.Second
 )
 

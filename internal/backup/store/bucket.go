@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"strings"
@@ -62,28 +61,19 @@ func newBucket(at backup.Location, environ []string, transport *http.Transport) 
 
 // List implements Store.
 func (b *bucket) List(ctx context.Context, prefix string) (names []string, _ error) {
+	ctx, progress, stop := watch(ctx)
+	defer stop()
 	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix}) {
 		if minio.ToErrorResponse(o.Err).Code == minio.NoSuchBucket {
 			return nil, fmt.Errorf("%w: %w", o.Err, fs.ErrNotExist)
 		}
 		if o.Err != nil {
-			return nil, o.Err
+			return nil, cmp.Or(context.Cause(ctx), o.Err)
 		}
+		progress()
 		names = append(names, strings.TrimPrefix(o.Key, b.prefix))
 	}
-	return names, ctx.Err() // a cancelled listing may end without an error
-}
-
-// Get implements Store.
-func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
-	r, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
-	switch minio.ToErrorResponse(err).Code {
-	case minio.NoSuchKey:
-		err = fs.ErrNotExist
-	case minio.AccessDenied:
-		err = fmt.Errorf("%w: %w", fs.ErrPermission, err)
-	}
-	return r, info.Size, err
+	return names, context.Cause(ctx) // a cancelled listing may end without an error
 }
 
 // Delete implements Store.

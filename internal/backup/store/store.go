@@ -11,12 +11,13 @@ import (
 )
 
 // Store is a flat set of files. After an error, a change may still take effect.
+// Listing and reading time out by themselves.
 type Store interface {
 	// List returns the names of the files that start with a prefix.
 	List(ctx context.Context, prefix string) ([]string, error)
 	// Put durably creates a file. size is -1 if it is unknown. A failure may leave part of the file.
 	Put(ctx context.Context, name string, r io.Reader, size int64) error
-	// Get opens a file. If it is missing, the error wraps fs.ErrNotExist.
+	// Get opens a file. Its errors and the reader's match backup.ErrUnreadable, and fs.ErrNotExist if the file is missing.
 	Get(ctx context.Context, name string) (r io.ReadCloser, size int64, err error)
 	// Delete removes a file if it exists.
 	Delete(ctx context.Context, name string) error
@@ -33,3 +34,29 @@ func Open(at backup.Location, environ []string) (Store, error) {
 	}
 	return newBucket(at, environ, transport)
 }
+
+// stream is the reader that Get returns. It ends with io.EOF only after the whole file.
+type stream struct {
+	read  func([]byte) (int, error)
+	close func() error
+	left  int64
+	// Invariant: read is not called after err is set.
+	err error
+}
+
+// Read implements io.Reader.
+func (s *stream) Read(p []byte) (int, error) {
+	if s.left == 0 {
+		return 0, io.EOF
+	}
+	if s.err != nil {
+		return 0, s.err
+	}
+	n, err := s.read(p[:min(int64(len(p)), s.left)])
+	s.left -= int64(n)
+	s.err = backup.Unreadable(err)
+	return n, s.err
+}
+
+// Close implements io.Closer.
+func (s *stream) Close() error { return backup.Unreadable(s.close()) }

@@ -2,10 +2,13 @@ package store
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -50,4 +53,59 @@ func TestBucketNeedsExplicitSettings(t *testing.T) {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
+}
+
+// The file system hangs from each of an operation's calls in turn.
+func TestHungDirectoryIsReported(t *testing.T) {
+	for healthy, hung := int32(0), true; hung; healthy++ {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDirectory(t.TempDir())
+			d.usage = func(string) (vfs.DiskUsage, error) { return vfs.DiskUsage{}, nil }
+			var calls atomic.Int32
+			release := make(chan struct{})
+			d.beforeCall = func() {
+				if calls.Add(1) > healthy {
+					<-release
+				}
+			}
+			err := d.Put(t.Context(), "a", strings.NewReader("x"), 1)
+			if err == nil {
+				_, err = d.List(t.Context(), "")
+			}
+			if err == nil {
+				if _, err = fetch(t.Context(), d, "a"); err != nil {
+					expectUnreadable(t, err, errTimeout.Error())
+				}
+			}
+			if err == nil {
+				err = d.Delete(t.Context(), "a")
+			}
+			if hung = calls.Load() > healthy; hung != errors.Is(err, errTimeout) || hung && !strings.Contains(err.Error(), d.path) {
+				t.Errorf("after %d calls: %v", healthy, err)
+			}
+			close(release)
+			synctest.Wait()
+		})
+	}
+}
+
+func TestHungDirectoryHoldsFewThreads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDirectory(t.TempDir())
+		var calls atomic.Int32
+		release := make(chan struct{})
+		d.beforeCall = func() {
+			calls.Add(1)
+			<-release
+		}
+		for range 2 * maxBlocked {
+			d.List(t.Context(), "")
+		}
+		if calls.Load() != maxBlocked {
+			t.Errorf("%d calls hang", calls.Load())
+		}
+		close(release)
+		_, err := d.List(t.Context(), "")
+		check(t, err)
+	})
 }
