@@ -16,6 +16,8 @@ type Location struct {
 	Path string
 	// Endpoint is the scheme and host of the S3 service. It and Region are optional.
 	Endpoint, Region string
+	// InstanceCredentials selects the credentials of the instance metadata service.
+	InstanceCredentials bool
 }
 
 var errCredentials = errors.New("the URL must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
@@ -36,10 +38,13 @@ func ParseLocation(s string) (Location, error) {
 	}
 	query, err := url.ParseQuery(u.RawQuery)
 	l := Location{Bucket: u.Host, Path: strings.Trim(path.Clean("/"+u.Path), "/"), Endpoint: query.Get("endpoint"), Region: query.Get("region")}
+	if l.InstanceCredentials = query.Get("credentials") == "instance"; l.InstanceCredentials {
+		query.Del("credentials")
+	}
 	query.Del("endpoint")
 	query.Del("region")
 	if err != nil || len(query) > 0 {
-		return Location{}, errors.New("an s3 URL takes only the parameters endpoint and region")
+		return Location{}, errors.New("an s3 URL takes only the parameters endpoint, region and credentials=instance")
 	}
 	if l.Endpoint != "" {
 		_, err = ParseEndpoint(l.Endpoint)
@@ -77,6 +82,9 @@ func (l Location) String() string {
 	}
 	if l.Region != "" {
 		query = append(query, "region="+url.QueryEscape(l.Region))
+	}
+	if l.InstanceCredentials {
+		query = append(query, "credentials=instance")
 	}
 	u := url.URL{Scheme: "s3", Host: l.Bucket, Path: "/" + l.Path, RawQuery: strings.Join(query, "&")}
 	return strings.ReplaceAll(u.String(), "@", "%40")

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
@@ -24,7 +23,6 @@ type bucket struct {
 	prefix string
 }
 
-// newBucket uses static credentials only, so the client contacts no metadata service.
 func newBucket(at backup.Location, environ []string, transport *http.Transport) (*bucket, error) {
 	env := make(map[string]string)
 	for _, entry := range environ {
@@ -33,10 +31,6 @@ func newBucket(at backup.Location, environ []string, transport *http.Transport) 
 	}
 	if err := s3utils.CheckValidBucketName(at.Bucket); err != nil {
 		return nil, err
-	}
-	id, secret := env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"]
-	if id == "" || secret == "" {
-		return nil, errors.New("no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	region := cmp.Or(at.Region, env["AWS_REGION"], env["AWS_DEFAULT_REGION"])
 	endpoint := cmp.Or(at.Endpoint, env["AWS_ENDPOINT_URL_S3"], env["AWS_ENDPOINT_URL"])
@@ -50,9 +44,11 @@ func newBucket(at backup.Location, environ []string, transport *http.Transport) 
 	if s3utils.IsGoogleEndpoint(*u) {
 		region = cmp.Or(region, "auto") // looking it up would need a permission on the bucket
 	}
-	client, err := minio.New(u.Host, &minio.Options{
-		Creds: credentials.NewStaticV4(id, secret, env["AWS_SESSION_TOKEN"]), Secure: u.Scheme == "https", Region: region, Transport: transport,
-	})
+	creds, err := chooseCredentials(env, region, at.InstanceCredentials, transport)
+	if err != nil {
+		return nil, err
+	}
+	client, err := minio.New(u.Host, &minio.Options{Creds: creds, Secure: u.Scheme == "https", Region: region, Transport: transport})
 	if err != nil {
 		return nil, fmt.Errorf("create S3 client: %w", err)
 	}

@@ -3,6 +3,8 @@ package store
 import (
 	"bytes"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -40,15 +42,20 @@ func TestDirectoryLeavesRoomForTheNode(t *testing.T) {
 	}
 }
 
-// Open sends no request.
+// Opening a bucket sends no request.
 func TestBucketNeedsExplicitSettings(t *testing.T) {
-	keys := []string{"AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=hunter2"}
+	const service, conflict = "AWS_ENDPOINT_URL_S3=http://127.0.0.1:1", "credentials=instance conflicts"
 	for want, environ := range map[string][]string{
-		"no S3 credentials": {"AWS_ENDPOINT_URL=http://127.0.0.1:1"},
-		"no S3 service":     keys,
-		"endpoint must be":  append([]string{"AWS_ENDPOINT_URL=http://id:hunter2@127.0.0.1:1"}, keys...),
+		"no S3 credentials":  {service, "AWS_EC2_METADATA_SERVICE_ENDPOINT=http://127.0.0.1:1"},
+		"no S3 service":      staticKeys,
+		"endpoint must be":   append([]string{"AWS_ENDPOINT_URL=http://id:hunter2@127.0.0.1:1"}, staticKeys...),
+		"set both":           {service, staticKeys[1], "AWS_PROFILE=p"},
+		"needs AWS_ROLE_ARN": {service, "AWS_WEB_IDENTITY_TOKEN_FILE=token"},
+		"must use https":     {service, "AWS_CONTAINER_CREDENTIALS_FULL_URI=http://agent.invalid/hunter2"},
+		conflict:             {service, "AWS_WEB_IDENTITY_TOKEN_FILE=token"},
 	} {
-		_, err := Open(backup.Location{Bucket: "backups"}, environ)
+		transport := confinedTo(t, httptest.NewServer(http.NotFoundHandler()))
+		_, err := newBucket(backup.Location{Bucket: "backups", InstanceCredentials: want == conflict}, environ, transport)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v, want %s", err, want)
 		}

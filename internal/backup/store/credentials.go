@@ -1,0 +1,161 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+// credentialsTimeout bounds one refresh. It is below reconnectAfter, so that a download reports the right cause.
+const credentialsTimeout = 20 * time.Second
+
+const (
+	webTokenVariable    = "AWS_WEB_IDENTITY_TOKEN_FILE"
+	relativeURIVariable = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"
+	fullURIVariable     = "AWS_CONTAINER_CREDENTIALS_FULL_URI"
+)
+
+// agentHosts are the ECS and EKS agents, which serve credentials without TLS.
+var agentHosts = []string{"localhost", "169.254.170.2", "169.254.170.23", "fd00:ec2::23"}
+
+// fetcher gets fresh credentials. Each call uses its own provider, because a call that hangs is abandoned.
+type fetcher func(*credentials.CredContext) (credentials.Value, error)
+
+// chooseCredentials selects one source from the settings alone. A source that fails never falls back to another.
+func chooseCredentials(env map[string]string, region string, instance bool, transport *http.Transport) (_ *credentials.Credentials, err error) {
+	direct := transport.Clone()
+	direct.Proxy = nil // a proxy would reach its own machine's agent
+	p := &provider{client: &http.Client{Transport: transport}, calls: make(blocking, maxBlocked)}
+	switch id, secret := env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"]; {
+	case instance:
+		p.source, p.client.Transport = "instance metadata", direct
+		p.fetch, err = fromInstance(env)
+	case id != "" && secret != "":
+		return credentials.NewStaticV4(id, secret, env["AWS_SESSION_TOKEN"]), nil
+	case id != "" || secret != "":
+		err = errors.New("incomplete S3 credentials; set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	case env[webTokenVariable] != "":
+		p.source = "the web identity"
+		p.fetch, err = fromWebIdentity(env, region)
+	case env["AWS_SHARED_CREDENTIALS_FILE"] != "" || env["AWS_PROFILE"] != "":
+		p.source = cmp.Or(env["AWS_SHARED_CREDENTIALS_FILE"], filepath.Join(cmp.Or(env["HOME"], env["USERPROFILE"], "/"), ".aws", "credentials"))
+		p.fetch = fromFile(p.source, cmp.Or(env["AWS_PROFILE"], "default"))
+	case env[relativeURIVariable] != "" || env[fullURIVariable] != "":
+		p.source, p.client.Transport = "the container agent", direct
+		p.fetch, err = fromContainer(env)
+	default:
+		err = errors.New("no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " + webTokenVariable +
+			", AWS_SHARED_CREDENTIALS_FILE or " + fullURIVariable + ", or add credentials=instance to the URL")
+	}
+	return credentials.New(p), err
+}
+
+func fromInstance(env map[string]string) (fetcher, error) {
+	// credentials.IAM prefers these variables to its fields.
+	for _, name := range []string{webTokenVariable, relativeURIVariable, fullURIVariable} {
+		if env[name] != "" {
+			return nil, fmt.Errorf("credentials=instance conflicts with %s; remove one of them", name)
+		}
+	}
+	return func(cc *credentials.CredContext) (credentials.Value, error) {
+		iam := credentials.IAM{Endpoint: strings.TrimSuffix(env["AWS_EC2_METADATA_SERVICE_ENDPOINT"], "/")}
+		return iam.RetrieveWithCredContext(cc)
+	}, nil
+}
+
+func fromWebIdentity(env map[string]string, region string) (fetcher, error) {
+	endpoint := cmp.Or(env["AWS_ENDPOINT_URL_STS"], env["AWS_ENDPOINT_URL"])
+	if endpoint == "" && env["AWS_ROLE_ARN"] == "" {
+		return nil, errors.New(webTokenVariable + " needs AWS_ROLE_ARN, or AWS_ENDPOINT_URL_STS for a service other than Amazon's")
+	}
+	return func(cc *credentials.CredContext) (credentials.Value, error) {
+		iam := credentials.IAM{Endpoint: endpoint, Region: region}
+		iam.EKSIdentity.TokenFile, iam.EKSIdentity.RoleARN = env[webTokenVariable], env["AWS_ROLE_ARN"]
+		iam.EKSIdentity.RoleSessionName = cmp.Or(env["AWS_ROLE_SESSION_NAME"], "latchkey")
+		return iam.RetrieveWithCredContext(cc)
+	}, nil
+}
+
+// fromFile returns keys without an expiration, so every request rereads the file.
+func fromFile(path, profile string) fetcher {
+	return func(cc *credentials.CredContext) (credentials.Value, error) {
+		file := credentials.FileAWSCredentials{Filename: path, Profile: profile}
+		value, err := file.RetrieveWithCredContext(cc)
+		if err != nil && !errors.As(err, new(*fs.PathError)) { // a syntax error quotes its line, which may be the secret
+			err = fmt.Errorf("cannot use profile %q; check the file's syntax, aws_access_key_id and aws_secret_access_key", profile)
+		}
+		return value, err
+	}
+}
+
+func fromContainer(env map[string]string) (fetcher, error) {
+	endpoint := env[fullURIVariable]
+	if relative := env[relativeURIVariable]; relative != "" {
+		endpoint = credentials.DefaultECSRoleEndpoint + "/" + strings.TrimPrefix(relative, "/")
+	}
+	u, err := url.Parse(endpoint)
+	if err != nil || u.Scheme != "https" && !slices.Contains(agentHosts, u.Hostname()) && !net.ParseIP(u.Hostname()).IsLoopback() {
+		return nil, errors.New(fullURIVariable + " must use https, a loopback address or the address of the ECS or EKS agent")
+	}
+	return func(cc *credentials.CredContext) (credentials.Value, error) {
+		// Any relative URI makes the provider call Endpoint with the token. With a full URI, it would take the token
+		// for a file name and ignore AuthorizationTokenFile.
+		iam := credentials.IAM{Endpoint: endpoint}
+		iam.Container.CredentialsRelativeURI, iam.Container.AuthorizationToken = "/", env["AWS_CONTAINER_AUTHORIZATION_TOKEN"]
+		if path := env["AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]; path != "" {
+			token, err := os.ReadFile(path)
+			if err != nil {
+				return credentials.Value{}, err
+			}
+			iam.Container.AuthorizationToken = strings.TrimSpace(string(token))
+		}
+		return iam.RetrieveWithCredContext(cc)
+	}, nil
+}
+
+// provider adds a timeout and validation to a fetcher. credentials.Credentials serializes its calls.
+type provider struct {
+	credentials.Expiry
+
+	source string
+	fetch  fetcher
+	client *http.Client
+	calls  blocking
+}
+
+// Retrieve implements credentials.Provider.
+func (p *provider) Retrieve() (credentials.Value, error) {
+	return p.RetrieveWithCredContext(&credentials.CredContext{})
+}
+
+// RetrieveWithCredContext implements credentials.Provider.
+func (p *provider) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	ctx, cancel := context.WithTimeout(cmp.Or(cc.Context, context.Background()), credentialsTimeout)
+	defer cancel()
+	var value credentials.Value
+	err := p.calls.run(ctx, func() (err error) {
+		value, err = p.fetch(&credentials.CredContext{Client: p.client, Context: ctx})
+		if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
+			return errors.New("the keys are empty") // minio-go would send anonymous requests
+		}
+		return err
+	})
+	if err != nil {
+		// The cause is not wrapped: a missing token file must not look like a missing bucket or backup.
+		return credentials.Value{}, fmt.Errorf("get S3 credentials from %s: %s", p.source, err.Error())
+	}
+	p.SetExpiration(value.Expiration, credentials.DefaultExpiryWindow)
+	return value, nil
+}
