@@ -73,16 +73,14 @@ func fileAt(ctx context.Context, at backup.Location, environ []string) (_ opener
 
 // newestIn refuses to choose between clusters: the latest may be an empty replacement of the one that was lost.
 func newestIn(ctx context.Context, in store.Store, at backup.Location) (name string, _ error) {
-	clusters, err := store.Catalog(ctx, in)
+	clusters, err := store.Candidates(ctx, in)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", at, err)
+		return "", fmt.Errorf("%s: %w; check the storage, or pass the full name of a backup", at, err)
 	}
 	var choices []string
-	for _, entries := range clusters {
-		if id, found := store.Newest(entries); found {
-			name = id.Name()
-			choices = append(choices, at.Join(name).String())
-		}
+	for _, ranked := range clusters {
+		name = ranked[0].Name()
+		choices = append(choices, at.Join(name).String())
 	}
 	switch slices.Sort(choices); len(choices) {
 	case 0:

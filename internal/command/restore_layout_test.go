@@ -79,3 +79,20 @@ func TestDirectorySelectsTheNewestVerifiedBackup(t *testing.T) {
 	add(1, other.Name(), other.ChecksumName())
 	expectSnapshot(t, false, "2 clusters.*"+second.Name()+".*"+other.Name(), "status", dir)
 }
+
+// Release 2aaab8f restarts at number 1 in an emptied directory, and a mirror has both series.
+func TestMirrorSelectsTheHighestRevision(t *testing.T) {
+	const (
+		older = "latchkey-0000000000000001-00000025-20260102T000000Z-0000000000000001.db"
+		newer = "latchkey-0000000000000001-00000001-20260103T000000Z-0000000000000001.db"
+	)
+	dir := t.TempDir()
+	for name, rev := range map[string]int64{older: 10, older + ".sha256": 0, newer: 20, newer + ".sha256": 0} {
+		saveWithLayout(t, filepath.Join(dir, name), rev, backup.Layout{})
+	}
+	expectSnapshot(t, true, newer+`.*"revision":20`, "status", dir, "--json")
+	if err := os.Truncate(filepath.Join(dir, newer), 100); err != nil {
+		t.Fatal(err)
+	}
+	expectSnapshot(t, false, newer+": the backup is truncated", "status", dir)
+}

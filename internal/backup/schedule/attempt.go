@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
@@ -88,9 +87,9 @@ func (a attempt) upload(ctx context.Context, name string) ([]byte, error) {
 // verify reads a backup back from the store.
 func (a attempt) verify(ctx context.Context, name string, want []byte) (summary backup.Summary, err error) {
 	sum := sha256.New()
-	r, size, err := a.c.Store.Get(ctx, name)
+	r, size, err := pacedStore{a.c.Store, a.dog}.Get(ctx, name)
 	if err == nil {
-		summary, err = backup.Read(io.TeeReader(a.dog.pace(r), sum), size, backup.Contents{})
+		summary, err = backup.Read(io.TeeReader(r, sum), size, backup.Contents{})
 		err = errors.Join(err, r.Close())
 	}
 	if err == nil && !bytes.Equal(sum.Sum(nil), want) {
@@ -100,24 +99,6 @@ func (a attempt) verify(ctx context.Context, name string, want []byte) (summary 
 		return summary, fmt.Errorf("verify %s: %w", name, err)
 	}
 	return summary, nil
-}
-
-// prune deletes the surplus among the backups that precede a verified one.
-func (a attempt) prune(ctx context.Context, verified store.ID) error {
-	entries, err := a.list(ctx)
-	at := slices.Index(entries, store.Entry{ID: verified, Complete: true})
-	if at < 0 {
-		return err
-	}
-	kept := 1
-	for _, e := range slices.Backward(entries[:at]) {
-		if e.Complete && kept < a.c.Keep {
-			kept++
-		} else if failed := a.delete(ctx, e.ID); failed != nil {
-			err = fmt.Errorf("the new backup is complete, but an old one remains: delete %s: %w", e.Name(), failed)
-		}
-	}
-	return err
 }
 
 func (a attempt) delete(ctx context.Context, id store.ID) error {

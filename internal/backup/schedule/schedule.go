@@ -48,6 +48,8 @@ type Scheduler struct {
 	// newest is when the newest known backup started, with a monotonic reading; nil if none is known.
 	newest   atomic.Pointer[time.Time]
 	failures atomic.Uint64
+	// ranked caches the headers that the last pruning read. Only run uses it.
+	ranked []store.Candidate
 }
 
 // Start starts a scheduler.
@@ -110,7 +112,7 @@ func (s *Scheduler) round(ctx context.Context) (time.Duration, error) {
 		return 0, dog.explain(err)
 	}
 	now := time.Now()
-	newest, found := store.Newest(entries)
+	newest, found := store.LastComplete(entries)
 	if age := newest.Age(); found && age >= -min(maxSkew, s.c.Interval) {
 		s.newest.Store(new(now.Add(-max(age, 0))))
 		if age < s.c.Interval {

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -32,6 +33,8 @@ type memory struct {
 	files  map[string][]byte
 	fault  func(ctx context.Context, op, name string) error
 	mangle func([]byte) []byte
+	// revision is that of the last backup.
+	revision atomic.Int64
 }
 
 func noFault(context.Context, string, string) error { return nil }
@@ -66,7 +69,7 @@ func (m *memory) Put(ctx context.Context, name string, r io.Reader, _ int64) err
 func (m *memory) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
 	var b []byte
 	if err := m.do(ctx, "get", name, func() { b = m.mangle(m.files[name]) }); b == nil {
-		return nil, 0, errors.Join(err, fs.ErrNotExist)
+		return nil, 0, backup.Unreadable(cmp.Or(err, fs.ErrNotExist))
 	}
 	return io.NopCloser(bytes.NewReader(b)), int64(len(b)), nil
 }
@@ -75,20 +78,21 @@ func (m *memory) Delete(ctx context.Context, name string) error {
 	return m.do(ctx, "delete", name, func() { delete(m.files, name) })
 }
 
-// complete returns the sequence numbers of cluster 1's complete backups.
-func (m *memory) complete() (numbers []uint64) {
+// complete returns the revisions of cluster 1's complete backups, in the order of their names.
+func (m *memory) complete() (revisions []int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clusters, _ := store.Catalog(context.Background(), &memory{files: m.files, fault: noFault})
 	for _, e := range clusters[1] {
-		if e.Complete {
-			numbers = append(numbers, e.Sequence)
+		if file := m.files[e.Name()]; e.Complete {
+			summary, _ := backup.Read(bytes.NewReader(file), int64(len(file)), backup.Contents{})
+			revisions = append(revisions, summary.Revision)
 		}
 	}
-	return numbers
+	return revisions
 }
 
-func (m *memory) expect(t *testing.T, files int, numbers ...uint64) {
+func (m *memory) expect(t *testing.T, files int, numbers ...int64) {
 	t.Helper()
 	if got := m.complete(); !slices.Equal(got, numbers) || len(m.files) != files {
 		t.Errorf("backups %v in %d files, want %v in %d", got, len(m.files), numbers, files)
@@ -96,13 +100,24 @@ func (m *memory) expect(t *testing.T, files int, numbers ...uint64) {
 }
 
 func (m *memory) seed(cluster uint64, age time.Duration) {
-	id := store.ID{Cluster: cluster, Sequence: 1, Started: time.Now().Add(-age).Unix(), Node: 9}
-	m.files[id.Name()], m.files[id.ChecksumName()] = nil, nil
+	m.add(store.ID{Cluster: cluster, Sequence: 1, Started: time.Now().Add(-age).Unix(), Node: 9}, m.revision.Add(1))
 }
 
-func writeValue(size int) func(context.Context, io.Writer) error {
+// add stores a complete backup and returns its name.
+func (m *memory) add(id store.ID, revision int64) string {
+	var file bytes.Buffer
+	backup.Save(&file, revision, func(b *backup.Writer) error {
+		b.Key(&mvccpb.KeyValue{Key: []byte("k")})
+		return nil
+	})
+	m.files[id.Name()], m.files[id.ChecksumName()] = file.Bytes(), nil
+	return id.Name()
+}
+
+// writeValue writes each backup at the next revision.
+func (m *memory) writeValue(size int) func(context.Context, io.Writer) error {
 	return func(_ context.Context, w io.Writer) error {
-		b := backup.NewWriter(w, 1)
+		b := backup.NewWriter(w, m.revision.Add(1))
 		b.Key(&mvccpb.KeyValue{Key: []byte("k"), Value: make([]byte, size)})
 		return b.Close()
 	}
@@ -111,7 +126,7 @@ func writeValue(size int) func(context.Context, io.Writer) error {
 func (m *memory) config(node uint64, keep int) Config {
 	return Config{
 		Store: m, Cluster: 1, Node: node, Interval: time.Minute, Keep: keep,
-		Leads: func() bool { return true }, Write: writeValue(1), Log: slog.New(slog.DiscardHandler),
+		Leads: func() bool { return true }, Write: m.writeValue(1), Log: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -132,7 +147,7 @@ func TestRetentionSparesOtherFiles(t *testing.T) {
 			m.files[name] = nil
 		}
 		s := runFor(270*time.Second, m.config(1, 3))
-		m.expect(t, 10, 3, 4, 5)
+		m.expect(t, 10, 4, 5, 6)
 		if math.Round(s.Age()) != 30 || s.Failures() != 0 {
 			t.Errorf("age %v, %d failures", s.Age(), s.Failures())
 		}
@@ -206,7 +221,7 @@ func TestFailureKeepsTheLastBackup(t *testing.T) {
 				c := m.config(1, 1)
 				inject(m, &c)
 				s := runFor(16*time.Minute, c)
-				if !slices.Equal(m.complete(), []uint64{1}) || len(m.files) > 3 || s.Failures() < 2 || s.Age() < 3600 {
+				if !slices.Equal(m.complete(), []int64{1}) || len(m.files) > 3 || s.Failures() < 2 || s.Age() < 3600 {
 					t.Errorf("backups %v in %d files, %d failures, age %v", m.complete(), len(m.files), s.Failures(), s.Age())
 				}
 				m.fault, m.mangle = noFault, bytes.Clone
@@ -265,7 +280,7 @@ func TestHungStoreBlocksNeitherTheViewNorClose(t *testing.T) {
 		c := m.config(1, 1)
 		c.Write = func(ctx context.Context, w io.Writer) error {
 			defer released.Store(true)
-			return writeValue(1)(ctx, w)
+			return m.writeValue(1)(ctx, w)
 		}
 		defer Start(c).Close()
 		time.Sleep(stallTimeout + time.Second)
@@ -279,11 +294,11 @@ func TestTransfersArePaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMemory()
 		c := m.config(1, 1)
-		c.Write = writeValue(4 * stepBytes)
+		c.Write = m.writeValue(4 * stepBytes)
 		runFor(tick+7*stepTime, c)
 		m.expect(t, 0)
 		runFor(tick+9*stepTime, c)
-		m.expect(t, 2, 1)
+		m.expect(t, 2, 2)
 	})
 }
 
@@ -301,6 +316,6 @@ func TestAbandonedUploadDoesNotFillTheStoreForGood(t *testing.T) {
 		runFor(abandonedAfter, m.config(1, 2))
 		m.expect(t, 1)
 		runFor(time.Second, m.config(1, 2))
-		m.expect(t, 2, 2)
+		m.expect(t, 2, m.revision.Load())
 	})
 }

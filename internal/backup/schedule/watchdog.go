@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/backup/store"
 )
 
 const (
@@ -73,4 +75,22 @@ func (p *paced) Read(b []byte) (int, error) {
 	n, err := p.from.Read(b[:min(len(b), stepBytes-p.read)])
 	p.read += n
 	return n, err
+}
+
+// pacedStore paces the files that are read from a store.
+type pacedStore struct {
+	from store.Getter
+	dog  *watchdog
+}
+
+// Get implements store.Getter.
+func (s pacedStore) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
+	r, size, err := s.from.Get(ctx, name)
+	if err != nil {
+		return nil, 0, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{s.dog.pace(r), r}, size, nil
 }

@@ -18,20 +18,27 @@ const (
 // ID identifies one attempt to take a scheduled backup.
 type ID struct {
 	Cluster uint64
-	// Sequence orders a cluster's backups. Concurrent attempts may share a number.
+	// Sequence orders a cluster's attempts. Concurrent attempts may share a number.
 	Sequence uint64
 	// Started is in Unix seconds, by the clock of Node.
 	Started int64
 	Node    uint64
 }
 
-// NextID returns the ID of a backup that starts now, after a cluster's entries.
+// NextID returns the ID of a backup that starts now, after a cluster's entries. The sequence number is at least the
+// Unix time, so that it keeps growing after the destination was emptied.
 func NextID(cluster, node uint64, entries []Entry) ID {
-	id := ID{Cluster: cluster, Sequence: 1, Started: time.Now().Unix(), Node: node}
+	now := time.Now().Unix()
+	id := ID{Cluster: cluster, Sequence: uint64(max(now, 1)), Started: now, Node: node}
 	if len(entries) > 0 {
-		id.Sequence += entries[len(entries)-1].Sequence
+		id.Sequence = max(id.Sequence, entries[len(entries)-1].Sequence+1)
 	}
 	return id
+}
+
+// Compare orders one cluster's backups by name. Rank orders them by data.
+func (id ID) Compare(other ID) int {
+	return cmp.Or(cmp.Compare(id.Sequence, other.Sequence), cmp.Compare(id.Started, other.Started), cmp.Compare(id.Node, other.Node))
 }
 
 // Age returns the time since the backup started. Clock skew can make it negative.
@@ -62,7 +69,7 @@ type Entry struct {
 	Complete bool
 }
 
-// Catalog lists the scheduled backups by cluster ID, oldest first. It ignores all other files.
+// Catalog lists the scheduled backups by cluster ID, in the order of their names. It ignores all other files.
 func Catalog(ctx context.Context, s Store) (map[uint64][]Entry, error) {
 	names, err := s.List(ctx, namePrefix)
 	if err != nil {
@@ -80,15 +87,13 @@ func Catalog(ctx context.Context, s Store) (map[uint64][]Entry, error) {
 		clusters[id.Cluster] = append(clusters[id.Cluster], Entry{id, n == 2})
 	}
 	for _, entries := range clusters {
-		slices.SortFunc(entries, func(a, b Entry) int {
-			return cmp.Or(cmp.Compare(a.Sequence, b.Sequence), cmp.Compare(a.Started, b.Started), cmp.Compare(a.Node, b.Node))
-		})
+		slices.SortFunc(entries, func(a, b Entry) int { return a.Compare(b.ID) })
 	}
 	return clusters, nil
 }
 
-// Newest returns the last complete backup among one cluster's entries.
-func Newest(entries []Entry) (id ID, found bool) {
+// LastComplete returns the last complete backup among one cluster's entries. To select one for a restore, use Candidates.
+func LastComplete(entries []Entry) (id ID, found bool) {
 	for _, e := range slices.Backward(entries) {
 		if e.Complete {
 			return e.ID, true

@@ -37,6 +37,8 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, er
 	switch minio.ToErrorResponse(err).Code {
 	case minio.NoSuchKey:
 		err = fs.ErrNotExist
+	case "InvalidObjectState":
+		err = errArchived
 	case minio.AccessDenied:
 		err = fmt.Errorf("%w: %w", fs.ErrPermission, err)
 	}

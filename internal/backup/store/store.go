@@ -13,14 +13,19 @@ import (
 // Store is a flat set of files. After an error, a change may still take effect.
 // Listing and reading time out by themselves.
 type Store interface {
+	Getter
 	// List returns the names of the files that start with a prefix.
 	List(ctx context.Context, prefix string) ([]string, error)
 	// Put durably creates a file. size is -1 if it is unknown. A failure may leave part of the file.
 	Put(ctx context.Context, name string, r io.Reader, size int64) error
-	// Get opens a file. Its errors and the reader's match backup.ErrUnreadable, and fs.ErrNotExist if the file is missing.
-	Get(ctx context.Context, name string) (r io.ReadCloser, size int64, err error)
 	// Delete removes a file if it exists.
 	Delete(ctx context.Context, name string) error
+}
+
+// Getter is the part of a Store that reads files.
+type Getter interface {
+	// Get opens a file. Its errors and the reader's match backup.ErrUnreadable, and fs.ErrNotExist if the file is missing.
+	Get(ctx context.Context, name string) (r io.ReadCloser, size int64, err error)
 }
 
 // Open returns the store at a location, without accessing it. environ supplies the AWS_ variables.
