@@ -59,7 +59,8 @@ func (n *Node) startBackups(c config.Backup) {
 		return
 	}
 	s := schedule.Start(schedule.Config{
-		Store: n.backups.store, Cluster: n.cluster.ClusterID(), Node: n.cluster.MemberID(), Interval: c.Interval, Keep: c.Keep,
+		Store: n.backups.store, Cluster: n.cluster.ClusterID(), Node: n.cluster.MemberID(), Interval: c.Interval,
+		Keep: c.Keep, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly,
 		Leads: func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
 		Write: n.writeBackup, Log: n.log.With(slog.String("destination", c.To.String())),
 	})

@@ -45,7 +45,7 @@ func (a attempt) surplus(ctx context.Context, verified store.ID) (ids []store.ID
 	if own.Err != nil {
 		return nil, fmt.Errorf("%s: %w", own.Name(), own.Err)
 	}
-	kept := 0
+	policy := newRetention(a.c)
 	for i, c := range a.ranked {
 		var drop bool
 		switch {
@@ -59,10 +59,9 @@ func (a attempt) surplus(ctx context.Context, verified store.ID) (ids []store.ID
 		case i < at: // a damaged header must not keep a backup at the top forever
 			drop = a.damaged(ctx, c)
 		case c.Err != nil && a.damaged(ctx, c):
-			drop = kept >= a.c.Keep
+			drop = policy.recent <= 0
 		default:
-			kept++
-			drop = kept > a.c.Keep
+			drop = !policy.keeps(c.Started)
 		}
 		if drop {
 			ids = append(ids, c.ID)

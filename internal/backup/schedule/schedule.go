@@ -31,6 +31,8 @@ type Config struct {
 	Interval      time.Duration
 	// Keep is the number of complete backups to retain; at least 1.
 	Keep int
+	// KeepDaily and KeepWeekly also retain the newest backup of that many days and weeks.
+	KeepDaily, KeepWeekly int
 	// Leads reports whether this node should take the backups. It may be true on several nodes.
 	Leads func() bool
 	// Write writes a current backup, without the padding and the SHA-256.

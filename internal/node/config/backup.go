@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
-// maxBackups bounds --backup-keep, and with it the size of a listing.
+// maxBackups bounds each --backup-keep flag, and with it the size of a listing.
 const maxBackups = 10_000
 
 // Backup holds the settings of scheduled backups.
@@ -17,13 +17,17 @@ type Backup struct {
 	To       *backup.Location
 	Interval time.Duration
 	Keep     int
+	// KeepDaily and KeepWeekly count the days and weeks whose newest backup is kept too.
+	KeepDaily, KeepWeekly int
 }
 
 func (c *Config) backupOptions() []option {
 	return []option{
-		{name: "backup-url", value: text(&c.backupURL), help: "Destination of scheduled backups, the same on every node: a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=REGION with credentials in the AWS_ variables (default: no backups)"},
+		{name: "backup-url", value: text(&c.backupURL), help: "Destination of scheduled backups, the same on every node: a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=REGION with credentials in the AWS_ variables, or from instance metadata if you add &credentials=instance (default: no backups)"},
 		{name: "backup-interval", value: duration(&c.Backup.Interval), help: "Time between scheduled backups; at least 1s"},
-		{name: "backup-keep", value: number(&c.Backup.Keep, 1, maxBackups), help: "Number of scheduled backups to keep"},
+		{name: "backup-keep", value: number(&c.Backup.Keep, 1, maxBackups), help: "Number of most recent scheduled backups to keep"},
+		{name: "backup-keep-daily", value: number(&c.Backup.KeepDaily, 0, maxBackups), help: "Also keep the newest backup of each of this many days (UTC)"},
+		{name: "backup-keep-weekly", value: number(&c.Backup.KeepWeekly, 0, maxBackups), help: "Also keep the newest backup of each of this many weeks (Monday to Sunday, UTC)"},
 	}
 }
 
