@@ -31,6 +31,7 @@ func TestNearlyFullDiskStopsWrites(t *testing.T) {
 		{"less than a twentieth", vfs.DiskUsage{TotalBytes: 10 << 30, AvailBytes: 10<<30/20 - 1}, nil, true},
 		{"small disk", vfs.DiskUsage{TotalBytes: 100 << 20, AvailBytes: 64<<20 - 1}, nil, true},
 		{"no answer", vfs.DiskUsage{}, errors.New("not supported"), false},
+		{"no size", vfs.DiskUsage{}, nil, false},
 	} {
 		raised := 0
 		w := &diskWatch{

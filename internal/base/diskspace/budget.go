@@ -74,7 +74,7 @@ func (b *Budget) usage() (u vfs.DiskUsage, known bool) {
 		return u, false
 	}
 	u, err := b.Usage()
-	return u, err == nil
+	return u, err == nil && u.TotalBytes > 0
 }
 
 // Temporary returns the size of all temporary files.

@@ -71,3 +71,14 @@ func TestTemporaryBytesRaiseNoAlarm(t *testing.T) {
 		}
 	}
 }
+
+// ramfs and some FUSE file systems report no blocks at all.
+func TestVolumeWithoutASizeHasNoLimit(t *testing.T) {
+	b := &Budget{Usage: func() (vfs.DiskUsage, error) { return vfs.DiskUsage{}, nil }}
+	if _, full := b.Full(); full || b.Low() {
+		t.Errorf("full: %v, low: %v", full, b.Low())
+	}
+	if err := b.Check(100*mib, 0); err != nil {
+		t.Error(err)
+	}
+}
