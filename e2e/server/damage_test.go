@@ -261,6 +261,26 @@ func TestRecoverWithoutSpace(t *testing.T) {
 	}
 }
 
+func TestRecoverFromAReadOnlyMount(t *testing.T) {
+	p, mount, acked := harness.NewProcess(t), t.TempDir(), make(map[string]string)
+	putKeys(t, p, acked, "flushed", 20, 100)
+	succeed(t, p.Terminate())
+	p.Start()
+	putKeys(t, p, acked, "logged", 20, 100)
+	if out, err := exec.Command("mount", "-o", "bind,ro", p.Dir, mount).CombinedOutput(); err != nil {
+		t.Fatalf("mount a volume, which needs root: %v: %s", err, out)
+	}
+	defer exec.Command("umount", mount).Run()
+	if out, err := runLatchkey(t, "recover", mount, "--output", filepath.Join(t.TempDir(), "backup")); err == nil || !strings.Contains(out, "in use") {
+		t.Errorf("while the node runs: %v: %s", err, out)
+	}
+	p.Kill()
+	node, _ := recovered(t, mount)
+	if got, err := readKeys(t.Context(), node.Client()); err != nil || !maps.Equal(got, acked) {
+		t.Errorf("recovered %d of %d keys: %v", len(got), len(acked), err)
+	}
+}
+
 func TestDamagedLogOfFormat1IsNotMigrated(t *testing.T) {
 	for _, name := range []string{"flipped", "missing"} {
 		p := copyOf(t, releases.Unpack(t, "dc980ad-1node-1shard-killed").DataDir(0))

@@ -3,6 +3,9 @@ package datadir
 import (
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -21,13 +24,33 @@ func OpenStopped(fsys vfs.FS, path string) (*Dir, error) {
 		}
 		return nil, fmt.Errorf("%w: there is no %s in %s", ErrNothing, identityFile, path)
 	}
-	if d.lock, err = fsys.Lock(fsys.PathJoin(path, lockFile)); err != nil {
+	if d.lock, err = lockStopped(fsys, fsys.PathJoin(path, lockFile)); err != nil {
 		return nil, lockError(path, err)
 	}
 	if err := d.checkStopped(); err != nil {
 		return nil, errors.Join(err, d.lock.Close())
 	}
 	return d, nil
+}
+
+// lockStopped takes a directory's lock. On a read-only file system it takes a shared lock, which needs no write
+// access. That still excludes a node that started before the file system became read-only, or uses another mount.
+func lockStopped(fsys vfs.FS, name string) (io.Closer, error) {
+	lock, err := fsys.Lock(name)
+	if !errors.Is(err, syscall.EROFS) {
+		return lock, err
+	}
+	f, err := fsys.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return io.NopCloser(nil), nil // a running node would have created the file
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := readLock(f.Fd()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }
 
 // checkStopped refuses a directory of which nothing can be taken.
