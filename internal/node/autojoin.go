@@ -48,7 +48,7 @@ func (n *Node) discover(ctx context.Context, o *Options) error {
 		if errors.Is(err, system.ErrFirstMember) {
 			err = bootstrap.ErrInitial
 		}
-		return a.identity(c), err
+		return a.identity(), err
 	})
 	if err != nil {
 		return err

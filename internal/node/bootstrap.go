@@ -24,8 +24,12 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 	id := n.dir.Identity()
 	secrets := []string{cmp.Or(id.JoinSecret, id.PeerSecret)}
 	// A restart need not pass the token, so the default counts only if the directory has it too.
-	if given := peerSecret(c.ClusterToken, ""); given == secrets[0] || c.ClusterToken != config.DefaultClusterToken {
-		secrets = slices.Compact(append(secrets, given, migratedSecret(deploymentID(c.ClusterToken, ""))))
+	if peerSecret(c.ClusterToken, "") == secrets[0] || c.ClusterToken != config.DefaultClusterToken {
+		for _, given := range joinCredentials(c.ClusterToken) {
+			if given.secret != secrets[0] {
+				secrets = append(secrets, given.secret)
+			}
+		}
 	}
 	// A restored directory has its own members, and the flags may list more.
 	others := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool {

@@ -61,6 +61,31 @@ func migratedSecret(deployment uint64) string {
 	return peerSecret("", fmt.Sprintf("\x00migrated %x", deployment))
 }
 
+// credential is a join secret that a cluster with this node's token may have.
+type credential struct {
+	// token is the spelling from which secret is derived.
+	token, secret string
+	// migrated says that secret is a migratedSecret.
+	migrated bool
+}
+
+// joinCredentials returns the join secrets to try, the likeliest first. A token file usually ends in a newline, which
+// a restore and the shell drop but Kubernetes keeps. Clusters of both spellings exist, and store only derived secrets.
+func joinCredentials(token string) []credential {
+	spellings, bare := []string{token}, strings.TrimRight(token, "\n")
+	for _, other := range []string{bare, bare + "\n"} {
+		if other != token && token != config.DefaultClusterToken {
+			spellings = append(spellings, other)
+		}
+	}
+	var current, migrated []credential
+	for _, s := range spellings {
+		current = append(current, credential{token: s, secret: peerSecret(s, "")})
+		migrated = append(migrated, credential{token: s, secret: migratedSecret(deploymentID(s, "")), migrated: true})
+	}
+	return append(current, migrated...)
+}
+
 // firstNodes returns the cluster's first nodes by id, as the flags have them.
 func firstNodes(c *config.Config) []datadir.Member {
 	nodes := make([]datadir.Member, 0, len(c.InitialCluster))

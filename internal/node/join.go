@@ -39,6 +39,9 @@ type admission struct {
 	ChecksAddresses bool `json:"checks_addresses,omitempty"`
 	// Nodes are the members.
 	Nodes []datadir.Member `json:"nodes"`
+
+	// token is the spelling of the token that the member accepted.
+	token string
 }
 
 // joinCluster asks the nodes of --initial-cluster, in turn, to let this one join, until one does or says that it never
@@ -76,7 +79,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 			}
 			a, err := ask.member(ctx, m.PeerURLs)
 			if err == nil {
-				return a.identity(c), nil
+				return a.identity(), nil
 			}
 			var refused *peer.RefusedError
 			switch {
@@ -120,15 +123,16 @@ func (n *Node) newJoiner(o *Options, instance string, secure peerTLS) *joiner {
 
 // member asks the member at urls with each credential that the node has, until one fits.
 func (j *joiner) member(ctx context.Context, urls []string) (a admission, err error) {
-	with := func(secret string) ([]byte, error) {
+	var told []byte
+	for _, c := range joinCredentials(j.token) {
 		mesh := j.mesh
-		mesh.Secret = []byte(secret)
-		return peer.Join(ctx, mesh, urls, j.request)
-	}
-	told, err := with(peerSecret(j.token, ""))
-	if wrongSecret(err) {
-		a.PeerSecret = migratedSecret(deploymentID(j.token, ""))
-		told, err = with(a.PeerSecret)
+		mesh.Secret, a = []byte(c.secret), admission{token: c.token}
+		if c.migrated {
+			a.PeerSecret = c.secret
+		}
+		if told, err = peer.Join(ctx, mesh, urls, j.request); !wrongSecret(err) {
+			break
+		}
 	}
 	if wrongSecret(err) && j.guest != nil {
 		told, err = j.guest.Join(ctx, urls)
@@ -159,11 +163,11 @@ func wrongSecret(err error) bool {
 }
 
 // identity returns that of the node that was admitted.
-func (a admission) identity(c *config.Config) datadir.Identity {
+func (a admission) identity() datadir.Identity {
 	return datadir.Identity{
 		NodeID: a.Node, Replica: a.Replica, DeploymentID: a.Deployment,
-		PeerSecret: cmp.Or(a.PeerSecret, peerSecret(c.ClusterToken, a.Salt)),
-		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(c.ClusterToken, a.Salt)), Salt: a.Salt,
+		PeerSecret: cmp.Or(a.PeerSecret, peerSecret(a.token, a.Salt)),
+		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(a.token, a.Salt)), Salt: a.Salt,
 		Nodes: a.Nodes, LogShards: defaultLogShards(), ChecksAddresses: a.ChecksAddresses,
 	}
 }
