@@ -114,7 +114,16 @@ func (s *service) probeLocal(ctx context.Context) health.Probe {
 			replicas = append(replicas, d.Replica())
 		}
 	}
-	p := health.Probe{Replicas: health.ProbeReplicas(ctx, replicas, probeElections*s.c.Election), Unlinked: s.unlinked()}
+	var p health.Probe
+	var reading sync.WaitGroup
+	if s.c.Vitals != nil {
+		bounded, cancel := context.WithTimeout(ctx, s.c.Election)
+		defer cancel()
+		reading.Go(func() { p.Vitals = s.c.Vitals(bounded) })
+	}
+	p.Replicas = health.ProbeReplicas(ctx, replicas, probeElections*s.c.Election)
+	reading.Wait()
+	p.Unlinked = s.unlinked()
 	if s.leaving.Load() {
 		p.Unfit = "is shutting down"
 	} else if s.c.DiskStuck() {

@@ -4,7 +4,9 @@ package cluster
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -44,6 +46,20 @@ func TestCheckCommand(t *testing.T) {
 
 	c.must(c.Nodes[1].Lose())
 	c.must(c.checkPrints("", 1, "the system shard and shards 2,3,4,5: no quorum, with 1 of 3 voters responding\n  Remedy: start n2,n3;"))
+}
+
+func TestCheckReportsMissingBackups(t *testing.T) {
+	t.Parallel()
+	destination := filepath.Join(t.TempDir(), "backups")
+	if err := os.WriteFile(destination, nil, 0o600); err != nil { // not a directory
+		t.Fatal(err)
+	}
+	c := newCluster(t, 1, nil, "--backup-url="+destination, "--backup-interval=1s", "--allow-empty-cluster")
+	c.awaitCheck("", 1, "Problem: the cluster has no verified backup")
+	c.awaitCheck("--stop n2", 0, "It is safe")
+	c.must(os.Remove(destination))
+	c.must(os.MkdirAll(destination, 0o700))
+	c.awaitCheck("", 0, "is healthy")
 }
 
 func TestCheckCommandWithAuth(t *testing.T) {

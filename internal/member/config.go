@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -32,6 +33,8 @@ type Config struct {
 	RaftDir func(host string) string
 	// CheckSpace returns an error if a reshard's copy of that size does not fit on the disk.
 	CheckSpace func(bytes uint64) error
+	// Vitals is control.Config.Vitals.
+	Vitals func(context.Context) vitals.Report
 	// Defragment is router.Config.Compactor.
 	Defragment func(context.Context) error
 

@@ -29,6 +29,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -89,6 +90,7 @@ type Node struct {
 	compaction *compaction
 	quota      *quotaWatch
 	metrics    *metrics
+	vitals     vitals.Monitor
 	tracer     *tracing.Tracer
 	space      *diskspace.Budget
 	disk       *diskWatch
@@ -256,6 +258,7 @@ func (n *Node) openServer(o *Options) error {
 	})
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)
+		n.vitals.Start(n.metrics.registry)
 	}
 	return err
 }
@@ -350,6 +353,7 @@ func (n *Node) Stop(ctx context.Context) error {
 // close gives back whatever the node holds, in the opposite order of its start.
 func (n *Node) close() error {
 	var errs []error
+	n.vitals.Close()
 	n.closeTracing()
 	n.backups.close()
 	if n.compaction != nil {

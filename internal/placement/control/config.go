@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -27,6 +28,8 @@ type Config struct {
 	SystemHostID, DataHostID func(node uint64) string
 	// Observer, if not nil, observes the data replicas.
 	Observer contract.Observer
+	// Vitals, unless nil, summarizes the node's metrics for a check. It must return when its context ends.
+	Vitals func(context.Context) vitals.Report
 
 	// Heartbeat and Election are Raft's intervals, and Timeout bounds a request.
 	Heartbeat, Election, Timeout time.Duration

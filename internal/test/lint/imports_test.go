@@ -31,7 +31,7 @@ var layers = [][]group{
 	{{"lock", "lock"}, {"placement", "placement"}},
 	{{"calls", "internal/peer/remote internal/placement/control"}},
 	{{"router", "router"}, {"restore", "internal/backup/restore internal/backup/recovery"}},
-	{{"views", "internal/contract/leader internal/placement/layout internal/placement/reports internal/admission/tenant"}},
+	{{"views", "internal/contract/leader internal/placement/layout internal/placement/reports internal/placement/vitals internal/admission/tenant"}},
 	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "internal/node/config internal/node/datadir"}},
 	{{"contract", "internal/contract"}, {"backup", "internal/backup"}},
 	{{"commit", "internal/format/commit"}, {"map", "internal/placement/planner internal/placement/shardmap"}},

@@ -36,6 +36,7 @@ func Check(s Survey, stop []uint64) *latchkeyv1.ClusterCheck {
 		c.checkStop(g, stop)
 	}
 	c.checkSettings()
+	c.checkAlerts()
 	stale := !s.Probes[s.Self].Replicas[shardmap.SystemShard].Confirmed
 	if stale {
 		to := &c.problems

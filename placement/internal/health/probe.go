@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -21,6 +22,8 @@ type Probe struct {
 	Replicas map[uint64]Replica `json:"replicas"`
 	// Unlinked are the members to which the node has no direct connection.
 	Unlinked []uint64 `json:"unlinked,omitempty"`
+	// Vitals is empty if the node is starting or its release has none.
+	Vitals vitals.Report `json:"vitals,omitzero"`
 	// Legacy says that the node's release has no probes, so only Replica.ID and Replica.Applied are known.
 	Legacy bool `json:"-"`
 }

@@ -1,0 +1,18 @@
+//go:build integration
+
+package node
+
+import (
+	"testing"
+
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+)
+
+func TestNodeExportsEveryVital(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, "--backup-url="+t.TempDir())
+	c.start(c.machines...)
+	for metric := range vitals.Windows {
+		until(t, string(metric), func() bool { return c.machines[0].node.vitals.Report(t.Context()).Has(metric) })
+	}
+}

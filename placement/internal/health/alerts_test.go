@@ -1,0 +1,170 @@
+package health
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+type series = vitals.Series
+
+// nearlyAlerting returns a healthy survey in which the metrics of n1, the leader, are just short of each threshold.
+func nearlyAlerting() Survey {
+	s := healthy()
+	p := s.Probes[1]
+	p.Vitals = vitals.Report{Observed: time.Hour, Series: map[vitals.Metric]map[string]series{
+		vitals.IsLeader: {"": {Value: 1}}, vitals.LeaderChanges: {"": {Increase: 4}},
+		vitals.Size: {"": {Value: 80}}, vitals.Quota: {"": {Value: 100}}, vitals.OldestTransaction: {"": {Value: 30}},
+		vitals.Fsyncs:            {vitals.Fast: {Increase: 99}, vitals.Slow: {Increase: 1}},
+		vitals.CertificateExpiry: {"client": {Value: vitals.Infinite}, "peer": inDays(15)}, vitals.ConnectFailing: {"2": {}},
+		vitals.BudgetRefusals: {"memory": {Value: 9}}, vitals.BudgetWaiting: {"memory": {Mean: 0.9}},
+		vitals.BackupAge: {"": {Value: 7200}}, vitals.BackupInterval: {"": {Value: 3600}},
+		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
+		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
+		vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
+	}}
+	s.Probes[1] = p
+	return s
+}
+
+func inDays(n int) series { return series{Value: float64(time.Now().AddDate(0, 0, n).Unix())} }
+
+// reads sets a series of n1.
+func reads(m vitals.Metric, label string, value series) func(Survey) {
+	return func(s Survey) {
+		all := s.Probes[1].Vitals.Series
+		if all[m] == nil {
+			all[m] = make(map[string]series)
+		}
+		all[m][label] = value
+	}
+}
+
+func leaderless(shard uint64, nodes ...uint64) func(Survey) {
+	return func(s Survey) {
+		for _, n := range nodes {
+			s.Probes[n].Replicas[shard] = Replica{ID: n}
+		}
+	}
+}
+
+// alertCases has, for each alert, the comparison in its rule, a cause and the resulting finding.
+var alertCases = map[string]struct {
+	comparison string
+	cause      func(Survey)
+	finding    string
+}{
+	"NodeDown":              {"== 0", down(5), "n5 does not respond"},
+	"QuorumLost":            {"/ 2", down(3, 4, 5), "the system shard: no quorum"},
+	"NoLeader":              {"== 0", leaderless(1, 5), "get n5 running and caught up"},
+	"ShardWithoutLeader":    {"== 0", leaderless(2, 1, 2, 3), "shard 2: no leader"},
+	"ShardsUnderReplicated": {"> 0", down(3), "shard 2: under-replicated"},
+	"FrequentLeaderChanges": {"> 5", reads(vitals.LeaderChanges, "", series{Increase: 5}), "changed 5 times"},
+	"DiskBypassed":          {"== 1", reads(vitals.DiskSlow, "", series{Value: 1}), "n1 routes around"},
+	"SlowDisk":              {"> 0.1", reads(vitals.Fsyncs, vitals.Slow, series{Increase: 2}), "fsync latency of n1"},
+	"QuotaNearlyFull":       {"> 0.8", reads(vitals.Size, "", series{Value: 81}), "n1 uses 81%"},
+	"TransactionStuck":      {"> 30", reads(vitals.OldestTransaction, "", series{Value: 31}), "on n1 for 31s"},
+	"SnapshotDoesNotFit":    {"> 0", reads(vitals.SnapshotNeeds, "", series{Value: 5 << 20}), "until 5 MiB"},
+	"PeerLinkDown":          {"> 0", reads(vitals.Detours, "", series{Value: 1}), "n1 reaches a peer only"},
+	"PeerConnectFailing":    {"> 0", reads(vitals.ConnectFailing, "2", series{Value: 1}), "new connections to n2"},
+	"CertificateExpiring":   {"< 14 * 86400", reads(vitals.CertificateExpiry, "peer", inDays(13)), "peer certificate of n1"},
+	"BudgetRefusing":        {"> 0", reads(vitals.BudgetRefusals, "memory", series{Increase: 1}), "memory budget of n1 refused"},
+	"BudgetQueueing":        {">= 1", reads(vitals.BudgetWaiting, "memory", series{Mean: 1}), "waited for the memory budget"},
+	"BackupOverdue":         {"> 2 * max", reads(vitals.BackupAge, "", series{Value: 8100}), "2h15m0s old"},
+	"BackupFailing":         {"> 3", reads(vitals.BackupFailures, "", series{Increase: 3}), "3 attempts"},
+	"AcquiresFailing":       {"> 0.05", reads(vitals.Acquires, "failed", series{Increase: 6, Earlier: 6}), "6 of 101 acquire"},
+	"LocksExpiring":         {"> 3", reads(vitals.Expiries, "", series{Increase: 3}), "3 held locks expired"},
+	"Deadlocks":             {"> 0", reads(vitals.Deadlocks, "", series{Increase: 1}), "deadlocked"},
+}
+
+type alertRule struct {
+	Alert, Expr string
+	Labels      struct{ Severity string }
+}
+
+func alertRules(t *testing.T) (rules []alertRule) {
+	t.Helper()
+	var file struct{ Groups []struct{ Rules []alertRule } }
+	text, err := os.ReadFile("../../../deploy/prometheus/alerts.yaml")
+	if err == nil {
+		err = yaml.Unmarshal(text, &file)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, g := range file.Groups {
+		rules = append(rules, g.Rules...)
+	}
+	return rules
+}
+
+func TestEveryAlertHasAFinding(t *testing.T) {
+	if got := Check(nearlyAlerting(), nil); !got.GetOk() || len(got.GetWarnings()) > 0 {
+		t.Errorf("below the thresholds: %v", got)
+	}
+	rules, ranges := alertRules(t), regexp.MustCompile(`(\w+?)(?:_bucket)?\{[^}]*\}\[(\w+)\]`)
+	if len(rules) != len(alertCases) {
+		t.Errorf("%d alerts have %d cases", len(rules), len(alertCases))
+	}
+	for _, rule := range rules {
+		c, ok := alertCases[strings.TrimPrefix(rule.Alert, "Latchkey")]
+		if !ok || !strings.Contains(strings.TrimSpace(rule.Expr)+" ", " "+c.comparison+" ") {
+			t.Errorf("%s is new or has another threshold; update alerts.go and alertCases", rule.Alert)
+			continue
+		}
+		for _, m := range ranges.FindAllStringSubmatch(rule.Expr, -1) {
+			if want, err := time.ParseDuration(m[2]); err != nil || vitals.Windows[vitals.Metric(m[1])] != want {
+				t.Errorf("%s: vitals.Windows does not have %s for %s", rule.Alert, m[2], m[1])
+			}
+		}
+		s := nearlyAlerting()
+		c.cause(s)
+		got := Check(s, nil)
+		found := fmt.Sprint(got.GetProblems())
+		if rule.Labels.Severity != "critical" {
+			found += fmt.Sprint(got.GetWarnings())
+		}
+		if !strings.Contains(found, c.finding) {
+			t.Errorf("%s (%s): want %q, got %v", rule.Alert, rule.Labels.Severity, c.finding, got)
+		}
+	}
+}
+
+func TestSeverityOfAlerts(t *testing.T) {
+	none := reads(vitals.BackupAge, "", series{Value: vitals.Infinite})
+	justStarted := func(s Survey) {
+		p := s.Probes[1]
+		p.Vitals.Observed = time.Second
+		s.Probes[1] = p
+	}
+	learner := func(s Survey) { s.State.Nodes[1] = system.NodeRecord{ID: 1, Name: "n1", Learner: true} }
+	for name, c := range map[string]struct {
+		causes             []func(Survey)
+		problems, warnings int
+	}{
+		"no backup":                {[]func(Survey){none}, 1, 0},
+		"the first backup runs":    {[]func(Survey){none, justStarted}, 0, 1},
+		"the first backup failed":  {[]func(Survey){none, justStarted, reads(vitals.BackupFailures, "", series{Increase: 1})}, 1, 0},
+		"the leader is older":      {[]func(Survey){none, reads(vitals.IsLeader, "", series{})}, 0, 0},
+		"a backup is just overdue": {[]func(Survey){reads(vitals.BackupAge, "", series{Value: 7201})}, 0, 1},
+		"a burst of failures":      {[]func(Survey){reads(vitals.Acquires, "failed", series{Increase: 50})}, 0, 1},
+		"a leaderless learner":     {[]func(Survey){learner, reads(vitals.HasLeader, "", series{})}, 1, 1},
+	} {
+		s := nearlyAlerting()
+		for _, cause := range c.causes {
+			cause(s)
+		}
+		// No alert blocks a stop.
+		if got := Check(s, []uint64{5}); len(got.GetProblems()) != c.problems || len(got.GetWarnings()) != c.warnings || !got.GetOk() {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
