@@ -102,3 +102,10 @@ func TestHelmKeepsTheToken(t *testing.T) {
 		}
 	}
 }
+
+// TestKubernetesLostUpdater shows the effect.
+func TestHelmUpdaterDoesNotAwaitItsPredecessor(t *testing.T) {
+	if got := template(t, "replicas=3")["Deployment/latchkey-updater"].Spec.Strategy.Type; got != "RollingUpdate" {
+		t.Errorf("the updater's strategy is %q", got)
+	}
+}

@@ -33,6 +33,8 @@ type runningPod struct {
 	pod
 
 	process *process
+	// abandoned says that no kubelet acts on the pod any more.
+	abandoned bool
 	// status is the current status, and reported the one that the API server has.
 	status, reported podStatus
 	// launched is the time of the last start, and passed that of the last successful readiness probe.
@@ -89,6 +91,7 @@ func (k *kubelet) sync() {
 		}
 		p := k.pods[uid]
 		switch p.pod = item; {
+		case p.abandoned:
 		case p.Metadata.DeletionTimestamp != "":
 			k.terminate(p)
 		case p.Spec.NodeName != "":

@@ -28,7 +28,7 @@ type object struct {
 		ServiceName              string
 		Replicas, MaxUnavailable int
 		PublishNotReadyAddresses bool
-		UpdateStrategy           struct{ Type string }
+		UpdateStrategy, Strategy struct{ Type string }
 		Template                 pod
 	}
 }

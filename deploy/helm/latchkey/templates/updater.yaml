@@ -12,7 +12,11 @@ metadata:
   labels: {{- include "latchkey.labels" . | nindent 4 }}
 spec:
   replicas: 1
-  strategy: {type: Recreate}
+  # Recreate would wait for a pod that was evicted or whose machine is dead. Updaters may overlap.
+  # With maxUnavailable above 0, `helm --wait` of Helm 3 would not wait for the new one.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   # The updater is ready only after it has replaced all pods.
   progressDeadlineSeconds: 3600
   selector:
