@@ -82,7 +82,8 @@ func TestHelmAllowsAnEmptyClusterOnlyOnRequest(t *testing.T) {
 
 // With --reuse-values, Helm omits the defaults of values that the previous chart lacked.
 func TestHelmWithReleasedValues(t *testing.T) {
-	const absent = "auth=null,backup=null,restoreFrom=null,deadMembers=null,holdClusterVersion=null,zoneSpread=null,zoneFrom=null,helpers=null"
+	const absent = "auth=null,backup=null,restoreFrom=null,deadMembers=null,holdClusterVersion=null,zoneSpread=null,zoneFrom=null,helpers=null," +
+		"serviceAccount=null,omitUserIDs=null,extraEnv=null,extraVolumes=null,extraVolumeMounts=null"
 	if diff := cmp.Diff(template(t, "tokenSecret=token"), template(t, "tokenSecret=token,clusterState=new,"+absent)); diff != "" {
 		t.Error(diff)
 	}

@@ -109,6 +109,8 @@ func TestHelmRejectsBadValues(t *testing.T) {
 		"image=x,replicas=0":                       "replicas",
 		"image=x,antiAffinity=none":                "antiAffinity",
 		"image=x,tls.clientCertAuth=true":          "requires tls.secret",
+
+		"image=x,serviceAccount.name=a,serviceAccount.annotations.b=c": "existing account",
 	} {
 		out, err := exec.CommandContext(t.Context(), "helm", "template", "../../"+chart, "--set="+values).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {

@@ -24,6 +24,7 @@ type object struct {
 	Metadata  metadata
 	Data      map[string]string
 	Immutable bool
+	Subjects  []struct{ Name string }
 	Spec      struct {
 		ServiceName              string
 		Replicas, MaxUnavailable int
@@ -34,9 +35,9 @@ type object struct {
 }
 
 type metadata struct {
-	Name, UID         string
-	DeletionTimestamp string `json:",omitempty"`
-	Labels            map[string]string
+	Name, UID           string
+	DeletionTimestamp   string `json:",omitempty"`
+	Labels, Annotations map[string]string
 }
 
 type pod struct {

@@ -25,7 +25,7 @@ auth:
 backup:
   # s3://BUCKET/PREFIX, optionally with ?endpoint=URL&region=REGION.
   url: ""
-  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it empty to use the role of serviceAccount.
   secret: ""
   # An existing ReadWriteMany volume claim, which all pods mount at /var/backups/latchkey.
   claim: ""
@@ -50,6 +50,22 @@ holdClusterVersion: false
 compactionRetention: 1h
 # Further flags, such as --initial-splits=m.
 extraArgs: []
+# Further variables, volumes and mounts of the servers and the restore Jobs, in Kubernetes' syntax.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# The service account of the servers and the restore Jobs. Without these values, it is the namespace's default.
+serviceAccount:
+  # Create the account. Without a name, annotations and zoneFrom=node imply this.
+  create: false
+  # An existing account, or the one to create. A created account has the StatefulSet's name by default.
+  name: ""
+  # For example, eks.amazonaws.com/role-arn.
+  annotations: {}
+
+# Set no user ID, group ID or fsGroup on any pod, so that OpenShift can assign them.
+omitUserIDs: false
 
 storage:
   # Allow three times the quota, which is 2 GiB by default, plus 2 GiB.

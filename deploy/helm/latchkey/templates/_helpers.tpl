@@ -41,9 +41,11 @@ nodeSelector: {{- toYaml .Values.nodeSelector | nindent 2 }}
 tolerations: {{- toYaml .Values.tolerations | nindent 2 }}
 securityContext:
   runAsNonRoot: true
+  {{- if not .Values.omitUserIDs }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 {{- end -}}
@@ -135,4 +137,40 @@ resources:
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . (include "latchkey.scheme" $) $name . (include "latchkey.domain" $)) }}
 {{- end }}
 {{- join "," $members }}
+{{- end -}}
+
+{{/* Not empty if the chart creates the service account of the servers. */}}
+{{- define "latchkey.createsAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{- if or $account.create (and (not $account.name) (or $account.annotations (eq (.Values.zoneFrom | default "pod") "node"))) -}}
+true
+{{- else if $account.annotations -}}
+{{- fail "serviceAccount.annotations cannot change an existing account; set serviceAccount.create=true, or annotate it yourself" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The service account of the servers and the restore Jobs. Empty for the namespace's default. */}}
+{{- define "latchkey.accountName" -}}
+{{- if (.Values.serviceAccount).name -}}
+{{ quote .Values.serviceAccount.name }}
+{{- else if include "latchkey.createsAccount" . -}}
+{{ include "latchkey.name" . }}
+{{- end -}}
+{{- end -}}
+
+{{/* That account, if the chart creates it. Helm's annotations let an installation adopt one that a restore left behind. */}}
+{{- define "latchkey.account" -}}
+{{- if include "latchkey.createsAccount" . }}
+{{- $owner := dict "meta.helm.sh/release-name" .Release.Name "meta.helm.sh/release-namespace" .Release.Namespace }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ include "latchkey.accountName" . }}
+  labels: {{- include "latchkey.labels" . | nindent 4 }}
+    {{- if .Values.restoreFrom }}
+    app.kubernetes.io/component: restore
+    {{- end }}
+  annotations: {{ merge $owner ((.Values.serviceAccount).annotations | default dict) | toJson }}
+{{- end }}
 {{- end -}}

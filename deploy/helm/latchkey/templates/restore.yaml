@@ -3,6 +3,7 @@
 {{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}
 {{- fail "restoreFrom is only for helm template --show-only templates/restore.yaml; see docs/install.md" }}
 {{- end }}
+{{- include "latchkey.account" . }}
 {{- $labels := printf "%s\napp.kubernetes.io/component: restore" (include "latchkey.helperLabels" .) }}
 {{- range until (int .Values.replicas) }}
 {{- $pod := printf "%s-%d" (include "latchkey.name" $) . }}
@@ -29,6 +30,9 @@ spec:
       {{- include "latchkey.pod" $ | nindent 6 }}
       # A volume may stay on the machine or in the zone of its first pod.
       {{- include "latchkey.spread" (dict "Values" $.Values "selector" $labels) | nindent 6 }}
+      {{- with include "latchkey.accountName" $ }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       restartPolicy: Never
       containers:
         - name: restore
@@ -47,12 +51,18 @@ spec:
           envFrom:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
+          {{- with $.Values.extraEnv }}
+          env: {{- toYaml . | nindent 12 }}
+          {{- end }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/latchkey}
             - {name: token, mountPath: /etc/latchkey/token, readOnly: true}
             - {name: tmp, mountPath: /tmp}
             {{- if $.Values.backup.claim }}
             - {name: backups, mountPath: /var/backups/latchkey, readOnly: true}
+            {{- end }}
+            {{- with $.Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: data
@@ -63,6 +73,9 @@ spec:
         {{- with $.Values.backup.claim }}
         - name: backups
           persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- with $.Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
 {{- end }}
 {{- end }}

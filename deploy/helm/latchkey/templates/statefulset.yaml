@@ -36,8 +36,10 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
     spec:
       {{- include "latchkey.pod" . | nindent 6 }}
       {{- include "latchkey.spread" (dict "Values" .Values "selector" (include "latchkey.selector" .)) | nindent 6 }}
+      {{- with include "latchkey.accountName" . }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       {{- if eq $zoneFrom "node" }}
-      serviceAccountName: {{ $name }}
       initContainers:
         - name: zone
           {{- include "latchkey.container" . | nindent 10 }}
@@ -118,6 +120,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -147,6 +152,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             {{- if eq $zoneFrom "node" }}
             - {name: zone, mountPath: /etc/latchkey/zone, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         {{- with .Values.tls.secret }}
         - name: tls
@@ -159,6 +167,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
         {{- if eq $zoneFrom "node" }}
         - {name: zone, emptyDir: {}}
         {{- include "latchkey.accountVolume" . | nindent 8 }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}

@@ -2,12 +2,6 @@
 {{- $name := include "latchkey.name" . }}
 {{- $role := printf "%s:%s:zone" .Release.Namespace $name | quote }}
 # Lets each pod's init container read the zone of its machine.
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: {{ $name }}
-  labels: {{- include "latchkey.labels" . | nindent 4 }}
----
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -23,5 +17,5 @@ metadata:
   labels: {{- include "latchkey.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $role }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ include "latchkey.accountName" . }}, namespace: {{ quote .Release.Namespace }}}
 {{- end }}
