@@ -23,13 +23,17 @@ func (m *Member) StartSystem() (err error) {
 	first := m.Roster.born()
 	m.storedCluster = m.Roster.State().Cluster.ID != 0
 	var plan backup.Plan
+	factor := m.c.Factor
 	if r := m.c.Identity().Restore; r != nil {
 		plan = r.Plan
+		if factor > len(first) {
+			factor = 0 // the flags are those of a larger cluster, whose other nodes join later
+		}
 	}
 	m.Cluster, err = system.Start(system.Config{
 		Host: m.SystemHost, Machine: m.Roster.system, Self: m.Roster.self, ReplicaID: m.Roster.replica, HoldVersion: m.c.HoldVersion,
 		Members: first, Targets: targets(systemHost, first), Timeout: m.c.Timeout, FirstRevision: m.c.FirstRevision,
-		Zones: m.awaitZones, Factor: m.c.Factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
+		Zones: m.awaitZones, Factor: factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
 		Witness: func(ctx context.Context, node uint64) (raft.Voted, error) {
 			return remote.Witness(ctx, m.Network, node)
