@@ -169,3 +169,32 @@ func TestKubernetesSmallClusters(t *testing.T) {
 	k.requireImage("current", 1)
 	takeLock(t, "--endpoints="+k.endpoint(0))
 }
+
+// The recovery of docs/install.md, with a service account that Helm must own afterwards.
+func TestKubernetesRecover(t *testing.T) {
+	const values = "--set image=current,omitUserIDs=true,serviceAccount.annotations.role=backups"
+	k := newKubelet(t)
+	k.run(helmInstall + values + " --wait")
+	l := &load{podRunner: k.podRunner}
+	l.start()
+	l.check(t, 3)
+	l.stop()
+	if out, _ := k.try(helmUpgrade + "--set recoverFrom={a}"); !strings.Contains(out, "only for helm template") {
+		t.Fatalf("a release accepted recoverFrom: %s", out)
+	}
+	runJob := func(template, job, more string) {
+		k.run("kubectl create -f " + k.plane.write(template, k.run("helm template latchkey "+chart+" --show-only templates/"+template+" "+values+more)))
+		k.run("kubectl wait --for condition=complete --timeout 1m job/" + job)
+	}
+	k.run("helm uninstall latchkey --cascade foreground --wait")
+	runJob("recover.yaml", "latchkey-recover", ",recoverFrom={data-latchkey-1,data-latchkey-2}")
+	k.run("kubectl delete job/latchkey-recover")
+	k.run("kubectl delete pvc -l app.kubernetes.io/name=latchkey,app.kubernetes.io/instance=latchkey")
+	maps.DeleteFunc(k.volumes, func(claim, _ string) bool { return strings.HasPrefix(claim, "data-") })
+	runJob("restore.yaml", "latchkey-0-restore", restoreRecovered)
+	k.run("kubectl delete job,serviceaccount -l app.kubernetes.io/component=restore,app.kubernetes.io/instance=latchkey")
+	k.run(helmInstall + values + " --wait")
+	l.start()
+	l.check(t, 3)
+	k.run(helmUpgrade + "--set serviceAccount.annotations.role=another")
+}

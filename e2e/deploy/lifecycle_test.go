@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"path/filepath"
 	"slices"
@@ -89,6 +90,37 @@ func TestHelmLifecycle(t *testing.T) {
 	for i := range 3 {
 		must(t, r.runJob(jobs["Job/"+podName(i)+"-restore"]))
 	}
+	r.startAll()
+	l.start()
+	l.check(t, 3)
+}
+
+// restoreRecovered has the values with which docs/install.md restores the result of a recovery.
+const restoreRecovered = ",replicas=1,backup.url=,backup.claim=latchkey-recovered,restoreFrom=/var/backups/latchkey/recovered.db"
+
+// A release recovers from its last volume. Its token ends in a newline, as a Secret from a file does.
+func TestHelmRecover(t *testing.T) {
+	r := newRelease(t, "tokenSecret=own,holdClusterVersion=true,backup.claim=backups,extraArgs={--initial-splits=m,--replication-factor=3}")
+	r.objects["Secret/own"] = object{Data: map[string]string{"token": base64.StdEncoding.EncodeToString([]byte("secret\n"))}}
+	r.startAll()
+	l := &load{podRunner: r.podRunner}
+	l.start()
+	l.check(t, 3)
+	replicated := l.writes()
+	l.check(t, 3)
+	l.stop()
+	l.written = replicated
+	r.loseVolume(0)
+	r.loseVolume(1)
+
+	job := render(t, r.values+",recoverFrom={data-latchkey-2},recoverArgs={--drop-damaged}", "--show-only=templates/recover.yaml")["Job/latchkey-recover"]
+	if r.runJob(job) == nil {
+		t.Fatal("the Job read the volume of a running pod")
+	}
+	r.stop(2, syscall.SIGTERM)
+	must(t, r.runJob(job))
+	delete(r.volumes, "data-latchkey-2")
+	must(t, r.runJob(template(t, r.values+restoreRecovered, "--show-only=templates/restore.yaml")[restoreJob]))
 	r.startAll()
 	l.start()
 	l.check(t, 3)

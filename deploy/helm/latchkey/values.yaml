@@ -36,6 +36,10 @@ backup:
 allowEmptyCluster: false
 # The backup that templates/restore.yaml restores. Set it only as docs/install.md shows, never in a release.
 restoreFrom: ""
+# The volume claims from which templates/recover.yaml builds a backup, and further flags of `latchkey recover`.
+# Set them only as docs/install.md shows, never in a release.
+recoverFrom: []
+recoverArgs: []
 
 deadMembers:
   # Remove a member that has been dead for this long, such as 1h. If empty, never.
