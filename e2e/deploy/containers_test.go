@@ -152,3 +152,10 @@ func TestCompose(t *testing.T) {
 		return err
 	})
 }
+
+// S3 credentials have no key in the configuration file. The dash lets the service start without the file.
+func TestSystemdUnitReadsAnEnvironmentFile(t *testing.T) {
+	if !strings.Contains(read(t, "deploy/debian/latchkey.service"), "\nEnvironmentFile=-/etc/latchkey/latchkey.env\n") {
+		t.Error("the unit has no optional EnvironmentFile")
+	}
+}
