@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -108,5 +109,15 @@ func TestHelmKeepsTheToken(t *testing.T) {
 func TestHelmUpdaterDoesNotAwaitItsPredecessor(t *testing.T) {
 	if got := template(t, "replicas=3")["Deployment/latchkey-updater"].Spec.Strategy.Type; got != "RollingUpdate" {
 		t.Errorf("the updater's strategy is %q", got)
+	}
+}
+
+// An image of an earlier release lacks these flags, so the chart passes them only on request.
+func TestHelmBackupRetention(t *testing.T) {
+	for values, want := range map[string]bool{"backup.keep=24": false, "backup.keepDaily=7,backup.keepWeekly=5": true} {
+		args := strings.Join(template(t, "backup.url=s3://b,"+values)[setKey].Spec.Template.Spec.Containers[0].Args, " ")
+		if strings.Contains(args, "--backup-keep-") != want || strings.Contains(args, "--backup-keep-daily=7 --backup-keep-weekly=5") != want {
+			t.Errorf("%s: arguments %s", values, args)
+		}
 	}
 }

@@ -32,6 +32,9 @@ backup:
   interval: 1h
   # The number of backups to keep.
   keep: 24
+  # Also keep the newest backup of each of this many days and weeks.
+  keepDaily: 0
+  keepWeekly: 0
 # Let empty pods create an empty cluster beside the backups of a lost one. Unset it after the cluster has formed.
 allowEmptyCluster: false
 # The backup that templates/restore.yaml restores. Set it only as docs/install.md shows, never in a release.

@@ -86,6 +86,12 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             - {{ printf "--backup-url=%s" ($backup.url | default "/var/backups/latchkey") | quote }}
             - --backup-interval={{ $backup.interval | default "1h" }}
             - --backup-keep={{ $backup.keep | default 24 }}
+            {{- with $backup.keepDaily }}
+            - --backup-keep-daily={{ . }}
+            {{- end }}
+            {{- with $backup.keepWeekly }}
+            - --backup-keep-weekly={{ . }}
+            {{- end }}
             {{- end }}
             {{- if .Values.tls.secret }}
             - --cert-file=/etc/latchkey/tls/tls.crt
