@@ -176,10 +176,27 @@ func restoreSaved(ctx context.Context, t *testing.T, environ []string, args ...s
 	return dir, code, errs.String()
 }
 
+// hookedContext calls a function whenever it is checked.
+type hookedContext struct {
+	context.Context //nolint:containedctx // a derived context
+
+	hook func()
+}
+
+func (c hookedContext) Done() <-chan struct{} {
+	c.hook()
+	return c.Context.Done()
+}
+
 func TestInterruptedRestoreLeavesNothing(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	interrupt()
-	dir, code, stderr := restoreSaved(ctx, t, nil)
+	defer interrupt()
+	dir := filepath.Join(t.TempDir(), "data")
+	_, code, stderr := restoreSaved(hookedContext{ctx, func() {
+		if _, err := os.Stat(dir); err == nil {
+			interrupt()
+		}
+	}}, t, nil, "--data-dir="+dir)
 	if _, err := os.Stat(dir); code != 1 || !strings.Contains(stderr, "interrupted") || err == nil {
 		t.Errorf("exit code %d, %q; the directory: %v", code, stderr, err)
 	}
