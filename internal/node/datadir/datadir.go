@@ -8,6 +8,8 @@
 //	tmp/          files that no restart keeps
 //	restore/      the backup that the node begins with, until its first start has loaded it
 //	predecessor.json  evidence of an earlier cluster, until the node has one
+//	repair.json   the state of automatic repairs
+//	damaged/      the data that repairs have set aside
 //	*/INSTANCE    the marker that ties raft/ and state/ to node.json
 //
 // The logs and the state share one fate: a replica whose log was lost may have
@@ -173,6 +175,8 @@ type Config struct {
 	Join func(instance string) (Identity, error)
 	// KeepInstance keeps the instance of an unfinished first start, which may have asked to join with it.
 	KeepInstance bool
+	// Repair, unless nil, is called after the directory is locked and before it is checked.
+	Repair func(*Repairs) error
 	// Migrate is called for a directory of format 1.
 	Migrate Migration
 	// Former, unless empty, is where etcd would have kept the data of this node: with
@@ -287,6 +291,9 @@ func makeDurably(fsys vfs.FS, path string) error {
 }
 
 func (d *Dir) open(c Config) error {
+	if err := repair(c); err != nil {
+		return err
+	}
 	found, err := d.read()
 	if err != nil {
 		return err
