@@ -26,12 +26,18 @@ var (
 // Admit makes a node with the state auto a member, and returns a state that has it. It is idempotent. It returns
 // system.ErrFirstMember for an initial member that has never started. See docs/design/joining.md.
 func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, error) {
+	action := "MemberJoin"
+	if j.Repair != nil {
+		action, j.Name = "MemberRepair", j.Repair.Name
+	}
 	if j.Name == "" || len(j.Name) > system.MaxEntryName || j.Instance == "" || len(j.PeerURLs) == 0 {
 		return nil, errBadEntry
 	}
 	err := s.judged(ctx, anyVersion, func(state *system.State) error {
 		m, known := MemberAt(state, j.PeerURLs)
 		switch {
+		case j.Repair != nil && j.Repair.Cluster != 0 && j.Repair.Cluster != state.Cluster.ID:
+			return errOtherCluster
 		case !known || m.Leaving:
 		case m.Instance == j.Instance:
 			return nil
@@ -41,6 +47,9 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 			return s.JoinMember(ctx, m.PeerURLs, j.Instance, j.Version)
 		}
 		old, err := s.checkEntry(ctx, state, j)
+		if err == nil && j.Repair != nil {
+			err = s.checkRepair(ctx, state, old)
+		}
 		if err != nil {
 			return err
 		}
@@ -49,7 +58,7 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 		if old != 0 {
 			details = append(details, slog.String("replaces", fmt.Sprintf("%x", old)))
 		}
-		return s.audit(ctx, "MemberJoin", j.Name, details, func() error { return s.EnterMember(ctx, n, old, state.Cluster.Members) })
+		return s.audit(ctx, action, j.Name, details, func() error { return s.EnterMember(ctx, n, old, state.Cluster.Members) })
 	})
 	return s.State(), err
 }

@@ -17,6 +17,8 @@ type Joining struct {
 	Members [][]string `json:"members"`
 	// Name is set if the node asks to be added automatically. Earlier releases ignore it.
 	Name string `json:"name,omitempty"`
+	// Repair is set instead of Name by a node with damaged data, so that earlier releases reject the request.
+	Repair *Repair `json:"repair,omitempty"`
 
 	// Remote is the caller's address, and Certified says that its certificate was verified. The called node sets both.
 	Remote    string `json:"-"`
@@ -26,6 +28,13 @@ type Joining struct {
 	GuestKey []byte `json:"guest_key,omitempty"`
 	// admission is what it was told.
 	admission []byte
+}
+
+// Repair describes a node that asks to replace its own member.
+type Repair struct {
+	Name string `json:"name"`
+	// Cluster is the cluster of its data, or 0 if that is unknown.
+	Cluster uint64 `json:"cluster,string"`
 }
 
 // Join asks the node at one of some peer URLs to let this one, which has no id and no mesh yet, become a member, and

@@ -56,13 +56,8 @@ func (f *fleet) startEmpty(slot uint64) {
 	c, rnd := f.c, rand.New(rand.NewPCG(f.c.options.seed, 100+f.disks))
 	j := peer.Joining{Name: address("node", slot), PeerURLs: []string{address("peer", slot)}, Instance: address("empty", f.disks), Version: system.Version}
 	s := bootstrap.Search{
-		Probe: f.probe, Log: slog.New(slog.DiscardHandler),
+		Peers: f.peersOf(slot), Probe: f.probe, Log: slog.New(slog.DiscardHandler),
 		Join: func(ctx context.Context, m datadir.Member) (datadir.Identity, error) { return f.join(ctx, m.ID, j) },
-	}
-	for other := uint64(1); other <= f.size; other++ {
-		if other != slot {
-			s.Peers = append(s.Peers, datadir.Member{ID: other, Name: address("node", other)})
-		}
 	}
 	c.wg.Go(func() {
 		for c.ctx.Err() == nil {
@@ -79,18 +74,31 @@ func (f *fleet) startEmpty(slot uint64) {
 				c.tb.Errorf("%s would start as an initial member", j.Name)
 				return
 			}
-			n := newNode(c, admitted.NodeID, admitted.Replica)
-			n.name, n.instance, n.urls = j.Name, j.Instance, j.PeerURLs
-			for _, m := range admitted.Nodes {
-				n.told = append(n.told, m.ID)
-			}
-			c.mu.Lock()
-			c.nodes = append(c.nodes, n)
-			c.mu.Unlock()
-			c.revive(n)
+			f.startAdmitted(slot, j.Instance, *admitted)
 			return
 		}
 	})
+}
+
+func (f *fleet) startAdmitted(slot uint64, instance string, id datadir.Identity) {
+	n := newNode(f.c, id.NodeID, id.Replica)
+	n.name, n.instance, n.urls = address("node", slot), instance, []string{address("peer", slot)}
+	for _, m := range id.Nodes {
+		n.told = append(n.told, m.ID)
+	}
+	f.c.mu.Lock()
+	f.c.nodes = append(f.c.nodes, n)
+	f.c.mu.Unlock()
+	f.c.revive(n)
+}
+
+func (f *fleet) peersOf(slot uint64) (peers []datadir.Member) {
+	for other := uint64(1); other <= f.size; other++ {
+		if other != slot {
+			peers = append(peers, datadir.Member{ID: other, Name: address("node", other)})
+		}
+	}
+	return peers
 }
 
 func (f *fleet) drops() bool { return f.flaky && f.c.net.drawn(func(faults) int { return 250 }) }
