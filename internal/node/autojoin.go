@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
@@ -42,8 +41,7 @@ func (n *Node) discover(ctx context.Context, o *Options) error {
 	c, id := o.Config, n.dir.Identity()
 	ask := n.newJoiner(o, id.JoinInstance(), n.peerTLS)
 	ask.request.Name = c.Name
-	listed := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool { return m.Name == c.Name })
-	admitted, err := n.guard.Discover(ctx, listed, n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
+	admitted, err := n.guard.Discover(ctx, listedPeers(c), n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
 		a, err := ask.member(ctx, m.PeerURLs)
 		if errors.Is(err, system.ErrFirstMember) {
 			err = bootstrap.ErrInitial
@@ -66,6 +64,9 @@ func (n *Node) discover(ctx context.Context, o *Options) error {
 func (n *Node) wasRemoved() bool { return n.auto && n.member != nil && n.member.Removed() }
 
 // startsOver reports whether a failed start is to be repeated, because the directory's identity changes.
-func (n *Node) startsOver(err error) bool {
+func (n *Node) startsOver(o *Options, err error) bool {
+	if n.markDamage(err) {
+		return n.mayRepair(o)
+	}
 	return errors.Is(err, errAdmitted) || n.wasRemoved() && !n.serving
 }

@@ -38,6 +38,8 @@ type machine struct {
 	state *vfs.MemFS
 	raft  *raftvfs.MemFS
 	node  *Node
+	// dir, unless empty, is a data directory on the real disk, which replaces state and raft.
+	dir string
 	// redirect is Options.RedirectPeers.
 	redirect func(url string) string
 	// log holds the warnings and errors of all its starts.
@@ -113,10 +115,14 @@ func (m *machine) launchOn(address string, stop <-chan struct{}, flags ...string
 	if err != nil {
 		return err
 	}
-	n, err := Start(Options{
+	o := Options{
 		Config: cfg, StateFS: m.state, RaftFS: m.raft, Listeners: []net.Listener{l}, Stop: stop, RedirectPeers: m.redirect,
 		Log: slog.New(slog.NewTextHandler(&m.log, &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("name", m.name)),
-	})
+	}
+	if m.dir != "" {
+		cfg.DataDir, o.StateFS, o.RaftFS = m.dir, nil, nil
+	}
+	n, err := Start(o)
 	if err == nil {
 		m.node = n
 	}

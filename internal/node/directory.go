@@ -22,11 +22,18 @@ func (n *Node) openDir(ctx context.Context, o *Options) error {
 	if o.Config.ClusterState == config.ExistingCluster {
 		join = func(instance string) (datadir.Identity, error) { return n.joinCluster(ctx, o, instance) }
 	}
+	var repair func(*datadir.Repairs) error
+	if o.Config.AutoRepair {
+		repair = func(r *datadir.Repairs) error { return n.awaitRepair(ctx, o, r) }
+	}
 	var err error
 	n.dir, err = datadir.Open(datadir.Config{
-		FS: o.StateFS, Path: o.Config.DataDir, LogShards: uint64(o.Config.LogShards),
+		FS: o.StateFS, Path: o.Config.DataDir, LogShards: uint64(o.Config.LogShards), Repair: repair,
 		Join: join, KeepInstance: n.auto, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: newIdentity(o.Config, self, ""),
 	})
+	if err == nil {
+		n.keepAsking(ctx)
+	}
 	return err
 }
 

@@ -179,7 +179,7 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	if cluster == nil {
 		return nil, errNotYet
 	}
-	if j.Name != "" && j.GuestKey == nil {
+	if (j.Name != "" || j.Repair != nil) && j.GuestKey == nil {
 		state, err := n.member.Service(true).Admit(ctx, j)
 		if errors.Is(err, raft.ErrTimeout) {
 			return nil, errNoQuorum

@@ -98,7 +98,7 @@ func (n *Node) verify(ctx context.Context, o *Options) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout(o.Config))
 	defer cancel()
-	return n.verifier.atStart(ctx)
+	return n.verifier.atStart(ctx, o.Config.AutoRepair)
 }
 
 // startWithOthers starts the background work that involves peers, and waits until the node may serve.
@@ -109,5 +109,8 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	n.verifier.start(o.Config)
 	n.followers.Go(func() { n.shareLockMetrics(ctx) })
 	n.followers.Go(func() { n.watchForTwins(ctx) })
-	return n.member.Run(ctx)
+	if err := n.member.Run(ctx); err != nil {
+		return err
+	}
+	return n.watchRepairs(ctx, o)
 }

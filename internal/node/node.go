@@ -24,6 +24,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
+	"github.com/latchkey-db/latchkey/internal/member/repair"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
@@ -70,6 +71,9 @@ type Node struct {
 	dir *datadir.Dir
 	// auto says that the node has --initial-cluster-state=auto.
 	auto bool
+	// repairs is nil without --auto-repair. lateRepair is set if the node starts with its data although it is marked as damaged.
+	repairs    *datadir.Repairs
+	lateRepair *repair.Request
 	// manifest is the result of currentManifest before state was opened.
 	manifest string
 	state    *pebble.DB
@@ -127,6 +131,9 @@ var ErrStopped = errors.New("stopped during startup")
 // Start starts a node and returns when it serves. It waits for as many other nodes as it
 // takes, without a limit of time.
 func Start(o Options) (*Node, error) {
+	if o.StateFS == nil {
+		o.StateFS = vfs.Default
+	}
 	for {
 		if n, again, err := startOnce(o); !again {
 			return n, err
@@ -139,7 +146,7 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 	n = &Node{log: o.Log, listeners: plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
 	n.metrics, n.auto = newMetrics(), o.Config.ClusterState == config.AutoCluster
 	ctx, giveUp := context.WithCancelCause(context.Background())
-	n.giveUp = giveUp
+	n.giveUp, o.Fatal = giveUp, n.markingFatal(o.Fatal)
 	started := make(chan struct{})
 	defer close(started)
 	go func() {
@@ -156,7 +163,7 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 				defer cancel()
 				n.stopServing(stopping)
 			}
-			if again = n.startsOver(err); again && o.Listeners != nil {
+			if again = n.startsOver(&o, err); again && o.Listeners != nil {
 				n.listeners = nil // the next attempt needs them
 			}
 			if failed := n.close(); failed != nil {
@@ -179,9 +186,6 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	}
 	if n.peerListeners, err = listenPeers(o.Config); err != nil {
 		return err
-	}
-	if o.StateFS == nil {
-		o.StateFS = vfs.Default
 	}
 	dir := func(o *Options) error { return n.openDir(ctx, o) }
 	guard := func(o *Options) error { return n.checkBootstrap(ctx, o) }
@@ -232,6 +236,7 @@ func (n *Node) openServer(o *Options) error {
 		return err
 	}
 	n.measureDisk()
+	n.measureRepairs()
 	var err error
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
@@ -300,6 +305,7 @@ func (n *Node) stopServing(ctx context.Context) {
 
 // fail reports that the node can't go on.
 func (n *Node) fail(err error) {
+	n.markDamage(err)
 	select {
 	case n.failed <- err:
 	default: // one failure is enough

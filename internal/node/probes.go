@@ -24,8 +24,11 @@ type probes struct {
 	wg      sync.WaitGroup
 }
 
-// openProbes begins to serve them.
+// openProbes begins to serve them, unless they are served.
 func (n *Node) openProbes(*Options) error {
+	if n.probes != nil {
+		return nil
+	}
 	starting, err := api.Starting(n.metrics.registry, n.log)
 	if err != nil {
 		return err

@@ -243,9 +243,7 @@ func judge(nodes int, sums map[uint64]uint32) []uint64 {
 // accuse raises an alarm for each node whose hash is not that of a majority.
 func (v *verifier) accuse(ctx context.Context, shardID uint64, at shard.Fingerprint, sums map[uint64]uint32) {
 	for _, member := range judge(len(v.nodes(shardID)), sums) {
-		if slices.ContainsFunc(v.alarms(), func(a *pb.AlarmMember) bool {
-			return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == member
-		}) {
+		if v.accused(member) {
 			continue
 		}
 		hashes := make(map[string]string, len(sums))
@@ -261,6 +259,29 @@ func (v *verifier) accuse(ctx context.Context, shardID uint64, at shard.Fingerpr
 	}
 }
 
+func (v *verifier) accused(member uint64) bool {
+	return slices.ContainsFunc(v.alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == member })
+}
+
+// checkUnanimous checks that all replicas of the local shards respond and agree, except those of one member.
+func (v *verifier) checkUnanimous(ctx context.Context, except uint64) error {
+	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
+		sums, _, err := v.compare(ctx, id)
+		if err != nil {
+			return fmt.Errorf("compare shard %d with other nodes: %w", id, err)
+		}
+		for _, node := range v.nodes(id) {
+			if _, ok := sums[node]; !ok && node != except {
+				return fmt.Errorf("member %x has not sent its hash of shard %d", node, id)
+			}
+		}
+		if delete(sums, except); judge(len(sums), sums) != nil {
+			return fmt.Errorf("the other replicas of shard %d differ too", id)
+		}
+	}
+	return nil
+}
+
 func corruptName(member uint64) string {
 	if member == wholeCluster {
 		return "no majority agrees"
@@ -269,15 +290,20 @@ func corruptName(member uint64) string {
 }
 
 // atStart refuses this node if its data differs from that of a majority, or if there is no
-// majority that agrees. Nodes that have not answered by the end of ctx are passed over.
-func (v *verifier) atStart(ctx context.Context) error {
+// majority that agrees. Nodes that have not answered by the end of ctx are passed over. A node that repairs
+// itself starts under an alarm if a majority outvotes it.
+func (v *verifier) atStart(ctx context.Context, repairs bool) error {
 	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
 		sums, at, err := v.compareAll(ctx, id)
 		if err != nil {
 			return fmt.Errorf("compare shard %d with other nodes: %w", id, err)
 		}
 		odd := judge(len(v.nodes(id)), sums)
-		if slices.Contains(odd, v.self) || slices.Contains(odd, wholeCluster) {
+		outvoted := slices.Contains(odd, v.self)
+		if outvoted && repairs {
+			v.accuse(context.WithoutCancel(ctx), id, at, sums)
+		}
+		if outvoted && (!repairs || !v.accused(v.self)) || slices.Contains(odd, wholeCluster) {
 			return fmt.Errorf("%w: shard %d at revision %d; don't start it with this data directory again, "+datadir.Lost,
 				ErrCorrupt, id, at.Rev)
 		}

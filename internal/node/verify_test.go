@@ -48,8 +48,12 @@ func TestJudge(t *testing.T) {
 // openState opens the state of a machine whose node is stopped.
 func (m *machine) openState(t *testing.T) *pebble.DB {
 	t.Helper()
-	db, err := pebble.Open("/"+m.name+"/state/db", &pebble.Options{
-		FS: m.state, FormatMajorVersion: pebble.FormatNewest, Logger: pebbleLogger{log: slog.New(slog.DiscardHandler)},
+	dir, fsys := m.dir, vfs.Default
+	if dir == "" {
+		dir, fsys = "/"+m.name, m.state
+	}
+	db, err := pebble.Open(dir+"/state/db", &pebble.Options{
+		FS: fsys, FormatMajorVersion: pebble.FormatNewest, Logger: pebbleLogger{log: slog.New(slog.DiscardHandler)},
 	})
 	check(t, err)
 	return db

@@ -23,8 +23,8 @@ const hostIDFile = "NODEHOST.ID"
 var (
 	// errManyHosts is returned for a log directory that holds the logs of several hosts.
 	errManyHosts = errors.New("the directory holds the logs of several hosts")
-	// errBadOwner is returned for an owner file that can't be read.
-	errBadOwner = errors.New("the file is damaged")
+	// ErrBadFile is returned if one of dragonboat's identity files is damaged.
+	ErrBadFile = errors.New("the file is damaged")
 )
 
 // nameHost gives the log in dir the name of this host, host. dragonboat makes the host's name an
@@ -90,7 +90,7 @@ func readFlagFile(fsys raftvfs.FS, path string) ([]byte, error) {
 		return nil, err
 	}
 	if len(b) < md5.Size/2 || !bytes.Equal(b[:md5.Size/2], ownerSum(b[md5.Size/2:])) {
-		return nil, errBadOwner
+		return nil, ErrBadFile
 	}
 	return b[md5.Size/2:], nil
 }
@@ -99,7 +99,7 @@ func readFlagFile(fsys raftvfs.FS, path string) ([]byte, error) {
 func checkFlagFiles(fsys raftvfs.FS, dir string) error {
 	for _, name := range []string{logOwner, hostIDFile} {
 		path := fsys.PathJoin(dir, name)
-		if _, err := readFlagFile(fsys, path); errors.Is(err, errBadOwner) {
+		if _, err := readFlagFile(fsys, path); errors.Is(err, ErrBadFile) {
 			return fmt.Errorf("read %s: %w; %s", path, err, remedy)
 		}
 	}
@@ -113,7 +113,7 @@ func readOwner(fsys raftvfs.FS, dir string) (owner raftpb.RaftDataStatus, err er
 		return owner, err
 	}
 	if err := owner.Unmarshal(b); err != nil {
-		return owner, fmt.Errorf("%w: %w", errBadOwner, err)
+		return owner, fmt.Errorf("%w: %w", ErrBadFile, err)
 	}
 	return owner, nil
 }

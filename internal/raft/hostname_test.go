@@ -84,8 +84,8 @@ func TestHostNameRefusals(t *testing.T) {
 	}{
 		{"two logs", map[string]string{"/raft/a/log": "", "/raft/b/log": ""}, errManyHosts},
 		{"no owner", map[string]string{"/raft/a/log": ""}, os.ErrNotExist},
-		{"torn owner", map[string]string{"/raft/a/log": "", "/raft/dragonboat.ds": "torn"}, errBadOwner},
-		{"garbled owner", map[string]string{"/raft/a/log": "", "/raft/dragonboat.ds": "eight by and what follows"}, errBadOwner},
+		{"torn owner", map[string]string{"/raft/a/log": "", "/raft/dragonboat.ds": "torn"}, ErrBadFile},
+		{"garbled owner", map[string]string{"/raft/a/log": "", "/raft/dragonboat.ds": "eight by and what follows"}, ErrBadFile},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			fs := vfs.NewMem()

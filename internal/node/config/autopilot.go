@@ -24,6 +24,8 @@ func (c *Config) checkAutopilot() error {
 	plain := func(u url.URL) bool { return u.Scheme == "http" || u.Scheme == "unix" }
 	certified := c.PeerTLS.TrustedCAFile != "" && !slices.ContainsFunc(c.ListenPeerURLs, plain)
 	switch {
+	case c.ClusterState != AutoCluster && c.AutoRepair:
+		return errors.New("--auto-repair requires --initial-cluster-state=auto")
 	case c.ClusterState != AutoCluster:
 	case (c.ClusterToken == DefaultClusterToken || c.ClusterToken == "") && !certified:
 		return errors.New("--initial-cluster-state=auto lets any node that knows the token join; " +

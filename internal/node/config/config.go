@@ -52,6 +52,8 @@ type Config struct {
 	InitialCluster types.URLsMap
 	// ClusterState says whether a node without data makes a cluster.
 	ClusterState ClusterState
+	// AutoRepair lets a node with damaged data replace its member.
+	AutoRepair bool
 	// RemoveDeadAfter, unless 0, is the silence after which a member is removed, if MinMembers voters remain.
 	RemoveDeadAfter time.Duration
 	MinMembers      int

@@ -168,6 +168,7 @@ func (c *Config) clusterOptions() []option {
 		{name: "initial-cluster", value: text(&c.initialCluster), help: "Initial members as name=peer-URL,...; must be the same on every node and is ignored after the first start (default: this node only)"},
 		{name: "initial-cluster-state", value: choice(&c.ClusterState, NewCluster, ExistingCluster, AutoCluster), help: "Whether a node without data creates a cluster (new), joins one after etcdctl member add (existing), or asks its peers and adds itself (auto)"},
 		{name: "allow-empty-cluster", value: toggle(&c.AllowEmptyCluster), help: "Let a node without data create an empty cluster although --backup-url has backups or cannot be listed, or a member called it before its restart; revisions then start at the restore clock"},
+		{name: "auto-repair", value: toggle(&c.AutoRepair), help: "Set damaged data aside and rejoin as a new member if every shard has a quorum without this node; requires the state auto"},
 		{name: "remove-dead-members-after", value: duration(&c.RemoveDeadAfter), help: "Remove a member that has been unreachable for this long (0: never)"},
 		{name: "min-members", value: number(&c.MinMembers, 1, math.MaxInt32), help: "Number of voting members that --remove-dead-members-after always leaves"},
 		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},

@@ -1,0 +1,177 @@
+//go:build integration
+
+package node
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// startRepairing starts three nodes with --auto-repair and a key in each of two shards.
+func startRepairing(t *testing.T, flags ...string) *cluster {
+	t.Helper()
+	dir := t.TempDir()
+	c := newCluster(t, 3, append(flags, stateAuto, secretToken, "--auto-repair", "--initial-splits=g")...)
+	for _, m := range c.machines {
+		m.dir = filepath.Join(dir, m.name)
+	}
+	c.start(c.machines...)
+	c.awaitVoters()
+	c.put("a", "right-a")
+	c.put("z", "right-z")
+	return c
+}
+
+// invert flips a byte in each matching file. A second call undoes that.
+func (m *machine) invert(t *testing.T, pattern string) {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(m.dir, pattern))
+	if len(paths) == 0 {
+		t.Fatalf("no file matches %s", pattern)
+	}
+	for _, path := range paths {
+		b, err := os.ReadFile(path)
+		check(t, err)
+		b[20] ^= 0xff
+		check(t, os.WriteFile(path, b, 0o600))
+	}
+}
+
+func (m *machine) hasAside() bool {
+	entries, _ := os.ReadDir(filepath.Join(m.dir, "damaged"))
+	return len(entries) > 0
+}
+
+func (c *cluster) awaitRepaired(m *machine, total int) {
+	c.t.Helper()
+	c.awaitVoters()
+	c.holds("a", "right-a")
+	c.holds("z", "right-z")
+	until(c.t, "the end of the repair", func() bool { return !m.hasAside() && len(m.corrupt()) == 0 })
+	if got := measured(c.t, m.node)["latchkey_repairs_total"]; got != float64(total) {
+		c.t.Errorf("%v repairs, want %d", got, total)
+	}
+}
+
+func (c *cluster) awaitFailure(m *machine, want error) {
+	c.t.Helper()
+	until(c.t, m.name+" to stop", func() bool { return len(m.node.failed) > 0 })
+	if err := <-m.node.Failed(); !errors.Is(err, want) {
+		c.t.Fatalf("%v, want %v", err, want)
+	}
+	c.stop(m)
+}
+
+func TestIsDamage(t *testing.T) {
+	for err, want := range map[error]bool{
+		fmt.Errorf("open: %w", raftlog.ErrDamaged):             true,
+		fmt.Errorf("%w: %w", raft.ErrDisagree, syscall.ENOENT): true,
+		fmt.Errorf("%w: %w", raft.ErrDisagree, syscall.EACCES): false,
+		syscall.ENOSPC:    false,
+		datadir.ErrFormat: false,
+		datadir.ErrInUse:  false,
+		ErrCorrupt:        false, // no majority may agree
+	} {
+		if isDamage(err) != want {
+			t.Errorf("%v: want %t", err, want)
+		}
+	}
+}
+
+func TestDamagedNodeRepairsItself(t *testing.T) {
+	t.Parallel()
+	c := startRepairing(t)
+	m := c.machines[2]
+	for i, damage := range []func(){
+		func() { m.invert(t, "state/db/*.sst") },
+		func() { check(t, os.RemoveAll(filepath.Join(m.dir, "raft", "data"))) },
+		func() { m.invert(t, "node.json") },
+	} {
+		c.stop(m)
+		damage()
+		c.start(m)
+		c.awaitRepaired(m, i+1)
+	}
+	c.stop(m)
+	m.invert(t, "node.json")
+	if err := m.launch(nil); !errors.Is(err, datadir.ErrTorn) || !m.log.contains(errRepairLimit.Error()) {
+		t.Errorf("the fourth damage: %v", err)
+	}
+}
+
+func TestDamagedMajorityKeepsItsData(t *testing.T) {
+	t.Parallel()
+	c := startRepairing(t)
+	lasting, passing := c.machines[1], c.machines[2]
+	c.stop(lasting, passing)
+	lasting.invert(t, "raft/INSTANCE")
+	passing.invert(t, "raft/INSTANCE")
+	results, _ := c.waits("waiting for a member to admit", lasting, passing)
+	passing.invert(t, "raft/INSTANCE")
+	check(t, errors.Join(<-results, <-results))
+	c.awaitRepaired(lasting, 1)
+	c.awaitRepaired(passing, 0)
+}
+
+func TestRepairIsAdmittedAfterTheFallback(t *testing.T) {
+	t.Parallel()
+	c := startRepairing(t, "--replication-factor=3")
+	m, cluster := c.machines[2], c.machines[0].node.cluster
+	check(t, c.machines[0].node.changes().SetExcluded(t.Context(), m.name, true))
+	m.node.markingFatal(func(error) {})(errDamaged)
+	c.stop(m)
+	c.start(m)
+	late := system.NodeRecord{Name: m.name, PeerURLs: []string{"http://" + m.peers}, Instance: m.node.repairs.Damage().Successor, Version: system.Version}
+	check(t, cluster.EnterMember(t.Context(), late, m.idOf(), cluster.State().Cluster.Members))
+	c.awaitFailure(m, errRepairedLate)
+	c.start(m)
+	c.awaitRepaired(m, 1)
+}
+
+func TestOutvotedNodeRepairsItself(t *testing.T) {
+	t.Parallel()
+	for _, flags := range [][]string{{"--corrupt-check-time=300ms", "--replication-factor=3"}, {"--feature-gates=InitialCorruptCheck=true"}} {
+		t.Run(flags[0], func(t *testing.T) {
+			t.Parallel()
+			c := startRepairing(t, flags...)
+			m := c.machines[2]
+			c.stop(m)
+			m.falsify(t, "right-z", "wrong-z")
+			c.start(m)
+			c.awaitFailure(m, errOutvoted)
+			c.start(m)
+			c.awaitRepaired(m, 1)
+			_, err := m.kv(t).Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+			check(t, err)
+		})
+	}
+}
+
+func TestOutvotedNodeWaitsForSoundPeers(t *testing.T) {
+	t.Parallel()
+	c := startRepairing(t)
+	named, unnoticed := c.machines[1], c.machines[2]
+	c.stop(unnoticed)
+	unnoticed.falsify(t, "right-z", "wrong-z")
+	until(t, "the alarm", func() bool {
+		_, err := named.node.cluster.RaiseAlarm(t.Context(), named.idOf(), pb.AlarmType_CORRUPT)
+		return err == nil
+	})
+	until(t, "the missing quorum", func() bool { return named.log.contains("has no quorum without this node") })
+	c.start(unnoticed)
+	until(t, "the comparison", func() bool { return named.log.contains("differ too") })
+	if named.node.repairs.Damage() != nil {
+		t.Error("the node is marked")
+	}
+}
