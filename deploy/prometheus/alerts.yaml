@@ -32,6 +32,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} routes around its slow disk. Repair it before you stop another node."
+      - alert: LatchkeyNodeRepaired
+        expr: latchkey_repairs_recent{job=~".*latchkey.*"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has replaced damaged data in the last 24 hours."
       - alert: LatchkeySlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*latchkey.*"}[5m])) > 0.1
         for: 10m

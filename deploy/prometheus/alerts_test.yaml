@@ -63,6 +63,18 @@ tests:
             exp_annotations:
               summary: a routes around its slow disk. Repair it before you stop another node.
 
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_repairs_recent{job="latchkey", instance="a"}', values: 1x5}
+      - {series: 'latchkey_repairs_recent{job="latchkey", instance="b"}', values: 0x5}
+    alert_rule_test:
+      - alertname: LatchkeyNodeRepaired
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a has replaced damaged data in the last 24 hours.
+
   # A tenth of the fsyncs are slow on node a, and none on node b.
   - interval: 1m
     input_series:

@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -54,7 +56,19 @@ func (r *podRunner) awaitBackup() string {
 	return "/var/backups/latchkey/" + strings.TrimSuffix(filepath.Base(slices.Max(fresh)), ".sha256")
 }
 
-// Under lock load, a release grows, shrinks, loses a volume, is upgraded and is restored from a scheduled backup.
+// damageLog kills a pod and truncates the files of its data shards' Raft log.
+func (r *release) damageLog(ordinal int) {
+	r.t.Helper()
+	r.stop(ordinal, syscall.SIGKILL)
+	must(r.t, filepath.WalkDir(filepath.Join(r.volume("data-"+podName(ordinal)), "data/raft/data"), func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		return os.Truncate(path, 10)
+	}))
+}
+
+// Under lock load, a release grows, shrinks, loses a volume, repairs a pod, is upgraded and is restored from a scheduled backup.
 func TestHelmLifecycle(t *testing.T) {
 	r := newRelease(t, "replicas=1,extraArgs={--initial-splits=m},backup.claim=backups,backup.interval=2s")
 	r.startAll()
@@ -69,6 +83,10 @@ func TestHelmLifecycle(t *testing.T) {
 
 	// The pod that created the cluster is the likeliest to create another.
 	r.loseVolume(0)
+	r.startAll()
+	l.check(t, 3)
+
+	r.damageLog(1)
 	r.startAll()
 	l.check(t, 3)
 

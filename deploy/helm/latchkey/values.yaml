@@ -35,6 +35,8 @@ backup:
   # Also keep the newest backup of each of this many days and weeks.
   keepDaily: 0
   keepWeekly: 0
+# Let a pod with damaged data set it aside and join as its own replacement. It has no effect with clusterState: existing.
+autoRepair: true
 # Let empty pods create an empty cluster beside the backups of a lost one. Unset it after the cluster has formed.
 allowEmptyCluster: false
 # The backup that templates/restore.yaml restores. Set it only as docs/install.md shows, never in a release.

@@ -54,6 +54,9 @@ func (c *checking) checkStorage(name string, r vitals.Report) {
 	if age := r.Sum(vitals.OldestTransaction).Value; age > stuckTransaction.Seconds() {
 		c.problems.add(fmt.Sprintf("a cross-shard transaction has blocked keys on %s for %v", name, seconds(age)), "make sure that every shard has a leader", name)
 	}
+	if r.Sum(vitals.RecentRepairs).Value > 0 {
+		c.warnings.add(name+" has replaced damaged data in the last 24 hours", "check its disk and memory", name)
+	}
 	if r.Sum(vitals.DiskSlow).Value > 0 {
 		c.warnings.add(name+" routes around its slow disk", "repair the disk before you stop another node", name)
 	}

@@ -68,6 +68,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             - --log-format=json
             {{- if ne .Values.clusterState "existing" }}
             - --initial-cluster-state=auto
+            {{- if .Values.autoRepair }}
+            - --auto-repair
+            {{- end }}
             {{- end }}
             {{- if eq $zoneFrom "node" }}
             - --zone-file=/etc/latchkey/zone/name
@@ -143,7 +146,8 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             timeoutSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            # A CORRUPT alarm must not cut all clients off from keepalives. The pod that it names fails the other checks.
+            httpGet: {path: "/readyz?exclude=data_corruption", port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{ include "latchkey.resources" . }}
