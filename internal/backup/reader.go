@@ -270,3 +270,14 @@ func ended(err error) error {
 	}
 	return fmt.Errorf("%w: %w", ErrDamaged, err)
 }
+
+// Copy is Read that also writes the backup to w.
+func Copy(w io.Writer, r io.Reader, size int64, c Contents) (Summary, error) {
+	// The buffer keeps a write error that io.ReadFull would drop.
+	out := bufio.NewWriter(w)
+	summary, err := Read(io.TeeReader(r, out), size, c)
+	if failed := out.Flush(); failed != nil {
+		return summary, failed
+	}
+	return summary, err
+}

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -87,13 +86,11 @@ func (o *own) read(w io.Writer, c backup.Contents) (backup.Summary, error) {
 	if err != nil {
 		return backup.Summary{}, err
 	}
-	// The buffer keeps a write error that io.ReadFull would drop.
-	out := bufio.NewWriter(w)
-	summary, err := backup.Read(io.TeeReader(r, out), size, c)
+	summary, err := backup.Copy(w, r, size, c)
 	if errors.Is(err, context.Canceled) {
 		err = errInterrupted
 	}
-	return summary, cmp.Or(out.Flush(), err, r.Close())
+	return summary, cmp.Or(err, r.Close())
 }
 
 // Summary says what the backup holds.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"sync"
@@ -154,6 +155,19 @@ func Verify(ctx context.Context, s Getter, id ID) (backup.Summary, error) {
 		return summary, err
 	}
 	return read(ctx, s, id, backup.Contents{})
+}
+
+// Copy writes a backup to w, and checks that it is still the one that Verify has read.
+func Copy(ctx context.Context, w io.Writer, s Getter, id ID, verified backup.Summary, c backup.Contents) error {
+	r, size, err := s.Get(ctx, id.Name())
+	if err != nil {
+		return err
+	}
+	again, err := backup.Copy(w, r, size, c)
+	if err == nil && again.Hash != verified.Hash {
+		err = errors.New("the backup was replaced during the restore")
+	}
+	return cmp.Or(err, r.Close())
 }
 
 func read(ctx context.Context, s Getter, id ID, c backup.Contents) (backup.Summary, error) {

@@ -52,7 +52,8 @@ func (id ID) Name() string {
 // ChecksumName returns the name of the file that marks the backup as verified.
 func (id ID) ChecksumName() string { return id.Name() + checksumSuffix }
 
-func parseName(name string) (id ID, ok bool) {
+// ParseName is the inverse of ID.Name.
+func ParseName(name string) (id ID, ok bool) {
 	var stamp string
 	if _, err := fmt.Sscanf(name, namePrefix+"%16x-%18d-%16s-%16x.db", &id.Cluster, &id.Sequence, &stamp, &id.Node); err != nil {
 		return id, false
@@ -78,7 +79,7 @@ func Catalog(ctx context.Context, s Store) (map[uint64][]Entry, error) {
 	slices.Sort(names)
 	files := make(map[ID]int)
 	for _, name := range slices.Compact(names) {
-		if id, ok := parseName(strings.TrimSuffix(name, checksumSuffix)); ok {
+		if id, ok := ParseName(strings.TrimSuffix(name, checksumSuffix)); ok {
 			files[id]++
 		}
 	}
