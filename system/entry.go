@@ -42,6 +42,10 @@ type entryCommand struct {
 // AdmitsNodes reports whether all nodes support automatic joining.
 func (s *State) AdmitsNodes() bool { return s.allows(admitsNodes) }
 
+// AdmitsInPlaceOf is AdmitsNodes for a node that replaces a member. One that has never started holds the cluster
+// version down, so only the others must support its replacement.
+func (s *State) AdmitsInPlaceOf(id uint64) bool { return s.allowsWithout(id, admitsNodes) }
+
 // Excludes reports whether a name is barred from automatic joining.
 func (s *State) Excludes(name string) bool { return slices.Contains(s.Cluster.Excluded, name) }
 
@@ -69,7 +73,7 @@ func (c *Cluster) ExcludeName(ctx context.Context, name string, exclude bool, va
 }
 
 func (c *Cluster) changeEntry(ctx context.Context, p entryCommand) error {
-	if !c.State().AdmitsNodes() {
+	if !c.State().AdmitsInPlaceOf(p.Replaces) {
 		return ErrVersionForEntry
 	}
 	return c.sendMembers(ctx, kindEntry, p)

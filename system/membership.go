@@ -17,10 +17,13 @@ func (s *State) ChangesMembers() bool { return s.allows(changesMembers) }
 
 // Removes reports whether a member can be removed: all nodes know changes of the members, or it has never said what it speaks and
 // all that have know them. A node that never starts would else keep the others from agreeing on a version, and so from removing it.
-func (s *State) Removes(id uint64) bool {
+func (s *State) Removes(id uint64) bool { return s.allowsWithout(id, changesMembers) }
+
+// allowsWithout is allows, except that a member that has never announced a version needs only the support of those that have.
+func (s *State) allowsWithout(id uint64, version uint32) bool {
 	silent := func(n NodeRecord) bool { return n.Version == 0 }
 	n, known := s.Nodes[id]
-	return s.ChangesMembers() || known && silent(n) && s.lowest(silent) >= changesMembers
+	return s.allows(version) || known && silent(n) && s.lowest(silent) >= version
 }
 
 // AddMember takes a member in and returns its id, which is drawn: a member that is added again is another one. Like those of the

@@ -24,7 +24,7 @@ var (
 )
 
 // Admit makes a node with the state auto a member, and returns a state that has it. It is idempotent. It returns
-// system.ErrFirstMember for an initial member that has never started. See docs/design/joining.md.
+// system.ErrFirstMember for an initial member that has never started, unless the cluster was restored. See docs/design/joining.md.
 func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, error) {
 	action := "MemberJoin"
 	if j.Repair != nil {
@@ -42,7 +42,9 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 		case m.Instance == j.Instance:
 			return nil
 		case m.Instance == "" && m.Started(): // only an initial member has its name before its directory
-			return system.ErrFirstMember
+			if s.member.c.Identity().Salt == "" { // in a restored cluster, an empty node lacks the initial state
+				return system.ErrFirstMember
+			}
 		case m.Instance == "":
 			return s.JoinMember(ctx, m.PeerURLs, j.Instance, j.Version)
 		}
@@ -78,12 +80,13 @@ func MemberAt(state *system.State, urls []string) (system.NodeRecord, bool) {
 
 // checkEntry checks that a node may become a new member, and returns the member that it replaces, or 0.
 func (s Service) checkEntry(ctx context.Context, state *system.State, j peer.Joining) (old uint64, err error) {
+	atURLs, _ := MemberAt(state, j.PeerURLs)
 	switch policy := s.member.c.Autopilot; {
 	case !policy.Admits:
 		return 0, errNotAuto
 	case policy.PublicToken && !j.Certified:
 		return 0, errNoSecret
-	case !state.AdmitsNodes():
+	case !state.AdmitsInPlaceOf(atURLs.ID):
 		return 0, system.ErrVersionForEntry
 	case j.Version < state.Cluster.Version:
 		return 0, system.ErrOldProgram
