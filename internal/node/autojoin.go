@@ -68,5 +68,5 @@ func (n *Node) startsOver(o *Options, err error) bool {
 	if n.markDamage(err) {
 		return n.mayRepair(o)
 	}
-	return errors.Is(err, errAdmitted) || n.wasRemoved() && !n.serving
+	return errors.Is(err, errAdmitted) || errors.Is(err, errRestored) || n.wasRemoved() && !n.serving
 }

@@ -38,7 +38,7 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 	})
 	guard := bootstrap.Config{
 		Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.member.Roster.First(), Others: others,
-		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster,
+		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster, AutoRestore: c.Backup.AutoRestore,
 	}
 	if c.Backup.To != nil {
 		guard.Backups = n.backups.find
@@ -65,7 +65,7 @@ func listenTime(c *config.Config, mesh peer.Config) time.Duration {
 // checkBootstrap returns when the node may initialize its directory and start Raft.
 func (n *Node) checkBootstrap(ctx context.Context, o *Options) error {
 	if n.discovers() {
-		return n.discover(ctx, o)
+		return n.discoverOrRestore(ctx, o)
 	}
 	if n.dir.Identity().Whole {
 		ctx, cancel := context.WithTimeout(ctx, n.electionTimeout)
@@ -76,6 +76,9 @@ func (n *Node) checkBootstrap(ctx context.Context, o *Options) error {
 	}
 	stop := n.member.SayWaitingForQuorum(ctx, n.mesh)
 	defer stop()
+	if n.awaitsRestoredPeers() {
+		return n.checkRestored(ctx, o)
+	}
 	return n.guard.Check(ctx)
 }
 

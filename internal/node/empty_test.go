@@ -99,8 +99,8 @@ func (c *cluster) startsAtTheClock() {
 		c.put(key, "v")
 		got, err := c.machines[0].node.router.Range(c.t.Context(), &pb.RangeRequest{Key: []byte(key)})
 		check(c.t, err)
-		if rev := got.Kvs[0].CreateRevision; rev <= clock {
-			c.t.Errorf("%s was created at revision %d, want one above %d", key, rev, clock)
+		if rev := got.Kvs[0].ModRevision; rev <= clock {
+			c.t.Errorf("%s was written at revision %d, want one above %d", key, rev, clock)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -121,18 +122,24 @@ func (n *Node) newJoiner(o *Options, instance string, secure peerTLS) *joiner {
 	return &joiner{token: c.ClusterToken, mesh: mesh, request: j}
 }
 
-// member asks the member at urls with each credential that the node has, until one fits.
-func (j *joiner) member(ctx context.Context, urls []string) (a admission, err error) {
-	var told []byte
-	for _, c := range joinCredentials(j.token) {
+// send sends the request with each credential that the node has, until one fits.
+func (j *joiner) send(ctx context.Context, urls []string) (told []byte, used credential, err error) {
+	for _, used = range joinCredentials(j.token) {
 		mesh := j.mesh
-		mesh.Secret, a = []byte(c.secret), admission{token: c.token}
-		if c.migrated {
-			a.PeerSecret = c.secret
-		}
+		mesh.Secret = []byte(used.secret)
 		if told, err = peer.Join(ctx, mesh, urls, j.request); !wrongSecret(err) {
 			break
 		}
+	}
+	return told, used, err
+}
+
+// member asks the member at urls to admit the node.
+func (j *joiner) member(ctx context.Context, urls []string) (admission, error) {
+	told, used, err := j.send(ctx, urls)
+	a := admission{token: used.token}
+	if used.migrated {
+		a.PeerSecret = used.secret
 	}
 	if wrongSecret(err) && j.guest != nil {
 		told, err = j.guest.Join(ctx, urls)
@@ -178,6 +185,9 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	cluster := n.admitting.Load()
 	if cluster == nil {
 		return nil, errNotYet
+	}
+	if restoration.PlanOf(n.dir.Identity()).Names(j.Instance) {
+		return nil, errInPlan
 	}
 	if (j.Name != "" || j.Repair != nil) && j.GuestKey == nil {
 		state, err := n.member.Service(true).Admit(ctx, j)

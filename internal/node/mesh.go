@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/json"
 	"fmt"
 	"math"
 
@@ -38,12 +39,16 @@ func (n *Node) openMesh(o *Options) error {
 		Timeout:   member.SilentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
 	}
 	n.guard = n.newGuard(o.Config, cfg)
+	if n.auto {
+		n.restoration = n.newRestoration(o)
+		cfg.Status = func() ([]byte, error) { return json.Marshal(n.restoration.Status()) }
+	}
 	n.sayUncheckedAddresses(settings)
 	n.mesh = peer.New(cfg)
 	if err := n.servePeers(n.mesh, secure); err != nil {
 		return err
 	}
-	if !n.discovers() { // otherwise a rejection of its provisional ID would stop the node
+	if !n.discovers() && !n.awaitsRestoredPeers() { // otherwise a rejection of its provisional ID or its secret would stop the node
 		n.reachMembers()
 	}
 	return nil

@@ -25,6 +25,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/member/repair"
+	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
@@ -82,6 +83,8 @@ type Node struct {
 	guard    *bootstrap.Guard
 	tokens   auth.Tokens
 	member   *member.Member
+	// restoration is nil without the state auto.
+	restoration *restoration.Agent
 	// cluster, replicas and router are the member's, once it has started them.
 	cluster  *system.Cluster
 	replicas control.Replicas
@@ -193,7 +196,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	verify := func(o *Options) error { return n.verify(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
-		dir, n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.loadBackup, n.newMember, n.openMesh, n.openProbes,
+		dir, n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
 		guard, n.openHosts, shards, verify, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
@@ -207,7 +210,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 		})
 	}
 	n.watchDisk()
-	n.startBackups(o.Config.Backup)
+	n.startBackups(ctx, o.Config.Backup)
 	n.journal = n.openJournal()
 	n.journal.start()
 	if err = n.serve(); err != nil {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,26 +18,40 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
+// maxPlainParameters bounds the bytes of restore parameters in a salt, which must fit into the handshake of a joining node.
+const maxPlainParameters = 2048
+
 // Restore makes the data directory of a node of a new cluster that begins with a backup, which
 // has been checked and which save writes. It is called for each node with the same backup and the same of; nodes
 // for which it was called otherwise are of different clusters.
-func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) (err error) {
+func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) error {
+	of.Splits = c.InitialSplits
+	write, identity, err := prepareRestore(c, save, of, "")
+	if err != nil {
+		return err
+	}
+	return datadir.Make(fsys, c.DataDir, write, identity)
+}
+
+// prepareRestore returns the arguments of datadir.Make. The identity's salt ends in suffix.
+func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Restore, suffix string) (
+	write func(io.Writer) error, identity func(sum []byte) datadir.Identity, err error,
+) {
 	self, ok := c.InitialCluster[c.Name]
 	if !ok {
-		return fmt.Errorf("initial cluster does not list node %q", c.Name)
+		return nil, nil, fmt.Errorf("initial cluster does not list node %q", c.Name)
 	}
-	of.Splits = c.InitialSplits
 	if factor := of.Plan.Placement.Factor; factor != 0 {
 		var nodes []system.NodeRecord
 		for _, m := range firstNodes(c) {
 			nodes = append(nodes, system.NodeRecord{ID: m.ID, Name: m.Name})
 		}
 		if of.Plan.Holders, err = system.InitialHolders(nodes, len(of.Splits)+1, factor); err != nil {
-			return err
+			return nil, nil, err
 		}
 	}
 	var wholeSum []byte
-	write := save
+	write = save
 	if omitted := of.Plan.Omitted(memberID(sortedURLs(self), c.ClusterToken)); len(omitted) > 0 {
 		write = func(w io.Writer) (err error) {
 			wholeSum, err = restore.WriteShare(w, save, restore.Options{Splits: of.Splits, Omitted: omitted})
@@ -45,16 +60,19 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 	}
 	how, err := json.Marshal(of)
 	if err != nil {
-		return fmt.Errorf("encode restore parameters: %w", err)
+		return nil, nil, fmt.Errorf("encode restore parameters: %w", err)
 	}
-	return datadir.Make(fsys, c.DataDir, write, func(sum []byte) datadir.Identity {
+	if len(how) > maxPlainParameters {
+		how = fmt.Appendf(nil, "%x", sha256.Sum256(how))
+	}
+	return write, func(sum []byte) datadir.Identity {
 		if wholeSum != nil {
 			sum = wholeSum
 		}
-		id := newIdentity(c, self, fmt.Sprintf("\x00restored %x %s", sum, how))
+		id := newIdentity(c, self, fmt.Sprintf("\x00restored %x %s%s", sum, how, suffix))
 		id.Restore = &of
 		return id
-	})
+	}, nil
 }
 
 // loadBackup makes the state that a restored node begins with, in its first start.
@@ -70,7 +88,7 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	if id.Whole {
 		return restore.CheckLoaded(n.state)
 	}
-	if len(c.InitialCluster) > len(id.Nodes) && len(c.InitialCluster) > 1 {
+	if !n.auto && len(c.InitialCluster) > len(id.Nodes) && len(c.InitialCluster) > 1 {
 		n.log.Warn("this directory was restored with fewer members than --initial-cluster lists, so the others are not in its cluster; "+
 			"to form one cluster, restore again on every node with that --initial-cluster", slog.Int("members", max(len(id.Nodes), 1)))
 	}

@@ -294,7 +294,11 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	if g.Purpose == asksToJoin {
 		secure, ok := conn.(*tls.Conn)
 		g.Join.Remote, g.Join.Certified = fmt.Sprint(conn.RemoteAddr()), ok && len(secure.ConnectionState().VerifiedChains) > 0
-		let.Admission, err = join(ctx, *g.Join)
+		if g.Join.Status {
+			let.Admission, err = m.cfg.Status()
+		} else {
+			let.Admission, err = join(ctx, *g.Join)
+		}
 		if err != nil {
 			let = *refuse(kindOf(err), "%v", err)
 		}

@@ -19,6 +19,8 @@ type Joining struct {
 	Name string `json:"name,omitempty"`
 	// Repair is set instead of Name by a node with damaged data, so that earlier releases reject the request.
 	Repair *Repair `json:"repair,omitempty"`
+	// Status requests Config.Status instead of an admission.
+	Status bool `json:"status,omitempty"`
 
 	// Remote is the caller's address, and Certified says that its certificate was verified. The called node sets both.
 	Remote    string `json:"-"`
@@ -47,6 +49,9 @@ func Join(ctx context.Context, cfg Config, urls []string, j Joining) (admission 
 	m := New(cfg)
 	defer m.Close()
 	ch, err := m.open(ctx, greeting{Purpose: asksToJoin, Join: &j})
+	if err != nil && j.Status {
+		return nil, fmt.Errorf("request its status: %w", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("request to join: %w", err)
 	}
@@ -56,8 +61,10 @@ func Join(ctx context.Context, cfg Config, urls []string, j Joining) (admission 
 
 // judgeJoining returns why a node that asks to join is not heard, nil if it is.
 func (m *Mesh) judgeJoining(o *opening, g *greeting) *decision {
-	switch {
-	case m.cfg.Join == nil || m.cfg.ClusterID() == 0:
+	switch status := g.Join != nil && g.Join.Status; {
+	case status && (m.cfg.Status == nil || o.Guest):
+		return refuse(RefusedOther, "a status request needs the token, and --initial-cluster-state=auto on both nodes")
+	case !status && (m.cfg.Join == nil || m.cfg.ClusterID() == 0):
 		return refuse(RefusedOther, "%v", errNoCluster)
 	case g.Join == nil || o.Node != 0 || o.To != 0 || g.Node != 0 || o.Guest != (g.Join.GuestKey != nil):
 		return refuse(RefusedOther, "it requested to join but is already a member")

@@ -41,6 +41,8 @@ type Config struct {
 	// Join has a node that is no member yet join, and returns what it is told; nil where nobody can join. It
 	// may block for as long as a handshake takes.
 	Join func(ctx context.Context, j Joining) (admission []byte, err error)
+	// Status, unless nil, responds to a Joining.Status request, even before the node has a cluster.
+	Status func() ([]byte, error)
 	// Expects returns an error unless a guest claims exactly the peer URLs of a member that was added
 	// and has not started. If it is nil, no guest can join.
 	Expects func(ctx context.Context, j Joining) error

@@ -48,8 +48,8 @@ type Config struct {
 	Listen time.Duration
 	// Backups lists the backup destination; nil if there is none. It must return when its context ends.
 	Backups func(context.Context) (Backups, error)
-	// AllowEmpty is --allow-empty-cluster.
-	AllowEmpty bool
+	// AllowEmpty and AutoRestore are --allow-empty-cluster and --auto-restore.
+	AllowEmpty, AutoRestore bool
 }
 
 // Guard decides whether a node may create a cluster. Its methods may be called from any goroutine, but
@@ -69,10 +69,12 @@ type Guard struct {
 	held   atomic.Bool
 	// checksAddresses mirrors datadir.Identity.ChecksAddresses for concurrent handshakes.
 	checksAddresses atomic.Bool
-	// backups and allowEmpty are Config's.
-	backups    func(context.Context) (Backups, error)
-	allowEmpty bool
-	evidence   evidence
+	// listen, backups, allowEmpty and autoRestore are Config's.
+	backups     func(context.Context) (Backups, error)
+	listen      time.Duration
+	allowEmpty  bool
+	autoRestore bool
+	evidence    evidence
 }
 
 // New returns the guard of a node.
@@ -83,7 +85,7 @@ func New(c Config) *Guard {
 		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
 	}
-	g.backups, g.allowEmpty = c.Backups, c.AllowEmpty
+	g.listen, g.backups, g.allowEmpty, g.autoRestore = c.Listen, c.Backups, c.AllowEmpty, c.AutoRestore
 	e := &g.evidence
 	e.known, e.listenUntil = c.Dir.Predecessor(), time.Now().Add(c.Listen)
 	e.open, e.calledBefore = !id.Whole && !id.Joining && !g.restored, e.known.Called
@@ -110,6 +112,15 @@ func digest(members []datadir.Member) uint64 {
 	sum := sha256.Sum256(ids)
 	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }
+
+// List returns the digest of the initial members.
+func (g *Guard) List() uint64 { return g.digest }
+
+// Peers returns the other nodes that the directory or the flags list. The caller must not change the slice.
+func (g *Guard) Peers() []datadir.Member { return g.peers }
+
+// ListenTime returns Config.Listen.
+func (g *Guard) ListenTime() time.Duration { return g.listen }
 
 // Describe adds to a node's handshake the fields that its peers' guards read.
 func (g *Guard) Describe(m peer.Membership) peer.Membership {

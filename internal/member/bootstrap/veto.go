@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
@@ -42,10 +43,14 @@ type evidence struct {
 	listenUntil time.Time
 	// caller describes the first member that has called this process.
 	caller string
+	// calls counts the calls of members.
+	calls uint64
 	// calledBefore says that one has called an earlier process.
 	calledBefore bool
 	// backups is the veto that follows from the backup destination.
 	backups string
+	// restorable says that the node has --auto-restore and has found a backup.
+	restorable bool
 	// known is what the directory is to store.
 	known datadir.Predecessor
 }
@@ -62,17 +67,39 @@ func (g *Guard) Called(c peer.Caller) {
 	if !e.open {
 		return
 	}
-	if e.caller == "" {
+	if e.calls++; e.caller == "" {
 		e.caller = fmt.Sprintf("node %x at %s", c.Node, c.Remote)
 	}
 	e.known.Called = e.known.Called || trusted
-	if len(urls) == 0 || slices.ContainsFunc(g.peers, func(m datadir.Member) bool { return slices.Equal(m.PeerURLs, urls) }) {
+	if len(urls) == 0 || g.lists(urls...) {
 		return
+	}
+	if e.known.Unlisted == "" || g.lists(e.known.Unlisted) {
+		e.known.Unlisted = urls[0]
 	}
 	select {
 	case g.callers <- datadir.Member{ID: c.Node, Name: urls[0], PeerURLs: urls}:
 	default: // one is enough, and members call again
 	}
+}
+
+// lists reports whether a listed peer has one of the URLs.
+func (g *Guard) lists(urls ...string) bool {
+	return slices.ContainsFunc(g.peers, func(m datadir.Member) bool { return config.ShareURL(m.PeerURLs, urls) })
+}
+
+// Emptiness returns why the node does not count as empty for a restore, or "", and how often members have called it.
+func (g *Guard) Emptiness() (obstacle string, calls uint64) {
+	e := &g.evidence
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch {
+	case !e.open:
+		obstacle = "it has data, or a cluster has admitted it"
+	case e.known.Unlisted != "" && !g.lists(e.known.Unlisted):
+		obstacle = "the unlisted member at " + e.known.Unlisted + " has called it; list that member, or empty this node's data directory if it is gone for good"
+	}
+	return obstacle, e.calls
 }
 
 // veto returns why this node lets no empty cluster be created, or "".
@@ -83,6 +110,8 @@ func (g *Guard) veto() string {
 	switch {
 	case !e.open:
 		return ""
+	case e.restorable:
+		return e.backups
 	case e.caller != "":
 		return "a member of an existing cluster has called this node (" + e.caller + "); " + joinInstead +
 			"to give that cluster up, stop all its nodes, and then " + allowEmpty
@@ -156,8 +185,10 @@ func (g *Guard) noteBackups(found Backups, err error) {
 		e.known.ClockAbove = max(e.known.ClockAbove, found.Revision+1)
 	case err != nil:
 		e.backups = fmt.Sprintf("it cannot list --backup-url, which may hold the backups of a lost cluster: %v; fix the destination%s", err, remedy)
+	case g.autoRestore:
+		e.backups, e.restorable = "--backup-url has a verified backup, which the nodes restore if all are empty", true
 	default:
 		e.backups = "--backup-url has a verified backup, " + found.Name +
-			"; if that cluster is lost, stop the nodes, empty their data directories and restore it (see docs/backup.md)" + remedy
+			"; if that cluster is lost, restart the nodes with --initial-cluster-state=auto and --auto-restore, or restore it by hand (see docs/disasters.md)" + remedy
 	}
 }

@@ -19,6 +19,9 @@ type Backup struct {
 	Keep     int
 	// KeepDaily and KeepWeekly count the days and weeks whose newest backup is kept too.
 	KeepDaily, KeepWeekly int
+	// AutoRestore lets empty nodes restore from To, after all have been empty for RestoreGrace.
+	AutoRestore  bool
+	RestoreGrace time.Duration
 }
 
 func (c *Config) backupOptions() []option {
@@ -28,11 +31,18 @@ func (c *Config) backupOptions() []option {
 		{name: "backup-keep", value: number(&c.Backup.Keep, 1, maxBackups), help: "Number of most recent scheduled backups to keep"},
 		{name: "backup-keep-daily", value: number(&c.Backup.KeepDaily, 0, maxBackups), help: "Also keep the newest backup of each of this many days (UTC)"},
 		{name: "backup-keep-weekly", value: number(&c.Backup.KeepWeekly, 0, maxBackups), help: "Also keep the newest backup of each of this many weeks (Monday to Sunday, UTC)"},
+		{name: "auto-restore", value: toggle(&c.Backup.AutoRestore), help: "Restore the newest intact backup in --backup-url if every node of --initial-cluster is empty; requires the state auto"},
+		{name: "auto-restore-grace", value: duration(&c.Backup.RestoreGrace), help: "How long all nodes must have been empty before an automatic restore; set it above the longest TTL of a lock"},
 	}
 }
 
 func (c *Config) finishBackup() error {
-	if c.backupURL == "" {
+	switch {
+	case c.Backup.AutoRestore && (c.backupURL == "" || c.ClusterState != AutoCluster):
+		return errors.New("--auto-restore requires --backup-url and --initial-cluster-state=auto")
+	case c.Backup.AutoRestore && c.AllowEmptyCluster:
+		return errors.New("--auto-restore and --allow-empty-cluster are mutually exclusive")
+	case c.backupURL == "":
 		return nil
 	}
 	to, err := backup.ParseLocation(c.backupURL)

@@ -245,7 +245,7 @@ func newConfig() *Config {
 		PingInterval:           2 * time.Hour,
 		PingTimeout:            20 * time.Second,
 		CompactionMode:         PeriodicCompaction,
-		Backup:                 Backup{Interval: time.Hour, Keep: 24},
+		Backup:                 Backup{Interval: time.Hour, Keep: 24, RestoreGrace: 2 * time.Minute},
 		AuthToken:              "simple",
 		AuthTokenTTL:           300 * time.Second,
 		BcryptCost:             defaultBcryptCost,

@@ -59,7 +59,7 @@ func TestDefaults(t *testing.T) {
 		StrictReconfigCheck:    true,
 		WritesOverShards:       true,
 		CompactHashCheckTime:   time.Minute,
-		Backup:                 Backup{Interval: time.Hour, Keep: 24},
+		Backup:                 Backup{Interval: time.Hour, Keep: 24, RestoreGrace: 2 * time.Minute},
 		AuthToken:              "simple",
 		AuthTokenTTL:           5 * time.Minute,
 		BcryptCost:             10,

@@ -74,6 +74,12 @@ func (r *Repairs) StateBytes() (bytes uint64) {
 // Aside returns the repairs whose data has not been discarded. The caller must not change the slice.
 func (r *Repairs) Aside() []Damage { return r.current().Aside }
 
+// HasAside reports whether the directory may hold data that a repair has set aside.
+func (d *Dir) HasAside() bool {
+	names, err := d.fs.List(d.fs.PathJoin(d.path, damagedDir))
+	return len(names) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+}
+
 // PathOf returns the data directory that a repair sets aside.
 func (r *Repairs) PathOf(d Damage) string { return r.fs.PathJoin(r.path, damagedDir, d.Successor) }
 

@@ -309,6 +309,9 @@ func (d *Dir) open(c Config) error {
 	if err := d.syncInherited(); err != nil {
 		return fmt.Errorf("sync data directory %s: %w", d.path, err)
 	}
+	if err := d.settleStaged(); err != nil {
+		return err
+	}
 	if d.id.Whole {
 		if err := d.migrate(c.Migrate); err != nil {
 			return fmt.Errorf("migrate %s from format 1: %w", d.path, err)

@@ -16,6 +16,8 @@ const predecessorFile = "predecessor.json"
 type Predecessor struct {
 	// Called says that a member with the node's token has called it.
 	Called bool `json:"called,omitempty"`
+	// Unlisted is a peer URL of such a member that was not in --initial-cluster, or "".
+	Unlisted string `json:"unlisted,omitempty"`
 	// ClockAbove is like Restore.ClockAbove, for an empty cluster that this node creates.
 	ClockAbove int64 `json:"clock_above,omitempty"`
 }

@@ -59,7 +59,7 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 		made = []string{fsys.PathJoin(path, identityFile), fsys.PathJoin(path, identityFile+newSuffix), fsys.PathJoin(path, restoreDir)}
 	}
 	d := &Dir{fs: fsys, path: path}
-	sum, err := d.makeBackup(save)
+	sum, err := d.makeBackup(d.Backup(), save)
 	if err == nil {
 		d.id = identity(sum)
 		// Last: without it no node starts where the backup lies.
@@ -91,12 +91,12 @@ func refuseUsed(path string, names []string) error {
 }
 
 // makeBackup makes the file of the backup and returns its SHA-256.
-func (d *Dir) makeBackup(save func(io.Writer) error) (sum []byte, err error) {
+func (d *Dir) makeBackup(path string, save func(io.Writer) error) (sum []byte, err error) {
 	dir := d.fs.PathJoin(d.path, restoreDir)
 	if err := makeDurably(d.fs, dir); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
-	f, err := d.fs.Create(d.Backup(), vfs.WriteCategoryUnspecified)
+	f, err := d.fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}

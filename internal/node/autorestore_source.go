@@ -1,0 +1,103 @@
+package node
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"log/slog"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/internal/member/restoration"
+	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
+)
+
+// restoreSource implements restoration.Source.
+type restoreSource struct {
+	store  store.Store
+	dir    *datadir.Dir
+	config *config.Config
+	log    *slog.Logger
+	// verified is the backup that summary describes, or "".
+	verified string
+	summary  backup.Summary
+}
+
+// Newest implements restoration.Source.
+func (s *restoreSource) Newest(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+	ids, err := store.Complete(ctx, s.store)
+	if len(ids) == 0 {
+		return "", err
+	}
+	sum := sha256.New()
+	for _, id := range ids {
+		_, _ = io.WriteString(sum, id.Name()) // never fails
+	}
+	return fmt.Sprintf("%s (digest %.8x)", ids[len(ids)-1].Name(), sum.Sum(nil)), nil
+}
+
+// Select implements restoration.Source.
+func (s *restoreSource) Select(ctx context.Context) (_ string, err error) {
+	s.verified, s.summary, err = store.Select(ctx, s.store, func(name string, err error) {
+		s.log.Error("skipping a damaged backup", slog.String("backup", name), slog.String("error", err.Error()))
+	})
+	return s.verified, err
+}
+
+// Download implements restoration.Source. All nodes must derive the same parameters, so only the backup and the list decide them.
+func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (id datadir.Identity, err error) {
+	file, ok := store.ParseName(plan.Backup)
+	if !ok {
+		return id, fmt.Errorf("unknown backup name %q; run the same release on all nodes", plan.Backup)
+	}
+	if file.Age() < 0 {
+		return id, fmt.Errorf("this node's clock is behind the time of %s, so fencing tokens might repeat; fix the clock, or restore by hand", plan.Backup)
+	}
+	s.log.Warn("restoring a backup; all later writes are lost", slog.String("backup", plan.Backup))
+	b := s.summary
+	if s.verified != plan.Backup {
+		if b, err = store.Verify(ctx, s.store, file); err != nil {
+			return id, fmt.Errorf("%s: %w", plan.Backup, err)
+		}
+	}
+	of := datadir.Restore{Bump: b.Bump, MarkCompacted: b.Bump > 0, ClockAbove: max(b.Revision, 1) + 1 + b.Bump}
+	if l := b.Layout; l != nil {
+		of.Splits, of.Plan = l.Splits, backup.Plan{Placement: l.Placement, AutoSplits: l.AutoSplits}
+	}
+	if factor := of.Plan.Placement.Factor; factor > len(s.config.InitialCluster) {
+		s.log.Warn("the backup's replication factor exceeds the number of nodes, so every node holds every shard", slog.Int("factor", factor))
+		of.Plan.Placement.Factor = 0
+	}
+	salt, err := plan.Salt()
+	if err != nil {
+		return id, err
+	}
+	write, identity, err := prepareRestore(s.config, func(w io.Writer) error { return s.copy(ctx, w, file, b) }, of, salt)
+	if err != nil {
+		return id, err
+	}
+	sum, err := s.dir.StageBackup(write)
+	if err != nil {
+		return id, fmt.Errorf("%s: %w", plan.Backup, err)
+	}
+	return identity(sum), nil
+}
+
+// copy writes a verified backup to w, and warns of leases that outlast the grace period.
+func (s *restoreSource) copy(ctx context.Context, w io.Writer, file store.ID, verified backup.Summary) error {
+	var longest int64
+	err := store.Copy(ctx, w, s.store, file, verified, backup.Contents{Lease: func(l *pb.LeaseGrantRequest) error {
+		longest = max(longest, l.TTL)
+		return nil
+	}})
+	if err == nil && float64(longest) > s.config.Backup.RestoreGrace.Seconds() {
+		s.log.Warn("a lease in the backup outlasts --auto-restore-grace; if it is used for locks, restart its client", slog.Int64("ttl_seconds", longest))
+	}
+	return err
+}
