@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"os/exec"
 	"path/filepath"
@@ -65,14 +66,35 @@ func TestHelmProbes(t *testing.T) {
 	}
 }
 
-// The pods and the hook work with client certificates and authentication.
-func TestHelmTLS(t *testing.T) {
-	r := newRelease(t, "tls.secret=certificates,tls.clientCertAuth=true,antiAffinity=preferred,auth.secret=root")
+// certify fills the Secret "certificates", and returns its files and a client's settings.
+func (r *release) certify() (cert, key string, config *tls.Config) {
+	t := r.t
 	dir := r.volume("Secret/certificates")
-	cert, key := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
+	cert, key = filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 	tool(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=latchkey",
 		"-addext", "subjectAltName=IP:127.0.0.1", "-out", cert, "-keyout", key)
 	tool(t, "cp", cert, filepath.Join(dir, "ca.crt"))
+	config, err := transport.TLSInfo{CertFile: cert, KeyFile: key, TrustedCAFile: cert}.ClientConfig()
+	must(t, err)
+	return cert, key, config
+}
+
+const rootPassword = "pass:word"
+
+func enableAuth(t *testing.T, etcd *clientv3.Client) {
+	t.Helper()
+	_, err := etcd.UserAdd(t.Context(), "root", rootPassword)
+	must(t, err)
+	_, err = etcd.UserGrantRole(t.Context(), "root", "root")
+	must(t, err)
+	_, err = etcd.AuthEnable(t.Context())
+	must(t, err)
+}
+
+// The pods and the hook work with client certificates and authentication.
+func TestHelmTLS(t *testing.T) {
+	r := newRelease(t, "tls.secret=certificates,tls.clientCertAuth=true,antiAffinity=preferred,auth.secret=root")
+	cert, key, config := r.certify()
 	r.startAll()
 	takeLock(t, "--endpoints=https://"+r.endpoint(2), "--cacert="+cert, "--cert="+cert, "--key="+key)
 	anonymous := exec.CommandContext(t.Context(), "curl", "-fsS", "--noproxy", "*", "--cacert", cert, "https://"+r.endpoint(2)+"/version")
@@ -80,23 +102,16 @@ func TestHelmTLS(t *testing.T) {
 		t.Errorf("a client without a certificate got %s", out)
 	}
 
-	config, err := transport.TLSInfo{CertFile: cert, KeyFile: key, TrustedCAFile: cert}.ClientConfig()
-	must(t, err)
 	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{r.endpoint(0)}, TLS: config})
 	must(t, err)
 	defer etcd.Close()
-	_, err = etcd.UserAdd(t.Context(), "root", "pass:word")
-	must(t, err)
-	_, err = etcd.UserGrantRole(t.Context(), "root", "root")
-	must(t, err)
-	_, err = etcd.AuthEnable(t.Context())
-	must(t, err)
+	enableAuth(t, etcd)
 	must(t, r.upgrade("replicas=3")) // needs no credentials
 	if r.upgrade("replicas=2") == nil {
 		t.Fatal("the hook removed a member without credentials")
 	}
 	encode := base64.StdEncoding.EncodeToString
-	r.objects["Secret/root"] = object{Data: map[string]string{"username": encode([]byte("root")), "password": encode([]byte("pass:word"))}}
+	r.objects["Secret/root"] = object{Data: map[string]string{"username": encode([]byte("root")), "password": encode([]byte(rootPassword))}}
 	must(t, r.upgrade("replicas=2"))
 }
 
@@ -110,7 +125,9 @@ func TestHelmRejectsBadValues(t *testing.T) {
 		"image=x,antiAffinity=none":                "antiAffinity",
 		"image=x,tls.clientCertAuth=true":          "requires tls.secret",
 
-		"image=x,serviceAccount.name=a,serviceAccount.annotations.b=c": "existing account",
+		"image=x,serviceAccount.name=a,serviceAccount.annotations.b=c":          "existing account",
+		"image=x,backup.autoRestore=true":                                       "requires backup.url",
+		"image=x,backup.autoRestore=true,backup.claim=c,allowEmptyCluster=true": "cannot be combined",
 	} {
 		out, err := exec.CommandContext(t.Context(), "helm", "template", "../../"+chart, "--set="+values).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {

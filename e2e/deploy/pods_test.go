@@ -52,7 +52,7 @@ type pod struct {
 type containerSpec struct {
 	Name, Image string
 	Args        []string
-	EnvFrom     []struct{ ConfigMapRef struct{ Name string } }
+	EnvFrom     []struct{ ConfigMapRef, SecretRef struct{ Name string } }
 	Env         []struct {
 		Name, Value string
 		ValueFrom   struct {
@@ -160,7 +160,11 @@ func (r *podRunner) container(ctx context.Context, p pod, spec containerSpec) *e
 	must(r.t, err)
 	env := map[string]string{"KUBERNETES_SERVICE_HOST": host, "KUBERNETES_SERVICE_PORT": port}
 	for _, from := range spec.EnvFrom {
-		maps.Copy(env, r.lookup("ConfigMap", from.ConfigMapRef.Name).Data)
+		if from.SecretRef.Name != "" {
+			maps.Copy(env, r.secret(from.SecretRef.Name))
+		} else {
+			maps.Copy(env, r.lookup("ConfigMap", from.ConfigMapRef.Name).Data)
+		}
 	}
 	fields := map[string]string{
 		"metadata.name": p.Metadata.Name, "spec.nodeName": p.Spec.NodeName, "metadata.labels['" + zoneLabel + "']": p.Metadata.Labels[zoneLabel],

@@ -35,14 +35,18 @@ backup:
   # Also keep the newest backup of each of this many days and weeks.
   keepDaily: 0
   keepWeekly: 0
+  # Restore the newest backup if all pods have empty volumes. No other release may use the same destination.
+  autoRestore: false
+  # How long the pods wait before that. Set it above the longest TTL of a lock.
+  restoreGrace: 2m
 # Let a pod with damaged data set it aside and join as its own replacement. It has no effect with clusterState: existing.
 autoRepair: true
 # Let empty pods create an empty cluster beside the backups of a lost one. Unset it after the cluster has formed.
 allowEmptyCluster: false
-# The backup that templates/restore.yaml restores. Set it only as docs/install.md shows, never in a release.
+# The backup that templates/restore.yaml restores. Set it only as docs/disasters.md shows, never in a release.
 restoreFrom: ""
 # The volume claims from which templates/recover.yaml builds a backup, and further flags of `latchkey recover`.
-# Set them only as docs/install.md shows, never in a release.
+# Set them only as docs/disasters.md shows, never in a release.
 recoverFrom: []
 recoverArgs: []
 

@@ -1,7 +1,7 @@
-{{- /* These objects fill the volumes before an installation, and are no part of a release. See docs/install.md. */}}
+{{- /* These objects fill the volumes before an installation, and are no part of a release. See docs/disasters.md. */}}
 {{- if .Values.restoreFrom }}
 {{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}
-{{- fail "restoreFrom is only for helm template --show-only templates/restore.yaml; see docs/install.md" }}
+{{- fail "restoreFrom is only for helm template --show-only templates/restore.yaml; see docs/disasters.md" }}
 {{- end }}
 {{- include "latchkey.account" . }}
 {{- $labels := printf "%s\napp.kubernetes.io/component: restore" (include "latchkey.helperLabels" .) }}

@@ -4,6 +4,12 @@
 {{- if and (.Values.backup).url (.Values.backup).claim }}
 {{- fail "set only one of backup.url and backup.claim" }}
 {{- end }}
+{{- if and (.Values.backup).autoRestore (not (or .Values.backup.url .Values.backup.claim)) }}
+{{- fail "backup.autoRestore requires backup.url or backup.claim" }}
+{{- end }}
+{{- if and (.Values.backup).autoRestore (or .Values.allowEmptyCluster (eq .Values.clusterState "existing")) }}
+{{- fail "backup.autoRestore cannot be combined with allowEmptyCluster or clusterState=existing" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -89,6 +95,10 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             - {{ printf "--backup-url=%s" ($backup.url | default "/var/backups/latchkey") | quote }}
             - --backup-interval={{ $backup.interval | default "1h" }}
             - --backup-keep={{ $backup.keep | default 24 }}
+            {{- if $backup.autoRestore }}
+            - --auto-restore
+            - --auto-restore-grace={{ $backup.restoreGrace | default "2m" }}
+            {{- end }}
             {{- with $backup.keepDaily }}
             - --backup-keep-daily={{ . }}
             {{- end }}
