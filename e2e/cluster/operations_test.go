@@ -32,6 +32,8 @@ func TestOperations(t *testing.T) {
 	host := func(i int) string { return fmt.Sprint(hosts, i) }
 	page := harness.OpenPage(t, "operations.md", "10.0.0.", hosts)
 	page.Include("backup.md")
+	page.Include("disasters.md")
+	page.Only(func(block string) bool { return !strings.HasPrefix(block, "helm-") }) // e2e/deploy covers those
 	node := func(i int) []string {
 		return []string{"name=n1", fmt.Sprint("name=n", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i)}
 	}

@@ -34,7 +34,7 @@ func TestQuotedMessages(t *testing.T) {
 		}
 	}
 	all := pages(t, os.DirFS(root(t)))
-	page := all["docs/operations.md"] + all["docs/troubleshooting.md"] + all["docs/security.md"] + all["docs/backup.md"]
+	page := all["docs/operations.md"] + all["docs/troubleshooting.md"] + all["docs/security.md"] + all["docs/backup.md"] + all["docs/disasters.md"]
 	n := 0
 	for _, q := range quoted.FindAllStringSubmatch(page, -1) {
 		text := strings.Join(strings.Fields(q[1]), " ")
