@@ -165,7 +165,11 @@ func observeRun(t *testing.T, seed uint64, journaled bool) (seen []string) {
 }
 
 func TestJournalIsInvisible(t *testing.T) {
-	for seed := range uint64(40) {
+	seeds := uint64(40)
+	if testing.Short() {
+		seeds = 4
+	}
+	for seed := range seeds {
 		want, got := observeRun(t, seed, false), observeRun(t, seed, true)
 		for i := range want {
 			if got[i] != want[i] {

@@ -60,7 +60,7 @@ func (r release) build(work, bin string) error {
 	for _, args := range [][]string{
 		{"git", "-C", root, "archive", "--output", archive, string(r)},
 		{"tar", "-xf", archive, "-C", work},
-		{"go", "build", "-C", work, "-buildvcs=false", "-ldflags=-w", "-o", built, "./cmd/latchkey"},
+		{"env", "GOGC=400", "go", "build", "-C", work, "-buildvcs=false", "-ldflags=-w", "-o", built, "./cmd/latchkey"},
 	} {
 		if _, err := output(args[0], args[1:]...); err != nil {
 			return fmt.Errorf("build %s: %w", r, err)
