@@ -87,9 +87,6 @@ func (o *own) read(w io.Writer, c backup.Contents) (backup.Summary, error) {
 		return backup.Summary{}, err
 	}
 	summary, err := backup.Copy(w, r, size, c)
-	if errors.Is(err, context.Canceled) {
-		err = errInterrupted
-	}
 	return summary, cmp.Or(err, r.Close())
 }
 
@@ -99,6 +96,9 @@ func (o *own) Summary() backup.Summary { return o.summary }
 // Save copies the backup.
 func (o *own) Save(w io.Writer) error {
 	again, err := o.read(w, backup.Contents{})
+	if errors.Is(err, context.Canceled) {
+		return errInterrupted
+	}
 	if err == nil && again.Hash != o.summary.Hash {
 		return errors.New("the backup was replaced during the restore; restore again")
 	}
