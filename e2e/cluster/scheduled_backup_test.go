@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/e2e/harness/seaweedfs"
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
 )
@@ -62,7 +63,7 @@ func (c *cluster) awaitBackups(url string, after uint64) (last uint64) {
 // A cluster backs up to S3 in several parts, is lost, and is restored from the prefix with each node storing half of the data.
 func TestScheduledBackupsToS3(t *testing.T) {
 	const shards, rounds, size = 2, 9, 1 << 20
-	endpoint := "?endpoint=" + harness.StartSeaweedFS(t)
+	endpoint := "?endpoint=" + seaweedfs.Start(t)
 	url := "s3://backups/prod/eu" + endpoint
 	c := layNodes(t, shards, nil, faults.Options{Nodes: 2, Args: []string{"--backup-url", url, "--backup-interval=1s", "--backup-keep=2", "--replication-factor=1"}})
 	c.must(c.Start(c.bound()))
@@ -85,7 +86,7 @@ func TestScheduledBackupsToS3(t *testing.T) {
 	}
 	for _, n := range c.Nodes {
 		c.must(n.Restore(c.bound(), url))
-		if stored, err := n.Stored(); err != nil || stored/size != rounds || strings.Contains(n.Log(), harness.S3Secret) {
+		if stored, err := n.Stored(); err != nil || stored/size != rounds || strings.Contains(n.Log(), seaweedfs.Secret) {
 			t.Errorf("%s stores %d bytes, or has logged the secret: %v", n.Name, stored, err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/e2e/harness/seaweedfs"
 	"github.com/latchkey-db/latchkey/fence"
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
@@ -89,7 +90,7 @@ func awaitS3Backup(t *testing.T, url string) {
 	t.Helper()
 	at, err := backup.ParseLocation(url)
 	must(t, err)
-	bucket, err := store.Open(at, []string{"AWS_ACCESS_KEY_ID=" + harness.S3Key, "AWS_SECRET_ACCESS_KEY=" + harness.S3Secret})
+	bucket, err := store.Open(at, []string{"AWS_ACCESS_KEY_ID=" + seaweedfs.Key, "AWS_SECRET_ACCESS_KEY=" + seaweedfs.Secret})
 	must(t, err)
 	now := time.Now().Unix()
 	eventually(t, func(ctx context.Context) error {
@@ -102,11 +103,11 @@ func awaitS3Backup(t *testing.T, url string) {
 
 // With TLS, authentication and S3, a release under lock load returns by itself from a damaged pod and from the loss of all volumes.
 func TestDisasters(t *testing.T) {
-	url := "s3://backups/locks?endpoint=" + harness.StartSeaweedFS(t)
+	url := "s3://backups/locks?endpoint=" + seaweedfs.Start(t)
 	r := newRelease(t, fmt.Sprintf("tls.secret=certificates,extraArgs={--initial-splits=m,--replication-factor=3},"+
 		"backup.url=%s,backup.secret=s3,backup.interval=3s,backup.autoRestore=true,backup.restoreGrace=%v", url, disasterTTL))
 	encode := func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
-	r.objects["Secret/s3"] = object{Data: map[string]string{"AWS_ACCESS_KEY_ID": encode(harness.S3Key), "AWS_SECRET_ACCESS_KEY": encode(harness.S3Secret)}}
+	r.objects["Secret/s3"] = object{Data: map[string]string{"AWS_ACCESS_KEY_ID": encode(seaweedfs.Key), "AWS_SECRET_ACCESS_KEY": encode(seaweedfs.Secret)}}
 	_, _, secure := r.certify()
 	secure.Certificates, secure.GetClientCertificate = nil, nil
 	dial := func(user, password string) *clientv3.Client {

@@ -84,7 +84,7 @@ var confined = map[string]struct {
 	"go.uber.org/zap":           {packages: []string{"internal/base/etcdlog"}, tests: true},
 	"go.etcd.io/etcd/server":    {tests: true, but: slices.Collect(maps.Keys(serverParts))},
 	"go.etcd.io/bbolt":          {packages: []string{"internal/backup/etcdsnapshot"}},
-	"github.com/minio/minio-go": {packages: []string{"internal/backup/store"}, tests: true},
+	"github.com/minio/minio-go": {packages: []string{"internal/backup/store", "e2e/harness/seaweedfs"}, tests: true},
 	"go.etcd.io/raft":           {},
 	"github.com/hanwen/go-fuse": {packages: []string{"e2e/faults/syncfs"}},
 	"github.com/jackc/pgx":      {packages: []string{"fence/fencepgx", "e2e/fencing", "e2e/fencing/writer"}},

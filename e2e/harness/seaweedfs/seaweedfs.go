@@ -1,4 +1,5 @@
-package harness
+// Package seaweedfs runs an S3 service for tests.
+package seaweedfs
 
 import (
 	"bytes"
@@ -11,21 +12,23 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// S3Key and S3Secret are the credentials of StartSeaweedFS.
-const S3Key, S3Secret = "tester", "s3-secret-of-the-test"
+// Key and Secret are the credentials of Start.
+const Key, Secret = "tester", "s3-secret-of-the-test"
 
-// StartSeaweedFS starts an S3 service on loopback with the bucket "backups", and puts its credentials into the environment.
-func StartSeaweedFS(t *testing.T) (endpoint string) {
+// Start starts an S3 service on loopback with the bucket "backups", and puts its credentials into the environment.
+func Start(t *testing.T) (endpoint string) {
 	t.Helper()
-	t.Setenv("AWS_ACCESS_KEY_ID", S3Key)
-	t.Setenv("AWS_SECRET_ACCESS_KEY", S3Secret)
+	t.Setenv("AWS_ACCESS_KEY_ID", Key)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", Secret)
 	t.Setenv("AWS_SESSION_TOKEN", "")
-	dir, err := Dir("weed")
-	Must(t, dir, err)
-	const users = `{"identities":[{"name":"t","credentials":[{"accessKey":"` + S3Key + `","secretKey":"` + S3Secret + `"}],"actions":["Admin"]}]}`
-	Must(t, dir, os.WriteFile(filepath.Join(dir, "s3.json"), []byte(users), 0o600))
+	dir, err := harness.Dir("weed")
+	harness.Must(t, dir, err)
+	const users = `{"identities":[{"name":"t","credentials":[{"accessKey":"` + Key + `","secretKey":"` + Secret + `"}],"actions":["Admin"]}]}`
+	harness.Must(t, dir, os.WriteFile(filepath.Join(dir, "s3.json"), []byte(users), 0o600))
 	args := []string{
 		"-logtostderr", "server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none",
 		"-master.volumeSizeLimitMB=8192", "-volume.max=32", "-volume.minFreeSpace=0",
@@ -34,7 +37,7 @@ func StartSeaweedFS(t *testing.T) (endpoint string) {
 	addrs := make(map[string]string)
 	for _, service := range []string{"master", "volume", "filer", "s3"} {
 		for _, flag := range []string{".port.grpc=", ".port="} {
-			addrs[service] = FreeAddr(t)
+			addrs[service] = harness.FreeAddr(t)
 			_, port, _ := net.SplitHostPort(addrs[service])
 			args = append(args, "-"+service+flag+port)
 			t.Cleanup(func() { _ = os.Remove("/tmp/seaweedfs-" + service + "-grpc-" + port + ".sock") }) // no flag moves it
@@ -51,15 +54,15 @@ func StartSeaweedFS(t *testing.T) (endpoint string) {
 			t.Logf("log of SeaweedFS:\n%s", &log)
 		}
 	})
-	client, err := minio.New(addrs["s3"], &minio.Options{Creds: credentials.NewStaticV4(S3Key, S3Secret, ""), MaxRetries: 1})
-	Must(t, client, err)
-	ctx, cancel := context.WithTimeout(t.Context(), LongWait)
+	client, err := minio.New(addrs["s3"], &minio.Options{Creds: credentials.NewStaticV4(Key, Secret, ""), MaxRetries: 1})
+	harness.Must(t, client, err)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
 	defer cancel()
-	Must(t, 0, UntilDone(ctx, func() error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }))
+	harness.Must(t, 0, harness.UntilDone(ctx, func() error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }))
 	// After the first upload, SeaweedFS stalls others until it is 15 seconds old. A stalled backup would also delay the next one.
 	for range 2 {
 		_, err := client.PutObject(ctx, "backups", "warm-up", bytes.NewReader([]byte{0}), 1, minio.PutObjectOptions{})
-		Must(t, 0, err)
+		harness.Must(t, 0, err)
 	}
 	return "http://" + addrs["s3"]
 }
