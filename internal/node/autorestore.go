@@ -139,7 +139,7 @@ func (n *Node) checkNotOvertaken(ctx context.Context, o *Options) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	if ids, _ := store.Complete(ctx, n.backups.store); len(ids) > 0 && ids[len(ids)-1].Started > restored.ModTime().Unix() {
+	if ids, _ := store.Complete(ctx, n.backups.store); len(ids) > 0 && ids[len(ids)-1].Age() < time.Since(restored.ModTime()) {
 		return fmt.Errorf("%s was taken after this node was restored; empty its data directory, and restore again", ids[len(ids)-1].Name())
 	}
 	return nil
