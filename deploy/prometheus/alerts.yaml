@@ -37,6 +37,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has replaced damaged data in the last 24 hours."
+      - alert: LatchkeyRepairPending
+        expr: latchkey_repair_pending{job=~".*latchkey.*"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs with data in which it has found damage."
       - alert: LatchkeySlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*latchkey.*"}[5m])) > 0.1
         for: 10m

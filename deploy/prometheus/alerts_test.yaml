@@ -75,6 +75,18 @@ tests:
             exp_annotations:
               summary: a has replaced damaged data in the last 24 hours.
 
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_repair_pending{job="latchkey", instance="a"}', values: 1x5}
+      - {series: 'latchkey_repair_pending{job="latchkey", instance="b"}', values: 0x5}
+    alert_rule_test:
+      - alertname: LatchkeyRepairPending
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a runs with data in which it has found damage.
+
   # A tenth of the fsyncs are slow on node a, and none on node b.
   - interval: 1m
     input_series:

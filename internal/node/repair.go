@@ -112,7 +112,7 @@ func (n *Node) awaitRepair(ctx context.Context, o *Options, repairs *datadir.Rep
 	if repairs.Damage() == nil || !n.mayRepair(o) {
 		return nil
 	}
-	n.log.Warn("this node's data is damaged; asking the cluster for a repair", slog.String("damage", repairs.Damage().Reason))
+	n.log.Warn("this node's data is damaged; asking the cluster for a repair, which needs no manual steps", slog.String("damage", repairs.Damage().Reason))
 	if err := n.openTLS(o); err != nil {
 		return err
 	}
@@ -163,5 +163,11 @@ func (n *Node) measureRepairs() {
 	n.metrics.registry.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_repairs_total", Help: "Automatic repairs of this data directory."},
 			func() float64 { return float64(repairs.Total()) }),
+		ownGauge("repair_pending", "1 if the node runs with damaged data because no member has admitted its repair.", func() float64 {
+			if repairs.Damage() != nil {
+				return 1
+			}
+			return 0
+		}),
 		ownGauge("repairs_recent", "Automatic repairs in the last 24 hours.", func() float64 { return float64(repairs.Recent()) }))
 }

@@ -122,6 +122,9 @@ func TestDamagedMajorityKeepsItsData(t *testing.T) {
 	check(t, errors.Join(<-results, <-results))
 	c.awaitRepaired(lasting, 1)
 	c.awaitRepaired(passing, 0)
+	if measured(t, lasting.node)["latchkey_repair_pending"] != 0 || measured(t, passing.node)["latchkey_repair_pending"] != 1 {
+		t.Error("only the node that kept its data must report a pending repair")
+	}
 }
 
 func TestRepairIsAdmittedAfterTheFallback(t *testing.T) {

@@ -17,6 +17,7 @@ const (
 	Quota             Metric = "etcd_server_quota_backend_bytes"
 	DiskSlow          Metric = "latchkey_disk_slow"
 	RecentRepairs     Metric = "latchkey_repairs_recent"
+	RepairPending     Metric = "latchkey_repair_pending"
 	SnapshotNeeds     Metric = "latchkey_disk_snapshot_needed_bytes"
 	OldestTransaction Metric = "latchkey_transactions_holding_oldest_seconds"
 	Detours           Metric = "latchkey_peer_detours"
@@ -35,7 +36,7 @@ const (
 // Windows has each metric's range in the alert rules, or 0 if they use only its present value. It is read-only.
 var Windows = map[Metric]time.Duration{
 	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0,
-	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0,
+	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
 
 	BudgetRefusals: 2 * time.Minute, BudgetWaiting: 2 * time.Minute,
 	Fsyncs: 5 * time.Minute, Acquires: 5 * time.Minute,

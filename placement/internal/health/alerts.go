@@ -57,6 +57,9 @@ func (c *checking) checkStorage(name string, r vitals.Report) {
 	if r.Sum(vitals.RecentRepairs).Value > 0 {
 		c.warnings.add(name+" has replaced damaged data in the last 24 hours", "check its disk and memory", name)
 	}
+	if r.Sum(vitals.RepairPending).Value > 0 {
+		c.warnings.add(name+" runs with data in which it has found damage", "restart it while all other nodes are healthy", name)
+	}
 	if r.Sum(vitals.DiskSlow).Value > 0 {
 		c.warnings.add(name+" routes around its slow disk", "repair the disk before you stop another node", name)
 	}

@@ -29,7 +29,7 @@ func nearlyAlerting() Survey {
 		vitals.BackupAge: {"": {Value: 7200}}, vitals.BackupInterval: {"": {Value: 3600}},
 		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
 		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
-		vitals.RecentRepairs: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
+		vitals.RecentRepairs: nil, vitals.RepairPending: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
 	}}
 	s.Probes[1] = p
 	return s
@@ -70,6 +70,7 @@ var alertCases = map[string]struct {
 	"FrequentLeaderChanges": {"> 5", reads(vitals.LeaderChanges, "", series{Increase: 5}), "changed 5 times"},
 	"DiskBypassed":          {"== 1", reads(vitals.DiskSlow, "", series{Value: 1}), "n1 routes around"},
 	"NodeRepaired":          {"> 0", reads(vitals.RecentRepairs, "", series{Value: 1}), "n1 has replaced damaged"},
+	"RepairPending":         {"== 1", reads(vitals.RepairPending, "", series{Value: 1}), "n1 runs with data"},
 	"SlowDisk":              {"> 0.1", reads(vitals.Fsyncs, vitals.Slow, series{Increase: 2}), "fsync latency of n1"},
 	"QuotaNearlyFull":       {"> 0.8", reads(vitals.Size, "", series{Value: 81}), "n1 uses 81%"},
 	"TransactionStuck":      {"> 30", reads(vitals.OldestTransaction, "", series{Value: 31}), "on n1 for 31s"},
