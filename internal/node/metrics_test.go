@@ -464,6 +464,9 @@ func TestMetricsMove(t *testing.T) {
 		}
 	}
 	covered["latchkey_disk_temporary_bytes"] = true // TestTemporaryFilesAreCounted moves it
+	for _, name := range []string{"latchkey_repairs_total", "latchkey_repairs_recent", "latchkey_repair_pending"} {
+		covered[name] = true // TestDamagedMajorityKeepsItsData moves them
+	}
 	served, _, _ := listed(t)
 	for _, name := range served {
 		if _, ok := fixed[name]; !ok && !covered[name] && !strings.HasPrefix(name, "process_") && !strings.HasPrefix(name, "os_fd_") {

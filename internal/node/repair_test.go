@@ -59,8 +59,8 @@ func (c *cluster) awaitRepaired(m *machine, total int) {
 	c.holds("a", "right-a")
 	c.holds("z", "right-z")
 	until(c.t, "the end of the repair", func() bool { return !m.hasAside() && len(m.corrupt()) == 0 })
-	if got := measured(c.t, m.node)["latchkey_repairs_total"]; got != float64(total) {
-		c.t.Errorf("%v repairs, want %d", got, total)
+	if got := measured(c.t, m.node); got["latchkey_repairs_total"] != float64(total) || got["latchkey_repairs_recent"] != float64(total) {
+		c.t.Errorf("%v repairs, %v of them recent; want %d", got["latchkey_repairs_total"], got["latchkey_repairs_recent"], total)
 	}
 }
 
