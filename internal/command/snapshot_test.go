@@ -178,7 +178,7 @@ func restoreSaved(ctx context.Context, t *testing.T, environ []string, args ...s
 
 // hookedContext calls a function whenever it is checked.
 type hookedContext struct {
-	context.Context //nolint:containedctx // a derived context
+	context.Context
 
 	hook func()
 }

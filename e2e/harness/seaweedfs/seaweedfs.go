@@ -17,7 +17,10 @@ import (
 )
 
 // Key and Secret are the credentials of Start.
-const Key, Secret = "tester", "s3-secret-of-the-test"
+const (
+	Key    = "tester"
+	Secret = "s3-secret-of-the-test"
+)
 
 // Start starts an S3 service on loopback with the bucket "backups", and puts its credentials into the environment.
 func Start(t *testing.T) (endpoint string) {

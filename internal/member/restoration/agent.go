@@ -131,15 +131,17 @@ func (a *Agent) AwaitEmptyPeers(ctx context.Context) error {
 		if !timing.Sleep(ctx, roundPause) {
 			return context.Cause(ctx)
 		}
-		a.sayWaiting("waiting until a majority of the nodes is restored, or all others run with empty data directories", err)
+		a.waitLog().Warn("waiting until a majority of the nodes is restored, or all others run with empty data directories", slog.String("reason", err.Error()))
 	}
 }
 
-func (a *Agent) sayWaiting(message string, reason error) {
-	if time.Since(a.logged) >= logInterval {
-		a.logged = time.Now()
-		a.c.Log.Warn(message, slog.String("reason", reason.Error()))
+// waitLog returns the log once per logInterval, and otherwise one that discards.
+func (a *Agent) waitLog() *slog.Logger {
+	if time.Since(a.logged) < logInterval {
+		return slog.New(slog.DiscardHandler)
 	}
+	a.logged = time.Now()
+	return a.c.Log
 }
 
 // Restore returns the identity that an empty node is to commit. It fails only if ctx ends.
@@ -206,14 +208,14 @@ func (r *run) step(ctx context.Context) (id datadir.Identity, done bool, err err
 	}
 	if obstacle := now.checkRestorable(); obstacle != nil {
 		if slices.ContainsFunc(now, func(a response) bool { return a.Newest != "" }) {
-			r.sayWaiting("not restoring a backup until every listed node is empty; see docs/disasters.md", obstacle)
+			r.waitLog().Warn("not restoring a backup until every listed node is empty; see docs/disasters.md", slog.String("reason", obstacle.Error()))
 		}
 		return id, false, nil
 	}
 	self := datadir.Member{ID: r.c.Identity.NodeID}
 	coordinator := slices.MinFunc(append([]datadir.Member{self}, r.c.Peers...), func(a, b datadir.Member) int { return cmp.Compare(a.ID, b.ID) })
 	if coordinator.ID != self.ID {
-		r.sayWaiting("waiting for the automatic restore", fmt.Errorf("%s coordinates it; see that node's log", coordinator.Name))
+		r.waitLog().Warn("waiting for the automatic restore; see the coordinator's log", slog.String("coordinator", coordinator.Name))
 		return id, false, nil
 	}
 	return r.coordinate(ctx, now)
@@ -223,7 +225,7 @@ func (r *run) step(ctx context.Context) (id datadir.Identity, done bool, err err
 func (r *run) coordinate(ctx context.Context, now round) (id datadir.Identity, done bool, err error) {
 	if !slices.Equal(now, r.first) {
 		r.first, r.since, r.selected = now, time.Now(), ""
-		r.sayWaiting("the grace period of the automatic restore starts again", errors.New("a node has started, a member has called, or a backup has appeared"))
+		r.waitLog().Warn("the grace period of the automatic restore starts again: a node has started, a member has called, or the backups have changed")
 		return id, false, nil
 	}
 	// Calls from a running cluster must not cause one verification each.
