@@ -21,8 +21,9 @@ type Voted struct {
 	Witnesses [MaxWitnesses]uint64
 }
 
-// MaxWitnesses bounds the witnesses of a request. That is enough for 17 voters.
-const MaxWitnesses = 8
+// MaxWitnesses bounds the witnesses of a request. That is enough for 33 voters. An oracle of an earlier release reads
+// only the first eight, and confirms its leadership if they are too few.
+const MaxWitnesses = 16
 
 // Voted returns the newest term in which this replica can have voted. The log has a term before anything is said in it.
 func (r *Replica) Voted() Voted {
