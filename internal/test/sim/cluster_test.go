@@ -48,6 +48,8 @@ type options struct {
 	// members has the cluster change its members: it begins with so many nodes, which drive the steps
 	// of membership, and a monitor watches those. 0 is for a cluster of nodes that stays as it is.
 	members int
+	// unwatched omits the monitor, and gives Raft the server's one heartbeat per tick. The members must not change.
+	unwatched bool
 	// factor is the replication factor that the cluster is created with. It needs members.
 	factor int
 	// autopilot is the membership policy of every node.
@@ -80,6 +82,8 @@ type cluster struct {
 	monitor *monitor
 	// interfere decides on calls between nodes; nil for none.
 	interfere atomic.Pointer[func(call) interference]
+	// meter counts the traffic, unless it is nil.
+	meter atomic.Pointer[meter]
 	// stalls says where goroutines stand still; nil for nowhere.
 	stalls atomic.Pointer[staller]
 	// routerDelay is how long a starting node runs its data shards without a router. Set it while no node starts.
@@ -111,7 +115,7 @@ func newCluster(tb testing.TB, o options) *cluster {
 	runtime.GC()
 	c := &cluster{tb: tb, options: o, rnd: rand.New(rand.NewPCG(o.seed, 1)), net: newNetwork(rand.New(rand.NewPCG(o.seed, 2)))}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	if o.members > 0 {
+	if o.members > 0 && !o.unwatched {
 		c.monitor = newMonitor(c)
 	}
 	processes := make([]*process, 0, o.size())

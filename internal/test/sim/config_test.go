@@ -51,6 +51,10 @@ func (p *process) config() member.Config {
 	for _, s := range o.splits {
 		splits = append(splits, []byte(s))
 	}
+	heartbeat := 2 * cmp.Or(o.tick, tick)
+	if o.unwatched {
+		heartbeat /= 2
+	}
 	return member.Config{
 		Identity: n.identity, Name: n.name, Autopilot: o.autopilot,
 		Storage: raft.HostConfig{
@@ -67,7 +71,7 @@ func (p *process) config() member.Config {
 			}
 			return nil
 		},
-		Tick: cmp.Or(o.tick, tick), Heartbeat: 2 * cmp.Or(o.tick, tick), Election: p.election(), Timeout: o.timeout(), ReshardSpacing: o.spacing,
+		Tick: cmp.Or(o.tick, tick), Heartbeat: heartbeat, Election: p.election(), Timeout: o.timeout(), ReshardSpacing: o.spacing,
 		Splits: splits, Factor: o.factor, WideWrites: !o.narrow, Fail: p.fail, Hooks: p.hooks(),
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With(slog.Uint64("node", n.id)),
 	}

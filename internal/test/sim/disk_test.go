@@ -17,6 +17,7 @@ func (c *cluster) slowDisk(node uint64, perSync time.Duration) {
 
 // awaitDisk takes the time of one fsync, unless the process dies.
 func (p *process) awaitDisk() {
+	p.node.c.meter.Load().at(p.node.id, func(t *traffic) { t.fsyncs++ })
 	for began := time.Now(); ; {
 		left := time.Duration(p.node.slowSync.Load()) - time.Since(began)
 		if left <= 0 || !pause(p.ctx, min(left, p.election())) {

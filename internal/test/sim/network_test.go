@@ -261,6 +261,7 @@ func (c *connection) Send(frame []byte) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l := link{c.t.node, c.to.node}
+	c.t.p.node.c.meter.Load().frame(l, c.t.system, &b, len(frame))
 	if n.cut[l] || n.deaf[l] {
 		return nil
 	}

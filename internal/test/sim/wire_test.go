@@ -149,6 +149,9 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 	c.to = node
 	arrived, err := m.p.carry(ctx, c, func(ctx context.Context, to *process) error {
 		answer = (*to.handler.Load())(ctx, m.p.node.id, request)
+		for _, message := range [][]byte{request, answer} {
+			m.p.node.c.meter.Load().message(link{m.p.node.id, node}, c.name, len(message))
+		}
 		return nil
 	})
 	switch {
