@@ -36,21 +36,24 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = "/v3/" + rest
 	}
 	if host := hostname(r); r.TLS == nil && !allows(a.hosts, host) {
-		http.Error(w, fmt.Sprintf("Host %q is not in --host-whitelist. Add it there, or use TLS, which accepts any host.", host), http.StatusMisdirectedRequest)
+		reason := fmt.Sprintf("Host %q is not in --host-whitelist. Add it there, or use TLS, which accepts any host.", host)
+		reject(w, r, http.StatusMisdirectedRequest, rejectionError{codeHostNotAllowed, reason})
 		return
 	}
 	if refused, err := a.namesUser(r); err != nil {
-		http.Error(w, text(toStatus(err)), http.StatusServiceUnavailable)
+		reject(w, r, http.StatusServiceUnavailable, rejectionError{codeUnavailable, text(toStatus(err))})
 		return
 	} else if refused {
-		http.Error(w, "The HTTP API does not accept a client certificate's common name as a user. Use a certificate without a common name and send an auth token.", http.StatusBadRequest)
+		reason := "The HTTP API does not accept a client certificate's common name as a user. Use a certificate without a common name and send an auth token."
+		reject(w, r, http.StatusBadRequest, rejectionError{codeCertificateUser, reason})
 		return
 	}
 	origin := r.Header.Get("Origin")
 	listed := slices.Contains(a.origins, anyone) || slices.Contains(a.origins, origin)
 	if foreign := origin != "" && !sameOrigin(r, origin); foreign && !listed {
 		if isAPI(r) {
-			http.Error(w, fmt.Sprintf("Origin %q may not use this API. Add it to --cors to allow it.", origin), http.StatusForbidden)
+			reason := fmt.Sprintf("Origin %q may not use this API. Add it to --cors to allow it.", origin)
+			reject(w, r, http.StatusForbidden, rejectionError{codeOriginNotAllowed, reason})
 			return
 		}
 	} else if len(a.origins) == 0 || slices.Contains(a.origins, anyone) {

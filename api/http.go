@@ -126,7 +126,7 @@ func (s *Server) counted(h http.Handler) http.Handler {
 		}
 		s.mu.Unlock()
 		if cut {
-			http.Error(w, text(errStopped), http.StatusServiceUnavailable)
+			reject(w, r, http.StatusServiceUnavailable, errStopped)
 			return
 		}
 		defer s.handlers.Done()

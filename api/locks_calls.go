@@ -21,7 +21,7 @@ func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error
 		return 0, nil, err
 	case !resp.GetAcquired():
 		return http.StatusConflict, notAcquiredJSON{
-			LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
+			Code: codeNotAcquired, LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
 			Holders: lockjson.PlacesOf(resp.GetHolders()), Revision: resp.GetRevision(),
 			DelayedMS: resp.GetDelayedMs(), DelayedToken: resp.GetDelayedToken(),
 		}, nil

@@ -98,12 +98,12 @@ func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
 func (a *locksAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e, key := a.find(r.URL.EscapedPath())
 	if e == nil {
-		answerJSON(w, http.StatusNotFound, errorJSON{Error: "unknown path"})
+		reject(w, r, http.StatusNotFound, rejectionError{codeUnknownPath, "unknown path"})
 		return
 	}
 	if r.Method != e.method {
 		w.Header().Set("Allow", e.method)
-		answerJSON(w, http.StatusMethodNotAllowed, errorJSON{Error: "the method must be " + e.method})
+		reject(w, r, http.StatusMethodNotAllowed, rejectionError{codeMethodNotAllowed, "the method must be " + e.method})
 		return
 	}
 	if auth := r.Header.Get("Authorization"); auth != "" {
@@ -185,7 +185,7 @@ func answerJSON(w http.ResponseWriter, code int, answer any) {
 func (e *endpoint) answerError(w http.ResponseWriter, err error) {
 	var tooLarge *http.MaxBytesError
 	if errors.As(err, &tooLarge) {
-		answerJSON(w, http.StatusRequestEntityTooLarge, errorJSON{Error: "latchkey: the body is too large"})
+		answerJSON(w, http.StatusRequestEntityTooLarge, errorOf(rejectionError{codeBodyTooLarge, "latchkey: the body is too large"}))
 		return
 	}
 	err = lockStatus(err)
@@ -200,10 +200,6 @@ func (e *endpoint) answerError(w http.ResponseWriter, err error) {
 		w.Header().Set("Retry-After", retryAfterOf(err))
 	}
 	answerJSON(w, code, errorOf(err))
-}
-
-func errorOf(err error) errorJSON {
-	return errorJSON{Error: text(err), Field: fieldOf(err), Deadlock: deadlockJSONOf(detailOf[*latchkeyv1.Deadlock](err))}
 }
 
 // unauthenticated are the errors that a log-in helps against. etcd has other codes for some.

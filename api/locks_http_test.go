@@ -303,7 +303,7 @@ func TestLocksEndWithTheServer(t *testing.T) {
 		r.server.Stop(context.Background())
 	}()
 	await("event: closed")
-	await(`data: {"error":"etcdserver: server stopped"}`)
+	await(`data: {"error":"etcdserver: server stopped","error_code":"unavailable"}`)
 	if status := soon(t, refused); status != http.StatusServiceUnavailable {
 		t.Errorf("a waiting call: %d", status)
 	}

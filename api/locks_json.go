@@ -51,6 +51,7 @@ type acquiredJSON struct {
 // notAcquiredJSON answers an acquire that has waited in vain.
 type notAcquiredJSON struct {
 	Acquired     bool             `json:"acquired"`
+	Code         errorCode        `json:"error_code"`
 	LockKey      string           `json:"lock_key"`
 	ClientID     string           `json:"client_id"`
 	Position     int32            `json:"position"`
@@ -137,6 +138,7 @@ type closedJSON struct {
 // that wait for each other.
 type errorJSON struct {
 	Error    string        `json:"error"`
+	Code     errorCode     `json:"error_code"`
 	Field    string        `json:"field,omitempty"`
 	Deadlock []waitingJSON `json:"deadlock,omitempty"`
 }

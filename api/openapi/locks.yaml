@@ -363,6 +363,7 @@ components:
       type: object
       properties:
         acquired: {type: boolean}
+        error_code: {type: string, enum: [not_acquired]}
         lock_key: {type: string}
         client_id: {type: string}
         position: {type: integer, format: int32, description: 'The number of entries ahead of the caller, including holders.'}
@@ -693,6 +694,7 @@ components:
       type: object
       properties:
         error: {type: string}
+        error_code: {type: string, description: A stable name of the error. docs/lock-api.md lists them. Treat an unknown one by the HTTP status.}
         field: {type: string}
         deadlock:
           type: array
