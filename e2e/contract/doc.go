@@ -5,7 +5,7 @@
 //
 // A worker uses its client's public API with default settings:
 //
-//	worker MODE HOST:PORT[,HOST:PORT...] NAME TTL_SECONDS ID
+//	worker MODE HOST:PORT[,HOST:PORT...] NAME TTL_SECONDS ID [OPTION=VALUE...]
 //
 // It prints one line per event and reads one command per line. It prints "ready" and then waits for "start".
 //
@@ -16,5 +16,20 @@
 //
 // The command "release" leaves the block or function normally, and "throw" by an exception. "cancel"
 // cancels the work, and "close" closes the client from another thread. After "done" the worker keeps its
-// client open until its input ends, so that a leaked renewal shows.
+// client open until its input ends, so that a leaked renewal shows. "exit" leaves the block, closes the
+// client and ends the process.
+//
+// The options apply to mode "lock":
+//
+//	wait_ms=N           print "timeout" if the lock is not acquired in time
+//	attempts=N          acquire again after a timeout, N times in all
+//	credentials=PATH    log in through a callback that reads USER:PASSWORD from the file
+//	hold_at_most_ms=N   print "lost hold_limit" if this bound ends the hold
+//	hold_at_least_ms=N
+//	listener=print      print the listener's events
+//	listener=throw      also throw after each
+//	listener=block      block in the listener forever
+//
+// A listener prints "event renewal_failed", "event failover ENDPOINT", or "event KIND NAME MILLISECONDS" for the
+// kinds acquired, acquire_failed, released and lost.
 package contract

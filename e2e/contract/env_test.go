@@ -17,7 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// cluster is three nodes and a client that no fault affects.
+// cluster is the nodes and a client that no fault affects.
 type cluster struct {
 	nodes []*faults.Node
 	etcd  *clientv3.Client
@@ -25,9 +25,14 @@ type cluster struct {
 
 func startCluster(t *testing.T, flags ...string) cluster {
 	t.Helper()
+	return startNodes(t, 3, flags...)
+}
+
+func startNodes(t *testing.T, nodes int, flags ...string) cluster {
+	t.Helper()
 	binary, err := harness.Server()
 	check(t, err)
-	c, err := faults.New(faults.Options{Binary: binary, Nodes: 3, Dir: t.TempDir(), Args: flags})
+	c, err := faults.New(faults.Options{Binary: binary, Nodes: nodes, Dir: t.TempDir(), Args: flags})
 	check(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)

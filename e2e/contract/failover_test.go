@@ -46,11 +46,11 @@ type contenders struct {
 	tokens         []int64
 }
 
-func (e *env) contend(ttl time.Duration) contenders {
+func (e *env) contend(ttl time.Duration, options ...string) contenders {
 	e.Helper()
-	c := contenders{e: e, waiter: e.spawn("lock", "waiter", ttl)}
+	c := contenders{e: e, waiter: e.spawn("lock", "waiter", ttl, options...)}
 	var token int64
-	c.holder, token = e.holder(ttl)
+	c.holder, token = e.holder(ttl, options...)
 	c.waiter.send("start")
 	c.tokens = []int64{token, e.awaitEntry(2), e.enqueue()}
 	c.waiter.quiet(3 * time.Second) // both reach their steady state

@@ -68,10 +68,14 @@ type scenario struct {
 	run  func(*env)
 }
 
-// TestContract runs the languages one after the other, and all scenarios of a language concurrently.
+// TestContract runs the languages one after the other, and all scenarios of a language concurrently. The long
+// waits behind the documented nginx configuration run meanwhile.
 func TestContract(t *testing.T) {
 	// With several shards, a session's lease is often on another shard than its lock.
 	shared := startCluster(t, "--initial-splits", faults.Splits(testenv.Sized(2, 4)))
+	var recipe sync.WaitGroup
+	defer recipe.Wait()
+	recipe.Go(func() { t.Run("recipe", func(t *testing.T) { runRecipe(t, shared) }) })
 	for _, lang := range languages {
 		t.Run(lang.name, func(t *testing.T) {
 			command := lang.command(t)
@@ -81,7 +85,8 @@ func TestContract(t *testing.T) {
 			for _, route := range []string{"direct", "nginx"} {
 				routes.Go(func() {
 					t.Run(route, func(t *testing.T) {
-						runScenarios(t, env{lang: lang, command: command, nginx: route == "nginx", cluster: shared})
+						base := env{lang: lang, command: command, nginx: route == "nginx", cluster: shared}
+						runScenarios(t, base, base.scenarios())
 					})
 				})
 			}
@@ -89,11 +94,20 @@ func TestContract(t *testing.T) {
 	}
 }
 
-func runScenarios(t *testing.T, base env) {
+// scenarios returns those of a language and a route.
+func (e *env) scenarios() []scenario {
+	all := slices.Concat(failoverScenarios(), lossScenarios(), retryScenarios(), exitScenarios(), leadScenarios(), e.lang.extra)
+	if e.nginx {
+		return all // the others have their own proxy or do not depend on one
+	}
+	return slices.Concat(all, transientScenarios(), holdScenarios(), listenerScenarios())
+}
+
+func runScenarios(t *testing.T, base env, scenarios []scenario) {
 	t.Helper()
 	var running sync.WaitGroup
 	defer running.Wait()
-	for _, s := range slices.Concat(failoverScenarios(), lossScenarios(), retryScenarios(), exitScenarios(), leadScenarios(), base.lang.extra) {
+	for _, s := range scenarios {
 		running.Go(func() {
 			t.Run(s.name, func(t *testing.T) {
 				e := base

@@ -36,26 +36,31 @@ http {
   fastcgi_temp_path fastcgi;
   scgi_temp_path scgi;
   uwsgi_temp_path uwsgi;
-  upstream latchkey { server %s; }
-  server {
-    listen %s;
-    location / { %s; }
-  }
+  %s
 }
 `
 
 // startNginx returns the address of an nginx that balances gRPC or HTTP requests among the upstreams.
 func startNginx(t *testing.T, grpc bool, upstreams []string) string {
 	t.Helper()
-	binary, err := nginxBinary()
-	check(t, err)
-	dir, addr := t.TempDir(), harness.FreeAddr(t)
+	addr := harness.FreeAddr(t)
 	listen, pass := addr, "proxy_pass http://latchkey"
 	if grpc {
 		listen, pass = addr+" http2", "grpc_pass grpc://latchkey"
 	}
+	const servers = "upstream latchkey { server %s; } server { listen %s; location / { %s; } }"
+	runNginx(t, fmt.Sprintf(servers, strings.Join(upstreams, "; server "), listen, pass), addr)
+	return addr
+}
+
+// runNginx starts an nginx with servers in its http block, and waits until it listens on addr.
+func runNginx(t *testing.T, servers, addr string) {
+	t.Helper()
+	binary, err := nginxBinary()
+	check(t, err)
+	dir := t.TempDir()
 	config := filepath.Join(dir, "nginx.conf")
-	check(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, strings.Join(upstreams, "; server "), listen, pass), 0o600))
+	check(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, servers), 0o600))
 	cmd := exec.CommandContext(t.Context(), binary, "-p", dir, "-c", config)
 	cmd.Stderr = os.Stderr
 	check(t, cmd.Start())
@@ -69,7 +74,7 @@ func startNginx(t *testing.T, grpc bool, upstreams []string) string {
 		conn, err := net.Dial("tcp", addr)
 		if err == nil {
 			_ = conn.Close()
-			return addr
+			return
 		}
 		if time.Now().After(deadline) {
 			t.Fatalf("nginx does not listen: %v", err)

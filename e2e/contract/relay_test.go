@@ -22,6 +22,8 @@ import (
 // relay is a reverse proxy for HTTP and gRPC that lets a scenario intercept single requests.
 type relay struct {
 	intercept atomic.Pointer[interceptor]
+	// instead, if set, serves all new requests, including streams.
+	instead atomic.Pointer[http.HandlerFunc]
 	// idleTimeout ends a request whose response has carried no data for this long.
 	idleTimeout time.Duration
 	// delay is how long the relay holds back the data of all responses, in nanoseconds.
@@ -99,6 +101,10 @@ func (r *relay) serve(t *testing.T, node string) string {
 	t.Cleanup(plain.CloseIdleConnections)
 	t.Cleanup(h2.CloseIdleConnections)
 	return serveHTTP(t, func(w http.ResponseWriter, req *http.Request) {
+		if instead := r.instead.Load(); instead != nil {
+			instead.ServeHTTP(w, req)
+			return
+		}
 		proxy := &httputil.ReverseProxy{
 			Rewrite:   func(p *httputil.ProxyRequest) { p.Out.URL.Scheme, p.Out.URL.Host = "http", node },
 			Transport: plain, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -29,6 +30,9 @@ type worker struct {
 	kill   func() error
 	stdin  io.Writer
 	events chan event
+	// reports are the listener's events about the lock. Its other events are only counted.
+	reports                   chan string
+	failedRenewals, failovers atomic.Int64
 }
 
 type event struct {
@@ -37,11 +41,11 @@ type event struct {
 }
 
 // spawn returns a worker that is ready for the command "start".
-func (e *env) spawn(mode, id string, ttl time.Duration) *worker {
+func (e *env) spawn(mode, id string, ttl time.Duration, options ...string) *worker {
 	e.Helper()
 	starting <- struct{}{}
 	defer func() { <-starting }()
-	args := slices.Concat(e.command, []string{mode, strings.Join(e.endpoints, ","), e.name, strconv.Itoa(int(ttl.Seconds())), id})
+	args := slices.Concat(e.command, []string{mode, strings.Join(e.endpoints, ","), e.name, strconv.Itoa(int(ttl.Seconds())), id}, options)
 	cmd := exec.CommandContext(e.Context(), args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), e.lang.env...)
 	log, err := os.Create(filepath.Join(e.TempDir(), "stderr"))
@@ -53,12 +57,11 @@ func (e *env) spawn(mode, id string, ttl time.Duration) *worker {
 	stdout, err := cmd.StdoutPipe()
 	check(e.T, err)
 	check(e.T, cmd.Start())
-	w := &worker{e: e, id: id, kill: cmd.Process.Kill, stdin: stdin, events: make(chan event, 1000)}
+	w := &worker{e: e, id: id, kill: cmd.Process.Kill, stdin: stdin, events: make(chan event, 1000), reports: make(chan string, 1000)}
 	go func() {
 		defer close(w.events)
 		for lines := bufio.NewScanner(stdout); lines.Scan(); {
-			kind, text, _ := strings.Cut(lines.Text(), " ")
-			w.events <- event{kind, text, time.Now()}
+			w.record(lines.Text())
 		}
 	}()
 	e.Cleanup(func() {
@@ -74,10 +77,23 @@ func (e *env) spawn(mode, id string, ttl time.Duration) *worker {
 	return w
 }
 
+func (w *worker) record(line string) {
+	switch kind, text, _ := strings.Cut(line, " "); {
+	case kind != "event":
+		w.events <- event{kind, text, time.Now()}
+	case strings.HasPrefix(text, "renewal_failed"):
+		w.failedRenewals.Add(1)
+	case strings.HasPrefix(text, "failover "):
+		w.failovers.Add(1)
+	default:
+		w.reports <- text
+	}
+}
+
 // holder returns a worker that holds the lock, and its token.
-func (e *env) holder(ttl time.Duration) (*worker, int64) {
+func (e *env) holder(ttl time.Duration, options ...string) (*worker, int64) {
 	e.Helper()
-	w := e.spawn("lock", "holder", ttl)
+	w := e.spawn("lock", "holder", ttl, options...)
 	w.send("start")
 	return w, w.token("acquired")
 }

@@ -1,0 +1,102 @@
+//go:build integration && clients
+
+package contract
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+// transientScenarios check promises 9 to 11: a proxy's error, a timeout and a new password cost no lock.
+func transientScenarios() []scenario {
+	return []scenario{
+		{"proxy_404", func(e *env) { proxyRestarts(e, http.StatusNotFound) }},
+		{"proxy_403", func(e *env) { proxyRestarts(e, http.StatusForbidden) }},
+		{"busy_timeout", busyTimeout},
+		{"password_rotation", passwordRotation},
+	}
+}
+
+// proxyRestarts has the only endpoint close its connections and then respond in plain text, as Traefik does until it
+// has loaded its routes.
+func proxyRestarts(e *env, status int) {
+	e.relay = new(relay)
+	e.connect(1)
+	c := e.contend(shortTTL)
+	var rejected atomic.Bool
+	e.relay.instead.Store(new(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		rejected.Store(true)
+		http.Error(w, http.StatusText(status), status)
+	})))
+	e.links[0].Reset()
+	c.waiter.quiet(2600 * time.Millisecond) // longer than a renewal interval
+	e.relay.instead.Store(nil)
+	e.require(rejected.Load(), "a rejected request")
+	c.survive(shortTTL)
+}
+
+// busyTimeout delays the responses, so that the attempts of an acquire overlap when it times out.
+func busyTimeout(e *env) {
+	const attempts = 8
+	e.relay = new(relay)
+	e.relay.delay.Store(int64(100 * time.Millisecond))
+	e.connect(3)
+	first := e.enqueue()
+	w := e.spawn("lock", "waiter", longTTL, "wait_ms=1000", fmt.Sprint("attempts=", attempts))
+	w.send("start")
+	for range attempts {
+		w.expect("timeout")
+	}
+	w.expect("done")
+	e.awaitQueue(harness.Promptly, first)
+}
+
+// passwordRotation changes the password before the workers' callbacks know the new one.
+func passwordRotation(e *env) {
+	e.cluster = startNodes(e.T, 1, "--bcrypt-cost", "4")
+	e.enableAuth("old")
+	e.connect(1)
+	file := filepath.Join(e.TempDir(), "credentials")
+	store := func(password string) {
+		check(e.T, os.WriteFile(file+".new", []byte("worker:"+password), 0o600))
+		check(e.T, os.Rename(file+".new", file))
+	}
+	store("wrong")
+	stranger := e.spawn("lock", "stranger", longTTL, "credentials="+file)
+	stranger.send("start")
+	stranger.expect("error")
+
+	store("old")
+	c := e.contend(shortTTL, "credentials="+file)
+	_, err := e.etcd.UserChangePassword(e.bound(), "worker", "new")
+	check(e.T, err)
+	c.holder.quiet(2600 * time.Millisecond) // longer than a renewal interval
+	check(e.T, os.Remove(file))
+	c.holder.quiet(time.Second)
+	store("new")
+	c.survive(shortTTL)
+}
+
+// enableAuth adds the user "worker", who may use the scenario's lock, and logs the scenario's client in as root.
+func (e *env) enableAuth(password string) {
+	ctx, must := e.bound(), func(_ any, err error) { check(e.T, err) }
+	for _, name := range []string{"root", "worker"} {
+		must(e.etcd.RoleAdd(ctx, name))
+		must(e.etcd.UserAdd(ctx, name, password))
+		must(e.etcd.UserGrantRole(ctx, name, name))
+	}
+	must(e.etcd.RoleGrantPermission(ctx, "worker", e.name+"/", e.name+"0", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(e.etcd.AuthEnable(ctx))
+	root, err := clientv3.New(clientv3.Config{Endpoints: e.etcd.Endpoints(), Username: "root", Password: password, Logger: e.etcd.GetLogger()})
+	check(e.T, err)
+	e.Cleanup(func() { _ = root.Close() })
+	e.etcd = root
+}
