@@ -140,11 +140,12 @@ func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*
 		if err == nil && c.clock()-sent >= safe(time.Duration(resp.TTL)*time.Second) {
 			err = context.DeadlineExceeded // the response came too late to use the lease
 		}
-		return granted{resp, sent}, err
+		return granted{resp, sent}, c.conns.retryForeign(err)
 	})
 	if err != nil {
 		return nil, cmp.Or(context.Cause(c.open), context.Cause(c.conns.alive), err)
 	}
+	c.conns.reached.Store(true) // the grant may have gone through a wrapper
 	s := &Session{
 		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
 		slots: make(map[string]*slot),

@@ -43,6 +43,9 @@ type connections struct {
 	progress atomic.Uint64
 	// proxied is set once a response has named an HTTP server. Latchkey and etcd send no such header.
 	proxied atomic.Bool
+	// reached is set once the cluster has responded, and hasLocks once its lock service has.
+	reached, hasLocks atomic.Bool
+
 	lanes   lanes
 	latency hedge.Latency
 	// suspend is shared, because a program may create a Client for each session.

@@ -35,6 +35,36 @@ func foreign(resp any, err error) bool {
 	}
 }
 
+// responded records a response of the cluster, which may have come from the lock service and through a proxy.
+func (cs *connections) responded(locks, proxied bool) {
+	cs.reached.Store(true)
+	if locks {
+		cs.hasLocks.Store(true)
+	}
+	if proxied {
+		cs.proxied.Store(true)
+	}
+}
+
+// lacksLocks reports whether the error of a call to the lock service means that the cluster has no such service. A proxy
+// without a route causes the same code, but not gRPC's texts "unknown service" and "unknown method".
+func (cs *connections) lacksLocks(ctx context.Context, err error, conn *grpc.ClientConn, server *peer.Peer) bool {
+	s, endpoints := status.Convert(err), len(cs.etcd.Endpoints())
+	unknown := strings.HasPrefix(s.Message(), "unknown ")
+	if s.Code() != codes.Unimplemented || cs.hasLocks.Load() && !unknown {
+		return false
+	}
+	return endpoints == 1 && unknown || servesEtcdAPI(ctx, conn, server, 2*endpoints)
+}
+
+// retryForeign makes a proxy's error transient, for a call that may have gone through a wrapper instead of request.send.
+func (cs *connections) retryForeign(err error) error {
+	if err != nil && cs.reached.Load() && foreign(nil, err) {
+		return errForeignResponse
+	}
+	return err
+}
+
 // servesEtcdAPI reports whether one of a connection's servers has etcd's API. The connection rotates among
 // them, so this sends several requests.
 func servesEtcdAPI(ctx context.Context, conn *grpc.ClientConn, server *peer.Peer, requests int) bool {

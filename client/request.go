@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,7 @@ type request struct {
 var (
 	errConnectionClosed = fmt.Errorf("the connection was replaced: %w", hedge.ErrRetry)
 	errWrongEndpoint    = errors.New("the endpoint is neither Latchkey nor etcd; check the list of endpoints")
+	errForeignResponse  = fmt.Errorf("the response came from a proxy or another server: %w", hedge.ErrRetry)
 )
 
 // kv returns the KV API for all attempts of one request.
@@ -147,21 +149,19 @@ func (r *request) send(ctx context.Context, conn *grpc.ClientConn, call rpc) err
 	if status.Code(err) == codes.Canceled && ctx.Err() == nil && r.c.conns.alive.Err() == nil && conn.GetState() == connectivity.Shutdown {
 		return errConnectionClosed
 	}
+	conns, locks := r.c.conns, strings.HasPrefix(call.method, "/latchkey.")
 	if !foreign(call.resp, err) {
-		if err == nil && len(header["server"]) > 0 {
-			r.c.conns.proxied.Store(true)
+		if err == nil {
+			conns.responded(locks, len(header["server"]) > 0)
 		}
 		return err
 	}
-	endpoints := len(r.c.etcd.Endpoints())
 	switch {
-	case endpoints == 1 && err == nil:
-		return errWrongEndpoint
-	case endpoints == 1:
-		return err
-	case status.Code(err) == codes.Unimplemented && strings.HasPrefix(call.method, "/latchkey.") && servesEtcdAPI(ctx, conn, &server, 2*endpoints):
+	case len(r.c.etcd.Endpoints()) == 1 && !conns.reached.Load():
+		return cmp.Or(err, errWrongEndpoint) // more likely a wrong address than an outage
+	case locks && conns.lacksLocks(ctx, err, conn, &server):
 		return err // etcd has no lock service
 	default:
-		return errors.Join(errWrongEndpoint, hedge.ErrRetry)
+		return errForeignResponse
 	}
 }

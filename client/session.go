@@ -87,7 +87,10 @@ func (s *Session) revoke(ctx context.Context) error {
 	ctx, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
 	defer cancel()
 	leases := (&request{c: s.c}).leases()
-	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) { return leases.Revoke(ctx, s.id) })
+	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
+		resp, err := leases.Revoke(ctx, s.id)
+		return resp, s.c.conns.retryForeign(err)
+	})
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return nil
 	}

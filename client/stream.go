@@ -17,8 +17,8 @@ import (
 // newTransport returns the lock streams to a member, or to the endpoints if direct is nil.
 func (cs *connections) newTransport(ctx context.Context, direct *grpc.ClientConn) *callstream.Transport {
 	c := callstream.Config{
-		Conn: cs.current.Load, Endpoints: cs.etcd.Endpoints, Probe: cs.probe, Proxied: func() { cs.proxied.Store(true) },
-		Latency: &cs.latency,
+		Conn: cs.current.Load, Endpoints: cs.etcd.Endpoints, Probe: cs.probe, Latency: &cs.latency,
+		Opened: func(proxied bool) { cs.responded(true, proxied) },
 	}
 	if direct != nil {
 		c.Conn, c.Endpoints = func() *grpc.ClientConn { return direct }, func() []string { return nil }

@@ -27,13 +27,39 @@ type countedKV struct {
 // Get counts an attempt and sends it.
 func (kv countedKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	kv.r.begin()
-	return kv.KV.Get(ctx, key, opts...)
+	resp, err := kv.KV.Get(ctx, key, opts...)
+	return resp, kv.r.c.conns.retryForeign(err)
 }
 
 // Txn counts an attempt and starts it.
 func (kv countedKV) Txn(ctx context.Context) clientv3.Txn {
 	kv.r.begin()
-	return kv.KV.Txn(ctx)
+	return wrappedTxn{kv.KV.Txn(ctx), kv.r.c.conns}
+}
+
+// wrappedTxn is a wrapper's transaction, for which a proxy's error is transient.
+type wrappedTxn struct {
+	txn   clientv3.Txn
+	conns *connections
+}
+
+// If adds the comparisons.
+func (t wrappedTxn) If(cs ...clientv3.Cmp) clientv3.Txn { return wrappedTxn{t.txn.If(cs...), t.conns} }
+
+// Then adds the operations for success.
+func (t wrappedTxn) Then(ops ...clientv3.Op) clientv3.Txn {
+	return wrappedTxn{t.txn.Then(ops...), t.conns}
+}
+
+// Else adds the operations for failure.
+func (t wrappedTxn) Else(ops ...clientv3.Op) clientv3.Txn {
+	return wrappedTxn{t.txn.Else(ops...), t.conns}
+}
+
+// Commit sends the transaction.
+func (t wrappedTxn) Commit() (*clientv3.TxnResponse, error) {
+	resp, err := t.txn.Commit()
+	return resp, t.conns.retryForeign(err)
 }
 
 // keysAreLiteral reports whether the client's KV is known to pass keys on unchanged. Calls to the lock

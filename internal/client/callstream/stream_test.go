@@ -86,7 +86,7 @@ func run(t *testing.T, test func(*env)) {
 		}
 		t.Cleanup(func() { _ = conn.Close(); server.Stop(); time.Sleep(time.Minute) })
 		e.Transport = New(t.Context(), Config{
-			Conn: func() *grpc.ClientConn { return conn }, Proxied: func() {}, Latency: new(hedge.Latency),
+			Conn: func() *grpc.ClientConn { return conn }, Opened: func(bool) {}, Latency: new(hedge.Latency),
 			Endpoints: func() []string { return map[bool][]string{false: {"a"}, true: {"b"}}[e.moved.Load()] },
 			Probe: func(context.Context, []byte, uint64) error {
 				if e.othersWork.Load() {

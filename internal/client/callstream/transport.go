@@ -36,8 +36,8 @@ type Config struct {
 	Endpoints func() []string
 	// Probe returns nil if another node than member promptly reads a key linearizably.
 	Probe func(ctx context.Context, key []byte, member uint64) error
-	// Proxied is called for each stream that goes through a proxy.
-	Proxied func()
+	// Opened is called for each stream, and says whether that goes through a proxy.
+	Opened func(proxied bool)
 	// Latency is shared with the client's unary calls.
 	Latency *hedge.Latency
 }
@@ -174,8 +174,7 @@ func (t *Transport) open(ctx context.Context) (_ *Stream, err error) {
 	}
 	s.heartbeat.Store(first.GetHeartbeat())
 	header, _ := s.rpc.Header() // it has arrived
-	if s.proxied = len(header["server"]) > 0; s.proxied {
-		t.config.Proxied()
-	}
+	s.proxied = len(header["server"]) > 0
+	t.config.Opened(s.proxied)
 	return s, nil
 }
