@@ -62,9 +62,12 @@ func New(etcd *clientv3.Client) *Client {
 }
 
 // Close closes all sessions of the client, as Session.Close does. Open and Lead then return ErrClosed.
-// Close does not close etcd.
+// Close also closes the connections of NewRouting, but not etcd.
 func (c *Client) Close(ctx context.Context) error {
 	c.markClosed(ErrClosed)
+	if c.routes != nil {
+		defer c.routes.members.close()
+	}
 	c.mu.Lock()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.sessions = nil

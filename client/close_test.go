@@ -10,6 +10,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/connectivity"
 
 	"github.com/latchkey-db/latchkey/fence"
 )
@@ -49,16 +50,11 @@ func TestClosingEtcdEndsEverything(t *testing.T) {
 		eventually(t, "a waiter", func() bool { return entryOf(t, s) != nil })
 	})
 	<-leading
-	running := func() bool {
-		var profile bytes.Buffer
-		check(t, pprof.Lookup("goroutine").WriteTo(&profile, 1))
-		return strings.Contains(profile.String(), `"`+t.Name()+`"`)
-	}
-	if !running() {
+	if !running(t) {
 		t.Fatal("no goroutine has the label")
 	}
 	check(t, etcd.Close())
-	eventually(t, "the end of all goroutines", func() bool { return !running() })
+	eventually(t, "the end of all goroutines", func() bool { return !running(t) })
 	for _, err := range []error{held.Lost(), <-ended, <-ended, <-ended} {
 		if !errors.Is(err, ErrClosed) {
 			t.Errorf("got %v, want ErrClosed", err)
@@ -82,4 +78,31 @@ func TestEndOfEtcdContextEndsNothing(t *testing.T) {
 	g, err := s.Acquire(ctx, "a")
 	check(t, err)
 	check(t, g.Release(ctx))
+}
+
+func TestClosingRoutingClientEndsItsConnections(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 1)
+	etcd := dial(t, clientv3.Config{}, nodes...)
+	cycle(t, etcd, open(t, NewRouting(etcd.Client), longTTL, ""), "b") // starts what all clients of etcd share
+	_, id := leaderOf(t, etcd, nodes, "a")
+	var direct *link
+	pprof.Do(t.Context(), pprof.Labels("test", t.Name()), func(ctx context.Context) {
+		c := NewRouting(etcd.Client)
+		awaitDirect(t, etcd, nodes, open(t, c, longTTL, "a"), "a")
+		eventually(t, "a link", func() bool { direct = c.routes.members.usable(id); return direct != nil })
+		check(t, c.Close(ctx))
+	})
+	if state := direct.conn.GetState(); state != connectivity.Shutdown {
+		t.Fatalf("the connection to the leader is %v", state)
+	}
+	eventually(t, "the end of all goroutines", func() bool { return !running(t) })
+}
+
+// running reports whether a goroutine has the test's name as a label.
+func running(t *testing.T) bool {
+	t.Helper()
+	var profile bytes.Buffer
+	check(t, pprof.Lookup("goroutine").WriteTo(&profile, 1))
+	return strings.Contains(profile.String(), `"`+t.Name()+`"`)
 }

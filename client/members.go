@@ -32,9 +32,12 @@ const (
 type members struct {
 	etcd  *clientv3.Client
 	conns *connections
+	// open ends when the Client or etcd is closed.
+	open       context.Context //nolint:containedctx // the lifetime of the probes
+	markClosed context.CancelFunc
 
 	mu sync.Mutex
-	// byID is nil after etcd was closed. Protected by mu, with the mutable fields of its members.
+	// byID is nil after close. Protected by mu, with the mutable fields of its members.
 	byID map[uint64]*member
 }
 
@@ -65,15 +68,20 @@ func (l *link) close() {
 
 func newMembers(conns *connections) *members {
 	ms := &members{etcd: conns.etcd, conns: conns, byID: make(map[uint64]*member)}
-	context.AfterFunc(ms.etcd.Ctx(), func() {
-		ms.mu.Lock()
-		defer ms.mu.Unlock()
-		for _, m := range ms.byID {
-			m.link.close()
-		}
-		ms.byID = nil
-	})
+	ms.open, ms.markClosed = context.WithCancel(ms.etcd.Ctx())
+	context.AfterFunc(ms.open, ms.close)
 	return ms
+}
+
+// close ends the probes and closes the links. Later requests go to the endpoints. It is idempotent.
+func (ms *members) close() {
+	ms.markClosed()
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	for _, m := range ms.byID {
+		m.link.close()
+	}
+	ms.byID = nil
 }
 
 // usable returns the link to a trusted, connected member. Otherwise it returns nil and starts a probe if
@@ -97,7 +105,7 @@ func (ms *members) usable(id uint64) *link {
 	}
 	if !m.probing && !time.Now().Before(m.nextProbe) {
 		m.probing = true
-		go ms.probe(m, m.link) // ends within its timeouts, or when etcd is closed
+		go ms.probe(m, m.link) // ends within its timeouts, or with ms.open
 	}
 	return nil
 }
@@ -150,7 +158,7 @@ func (ms *members) dropRemovedLocked(list *clientv3.MemberListResponse, except *
 }
 
 func (ms *members) list() (*clientv3.MemberListResponse, error) {
-	ctx, cancel := context.WithTimeout(ms.etcd.Ctx(), probeTimeout)
+	ctx, cancel := context.WithTimeout(ms.open, probeTimeout)
 	defer cancel()
 	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.MemberListResponse, error) { return ms.etcd.MemberList(ctx) })
 }
@@ -195,7 +203,7 @@ func (ms *members) dial(id uint64, endpoint string) *link {
 // verify reports whether a link leads to the expected member, and whether that reaches a quorum. An
 // advertised URL such as localhost may lead to another cluster, whose locks would exclude nobody.
 func (ms *members) verify(l *link, cluster, id uint64) bool {
-	ctx, cancel := context.WithTimeout(ms.etcd.Ctx(), probeTimeout)
+	ctx, cancel := context.WithTimeout(ms.open, probeTimeout)
 	defer cancel()
 	resp, err := pb.NewClusterClient(l.conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 	return err == nil && resp.GetHeader().GetClusterId() == cluster && resp.GetHeader().GetMemberId() == id

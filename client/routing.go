@@ -14,7 +14,8 @@ import (
 
 // NewRouting is like New, but the client sends each request directly to the leader of its shard. It learns
 // the leaders from responses, and connects to their advertised client URLs with the credentials of etcd.
-// If a leader is unknown or unreachable, it uses the endpoints of etcd. Closing etcd closes all connections.
+// If a leader is unknown or unreachable, it uses the endpoints of etcd. Closing the client or etcd closes the
+// connections to the leaders.
 //
 // Routing has no effect on etcd servers or in a clientv3 namespace.
 func NewRouting(etcd *clientv3.Client) *Client {
