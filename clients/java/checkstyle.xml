@@ -7,10 +7,9 @@
   <module name="FileTabCharacter"/>
   <module name="LineLength"><property name="max" value="120"/></module>
   <module name="NewlineAtEndOfFile"/>
-  <!-- HttpClient needs a CompletableFuture for each body. Http runs only on threads of the client. -->
-  <module name="SuppressionSingleFilter">
-    <property name="id" value="helpingType"/>
-    <property name="files" value="[/\\]Http\.java$"/>
+  <!-- Checkstyle cannot parse a module declaration. -->
+  <module name="BeforeExecutionExclusionFileFilter">
+    <property name="fileNamePattern" value="module-info\.java$"/>
   </module>
   <module name="SuppressionSingleFilter">
     <property name="id" value="helpingType"/>
@@ -48,15 +47,15 @@
     <module name="RegexpSinglelineJava">
       <property name="id" value="helpingType"/>
       <property name="format"
-          value="\b(Completable\w+|CompletionStage|ForkJoin\w+|Recursive(Task|Action)|CountedCompleter|SubmissionPublisher|HttpClient)\b"/>
+          value="\b(ForkJoin\w+|Recursive(Task|Action)|CountedCompleter|SubmissionPublisher|HttpClient)\b"/>
       <property name="ignoreComments" value="true"/>
-      <property name="message" value="A wait for this type can run tasks of the application. Use Threads or Http."/>
+      <property name="message" value="A wait for this type can run tasks of the application. Use Call or Http."/>
     </module>
     <module name="RegexpSinglelineJava">
       <property name="id" value="helpingCall"/>
-      <property name="format" value="\.join\(\)|::join\b|\breply\.get\(|\.parallel\w*\(|\bnewWorkStealingPool\("/>
+      <property name="format" value="\.join\(\)|::join\b|\b(result|future|outcome)(\(\))?\.get\(|\.(then\w+|handle|whenComplete|supply|run)Async\(|\.parallel\w*\(|\bnewWorkStealingPool\("/>
       <property name="ignoreComments" value="true"/>
-      <property name="message" value="This wait can run tasks of the application. Use Threads."/>
+      <property name="message" value="This wait can run tasks of the application. Use Call."/>
     </module>
   </module>
 </module>

@@ -22,6 +22,8 @@
     <jackson.version>2.18.2</jackson.version>
     <junit.version>5.9.2</junit.version>
     <surefire.version>2.22.2</surefire.version>
+    <!-- Only the tests need these modules. -->
+    <test.modules>java.compiler,java.net.http,java.sql,jdk.httpserver</test.modules>
     <!-- These tests need a server. The profile "server" adds them. -->
     <excludedGroups>server</excludedGroups>
   </properties>
@@ -55,26 +57,40 @@
             <arg>-Xlint:all</arg>
           </compilerArgs>
         </configuration>
+        <executions>
+          <execution>
+            <id>default-testCompile</id>
+            <configuration>
+              <compilerArgs combine.children="append">
+                <arg>--add-modules=${test.modules}</arg>
+                <arg>--add-reads=io.latchkey=${test.modules}</arg>
+                <arg>-Xlint:-exports</arg>
+              </compilerArgs>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <version>${surefire.version}</version>
         <configuration>
           <!-- With fewer than two threads, CompletableFuture avoids the common pool that a test blocks. -->
-          <argLine>-Djava.util.concurrent.ForkJoinPool.common.parallelism=2</argLine>
+          <!-- The tests define their host names in a file. -->
+          <argLine>
+            -Djava.util.concurrent.ForkJoinPool.common.parallelism=2
+            -Djdk.net.hosts.file=target/hosts -Dsun.net.inetaddr.ttl=0
+          </argLine>
+          <!-- Surefire 2 lacks useModulePath. It uses the class path if this directory has no module descriptor. -->
+          <classesDirectory>${project.build.testOutputDirectory}</classesDirectory>
+          <additionalClasspathElements>
+            <element>${project.build.outputDirectory}</element>
+          </additionalClasspathElements>
           <trimStackTrace>false</trimStackTrace>
         </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
         <version>3.3.0</version>
-        <configuration>
-          <archive>
-            <manifestEntries>
-              <Automatic-Module-Name>io.latchkey</Automatic-Module-Name>
-            </manifestEntries>
-          </archive>
-        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-install-plugin</artifactId>

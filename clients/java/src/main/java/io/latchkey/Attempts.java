@@ -1,93 +1,105 @@
 package io.latchkey;
 
-import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.TimeUnit;
 
-/** The concurrent attempts of one request, used by one thread. Closing it aborts those in flight. */
-final class Attempts implements AutoCloseable {
+/** The concurrent attempts of one request. A subclass decides when to start them. It is used on the loop. */
+abstract class Attempts {
     private static final int MAX_IN_FLIGHT = 6;
     private static final long FIRST_PAUSE = 20 * Clock.MILLISECOND;
     private static final long FIRST_REFUSAL_PAUSE = 100 * Clock.MILLISECOND;
     /** With jitter, this stays below the five seconds for which a server keeps a waiter's position. */
     private static final long MAX_REFUSAL_PAUSE = 2 * Clock.SECOND;
 
-    private final Transport transport;
+    final Transport transport;
+
     private final Signal abort;
+    private final CompletableFuture<Response> result = new CompletableFuture<>();
     /** Oldest first. */
     private final List<Attempt> running = new ArrayList<>();
-    private final Semaphore events = new Semaphore(0);
-    private final Runnable waker = events::release;
+    private Future<?> timer;
+    private boolean woken;
     private long pause = FIRST_PAUSE;
     private long refusalPause = FIRST_REFUSAL_PAUSE;
 
     /** One exchange. After it has finished, a null response means that it failed. */
     static final class Attempt {
-        final int endpoint;
+        final int target;
         final Request request;
         final boolean pooled;
         final long started = Clock.now();
         Response response;
-        /** Set if the failure was a refusal. */
-        RefusedException refusal;
-        private volatile boolean finished;
-        private Future<?> task;
+        /** Set if the failure was a response. */
+        RetryException rejection;
+        private final Signal abort = new Signal();
 
-        private Attempt(int endpoint, Request request, boolean pooled) {
-            this.endpoint = endpoint;
+        private Attempt(int target, Request request, boolean pooled) {
+            this.target = target;
             this.request = request;
             this.pooled = pooled;
+        }
+
+        boolean refused() {
+            return rejection != null && rejection.refused;
         }
     }
 
     Attempts(Transport transport, Signal abort) {
         this.transport = transport;
         this.abort = abort;
-        abort.add(waker);
     }
 
-    Attempt start(int endpoint, Request request, boolean pooled) {
-        abort.check();
+    /**
+     * Handles an event, and returns the time at which to be called again. An exception fails the request.
+     *
+     * @param done an attempt that has finished, or null at the start, after {@link #wake} and at the returned time
+     */
+    abstract long step(Attempt done, long now);
+
+    abstract void cleanUp();
+
+    /** Starts the request. When it ends, the attempts in flight are aborted. */
+    CompletableFuture<Response> run() {
+        Runnable waker = () -> Loop.execute(this::wake);
+        abort.add(waker);
+        advance(null);
+        return result.whenComplete((response, failure) -> {
+            abort.remove(waker);
+            cancel(running);
+            cleanUp();
+        });
+    }
+
+    /** Ends the request. {@link #step} returns the value. */
+    long finish(Response response) {
+        result.complete(response);
+        return Long.MAX_VALUE;
+    }
+
+    Attempt start(int target, Request request, boolean pooled) {
         if (running.size() == MAX_IN_FLIGHT) {
             // The oldest stays: it is the first to succeed at a slow server, and may hold a queue position.
-            running.remove(1).task.cancel(true);
+            abort(running.get(1));
         }
-        Attempt attempt = new Attempt(endpoint, request, pooled);
-        attempt.task = Threads.POOL.submit(() -> {
-            try {
-                attempt.response = transport.endpoint(endpoint).send(request, pooled);
-            } catch (IOException | RuntimeException e) {
-                attempt.refusal = e instanceof RefusedException refused ? refused : null;
-                transport.failed(endpoint, e);
-            } finally {
-                attempt.finished = true;
-                wake();
-            }
-            return null;
-        });
+        Attempt attempt = new Attempt(target, request, pooled);
         running.add(attempt);
+        // An attempt can fail at once, and step is not reentrant.
+        transport.attempt(target, request, pooled, attempt.abort).whenComplete(
+                (response, failure) -> Loop.execute(() -> ended(attempt, response, Loop.cause(failure))));
         return attempt;
     }
 
-    /** Returns a finished attempt, or null after {@link #wake} or at the deadline. */
-    Attempt await(long deadline) throws InterruptedException {
-        events.tryAcquire(deadline - Clock.now(), TimeUnit.NANOSECONDS);
-        abort.check();
-        for (Attempt attempt : running) {
-            if (attempt.finished) {
-                running.remove(attempt);
-                return attempt;
-            }
-        }
-        return null;
-    }
-
     void wake() {
-        events.release();
+        if (!woken) {
+            woken = true;
+            Loop.execute(() -> {
+                woken = false;
+                advance(null);
+            });
+        }
     }
 
     boolean isEmpty() {
@@ -103,10 +115,10 @@ final class Attempts implements AutoCloseable {
         cancel(surplus());
     }
 
-    /** Aborts an attempt, unless {@link #await} has returned it. */
+    /** Aborts an attempt, unless it has finished. */
     void abort(Attempt attempt) {
         if (running.remove(attempt)) {
-            attempt.task.cancel(true);
+            attempt.abort.fire(LatchkeyException::cancelled);
         }
     }
 
@@ -118,16 +130,39 @@ final class Attempts implements AutoCloseable {
     }
 
     /** Returns the pause after a refusal, which is at least the delay that the server asks for. */
-    long backoff(RefusedException refusal) {
+    long backoff(RetryException refusal) {
         long least = Math.max(refusalPause, refusal.retryAfter);
         refusalPause = Math.min(refusalPause * 2, MAX_REFUSAL_PAUSE);
         return ThreadLocalRandom.current().nextLong(least, least * 3 / 2);
     }
 
-    @Override
-    public void close() {
-        abort.remove(waker);
-        cancel(running);
+    private void ended(Attempt attempt, Response response, Throwable failure) {
+        if (running.remove(attempt)) {
+            attempt.response = response;
+            if (failure != null) {
+                attempt.rejection = failure instanceof RetryException rejection ? rejection : null;
+                transport.failed(attempt.target, failure);
+            }
+            advance(attempt);
+        }
+    }
+
+    private void advance(Attempt done) {
+        if (result.isDone()) {
+            return;
+        }
+        if (timer != null) {
+            timer.cancel(false);
+        }
+        try {
+            abort.check();
+            long next = step(done, Clock.now());
+            if (!result.isDone()) {
+                timer = Loop.after(next - Clock.now(), this::wake);
+            }
+        } catch (RuntimeException | Error e) {
+            result.completeExceptionally(e);
+        }
     }
 
     /**
@@ -144,7 +179,7 @@ final class Attempts implements AutoCloseable {
     }
 
     private static void cancel(List<Attempt> attempts) {
-        attempts.forEach(attempt -> attempt.task.cancel(true));
+        attempts.forEach(attempt -> attempt.abort.fire(LatchkeyException::cancelled));
         attempts.clear();
     }
 }

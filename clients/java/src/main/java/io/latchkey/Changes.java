@@ -2,7 +2,6 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 
@@ -20,7 +19,8 @@ final class Changes implements AutoCloseable {
     private final Signal abort;
     private final Semaphore events = new Semaphore(0);
     private final Runnable waker = events::release;
-    private Future<?> watch;
+    /** Aborts the watch. */
+    private Signal watch = new Signal();
     /** Null if the watch needs to be replaced. */
     private ObjectNode watched;
     private long started;
@@ -38,12 +38,13 @@ final class Changes implements AutoCloseable {
             ObjectNode request = Json.object();
             request.putObject("create_request").put("start_revision", read.at("/header/revision").asLong() + 1)
                     .setAll(keys);
-            watch = Threads.POOL.submit(() -> {
-                if (transport.preferred().awaitEvent(request)) {
+            Signal stop = new Signal();
+            Loop.execute(() -> transport.watch(request, stop).thenAccept(changed -> {
+                if (changed) {
                     events.release();
                 }
-                return null;
-            });
+            }));
+            watch = stop;
             watched = keys;
             started = Clock.now();
         }
@@ -60,8 +61,7 @@ final class Changes implements AutoCloseable {
     }
 
     private void stopWatch() {
-        if (watch != null) {
-            watch.cancel(true);
-        }
+        Signal stop = watch;
+        Loop.execute(() -> stop.fire(LatchkeyException::cancelled));
     }
 }

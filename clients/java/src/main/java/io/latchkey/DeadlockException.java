@@ -4,7 +4,7 @@ package io.latchkey;
 public final class DeadlockException extends LatchkeyException {
     private static final long serialVersionUID = 1L;
 
-    DeadlockException(String message) {
-        super(message);
+    DeadlockException(String message, String code) {
+        super(message, code);
     }
 }

@@ -3,6 +3,7 @@ package io.latchkey;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.lang.System.Logger.Level;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
@@ -22,14 +23,19 @@ final class Election {
 
     <T, E extends Exception> T lead(String value, long ttl, LeaderTask<T, E> task) throws E, InterruptedException {
         while (true) {
+            long started = Clock.now();
             Session session = null;
             Term<T, E> term = null;
             try {
                 try {
-                    session = sessions.open(name, "leadership of \"" + name + "\"", ttl);
-                    term = new Term<>(session, campaign(session, value), task);
+                    session = open(ttl);
+                    term = new Term<>(session, campaign(session, value, started), task);
                 } catch (UnavailableException | LockLostException e) {
+                    transport.reportNotAcquired(List.of(name), started, e);
                     Threads.LOG.log(Level.WARNING, () -> "campaigning again for \"" + name + "\": " + e.getMessage());
+                } catch (LatchkeyException | InterruptedException e) {
+                    transport.reportNotAcquired(List.of(name), started, e);
+                    throw e;
                 }
                 if (term != null && term.run("latchkey-leader-" + name)) {
                     return term.result();
@@ -45,7 +51,7 @@ final class Election {
     }
 
     Optional<Leader> leader() throws InterruptedException {
-        return leaderOf(readOldest());
+        return leaderOf(readOldest(true));
     }
 
     void observe(Consumer<Optional<Leader>> observer) throws InterruptedException {
@@ -55,7 +61,7 @@ final class Election {
             while (true) {
                 JsonNode read;
                 try {
-                    read = readOldest();
+                    read = readOldest(first);
                 } catch (UnavailableException e) {
                     Threads.LOG.log(Level.WARNING, () -> "cannot observe \"" + name + "\": " + e.getMessage());
                     continue;
@@ -71,17 +77,24 @@ final class Election {
         }
     }
 
+    private Session open(long ttl) throws InterruptedException {
+        String subject = "leadership of \"" + name + "\"";
+        return new Call<>(sessions.closing, abort -> sessions.open(List.of(name), subject, ttl, abort),
+                Session::abandon).await();
+    }
+
     /** Adds a candidate, and waits until no older one is left. */
-    private Grant campaign(Session session, String value) throws InterruptedException {
+    private Grant campaign(Session session, String value, long started) throws InterruptedException {
         String key = session.keyUnder(name);
-        Response created = transport.call(Request.create(key, value, session.lease()), session.ended);
+        Request create = Request.create(key, value, session.lease()).awaitingPassword();
+        Response created = transport.call(create, session.ended);
         if (created.gone()) {
             throw session.lost(Session.TAKEN);
         }
         long token = created.require().findPath("create_revision").asLong();
         // The candidate itself, and its predecessor.
         Request newest = Request.range(candidates().put("max_create_revision", token).put("sort_target", "CREATE")
-                .put("sort_order", "DESCEND").put("limit", 2).put("keys_only", true));
+                .put("sort_order", "DESCEND").put("limit", 2).put("keys_only", true)).awaitingPassword();
         try (Changes changes = new Changes(transport, session.ended)) {
             while (true) {
                 JsonNode read;
@@ -101,12 +114,16 @@ final class Election {
             }
         }
         session.probe(Request.get(key), read -> tokenOf(read) == token);
-        return Grant.of(session, Map.of(name, token));
+        return new Call<>(sessions.closing, abort -> {
+            abort.add(() -> session.failWaiter(abort::exception));
+            return Grant.of(session, Map.of(name, token), LockOptions.Bounds.NONE, started);
+        }).await();
     }
 
-    private JsonNode readOldest() throws InterruptedException {
+    private JsonNode readOldest(boolean first) throws InterruptedException {
         ObjectNode oldest = candidates().put("sort_target", "CREATE").put("sort_order", "ASCEND").put("limit", 1);
-        return transport.call(Request.range(oldest), sessions.closing).require();
+        Request range = Request.range(oldest);
+        return transport.call(first ? range : range.awaitingPassword(), sessions.closing).require();
     }
 
     private ObjectNode candidates() {

@@ -1,34 +1,46 @@
 package io.latchkey;
 
-import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
 import java.net.URI;
 import java.net.URISyntaxException;
-import java.net.http.HttpRequest;
 import java.nio.charset.StandardCharsets;
-import java.util.concurrent.CancellationException;
-import java.util.concurrent.ExecutionException;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.ThreadLocalRandom;
+import javax.net.ssl.SSLContext;
 
-/** One address of the cluster, with its auth token. */
+/** One URL of the cluster, with its auth token. It is used on the loop. */
 final class Endpoint {
     /** A login that has had no response for this long is not shared any further. Its connection may be dead. */
     private static final long LOGIN_SHARING = Clock.SECOND;
+    /** The pause after a failed login, because each costs the server a bcrypt hash: at first, and at most. */
+    private static final long FIRST_LOGIN_PAUSE = 100 * Clock.MILLISECOND;
+    private static final long MAX_LOGIN_PAUSE = Clock.SECOND;
 
     private final String url;
     private final Http http;
     /** Null without credentials. */
-    private final Request login;
+    private final CredentialSource credentials;
     private final long timeout;
-    private volatile String token;
-    private Future<Response> loggingIn;
-    private long loginStarted;
+    private final Signal closed = new Signal();
+    /** The last login for each address. */
+    private final Map<Integer, Login> logins = new HashMap<>();
+    private String token;
+    private long loginPause = FIRST_LOGIN_PAUSE;
+    private long nextLogin;
 
-    Endpoint(String url, Http http, Request login, long timeout) {
+    private record Login(CompletableFuture<Response> result, long started) {
+    }
+
+    Endpoint(String url, SSLContext tls, CredentialSource credentials, long timeout) {
         this.url = url;
-        this.http = http;
-        this.login = login;
+        this.credentials = credentials;
         this.timeout = timeout;
+        http = new Http(url, tls);
     }
 
     /** Returns the base URL for HOST:PORT or a URL. */
@@ -57,45 +69,40 @@ final class Endpoint {
         return uri.toString().replaceAll("/+$", "");
     }
 
-    /**
-     * Makes one attempt, with a login if the server asks for one.
-     *
-     * @return a definite response from Latchkey
-     * @throws IOException if another attempt may succeed
-     */
-    Response send(Request request, boolean pooled) throws IOException, InterruptedException {
-        String used = token;
-        Response response = post(request, used, pooled);
-        if (login == null || !response.needsLogin()) {
-            return response;
-        }
-        Future<Response> pending = logInAgain(used);
-        if (pending != null) {
-            try {
-                Response refusal = pending.get();
-                if (refusal.message().startsWith("etcdserver: authentication failed")) {
-                    return refusal;
-                }
-            } catch (ExecutionException e) {
-                if (e.getCause() instanceof RefusedException refused) {
-                    throw refused;
-                }
-                throw new IOException("log in: " + e.getCause().getMessage(), e);
-            } catch (CancellationException e) {
-                throw new IOException("the login timed out", e);
-            }
-        }
-        response = post(request, token, pooled);
-        if (response.needsLogin()) { // users or roles have changed again
-            throw new IOException(response.message());
-        }
-        return response;
+    Addresses addresses() {
+        return http.addresses;
     }
 
-    /** Opens an etcd watch. Returns true at its first event, or false if it ends without one. */
-    boolean awaitEvent(JsonNode watch) throws IOException, InterruptedException {
-        HttpRequest request = Http.post(URI.create(url + "/v3/watch"), watch.toString(), token);
-        return hasEvent(http.sendUnpooled(request, Endpoint::hasEvent).body());
+    /**
+     * Makes one attempt, with a login if the server asks for one. The result is a definite response from Latchkey.
+     * After a failure, another attempt may succeed.
+     */
+    CompletableFuture<Response> send(Http.Route route, Request request) {
+        String used = token;
+        return post(route, request, used).thenCompose(response -> {
+            if (credentials == null || !response.needsLogin()) {
+                return CompletableFuture.completedFuture(response);
+            }
+            if (token != null && !token.equals(used)) {
+                return resend(route, request);
+            }
+            return sharedLogin(route.address()).thenCompose(login -> {
+                if (!login.wrongPassword()) {
+                    return resend(route, request);
+                }
+                return retryIf(credentials.rotates && request.awaitsPassword(), login);
+            });
+        });
+    }
+
+    CompletableFuture<Boolean> watch(Http.Route route, ObjectNode watch) {
+        return http.post(route, new Request("/v3/watch", watch, body -> true), token, Endpoint::hasEvent)
+                .thenApply(Endpoint::hasEvent);
+    }
+
+    void close() {
+        closed.fire(LatchkeyException::closed);
+        http.close();
     }
 
     @Override
@@ -103,54 +110,69 @@ final class Endpoint {
         return url;
     }
 
-    private static boolean hasEvent(byte[] stream) {
-        return new String(stream, StandardCharsets.ISO_8859_1).contains("\"events\"");
+    private static boolean hasEvent(Reply stream) {
+        return new String(stream.body(), StandardCharsets.ISO_8859_1).contains("\"events\"");
     }
 
-    /** Returns a login that concurrent attempts share and that outlives them, or null if the token is already new. */
-    private synchronized Future<Response> logInAgain(String rejected) {
-        if (token != null && !token.equals(rejected)) {
-            return null;
+    /** Sends a request with the new token, which the server rejects if users or roles have changed again. */
+    private CompletableFuture<Response> resend(Http.Route route, Request request) {
+        return post(route, request, token).thenCompose(response -> retryIf(response.needsLogin(), response));
+    }
+
+    private static CompletableFuture<Response> retryIf(boolean retry, Response response) {
+        return retry ? CompletableFuture.failedFuture(new IOException(response.message()))
+                : CompletableFuture.completedFuture(response);
+    }
+
+    /** Returns a login that concurrent attempts share and that outlives them. */
+    private CompletableFuture<Response> sharedLogin(int address) {
+        Login login = logins.get(address);
+        long now = Clock.now();
+        if (login == null || login.result().isDone() || now - login.started() > LOGIN_SHARING) {
+            long start = Math.max(now, nextLogin);
+            login = new Login(Loop.pause(start - now).thenCompose(unused -> logIn(address)), start);
+            logins.put(address, login);
         }
-        if (loggingIn == null || loggingIn.isDone() || Clock.now() - loginStarted > LOGIN_SHARING) {
-            Future<Response> started = Threads.POOL.submit(this::logIn);
-            Threads.after(timeout, () -> started.cancel(true));
-            loggingIn = started;
-            loginStarted = Clock.now();
-        }
-        return loggingIn;
+        return login.result();
     }
 
-    private Response logIn() throws IOException, InterruptedException {
-        Response response = post(login, null, false);
-        token = response.body().path("token").textValue(); // null if authentication has been disabled
-        return response;
+    private CompletableFuture<Response> logIn(int address) {
+        closed.check();
+        Http.Route route = new Http.Route(address, false, new Signal());
+        Runnable abort = () -> route.abort().fire(() -> new LatchkeyException("the login timed out"));
+        Future<?> timer = Loop.after(timeout, abort);
+        closed.add(abort);
+        return credentials.get(route.abort())
+                .thenCompose(user -> post(route, Request.login(user.user(), user.password()), null))
+                .whenComplete((response, failure) -> {
+                    timer.cancel(false);
+                    closed.remove(abort);
+                    if (failure == null && !response.wrongPassword()) {
+                        // The login fails in another way if authentication has been disabled.
+                        token = response.status() == 200 ? response.body().path("token").textValue() : null;
+                        loginPause = FIRST_LOGIN_PAUSE;
+                    } else {
+                        nextLogin = Clock.now() + ThreadLocalRandom.current().nextLong(loginPause / 2, loginPause);
+                        loginPause = Math.min(loginPause * 3 / 2, MAX_LOGIN_PAUSE);
+                    }
+                });
     }
 
-    private Response post(Request request, String authorization, boolean pooled)
-            throws IOException, InterruptedException {
-        HttpRequest post = Http.post(URI.create(url + request.path()), request.body().toString(), authorization);
+    private CompletableFuture<Response> post(Http.Route route, Request request, String authorization) {
         long sent = Clock.now();
-        Http.Reply reply = pooled ? http.sendPooled(post) : http.sendUnpooled(post, Endpoint::isComplete);
-        Response response = new Response(reply.status(), Json.parse(reply.body()), sent);
-        if (!request.isGenuine(response)) {
-            String start = new String(reply.body(), 0, Math.min(reply.body().length, 200), StandardCharsets.UTF_8);
-            throw reply.failure("not a Latchkey response to " + request.path() + ": HTTP status " + reply.status()
-                    + ": " + start.replaceAll("[\\s\\p{Cntrl}]+", " "));
-        }
-        if (response.retryable()) {
-            throw reply.failure(response.message());
-        }
-        return response;
-    }
-
-    /** Reports whether the start of a body is a whole JSON object, or cannot become one. */
-    private static boolean isComplete(byte[] body) {
-        int end = body.length - 1;
-        while (end >= 0 && Character.isWhitespace(body[end])) {
-            end--;
-        }
-        return end >= 0 && (body[0] != '{' && !Character.isWhitespace(body[0])
-                || body[end] == '}' && Json.parse(body).isObject());
+        return http.post(route, request, authorization, reply -> false).thenApply(reply -> {
+            byte[] body = reply.body();
+            Response response = new Response(reply.status(), Json.parse(body), sent);
+            if (!request.isGenuine(response)) {
+                String start = new String(body, 0, Math.min(body.length, 200), StandardCharsets.UTF_8);
+                String message = "not a Latchkey response to " + request.path() + ": HTTP status " + reply.status()
+                        + ": " + start.replaceAll("[\\s\\p{Cntrl}]+", " ");
+                throw new CompletionException(new RetryException(message, null, reply));
+            }
+            if (response.retryable()) {
+                throw new CompletionException(new RetryException(response.message(), response.code(), reply));
+            }
+            return response;
+        });
     }
 }

@@ -51,7 +51,7 @@ public final class FencedLock implements Lock {
     public void lock() {
         boolean locked;
         do {
-            locked = reenter() || enter(acquireUninterruptibly(Clock.FOREVER));
+            locked = reenter() || enter(acquire(Clock.FOREVER).awaitUninterruptibly());
         } while (!locked);
     }
 
@@ -65,7 +65,7 @@ public final class FencedLock implements Lock {
 
     @Override
     public boolean tryLock() {
-        return reenter() || enter(acquireUninterruptibly(0));
+        return reenter() || enter(acquire(0).awaitUninterruptibly());
     }
 
     @Override
@@ -74,7 +74,7 @@ public final class FencedLock implements Lock {
             throw new InterruptedException();
         }
         long wait = Math.max(0, Math.min(unit.toNanos(time), Clock.FOREVER));
-        return reenter() || enter(acquire(wait, Thread.currentThread()));
+        return reenter() || enter(acquire(wait).await());
     }
 
     @Override
@@ -116,14 +116,9 @@ public final class FencedLock implements Lock {
         return grant.isPresent();
     }
 
-    private Optional<Grant> acquire(long wait, Thread caller) throws InterruptedException {
-        LockOptions own = options.clientId == null ? options.clientId(locks.clientIdOf(caller)) : options;
-        return locks.acquire(names, own, wait, caller, true);
-    }
-
-    /** Waits on another thread, because a retry after an interrupt would lose the queue position. */
-    private Optional<Grant> acquireUninterruptibly(long wait) {
-        Thread caller = Thread.currentThread();
-        return Threads.callUninterruptibly(() -> acquire(wait, caller));
+    private Call<Optional<Grant>> acquire(long wait) {
+        Locks.Caller caller = Locks.Caller.current(true);
+        LockOptions own = options.clientId == null ? options.clientId(locks.clientIdOf(caller.thread())) : options;
+        return locks.tryAcquire(names, own, wait, caller);
     }
 }

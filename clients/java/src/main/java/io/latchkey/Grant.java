@@ -1,6 +1,5 @@
 package io.latchkey;
 
-import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
@@ -8,6 +7,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * A held lock, a set of locks, or a term as leader. The client renews it until it is closed or lost.
@@ -15,6 +16,9 @@ import java.util.Set;
  * <p>A grant is thread-safe, and any thread can close it.
  */
 public final class Grant implements AutoCloseable {
+    /** The time that a holder gets to stop after its longest hold, before the client releases the lock. */
+    private static final long STOP_TIME = 500 * Clock.MILLISECOND;
+
     private final Session session;
     private final Map<String, Long> tokens;
 
@@ -23,23 +27,28 @@ public final class Grant implements AutoCloseable {
     private final List<Runnable> callbacks = new ArrayList<>();
     private final Set<Thread> toInterrupt = new HashSet<>();
     private final Set<Thread> interrupted = new HashSet<>();
-    /** The message of the LockLostException, after a loss. */
-    private String loss;
-    private boolean closed;
+    /** Null until a loss. */
+    private LockLostException loss;
+    private volatile boolean closed;
 
     private Grant(Session session, Map<String, Long> tokens) {
         this.session = session;
         this.tokens = tokens;
     }
 
-    static Grant of(Session session, Map<String, Long> tokens) throws InterruptedException {
-        session.hold();
-        Grant grant = new Grant(session, tokens);
-        session.evicted.add(grant::isHeld); // on the closing thread, so that the notice precedes the release
-        session.ended.add(() -> Threads.run(grant::isHeld));
-        session.evicted.check();
-        grant.check();
-        return grant;
+    /** Turns a waiter, which has waited since {@code requested}, into a holder. */
+    static CompletableFuture<Grant> of(Session session, Map<String, Long> tokens, LockOptions.Bounds bounds,
+            long requested) {
+        return session.hold(bounds, requested).thenApply(unused -> {
+            Grant grant = new Grant(session, tokens);
+            session.evicted.add(grant::isHeld); // on the closing thread, so that the notice precedes the release
+            session.ended.add(() -> {
+                if (!grant.closed) {
+                    Threads.NOTICES.execute(grant::isHeld);
+                }
+            });
+            return grant;
+        });
     }
 
     /**
@@ -72,9 +81,9 @@ public final class Grant implements AutoCloseable {
         // This also records and announces a loss, so that no caller depends on a timer.
         boolean ended = session.checkExpiry();
         if (session.evicted.fired()) {
-            cancel("the client was closed");
+            lose(session.evicted.exception());
         } else if (ended) {
-            lose(session.ended.exception().getMessage());
+            lose(session.ended.exception());
         }
         synchronized (mutex) {
             return !closed && loss == null;
@@ -89,12 +98,12 @@ public final class Grant implements AutoCloseable {
     public void check() {
         if (!isHeld()) {
             synchronized (mutex) {
-                throw loss == null ? session.lost("it was released") : new LockLostException(loss);
+                throw loss == null ? session.lost("it was released") : LockLostException.from(loss);
             }
         }
     }
 
-    /** Returns the time for which the lease is guaranteed to last, or zero if the grant is not held. */
+    /** Returns the time for which the lease and the longest hold are sure to last, or zero if it is not held. */
     public Duration remaining() {
         return isHeld() ? Duration.ofNanos(session.remaining()) : Duration.ZERO;
     }
@@ -107,7 +116,7 @@ public final class Grant implements AutoCloseable {
         Objects.requireNonNull(callback, "callback");
         synchronized (mutex) {
             if (loss != null) {
-                call(callback);
+                Threads.CALLBACKS.execute(callback);
             } else if (!closed) {
                 callbacks.add(callback);
             }
@@ -128,30 +137,26 @@ public final class Grant implements AutoCloseable {
 
     /**
      * Releases the grant, also on an interrupted thread. Later calls do nothing. If the cluster cannot be reached
-     * within the request timeout, the release continues in the background until the lease ends.
+     * within the request timeout, the release continues in the background until the lease ends. It first waits for
+     * the remainder of {@link LockOptions#holdAtLeast}.
      *
      * @throws LockLostException if the grant was lost, so the work under it may not have been exclusive
      */
     @Override
     public void close() {
-        isHeld();
-        String lost;
-        synchronized (mutex) {
-            if (closed) {
-                return;
-            }
-            closed = true;
-            lost = loss;
-            callbacks.clear();
-            if (interrupted.contains(Thread.currentThread())) {
-                Thread.interrupted();
-            }
+        if (startClose()) {
+            session.closeAndWait(Clock.FOREVER);
         }
-        if (lost != null) {
-            session.close(); // waiting for an unreachable cluster would only delay the exception
-            throw new LockLostException(lost);
+    }
+
+    /** Like {@link #close}, but does not block. Cancelling the future does not stop the release. */
+    public CompletableFuture<Void> closeAsync() {
+        try {
+            return startClose() ? new Call<>(new Signal(), abort -> session.close(Clock.FOREVER)).future()
+                    : CompletableFuture.completedFuture(null);
+        } catch (LockLostException e) {
+            return CompletableFuture.failedFuture(e);
         }
-        session.closeAndWait(Clock.FOREVER);
     }
 
     @Override
@@ -161,7 +166,7 @@ public final class Grant implements AutoCloseable {
 
     /** Tells the holder to stop, as a loss does, but leaves the renewals running. */
     void cancel(String reason) {
-        lose(session.lost(reason).getMessage());
+        lose(session.lost(reason));
     }
 
     boolean wasLost() {
@@ -171,15 +176,52 @@ public final class Grant implements AutoCloseable {
         }
     }
 
-    private void lose(String message) {
+    /** Releases a grant that the application has not received. */
+    void abandon() {
+        closed = true;
+        session.abandon();
+    }
+
+    /** Starts the release, and returns false if an earlier call has. */
+    private boolean startClose() {
+        isHeld();
+        synchronized (mutex) {
+            if (closed) {
+                return false;
+            }
+            closed = true;
+            callbacks.clear();
+            if (interrupted.contains(Thread.currentThread())) {
+                Thread.interrupted();
+            }
+        }
+        session.close();
+        if (loss != null) { // waiting for an unreachable cluster would only delay the exception
+            throw LockLostException.from(loss);
+        }
+        return true;
+    }
+
+    private void lose(LatchkeyException cause) {
         synchronized (mutex) {
             if (closed || loss != null) {
                 return;
             }
-            loss = message;
-            callbacks.forEach(Grant::call);
+            loss = LockLostException.from(cause);
+            boolean release = loss.holdLimitReached();
+            AtomicInteger pending = new AtomicInteger(callbacks.size() + 1);
+            Runnable told = () -> {
+                if (pending.decrementAndGet() == 0 && release) {
+                    Threads.onTimer(STOP_TIME, session::close);
+                }
+            };
+            callbacks.forEach(callback -> Threads.CALLBACKS.execute(() -> {
+                told.run();
+                callback.run();
+            }));
             callbacks.clear();
             toInterrupt.forEach(this::interrupt);
+            told.run();
         }
     }
 
@@ -188,15 +230,5 @@ public final class Grant implements AutoCloseable {
             interrupted.add(thread);
             thread.interrupt();
         }
-    }
-
-    private static void call(Runnable callback) {
-        Threads.run(() -> {
-            try {
-                callback.run();
-            } catch (RuntimeException e) {
-                Threads.LOG.log(Level.ERROR, "a loss callback failed", e);
-            }
-        });
     }
 }

@@ -1,185 +1,135 @@
 package io.latchkey;
 
-import java.io.ByteArrayOutputStream;
 import java.io.IOException;
+import java.net.InetAddress;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
-import java.time.Duration;
-import java.util.List;
+import java.util.ArrayDeque;
+import java.util.Deque;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Flow;
-import java.util.concurrent.ForkJoinTask;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.Future;
 import java.util.function.Predicate;
 import javax.net.ssl.SSLContext;
 
 /**
- * Single HTTP exchanges, on a pooled or a new connection.
+ * HTTP/1.1 requests to one base URL, with a pool of idle connections. It is used on the loop.
  *
- * <p>If one pooled connection has died silently, the others probably have too. HttpClient can neither bypass nor
- * empty its pool, so a second HttpClient serves the requests that need a new connection. Its pool stays empty,
- * because cancelling a response body closes the connection.
- *
- * <p>All exchanges use the blocking {@code send}: {@code sendAsync} completes on the common pool, which the
- * application can block. An interrupt aborts the exchange and closes its connection.
- *
- * <p>{@code send} waits for a CompletableFuture, so it must run on {@link Threads#POOL}, never on the caller's thread.
+ * <p>java.net.http does not fit. Its sendAsync completes on the common pool, which the application can block. It
+ * resolves the name for every request and uses only the first address, and it cannot bypass its connection pool.
  */
 final class Http {
-    private static final int MAX_BODY = 32 << 20;
+    private static final int MAX_IDLE = 64;
+    private static final long IDLE_TIMEOUT = 20 * Clock.SECOND;
 
-    /** Null after close, because Java 17 frees an HttpClient only by garbage collection. */
-    private volatile Clients clients;
+    final Addresses addresses;
 
-    private record Clients(HttpClient pooled, HttpClient unpooled) {
+    private final URI origin;
+    private final SSLContext tls;
+    /** Newest first, because the connection that worked last is the most likely to be alive. */
+    private final Deque<Connection> idle = new ArrayDeque<>();
+    /** Null unless a sweep is scheduled. */
+    private Future<?> sweep;
+    private boolean closed;
+
+    /**
+     * The way of one attempt.
+     *
+     * @param address an index into the host's addresses
+     * @param pooled false for a new connection; if one idle connection has died silently, the others probably have too
+     * @param abort closes the connection; it must fire on the loop
+     */
+    record Route(int address, boolean pooled, Signal abort) {
     }
 
-    record Reply(int status, byte[] body, String retryAfter) {
-        /** Returns the exception for a reply after which another attempt may succeed. */
-        IOException failure(String message) {
-            return status == 429 ? new RefusedException(message, retryAfter) : new IOException(message);
+    Http(String url, SSLContext tls) {
+        origin = URI.create(URI.create(url).toASCIIString());
+        this.tls = tls;
+        addresses = new Addresses(() -> InetAddress.getAllByName(origin.getHost()));
+    }
+
+    static boolean secure(URI url) {
+        return url.getScheme().equalsIgnoreCase("https");
+    }
+
+    static int port(URI url) {
+        if (url.getPort() > 0) {
+            return url.getPort();
         }
+        return secure(url) ? 443 : 80;
     }
 
-    Http(SSLContext tls, long connectTimeout) {
-        // HTTP/2 would put all attempts on one connection.
-        HttpClient.Builder builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
-                .proxy(HttpClient.Builder.NO_PROXY).executor(Threads.POOL)
-                .connectTimeout(Duration.ofNanos(connectTimeout));
-        if (tls != null) {
-            builder.sslContext(tls);
-        }
-        clients = new Clients(builder.build(), builder.build());
-    }
-
-    /** Builds a POST. The token may be null. */
-    static HttpRequest post(URI uri, String json, String token) {
-        HttpRequest.Builder builder = HttpRequest.newBuilder(uri).header("Content-Type", "application/json")
-                .POST(HttpRequest.BodyPublishers.ofByteArray(json.getBytes(StandardCharsets.UTF_8)));
-        return (token == null ? builder : builder.header("Authorization", token)).build();
-    }
-
-    Reply sendPooled(HttpRequest request) throws IOException, InterruptedException {
-        return send(open().pooled(), request, null);
-    }
-
-    /** Sends a request on a new connection, and reads until the body ends or satisfies {@code enough}. */
-    Reply sendUnpooled(HttpRequest request, Predicate<byte[]> enough) throws IOException, InterruptedException {
-        return send(open().unpooled(), request, enough);
+    /** Sends a POST, and reads until the response ends or satisfies {@code enough}. The token may be null. */
+    CompletableFuture<Reply> post(Route route, Request request, String token, Predicate<Reply> enough) {
+        return addresses.get(route.address()).thenCompose(address -> {
+            route.abort().check();
+            ByteBuffer bytes = encode(request, token);
+            Connection connection = connect(address, route.pooled(), request.renews());
+            CompletableFuture<Reply> result = connection.exchange(bytes, enough);
+            Runnable abort = () -> result.completeExceptionally(route.abort().exception());
+            route.abort().add(abort);
+            return result.whenComplete((reply, failure) -> {
+                route.abort().remove(abort);
+                if (failure == null && reply.status() < 500) {
+                    keep(connection);
+                } else {
+                    connection.close();
+                }
+            });
+        });
     }
 
     void close() {
-        Clients closing = clients;
-        clients = null;
-        if (closing != null) {
-            shutDown(closing.pooled());
-            shutDown(closing.unpooled());
+        closed = true;
+        if (sweep != null) {
+            sweep.cancel(false);
         }
+        trim();
     }
 
-    private static void shutDown(HttpClient client) {
+    private ByteBuffer encode(Request request, String token) {
+        byte[] body = request.body().toString().getBytes(StandardCharsets.UTF_8);
+        byte[] head = ("POST " + origin.getRawPath() + request.path() + " HTTP/1.1\r\nHost: " + origin.getRawAuthority()
+                + "\r\nUser-Agent: latchkey-java\r\nContent-Type: application/json\r\nContent-Length: " + body.length
+                + (token == null ? "" : "\r\nAuthorization: " + token) + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
+        return ByteBuffer.allocate(head.length + body.length).put(head).put(body).flip();
+    }
+
+    private Connection connect(InetAddress address, boolean pooled, boolean urgent) {
+        if (closed) {
+            throw LatchkeyException.closed();
+        }
+        for (Connection connection : idle) {
+            if (pooled && connection.isOpen() && connection.address.equals(address)) {
+                idle.remove(connection);
+                return connection;
+            }
+        }
         try {
-            HttpClient.class.getMethod("shutdownNow").invoke(client);
-        } catch (ReflectiveOperationException e) {
-            Threads.LOG.log(System.Logger.Level.TRACE, "before Java 21, garbage collection closes idle connections");
-        }
-    }
-
-    private Clients open() throws IOException {
-        Clients current = clients;
-        if (current == null) {
-            throw new IOException("the client is closed");
-        }
-        return current;
-    }
-
-    private static Reply send(HttpClient client, HttpRequest request, Predicate<byte[]> enough)
-            throws IOException, InterruptedException {
-        assert !ForkJoinTask.inForkJoinPool() : "send would run the queued tasks of this worker";
-        Body body = new Body(enough);
-        try {
-            return client.send(request, body::start).body();
+            return new Connection(origin, address, tls, urgent);
         } catch (IOException e) {
-            if (body.reply.isDone() && !body.reply.isCompletedExceptionally()) {
-                return body.reply.getNow(null); // the exception only reports that the body was cancelled
-            }
-            throw e;
+            throw new CompletionException(e);
         }
     }
 
-    /** Collects a body of bounded size. */
-    private static final class Body implements HttpResponse.BodySubscriber<Reply> {
-        private final CompletableFuture<Reply> reply = new CompletableFuture<>();
-        private final ByteArrayOutputStream bytes = new ByteArrayOutputStream();
-        /** Null if the connection is to be reused. */
-        private final Predicate<byte[]> enough;
-        private int status;
-        private String length;
-        private String retryAfter;
-        private Flow.Subscription subscription;
-
-        Body(Predicate<byte[]> enough) {
-            this.enough = enough;
+    private void keep(Connection connection) {
+        if (connection.isOpen()) {
+            idle.addFirst(connection);
+            trim();
         }
+    }
 
-        Body start(HttpResponse.ResponseInfo info) {
-            status = info.statusCode();
-            retryAfter = info.headers().firstValue("Retry-After").orElse("");
-            length = info.headers().firstValue("Content-Length").orElse("");
-            return this;
+    private void trim() {
+        long expired = Clock.now() - IDLE_TIMEOUT;
+        while (!idle.isEmpty() && (closed || idle.size() > MAX_IDLE || idle.getLast().idleSince <= expired)) {
+            idle.removeLast().close();
         }
-
-        @Override
-        public CompletionStage<Reply> getBody() {
-            return reply;
-        }
-
-        @Override
-        public void onSubscribe(Flow.Subscription started) {
-            subscription = started;
-            if (enough != null && length.equals("0")) {
-                hangUp();
-            } else {
-                started.request(Long.MAX_VALUE);
-            }
-        }
-
-        @Override
-        public void onNext(List<ByteBuffer> buffers) {
-            for (ByteBuffer buffer : buffers) {
-                byte[] chunk = new byte[buffer.remaining()];
-                buffer.get(chunk);
-                bytes.writeBytes(chunk);
-            }
-            if (bytes.size() > MAX_BODY) {
-                onError(new IOException("the response exceeds " + MAX_BODY + " bytes"));
-                subscription.cancel();
-            } else if (enough != null && complete()) {
-                hangUp();
-            }
-        }
-
-        @Override
-        public void onError(Throwable error) {
-            reply.completeExceptionally(error);
-        }
-
-        @Override
-        public void onComplete() {
-            reply.complete(new Reply(status, bytes.toByteArray(), retryAfter));
-        }
-
-        private boolean complete() {
-            return length.isEmpty() ? enough.test(bytes.toByteArray()) : length.equals(Integer.toString(bytes.size()));
-        }
-
-        private void hangUp() {
-            onComplete();
-            subscription.cancel();
+        if (sweep == null && !idle.isEmpty()) {
+            sweep = Loop.after(idle.getLast().idleSince - expired, () -> {
+                sweep = null;
+                trim();
+            });
         }
     }
 }

@@ -16,6 +16,11 @@ final class Json {
     private Json() {
     }
 
+    /** Loads Jackson's classes, which would otherwise stall the loop during the first request. */
+    static void load() {
+        parse(object().put("a", 1).toString().getBytes(StandardCharsets.UTF_8));
+    }
+
     static ObjectNode object() {
         return MAPPER.createObjectNode();
     }

@@ -6,6 +6,8 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 
@@ -65,18 +67,46 @@ public final class LatchkeyClient implements AutoCloseable {
      * The loss of one is the loss of the grant.
      */
     public Grant lockAll(Collection<String> names, LockOptions options) throws InterruptedException {
-        Optional<Grant> grant;
-        do {
-            grant = tryLockAll(names, options, Duration.ofNanos(Clock.FOREVER));
-        } while (grant.isEmpty());
-        return grant.get();
+        return locks.acquire(Locks.checkNames(names), options, Locks.Caller.current(false)).await();
     }
 
     /** Like {@link #lockAll}, but returns empty, with none of the locks, if one stays busy for {@code wait}. */
     public Optional<Grant> tryLockAll(Collection<String> names, LockOptions options, Duration wait)
             throws InterruptedException {
-        return locks.acquire(Locks.checkNames(names), Objects.requireNonNull(options, "options"),
-                Clock.nanos(Objects.requireNonNull(wait, "wait")), Thread.currentThread(), false);
+        return locks.tryAcquire(Locks.checkNames(names), options, Clock.nanos(Objects.requireNonNull(wait, "wait")),
+                Locks.Caller.current(false)).await();
+    }
+
+    /** Like {@link #acquireAsync(String, LockOptions)}, for an exclusive lock. */
+    public CompletableFuture<Grant> acquireAsync(String name, Duration ttl) {
+        return acquireAsync(name, LockOptions.ttl(ttl));
+    }
+
+    /**
+     * Like {@link #lock}, but the wait occupies no thread. Continuations run on threads that renew no lease.
+     *
+     * <p>If the application cancels or completes the future, as {@code orTimeout} does, the waiter leaves the queue and
+     * a late grant is released. Cancelling a future that is derived from it has no such effect.
+     */
+    public CompletableFuture<Grant> acquireAsync(String name, LockOptions options) {
+        return acquireAllAsync(List.of(name), options);
+    }
+
+    /** Like {@link #tryLock}, with a future as in {@link #acquireAsync(String, LockOptions)}. */
+    public CompletableFuture<Optional<Grant>> tryAcquireAsync(String name, LockOptions options, Duration wait) {
+        return tryAcquireAllAsync(List.of(name), options, wait);
+    }
+
+    /** Like {@link #lockAll}, with a future as in {@link #acquireAsync(String, LockOptions)}. */
+    public CompletableFuture<Grant> acquireAllAsync(Collection<String> names, LockOptions options) {
+        return locks.acquire(Locks.checkNames(names), options, Locks.Caller.ASYNC).future();
+    }
+
+    /** Like {@link #tryLockAll}, with a future as in {@link #acquireAsync(String, LockOptions)}. */
+    public CompletableFuture<Optional<Grant>> tryAcquireAllAsync(Collection<String> names, LockOptions options,
+            Duration wait) {
+        return locks.tryAcquire(Locks.checkNames(names), options, Clock.nanos(Objects.requireNonNull(wait, "wait")),
+                Locks.Caller.ASYNC).future();
     }
 
     /** Returns a reentrant {@link java.util.concurrent.locks.Lock} for a name. It makes no request. */
@@ -125,7 +155,8 @@ public final class LatchkeyClient implements AutoCloseable {
 
     /**
      * Fails the calls in progress, stops the leaders' tasks and releases all locks. Their holders see a loss.
-     * It takes at most the request timeout, works on an interrupted thread, and is idempotent.
+     * It waits for the remainder of each {@link LockOptions#holdAtLeast}, and then for at most the request timeout.
+     * It works on an interrupted thread, and is idempotent.
      */
     @Override
     public void close() {
@@ -137,7 +168,9 @@ public final class LatchkeyClient implements AutoCloseable {
     public static final class Builder {
         private final String endpoints;
         private SSLContext tls;
-        private Request login;
+        private Callable<Credentials> credentials;
+        private boolean rotates;
+        private LatchkeyListener listener;
         private long timeout = 10 * Clock.SECOND;
         private long refresh = Transport.REFRESH;
 
@@ -153,7 +186,27 @@ public final class LatchkeyClient implements AutoCloseable {
 
         /** Logs in if the cluster has authentication enabled, and again whenever the token expires. */
         public Builder login(String user, String password) {
-            login = Request.login(Json.checkName(user, "user"), Json.checkText(password, "password"));
+            Credentials fixed = new Credentials(user, password);
+            credentials = () -> fixed;
+            rotates = false;
+            return this;
+        }
+
+        /**
+         * Like {@link #login}, but asks a callback before each login, so that the password can change.
+         *
+         * <p>The callback may block, and must be thread-safe. It is interrupted after the request timeout. While it
+         * fails or returns a wrong password, holders and waiters retry for as long as their leases last.
+         */
+        public Builder credentials(Callable<Credentials> callback) {
+            credentials = Objects.requireNonNull(callback, "callback");
+            rotates = true;
+            return this;
+        }
+
+        /** Sets the receiver of the client's events. */
+        public Builder listener(LatchkeyListener receiver) {
+            listener = Objects.requireNonNull(receiver, "receiver");
             return this;
         }
 
@@ -175,9 +228,10 @@ public final class LatchkeyClient implements AutoCloseable {
          * @throws IllegalArgumentException if an endpoint is malformed
          */
         public LatchkeyClient build() {
-            List<String> urls =
-                    Arrays.stream(endpoints.split(",", -1)).map(text -> Endpoint.parse(text, tls != null)).toList();
-            return new LatchkeyClient(new Transport(urls, tls, login, timeout, refresh));
+            CredentialSource source = credentials == null ? null : new CredentialSource(credentials, rotates);
+            List<Endpoint> parsed = Arrays.stream(endpoints.split(",", -1))
+                    .map(text -> new Endpoint(Endpoint.parse(text, tls != null), tls, source, timeout)).toList();
+            return new LatchkeyClient(new Transport(parsed, listener, timeout, refresh));
         }
     }
 }

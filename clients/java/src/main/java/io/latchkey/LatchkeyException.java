@@ -1,11 +1,32 @@
 package io.latchkey;
 
+import java.util.Optional;
+
 /** A failed call. Unless it is a subclass, the server rejected the request or the client is closed. */
 public class LatchkeyException extends RuntimeException {
     private static final long serialVersionUID = 1L;
 
+    private final String code;
+
     LatchkeyException(String message) {
+        this(message, null);
+    }
+
+    LatchkeyException(String message, String code) {
         super(message);
+        this.code = code;
+    }
+
+    /**
+     * Returns the server's {@code error_code}, such as "permission_denied". It is empty if the client detected the
+     * failure itself, or if the response has no code.
+     */
+    public Optional<String> errorCode() {
+        return Optional.ofNullable(code);
+    }
+
+    static LatchkeyException cancelled() {
+        return new LatchkeyException("the call was cancelled");
     }
 
     static LatchkeyException closed() {

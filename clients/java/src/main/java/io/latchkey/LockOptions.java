@@ -10,13 +10,26 @@ public final class LockOptions {
     final long ttl;
     /** Null for the default. */
     final String clientId;
+    final Bounds bounds;
     private final boolean shared;
     private final int permits;
     /** Zero unless the lock is a semaphore. */
     private final int capacity;
     private final String metadata;
 
-    private LockOptions(long ttl, String clientId, boolean shared, int permits, int capacity, String metadata) {
+    /** The shortest and the longest hold, in nanoseconds. */
+    record Bounds(long least, long most) {
+        static final Bounds NONE = new Bounds(0, Clock.FOREVER);
+
+        Bounds {
+            if (least > most) {
+                throw new IllegalArgumentException("holdAtLeast must not exceed holdAtMost");
+            }
+        }
+    }
+
+    private LockOptions(long ttl, String clientId, boolean shared, int permits, int capacity, String metadata,
+            Bounds bounds) {
         if (shared && capacity > 0) {
             throw new IllegalArgumentException("shared and permits cannot be combined");
         }
@@ -26,6 +39,7 @@ public final class LockOptions {
         this.permits = permits;
         this.capacity = capacity;
         this.metadata = metadata;
+        this.bounds = bounds;
     }
 
     /**
@@ -33,12 +47,12 @@ public final class LockOptions {
      * TTL up to whole seconds and to its minimum.
      */
     public static LockOptions ttl(Duration ttl) {
-        return new LockOptions(positive(ttl, "ttl"), null, false, 0, 0, "");
+        return new LockOptions(positive(ttl, "ttl"), null, false, 0, 0, "", Bounds.NONE);
     }
 
     /** Holds the lock together with other shared holders. */
     public LockOptions shared() {
-        return new LockOptions(ttl, clientId, true, permits, capacity, metadata);
+        return new LockOptions(ttl, clientId, true, permits, capacity, metadata, bounds);
     }
 
     /** Takes {@code count} permits from a semaphore. All clients must pass the same capacity. */
@@ -46,17 +60,35 @@ public final class LockOptions {
         if (count < 1 || count > semaphoreCapacity) {
             throw new IllegalArgumentException("permits must be from 1 to the capacity");
         }
-        return new LockOptions(ttl, clientId, shared, count, semaphoreCapacity, metadata);
+        return new LockOptions(ttl, clientId, shared, count, semaphoreCapacity, metadata, bounds);
     }
 
     /** Names one thread of work, and enables deadlock detection. By default each acquire has an ID of its own. */
     public LockOptions clientId(String id) {
-        return new LockOptions(ttl, Json.checkName(id, "clientId"), shared, permits, capacity, metadata);
+        return new LockOptions(ttl, Json.checkName(id, "clientId"), shared, permits, capacity, metadata, bounds);
     }
 
     /** Sets text that is shown with the holder. */
     public LockOptions metadata(String text) {
-        return new LockOptions(ttl, clientId, shared, permits, capacity, Json.checkText(text, "metadata"));
+        return new LockOptions(ttl, clientId, shared, permits, capacity, Json.checkText(text, "metadata"), bounds);
+    }
+
+    /**
+     * Gives up the lock this long after the grant. The holder first sees a loss, for which
+     * {@link LockLostException#holdLimitReached} is true.
+     */
+    public LockOptions holdAtMost(Duration duration) {
+        Bounds changed = new Bounds(bounds.least(), positive(duration, "holdAtMost"));
+        return new LockOptions(ttl, clientId, shared, permits, capacity, metadata, changed);
+    }
+
+    /** Keeps the lock for this long after the grant. Closing the grant or the client waits for the remainder. */
+    public LockOptions holdAtLeast(Duration duration) {
+        if (Objects.requireNonNull(duration, "holdAtLeast").isNegative()) {
+            throw new IllegalArgumentException("holdAtLeast must not be negative");
+        }
+        Bounds changed = new Bounds(Clock.nanos(duration), bounds.most());
+        return new LockOptions(ttl, clientId, shared, permits, capacity, metadata, changed);
     }
 
     static long positive(Duration duration, String what) {

@@ -16,14 +16,18 @@ import java.util.SortedMap;
 import java.util.StringJoiner;
 import java.util.TreeMap;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Supplier;
 
 /** Acquires and inspects locks. */
 final class Locks {
     /** The server's limit for block_time_ms. */
     private static final long MAX_BLOCK = TimeUnit.DAYS.toNanos(365);
+    /** How much sooner than the client a server with a fast clock can end a wait. */
+    private static final long DRIFT = 10 * Clock.MILLISECOND;
 
     private final Transport transport;
     private final Sessions sessions;
@@ -36,6 +40,21 @@ final class Locks {
     }
 
     private record Held(List<String> names, LockOptions options, Grant grant) {
+    }
+
+    /** The calling thread, and whether only it can release the locks. An asynchronous call has no thread. */
+    record Caller(Thread thread, boolean owns) {
+        static final Caller ASYNC = new Caller(null, false);
+
+        static Caller current(boolean owns) {
+            return new Caller(Thread.currentThread(), owns);
+        }
+    }
+
+    private record Order(List<String> names, LockOptions options, Caller caller, long started, long deadline) {
+        Identity identity() {
+            return new Identity(caller.thread(), options.clientId);
+        }
     }
 
     Locks(Transport transport, Sessions sessions) {
@@ -62,34 +81,16 @@ final class Locks {
         return idPrefix + "thread-" + thread.getId();
     }
 
-    /**
-     * Acquires all locks or none, and waits for at most {@code wait} nanoseconds.
-     *
-     * @param caller the application's thread
-     * @param owned whether only that thread can release the locks
-     */
-    Optional<Grant> acquire(List<String> names, LockOptions options, long wait, Thread caller, boolean owned)
-            throws InterruptedException {
-        long deadline = Clock.now() + wait;
-        Identity identity = new Identity(caller, options.clientId);
-        if (wait > 0) {
-            checkNesting(identity, names, options);
-        }
-        String subject = names.size() == 1 ? "lock \"" + names.get(0) + "\"" : "lock set " + names;
-        Session session = sessions.open(names.get(0), subject, options.ttl);
-        try {
-            session.ownedBy(owned ? caller : null);
-            Optional<Grant> grant = enqueue(session, names, options, deadline);
-            if (grant.isEmpty()) {
-                session.closeAndWait(Session.CLEANUP_WAIT); // another attempt may have been granted the lock
-            } else if (options.clientId != null) {
-                remember(identity, new Held(names, options, grant.get()), session);
-            }
-            return grant;
-        } catch (InterruptedException | RuntimeException | Error e) {
-            session.closeAndWait(Session.CLEANUP_WAIT);
-            throw e;
-        }
+    /** Prepares to acquire all locks or none, with a wait of at most {@code wait} nanoseconds. */
+    Call<Optional<Grant>> tryAcquire(List<String> names, LockOptions options, long wait, Caller caller) {
+        Order order = order(names, options, wait, caller);
+        return new Call<>(sessions.closing, abort -> run(order, abort), grant -> grant.ifPresent(Grant::abandon));
+    }
+
+    /** Prepares to acquire all locks, with no limit on the wait. */
+    Call<Grant> acquire(List<String> names, LockOptions options, Caller caller) {
+        Order order = order(names, options, Clock.FOREVER, caller);
+        return new Call<>(sessions.closing, abort -> runUntilGranted(order, abort), Grant::abandon);
     }
 
     List<Holder> holders(String name) throws InterruptedException {
@@ -103,8 +104,56 @@ final class Locks {
         return List.copyOf(holders);
     }
 
-    private Optional<Grant> enqueue(Session session, List<String> names, LockOptions options, long deadline)
-            throws InterruptedException {
+    private Order order(List<String> names, LockOptions options, long wait, Caller caller) {
+        long now = Clock.now();
+        Order order = new Order(names, Objects.requireNonNull(options, "options"), caller, now, now + wait);
+        try {
+            if (wait > 0) {
+                checkNesting(order.identity(), names, options);
+            }
+        } catch (DeadlockException e) {
+            transport.reportNotAcquired(names, now, e);
+            throw e;
+        }
+        return order;
+    }
+
+    private CompletableFuture<Grant> runUntilGranted(Order order, Signal abort) {
+        return run(order, abort).thenCompose(
+                grant -> grant.map(CompletableFuture::completedFuture).orElseGet(() -> runUntilGranted(order, abort)));
+    }
+
+    private CompletableFuture<Optional<Grant>> run(Order order, Signal abort) {
+        List<String> names = order.names();
+        String subject = names.size() == 1 ? "lock \"" + names.get(0) + "\"" : "lock set " + names;
+        return sessions.open(names, subject, order.options().ttl, abort).whenComplete((session, failure) -> {
+            if (failure != null) {
+                transport.reportNotAcquired(names, order.started(), Loop.cause(failure));
+            }
+        }).thenCompose(session -> runOn(session, order, abort));
+    }
+
+    private CompletableFuture<Optional<Grant>> runOn(Session session, Order order, Signal abort) {
+        abort.add(() -> session.failWaiter(abort::exception));
+        session.ownedBy(order.caller().owns() ? order.caller().thread() : null);
+        CompletableFuture<Optional<Grant>> outcome =
+                CompletableFuture.completedFuture(session).thenCompose(opened -> enqueue(opened, order));
+        return outcome.handle((grant, failure) -> {
+            if (failure != null || grant.isEmpty()) {
+                transport.reportNotAcquired(order.names(), order.started(), Loop.cause(failure));
+                // Another attempt may have been granted the lock.
+                return session.close(Session.CLEANUP_WAIT).thenCompose(unused -> outcome);
+            }
+            if (order.options().clientId != null && order.caller().thread() != null) {
+                remember(order.identity(), new Held(order.names(), order.options(), grant.get()), session);
+            }
+            return outcome;
+        }).thenCompose(next -> next);
+    }
+
+    private CompletableFuture<Optional<Grant>> enqueue(Session session, Order order) {
+        List<String> names = order.names();
+        LockOptions options = order.options();
         String requestId = Long.toString(requests.incrementAndGet());
         String clientId = options.clientId == null ? idPrefix + requestId : options.clientId;
         ObjectNode body = options.toJson().put("client_id", clientId).put("request_id", requestId)
@@ -114,20 +163,35 @@ final class Locks {
         } else {
             names.forEach(body.putArray("keys")::add);
         }
-        Response response = send(session, body, deadline);
-        if (response.body().has("deadlock")) {
-            throw deadlock(response);
-        }
-        if (response.status() == 409 && response.body().has("acquired")) {
-            return Optional.empty();
-        }
-        if (response.gone()) {
+        return send(session, body, order.deadline()).thenCompose(response -> {
+            if (response.body().has("deadlock")) {
+                throw deadlock(response);
+            }
             session.ended.check(); // closing the client also removes the entry
-            throw session.lost(response.message());
+            if (timedOut(response, order)) {
+                return CompletableFuture.completedFuture(Optional.empty());
+            }
+            if (response.gone()) {
+                throw session.lost(response.message(), response.code());
+            }
+            return hold(session, order, clientId, response.require()).thenApply(Optional::of);
+        });
+    }
+
+    /**
+     * The first attempt that times out removes the queue entry. The other attempts then report that the entry is gone,
+     * and such a response can arrive first.
+     */
+    private static boolean timedOut(Response response, Order order) {
+        if (response.gone()) {
+            return Clock.now() >= order.deadline() - DRIFT && !"session_not_found".equals(response.code());
         }
-        JsonNode granted = response.require();
+        return response.status() == 409 && response.body().has("acquired");
+    }
+
+    private static CompletableFuture<Grant> hold(Session session, Order order, String clientId, JsonNode granted) {
         SortedMap<String, Long> tokens = new TreeMap<>();
-        for (JsonNode grant : names.size() == 1 ? List.of(granted) : granted.path("grants")) {
+        for (JsonNode grant : order.names().size() == 1 ? List.of(granted) : granted.path("grants")) {
             tokens.put(grant.path("lock_key").asText(), grant.path("fencing_token").asLong());
         }
         String first = tokens.firstKey();
@@ -137,14 +201,16 @@ final class Locks {
                 session.probe(Request.validate(name, token), result -> result.path("valid").booleanValue());
             }
         });
-        return Optional.of(Grant.of(session, tokens));
+        return Grant.of(session, tokens, order.options().bounds, order.started());
     }
 
-    private Response send(Session session, ObjectNode body, long deadline) throws InterruptedException {
-        Response response = deadline <= Clock.now() ? null : transport.block(
-                () -> Request.acquire(body, Math.min(deadline - Clock.now(), MAX_BLOCK)), session.ended, deadline);
+    private CompletableFuture<Response> send(Session session, ObjectNode body, long deadline) {
+        Supplier<Request> blocking = () -> Request.acquire(body, Math.min(deadline - Clock.now(), MAX_BLOCK));
+        CompletableFuture<Response> waited = deadline <= Clock.now() ? CompletableFuture.completedFuture(null)
+                : new Wait(transport, blocking, session.ended, deadline).run();
         // If the wait has ended without a response, a try-lock of the same request learns the outcome.
-        return response != null ? response : transport.call(Request.acquire(body, 0), session.ended);
+        return waited.thenCompose(response -> response != null ? waited
+                : transport.send(Request.acquire(body, 0), session.ended, transport.timeout));
     }
 
     private static DeadlockException deadlock(Response response) {
@@ -152,7 +218,7 @@ final class Locks {
         for (JsonNode entry : response.body().path("deadlock")) {
             cycle.add(entry.path("client_id") + " waits for " + entry.path("lock_key"));
         }
-        return new DeadlockException(cycle.toString());
+        return new DeadlockException(cycle.toString(), response.code());
     }
 
     private void checkNesting(Identity identity, List<String> names, LockOptions options) {
@@ -162,7 +228,7 @@ final class Locks {
                     .filter(outer -> outer.grant().isHeld()).map(Held::options).toList();
             if (!options.fitsWith(own)) {
                 throw new DeadlockException("this thread already holds lock \"" + name + "\" as client \""
-                        + identity.clientId() + "\" and would wait for itself; release it first");
+                        + identity.clientId() + "\" and would wait for itself; release it first", null);
             }
         }
     }

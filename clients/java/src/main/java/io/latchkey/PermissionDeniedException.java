@@ -4,7 +4,7 @@ package io.latchkey;
 public final class PermissionDeniedException extends LatchkeyException {
     private static final long serialVersionUID = 1L;
 
-    PermissionDeniedException(String message) {
-        super(message);
+    PermissionDeniedException(String message, String code) {
+        super(message, code);
     }
 }

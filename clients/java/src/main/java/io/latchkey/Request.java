@@ -9,11 +9,16 @@ import java.util.function.Predicate;
  * A POST that is safe to repeat.
  *
  * @param success tells Latchkey's 200 response from that of another service at the same address
+ * @param awaitsPassword whether it is retried while the credentials callback returns a wrong password
  */
-record Request(String path, ObjectNode body, Predicate<JsonNode> success) {
+record Request(String path, ObjectNode body, Predicate<JsonNode> success, boolean awaitsPassword) {
     static final String KEEP_POSITION = "keep_position";
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
+
+    Request(String path, ObjectNode body, Predicate<JsonNode> success) {
+        this(path, body, success, false);
+    }
 
     static Request login(String user, String password) {
         return new Request("/v3/auth/authenticate", Json.object().put("name", user).put("password", password),
@@ -34,7 +39,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success) {
 
     static Request closeSession(String session) {
         return new Request("/api/v1/sessions/close", Json.object().put("session_id", session),
-                r -> r.path("closed").booleanValue());
+                r -> r.path("closed").booleanValue()).awaitingPassword();
     }
 
     static Request acquire(ObjectNode body, long wait) {
@@ -48,7 +53,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success) {
                 granted += on(session, grant) && positive(grant, "fencing_token") ? 1 : 0;
             }
             return r.path("acquired").booleanValue() && granted == Math.max(1, names.size());
-        });
+        }).awaitingPassword();
     }
 
     /** Renews the lock's session, and also checks that the lock is still held. */
@@ -86,13 +91,21 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success) {
         return new Request("/v3/kv/txn", txn, r -> fromGateway(r) && r.findPath("create_revision").asLong() > 0);
     }
 
+    Request awaitingPassword() {
+        return new Request(path, body, success, true);
+    }
+
+    boolean renews() {
+        return path.endsWith("/renew");
+    }
+
     boolean keepsPosition() {
         return body.has(KEEP_POSITION);
     }
 
     /** Returns the request for a server that does not know the field. */
     Request withoutKeepPosition() {
-        return new Request(path, body.deepCopy().without(KEEP_POSITION), success);
+        return new Request(path, body.deepCopy().without(KEEP_POSITION), success, awaitsPassword);
     }
 
     /** Reports whether Latchkey could have sent this response. */

@@ -10,6 +10,8 @@ import java.util.Set;
  */
 record Response(int status, JsonNode body, long sent) {
     private static final Set<Integer> RETRYABLE = Set.of(408, 429, 499, 500, 502, 503, 504);
+    /** These depend on the settings of one node or proxy, and say nothing about a lock. */
+    private static final Set<String> MISROUTED = Set.of("host_not_allowed", "origin_not_allowed", "certificate_user");
     private static final int RESOURCE_EXHAUSTED = 8;
     /** The gateway reports these with status 400. */
     private static final Set<String> NEEDS_LOGIN =
@@ -19,8 +21,18 @@ record Response(int status, JsonNode body, long sent) {
         return body.path(body.has("error") ? "error" : "message").asText();
     }
 
+    /** Returns the error code, or null. Older servers and etcd's gateway send none. */
+    String code() {
+        return body.path("error_code").textValue();
+    }
+
+    boolean wrongPassword() {
+        return message().startsWith("etcdserver: authentication failed");
+    }
+
     boolean retryable() {
-        return RETRYABLE.contains(status) && !quotaFull() || message().contains("not supported for learner");
+        return RETRYABLE.contains(status) && !quotaFull() || message().contains("not supported for learner")
+                || code() != null && MISROUTED.contains(code());
     }
 
     boolean needsLogin() {
@@ -41,7 +53,7 @@ record Response(int status, JsonNode body, long sent) {
         if (status == 200) {
             return body;
         }
-        throw denied() ? new PermissionDeniedException(message()) : new LatchkeyException(message());
+        throw denied() ? new PermissionDeniedException(message(), code()) : new LatchkeyException(message(), code());
     }
 
     /**
@@ -54,7 +66,7 @@ record Response(int status, JsonNode body, long sent) {
     }
 
     private boolean denied() {
-        return needsLogin() || message().equals("etcdserver: permission denied")
-                || message().startsWith("etcdserver: authentication failed");
+        return needsLogin() || wrongPassword() || "permission_denied".equals(code())
+                || message().equals("etcdserver: permission denied");
     }
 }

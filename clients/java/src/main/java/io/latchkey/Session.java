@@ -2,11 +2,15 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.lang.System.Logger.Level;
-import java.util.concurrent.CountDownLatch;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.function.Consumer;
+import java.util.function.BiConsumer;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 
 /**
  * The lease of one acquire or campaign. Times are in nanoseconds.
@@ -25,20 +29,23 @@ final class Session {
     private static final long MAX_RENEWAL_INTERVAL = 4 * Clock.SECOND;
     /** Bounds how late a loss is announced after a system suspend, which timers do not count. */
     private static final long CHECK_INTERVAL = 500 * Clock.MILLISECOND;
+    private static final long RENEWAL_POLL = 20 * Clock.MILLISECOND;
 
     final String id;
     /** Fires when renewals stop. Its listeners must not block. */
     final Signal ended = new Signal();
-    /** Fires when the client starts to close, before the lease is revoked. */
+    /** Fires when the client starts to close or the owner has ended, before the lease is revoked. */
     final Signal evicted = new Signal();
-    /** Opens when the revocation has succeeded or was given up. */
-    final CountDownLatch closed = new CountDownLatch(1);
+    /** Fires when the revocation has succeeded or was given up. */
+    final Signal closed = new Signal();
 
     private final Transport transport;
+    private final List<String> names;
     private final String subject;
     private final long ttl;
     private final long interval;
-    private final Consumer<Session> onClosed;
+    /** The cause of {@link #ended} after a release. */
+    private final Supplier<LatchkeyException> released = () -> lost("it was released");
     private final AtomicBoolean closing = new AtomicBoolean();
     private volatile Request renewal;
     /** If set, the only thread that can release the lock. */
@@ -50,12 +57,15 @@ final class Session {
     private long renewed;
     /** A waiter's lease may run out locally and recover, because nobody relies on it yet. */
     private boolean granted;
+    /** The ends of the shortest and the longest hold. */
+    private volatile long keepUntil;
+    private volatile long giveUpAt = Long.MAX_VALUE;
 
     /** The subject names the locks or the election in messages. */
-    Session(Transport transport, String subject, Response opened, Consumer<Session> onClosed) {
+    Session(Transport transport, List<String> names, String subject, Response opened) {
         this.transport = transport;
         this.subject = subject;
-        this.onClosed = onClosed;
+        this.names = names;
         id = opened.require().path("session_id").asText();
         ttl = Math.min(TimeUnit.MILLISECONDS.toNanos(opened.body().path("ttl_ms").asLong()), Clock.FOREVER);
         interval = Math.min(ttl / RENEWALS_PER_TTL, MAX_RENEWAL_INTERVAL);
@@ -64,7 +74,7 @@ final class Session {
     }
 
     synchronized void start() {
-        Threads.after(renewed + interval - Clock.now(), this::renew);
+        Loop.after(renewed + interval - Clock.now(), this::renew);
     }
 
     long lease() {
@@ -78,23 +88,36 @@ final class Session {
 
     /** Returns the time for which the lease is guaranteed to last. 5% of the TTL is reserved for clock drift. */
     synchronized long remaining() {
-        return ended.fired() ? 0 : Math.max(0, renewed + ttl - ttl / 20 - Clock.now());
+        return ended.fired() ? 0 : Math.max(0, Math.min(renewed + ttl - ttl / 20, giveUpAt) - Clock.now());
     }
 
     /** Turns a waiter into a holder. If its renewals are overdue, it first waits for one. */
-    void hold() throws InterruptedException {
-        synchronized (this) {
-            long since = Clock.now();
-            while (remaining() < ttl / 3 * 2 && (renewed < since || remaining() == 0)) {
-                ended.check();
-                if (Clock.now() - since > transport.timeout) {
-                    throw transport.unavailable(transport.timeout);
-                }
-                wait(50);
+    CompletableFuture<Void> hold(LockOptions.Bounds bounds, long requested) {
+        return awaitRenewal(Clock.now()).thenRun(() -> {
+            if (evicted.fired()) {
+                throw LatchkeyException.closed();
             }
+            checkExpiry();
+            ended.check();
+            long since = Clock.now();
+            keepUntil = since + bounds.least();
+            giveUpAt = since + bounds.most();
+            report((listener, name) -> listener.acquired(name, Duration.ofNanos(since - requested)));
+            ended.add(() -> reportEnd(Duration.ofNanos(Clock.now() - since)));
+            expire();
+        });
+    }
+
+    private synchronized CompletableFuture<Void> awaitRenewal(long since) {
+        ended.check();
+        if (remaining() >= ttl / 3 * 2 || renewed >= since && remaining() > 0) {
             granted = true;
+            return CompletableFuture.completedFuture(null);
         }
-        expire();
+        if (Clock.now() - since > transport.timeout) {
+            throw transport.unavailable(transport.timeout, null);
+        }
+        return Loop.pause(RENEWAL_POLL).thenCompose(unused -> awaitRenewal(since));
     }
 
     void renewWith(Request request) {
@@ -115,79 +138,118 @@ final class Session {
     }
 
     private void probe(Request request, Predicate<JsonNode> held, long delay) {
-        Threads.after(delay, () -> {
+        Loop.after(delay, () -> {
             long started = Clock.now();
-            try {
-                if (!held.test(transport.call(request, ended).require())) {
-                    lose(TAKEN);
+            transport.send(request, ended, transport.timeout).thenApply(Response::require).whenComplete((body, e) -> {
+                if (e != null) {
+                    Threads.log(Level.DEBUG, "cannot check " + subject + ": " + Loop.cause(e), null);
+                } else if (!held.test(body)) {
+                    lose(lost(TAKEN));
                 }
-            } catch (InterruptedException | RuntimeException | OutOfMemoryError e) {
-                Threads.LOG.log(Level.DEBUG, () -> "cannot check " + subject + ": " + e);
-            }
-            if (!ended.fired()) {
-                probe(request, held, started + interval - Clock.now());
-            }
+                if (!ended.fired()) {
+                    probe(request, held, started + interval - Clock.now());
+                }
+            });
         });
     }
 
     LockLostException lost(String reason) {
-        return new LockLostException(subject + " is not held: " + reason);
+        return lost(reason, null);
     }
 
-    /** Ends the session if its lease may have expired. A process that was paused calls this before any timer does. */
+    LockLostException lost(String reason, String code) {
+        return new LockLostException(subject + " is not held: " + reason, code, false);
+    }
+
+    /** Ends the session if its time has run out. A process that was paused calls this before any timer does. */
     boolean checkExpiry() {
         if (remaining() == 0 && !ended.fired()) {
-            lose("its lease was not renewed in time; last failure: " + transport.lastFailure());
+            lose(outlastsHoldLimit() ? new LockLostException(subject + " is not held: holdAtMost elapsed", null, true)
+                    : lost("its lease was not renewed in time; last failure: " + transport.lastFailure()));
         }
         return ended.fired();
     }
 
+    private synchronized boolean outlastsHoldLimit() {
+        return renewed + ttl - ttl / 20 >= giveUpAt;
+    }
+
     /** Stops the renewals. The lease is not revoked before the holder has had time to stop. */
-    void lose(String reason) {
-        ended.fire(() -> lost(reason));
+    private void lose(LockLostException cause) {
+        ended.fire(() -> LockLostException.from(cause));
         if (!closing.get()) {
-            Threads.after(ttl, this::forget);
+            Future<?> timer = Threads.onTimer(ttl, () -> closed.fire(released));
+            closed.add(() -> timer.cancel(false));
         }
     }
 
-    /** Stops the renewals, and revokes the lease in the background. It is idempotent. */
+    /** After the shortest hold, stops the renewals and revokes the lease in the background. It is idempotent. */
     void close() {
-        ended.fire(() -> lost("it was released"));
-        if (!closing.getAndSet(true)) {
-            Threads.run(this::revoke);
+        if (closing.getAndSet(true)) {
+            return;
         }
+        long remainder = keepUntil - Clock.now();
+        if (remainder > 0) {
+            giveUpAt = Long.MAX_VALUE; // equal bounds must not turn the release into a loss
+            Future<?> timer = Threads.onTimer(remainder, () -> ended.fire(released));
+            ended.add(() -> timer.cancel(false));
+        } else {
+            ended.fire(released);
+        }
+        ended.add(() -> Loop.execute(this::revoke));
     }
 
-    /** Like close, but waits for the revocation for at most this long, even if the thread is interrupted. */
+    /** Like close, but ignores the shortest hold, because the application has not received the grant. */
+    void abandon() {
+        ended.fire(released);
+        close();
+    }
+
+    /** Like close. The future completes with the revocation, or this long after its start. */
+    CompletableFuture<Void> close(long limit) {
+        close();
+        CompletableFuture<Void> done = new CompletableFuture<>();
+        ended.add(() -> {
+            Future<?> timer = Loop.after(Math.min(limit, transport.timeout), () -> done.complete(null));
+            closed.add(() -> {
+                timer.cancel(false);
+                Loop.execute(() -> done.complete(null));
+            });
+        });
+        return done;
+    }
+
+    /** Like {@link #close(long)}, for a thread of the application, even if that is interrupted. */
     void closeAndWait(long limit) {
         close();
-        Threads.awaitUninterruptibly(closed, Clock.now() + Math.min(limit, transport.timeout));
+        awaitShortestHold();
+        closed.await(Clock.now() + Math.min(limit, transport.timeout));
+    }
+
+    void awaitShortestHold() {
+        ended.await(keepUntil);
     }
 
     /** Closes the session because its client closes. A leader closes it itself, after its task has returned. */
     void evict() {
-        evicted.fire(LatchkeyException::closed);
+        evicted.fire(() -> lost("the client was closed"));
         Thread running = task;
         if (running == null || running == Thread.currentThread()) {
-            ended.fire(LatchkeyException::closed);
+            failWaiter(LatchkeyException::closed);
             close();
         }
     }
 
     /** Retries while the lease may last, because its entries block other clients until then. */
     private void revoke() {
-        try {
-            transport.call(Request.closeSession(id), transport.closed, Math.max(ttl, transport.timeout)).require();
-        } catch (InterruptedException | LatchkeyException e) {
-            Threads.LOG.log(Level.WARNING, () -> "cannot release " + subject + "; it ends with its lease: " + e);
-        } finally {
-            forget();
-        }
-    }
-
-    private void forget() {
-        onClosed.accept(this);
-        closed.countDown();
+        transport.send(Request.closeSession(id), transport.closed, Math.max(ttl, transport.timeout))
+                .thenApply(Response::require).whenComplete((body, e) -> {
+                    if (e != null) {
+                        Threads.log(Level.WARNING,
+                                "cannot release " + subject + "; it ends with its lease: " + Loop.cause(e), null);
+                    }
+                    closed.fire(released);
+                });
     }
 
     private void expire() {
@@ -197,44 +259,73 @@ final class Session {
     }
 
     private void renew() {
-        Thread thread = owner;
-        if (thread != null && !thread.isAlive() && !ended.fired()) {
-            lose("its thread ended without unlocking it");
-            close();
+        if (ended.fired()) {
+            return;
         }
-        long next;
-        try {
-            Response response = transport.renew(renewal, ended, ttl);
+        Thread thread = owner;
+        if (thread != null && !thread.isAlive()) {
+            owner = null;
+            Threads.NOTICES.execute(() -> {
+                evicted.fire(() -> lost("its thread ended without unlocking it"));
+                close();
+            });
+        }
+        Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(interval, null)));
+        transport.renew(renewal, ended, ttl, this::reportFailure).thenAccept(response -> {
             if (response.gone()) {
-                lose(TAKEN);
+                lose(lost(TAKEN, response.code()));
                 return;
             }
             response.require();
             record(response.sent());
-            next = response.sent() + interval;
-        } catch (InterruptedException | RuntimeException | OutOfMemoryError e) {
-            if (ended.fired() || failWaiter(e)) {
+            Loop.after(response.sent() + interval - Clock.now(), this::renew);
+        }).whenComplete((unused, e) -> {
+            overdue.cancel(false);
+            if (e != null && !ended.fired()) {
+                renewAgain(Loop.cause(e));
+            }
+        });
+    }
+
+    /** Only the expiry of the lease ends the attempts. */
+    private void renewAgain(Throwable failure) {
+        if (failure instanceof LatchkeyException cause) {
+            reportFailure(cause);
+            if (remaining() == 0 && failWaiter(() -> cause)) {
                 return;
             }
-            // The lease still runs, so only its expiry ends the attempts.
-            transport.failed(e);
-            next = Clock.now() + Math.min(Transport.MAX_RETRY_PAUSE, ttl / 20);
         }
-        Threads.after(next - Clock.now(), this::renew);
+        transport.failed(failure);
+        Loop.after(Math.min(Transport.MAX_RETRY_PAUSE, ttl / 20), this::renew);
     }
 
     private synchronized void record(long sent) {
         if (!granted || remaining() > 0) {
             renewed = Math.max(renewed, sent);
-            notifyAll();
         }
     }
 
-    /** Ends the wait of an acquire whose lease has run out and cannot be renewed. */
-    private synchronized boolean failWaiter(Throwable failure) {
-        if (!granted && remaining() == 0 && failure instanceof LatchkeyException cause) {
-            ended.fire(() -> cause);
+    /** Ends the session unless it is a holder's, and reports whether it has ended. */
+    synchronized boolean failWaiter(Supplier<LatchkeyException> cause) {
+        if (!granted) {
+            ended.fire(cause);
         }
         return ended.fired();
+    }
+
+    private void reportFailure(LatchkeyException cause) {
+        report((listener, name) -> listener.renewalFailed(name, cause));
+    }
+
+    private void reportEnd(Duration held) {
+        if (ended.firedWith(released)) {
+            report((listener, name) -> listener.released(name, held));
+        } else {
+            report((listener, name) -> listener.lost(name, held, LockLostException.from(ended.exception())));
+        }
+    }
+
+    private void report(BiConsumer<LatchkeyListener, String> event) {
+        transport.report(names, event);
     }
 }

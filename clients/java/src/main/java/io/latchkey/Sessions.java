@@ -3,6 +3,7 @@ package io.latchkey;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 
 /** The open sessions of a client. */
 final class Sessions {
@@ -16,29 +17,32 @@ final class Sessions {
         this.transport = transport;
     }
 
-    /** Opens a session on the shard of a name. If the call fails, any session that it created expires unused. */
-    Session open(String name, String subject, long ttl) throws InterruptedException {
-        Response opened = transport.call(Request.openSession(name, ttl), closing);
-        Session session = new Session(transport, subject, opened, this::remove);
-        synchronized (this) {
-            closing.check();
-            open.add(session);
-        }
-        session.start();
-        return session;
+    /** Opens a session on the shard of the first name. If that fails, any session that it created expires unused. */
+    CompletableFuture<Session> open(List<String> names, String subject, long ttl, Signal abort) {
+        return transport.send(Request.openSession(names.get(0), ttl), abort, transport.timeout).thenApply(opened -> {
+            Session session = new Session(transport, names, subject, opened);
+            synchronized (this) {
+                closing.check();
+                open.add(session);
+            }
+            session.closed.add(() -> remove(session));
+            session.start();
+            return session;
+        });
     }
 
-    /** Closes all sessions, and waits for them for at most the request timeout. */
+    /** Closes all sessions. It waits for their shortest holds, and then for at most the request timeout. */
     void close() {
         closing.fire(LatchkeyException::closed);
         List<Session> all;
         synchronized (this) {
             all = List.copyOf(open);
         }
-        long deadline = Clock.now() + transport.timeout;
         all.forEach(Session::evict);
+        all.forEach(Session::awaitShortestHold);
+        long deadline = Clock.now() + transport.timeout;
         for (Session session : all) {
-            Threads.awaitUninterruptibly(session.closed, deadline);
+            session.closed.await(deadline);
             session.ended.fire(LatchkeyException::closed); // a leader's task may still be running
         }
     }

@@ -3,6 +3,7 @@ package io.latchkey;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CountDownLatch;
 import java.util.function.Supplier;
 
 /** A cancellation that happens at most once, with the exception for the operations that it ends. */
@@ -28,6 +29,10 @@ final class Signal {
         return cause != null;
     }
 
+    boolean firedWith(Supplier<LatchkeyException> exception) {
+        return cause == exception;
+    }
+
     /** Returns a new exception with the cause. The signal must have fired. */
     LatchkeyException exception() {
         return cause.get();
@@ -48,6 +53,13 @@ final class Signal {
             }
         }
         listener.run();
+    }
+
+    /** Waits for the signal until a deadline. An interrupt does not end the wait, and stays pending. */
+    void await(long deadline) {
+        CountDownLatch latch = new CountDownLatch(1);
+        add(latch::countDown);
+        Threads.awaitUninterruptibly(latch, deadline);
     }
 
     synchronized void remove(Runnable listener) {

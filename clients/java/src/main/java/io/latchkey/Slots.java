@@ -4,7 +4,7 @@ import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.Set;
 
-/** A FIFO semaphore for requests that keep waiting for their earlier attempts while they are queued. */
+/** A FIFO semaphore on the loop, for requests that keep waiting for their earlier attempts while they are queued. */
 final class Slots {
     private static final int COUNT = 32;
 
@@ -13,7 +13,7 @@ final class Slots {
     private final Set<Attempts> queue = new LinkedHashSet<>();
 
     /** Reports whether the request has a slot. If not, it is queued, and woken when it gets one. */
-    synchronized boolean take(Attempts request) {
+    boolean take(Attempts request) {
         if (holders.size() < COUNT) {
             holders.add(request);
         } else if (!holders.contains(request)) {
@@ -23,7 +23,7 @@ final class Slots {
     }
 
     /** Gives up the request's slot or queue position, if it has one. */
-    synchronized void release(Attempts request) {
+    void release(Attempts request) {
         queue.remove(request);
         if (holders.remove(request) && !queue.isEmpty()) {
             Attempts next = queue.iterator().next();

@@ -27,7 +27,12 @@ final class Term<T, E extends Exception> {
     boolean run(String threadName) throws InterruptedException {
         Thread thread = new Thread(this::work, threadName);
         session.outlast(thread);
-        thread.start();
+        try {
+            thread.start();
+        } catch (OutOfMemoryError e) { // the process is at its thread limit, so another candidate should lead
+            Threads.LOG.log(Level.WARNING, () -> "cannot start " + threadName + "; campaigning again: " + e);
+            return false;
+        }
         try {
             returned.await();
         } catch (InterruptedException e) {

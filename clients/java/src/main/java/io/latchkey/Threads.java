@@ -1,89 +1,93 @@
 package io.latchkey;
 
-import java.util.concurrent.Callable;
+import java.lang.System.Logger.Level;
+import java.util.List;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
-import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 
 /**
- * The library's daemon threads. They end when idle, so there is nothing to shut down.
+ * The daemon threads that all clients share. They start with the first client, so that no lock depends on a thread that
+ * cannot be started later. They end after the last client has closed.
  *
- * <p>Invariant: no wait runs the application's other work. On a worker of a ForkJoinPool, a wait for a
- * CompletableFuture or ForkJoinTask runs queued tasks, which then pass for the holder of that thread's locks. The
- * client therefore waits only for latches, semaphores and the futures of {@link #POOL}, which just park the thread.
- * checkstyle.xml rejects the other kinds.
+ * <p>Each kind of work that can block has a pool of its own, so that it delays no other kind at the thread limit.
  */
 final class Threads {
+    /** A logger can block, so the loop and the timer use {@link #log}. */
     static final System.Logger LOG = System.getLogger("io.latchkey");
+    static final long IDLE = 10 * Clock.SECOND;
 
-    private static final long IDLE_SECONDS = 10;
+    private static final long PATIENCE = 20 * Clock.MILLISECOND;
 
-    /** Has no queue, so a task that blocks, such as a loss callback, delays no other. */
-    static final ExecutorService POOL = new ThreadPoolExecutor(
-            0, Integer.MAX_VALUE, IDLE_SECONDS, TimeUnit.SECONDS, new SynchronousQueue<>(), daemons("latchkey-"));
+    /** Announces losses. An interrupt blocks while it closes its target's channel. */
+    static final Workers NOTICES = new Workers("notice", 0, Integer.MAX_VALUE);
+    /** Runs loss callbacks. */
+    static final Workers CALLBACKS = new Workers("callback", 0, Integer.MAX_VALUE);
+    /** Completes the application's futures. */
+    static final Workers RESULTS = new Workers("result", PATIENCE, Integer.MAX_VALUE);
+    /** Runs DNS lookups and credentials callbacks. */
+    static final Workers LOOKUPS = new Workers("lookup", PATIENCE, Integer.MAX_VALUE);
+    static final Workers HANDSHAKES = new Workers("tls", PATIENCE, 8);
+    /** Runs listeners and the logger. */
+    static final Workers EVENTS = new Workers("event", PATIENCE, Integer.MAX_VALUE);
 
-    /** Invariant: its tasks never block or run application code. */
-    private static final ScheduledThreadPoolExecutor TIMER =
-            new ScheduledThreadPoolExecutor(1, daemons("latchkey-timer-"));
+    /** Invariant: its tasks never block or run application code. A busy loop thus delays no loss notice. */
+    private static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, daemons("timer"));
+    private static final Events<System.Logger> MESSAGES = new Events<>(LOG);
+    private static volatile int clients;
 
     static {
-        TIMER.setKeepAliveTime(IDLE_SECONDS, TimeUnit.SECONDS);
-        TIMER.allowCoreThreadTimeOut(true);
+        TIMER.setKeepAliveTime(IDLE, TimeUnit.NANOSECONDS);
+        TIMER.setRemoveOnCancelPolicy(true);
     }
 
     private Threads() {
     }
 
-    /** Runs a task on a thread of its own after a delay in nanoseconds. */
-    static void after(long delay, Runnable task) {
-        onTimer(delay, () -> run(task));
-    }
-
-    /** Like {@link #after}, but on the timer's thread. The task must not block. */
-    static void onTimer(long delay, Runnable task) {
-        TIMER.schedule(task, delay, TimeUnit.NANOSECONDS);
-    }
-
-    /** Runs a task on a thread of its own, as soon as one can be started. */
-    static void run(Runnable task) {
+    /** Starts the threads, and keeps them until {@link #release}. */
+    static synchronized void retain() {
+        clients++;
         try {
-            POOL.execute(task);
-        } catch (OutOfMemoryError e) { // the process is at its thread limit
-            after(20 * Clock.MILLISECOND, task);
+            TIMER.allowCoreThreadTimeOut(false);
+            TIMER.prestartCoreThread();
+            Loop.reserve();
+            List.of(NOTICES, CALLBACKS, RESULTS, LOOKUPS, HANDSHAKES, EVENTS).forEach(Workers::reserve);
+        } catch (RuntimeException | Error e) {
+            release();
+            throw e;
         }
     }
 
-    /** Runs a task on a thread of its own and waits for it. An interrupt does not end the wait, and stays pending. */
-    static <T> T callUninterruptibly(Callable<T> task) {
-        Future<T> result = POOL.submit(task);
-        boolean interrupted = false;
+    static synchronized void release() {
+        TIMER.allowCoreThreadTimeOut(--clients == 0);
+    }
+
+    static boolean inUse() {
+        return clients > 0;
+    }
+
+    /** Runs a task on the timer's thread after a delay in nanoseconds. The task must not block. */
+    static Future<?> onTimer(long delay, Runnable task) {
+        return TIMER.schedule(task, delay, TimeUnit.NANOSECONDS);
+    }
+
+    /** Logs without blocking. The failure may be null. */
+    static void log(Level level, String message, Throwable failure) {
+        MESSAGES.send(logger -> logger.log(level, message, failure));
+    }
+
+    /** Runs a task whose failure must not end its thread. */
+    static void guard(Runnable task) {
         try {
-            while (true) {
-                try {
-                    return result.get();
-                } catch (InterruptedException e) {
-                    interrupted = true;
-                }
-            }
-        } catch (ExecutionException e) {
-            if (e.getCause() instanceof Error error) {
-                throw error;
-            }
-            if (e.getCause() instanceof RuntimeException cause) {
-                cause.fillInStackTrace();
-                throw cause;
-            }
-            throw new LatchkeyException("a thread of the client failed: " + e.getCause());
-        } finally {
-            if (interrupted) {
-                Thread.currentThread().interrupt();
+            task.run();
+        } catch (Throwable e) {
+            try {
+                log(Level.ERROR, "a callback or a task of the client failed", e);
+            } catch (OutOfMemoryError full) {
+                return; // the thread matters more than the message
             }
         }
     }
@@ -103,11 +107,11 @@ final class Threads {
         }
     }
 
-    private static ThreadFactory daemons(String prefix) {
+    static ThreadFactory daemons(String name) {
         AtomicLong count = new AtomicLong();
         return task -> {
             // The thread inherits nothing from the application thread that happens to start it.
-            Thread thread = new Thread(null, task, prefix + count.incrementAndGet(), 0, false);
+            Thread thread = new Thread(null, task, "latchkey-" + name + "-" + count.incrementAndGet(), 0, false);
             thread.setDaemon(true);
             thread.setPriority(Thread.NORM_PRIORITY);
             thread.setContextClassLoader(Threads.class.getClassLoader());

@@ -4,7 +4,7 @@ package io.latchkey;
 public final class UnavailableException extends LatchkeyException {
     private static final long serialVersionUID = 1L;
 
-    UnavailableException(String message) {
-        super(message);
+    UnavailableException(String message, String code) {
+        super(message, code);
     }
 }

@@ -34,6 +34,12 @@ class ArgumentsTest {
         assertThrows(IllegalArgumentException.class, () -> OPTIONS.shared().permits(1, 2));
         assertThrows(IllegalArgumentException.class, () -> OPTIONS.permits(1, 2).shared());
         assertThrows(IllegalArgumentException.class, () -> OPTIONS.clientId(""));
+        Duration day = Duration.ofDays(1);
+        assertThrows(IllegalArgumentException.class, () -> OPTIONS.holdAtMost(Duration.ZERO));
+        assertThrows(IllegalArgumentException.class, () -> OPTIONS.holdAtLeast(day.negated()));
+        assertThrows(IllegalArgumentException.class, () -> OPTIONS.holdAtMost(day).holdAtLeast(day.plusNanos(1)));
+        assertThrows(IllegalArgumentException.class, () -> OPTIONS.holdAtLeast(day).holdAtMost(day.minusNanos(1)));
+        assertFalse(new Credentials("user", "secret").toString().contains("secret"));
     }
 
     @Test

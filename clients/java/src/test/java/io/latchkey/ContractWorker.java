@@ -4,13 +4,21 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
+import java.util.function.Consumer;
 
 /**
- * The Java worker of e2e/contract: {@code MODE ENDPOINTS NAME TTL_SECONDS ID}. It prints one line per event, and
- * reads one command per line.
+ * The Java worker of e2e/contract: {@code MODE ENDPOINTS NAME TTL_SECONDS ID [OPTION=VALUE...]}. It prints one line per
+ * event, and reads one command per line.
  */
 public final class ContractWorker {
     private final LatchkeyClient client;
@@ -19,10 +27,23 @@ public final class ContractWorker {
     private final String id;
     /** The reasons to leave the block. */
     private final BlockingQueue<String> exits = new LinkedBlockingQueue<>();
+    private final Map<String, String> options = new HashMap<>();
     private volatile boolean closing;
+    private boolean exiting;
 
     private ContractWorker(String[] args) {
-        client = LatchkeyClient.create(args[1]);
+        Arrays.stream(args).skip(5).map(arg -> arg.split("=", 2)).forEach(pair -> options.put(pair[0], pair[1]));
+        LatchkeyClient.Builder builder = LatchkeyClient.builder(args[1]);
+        if (options.containsKey("credentials")) {
+            builder.credentials(() -> {
+                String[] pair = Files.readString(Path.of(options.get("credentials"))).split(":", 2);
+                return new Credentials(pair[0], pair[1]);
+            });
+        }
+        if (options.containsKey("listener")) {
+            builder.listener(new Printer(this::onEvent));
+        }
+        client = builder.build();
         name = args[2];
         ttl = Duration.ofMillis(Math.round(Double.parseDouble(args[3]) * 1000));
         id = args[4];
@@ -65,25 +86,58 @@ public final class ContractWorker {
                 System.out.println("error " + e);
             }
         }
+        if (exiting) {
+            close();
+            Runtime.getRuntime().halt(0);
+        }
         System.out.println("done");
     }
 
+    private void onEvent(String event) {
+        if (options.get("listener").equals("block")) {
+            new Semaphore(0).acquireUninterruptibly();
+        }
+        System.out.println("event " + event);
+        if (options.get("listener").equals("throw")) {
+            throw new IllegalStateException("the listener throws");
+        }
+    }
+
+    private Optional<Duration> millis(String option) {
+        return Optional.ofNullable(options.get(option)).map(Long::parseLong).map(Duration::ofMillis);
+    }
+
     private void lock() throws InterruptedException, Thrown {
-        boolean acquired = false;
-        try (Grant grant = client.lock(name, LockOptions.ttl(ttl).clientId(id))) {
-            acquired = true;
+        LockOptions how = LockOptions.ttl(ttl).clientId(id);
+        how = millis("hold_at_most_ms").map(how::holdAtMost).orElse(how);
+        how = millis("hold_at_least_ms").map(how::holdAtLeast).orElse(how);
+        Optional<Duration> wait = millis("wait_ms");
+        for (int left = Integer.parseInt(options.getOrDefault("attempts", "1")); left > 0; left--) {
+            Optional<Grant> grant =
+                    wait.isEmpty() ? Optional.of(client.lock(name, how)) : client.tryLock(name, how, wait.get());
+            if (grant.isPresent()) {
+                hold(grant.get());
+                return;
+            }
+            System.out.println("timeout");
+        }
+    }
+
+    private void hold(Grant grant) throws InterruptedException, Thrown {
+        try (grant) {
             System.out.println("acquired " + grant.token());
             grant.onLoss(() -> {
-                if (!closing) {
-                    System.out.println("lost");
+                try {
+                    grant.check();
+                } catch (LockLostException e) {
+                    if (!closing) {
+                        System.out.println(e.holdLimitReached() ? "lost hold_limit" : "lost");
+                    }
                 }
                 exits.add("lost");
             });
             awaitExit();
         } catch (LockLostException e) {
-            if (!acquired) {
-                throw e;
-            }
             System.err.println(e);
         }
     }
@@ -99,8 +153,43 @@ public final class ContractWorker {
     }
 
     private void awaitExit() throws InterruptedException, Thrown {
-        if (exits.take().equals("throw")) {
+        String exit = exits.take();
+        exiting = exit.equals("exit");
+        if (exit.equals("throw")) {
             throw new Thrown();
+        }
+    }
+
+    /** Turns each event into a line. */
+    record Printer(Consumer<String> out) implements LatchkeyListener {
+        @Override
+        public void acquired(String name, Duration waited) {
+            out.accept("acquired " + name + " " + waited.toMillis());
+        }
+
+        @Override
+        public void acquireFailed(String name, Duration waited, Optional<Throwable> cause) {
+            out.accept("acquire_failed " + name + " " + waited.toMillis());
+        }
+
+        @Override
+        public void released(String name, Duration held) {
+            out.accept("released " + name + " " + held.toMillis());
+        }
+
+        @Override
+        public void lost(String name, Duration held, LockLostException cause) {
+            out.accept("lost " + name + " " + held.toMillis());
+        }
+
+        @Override
+        public void renewalFailed(String name, LatchkeyException cause) {
+            out.accept("renewal_failed");
+        }
+
+        @Override
+        public void failedOver(String endpoint) {
+            out.accept("failover " + endpoint);
         }
     }
 

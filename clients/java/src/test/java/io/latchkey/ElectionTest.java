@@ -7,8 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
@@ -101,11 +101,10 @@ class ElectionTest extends WithServer {
     @Test
     void watchReportsAnEvent() throws Exception {
         long token = client.lock(name, LONG).token();
-        Http http = new Http(null, Server.PATIENCE.toNanos());
-        String watch = "{\"create_request\":{\"key\":\"%s\",\"range_end\":\"%s\",\"start_revision\":%s}}"
-                .formatted(Json.encode(name + "/"), Json.encode(name + "0"), token);
-        assertTrue(new Endpoint("http://" + server.address, http, null, 1)
-                .awaitEvent(Json.parse(watch.getBytes(StandardCharsets.UTF_8))));
-        http.close();
+        ObjectNode watch = Json.object();
+        watch.putObject("create_request").put("key", Json.encode(name + "/")).put("range_end", Json.encode(name + "0"))
+                .put("start_revision", token);
+        Endpoint endpoint = new Endpoint("http://" + server.address, null, null, 1);
+        assertTrue(new Call<>(new Signal(), abort -> endpoint.watch(new Http.Route(0, false, abort), watch)).await());
     }
 }

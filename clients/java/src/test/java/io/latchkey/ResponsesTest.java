@@ -10,6 +10,7 @@ import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.ExecutionException;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
@@ -32,13 +33,13 @@ class ResponsesTest {
                     Request.closeSession("1"), Request.renewLock("1", "a", "c", 1), Request.get("a"),
                     Request.acquire(Json.object().put("session_id", "1"), 0), Request.create("a", "b", 1),
                     Request.login("a", "b"));
-            for (int code : List.of(200, 401, 403, 409)) {
+            for (int code : List.of(200, 401, 403, 404, 409)) {
                 for (String text : List.of("", "<html>", "null", "[]", "{}", "{\"error\":\"no\"}",
                         "{\"acquired\":true,\"renewed\":true,\"session_id\":\"2\",\"fencing_token\":1}")) {
                     status = code;
                     body = text;
                     for (Request request : requests) {
-                        assertThrows(IOException.class, () -> endpoint.send(request, false), code + text + request);
+                        assertThrows(IOException.class, () -> send(endpoint, request), code + text + request);
                     }
                 }
             }
@@ -50,14 +51,14 @@ class ResponsesTest {
         withEndpoint(endpoint -> {
             for (int i = 0; i < 10; i++) {
                 chunked = i % 2 == 0;
-                assertEquals(200, endpoint.send(QUERY, false).status());
+                assertEquals(200, send(endpoint, QUERY).status());
             }
             status = 502;
             for (String text : List.of("<html>", "")) {
                 body = text;
                 for (int i = 0; i < 4; i++) {
                     chunked = i % 2 == 0 && !text.isEmpty();
-                    assertThrows(IOException.class, () -> endpoint.send(QUERY, false));
+                    assertThrows(IOException.class, () -> send(endpoint, QUERY));
                 }
             }
             synchronized (clientPorts) {
@@ -69,19 +70,20 @@ class ResponsesTest {
     @Test
     void onlyRenewalsIgnoreRetryAfter() throws Exception {
         withEndpoint(endpoint -> {
-            Transport transport = new Transport(List.of(endpoint.toString()), null, null, Clock.SECOND,
-                    Transport.REFRESH);
+            Transport transport = new Transport(List.of(endpoint), null, Clock.SECOND, Transport.REFRESH);
             try {
-                transport.call(QUERY, transport.closed, Server.PATIENCE.toNanos());
+                send(endpoint, QUERY);
                 takeCount();
                 status = 429;
                 body = "{\"error\":\"etcdserver: too many requests\"}";
                 assertThrows(UnavailableException.class, () -> transport.call(QUERY, transport.closed));
                 assertTrue(takeCount() <= 3, "a call backs off"); // a slow refusal is hedged
-                transport.block(() -> QUERY, transport.closed, Clock.now() + Clock.SECOND / 2);
+                long deadline = Clock.now() + Clock.SECOND / 2;
+                new Call<>(transport.closed, abort -> new Wait(transport, () -> QUERY, abort, deadline).run()).await();
                 assertTrue(takeCount() <= 3, "a waiter backs off");
                 recoverAfter = 4; // four delays exceed the TTL
-                transport.renew(QUERY, transport.closed, 15 * Clock.SECOND).require();
+                new Call<>(transport.closed, abort -> transport.renew(QUERY, abort, 15 * Clock.SECOND, e -> { }))
+                        .await().require();
             } finally {
                 transport.close();
             }
@@ -97,11 +99,29 @@ class ResponsesTest {
                     start + ",\"details\":[{\"@type\":\"type.googleapis.com/google.rpc.RetryInfo\"}]}", "<html>")) {
                 body = text;
                 assertEquals(5 * Clock.SECOND,
-                        assertThrows(RefusedException.class, () -> endpoint.send(QUERY, false)).retryAfter);
+                        assertThrows(RetryException.class, () -> send(endpoint, QUERY)).retryAfter);
             }
             body = start + "}";
-            assertThrows(LatchkeyException.class, endpoint.send(QUERY, false)::require);
+            assertThrows(LatchkeyException.class, send(endpoint, QUERY)::require);
         });
+    }
+
+    @Test
+    void rejectedOriginIsNoLoss() throws Exception {
+        status = 403;
+        body = "{\"error\":\"latchkey: no\",\"error_code\":\"origin_not_allowed\"}";
+        withEndpoint(endpoint -> assertEquals("origin_not_allowed",
+                assertThrows(RetryException.class, () -> send(endpoint, QUERY)).code));
+    }
+
+    /** Makes one attempt on a new connection. */
+    private static Response send(Endpoint endpoint, Request request) throws Exception {
+        try {
+            return new Call<>(new Signal(), abort -> endpoint.send(new Http.Route(0, false, abort), request))
+                    .future().get();
+        } catch (ExecutionException e) {
+            throw (Exception) e.getCause();
+        }
     }
 
     private int takeCount() {
@@ -134,12 +154,11 @@ class ResponsesTest {
             }
         });
         server.start();
-        long timeout = Server.PATIENCE.toNanos();
-        Http http = new Http(null, timeout);
+        Endpoint endpoint = new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), null, null, 1);
         try {
-            check.run(new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), http, null, timeout));
+            check.run(endpoint);
         } finally {
-            http.close();
+            Loop.execute(endpoint::close);
             server.stop(0);
         }
     }

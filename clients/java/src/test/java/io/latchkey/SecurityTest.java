@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -13,6 +14,9 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 import org.junit.jupiter.api.AfterAll;
@@ -37,8 +41,8 @@ class SecurityTest {
         StringBuilder bundle = new StringBuilder();
         for (String subject : List.of("/CN=old", "/CN=new")) { // as in a CA rotation; the server uses the last one
             assertEquals(0, new ProcessBuilder("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
-                    "ec_paramgen_curve:P-256", "-nodes", "-subj", subject, "-addext", "subjectAltName=IP:127.0.0.1",
-                    "-out", cert, "-keyout", key).start().waitFor());
+                    "ec_paramgen_curve:P-256", "-nodes", "-subj", subject, "-addext",
+                    "subjectAltName=IP:127.0.0.1,DNS:secure.test", "-out", cert, "-keyout", key).start().waitFor());
             bundle.append(Files.readString(Path.of(cert)));
         }
         tls = trusting(Files.writeString(dir.resolve("bundle"), bundle));
@@ -110,6 +114,61 @@ class SecurityTest {
                 LatchkeyClient.builder("https://" + server.address).requestTimeout(Duration.ofSeconds(2)).build()) {
             Exception e = assertThrows(UnavailableException.class, () -> client.lock("jobs/b", TTL));
             assertTrue(e.getMessage().contains("certification path"), e::getMessage);
+        }
+    }
+
+    @Test
+    void certificateMustMatchTheNameAndNotTheAddress() throws Exception {
+        NamesTest.hosts("127.0.0.2 secure.test", "127.0.0.1 secure.test", "127.0.0.1 wrong.test");
+        try (LatchkeyClient right =
+                        LatchkeyClient.builder("secure.test:" + server.port).tls(tls).login("worker", "secret").build();
+                LatchkeyClient wrong =
+                        LatchkeyClient.builder("wrong.test:" + server.port).tls(tls).requestTimeout(TTL).build()) {
+            right.lock("jobs/named", TTL).close();
+            Exception e = assertThrows(UnavailableException.class, () -> wrong.holders("jobs/named"));
+            assertTrue(e.getMessage().contains("matching wrong.test"), e::getMessage);
+        }
+    }
+
+    @Test
+    void bodiesSpanManyRecords() throws Exception {
+        String value = "0123456789".repeat(90_000);
+        try (LatchkeyClient client = builder().login("worker", "secret").build()) {
+            assertTrue(client.lead("jobs/large", value, Server.PATIENCE, term -> client.leader("jobs/large"))
+                    .orElseThrow().value().equals(value));
+        }
+    }
+
+    @Test
+    void rotationKeepsHoldersWaitersAndCandidates() throws Exception {
+        server.post("/v3/auth/user/add", "{'name':'rotating','password':'old'}");
+        server.post("/v3/auth/user/grant", "{'user':'rotating','role':'worker'}");
+        AtomicInteger calls = new AtomicInteger(Integer.MIN_VALUE);
+        Callable<Credentials> callback = () -> {
+            int call = calls.incrementAndGet();
+            if (call == 3) {
+                throw new IOException("the vault is down");
+            } else if (call == 4) {
+                Thread.sleep(Long.MAX_VALUE);
+            }
+            return new Credentials("rotating", call < 6 ? "old" : "new");
+        };
+        Duration ttl = Duration.ofSeconds(10);
+        try (LatchkeyClient client = builder().credentials(callback).build()) {
+            Grant grant = client.lock("jobs/rotated", ttl);
+            CompletableFuture<Grant> waiter = client.acquireAsync("jobs/rotated", ttl);
+            long token = server.awaitWaiters("jobs/rotated", 1).get(0);
+            Job<Long> candidate = Job.start(() -> client.lead("jobs/rotated", "", ttl, Grant::token));
+            long term = server.awaitWaiters("jobs/rotated", 2).get(1);
+            calls.set(0);
+            server.post("/v3/auth/user/changepw", "{'name':'rotating','password':'new'}");
+            assertThrows(PermissionDeniedException.class, () -> client.lock("jobs/fresh", ttl));
+            grant.close();
+            assertTrue(waiter.get().token() >= token);
+            waiter.get().close();
+            assertEquals(term, candidate.get());
+            assertEquals(Optional.of("permission_denied"),
+                    assertThrows(PermissionDeniedException.class, () -> client.holders("other")).errorCode());
         }
     }
 

@@ -27,16 +27,17 @@ class StalledShardTest {
         server.createContext("/api/v1/sessions", StalledShardTest::respond);
         server.createContext("/api/v1/sessions/renew", this::renew);
         server.start();
-        Transport transport = new Transport(List.of("http://127.0.0.1:" + server.getAddress().getPort()), null, null,
-                Server.PATIENCE.toNanos(), Transport.REFRESH);
+        Endpoint endpoint = new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), null, null, 1);
+        Transport transport = new Transport(List.of(endpoint), null, Server.PATIENCE.toNanos(), Transport.REFRESH);
         Signal done = new Signal();
         try {
             for (int i = 0; i < STALLED; i++) {
-                Job.start(() -> transport.renew(Request.renewSession("b"), done, 60 * Clock.SECOND));
+                Loop.execute(() -> transport.renew(Request.renewSession("b"), done, 60 * Clock.SECOND, e -> { }));
             }
-            Session session = new Sessions(transport).open("healthy", "the healthy lock", 3 * Clock.SECOND);
+            Session session = new Call<>(done,
+                    abort -> new Sessions(transport).open(List.of("a"), "the lock", 3 * Clock.SECOND, abort)).await();
             done.add(() -> session.ended.fire(LatchkeyException::closed));
-            session.hold();
+            new Call<>(done, abort -> session.hold(LockOptions.Bounds.NONE, 0)).await();
             // The third attempt belongs to the second renewal, so the first has succeeded.
             Server.eventually(() -> attempts.get() >= 3 || session.checkExpiry());
             assertFalse(session.checkExpiry(), () -> session.ended.exception().getMessage());

@@ -1,0 +1,146 @@
+package io.latchkey;
+
+import java.io.ByteArrayOutputStream;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.util.HashMap;
+import java.util.Locale;
+import java.util.Map;
+import java.util.regex.Pattern;
+
+/** An HTTP/1.1 response of bounded size, parsed as its bytes arrive. */
+final class Reply {
+    private static final int MAX_SIZE = 32 << 20;
+    private static final int MAX_HEAD = 64 << 10;
+    private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.[01] [1-9][0-9]{2}( .*)?", Pattern.DOTALL);
+
+    private enum Part { STATUS, HEADER, BODY, BODY_UNTIL_CLOSE, CHUNK_SIZE, CHUNK, CHUNK_END, TRAILER, END }
+
+    private final StringBuilder line = new StringBuilder();
+    private final Map<String, String> headers = new HashMap<>();
+    private final ByteArrayOutputStream body = new ByteArrayOutputStream();
+    private Part part = Part.STATUS;
+    private int status;
+    private boolean persistent;
+    private int size;
+    /** The bytes that are missing from the body or the chunk. */
+    private int missing;
+
+    int status() {
+        return status;
+    }
+
+    byte[] body() {
+        return body.toByteArray();
+    }
+
+    /** Returns a header in lower case, or "". The name must be in lower case. */
+    String header(String name) {
+        return headers.getOrDefault(name, "");
+    }
+
+    /** Reports whether the connection can carry another request. */
+    boolean reusable() {
+        return part == Part.END && persistent && !header("connection").contains("close");
+    }
+
+    boolean endsAtClose() {
+        return part == Part.BODY_UNTIL_CLOSE;
+    }
+
+    /** Consumes bytes up to the end of the response, and reports whether that is reached. */
+    boolean parse(ByteBuffer data) throws IOException {
+        while (data.hasRemaining() && part != Part.END) {
+            if (missing > 0) {
+                readContent(data);
+            } else {
+                readText((char) (data.get() & 0xff));
+            }
+            if (size > (part == Part.STATUS || part == Part.HEADER ? MAX_HEAD : MAX_SIZE) || line.length() > MAX_HEAD) {
+                throw new IOException("the response is too large");
+            }
+        }
+        return part == Part.END;
+    }
+
+    private void readContent(ByteBuffer data) {
+        byte[] content = new byte[Math.min(missing, data.remaining())];
+        data.get(content);
+        body.writeBytes(content);
+        size += content.length;
+        missing -= content.length;
+        if (missing == 0) {
+            part = part == Part.CHUNK ? Part.CHUNK_END : Part.END;
+        }
+    }
+
+    private void readText(char next) throws IOException {
+        size++;
+        if (next != '\n') {
+            line.append(next);
+            return;
+        }
+        String text = line.toString().strip();
+        line.setLength(0);
+        part = switch (part) {
+            case STATUS -> readStatus(text);
+            case HEADER -> text.isEmpty() ? startBody() : readHeader(text);
+            case CHUNK_SIZE -> expect(text.split(";", 2)[0].strip(), 16) ? Part.CHUNK : Part.TRAILER;
+            case CHUNK_END -> {
+                require(text.isEmpty(), "chunk");
+                yield Part.CHUNK_SIZE;
+            }
+            default -> text.isEmpty() ? Part.END : Part.TRAILER;
+        };
+    }
+
+    private Part readStatus(String text) throws IOException {
+        require(STATUS_LINE.matcher(text).matches(), "status line");
+        status = Integer.parseInt(text.substring(9, 12));
+        persistent = text.startsWith("HTTP/1.1");
+        headers.clear();
+        return Part.HEADER;
+    }
+
+    private Part readHeader(String text) throws IOException {
+        String[] field = text.toLowerCase(Locale.ROOT).split(":", 2);
+        require(field.length == 2, "header");
+        headers.merge(field[0], field[1].strip(), (first, next) -> first.equals(next) ? first : first + "," + next);
+        return Part.HEADER;
+    }
+
+    private Part startBody() throws IOException {
+        if (status < 200) {
+            return Part.STATUS;
+        }
+        if (status == 204 || status == 304) {
+            return Part.END;
+        }
+        if (headers.containsKey("transfer-encoding")) {
+            require(header("transfer-encoding").equals("chunked"), "transfer encoding");
+            return Part.CHUNK_SIZE;
+        }
+        if (headers.containsKey("content-length")) {
+            return expect(header("content-length"), 10) ? Part.BODY : Part.END;
+        }
+        missing = Integer.MAX_VALUE;
+        return Part.BODY_UNTIL_CLOSE;
+    }
+
+    /** Reads a length, and reports whether content follows. */
+    private boolean expect(String length, int radix) throws IOException {
+        try {
+            missing = Integer.parseInt(length, radix);
+        } catch (NumberFormatException e) {
+            missing = -1;
+        }
+        require(missing >= 0 && missing <= MAX_SIZE, "length");
+        return missing > 0;
+    }
+
+    private static void require(boolean valid, String what) throws IOException {
+        if (!valid) {
+            throw new IOException("the HTTP response has an invalid " + what);
+        }
+    }
+}

@@ -1,0 +1,118 @@
+package io.latchkey;
+
+import java.io.IOException;
+import java.net.URI;
+import java.nio.ByteBuffer;
+import java.nio.channels.SelectionKey;
+import java.nio.channels.SocketChannel;
+import java.security.NoSuchAlgorithmException;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import javax.net.ssl.SNIHostName;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLEngine;
+import javax.net.ssl.SSLEngineResult;
+import javax.net.ssl.SSLEngineResult.HandshakeStatus;
+import javax.net.ssl.SSLParameters;
+
+/** A wire with TLS. Key exchange and certificate checks run on workers, because they are slow and can block. */
+final class TlsWire extends Wire {
+    private final SSLContext context;
+    private final URI origin;
+    private final boolean urgent;
+    private final Runnable resume;
+    private SSLEngine engine;
+    /** A worker owns the engine until this is done. */
+    private CompletableFuture<Void> work = CompletableFuture.completedFuture(null);
+    private ByteBuffer unsent = NOTHING;
+    private ByteBuffer received = NOTHING;
+
+    /** A null context is the JVM's default. {@code resume} is called when a worker has finished. */
+    TlsWire(SocketChannel channel, SSLContext context, URI origin, boolean urgent, Runnable resume) {
+        super(channel);
+        this.context = context;
+        this.origin = origin;
+        this.urgent = urgent;
+        this.resume = resume;
+    }
+
+    @Override
+    ByteBuffer transfer(ByteBuffer output) throws IOException {
+        while (work.isDone()) {
+            work.getNow(null); // throws the worker's failure
+            if (unsent.hasRemaining()) {
+                channel.write(unsent);
+            }
+            if (unsent.hasRemaining()) {
+                break;
+            }
+            HandshakeStatus status = engine == null ? HandshakeStatus.NEED_TASK : engine.getHandshakeStatus();
+            if (status == HandshakeStatus.NEED_TASK) {
+                work = Loop.offload(task -> Threads.HANDSHAKES.execute(task, urgent), this::handshake);
+                work.whenComplete((unused, failure) -> resume.run());
+            } else if (status == HandshakeStatus.NEED_WRAP
+                    || status == HandshakeStatus.NOT_HANDSHAKING && output.hasRemaining()) {
+                if (engine.wrap(output, SCRATCH.clear()).getStatus() != SSLEngineResult.Status.OK) {
+                    return null;
+                }
+                unsent = concat(NOTHING, SCRATCH.flip());
+            } else {
+                SSLEngineResult result = engine.unwrap(received, SCRATCH.clear());
+                if (result.bytesProduced() > 0) {
+                    return SCRATCH.flip();
+                }
+                if (result.getStatus() == SSLEngineResult.Status.BUFFER_UNDERFLOW) {
+                    ByteBuffer more = super.transfer(NOTHING);
+                    if (more == null || !more.hasRemaining()) {
+                        return more;
+                    }
+                    received = concat(received, more);
+                } else if (result.getStatus() != SSLEngineResult.Status.OK) {
+                    return null;
+                } else if (result.bytesConsumed() == 0 && engine.getHandshakeStatus() == status) {
+                    throw new IOException("the TLS engine makes no progress");
+                }
+            }
+        }
+        return NOTHING;
+    }
+
+    @Override
+    int interest(ByteBuffer output) {
+        if (!work.isDone()) {
+            return 0;
+        }
+        return unsent.hasRemaining() ? SelectionKey.OP_WRITE : SelectionKey.OP_READ;
+    }
+
+    private Void handshake() throws IOException, NoSuchAlgorithmException {
+        if (!channel.isOpen()) {
+            throw new IOException("the attempt was aborted");
+        }
+        if (engine == null) {
+            startEngine();
+        }
+        for (Runnable task = engine.getDelegatedTask(); task != null; task = engine.getDelegatedTask()) {
+            task.run();
+        }
+        return null;
+    }
+
+    /** The engine never learns the socket's address, so the certificate has to match the URL's host. */
+    private void startEngine() throws IOException, NoSuchAlgorithmException {
+        String host = origin.getHost().replaceAll("^\\[|[\\].]$", "");
+        engine = (context == null ? SSLContext.getDefault() : context).createSSLEngine(host, Http.port(origin));
+        engine.setUseClientMode(true);
+        SSLParameters parameters = engine.getSSLParameters();
+        parameters.setEndpointIdentificationAlgorithm("HTTPS");
+        if (!host.matches("[0-9.]+|.*:.*")) {
+            parameters.setServerNames(List.of(new SNIHostName(host)));
+        }
+        engine.setSSLParameters(parameters);
+        engine.beginHandshake();
+    }
+
+    private static ByteBuffer concat(ByteBuffer first, ByteBuffer second) {
+        return ByteBuffer.allocate(first.remaining() + second.remaining()).put(first).put(second).flip();
+    }
+}
