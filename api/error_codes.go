@@ -49,7 +49,7 @@ var codesByText = map[string]errorCode{
 }
 
 // codesByStatus covers the remaining errors.
-var codesByStatus = map[codes.Code]errorCode{ //nolint:exhaustive // the others are internal errors
+var codesByStatus = map[codes.Code]errorCode{
 	codes.InvalidArgument:    "invalid_argument",
 	codes.OutOfRange:         "invalid_argument",
 	codes.PermissionDenied:   "permission_denied",

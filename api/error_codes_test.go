@@ -45,14 +45,14 @@ func TestErrorCodesOfRequests(t *testing.T) {
 }
 
 func TestErrorCodesOfLowerLayers(t *testing.T) {
-	for want, err := range map[errorCode]error{
+	for want, err := range map[string]error{
 		"unauthenticated": auth.ErrOldRevision, "permission_denied": auth.ErrPermissionDenied, "entry_lost": lock.ErrLost,
 		"deadlock": deadlocked(&latchkeyv1.Deadlock{}), "compacted": mvcc.ErrCompacted, "corrupt": mvcc.ErrCorrupt,
 		"too_many_requests": raft.ErrTooManyRequests, "too_many_holds": lock.ErrTooManyHolds, "too_many_waiters": lock.ErrTooManyWaiters,
 		"rate_limited": &tenant.ExceededError{RetryAfter: time.Second}, "resource_exhausted": &tenant.ExceededError{},
 		"no_space": errNoSpace, "unavailable": raft.ErrTimeout, "unimplemented": errSeveralShards, "internal": os.ErrInvalid,
 	} {
-		if got := errorOf(lockStatus(err)).Code; got != want {
+		if got := errorOf(lockStatus(err)).Code; string(got) != want {
 			t.Errorf("%v has the code %q, want %q", err, got, want)
 		}
 	}
