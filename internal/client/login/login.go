@@ -1,0 +1,176 @@
+// Package login authenticates gRPC calls with credentials that can change. clientv3 cannot: its password is fixed.
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/client/callstream"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
+)
+
+const (
+	// timeout bounds an attempt, including its callback. Another attempt may start after patience, because the node
+	// or the connection of the first may be frozen.
+	timeout, patience = 10 * time.Second, time.Second
+	// The pause after a failed attempt doubles from minPause to maxPause.
+	minPause, maxPause = 100 * time.Millisecond, time.Second
+)
+
+// Login has the auth token of all connections of one etcd client. Concurrent calls share a login.
+type Login struct {
+	credentials func(context.Context) (user, password string, err error)
+	// token is nil before the first login, and empty if authentication is disabled. It changes with mu held.
+	token atomic.Pointer[string]
+
+	// mu protects the remaining fields.
+	mu sync.Mutex
+	// next gets the result of the next attempt to end.
+	next        *outcome
+	pause       time.Duration
+	nextAttempt time.Time
+}
+
+type outcome struct {
+	done chan struct{}
+	// err is valid after done is closed.
+	err error
+}
+
+// New returns a Login that calls credentials for each attempt, on the attempt's own goroutine.
+func New(credentials func(context.Context) (user, password string, err error)) *Login {
+	return &Login{credentials: credentials, next: &outcome{done: make(chan struct{})}}
+}
+
+// Unary is a grpc.UnaryClientInterceptor. If the server rejects the token, it logs in and repeats the call.
+func (l *Login) Unary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if method == pb.Auth_Authenticate_FullMethodName {
+		return invoke(ctx, method, req, resp, conn, opts...)
+	}
+	token := l.token.Load()
+	if token != nil {
+		if err := invoke(withToken(ctx, *token), method, req, resp, conn, opts...); !callstream.NeedsLogin(err) {
+			return err
+		}
+	}
+	if err := l.replace(ctx, conn, token); err != nil {
+		return err
+	}
+	return invoke(withToken(ctx, *l.token.Load()), method, req, resp, conn, opts...)
+}
+
+// Stream is a grpc.StreamClientInterceptor. It logs in for each stream, because streams report a rejected token only in
+// their messages. If the login fails or is slow, it uses the previous token, which may still be valid.
+func (l *Login) Stream(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	if token := l.token.Load(); token != nil {
+		brief, cancel := context.WithTimeout(ctx, patience/2)
+		defer cancel()
+		_ = l.replace(brief, conn, token)
+	} else if err := l.replace(ctx, conn, nil); err != nil {
+		return nil, err
+	}
+	return open(withToken(ctx, *l.token.Load()), desc, conn, method, opts...)
+}
+
+func withToken(ctx context.Context, token string) context.Context {
+	if token == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+}
+
+// replace waits until the token is newer than old, or an attempt has failed.
+func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string) error {
+	for {
+		l.mu.Lock()
+		if l.token.Load() != old {
+			l.mu.Unlock()
+			return nil
+		}
+		if now := time.Now(); !now.Before(l.nextAttempt) {
+			l.nextAttempt = now.Add(patience)
+			go l.attempt(conn, old) // outlasts its caller, for at most timeout
+		}
+		next, due := l.next, time.After(time.Until(l.nextAttempt))
+		l.mu.Unlock()
+		select {
+		case <-next.done:
+			return next.err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-due:
+		}
+	}
+}
+
+// attempt logs in and publishes the result, unless another attempt has replaced old meanwhile.
+func (l *Login) attempt(conn *grpc.ClientConn, old *string) {
+	token, err := l.authenticate(conn)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.token.Load() != old:
+		return
+	case err == nil:
+		l.token.Store(&token)
+		l.pause = 0
+	default:
+		l.pause = timing.Backoff(l.pause, minPause, maxPause)
+	}
+	if old == nil {
+		err = Permanent(err) // these credentials have never worked
+	}
+	l.next.err = err
+	close(l.next.done)
+	l.next, l.nextAttempt = &outcome{done: make(chan struct{})}, time.Now().Add(hedge.Jitter(l.pause))
+}
+
+func (l *Login) authenticate(conn *grpc.ClientConn) (token string, _ error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	user, password, err := l.credentials(ctx)
+	if err != nil {
+		return "", credentialsError{fmt.Errorf("get credentials: %w", err)}
+	}
+	resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: password}, grpc.WaitForReady(true))
+	switch {
+	case errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled):
+		return "", nil
+	case errors.Is(err, rpctypes.ErrGRPCAuthFailed):
+		return "", credentialsError{err}
+	case err == nil && resp.GetToken() == "":
+		return "", fmt.Errorf("the response to a login has no token: %w", hedge.ErrRetry)
+	}
+	return resp.GetToken(), err
+}
+
+// credentialsError is a transient failure to get valid credentials. It does not wrap its cause, because a gRPC code
+// from the callback's own server would pass for the result of the intercepted call.
+type credentialsError struct{ cause error }
+
+// Error returns the text of the cause.
+func (e credentialsError) Error() string { return "log in: " + rpctypes.ErrorDesc(e.cause) }
+
+// Unwrap makes the error transient.
+func (credentialsError) Unwrap() error { return hedge.ErrRetry }
+
+// Permanent returns the cause of a failure to get valid credentials, for a call that has no lock to lose and so should
+// not retry. It returns other errors unchanged.
+func Permanent(err error) error {
+	if e, ok := errors.AsType[credentialsError](err); ok {
+		return rpctypes.Error(e.cause)
+	}
+	return err
+}

@@ -1,0 +1,129 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
+)
+
+// rig is a connection to a fake server whose token is its password.
+type rig struct {
+	*grpc.ClientConn
+
+	// The server has the password, and the callback returns known. If that is empty, the callback hangs.
+	password, known atomic.Pointer[string]
+	callbacks       atomic.Int64
+}
+
+func newRig(t *testing.T) *rig {
+	t.Helper()
+	r := new(rig)
+	r.set("old", "old")
+	l := New(func(ctx context.Context) (string, string, error) {
+		r.callbacks.Add(1)
+		known := *r.known.Load()
+		if time.Sleep(time.Millisecond); known == "" {
+			<-ctx.Done()
+		}
+		return "user", known, ctx.Err()
+	})
+	var err error
+	r.ClientConn, err = grpc.NewClient("passthrough:127.0.0.1:1", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithChainUnaryInterceptor(l.Unary, r.unary), grpc.WithChainStreamInterceptor(l.Stream, r.stream))
+	wantError(t, err, nil)
+	t.Cleanup(func() { _ = r.Close(); time.Sleep(2 * timeout) })
+	return r
+}
+
+func (r *rig) set(password, known string) {
+	r.password.Store(&password)
+	r.known.Store(&known)
+}
+
+func (r *rig) checkToken(ctx context.Context) error {
+	if md, _ := metadata.FromOutgoingContext(ctx); !slices.Equal(md["token"], []string{*r.password.Load()}) {
+		return rpctypes.ErrGRPCInvalidAuthToken
+	}
+	return nil
+}
+
+func (r *rig) unary(ctx context.Context, _ string, req, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+	login, _ := req.(*pb.AuthenticateRequest)
+	granted, ok := resp.(*pb.AuthenticateResponse)
+	if !ok {
+		return r.checkToken(ctx)
+	}
+	if granted.Token = *r.password.Load(); login.GetPassword() != granted.Token {
+		return rpctypes.ErrGRPCAuthFailed
+	}
+	return nil
+}
+
+func (r *rig) stream(ctx context.Context, _ *grpc.StreamDesc, _ *grpc.ClientConn, _ string, _ grpc.Streamer, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, r.checkToken(ctx)
+}
+
+func (r *rig) call() error { return r.Invoke(context.Background(), "/call", nil, nil) }
+
+func wantError(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestFirstFailureIsPermanent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.set("new", "old")
+		wantError(t, r.call(), rpctypes.ErrAuthFailed)
+	})
+}
+
+func TestCallersShareLoginsAndBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		wantError(t, r.call(), nil)
+		r.set("new", "old")
+		var callers sync.WaitGroup
+		for range 100 {
+			callers.Go(func() {
+				for err := r.call(); err != nil; err = r.call() {
+					wantError(t, err, hedge.ErrRetry)
+				}
+			})
+		}
+		time.Sleep(10 * time.Second)
+		r.set("new", "new")
+		if callers.Wait(); r.callbacks.Load() > 20 {
+			t.Errorf("%d logins", r.callbacks.Load())
+		}
+	})
+}
+
+func TestHungCallbackBlocksNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, began := newRig(t), time.Now()
+		wantError(t, r.call(), nil)
+		r.set("old", "")
+		_, err := r.NewStream(t.Context(), new(grpc.StreamDesc), "/stream")
+		wantError(t, errors.Join(err, r.call()), nil)
+		r.set("new", "new")
+		if wantError(t, r.call(), nil); time.Since(began) > 2*patience {
+			t.Errorf("the calls took %v", time.Since(began))
+		}
+	})
+}
