@@ -37,7 +37,20 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 	if err != nil {
 		return nil, err
 	}
-	g, err := s.acquireBy(ctx, name, wait, func(sc *scope, sl *slot) (place, error) { return s.take(sc, line{slot: sl}, wait, &o) })
+	g, err := s.acquireUnbounded(ctx, name, wait, &o)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.bound(o.hold, nil, g); err != nil {
+		_ = g.Release(ctx) // after an error, the release continues in the background
+		return nil, err
+	}
+	return g, nil
+}
+
+// acquireUnbounded leaves the bounds on the hold to its caller.
+func (s *Session) acquireUnbounded(ctx context.Context, name string, wait bool, o *options) (*Grant, error) {
+	g, err := s.acquireBy(ctx, name, wait, func(sc *scope, sl *slot) (place, error) { return s.take(sc, line{slot: sl}, wait, o) })
 	if err != nil {
 		return nil, err
 	}
@@ -46,9 +59,13 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 }
 
 // acquireBy calls take as the owner of the name's slot and turns the result into a grant.
-func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take func(*scope, *slot) (place, error)) (*Grant, error) {
+func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take func(*scope, *slot) (place, error)) (g *Grant, err error) {
 	if name == "" {
 		return nil, errEmptyName
+	}
+	if l := s.c.listener.Load(); l != nil {
+		began := s.c.clock()
+		defer func() { l.acquired(s, name, began, g, err) }()
 	}
 	sc := &scope{s: s, caller: ctx}
 	defer sc.close()

@@ -18,6 +18,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/client/callstream"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/login"
 )
 
 // Client opens sessions. It is safe for concurrent use.
@@ -37,6 +38,8 @@ type Client struct {
 	plain atomic.Bool
 	// literal is the result of probeWrapper, or nil.
 	literal atomic.Pointer[bool]
+	// listener is nil unless SetListener has set one.
+	listener atomic.Pointer[listener]
 	// pollers counts the callers in awaitPoll.
 	pollers atomic.Int64
 	// open ends with ErrClosed when Close calls markClosed.
@@ -65,6 +68,9 @@ func New(etcd *clientv3.Client) *Client {
 // Close also closes the connections of NewRouting, but not etcd.
 func (c *Client) Close(ctx context.Context) error {
 	c.markClosed(ErrClosed)
+	if l := c.listener.Load(); l != nil {
+		defer l.flush()
+	}
 	if c.routes != nil {
 		defer c.routes.members.close()
 	}
@@ -126,6 +132,11 @@ func (c *Client) Open(ctx context.Context, ttl time.Duration) (*Session, error) 
 // another of its shard, then involves no other shard. The session can still hold any lock. The name has no
 // effect on etcd or in a clientv3 namespace.
 func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*Session, error) {
+	return c.openFor(ctx, ttl, name, false)
+}
+
+// openFor retries after a credentials callback has stopped working only if awaitCredentials is set.
+func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, awaitCredentials bool) (*Session, error) {
 	if ttl < MinTTL {
 		return nil, ErrOption
 	}
@@ -142,6 +153,9 @@ func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*
 		resp, err := c.grant(ctx, r, int64((ttl-1)/time.Second)+1, name)
 		if err == nil && c.clock()-sent >= safe(time.Duration(resp.TTL)*time.Second) {
 			err = context.DeadlineExceeded // the response came too late to use the lease
+		}
+		if !awaitCredentials {
+			err = login.Permanent(err)
 		}
 		return granted{resp, sent}, c.conns.retryForeign(err)
 	})

@@ -96,6 +96,7 @@ func TestClosingRoutingClientEndsItsConnections(t *testing.T) {
 	if state := direct.conn.GetState(); state != connectivity.Shutdown {
 		t.Fatalf("the connection to the leader is %v", state)
 	}
+	nodes[0].proxy.Reset() // ends a shared stream that was reopened with the label
 	eventually(t, "the end of all goroutines", func() bool { return !running(t) })
 }
 

@@ -12,7 +12,8 @@
 // still arrive late, so send the fencing token with it and check that at the resource with package fence.
 //
 // Client.Lead runs a function as the only leader of an election, and Client.Observe follows the leader.
-// Session.AcquireAll takes several locks at once.
+// Session.AcquireAll takes several locks at once. HoldAtMost and HoldAtLeast bound a hold, Client.SetListener
+// reports events, and WithCredentials lets locks survive a password change.
 //
 // List every node in the clientv3 endpoints. If a node stops responding, the client repeats its requests
 // at the other nodes. On a cluster with several shards, NewRouting and OpenFor save hops between nodes.

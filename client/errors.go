@@ -11,6 +11,8 @@ var (
 	ErrExpired = errors.New("client: the lease may have expired")
 	// ErrTaken means that the queue entry was deleted, for example by a force-release.
 	ErrTaken = errors.New("client: the lock was force-released or its key was deleted")
+	// ErrHoldLimit means that the time of HoldAtMost has passed.
+	ErrHoldLimit = errors.New("client: the lock was held for its maximum time")
 	// ErrReleased means that the holder called Release.
 	ErrReleased = errors.New("client: the lock was released")
 	// ErrClosed means that the session or its client was closed.

@@ -127,6 +127,8 @@ func (s *fakeStream) respond(b *latchkeyv1.ResultBatch) {
 	}
 }
 
+func (s *fakeStream) Context() context.Context { return s.ctx }
+
 func (s *fakeStream) Header() (metadata.MD, error) { return nil, nil }
 
 func (s *fakeStream) SendMsg(m any) error {

@@ -17,6 +17,9 @@ type Grant struct {
 	// shared is set if the lock's mode admits other holders. The mode is stored in the key's value.
 	shared bool
 	freed  sync.Once
+	// bounds is nil without HoldAtMost and HoldAtLeast, and reportEnd without a listener. Both are set before the acquire returns.
+	bounds    *bounds
+	reportEnd *func() // a pointer keeps Grant comparable
 	// pending is protected by the session's mu.
 	pending pendingWatch
 
@@ -87,7 +90,7 @@ func (g *Grant) context() *held {
 	return g.held
 }
 
-// Lost returns nil while the lock is held, and then ErrExpired, ErrTaken, ErrReleased or ErrClosed.
+// Lost returns nil while the lock is held, and then ErrExpired, ErrTaken, ErrHoldLimit, ErrReleased or ErrClosed.
 func (g *Grant) Lost() error {
 	_ = g.s.life.Err() // ends the session if it is time
 	g.mu.Lock()
@@ -117,12 +120,24 @@ func (g *Grant) end(cause error) {
 // free lets the session ask for the lock again. Only the first call counts, because the slot may then have another owner.
 func (g *Grant) free(orphan bool) { g.freed.Do(func() { g.disown(orphan) }) }
 
-// Release cancels the grant's context and then releases the lock. It is idempotent.
+// Release cancels the grant's context and then releases the lock. It is idempotent. With HoldAtLeast,
+// it first waits for the remainder of that time.
 //
 // An error means that the release is not confirmed yet, for example because ctx has ended. The session
 // then releases the lock in the background.
 func (g *Grant) Release(ctx context.Context) error {
-	g.end(ErrReleased)
+	if g.bounds == nil {
+		return g.release(ctx, ErrReleased)
+	}
+	g.bounds.stopLimit()
+	return afterMinimum(ctx, func(ctx context.Context) error { return g.release(ctx, ErrReleased) }, g)
+}
+
+func (g *Grant) release(ctx context.Context, cause error) error {
+	g.end(cause)
+	if g.reportEnd != nil {
+		(*g.reportEnd)() // before the event of the caller's next acquire
+	}
 	err := g.s.c.removeBy(ctx, g.key, g.token, g.s.cleanupDeadline())
 	g.free(err != nil)
 	return err

@@ -28,7 +28,7 @@ func (c *Client) Lead(ctx context.Context, election, value string, ttl time.Dura
 		return errEmptyName
 	}
 	for {
-		s, err := c.OpenFor(ctx, ttl, election)
+		s, err := c.openFor(ctx, ttl, election, true)
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}

@@ -32,6 +32,8 @@ const (
 type members struct {
 	etcd  *clientv3.Client
 	conns *connections
+	// left reports that a member is no longer used. It does not block.
+	left func(endpoint string)
 	// open ends when the Client or etcd is closed.
 	open       context.Context //nolint:containedctx // the lifetime of the probes
 	markClosed context.CancelFunc
@@ -66,8 +68,8 @@ func (l *link) close() {
 	}
 }
 
-func newMembers(conns *connections) *members {
-	ms := &members{etcd: conns.etcd, conns: conns, byID: make(map[uint64]*member)}
+func newMembers(conns *connections, left func(endpoint string)) *members {
+	ms := &members{etcd: conns.etcd, conns: conns, left: left, byID: make(map[uint64]*member)}
 	ms.open, ms.markClosed = context.WithCancel(ms.etcd.Ctx())
 	context.AfterFunc(ms.open, ms.close)
 	return ms
@@ -100,9 +102,10 @@ func (ms *members) usable(id uint64) *link {
 		m = &member{id: id}
 		ms.byID[id] = m
 	}
-	if m.trusted = m.trusted && m.link.conn.GetState() == connectivity.Ready; m.trusted {
+	if m.trusted && m.link.conn.GetState() == connectivity.Ready {
 		return m.link
 	}
+	ms.suspectLocked(m)
 	if !m.probing && !time.Now().Before(m.nextProbe) {
 		m.probing = true
 		go ms.probe(m, m.link) // ends within its timeouts, or with ms.open
@@ -114,8 +117,13 @@ func (ms *members) usable(id uint64) *link {
 func (ms *members) suspect(id uint64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
-	if m := ms.byID[id]; m != nil {
+	ms.suspectLocked(ms.byID[id])
+}
+
+func (ms *members) suspectLocked(m *member) {
+	if m != nil && m.trusted {
 		m.trusted = false
+		ms.left(m.link.endpoint)
 	}
 }
 

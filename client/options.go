@@ -10,6 +10,7 @@ type options struct {
 	permits, of int
 	metadata    string
 	client      string
+	hold        holdTimes
 }
 
 // Shared requests the lock in shared (read) mode. Shared holders hold it together, but never overtake
@@ -41,7 +42,7 @@ func newOptions(opts []Option) (options, error) {
 	for _, opt := range opts {
 		opt(o)
 	}
-	if o.of < 0 || o.of > math.MaxInt32 || o.permits < 0 || o.permits > o.of || (o.of > 0) != (o.permits > 0) || o.shared && o.of > 0 {
+	if o.of < 0 || o.of > math.MaxInt32 || o.permits < 0 || o.permits > o.of || (o.of > 0) != (o.permits > 0) || o.shared && o.of > 0 || !o.hold.valid() {
 		return options{}, ErrOption
 	}
 	return *o, nil

@@ -37,6 +37,8 @@ type renewer struct {
 type keepAlive struct {
 	stream pb.Lease_LeaseKeepAliveClient
 	close  context.CancelFunc
+	// worked is set after the first renewal on the stream.
+	worked bool
 }
 
 // renew runs until the session ends.
@@ -48,25 +50,36 @@ func (s *Session) renew() {
 			timing.Sleep(s.life, min(wait, time.Second)) // timers do not count a suspend
 			continue
 		}
-		req := &request{c: s.c, leaseLeader: &s.leader, renews: s}
-		first, renewed := r.byLockStream(req, max(interval, s.renewalPatience()))
-		if renewed {
-			continue
+		if !r.renewOnce(interval) {
+			_ = sleep(s.life, interval) // the loop checks the session
 		}
-		// Each attempt records its own result. After an error, the renewal is still due.
-		_, err := hedge.Paced(s.life, interval, s.renewalPatience, func(ctx context.Context) (struct{}, error) {
-			if s.c.plain.Load() {
-				req.begin()
-			} else if err := r.byService(ctx, req); err == nil || outcomeUnknown(err) {
-				return struct{}{}, err
-			}
-			return struct{}{}, r.byStream(req)
-		})
-		if err == nil {
-			first.overtaken()
-		}
-		_ = sleep(s.life, interval) // the loop checks the session
 	}
+}
+
+// renewOnce makes the attempts of one renewal, and reports whether the first has succeeded promptly.
+func (r renewer) renewOnce(interval time.Duration) bool {
+	if r.c.listener.Load() != nil {
+		defer time.AfterFunc(r.ttl/10, func() { r.c.renewalFailed(r.life, errRenewalOverdue) }).Stop()
+	}
+	req := &request{c: r.c, leaseLeader: &r.leader, renews: r.Session}
+	first, renewed := r.byLockStream(req, max(interval, r.renewalPatience()))
+	if renewed {
+		return true
+	}
+	// Each attempt records its own result. After an error, the renewal is still due.
+	_, err := hedge.Paced(r.life, interval, r.renewalPatience, func(ctx context.Context) (_ struct{}, err error) {
+		defer func() { r.c.renewalFailed(ctx, err) }()
+		if r.c.plain.Load() {
+			req.begin()
+		} else if err := r.byService(ctx, req); err == nil || outcomeUnknown(err) {
+			return struct{}{}, err
+		}
+		return struct{}{}, r.byStream(req)
+	})
+	if err == nil {
+		first.overtaken()
+	}
+	return false
 }
 
 // renewalPatience spaces the hedges of a renewal further while the cluster is slow, as long as the lease has time to spare.
@@ -94,7 +107,8 @@ func (r renewer) byLockStream(req *request, patience time.Duration) (_ *streamed
 		if !attempt.AwaitFor(r.life, patience) {
 			return false
 		}
-		result, _ := attempt.result() // an error has no TTL, and the next attempt deals with it
+		result, err := attempt.result() // an error has no TTL, and the next attempt deals with it
+		r.c.renewalFailed(r.life, err)
 		r.life.renewed(sent, time.Duration(result.GetRenewSession().GetTtlMs())*time.Millisecond)
 		return r.untilRenewal() > 0
 	}
@@ -130,13 +144,17 @@ func (r renewer) byStream(req *request) error {
 	timeout.Stop()
 	switch {
 	case foreign(resp, err):
-		err = hedge.ErrRetry
+		err = errForeignResponse
 	case err != nil:
+		if k.worked && r.life.Err() == nil {
+			r.c.leftStream(k.stream)
+		}
 	case resp.TTL <= 0:
 		r.life.end(ErrExpired)
 	default:
 		r.life.renewed(sent, time.Duration(resp.TTL)*time.Second)
 		r.c.conns.progress.Add(1)
+		k.worked = true
 		select {
 		case r.idle <- k:
 			return nil
@@ -161,7 +179,7 @@ func (r renewer) stream(req *request) (*keepAlive, error) {
 		cancel()
 		return nil, err
 	}
-	return &keepAlive{stream, cancel}, nil
+	return &keepAlive{stream: stream, close: cancel}, nil
 }
 
 func (r renewer) streamTimeout() time.Duration { return min(r.ttl, 30*time.Second) }

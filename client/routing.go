@@ -20,7 +20,7 @@ import (
 // Routing has no effect on etcd servers or in a clientv3 namespace.
 func NewRouting(etcd *clientv3.Client) *Client {
 	c := New(etcd)
-	c.routes = &routes{members: newMembers(c.conns)}
+	c.routes = &routes{members: newMembers(c.conns, c.leftEndpoint)}
 	c.transport = c.conns.hinted
 	return c
 }

@@ -17,7 +17,7 @@ type Group struct {
 //
 // It takes the locks in the order of their names, as the lock API does, so two such calls cannot deadlock.
 // It holds the earlier locks while it waits for a later one, and fails with ErrTaken if it loses one. The
-// options apply to each lock.
+// options apply to each lock, and the bounds on the hold count from the last grant.
 func (s *Session) AcquireAll(ctx context.Context, names []string, opts ...Option) (*Group, error) {
 	return s.acquireAll(ctx, names, true, opts)
 }
@@ -32,16 +32,23 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 	if len(names) == 0 || len(sorted) != len(names) {
 		return nil, fmt.Errorf("%w: pass at least one lock name, and each only once", ErrOption)
 	}
+	o, err := newOptions(opts)
+	if err != nil {
+		return nil, err
+	}
 	all, end := context.WithCancelCause(s.life)
 	group := &Group{held: held{all, end, s.life}}
 	waiting, cancel := bounded(ctx, all)
 	defer cancel()
 	for _, name := range sorted {
-		g, err := s.acquire(waiting, name, wait, opts)
+		g, err := s.acquireUnbounded(waiting, name, wait, &o)
 		if err == nil {
 			group.grants = append(group.grants, g)
 			context.AfterFunc(g.Context(), func() { end(g.Lost()) })
 			err = group.Lost()
+		}
+		if err == nil && len(group.grants) == len(sorted) {
+			err = s.bound(o.hold, end, group.grants...)
 		}
 		if err != nil {
 			_ = group.Release(ctx) // after an error, the release continues in the background

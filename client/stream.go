@@ -108,6 +108,7 @@ func (r *request) stream(ctx context.Context, call *latchkeyv1.Call, use streamU
 		if s == nil || s == use.not {
 			return nil
 		}
+		r.c.usingStream(s)
 		if a.Call = s.Start(call); a.Call == nil && !s.Draining() {
 			return nil
 		}

@@ -4,10 +4,12 @@ package contract
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,17 +28,31 @@ type goWorker struct {
 	locks    *client.Client
 	name, id string
 	ttl      time.Duration
+	options  map[string]string
+	// done is closed when the work has ended.
+	done chan struct{}
 	// leave receives the commands "release" and "throw".
 	leave chan string
 }
 
 func runGoWorker(args []string) error {
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(args[1], ",")})
+	w := &goWorker{name: args[2], id: args[4], options: make(map[string]string), done: make(chan struct{}), leave: make(chan string, 1)}
+	for _, option := range args[5:] {
+		name, value, _ := strings.Cut(option, "=")
+		w.options[name] = value
+	}
+	config := clientv3.Config{Endpoints: strings.Split(args[1], ",")}
+	if w.options["credentials"] != "" {
+		config = client.WithCredentials(config, w.credentials)
+	}
+	etcd, err := clientv3.New(config)
 	if err != nil {
 		return err
 	}
 	defer etcd.Close()
-	w := &goWorker{locks: client.New(etcd), name: args[2], id: args[4], leave: make(chan string, 1)}
+	if w.locks = client.New(etcd); w.options["listener"] != "" {
+		w.locks.SetListener(w.listen)
+	}
 	if w.ttl, err = time.ParseDuration(args[3] + "s"); err != nil {
 		return err
 	}
@@ -52,6 +68,10 @@ func runGoWorker(args []string) error {
 			cancel()
 		case "close":
 			_ = w.locks.Close(ctx)
+		case "exit":
+			w.leave <- "release"
+			<-w.done
+			return nil
 		default:
 			w.leave <- command
 		}
@@ -65,6 +85,7 @@ func (w *goWorker) run(ctx context.Context, mode string) {
 			panic(r)
 		}
 		fmt.Println("done")
+		close(w.done)
 	}()
 	run := w.lock
 	if mode == "lead" {
@@ -81,8 +102,8 @@ func (w *goWorker) lock(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	grant, err := session.Acquire(ctx, w.name, client.As(w.id))
-	if err != nil {
+	grant, err := w.acquire(ctx, session)
+	if grant == nil {
 		return err
 	}
 	defer grant.Release(ctx)
@@ -92,11 +113,48 @@ func (w *goWorker) lock(ctx context.Context) error {
 		throwOn(command)
 	case <-ctx.Done():
 	case <-grant.Context().Done():
-		if !errors.Is(grant.Lost(), client.ErrClosed) {
+		if errors.Is(grant.Lost(), client.ErrHoldLimit) {
+			fmt.Println("lost hold_limit")
+		} else if !errors.Is(grant.Lost(), client.ErrClosed) {
 			fmt.Println("lost")
 		}
 	}
 	return nil
+}
+
+// acquire returns no grant and no error if all attempts time out.
+func (w *goWorker) acquire(ctx context.Context, session *client.Session) (*client.Grant, error) {
+	attempts, _ := strconv.Atoi(w.options["attempts"])
+	for range max(attempts, 1) {
+		waiting, cancel := context.WithTimeout(ctx, cmp.Or(w.duration("wait_ms"), time.Hour))
+		grant, err := session.Acquire(waiting, w.name, client.As(w.id),
+			client.HoldAtLeast(w.duration("hold_at_least_ms")), client.HoldAtMost(w.duration("hold_at_most_ms")))
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			return grant, err
+		}
+		fmt.Println("timeout")
+	}
+	return nil, nil
+}
+
+func (w *goWorker) duration(option string) time.Duration {
+	ms, _ := strconv.Atoi(w.options[option])
+	return time.Duration(ms) * time.Millisecond
+}
+
+func (w *goWorker) credentials(context.Context) (user, password string, err error) {
+	text, err := os.ReadFile(w.options["credentials"])
+	user, password, _ = strings.Cut(string(text), ":")
+	return user, password, err
+}
+
+func (w *goWorker) listen(e client.Event) {
+	if w.options["listener"] == "block" {
+		select {}
+	}
+	fmt.Println("event", e.Kind, e.Name+e.Endpoint, e.Duration.Milliseconds())
+	throwOn(w.options["listener"])
 }
 
 func (w *goWorker) lead(ctx context.Context) error {

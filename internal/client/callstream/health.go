@@ -129,6 +129,7 @@ func (s *Stream) checkEndpoints() {
 
 // shun drains the stream, and has the next one go to another node if possible.
 func (s *Stream) shun() {
+	s.broken.Store(true)
 	s.t.avoid.Store(s.heartbeat.Load().GetMemberId())
 	s.draining.Store(true)
 }

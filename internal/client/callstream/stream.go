@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -49,6 +50,8 @@ type Stream struct {
 	heartbeat          atomic.Pointer[latchkeyv1.Heartbeat]
 	// full and rejected are reasons for draining: a limit, or the auth token.
 	draining, full, rejected atomic.Bool
+	// broken is set if the node or the connection has failed.
+	broken atomic.Bool
 	// unfinished counts the calls, including those in a backlog.
 	unfinished   atomic.Int64
 	wake, failed chan struct{}
@@ -112,6 +115,14 @@ func (s *Stream) finishLocked(c *Call, err error) {
 // Draining reports whether the stream has stopped taking calls.
 func (s *Stream) Draining() bool { return s.draining.Load() }
 
+// Broken returns the underlying stream if its node or connection has failed, and otherwise nil.
+func (s *Stream) Broken() grpc.ClientStream {
+	if !s.broken.Load() {
+		return nil
+	}
+	return s.rpc
+}
+
 func (s *Stream) signal() {
 	select {
 	case s.wake <- struct{}{}:
@@ -162,6 +173,9 @@ func (s *Stream) receive() {
 	batch, err := s.rpc.Recv()
 	for ; err == nil; batch, err = s.rpc.Recv() {
 		s.deliver(batch)
+	}
+	if s.ctx.Err() == nil {
+		s.broken.Store(true)
 	}
 	s.hangUp()
 	// The stream's code says nothing about its calls, so it must not be visible in their errors.

@@ -1,0 +1,91 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+)
+
+// HoldAtMost gives the lock up d after its grant, for work that may hang. The grant ends with ErrHoldLimit before the
+// release is sent. The release does not wait for the work, so fence its writes. Zero means no limit.
+func HoldAtMost(d time.Duration) Option { return func(o *options) { o.hold.most = d } }
+
+// HoldAtLeast keeps the lock for at least d after its grant, so that a short periodic job does not run again on a host
+// whose clock is late. Release and Close wait for the remainder, unless the lock is lost. d must not exceed HoldAtMost.
+func HoldAtLeast(d time.Duration) Option { return func(o *options) { o.hold.least = d } }
+
+// holdTimes are the requested bounds on a hold. Zero means unbounded.
+type holdTimes struct{ least, most time.Duration }
+
+func (h holdTimes) valid() bool { return h.least >= 0 && (h.most == 0 || h.most >= h.least) }
+
+// bounds are those of a grant.
+type bounds struct {
+	earliest time.Time
+	// limit is nil without HoldAtMost.
+	limit *time.Timer
+}
+
+// bound starts the bounds of grants that the caller has not seen yet. At the limit it calls notify, unless that is nil,
+// before any release. It refuses a minimum that a concurrent Close would not wait for.
+func (s *Session) bound(h holdTimes, notify func(error), grants ...*Grant) error {
+	if h == (holdTimes{}) {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closing && h.least > 0 {
+		return ErrClosed
+	}
+	if s.boundedGrants == nil {
+		s.boundedGrants = make(map[*Grant]struct{})
+	}
+	for _, g := range grants {
+		g.bounds, s.boundedGrants[g] = &bounds{earliest: time.Now().Add(h.least)}, struct{}{}
+		if h.most > 0 {
+			g.bounds.limit = time.AfterFunc(h.most, func() {
+				if notify != nil {
+					notify(ErrHoldLimit)
+				}
+				_ = g.release(s.life, ErrHoldLimit) // after an error, the release continues in the background
+			})
+		}
+		context.AfterFunc(g.context().Context, func() {
+			g.bounds.stopLimit()
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			delete(s.boundedGrants, g)
+		})
+	}
+	return nil
+}
+
+func (b *bounds) stopLimit() {
+	if b.limit != nil {
+		b.limit.Stop()
+	}
+}
+
+// awaitMinimum waits until a bounded grant may be released or has ended. It returns false if ctx ends first.
+func (g *Grant) awaitMinimum(ctx context.Context) bool {
+	left := time.Until(g.bounds.earliest)
+	if left <= 0 {
+		return true
+	}
+	ctx, cancel := bounded(ctx, g.Context())
+	defer cancel()
+	return timing.Sleep(ctx, left) || g.Lost() != nil
+}
+
+// afterMinimum calls end when the bounded grants may be released. If ctx ends first, it returns the cause and continues
+// in the background.
+func afterMinimum(ctx context.Context, end func(context.Context) error, grants ...*Grant) error {
+	for _, g := range grants {
+		if !g.awaitMinimum(ctx) {
+			go func() { _ = afterMinimum(context.WithoutCancel(ctx), end, grants...) }() // end retries by itself
+			return context.Cause(ctx)
+		}
+	}
+	return end(ctx)
+}
