@@ -226,3 +226,24 @@ func TestLockCommandHoldAtLeast(t *testing.T) {
 		t.Error("the lock is still held")
 	}
 }
+
+func TestLockCommandHoldAtMost(t *testing.T) {
+	t.Parallel()
+	s := harness.Serve(t)
+	lock := func(args ...string) *exec.Cmd {
+		return latchkey(t, s.Process, append([]string{"lock", "L"}, args...)...)
+	}
+	inBackground(t, lock("--hold-at-most", "1s", "--hold-at-least", "2s", "--", "true")).wantExit(t, 2, "--hold-at-most")
+	inBackground(t, lock("--hold-at-most", "-1s")).wantExit(t, 2, "--hold-at-most")
+	inBackground(t, lock("--hold-at-most", "1h", "--", "sh", "-c", "exit 4")).wantExit(t, 4, "")
+	inBackground(t, lock("--hold-at-most", "10ms")).wantExit(t, 1, "--hold-at-most")
+
+	// The command ignores SIGTERM. The next holder checks that it is gone.
+	hung := inBackground(t, lock("--hold-at-most", "2s", "--kill-after", "1s", "--ttl", "10m", "--",
+		"sh", "-c", "trap 'echo terminated' TERM; echo $$; while :; do sleep 0.1; done"))
+	hung.out.await(t, "\n")
+	next := inBackground(t, lock("--", "sh", "-c", "! kill -0 "+strings.Fields(hung.out.String())[0]+" 2>/dev/null"))
+	hung.out.await(t, "terminated")
+	hung.wantExit(t, 1, "--hold-at-most")
+	next.wantExit(t, 0, "")
+}

@@ -34,6 +34,7 @@ type lockFlags struct {
 
 	ttl, wait   time.Duration
 	holdAtLeast time.Duration
+	holdAtMost  time.Duration
 	killAfter   time.Duration
 	metadata    string
 	shared      bool
@@ -66,7 +67,8 @@ func lockCommand(s Streams) *cobra.Command {
 	set.StringVar(&f.client, "client", "", "client `ID`; enables deadlock detection")
 	set.StringVar(&f.metadata, "metadata", "", "`text` to store with the lock (default \"host=HOST pid=PID\")")
 	set.DurationVar(&f.holdAtLeast, "hold-at-least", 0, "hold the lock this long even if COMMAND exits earlier")
-	set.DurationVar(&f.killAfter, "kill-after", 0, "kill COMMAND this long after forwarding SIGINT or SIGTERM")
+	set.DurationVar(&f.holdAtMost, "hold-at-most", 0, "terminate COMMAND and give up the lock after this long")
+	set.DurationVar(&f.killAfter, "kill-after", 0, "kill COMMAND this long after SIGINT, SIGTERM or --hold-at-most")
 	return cmd
 }
 
@@ -88,6 +90,8 @@ func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("--ttl must be at least %v; %w", client.MinTTL, errUsage)
 	case f.holdAtLeast < 0 || f.killAfter < 0:
 		return fmt.Errorf("--hold-at-least and --kill-after must not be negative; %w", errUsage)
+	case f.holdAtMost != 0 && f.holdAtMost < f.holdAtLeast:
+		return fmt.Errorf("--hold-at-most must not be negative or below --hold-at-least; %w", errUsage)
 	case len(f.program) == 0 && (f.holdAtLeast > 0 || f.killAfter > 0):
 		return fmt.Errorf("--hold-at-least and --kill-after require a command; %w", errUsage)
 	case semaphore && f.shared:
@@ -146,12 +150,20 @@ func (f *lockFlags) taken(ctx context.Context, kv clientv3.KV, session *client.S
 
 // use runs the program under the lock, or holds the lock until a signal if there is no program.
 func (f *lockFlags) use(ctx context.Context, session *client.Session, grant *client.Grant, s Streams) (code int, err error) {
+	// client.HoldAtMost would release the lock while the program is still running.
+	var limit <-chan time.Time
+	if f.holdAtMost > 0 {
+		limit = time.After(f.holdAtMost)
+	}
 	if len(f.program) == 0 {
 		_, _ = fmt.Fprintln(s.Out, grant.Token()) // nobody may listen
-		return 0, hold(ctx, grant, nil)
+		if err = hold(ctx, grant, limit); err == nil && ctx.Err() == nil {
+			err = fmt.Errorf("lost lock %q: %w", grant.Name(), errHoldLimit)
+		}
+		return 0, err
 	}
 	minimum := time.After(f.holdAtLeast)
-	if code, err = f.runUnder(ctx, session, grant, s); err != nil || f.holdAtLeast == 0 {
+	if code, err = f.runUnder(ctx, session, grant, limit, s); err != nil || f.holdAtLeast == 0 {
 		return code, err
 	}
 	if err := hold(ctx, grant, minimum); err != nil {

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,10 @@ const (
 	takenGrace = time.Second
 )
 
-var errNotRenewed = errors.New("the lease was not renewed in time")
+var (
+	errNotRenewed = errors.New("the lease was not renewed in time")
+	errHoldLimit  = errors.New("the time of --hold-at-most has passed")
+)
 
 func watchdogCommand(s Streams) *cobra.Command {
 	return &cobra.Command{
@@ -31,7 +35,7 @@ func watchdogCommand(s Streams) *cobra.Command {
 }
 
 // runUnder runs the program and returns its exit status after all of its processes have exited.
-func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant *client.Grant, s Streams) (int, error) {
+func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant *client.Grant, limit <-chan time.Time, s Streams) (int, error) {
 	// After an outage, let the lease be renewed first. Otherwise the program would be terminated at once.
 	for ctx.Err() == nil && session.Left() <= session.TTL()/2 {
 		if err := hold(ctx, grant, time.After(10*time.Millisecond)); err != nil {
@@ -45,15 +49,15 @@ func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant
 	if err != nil {
 		return exitFailed, err
 	}
-	code, lost := f.supervise(ctx, j, session, grant)
+	code, lost := f.supervise(ctx, j, session, grant, limit)
 	if lost != nil {
 		return exitFailed, fmt.Errorf("lost lock %q and terminated the command: %w", f.name, lost)
 	}
 	return code, nil
 }
 
-// supervise waits for the job. It ends the job if the lock is lost or about to expire, and returns why.
-func (f *lockFlags) supervise(ctx context.Context, j *job.Job, session *client.Session, grant *client.Grant) (code int, lost error) {
+// supervise waits for the job. It ends the job if the lock is lost or about to expire, or if limit fires, and returns why.
+func (f *lockFlags) supervise(ctx context.Context, j *job.Job, session *client.Session, grant *client.Grant, limit <-chan time.Time) (code int, lost error) {
 	grace := session.TTL() / graceParts
 	stop := func(reason error, within time.Duration) {
 		if lost == nil && within > 0 {
@@ -75,6 +79,8 @@ func (f *lockFlags) supervise(ctx context.Context, j *job.Job, session *client.S
 			if f.killAfter > 0 {
 				time.AfterFunc(f.killAfter, j.Kill)
 			}
+		case <-limit:
+			stop(cmp.Or(lost, errHoldLimit), cmp.Or(f.killAfter, grace))
 		case <-check:
 			if left := session.Left(); left > grace {
 				check = time.After(min(left-grace, time.Second))
