@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypedDict
 
+from ._attempts import MAX_ATTEMPTS
 from ._claim import Claim, Tokens, check_name, check_seconds, renewal_time
 from ._errors import Deadlock, Error, LockLost, NotAcquired
 from ._lifetime import Lifetime, clock
@@ -19,6 +20,8 @@ from ._waiting import Waiting
 
 # The server's limit for block_time_ms, in seconds.
 MAX_WAIT = 365 * 24 * 3600.0
+# Seconds by which the server can time out before the client, through rounding and clock drift.
+EARLY_TIMEOUT = 0.05
 
 Names = str | Sequence[str]
 
@@ -122,7 +125,7 @@ class LockRequest(Claim):
     async def _send(self, transport: Transport, body: Json) -> Response:
         if self._self_deadlock():
             # The caller's own lock may have been force-released.
-            response = await transport.call(ACQUIRE, body | {"block_time_ms": 0})
+            response = await _try_lock(transport, body)
             if response.status != 409:
                 return response
             if deadlock := self._self_deadlock():
@@ -130,9 +133,11 @@ class LockRequest(Claim):
         if (left := self._deadline - clock()) > 0:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left + HEDGE_DELAY + transport.round_trip):
-                    return await Waiting(transport, body, self._deadline).response()
-        # After a wait whose response is overdue, this gets the outcome from any node.
-        return await transport.call(ACQUIRE, body | {"block_time_ms": 0})
+                    response = await Waiting(transport, body, self._deadline).response()
+                if not response.gone or clock() < self._deadline - EARLY_TIMEOUT:
+                    return response
+        # The response is overdue, or another attempt has timed out and removed the queue entry.
+        return await _try_lock(transport, body)
 
     async def renew(
         self, transport: Transport, session_id: str, ttl: float, name: str, token: int
@@ -153,6 +158,19 @@ class LockRequest(Claim):
         if response.gone:
             return LockLost(f"{self.label} is not held: {response.message}")
         return response.error()
+
+
+async def _try_lock(transport: Transport, body: Json) -> Response:
+    """Get the outcome of a request from any node, without waiting for the lock.
+
+    Each attempt that gives up removes the queue entry, so that a concurrent one gets 403. Only the end of the
+    session makes that response persist.
+    """
+    for _ in range(MAX_ATTEMPTS):
+        response = await transport.call(ACQUIRE, body | {"block_time_ms": 0})
+        if not response.gone:
+            break
+    return response
 
 
 async def read_holders(transport: Transport, name: str) -> list[Holder]:
