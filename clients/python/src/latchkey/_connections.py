@@ -7,7 +7,6 @@ its log handlers, its executor and its instrumentation.
 import asyncio
 import contextlib
 import enum
-import json
 import socket
 from collections.abc import AsyncIterator
 from typing import Any
@@ -96,6 +95,12 @@ class Connection(asyncio.Protocol):
         event = await self._next_event()
         return bytes(event.data) if isinstance(event, h11.Data) else None
 
+    async def read_all(self) -> bytes:
+        parts = []
+        while (part := await self.read()) is not None:
+            parts.append(part)
+        return b"".join(parts)
+
     def recycle(self) -> bool:
         """Prepare for another request, and report whether that is possible."""
         http = self._http
@@ -148,16 +153,6 @@ class Connections:
             connection.close()
             raise
         self._put(connection, self._idle[vital])
-
-    async def post(
-        self, path: str, body: dict[str, Any], token: str | None, use: Use
-    ) -> tuple[int, bytes, bytes]:
-        """Return the status, the body and the Retry-After header of the response."""
-        async with self.request(path, json.dumps(body).encode(), token, use) as (status, connection):
-            parts = []
-            while (part := await connection.read()) is not None:
-                parts.append(part)
-            return status, b"".join(parts), connection.retry_after
 
     def close_idle(self) -> None:
         for vital in self._idle:

@@ -57,7 +57,10 @@ class Resolver:
         try:
             # Unlike the socket module's wrapper, gevent and eventlet leave this function alone.
             found = original("_socket", "getaddrinfo")(self._host, self._port, 0, socket.SOCK_STREAM)
-            self._known = [(family, address) for family, _, _, _, address in found]
+            addresses = [(family, address) for family, _, _, _, address in found]
+            # A name server that rotates its records could cancel out the client's own rotation.
+            if set(addresses) != set(self._known):
+                self._known = addresses
         except OSError as error:
             self._failure = str(error)
         finally:

@@ -5,6 +5,7 @@ import contextlib
 import json
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from ._attempts import MAX_RETRY_PAUSE, Attempts, Refused, Transient
 from ._connections import Connection, Connections, Use
@@ -40,6 +41,15 @@ class Settings:
     tls: ContextSource | None
     credentials: Json | None
     timeout: float
+
+
+class Reply(NamedTuple):
+    """An HTTP response that may not be Latchkey's."""
+
+    status: int
+    body: bytes
+    retry_after: bytes
+    sent: float
 
 
 class Transport:
@@ -186,11 +196,23 @@ class Transport:
         self._tokens[endpoint] = response.body["token"]
 
     async def _post(self, endpoint: int, path: str, body: Json, token: str | None, use: Use) -> Response:
-        sent = clock()
+        sent, pool = clock(), self._pools[endpoint]
         try:
-            status, raw, retry_after = await self._pools[endpoint].post(path, body, token, use)
+            async with pool.request(path, json.dumps(body).encode(), token, use) as (status, connection):
+                raw = await connection.read_all()
+                try:
+                    return self._decode(
+                        endpoint, path, body, Reply(status, raw, connection.retry_after, sent)
+                    )
+                except Refused as error:
+                    # Any other failure closes the connection, so that a retry can reach another address.
+                    refusal = error
         except OSError as error:
             raise self._transient(endpoint, f"{type(error).__name__}: {error}") from error
+        raise refusal
+
+    def _decode(self, endpoint: int, path: str, body: Json, reply: Reply) -> Response:
+        status, raw, retry_after, sent = reply
         try:
             decoded = json.loads(raw)
         except (ValueError, RecursionError):
