@@ -227,3 +227,16 @@ def fast_renewals(monkeypatch):
 def no_renewals(monkeypatch):
     """Keeps a client with a long TTL from noticing a force-release by a renewal."""
     monkeypatch.setattr(_session, "MAX_RENEWAL_INTERVAL", 3600)
+
+
+@pytest.fixture(scope="session")
+def guarded(tmp_path_factory):
+    """A server with authentication."""
+    with contextlib.closing(Server(tmp_path_factory.mktemp("guarded"), "--bcrypt-cost=4")) as server:
+        server.post("/v3/auth/role/add", name="root")
+        server.post("/v3/auth/user/add", name="root", password="secret")
+        server.post("/v3/auth/user/grant", user="root", role="root")
+        server.post("/v3/auth/enable")
+        login = server.post("/v3/auth/authenticate", name="root", password="secret")
+        server.http.headers["Authorization"] = login["token"]
+        yield server

@@ -1,4 +1,4 @@
-"""The Python worker of the contract suite: worker.py MODE ENDPOINTS NAME TTL_SECONDS ID.
+"""The Python worker of the contract suite: worker.py MODE ENDPOINTS NAME TTL_SECONDS ID [OPTION=VALUE...].
 
 It prints one line per event, and reads one command per line.
 """
@@ -8,11 +8,12 @@ import queue
 import signal
 import sys
 import threading
+from pathlib import Path
 
 import latchkey
 
-mode, endpoints, name, ttl, identity = sys.argv[1:]
-client = latchkey.Client(endpoints)
+mode, endpoints, name, ttl, identity = sys.argv[1:6]
+options = dict(option.split("=", 1) for option in sys.argv[6:])
 started = threading.Event()
 input_ended = threading.Event()
 exits: queue.SimpleQueue[str] = queue.SimpleQueue()  # the reasons to leave the block
@@ -25,6 +26,49 @@ class Thrown(Exception):
 
 def say(line: str) -> None:
     os.write(1, line.replace("\n", " ").encode() + b"\n")
+
+
+class Printer(latchkey.Listener):
+    def acquired(self, name: str, waited: float) -> None:
+        self.report(f"acquired {name} {waited * 1000:.0f}")
+
+    def acquire_failed(self, name: str, waited: float, error: latchkey.Error) -> None:
+        self.report(f"acquire_failed {name} {waited * 1000:.0f}")
+
+    def released(self, name: str, held: float) -> None:
+        self.report(f"released {name} {held * 1000:.0f}")
+
+    def lost(self, name: str, held: float, error: latchkey.LockLost) -> None:
+        self.report(f"lost {name} {held * 1000:.0f}")
+
+    def renewal_failed(self, error: latchkey.Error) -> None:
+        self.report("renewal_failed")
+
+    def failover(self, endpoint: str) -> None:
+        self.report(f"failover {endpoint}")
+
+    def report(self, event: str) -> None:
+        if options["listener"] == "block":
+            threading.Event().wait()
+        say("event " + event)
+        if options["listener"] == "throw":
+            raise Thrown
+
+
+def read_credentials() -> tuple[str, str]:
+    user, _, password = Path(options["credentials"]).read_text().partition(":")
+    return user, password
+
+
+def seconds(option: str) -> float | None:
+    return int(options[option]) / 1000 if option in options else None
+
+
+client = latchkey.Client(
+    endpoints,
+    credentials=read_credentials if "credentials" in options else None,
+    listener=Printer() if "listener" in options else None,
+)
 
 
 def close() -> None:
@@ -53,20 +97,41 @@ def read_commands() -> None:
 def report_loss(grant: latchkey.Grant) -> None:
     grant.wait_lost()
     if not leaving.is_set():
-        say("lost")
+        try:
+            grant.check()
+        except latchkey.LockLost as error:
+            say("lost hold_limit" if isinstance(error, latchkey.HoldLimitReached) else "lost")
         exits.put("lost")
 
 
 def lock() -> None:
+    for _ in range(int(options.get("attempts", 1))):
+        try:
+            return hold()
+        except latchkey.NotAcquired:
+            say("timeout")
+
+
+def hold() -> None:
     grant = None
     try:
-        with client.lock(name, ttl=float(ttl), client_id=identity) as grant:
+        with client.lock(
+            name,
+            ttl=float(ttl),
+            client_id=identity,
+            timeout=seconds("wait_ms"),
+            hold_at_least=seconds("hold_at_least_ms") or 0,
+            hold_at_most=seconds("hold_at_most_ms"),
+        ) as grant:
             say(f"acquired {grant.token}")
             threading.Thread(target=report_loss, args=(grant,), daemon=True).start()
             command = exits.get()
             leaving.set()
             if command == "throw":
                 raise Thrown
+        if command == "exit":
+            client.close()
+            os._exit(0)
     except latchkey.Error as error:
         if grant is None:
             raise

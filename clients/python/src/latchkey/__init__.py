@@ -7,8 +7,18 @@ with latchkey.Client("127.0.0.1:2379") as client:
 
 from ._async import AsyncClient
 from ._election import Leader
-from ._errors import Deadlock, Error, LockLost, NotAcquired, PermissionDenied, RequestError, Unavailable
+from ._errors import (
+    Deadlock,
+    Error,
+    HoldLimitReached,
+    LockLost,
+    NotAcquired,
+    PermissionDenied,
+    RequestError,
+    Unavailable,
+)
 from ._grant import AsyncGrant, Grant
+from ._listener import Listener
 from ._request import Holder, LockOptions
 from ._sync import Client
 
@@ -19,8 +29,10 @@ __all__ = [
     "Deadlock",
     "Error",
     "Grant",
+    "HoldLimitReached",
     "Holder",
     "Leader",
+    "Listener",
     "LockLost",
     "LockOptions",
     "NotAcquired",

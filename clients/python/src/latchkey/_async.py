@@ -25,7 +25,9 @@ class AsyncClient(BaseClient):
     endpoints: HOST:PORT or URLs of the cluster's nodes, as a sequence or separated by commas.
     tls: the context for https endpoints. The default trusts the system's certificate authorities.
     user, password: the login, if the cluster has authentication enabled.
+    credentials: returns (user, password) for each login instead. It runs on a thread of its own.
     request_timeout: seconds for which a request is retried before it raises Unavailable.
+    listener: receives acquires, releases, losses, failed renewals and failovers.
     """
 
     _asynchronous = True
@@ -67,6 +69,8 @@ class AsyncClient(BaseClient):
         permits: int = 1,
         client_id: str | None = None,
         metadata: str = "",
+        hold_at_least: float = 0.0,
+        hold_at_most: float | None = None,
     ) -> AsyncGrant:
         """Wait for a lock, and renew it until it is released. Locks are not reentrant.
 
@@ -77,6 +81,8 @@ class AsyncClient(BaseClient):
         capacity, permits: take `permits` from a semaphore that has `capacity` of them.
         client_id: identifies one thread of work, and enables deadlock detection.
         metadata: text that is shown with the holder.
+        hold_at_least: seconds from the grant for which releasing the lock and closing the client wait.
+        hold_at_most: seconds from the grant after which the lock is lost with HoldLimitReached, and released.
         """
         request = LockRequest(
             name,
@@ -87,6 +93,8 @@ class AsyncClient(BaseClient):
             permits=permits,
             client_id=client_id,
             metadata=metadata,
+            hold_at_least=hold_at_least,
+            hold_at_most=hold_at_most,
         )
         return await acquire_async(self._core, request, Tether(Caller.of_task()))
 

@@ -6,6 +6,7 @@ from collections.abc import Coroutine
 from typing import Any, Self
 
 from ._engine import Engine
+from ._errors import PermissionDenied
 from ._responses import Response
 
 # Seconds between a failed attempt and the next: at first, and by default at most.
@@ -24,6 +25,16 @@ Attempt = asyncio.Task[Response]
 
 class Transient(Exception):
     """An attempt failed, and another may succeed."""
+
+    code: str | None = None  # the server's error_code
+
+
+class StaleLogin(Transient):
+    """The server rejected the result of the credentials callback, whose next result may differ."""
+
+    def __init__(self, denial: PermissionDenied) -> None:
+        super().__init__(str(denial))
+        self.denial = denial
 
 
 class Refused(Transient):

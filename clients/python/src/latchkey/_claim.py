@@ -4,6 +4,7 @@ import abc
 import math
 from typing import SupportsFloat
 
+from ._errors import LockLost
 from ._responses import RENEW_SESSION, Response
 from ._transport import Transport
 
@@ -15,6 +16,9 @@ class Claim(abc.ABC):
 
     # Whether closing the client waits for the holder to stop before it revokes the lease.
     awaits_holder = False
+    # The bounds on the hold, in seconds from the grant.
+    hold_at_least = 0.0
+    hold_at_most = math.inf
 
     def __init__(self, names: list[str], ttl: float, label: str) -> None:
         if not 0 < check_seconds("ttl", ttl) < math.inf:
@@ -27,21 +31,19 @@ class Claim(abc.ABC):
         """Return when the session holds the claim."""
 
     @abc.abstractmethod
-    async def renew(
-        self, transport: Transport, session_id: str, ttl: float, name: str, token: int
-    ) -> float | None:
-        """Renew the lease, and return when the renewal was sent. Return None if the name was lost."""
+    async def renew(self, transport: Transport, session_id: str, ttl: float, name: str, token: int) -> float:
+        """Renew the lease, and return when the renewal was sent. Raise LockLost if the name was lost."""
 
 
-async def renew_session(transport: Transport, session_id: str, ttl: float, holding: bool) -> float | None:
+async def renew_session(transport: Transport, session_id: str, ttl: float, holding: bool) -> float:
     """Like `Claim.renew`, for the lease alone."""
     return renewal_time(await transport.renew(RENEW_SESSION, {"session_id": session_id}, ttl, holding))
 
 
-def renewal_time(response: Response) -> float | None:
+def renewal_time(response: Response) -> float:
     """Return the result of `Claim.renew` for a response."""
     if response.gone:
-        return None
+        raise LockLost(response.message)._with_code(response.code)
     response.success()
     return response.sent
 

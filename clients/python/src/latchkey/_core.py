@@ -12,12 +12,14 @@ from typing import Any, TypeVar
 
 from ._caller import Caller
 from ._claim import Claim, check_seconds
+from ._credentials import Callback, check_credentials
 from ._endpoint import parse_endpoints
 from ._engine import current_engine
 from ._errors import Error
 from ._flag import Flag, Result
 from ._frames import is_running
 from ._lifetime import clock
+from ._listener import FLUSH_TIMEOUT, Listener, check_listener
 from ._native import ThreadSleeper
 from ._request import Hold, LockRequest
 from ._session import Session
@@ -53,17 +55,17 @@ class BaseClient:
         user: str | None = None,
         password: str | None = None,
         request_timeout: float = 10.0,
+        credentials: Callback | None = None,
+        listener: Listener | None = None,
     ) -> None:
-        if (user is None) != (password is None):
-            raise ValueError("user and password must be given together")
+        login = check_credentials(user, password, credentials)
         if not 0 < check_seconds("request_timeout", request_timeout) < math.inf:
             raise ValueError("request_timeout must be a positive number of seconds")
         texts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         parsed = parse_endpoints(texts, tls is not None)
         # Loading the system's certificates is slow, so do it only if they are needed.
         source = context_source(tls) if any(endpoint.secure for endpoint in parsed) else None
-        credentials = None if user is None else {"name": user, "password": password}
-        self._settings = Settings(parsed, source, credentials, request_timeout)
+        self._settings = Settings(parsed, source, login, request_timeout, check_listener(listener))
         self._cores: dict[int, Core] = {}  # by process ID, so that a forked child starts afresh
         self._closed = False
 
@@ -109,7 +111,7 @@ class Core:
             self.engine.submit(lambda: self._start(session))
             yield session
         except BaseException:
-            session.close("the acquire was interrupted")
+            session.abort("the acquire was interrupted")
             raise
 
     @contextlib.contextmanager
@@ -153,6 +155,7 @@ class Core:
             for session in self.sessions.copy()
             if isinstance(held := session.claim, LockRequest)
             and session.tokens
+            and not session.released
             and session.tether.caller.is_same(caller)
             and not set(held.names).isdisjoint(request.names)
             and session.lifetime.remaining()
@@ -181,7 +184,7 @@ class Core:
             for task in self._calls:
                 task.cancel()
             await asyncio.gather(*(self._close_session(session, caller) for session in self.sessions.copy()))
-            self.transport.close_idle()
+            await self.transport.close()
         finally:
             closed.set()
 
@@ -207,15 +210,20 @@ _cores: set[weakref.ref[Core]] = set()
 def _release_at_exit() -> None:
     """Release the locks of all clients, except those under which a daemon thread may still be working."""
     closing = []
-    for reference in _cores.copy():
-        if (core := reference()) is None or core.engine.inherited:
-            continue
+    cores = [core for reference in _cores.copy() if (core := reference()) and not core.engine.inherited]
+    for core in cores:
         for session in core.sessions.copy():
             running = session.tether.caller.on_other_thread
             if not (running and session.tokens and not session.released):
                 session.muted = running
                 session.close("the process exits")
                 closing.append(session)
+    for session in closing:
+        session.ended.wait(session.keep_until - clock(), ThreadSleeper())
     deadline = clock() + EXIT_TIMEOUT
     for session in closing:
         session.revoked.wait(deadline - clock(), ThreadSleeper())
+    for core in cores:
+        if core.transport.events.pending:
+            with core.calling(lambda transport: transport.events.close()) as flushed:
+                flushed.wait(FLUSH_TIMEOUT, ThreadSleeper())

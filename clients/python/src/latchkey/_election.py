@@ -73,35 +73,35 @@ class Candidacy(Claim):
             return int(body["header"]["revision"])
         return _token(body["responses"][0]["response_range"])
 
-    async def renew(
-        self, transport: Transport, session_id: str, ttl: float, name: str, token: int
-    ) -> float | None:
+    async def renew(self, transport: Transport, session_id: str, ttl: float, name: str, token: int) -> float:
         own = entry_key(self._name, session_id)
         with transport.engine.spawning([transport.renew(RANGE, own, ttl, True)]) as (reading,):
             sent = await renew_session(transport, session_id, ttl, True)
-            return sent if sent and _token((await reading).success()) == token else None
+            if _token((await reading).success()) != token:
+                raise self._deleted()
+            return sent
 
     def _deleted(self) -> LockLost:
         return LockLost(f"the candidate's key in election {self._name!r} was deleted, or its lease ended")
 
 
 async def read_leader(transport: Transport, name: str) -> Leader | None:
-    return _leader(await transport.fetch(RANGE, _oldest(name)))
+    return _leader(await transport.fetch(RANGE, _oldest(name), initial=True))
 
 
 async def next_leader(transport: Transport, name: str, seen: list[Leader | None]) -> Leader | None:
     """Return the leader as soon as it is not in `seen`. Retry while the cluster is unavailable."""
     while True:
-        read = await _read(transport, _oldest(name))
+        read = await _read(transport, _oldest(name), initial=not seen)
         if (leader := _leader(read)) not in seen:
             return leader
         await await_change(transport, {"key": read["kvs"][0]["key"]} if leader else all_keys(name), read)
 
 
-async def _read(transport: Transport, query: Json) -> Json:
+async def _read(transport: Transport, query: Json, initial: bool = False) -> Json:
     while True:
         try:
-            return await transport.fetch(RANGE, query)
+            return await transport.fetch(RANGE, query, initial=initial)
         except Unavailable:
             await asyncio.sleep(CAMPAIGN_PAUSE)
 

@@ -1,10 +1,17 @@
 """The exceptions of the package."""
 
 from collections.abc import Sequence
+from typing import Self
 
 
 class Error(Exception):
-    """The base class of this package's exceptions."""
+    """The base class of this package's exceptions. `code` is the server's `error_code`, if it sent one."""
+
+    code: str | None = None
+
+    def _with_code(self, code: str | None) -> Self:
+        self.code = code
+        return self
 
 
 class NotAcquired(Error):
@@ -25,6 +32,10 @@ class Deadlock(Error):
 
 class LockLost(Error):
     """The lock or queue entry was released or force-released, or its lease may have expired."""
+
+
+class HoldLimitReached(LockLost):
+    """The client gave up the lock after `hold_at_most`."""
 
 
 class Unavailable(Error):

@@ -69,7 +69,7 @@ class Result(Flag, Generic[T]):
     """A value or an exception from the background thread. The first one counts."""
 
     _value: T
-    _error: BaseException | None = None
+    error: BaseException | None = None
 
     def succeed(self, value: T) -> None:
         if not self.is_set:
@@ -78,14 +78,14 @@ class Result(Flag, Generic[T]):
 
     def fail(self, error: BaseException) -> None:
         if not self.is_set:
-            self._error = error
+            self.error = error
             self.set()
 
     def get(self) -> T:
         if not self.is_set:
             self.wait()
-        if self._error is not None:
-            raise self._error
+        if self.error is not None:
+            raise self.error
         return self._value
 
     async def get_async(self) -> T:

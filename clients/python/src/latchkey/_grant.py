@@ -42,7 +42,7 @@ class BaseGrant:
 
     @property
     def remaining(self) -> float:
-        """Seconds for which the lease is guaranteed to last without another renewal."""
+        """Seconds for which the lease is guaranteed to last without another renewal, up to `hold_at_most`."""
         return self._session.lifetime.remaining()
 
     @property

@@ -5,7 +5,6 @@ import weakref
 from typing import Any
 
 from ._lookout import Lookout
-from ._session import ABANDONED
 
 
 class Interruption:
@@ -46,7 +45,7 @@ class Interruption:
 
     def _on_end(self) -> None:
         # The task has already left an abandoned block.
-        if not self._session.released and self._session.lifetime.reason != ABANDONED:
+        if not self._session.released and not self._session.abandoned:
             self._schedule()
 
     def _schedule(self) -> None:

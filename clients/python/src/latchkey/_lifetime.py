@@ -33,6 +33,7 @@ class Lifetime:
         self._over = False
         self.until = math.inf  # the earliest expiry by clock(); infinite until there is a lease
         self.reason: str | None = None  # why it was ended, unless it ran out
+        self._limit: tuple[float, str | None] = math.inf, None  # a scheduled end, and its reason
 
     @property
     def inherited(self) -> bool:
@@ -40,8 +41,11 @@ class Lifetime:
         return self._pid != os.getpid()
 
     def remaining(self) -> float:
-        remaining = self.until - clock()
-        if remaining <= 0 or self.inherited:
+        until, (limit, reason) = self.until, self._limit
+        remaining = min(until, limit) - clock()
+        if not self._over and (remaining <= 0 or self.inherited):
+            if limit <= until:
+                self.reason = reason
             self._over = True
         return 0.0 if self._over else remaining
 
@@ -50,6 +54,11 @@ class Lifetime:
         if self.remaining():
             until = sent + ttl * SAFE_SHARE
             self.until = until if self.until == math.inf else max(self.until, until)
+
+    def end_at(self, limit: float, reason: str) -> None:
+        """Schedule the end for a time by clock(). It replaces the previous schedule."""
+        if self.remaining():
+            self._limit = limit, reason
 
     def end(self, reason: str) -> None:
         if self.remaining():

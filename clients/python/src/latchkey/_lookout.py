@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
+from ._flag import Flag
 from ._session import CHECK_INTERVAL, Session
 
 
@@ -19,6 +20,7 @@ class Lookout:
         self.ended = asyncio.Event()
         self.on_end: Callable[[], object] | None = None
         self._timer: asyncio.Handle | None = None
+        session.loop_notified = self._notified = Flag()
         session.ended.listen(lambda: loop.call_soon_threadsafe(self._check))
         self._check()
 
@@ -32,4 +34,5 @@ class Lookout:
             if self.on_end is not None:
                 self.on_end()
             self.ended.set()
+            self._notified.set()
             self.session.tether.caller.forget()

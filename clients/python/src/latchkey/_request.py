@@ -36,6 +36,8 @@ class LockOptions(TypedDict, total=False):
     permits: int
     client_id: str | None
     metadata: str
+    hold_at_least: float
+    hold_at_most: float | None
 
 
 @dataclass(frozen=True)
@@ -71,6 +73,8 @@ class LockRequest(Claim):
         permits: int = 1,
         client_id: str | None = None,
         metadata: str = "",
+        hold_at_least: float = 0.0,
+        hold_at_most: float | None = None,
     ) -> None:
         single = isinstance(name, str | bytes) or not isinstance(name, Iterable)
         names = sorted({check_name(one) for one in ([name] if single else name)})
@@ -79,6 +83,7 @@ class LockRequest(Claim):
         super().__init__(names, ttl, f"lock {names[0]!r}" if len(names) == 1 else f"lock set {names!r}")
         if timeout is not None and not check_seconds("timeout", timeout) >= 0:
             raise ValueError("timeout must be None or at least 0")
+        self.hold_at_least, self.hold_at_most = _bounds(hold_at_least, hold_at_most)
         self._timeout, self._shared, self._capacity, self._permits = timeout, shared, capacity, permits
         self._deadline = clock() + (MAX_WAIT if timeout is None else min(timeout, MAX_WAIT))
         request_id = secrets.token_hex(8)
@@ -118,7 +123,7 @@ class LockRequest(Claim):
     async def acquire(self, transport: Transport, session_id: str) -> Tokens:
         response = await self._send(transport, self._body | {"session_id": session_id})
         if response.status != 200:
-            raise self._refusal(response)
+            raise self._refusal(response)._with_code(response.code)
         tokens = [grant["fencing_token"] for grant in grants_of(response.body)]
         return dict(zip(self.names, tokens, strict=True))
 
@@ -139,9 +144,7 @@ class LockRequest(Claim):
         # The response is overdue, or another attempt has timed out and removed the queue entry.
         return await _try_lock(transport, body)
 
-    async def renew(
-        self, transport: Transport, session_id: str, ttl: float, name: str, token: int
-    ) -> float | None:
+    async def renew(self, transport: Transport, session_id: str, ttl: float, name: str, token: int) -> float:
         # Renewing a lock renews its session, and also checks that the lock is still held.
         body = {"lock_key": name, "client_id": self.client_id, "fencing_token": token}
         return renewal_time(await transport.renew(RENEW, body, ttl, True))
@@ -175,7 +178,7 @@ async def _try_lock(transport: Transport, body: Json) -> Response:
 
 async def read_holders(transport: Transport, name: str) -> list[Holder]:
     # A validation lists the holders for any token. Its name is in the body, which no proxy normalizes.
-    body = await transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": 1})
+    body = await transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": 1}, initial=True)
     return [
         Holder(
             client_id=entry["client_id"],
@@ -186,6 +189,18 @@ async def read_holders(transport: Transport, name: str) -> list[Holder]:
         )
         for entry in body["holders"] or []
     ]
+
+
+def _bounds(least: float, most: float | None) -> tuple[float, float]:
+    if not 0 <= check_seconds("hold_at_least", least) < math.inf:
+        raise ValueError("hold_at_least must be a finite number of seconds, and at least 0")
+    if most is None:
+        most = math.inf
+    if not check_seconds("hold_at_most", most) > 0:
+        raise ValueError("hold_at_most must be None or a positive number of seconds")
+    if least > most:
+        raise ValueError("hold_at_least must not exceed hold_at_most")
+    return float(least), float(most)
 
 
 def _mode(shared: bool, capacity: int | None, permits: int) -> Json:

@@ -37,12 +37,22 @@ class Response:
         return str(self.body.get("error") or self.body.get("message") or f"HTTP status {self.status}")
 
     @property
+    def code(self) -> str | None:
+        """The `error_code`, which older servers and etcd's gateway do not send."""
+        code = self.body.get("error_code")
+        return code if isinstance(code, str) else None
+
+    @property
     def needs_login(self) -> bool:
         return self.status == 401 or self.message in _LOGIN_ERRORS
 
     @property
     def denied(self) -> bool:
-        return self.needs_login or self.message == "etcdserver: permission denied"
+        return (
+            self.needs_login
+            or self.code == "permission_denied"
+            or self.message == "etcdserver: permission denied"
+        )
 
     @property
     def gone(self) -> bool:
@@ -68,7 +78,8 @@ class Response:
         )
 
     def error(self) -> RequestError:
-        return (PermissionDenied if self.denied else RequestError)(self.message, self.status)
+        kind = PermissionDenied if self.denied else RequestError
+        return kind(self.message, self.status)._with_code(self.code)
 
     def success(self) -> Json:
         if self.status != 200:

@@ -6,13 +6,14 @@ duplicated attempt of the acquire fail, so none can take the lock again.
 
 import asyncio
 import contextlib
+import copy
 import math
 from collections.abc import Callable
 
 from ._attempts import MAX_RETRY_PAUSE
 from ._claim import Claim, Tokens, renew_session
 from ._connections import Use
-from ._errors import Error, LockLost, Unavailable
+from ._errors import Error, HoldLimitReached, LockLost, Unavailable
 from ._flag import Flag, Result
 from ._lifetime import Lifetime, clock
 from ._responses import CLOSE_SESSION, OPEN_SESSION, VALIDATE
@@ -27,16 +28,21 @@ MAX_RENEWAL_INTERVAL = 4.0
 CHECK_INTERVAL = 0.5
 # Seconds between the further attempts of a release that has timed out, and for each of them.
 REVOKE_INTERVAL = 1.0
+# Seconds for which the release after `hold_at_most` waits for a blocked event loop to cancel the holder.
+NOTICE_TIMEOUT = 1.0
 
 TAKEN = "it was force-released, or its lease ended"
+HOLD_LIMIT = "it was held for hold_at_most"
 RELEASED = "it was released"
 ABANDONED = "its block was interrupted, or its thread or task died"
+# The reasons that the application did not bring about. None stands for a lease that ran out.
+LOSSES = (None, TAKEN, HOLD_LIMIT)
 
 
 class Session:
     """Acquires a claim, and renews its lease until it is closed or lost.
 
-    Any thread may call `release`, `close` and `lost`. The other methods run on the background thread.
+    Any thread may call `release`, `close`, `abort` and `lost`. The rest run on the background thread.
     """
 
     def __init__(
@@ -53,11 +59,18 @@ class Session:
         self.revoked = Result[None]()
         self.released = False  # by the holder, while it still held the lock
         self.confirm_release = False  # whether a release first asks the server if the lock is still held
-        self.refuted = False  # whether the answer is no
+        self.refuted = False  # whether the answer is no, or the lock was lost during `hold_at_least`
         self.unconfirmed: Error | None = None  # why that question has no answer
         self.muted = False  # whether the end leaves a waiting caller blocked, because the process exits
+        self.abandoned = False
+        self.loop_notified: Flag | None = None  # set once the holder's event loop, if any, has seen the end
+        self.keep_until = 0.0  # the end of `hold_at_least`, by clock()
+        self._since = clock()  # the start of the wait, and then of the hold
+        self._held = 0.0  # the seconds of the hold, once it has ended
+        self._loss_code: str | None = None
         self._renewed: dict[str, float] = {}  # when the last successful renewal of each name was sent
         self._closing = False
+        self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._revoking = False
         self._was_cut = False
         self._tasks: list[asyncio.Task[None]] = []
@@ -70,10 +83,18 @@ class Session:
         self.close(RELEASED)
 
     def close(self, reason: str) -> None:
-        """End the lifetime, then revoke the lease in the background. It is idempotent."""
-        self.lifetime.end(reason)
+        """End the lifetime after `hold_at_least`, then revoke the lease. It is idempotent."""
+        if clock() < self.keep_until:
+            self.lifetime.end_at(self.keep_until, reason)
+        else:
+            self.lifetime.end(reason)
         self._closing = True
         self.engine.submit(self._check)
+
+    def abort(self, reason: str) -> None:
+        """Close a session whose grant never reached the caller, so that `hold_at_least` does not apply."""
+        self.lifetime.end(reason)
+        self.close(reason)
 
     def lost(self) -> LockLost:
         if self.lifetime.inherited:
@@ -81,7 +102,8 @@ class Session:
         reason = self.lifetime.reason or (
             f"its lease was not renewed in time; last failure: {self._transport.last_failure}"
         )
-        return LockLost(f"{self.claim.label} is not held: {reason}")
+        kind = HoldLimitReached if reason == HOLD_LIMIT else LockLost
+        return kind(f"{self.claim.label} is not held: {reason}")._with_code(self._loss_code)
 
     def start(self) -> None:
         if self.lifetime.remaining():
@@ -96,10 +118,11 @@ class Session:
     def _check(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        if self.lifetime.remaining() and self.tether.cut:
+        if self.lifetime.remaining() and not self._closing and self.tether.cut:
             # The garbage collector clears weak references before it closes a generator, which then releases.
             if self._was_cut:
                 self.engine.warn(f"releasing {self.claim.label}: {ABANDONED}")
+                self.abandoned = True
                 self.close(ABANDONED)
             self._was_cut = True
         if remaining := self.lifetime.remaining():
@@ -108,7 +131,7 @@ class Session:
         if not self.ended.is_set:
             self._announce_end()
         if not self._revoking:
-            if self._closing or not self.tokens or self.tether.cut:
+            if self._closing or not self.tokens or self.tether.cut or self.lifetime.reason == HOLD_LIMIT:
                 self._revoking = True
                 self.engine.spawn(self._revoke())
             elif clock() < self.lifetime.until + self.ttl:
@@ -122,6 +145,28 @@ class Session:
         self.ended.set()
         if not self.muted:
             self.acquired.fail(self.lost() if self.lifetime.reason else self._transport.unavailable(self.ttl))
+        if not self.tokens:
+            return self._report_failure()
+        self._held = clock() - self._since
+        if self.released and self.claim.hold_at_least and self.lifetime.reason in (None, TAKEN):
+            self.refuted = True
+        self._confirming = self.released and self.confirm_release and not self.refuted
+        if not self._confirming:
+            self._report_end()
+
+    def _report_failure(self) -> None:
+        name, waited, cause = self.claim.names[0], clock() - self._since, self.acquired.error or self.lost()
+        # A copy has no traceback, which would keep the caller's frames alive.
+        error = copy.copy(cause) if isinstance(cause, Error) else Error(repr(cause))
+        self._transport.events.emit(lambda listener: listener.acquire_failed(name, waited, error))
+
+    def _report_end(self) -> None:
+        name, held = self.claim.names[0], self._held
+        if self.refuted or (not self.released and self.lifetime.reason in LOSSES):
+            error = self.lost()
+            self._transport.events.emit(lambda listener: listener.lost(name, held, error))
+        else:
+            self._transport.events.emit(lambda listener: listener.released(name, held))
 
     async def _acquire(self) -> None:
         first, *others = self.claim.names
@@ -135,16 +180,25 @@ class Session:
             self.close("the acquire failed")
             return
         if self.lifetime.remaining():
-            self.tokens = tokens
+            self._begin_hold(tokens)
             for name in others:  # separately, so that a stalled renewal cannot hide another's force-release
                 self._renewed[name] = self._renewed[first]
                 self._tasks.append(self.engine.spawn(self._renew(session_id, name)))
             self.acquired.succeed(tokens)
+            self._check()
+
+    def _begin_hold(self, tokens: Tokens) -> None:
+        name, now = self.claim.names[0], clock()
+        waited, self._since = now - self._since, now
+        self.lifetime.end_at(now + self.claim.hold_at_most, HOLD_LIMIT)
+        self.keep_until = now + self.claim.hold_at_least
+        self.tokens = tokens
+        self._transport.events.emit(lambda listener: listener.acquired(name, waited))
 
     async def _open(self) -> tuple[str, float]:
         # A repeated attempt opens an extra session, which expires unused.
         request = {"ttl_ms": math.ceil(self.ttl * 1000), "lock_key": self.claim.names[0]}
-        response = await self._transport.call(OPEN_SESSION, request)
+        response = await self._transport.call(OPEN_SESSION, request, initial=True)
         if response.status == 400:  # an older server cannot place the session on the lock's shard
             del request["lock_key"]
             response = await self._transport.call(OPEN_SESSION, request)
@@ -167,21 +221,26 @@ class Session:
                     )
                 else:
                     sent = await renew_session(self._transport, session_id, self.ttl, False)
+            except LockLost as error:
+                self._loss_code = error.code
+                return self.end(TAKEN)
             except Error as error:
                 # The lease still runs, so only the lifetime decides when to give up.
-                self._transport.last_failure = str(error)
+                self._transport.record_failure(str(error), error.code)
+                self._transport.report_renewal(copy.copy(error))
                 await asyncio.sleep(MAX_RETRY_PAUSE)
                 continue
-            if sent is None:
-                return self.end(TAKEN)
             self._renewed[name] = sent
             self.lifetime.renewed(min(self._renewed.values()), self.ttl)
 
     async def _revoke(self) -> None:
         timeout = self._transport.timeout
+        if self.lifetime.reason == HOLD_LIMIT and self.loop_notified is not None:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
         try:
             async with asyncio.timeout(timeout):
-                if self.released and self.confirm_release:
+                if self._confirming:
                     await self._confirm(timeout / 2)  # the release must get its turn
                 await self._send_close()
         except (TimeoutError, Unavailable):
@@ -222,3 +281,5 @@ class Session:
             self.unconfirmed = self._transport.unavailable(timeout)
         except Error as error:
             self.unconfirmed = error
+        finally:
+            self._report_end()

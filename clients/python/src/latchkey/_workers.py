@@ -1,0 +1,83 @@
+"""The threads that run the application's callbacks, which may block."""
+
+import _queue
+import asyncio
+import weakref
+from collections.abc import Callable
+
+from ._engine import Engine
+from ._native import start_thread
+
+# Seconds between two attempts to start a thread in a process that is at its limit.
+START_INTERVAL = 0.1
+
+Job = Callable[[], None]
+
+
+class Workers:
+    """Starts jobs in order on up to `limit` OS threads. Only the background thread uses it.
+
+    A thread stays until the client is closed or collected. It is then still there at the process's thread
+    limit, and gevent does not create a hub for each job.
+    """
+
+    def __init__(self, engine: Engine, limit: int) -> None:
+        self._engine, self._limit = engine, limit
+        # gevent and eventlet patch the queue module, but not its C implementation.
+        self._jobs: _queue.SimpleQueue[Job | None] = _queue.SimpleQueue()
+        self._threads = 0
+        self._closed = False
+        self._retry: asyncio.TimerHandle | None = None
+        self.pending = 0  # the jobs that are queued or running
+        self.idle = asyncio.Event()
+        self.idle.set()
+        # The releases at exit still need the threads. typeshed lacks the setter of this property.
+        weakref.finalize(self, _stop, self._jobs, limit).atexit = False  # type: ignore[misc]
+
+    def submit(self, job: Job) -> None:
+        """Queue a job, which must not raise."""
+
+        def run() -> None:
+            job()
+            self._engine.submit(self._finished)
+
+        self.pending += 1
+        self.idle.clear()
+        self._jobs.put(run)
+        self._resize()
+
+    def close(self) -> None:
+        """From now on, end the threads whenever no job is pending."""
+        self._closed = True
+        self._resize()
+
+    def _finished(self) -> None:
+        self.pending -= 1
+        if not self.pending:
+            self.idle.set()
+            self._resize()
+
+    def _resize(self) -> None:
+        jobs = self._jobs  # an idle thread must not refer to self
+        if self._retry is not None:
+            self._retry.cancel()
+        if self._closed and not self.pending:
+            _stop(jobs, self._threads)
+            self._threads = 0
+        try:
+            while self._threads < min(self.pending, self._limit):
+                start_thread(lambda: _work(jobs))
+                self._threads += 1
+        except RuntimeError:
+            self._retry = self._engine.loop.call_later(START_INTERVAL, self._resize)
+
+
+def _work(jobs: "_queue.SimpleQueue[Job | None]") -> None:
+    while job := jobs.get():
+        job()
+        del job
+
+
+def _stop(jobs: "_queue.SimpleQueue[Job | None]", threads: int) -> None:
+    for _ in range(threads):
+        jobs.put(None)
