@@ -25,6 +25,8 @@ final class Connection {
     final InetAddress address;
     /** When the last exchange ended. */
     long idleSince;
+    /** Whether only renewals may reuse the connection. */
+    boolean reserved;
 
     private final SocketChannel channel = SocketChannel.open();
     private final SelectionKey key;
@@ -34,11 +36,11 @@ final class Connection {
     private Predicate<Reply> enough;
     private CompletableFuture<Reply> result = CompletableFuture.completedFuture(null);
 
-    /** Starts to connect. An urgent connection's TLS handshake overtakes the others. */
-    Connection(URI origin, InetAddress address, SSLContext tls, boolean urgent) throws IOException {
+    /** Starts to connect. The TLS handshake with the lowest order runs first. */
+    Connection(URI origin, InetAddress address, SSLContext tls, long order) throws IOException {
         this.address = address;
         try {
-            wire = Http.secure(origin) ? new TlsWire(channel, tls, origin, urgent, this::advance) : new Wire(channel);
+            wire = Http.secure(origin) ? new TlsWire(channel, tls, origin, order, this::advance) : new Wire(channel);
             key = Loop.register(channel, this::advance);
             channel.setOption(StandardSocketOptions.TCP_NODELAY, true);
             channel.connect(new InetSocketAddress(address, Http.port(origin)));

@@ -69,6 +69,10 @@ final class Endpoint {
         return uri.toString().replaceAll("/+$", "");
     }
 
+    boolean congested() {
+        return http.congested();
+    }
+
     Addresses addresses() {
         return http.addresses;
     }

@@ -28,7 +28,7 @@ public final class Grant implements AutoCloseable {
     private final Set<Thread> toInterrupt = new HashSet<>();
     private final Set<Thread> interrupted = new HashSet<>();
     /** Null until a loss. */
-    private LockLostException loss;
+    private volatile LockLostException loss;
     private volatile boolean closed;
 
     private Grant(Session session, Map<String, Long> tokens) {
@@ -43,7 +43,7 @@ public final class Grant implements AutoCloseable {
             Grant grant = new Grant(session, tokens);
             session.evicted.add(grant::isHeld); // on the closing thread, so that the notice precedes the release
             session.ended.add(() -> {
-                if (!grant.closed) {
+                if (!grant.closed && grant.loss == null) {
                     Threads.NOTICES.execute(grant::isHeld);
                 }
             });

@@ -22,6 +22,8 @@ import javax.net.ssl.SSLContext;
 final class Http {
     private static final int MAX_IDLE = 64;
     private static final long IDLE_TIMEOUT = 20 * Clock.SECOND;
+    /** The head start of a renewal's TLS handshake over a call's, and of a call's over a waiter's. */
+    private static final long HEAD_START = 30 * Clock.SECOND;
 
     final Addresses addresses;
 
@@ -65,7 +67,8 @@ final class Http {
         return addresses.get(route.address()).thenCompose(address -> {
             route.abort().check();
             ByteBuffer bytes = encode(request, token);
-            Connection connection = connect(address, route.pooled(), request.renews());
+            Connection connection = connect(address, route.pooled(), request);
+            connection.reserved = request.renews();
             CompletableFuture<Reply> result = connection.exchange(bytes, enough);
             Runnable abort = () -> result.completeExceptionally(route.abort().exception());
             route.abort().add(abort);
@@ -78,6 +81,11 @@ final class Http {
                 }
             });
         });
+    }
+
+    /** Reports whether a new connection would queue for its TLS handshake. */
+    boolean congested() {
+        return secure(origin) && Threads.HANDSHAKES.hasBacklog();
     }
 
     void close() {
@@ -96,21 +104,38 @@ final class Http {
         return ByteBuffer.allocate(head.length + body.length).put(head).put(body).flip();
     }
 
-    private Connection connect(InetAddress address, boolean pooled, boolean urgent) {
+    /**
+     * Waiters keep their connections, so a burst of them needs seconds of TLS handshakes. They therefore leave the
+     * renewals' connections alone, and also the last idle ones while handshakes queue up.
+     */
+    private Connection connect(InetAddress address, boolean pooled, Request request) {
         if (closed) {
             throw LatchkeyException.closed();
         }
+        boolean yields = request.blocks() && idle.size() < MAX_IDLE && congested();
+        Connection found = pooled && request.renews() ? takeIdle(address, true) : null;
+        if (found == null && pooled && !yields) {
+            found = takeIdle(address, false);
+        }
+        if (found != null) {
+            return found;
+        }
+        try {
+            long order = Clock.now() - (request.renews() ? HEAD_START : 0) + (request.blocks() ? HEAD_START : 0);
+            return new Connection(origin, address, tls, order);
+        } catch (IOException e) {
+            throw new CompletionException(e);
+        }
+    }
+
+    private Connection takeIdle(InetAddress address, boolean reserved) {
         for (Connection connection : idle) {
-            if (pooled && connection.isOpen() && connection.address.equals(address)) {
+            if (connection.reserved == reserved && connection.isOpen() && connection.address.equals(address)) {
                 idle.remove(connection);
                 return connection;
             }
         }
-        try {
-            return new Connection(origin, address, tls, urgent);
-        } catch (IOException e) {
-            throw new CompletionException(e);
-        }
+        return null;
     }
 
     private void keep(Connection connection) {

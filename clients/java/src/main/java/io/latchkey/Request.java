@@ -99,6 +99,10 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, boolea
         return path.endsWith("/renew");
     }
 
+    boolean blocks() {
+        return body.path("block_time_ms").asLong() > 0;
+    }
+
     boolean keepsPosition() {
         return body.has(KEEP_POSITION);
     }

@@ -30,7 +30,9 @@ final class Threads {
     static final Workers RESULTS = new Workers("result", PATIENCE, Integer.MAX_VALUE);
     /** Runs DNS lookups and credentials callbacks. */
     static final Workers LOOKUPS = new Workers("lookup", PATIENCE, Integer.MAX_VALUE);
-    static final Workers HANDSHAKES = new Workers("tls", PATIENCE, 8);
+    /** Runs TLS handshakes. More threads would take CPU time from the loop. */
+    static final Workers HANDSHAKES =
+            new Workers("tls", PATIENCE, Math.max(2, Runtime.getRuntime().availableProcessors() / 2));
     /** Runs listeners and the logger. */
     static final Workers EVENTS = new Workers("event", PATIENCE, Integer.MAX_VALUE);
 

@@ -19,20 +19,23 @@ import javax.net.ssl.SSLParameters;
 final class TlsWire extends Wire {
     private final SSLContext context;
     private final URI origin;
-    private final boolean urgent;
+    private final long order;
     private final Runnable resume;
     private SSLEngine engine;
     /** A worker owns the engine until this is done. */
     private CompletableFuture<Void> work = CompletableFuture.completedFuture(null);
     private ByteBuffer unsent = NOTHING;
     private ByteBuffer received = NOTHING;
+    /** Whether the received bytes are known to lack a whole record. */
+    private boolean starved = true;
+    private boolean established;
 
     /** A null context is the JVM's default. {@code resume} is called when a worker has finished. */
-    TlsWire(SocketChannel channel, SSLContext context, URI origin, boolean urgent, Runnable resume) {
+    TlsWire(SocketChannel channel, SSLContext context, URI origin, long order, Runnable resume) {
         super(channel);
         this.context = context;
         this.origin = origin;
-        this.urgent = urgent;
+        this.order = order;
         this.resume = resume;
     }
 
@@ -47,31 +50,27 @@ final class TlsWire extends Wire {
                 break;
             }
             HandshakeStatus status = engine == null ? HandshakeStatus.NEED_TASK : engine.getHandshakeStatus();
-            if (status == HandshakeStatus.NEED_TASK) {
-                work = Loop.offload(task -> Threads.HANDSHAKES.execute(task, urgent), this::handshake);
-                work.whenComplete((unused, failure) -> resume.run());
-            } else if (status == HandshakeStatus.NEED_WRAP
+            established |= status == HandshakeStatus.NOT_HANDSHAKING;
+            if (status == HandshakeStatus.NEED_WRAP
                     || status == HandshakeStatus.NOT_HANDSHAKING && output.hasRemaining()) {
                 if (engine.wrap(output, SCRATCH.clear()).getStatus() != SSLEngineResult.Status.OK) {
                     return null;
                 }
                 unsent = concat(NOTHING, SCRATCH.flip());
-            } else {
-                SSLEngineResult result = engine.unwrap(received, SCRATCH.clear());
-                if (result.bytesProduced() > 0) {
-                    return SCRATCH.flip();
+            } else if (status == HandshakeStatus.NEED_TASK || !established && !starved) {
+                work = Loop.offload(task -> Threads.HANDSHAKES.execute(task, order), this::handshake);
+                work.whenComplete((unused, failure) -> resume.run());
+            } else if (starved) {
+                ByteBuffer more = super.transfer(NOTHING);
+                if (more == null || !more.hasRemaining()) {
+                    return more;
                 }
-                if (result.getStatus() == SSLEngineResult.Status.BUFFER_UNDERFLOW) {
-                    ByteBuffer more = super.transfer(NOTHING);
-                    if (more == null || !more.hasRemaining()) {
-                        return more;
-                    }
-                    received = concat(received, more);
-                } else if (result.getStatus() != SSLEngineResult.Status.OK) {
-                    return null;
-                } else if (result.bytesConsumed() == 0 && engine.getHandshakeStatus() == status) {
-                    throw new IOException("the TLS engine makes no progress");
-                }
+                received = concat(received, more);
+                starved = false;
+            } else if (!unwrap(SCRATCH.clear())) {
+                return null;
+            } else if (SCRATCH.position() > 0) {
+                return SCRATCH.flip();
             }
         }
         return NOTHING;
@@ -85,6 +84,15 @@ final class TlsWire extends Wire {
         return unsent.hasRemaining() ? SelectionKey.OP_WRITE : SelectionKey.OP_READ;
     }
 
+    /** Decrypts a record if there is one, and returns false at the end of the stream. */
+    private boolean unwrap(ByteBuffer plain) throws IOException {
+        SSLEngineResult result = engine.unwrap(received, plain);
+        boolean underflow = result.getStatus() == SSLEngineResult.Status.BUFFER_UNDERFLOW;
+        starved = underflow || !received.hasRemaining() && result.bytesProduced() == 0;
+        return underflow || result.getStatus() == SSLEngineResult.Status.OK;
+    }
+
+    /** Also unwraps the handshake's records, because the JDK signs with the client's key there and not in a task. */
     private Void handshake() throws IOException, NoSuchAlgorithmException {
         if (!channel.isOpen()) {
             throw new IOException("the attempt was aborted");
@@ -92,10 +100,17 @@ final class TlsWire extends Wire {
         if (engine == null) {
             startEngine();
         }
-        for (Runnable task = engine.getDelegatedTask(); task != null; task = engine.getDelegatedTask()) {
-            task.run();
+        ByteBuffer plain = ByteBuffer.allocate(engine.getSession().getApplicationBufferSize());
+        while (true) {
+            Runnable task = engine.getDelegatedTask();
+            if (task != null) {
+                task.run();
+            } else if (established || starved || engine.getHandshakeStatus() != HandshakeStatus.NEED_UNWRAP) {
+                return null;
+            } else if (!unwrap(plain) || plain.position() > 0) {
+                throw new IOException("the server ended the TLS handshake");
+            }
         }
-        return null;
     }
 
     /** The engine never learns the socket's address, so the certificate has to match the URL's host. */

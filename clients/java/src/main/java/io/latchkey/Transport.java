@@ -88,6 +88,10 @@ final class Transport {
         return endpoint(preferred).watch(new Http.Route(preferred / endpoints.size(), false, abort), request);
     }
 
+    boolean congested() {
+        return endpoint(preferred).congested();
+    }
+
     int preferred() {
         return preferred;
     }

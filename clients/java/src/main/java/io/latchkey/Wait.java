@@ -1,5 +1,6 @@
 package io.latchkey;
 
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Supplier;
 
 /**
@@ -48,6 +49,10 @@ final class Wait extends Attempts {
         } else if (done == newest) {
             retryAt = now + backoff(isEmpty() ? Transport.MAX_RETRY_PAUSE : shortest);
         } else if (done == null && now >= replaceAt()) {
+            if (retryAt < 0 && now < newest.started + 3 * refresh && transport.congested()) {
+                // Replacements that queue for a handshake would displace the attempts that have reached the server.
+                return Math.min(now + ThreadLocalRandom.current().nextLong(shortest), end);
+            }
             if (retryAt < 0 && !newest.pooled) {
                 hurry = suspect() ? Math.min(hurry * 2, refresh) : shortest;
             }

@@ -1,7 +1,8 @@
 package io.latchkey;
 
-import java.util.ArrayDeque;
-import java.util.Deque;
+import java.util.Comparator;
+import java.util.PriorityQueue;
+import java.util.Queue;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
 
@@ -17,12 +18,12 @@ final class Workers {
     private final ThreadFactory factory;
     private final long patience;
     private final int limit;
-    private final Deque<Queued> queue = new ArrayDeque<>();
+    private final Queue<Queued> queue = new PriorityQueue<>(Comparator.comparingLong(Queued::order));
     private int threads;
     private int busy;
     private boolean checkScheduled;
 
-    private record Queued(Runnable task, long since) {
+    private record Queued(Runnable task, long order, long since) {
     }
 
     /** The pool grows, up to the limit, while a task has waited for {@code patience} nanoseconds. */
@@ -40,21 +41,20 @@ final class Workers {
     }
 
     void execute(Runnable task) {
-        execute(task, false);
+        execute(task, Clock.now());
     }
 
-    /** An urgent task overtakes the queued ones. */
-    synchronized void execute(Runnable task, boolean urgent) {
-        Queued queued = new Queued(task, Clock.now());
-        if (urgent) {
-            queue.addFirst(queued);
-        } else {
-            queue.addLast(queued);
-        }
+    /** The task with the lowest order runs first. */
+    synchronized void execute(Runnable task, long order) {
+        queue.add(new Queued(task, order, Clock.now()));
         notify();
         if (!checkScheduled) {
             grow();
         }
+    }
+
+    synchronized boolean hasBacklog() {
+        return queue.size() > threads;
     }
 
     private synchronized void grow() {
@@ -77,7 +77,7 @@ final class Workers {
     }
 
     private boolean overdue() {
-        return Clock.now() - queue.getFirst().since() >= patience;
+        return Clock.now() - queue.element().since() >= patience;
     }
 
     private void addThread() {
@@ -110,6 +110,6 @@ final class Workers {
             }
         }
         busy++;
-        return queue.removeFirst().task();
+        return queue.remove().task();
     }
 }

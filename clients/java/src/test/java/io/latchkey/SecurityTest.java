@@ -1,9 +1,11 @@
 package io.latchkey;
 
+import static io.latchkey.Server.eventually;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
@@ -16,7 +18,11 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
+import javax.net.ssl.KeyManagerFactory;
+import javax.net.ssl.KeyStoreBuilderParameters;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 import org.junit.jupiter.api.AfterAll;
@@ -32,10 +38,12 @@ class SecurityTest {
     private static final Duration TTL = Duration.ofSeconds(2);
     private static Server server;
     private static SSLContext tls;
+    private static Path files;
 
     /** Starts a server with TLS, and a user "worker" who may use the names under jobs/. */
     @BeforeAll
     static void start(@TempDir Path dir) throws Exception {
+        files = dir;
         String cert = dir.resolve("cert").toString();
         String key = dir.resolve("key").toString();
         StringBuilder bundle = new StringBuilder();
@@ -128,6 +136,68 @@ class SecurityTest {
             Exception e = assertThrows(UnavailableException.class, () -> wrong.holders("jobs/named"));
             assertTrue(e.getMessage().contains("matching wrong.test"), e::getMessage);
         }
+    }
+
+    @Test
+    void waitersLeaveTheHolderItsConnection() throws Exception {
+        CountDownLatch unblock = new CountDownLatch(1);
+        try (LatchkeyClient client = builder().login("worker", "secret").build()) {
+            Grant grant = client.lock("jobs/burst", TTL);
+            long firstExpiry = Clock.now() + grant.remaining().toNanos();
+            eventually(() -> Clock.now() + grant.remaining().toNanos() > firstExpiry + TTL.toNanos() / 8);
+            for (int i = 0; i < Runtime.getRuntime().availableProcessors() + 1; i++) { // no handshake can finish
+                Threads.HANDSHAKES.execute(() -> Threads.awaitUninterruptibly(unblock, Clock.FOREVER), Long.MIN_VALUE);
+            }
+            for (int i = 0; i < 10; i++) {
+                client.acquireAsync("jobs/burst", WithServer.LONG);
+            }
+            Thread.sleep(TTL.toMillis());
+            unblock.countDown();
+            grant.check();
+        } finally {
+            unblock.countDown();
+        }
+    }
+
+    @Test
+    void keyManagerNeverRunsOnTheLoop() throws Exception {
+        String cert = files.resolve("cert").toString();
+        String key = files.resolve("key").toString();
+        File both = files.resolve("p12").toFile();
+        Jvm.run(List.of("openssl", "pkcs12", "-export", "-in", cert, "-inkey", key, "-out", both.toString(),
+                "-passout", "pass:secret"));
+        KeyStore store = KeyStore.getInstance(both, "secret".toCharArray());
+        List<String> callers = new CopyOnWriteArrayList<>();
+        KeyManagerFactory keys = KeyManagerFactory.getInstance("PKIX");
+        keys.init(new KeyStoreBuilderParameters(new KeyStore.Builder() {
+            @Override
+            public KeyStore getKeyStore() {
+                callers.add(Thread.currentThread().getName());
+                return store;
+            }
+
+            @Override
+            public KeyStore.ProtectionParameter getProtectionParameter(String alias) {
+                return new KeyStore.PasswordProtection("secret".toCharArray());
+            }
+        }));
+        TrustManagerFactory trust = TrustManagerFactory.getInstance("PKIX");
+        trust.init(store);
+        List<SSLContext> contexts = List.of(SSLContext.getInstance("TLSv1.2"), SSLContext.getInstance("TLSv1.3"));
+        for (SSLContext context : contexts) {
+            context.init(keys.getKeyManagers(), trust.getTrustManagers(), null);
+        }
+        try (Server mutual = new Server(contexts.get(0), "--cert-file", cert, "--key-file", key, "--client-cert-auth",
+                "--trusted-ca-file", cert)) {
+            callers.clear();
+            for (SSLContext context : contexts) {
+                try (LatchkeyClient client = LatchkeyClient.builder(mutual.address).tls(context).build()) {
+                    client.lock("mutual", WithServer.LONG).close();
+                }
+            }
+        }
+        assertTrue(!callers.isEmpty() && callers.stream().allMatch(thread -> thread.startsWith("latchkey-tls")),
+                callers::toString);
     }
 
     @Test
