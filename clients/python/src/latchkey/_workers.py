@@ -2,6 +2,7 @@
 
 import _queue
 import asyncio
+import functools
 import weakref
 from collections.abc import Callable
 
@@ -12,6 +13,8 @@ from ._native import start_thread
 START_INTERVAL = 0.1
 
 Job = Callable[[], None]
+# In the queue, a weak reference ends one thread.
+Stop = weakref.ref["Workers"]
 
 
 class Workers:
@@ -24,15 +27,13 @@ class Workers:
     def __init__(self, engine: Engine, limit: int) -> None:
         self._engine, self._limit = engine, limit
         # gevent and eventlet patch the queue module, but not its C implementation.
-        self._jobs: _queue.SimpleQueue[Job | None] = _queue.SimpleQueue()
+        self._jobs: _queue.SimpleQueue[Job | Stop] = _queue.SimpleQueue()
         self._threads = 0
         self._closed = False
         self._retry: asyncio.TimerHandle | None = None
         self.pending = 0  # the jobs that are queued or running
         self.idle = asyncio.Event()
         self.idle.set()
-        # The releases at exit still need the threads. typeshed lacks the setter of this property.
-        weakref.finalize(self, _stop, self._jobs, limit).atexit = False  # type: ignore[misc]
 
     def submit(self, job: Job) -> None:
         """Queue a job, which must not raise."""
@@ -58,26 +59,22 @@ class Workers:
             self._resize()
 
     def _resize(self) -> None:
-        jobs = self._jobs  # an idle thread must not refer to self
         if self._retry is not None:
             self._retry.cancel()
         if self._closed and not self.pending:
-            _stop(jobs, self._threads)
+            for _ in range(self._threads):
+                self._jobs.put(weakref.ref(self))
             self._threads = 0
         try:
             while self._threads < min(self.pending, self._limit):
-                start_thread(lambda: _work(jobs))
+                start_thread(functools.partial(_work, self._jobs, weakref.ref(self, self._jobs.put)))
                 self._threads += 1
         except RuntimeError:
             self._retry = self._engine.loop.call_later(START_INTERVAL, self._resize)
 
 
-def _work(jobs: "_queue.SimpleQueue[Job | None]") -> None:
-    while job := jobs.get():
+def _work(jobs: "_queue.SimpleQueue[Job | Stop]", _owner: Stop) -> None:
+    """`_owner` queues itself on collection. A finalizer in Python could swallow a KeyboardInterrupt."""
+    while not isinstance(job := jobs.get(), weakref.ref):
         job()
-        del job
-
-
-def _stop(jobs: "_queue.SimpleQueue[Job | None]", threads: int) -> None:
-    for _ in range(threads):
-        jobs.put(None)
+        del job  # it refers to the owner
