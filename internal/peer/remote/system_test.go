@@ -87,7 +87,7 @@ func TestSystemCallsTravel(t *testing.T) {
 		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{}},
-		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7, Witnesses: [8]uint64{2, 300}}},
+		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7, Witnesses: [raft.MaxWitnesses]uint64{2, 300}}},
 	} {
 		b, err := l.Ask(t.Context(), asks.count, asks.by, asks.voted)
 		if want := fmt.Sprintf("ask %d by %v, voted %v", asks.count, asks.by, asks.voted); b != there.block || err != nil || there.heard != want {
