@@ -108,7 +108,10 @@ func (s Service) checkEntry(ctx context.Context, state *system.State, j peer.Joi
 	if s.member.silence.of(old) < s.member.replaceAfter() {
 		return 0, errNotSilent
 	}
-	return old, s.rules(ctx, state).checkQuorums(old)
+	if err = s.rules(ctx, state).checkQuorums(old); err != nil && state.Nodes[old].Instance == "" && s.member.c.Identity().Salt != "" {
+		err = fmt.Errorf("%w; if they are empty, too few nodes were restored: restore all of them", err)
+	}
+	return old, err
 }
 
 // audit runs a change that no client has requested, and logs it in the form of the API's audit records.

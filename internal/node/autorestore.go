@@ -29,6 +29,7 @@ func (n *Node) newRestoration(o *Options) *restoration.Agent {
 	ask.request.Status, ask.request.Members = true, nil // an earlier release rejects a request without members
 	return restoration.New(restoration.Config{
 		Identity: id, List: n.guard.List(), Name: o.Config.Name, Peers: n.guard.Peers(), Log: n.log,
+		Grace: max(o.Config.Backup.RestoreGrace, n.guard.ListenTime()),
 		Observe: func() (string, uint64) {
 			obstacle, calls := n.guard.Emptiness()
 			if aside {
@@ -71,9 +72,12 @@ func (n *Node) discoverOrRestore(ctx context.Context, o *Options) error {
 	var id datadir.Identity
 	restores, err := unless(ctx, func(ctx context.Context) error { return n.discover(ctx, o) }, func(ctx context.Context) (err error) {
 		from := &restoreSource{store: n.backups.store, dir: n.dir, config: c, log: n.log}
-		id, err = n.restoration.Restore(ctx, from, max(c.Backup.RestoreGrace, n.guard.ListenTime()))
+		id, err = n.restoration.Restore(ctx, from)
 		return err
 	})
+	if err == nil {
+		n.log.Warn("starting as an initial member of a cluster that was not restored; if you expected a restore, check the destination", slog.String("destination", c.Backup.To.String()))
+	}
 	if !restores {
 		return err
 	}
@@ -94,7 +98,11 @@ func (n *Node) awaitsRestoredPeers() bool {
 func (n *Node) checkRestored(ctx context.Context, o *Options) error {
 	id := n.dir.Identity()
 	alone, err := unless(ctx, n.guard.Check, func(ctx context.Context) error {
-		if len(id.Nodes) <= 1 || restoration.PlanOf(id) != nil {
+		automatic := restoration.PlanOf(id) != nil
+		if automatic && timing.Sleep(ctx, time.Minute) {
+			n.log.Warn("waiting for a majority to restore the backup; if those nodes have lost their data again, empty this node's data directory too")
+		}
+		if len(id.Nodes) <= 1 || automatic {
 			return errors.ErrUnsupported
 		}
 		if err := n.restoration.AwaitEmptyPeers(ctx); err != nil {

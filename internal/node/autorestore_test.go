@@ -123,6 +123,17 @@ func TestUnlistedMemberBlocksTheRestore(t *testing.T) {
 	c.start(c.machines...)
 }
 
+func TestAutoRestoreWithoutVerifiedBackups(t *testing.T) {
+	t.Parallel()
+	c, dir := newRestoring(t, 1)
+	path := filepath.Join(dir, store.ID{Started: 1}.Name())
+	check(t, os.WriteFile(path, backupWith(t, 1, "v"), 0o600))
+	_, stop := c.waits("without a .sha256 file", c.machines...)
+	stop()
+	check(t, os.Remove(path))
+	c.startsAtTheClock()
+}
+
 func TestRestoreWaitsForTheClock(t *testing.T) {
 	t.Parallel()
 	c, dir := newRestoring(t, 1)

@@ -44,6 +44,9 @@ func (b *backups) find(ctx context.Context) (found bootstrap.Backups, err error)
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	found.Name, found.Revision, err = store.Highest(ctx, b.store)
+	if err == nil && found.Name == "" {
+		found.Unverified = store.Unverified(ctx, b.store)
+	}
 	return found, err
 }
 

@@ -34,6 +34,21 @@ func Complete(ctx context.Context, s Store) (ids []ID, err error) {
 	return ids, err
 }
 
+// Unverified returns the name of the latest backup if that is incomplete. It returns "" if the listing fails.
+func Unverified(ctx context.Context, s Store) string {
+	clusters, _ := Catalog(ctx, s)
+	latest := Entry{Complete: true}
+	for _, entries := range clusters {
+		if last := entries[len(entries)-1]; last.Started > latest.Started {
+			latest = last
+		}
+	}
+	if latest.Complete {
+		return ""
+	}
+	return latest.Name()
+}
+
 // CheckSelects returns an error if other clusters' backups would keep Select from choosing one of this cluster.
 // It ignores a destination that fails or has no backup of the cluster.
 func CheckSelects(ctx context.Context, s Store, cluster uint64) error {

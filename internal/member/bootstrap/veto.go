@@ -28,6 +28,8 @@ const (
 type Backups struct {
 	// Name is that of a verified backup; empty if there is none.
 	Name string
+	// Unverified is the name of a backup without a checksum file, if Name is empty and there is one.
+	Unverified string
 	// Revision is the highest revision among the clusters' newest backups that could be read.
 	Revision int64
 }
@@ -180,7 +182,12 @@ func (g *Guard) noteBackups(found Backups, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch e.backups = ""; {
+	case err == nil && found.Unverified != "" && g.autoRestore:
+		e.backups = "--backup-url has only backups without a .sha256 file, such as " + found.Unverified + "; add those files, restore by hand, or delete the backups"
 	case err == nil && found.Name == "":
+		if g.autoRestore { // the destination may be wrong or unmounted, and tokens must grow all the same
+			e.known.ClockAbove = max(e.known.ClockAbove, 1)
+		}
 	case g.allowEmpty:
 		e.known.ClockAbove = max(e.known.ClockAbove, found.Revision+1)
 	case err != nil:

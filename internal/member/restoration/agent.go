@@ -35,6 +35,8 @@ type Config struct {
 	Identity datadir.Identity
 	List     uint64
 	Name     string
+	// Grace is how long all nodes must have been empty before an automatic restore.
+	Grace time.Duration
 	// Peers are the other listed nodes.
 	Peers []datadir.Member
 	// Observe returns Status.Obstacle, and how often members have called this process.
@@ -89,7 +91,7 @@ func (a *Agent) status() (s Status, claimed bool) {
 	defer a.mu.Unlock()
 	return Status{
 		Directory: a.c.Identity.Instance, List: a.c.List, Obstacle: obstacle, Epoch: fmt.Sprintf("%s/%d", a.process, calls),
-		Newest: a.newest, NoBackup: a.noBackup, Plan: PlanOf(a.c.Identity),
+		Newest: a.newest, NoBackup: a.noBackup, Grace: a.c.Grace, Plan: PlanOf(a.c.Identity),
 	}, a.claimed
 }
 
@@ -145,14 +147,14 @@ func (a *Agent) waitLog() *slog.Logger {
 }
 
 // Restore returns the identity that an empty node is to commit. It fails only if ctx ends.
-func (a *Agent) Restore(ctx context.Context, from Source, grace time.Duration) (datadir.Identity, error) {
+func (a *Agent) Restore(ctx context.Context, from Source) (datadir.Identity, error) {
 	var listing sync.WaitGroup
 	defer listing.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	a.setNewest("", "it has not listed --backup-url yet")
 	listing.Go(func() { a.keepListing(ctx, from) })
-	r := &run{Agent: a, from: from, grace: grace}
+	r := &run{Agent: a, from: from}
 	for pause := roundPause; timing.Sleep(ctx, pause); {
 		id, done, err := r.step(ctx)
 		switch {
@@ -189,8 +191,7 @@ func (a *Agent) list(ctx context.Context, from Source) {
 // run is the state of Agent.Restore.
 type run struct {
 	*Agent
-	from  Source
-	grace time.Duration
+	from Source
 	// first is the round that started the grace period, and since is when it ended.
 	first round
 	since time.Time
@@ -223,23 +224,28 @@ func (r *run) step(ctx context.Context) (id datadir.Identity, done bool, err err
 
 // coordinate acts on a round that has passed.
 func (r *run) coordinate(ctx context.Context, now round) (id datadir.Identity, done bool, err error) {
-	if !slices.Equal(now, r.first) {
+	if changed := now.changedSince(r.first); len(changed) > 0 {
+		if r.first == nil {
+			r.c.Log.Warn("every listed node is empty; the grace period of the automatic restore starts", slog.Duration("grace", now.grace()))
+		} else {
+			r.waitLog().Warn("the grace period of the automatic restore starts again: these nodes have restarted, were called by a member, or see other backups",
+				slog.Any("nodes", changed))
+		}
 		r.first, r.since, r.selected = now, time.Now(), ""
-		r.waitLog().Warn("the grace period of the automatic restore starts again: a node has started, a member has called, or the backups have changed")
 		return id, false, nil
 	}
 	// Calls from a running cluster must not cause one verification each.
-	if time.Since(r.since) < min(r.grace, logInterval) {
+	if time.Since(r.since) < min(now.grace(), logInterval) {
 		return id, false, nil
 	}
 	if r.selected == "" {
 		if r.selected, err = r.from.Select(ctx); err != nil {
 			return id, false, err
 		}
-		r.c.Log.Warn("every listed node is empty; restoring a backup after the grace period",
-			slog.String("backup", r.selected), slog.Duration("remaining", max(r.grace-time.Since(r.since), 0).Round(time.Second)))
+		r.c.Log.Warn("selected the backup to restore after the grace period",
+			slog.String("backup", r.selected), slog.Duration("remaining", max(now.grace()-time.Since(r.since), 0).Round(time.Second)))
 	}
-	if time.Since(r.since) < r.grace {
+	if time.Since(r.since) < now.grace() {
 		return id, false, nil
 	}
 	if id, err = r.from.Download(ctx, now.plan(r.selected)); err != nil {

@@ -132,6 +132,7 @@ func (n *node) newAgent() *Agent {
 	peers := slices.DeleteFunc([]datadir.Member{{ID: 0}, {ID: 1}, {ID: 2}}, func(m datadir.Member) bool { return m.ID == n.id.NodeID })
 	return New(Config{
 		Identity: n.id, List: n.list, Peers: peers, Ask: n.ask, Log: slog.New(slog.DiscardHandler),
+		Grace: grace / time.Duration(3-n.id.NodeID), // the longest counts
 		Observe: func() (obstacle string, calls uint64) {
 			n.locked(func() { obstacle, calls = n.obstacle, n.calls })
 			return obstacle, calls
@@ -153,7 +154,7 @@ func (n *node) restart() {
 		return
 	}
 	running.Go(func() {
-		if id, err := a.Restore(ctx, n, grace); err == nil {
+		if id, err := a.Restore(ctx, n); err == nil {
 			n.locked(func() { n.commit(id) })
 		}
 	})

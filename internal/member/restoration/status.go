@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
@@ -26,6 +27,8 @@ type Status struct {
 	// Newest names the latest backup that it sees, with a digest of all. If it is "", NoBackup says why.
 	Newest   string `json:"newest,omitempty"`
 	NoBackup string `json:"no_backup,omitempty"`
+	// Grace is its grace period. The longest applies.
+	Grace time.Duration `json:"grace,omitempty"`
 	// Plan is nil unless its cluster comes from an automatic restore.
 	Plan *Plan `json:"plan,omitempty"`
 }
@@ -112,6 +115,24 @@ func (r round) checkRestorable() error {
 		}
 		return ""
 	})
+}
+
+// grace returns the longest grace period.
+func (r round) grace() (longest time.Duration) {
+	for _, a := range r {
+		longest = max(longest, a.Grace)
+	}
+	return longest
+}
+
+// changedSince names the nodes whose responses differ from those in an earlier round.
+func (r round) changedSince(earlier round) (names []string) {
+	for _, a := range r {
+		if !slices.Contains(earlier, a) {
+			names = append(names, a.name)
+		}
+	}
+	return names
 }
 
 // planFor returns a plan that names a directory, or nil.
