@@ -41,7 +41,7 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 	if err != nil {
 		return nil, err
 	}
-	if err := s.bound(o.hold, nil, g); err != nil {
+	if err := s.bound(o.hold, g.context, g); err != nil {
 		_ = g.Release(ctx) // after an error, the release continues in the background
 		return nil, err
 	}

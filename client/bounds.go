@@ -22,14 +22,16 @@ func (h holdTimes) valid() bool { return h.least >= 0 && (h.most == 0 || h.most 
 
 // bounds are those of a grant.
 type bounds struct {
-	earliest time.Time
-	// limit is nil without HoldAtMost.
+	earliest, latest time.Time
+	// limit fires at latest. It is nil without HoldAtMost.
 	limit *time.Timer
+	// held is the context of the grant's group, or else its own. The minimum ends with it.
+	held *held
 }
 
-// bound starts the bounds of grants that the caller has not seen yet. At the limit it calls notify, unless that is nil,
+// bound starts the bounds of grants that the caller has not seen yet. At the limit it cancels their common context
 // before any release. It refuses a minimum that a concurrent Close would not wait for.
-func (s *Session) bound(h holdTimes, notify func(error), grants ...*Grant) error {
+func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) error {
 	if h == (holdTimes{}) {
 		return nil
 	}
@@ -41,13 +43,12 @@ func (s *Session) bound(h holdTimes, notify func(error), grants ...*Grant) error
 	if s.boundedGrants == nil {
 		s.boundedGrants = make(map[*Grant]struct{})
 	}
+	now := time.Now()
 	for _, g := range grants {
-		g.bounds, s.boundedGrants[g] = &bounds{earliest: time.Now().Add(h.least)}, struct{}{}
+		g.bounds, s.boundedGrants[g] = &bounds{earliest: now.Add(h.least), latest: now.Add(h.most), held: common()}, struct{}{}
 		if h.most > 0 {
 			g.bounds.limit = time.AfterFunc(h.most, func() {
-				if notify != nil {
-					notify(ErrHoldLimit)
-				}
+				g.bounds.held.cancel(ErrHoldLimit)
 				_ = g.release(s.life, ErrHoldLimit) // after an error, the release continues in the background
 			})
 		}
@@ -67,20 +68,36 @@ func (b *bounds) stopLimit() {
 	}
 }
 
+// stopLateLimits stops the limits that are not due before the last minimum, so that equal bounds do not end in a loss.
+func stopLateLimits(grants []*Grant) {
+	var last time.Time
+	for _, g := range grants {
+		if g.bounds.earliest.After(last) {
+			last = g.bounds.earliest
+		}
+	}
+	for _, g := range grants {
+		if !g.bounds.latest.Before(last) {
+			g.bounds.stopLimit()
+		}
+	}
+}
+
 // awaitMinimum waits until a bounded grant may be released or has ended. It returns false if ctx ends first.
 func (g *Grant) awaitMinimum(ctx context.Context) bool {
 	left := time.Until(g.bounds.earliest)
 	if left <= 0 {
 		return true
 	}
-	ctx, cancel := bounded(ctx, g.Context())
+	ctx, cancel := bounded(ctx, g.bounds.held)
 	defer cancel()
-	return timing.Sleep(ctx, left) || g.Lost() != nil
+	return timing.Sleep(ctx, left) || g.bounds.held.Err() != nil
 }
 
 // afterMinimum calls end when the bounded grants may be released. If ctx ends first, it returns the cause and continues
 // in the background.
 func afterMinimum(ctx context.Context, end func(context.Context) error, grants ...*Grant) error {
+	stopLateLimits(grants)
 	for _, g := range grants {
 		if !g.awaitMinimum(ctx) {
 			go func() { _ = afterMinimum(context.WithoutCancel(ctx), end, grants...) }() // end retries by itself

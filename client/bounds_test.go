@@ -93,3 +93,49 @@ func TestMinimumEndsWithItsPurpose(t *testing.T) {
 		}
 	})
 }
+
+func TestSecondCloseWaitsForTheMinimum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		g, err := f.Acquire(t.Context(), "a", HoldAtLeast(time.Second))
+		check(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		wantError(t, f.c.Close(ctx), context.Canceled)
+		check(t, f.c.Close(t.Context()))
+		wantError(t, g.Lost(), ErrClosed)
+	})
+}
+
+func TestCloseWithEqualBoundsIsNoLoss(t *testing.T) {
+	for range 20 { // the order of two timers is random
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake(t)
+			hung, err := f.Acquire(t.Context(), "a", HoldAtMost(time.Second))
+			check(t, err)
+			g, err := f.Acquire(t.Context(), "b", HoldAtLeast(2*time.Second), HoldAtMost(2*time.Second))
+			check(t, err)
+			check(t, f.Close(t.Context()))
+			wantError(t, hung.Lost(), ErrHoldLimit)
+			wantError(t, g.Lost(), ErrClosed)
+		})
+	}
+}
+
+func TestMinimumOfGroup(t *testing.T) {
+	for cause, want := range map[error]time.Duration{ErrReleased: 2 * time.Second, ErrTaken: time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			f, began := newFake(t), time.Now()
+			group, err := f.AcquireAll(t.Context(), []string{"a", "b"}, HoldAtLeast(2*time.Second), HoldAtMost(2*time.Second))
+			check(t, err)
+			if want == time.Second {
+				time.AfterFunc(want, group.Grant("b").taken)
+			}
+			check(t, group.Release(t.Context()))
+			wantError(t, group.Grant("a").Lost(), ErrReleased)
+			if wantError(t, group.Lost(), cause); time.Since(began) != want {
+				t.Errorf("%v: the release took %v, want %v", cause, time.Since(began), want)
+			}
+		})
+	}
+}

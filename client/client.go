@@ -47,7 +47,7 @@ type Client struct {
 	markClosed context.CancelCauseFunc
 
 	mu sync.Mutex
-	// sessions are the sessions that have not ended. It is nil after Close. Protected by mu.
+	// sessions are the sessions that have not ended. None is added after open has ended. Protected by mu.
 	sessions map[*Session]struct{}
 }
 
@@ -76,7 +76,6 @@ func (c *Client) Close(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	sessions := slices.Collect(maps.Keys(c.sessions))
-	c.sessions = nil
 	c.mu.Unlock()
 	return each(sessions, func(s *Session) error { return s.Close(ctx) })
 }
@@ -96,7 +95,7 @@ func each[T any](items []T, fn func(T) error) error {
 func (c *Client) adopt(s *Session) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.sessions == nil {
+	if c.open.Err() != nil {
 		return false
 	}
 	c.sessions[s] = struct{}{}

@@ -129,7 +129,6 @@ func (g *Grant) Release(ctx context.Context) error {
 	if g.bounds == nil {
 		return g.release(ctx, ErrReleased)
 	}
-	g.bounds.stopLimit()
 	return afterMinimum(ctx, func(ctx context.Context) error { return g.release(ctx, ErrReleased) }, g)
 }
 

@@ -48,7 +48,7 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 			err = group.Lost()
 		}
 		if err == nil && len(group.grants) == len(sorted) {
-			err = s.bound(o.hold, end, group.grants...)
+			err = s.bound(o.hold, func() *held { return &group.held }, group.grants...)
 		}
 		if err != nil {
 			_ = group.Release(ctx) // after an error, the release continues in the background
@@ -80,8 +80,16 @@ func (g *Group) Lost() error {
 	return context.Cause(g.held.Context)
 }
 
-// Release cancels the group's context and then releases all locks, as Grant.Release does.
+// Release cancels the group's context and then releases all locks, as Grant.Release does. The loss of any lock
+// ends the wait for HoldAtLeast.
 func (g *Group) Release(ctx context.Context) error {
+	if len(g.grants) == 0 || g.grants[0].bounds == nil {
+		return g.release(ctx)
+	}
+	return afterMinimum(ctx, g.release, g.grants...)
+}
+
+func (g *Group) release(ctx context.Context) error {
 	g.held.cancel(ErrReleased)
-	return each(g.grants, func(one *Grant) error { return one.Release(ctx) })
+	return each(g.grants, func(one *Grant) error { return one.release(ctx, ErrReleased) })
 }
