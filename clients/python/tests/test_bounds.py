@@ -120,3 +120,12 @@ os.wait()
 """
     assert run_program(program, server.address, name) == ["True"]
     assert server.tokens(name) == []
+
+
+def test_maximum_frees_the_rest_of_a_lost_set(server, client, name, fast_renewals):
+    grant = client.acquire([name, name + "-other"], ttl=600, hold_at_most=2)
+    server.http.post(
+        "/api/v1/locks/force-release", json={"lock_key": name, "fencing_token": grant.tokens[name]}
+    )
+    eventually(lambda: not server.tokens(name + "-other"))
+    assert not grant.held

@@ -65,6 +65,7 @@ class Session:
         self.abandoned = False
         self.loop_notified: Flag | None = None  # set once the holder's event loop, if any, has seen the end
         self.keep_until = 0.0  # the end of `hold_at_least`, by clock()
+        self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
         self._since = clock()  # the start of the wait, and then of the hold
         self._held = 0.0  # the seconds of the hold, once it has ended
         self._loss_code: str | None = None
@@ -131,13 +132,17 @@ class Session:
         if not self.ended.is_set:
             self._announce_end()
         if not self._revoking:
-            if self._closing or not self.tokens or self.tether.cut or self.lifetime.reason == HOLD_LIMIT:
+            if self._closing or not self.tokens or self.tether.cut or self._overdue():
                 self._revoking = True
                 self.engine.spawn(self._revoke())
             elif clock() < self.lifetime.until + self.ttl:
                 self._timer = self.engine.loop.call_later(CHECK_INTERVAL, self._check)
             else:  # the lease has expired
                 self._forget(self)
+
+    def _overdue(self) -> bool:
+        """Whether the holder has reached `hold_at_most`. After a loss, it may still have the other locks."""
+        return self.lifetime.reason == HOLD_LIMIT or (not self._closing and clock() >= self._give_up_at)
 
     def _announce_end(self) -> None:
         for task in self._tasks:
@@ -190,7 +195,8 @@ class Session:
     def _begin_hold(self, tokens: Tokens) -> None:
         name, now = self.claim.names[0], clock()
         waited, self._since = now - self._since, now
-        self.lifetime.end_at(now + self.claim.hold_at_most, HOLD_LIMIT)
+        self._give_up_at = now + self.claim.hold_at_most
+        self.lifetime.end_at(self._give_up_at, HOLD_LIMIT)
         self.keep_until = now + self.claim.hold_at_least
         self.tokens = tokens
         self._transport.events.emit(lambda listener: listener.acquired(name, waited))
@@ -235,7 +241,7 @@ class Session:
 
     async def _revoke(self) -> None:
         timeout = self._transport.timeout
-        if self.lifetime.reason == HOLD_LIMIT and self.loop_notified is not None:
+        if self._overdue() and self.loop_notified is not None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
         try:
