@@ -17,6 +17,7 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
@@ -66,16 +67,32 @@ class AsyncTest extends WithServer {
     }
 
     @Test
+    void blockedFallbackKeepsNoPartOfASet() throws Exception {
+        client.lock(name + "b", LONG);
+        for (Consumer<CompletableFuture<Grant>> giveUp : List.<Consumer<CompletableFuture<Grant>>>of(
+                set -> set.cancel(true), set -> set.orTimeout(1, TimeUnit.MILLISECONDS),
+                set -> set.completeOnTimeout(null, 1, TimeUnit.MILLISECONDS))) {
+            CompletableFuture<Grant> set = client.acquireAllAsync(List.of(name + "a", name + "b"), LONG);
+            server.awaitWaiters(name + "b", 1);
+            CompletableFuture<Optional<Grant>> fallback = set.handle(
+                    (grant, failure) -> client.tryAcquireAsync(name + "a", LONG, Duration.ofSeconds(10)).join());
+            giveUp.accept(set);
+            fallback.get().orElseThrow().close();
+            server.awaitWaiters(name + "b", 0);
+        }
+    }
+
+    @Test
     void lateGrantIsReleasedWithoutItsShortestHold() throws Exception {
         Grant busy = client.lock(name, LONG);
         CompletableFuture<Grant> late = client.acquireAsync(name, LONG.holdAtLeast(Duration.ofMinutes(1)));
         server.awaitWaiters(name, 1);
-        // This continuation runs before the client's own, so the grant arrives between the cancellation and the abort.
+        // Unlike cancel, obtrudeException aborts only after this continuation, so the grant arrives before the abort.
         CompletableFuture<Boolean> free = late.handle((grant, failure) -> {
             busy.close();
             return client.tryAcquireAsync(name, LONG, Server.PATIENCE).join().isPresent();
         });
-        late.cancel(true);
+        late.obtrudeException(new IllegalStateException());
         assertTrue(free.get());
     }
 
