@@ -1,10 +1,12 @@
 package io.latchkey;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.URI;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.security.NoSuchAlgorithmException;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.concurrent.CompletableFuture;
@@ -47,7 +49,12 @@ final class Http {
 
     Http(String url, SSLContext tls) {
         origin = URI.create(URI.create(url).toASCIIString());
-        this.tls = tls;
+        try {
+            this.tls = tls == null && secure(origin) ? SSLContext.getDefault() : tls;
+        } catch (NoSuchAlgorithmException e) {
+            throw new UncheckedIOException("cannot load the default SSLContext; check the javax.net.ssl properties",
+                    new IOException(e));
+        }
         addresses = new Addresses(() -> InetAddress.getAllByName(origin.getHost()));
     }
 
@@ -60,6 +67,11 @@ final class Http {
             return url.getPort();
         }
         return secure(url) ? 443 : 80;
+    }
+
+    /** Omits the scheme's default port, because a proxy may compare the header with a bare name. */
+    static String hostHeader(URI url) {
+        return port(url) == (secure(url) ? 443 : 80) ? url.getHost() : url.getRawAuthority();
     }
 
     /** Sends a POST, and reads until the response ends or satisfies {@code enough}. The token may be null. */
@@ -98,7 +110,7 @@ final class Http {
 
     private ByteBuffer encode(Request request, String token) {
         byte[] body = request.body().toString().getBytes(StandardCharsets.UTF_8);
-        byte[] head = ("POST " + origin.getRawPath() + request.path() + " HTTP/1.1\r\nHost: " + origin.getRawAuthority()
+        byte[] head = ("POST " + origin.getRawPath() + request.path() + " HTTP/1.1\r\nHost: " + hostHeader(origin)
                 + "\r\nUser-Agent: latchkey-java\r\nContent-Type: application/json\r\nContent-Length: " + body.length
                 + (token == null ? "" : "\r\nAuthorization: " + token) + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
         return ByteBuffer.allocate(head.length + body.length).put(head).put(body).flip();

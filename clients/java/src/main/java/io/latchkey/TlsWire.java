@@ -5,7 +5,6 @@ import java.net.URI;
 import java.nio.ByteBuffer;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
-import java.security.NoSuchAlgorithmException;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import javax.net.ssl.SNIHostName;
@@ -30,7 +29,7 @@ final class TlsWire extends Wire {
     private boolean starved = true;
     private boolean established;
 
-    /** A null context is the JVM's default. {@code resume} is called when a worker has finished. */
+    /** {@code resume} is called when a worker has finished. */
     TlsWire(SocketChannel channel, SSLContext context, URI origin, long order, Runnable resume) {
         super(channel);
         this.context = context;
@@ -93,7 +92,7 @@ final class TlsWire extends Wire {
     }
 
     /** Also unwraps the handshake's records, because the JDK signs with the client's key there and not in a task. */
-    private Void handshake() throws IOException, NoSuchAlgorithmException {
+    private Void handshake() throws IOException {
         if (!channel.isOpen()) {
             throw new IOException("the attempt was aborted");
         }
@@ -114,9 +113,9 @@ final class TlsWire extends Wire {
     }
 
     /** The engine never learns the socket's address, so the certificate has to match the URL's host. */
-    private void startEngine() throws IOException, NoSuchAlgorithmException {
+    private void startEngine() throws IOException {
         String host = origin.getHost().replaceAll("^\\[|[\\].]$", "");
-        engine = (context == null ? SSLContext.getDefault() : context).createSSLEngine(host, Http.port(origin));
+        engine = context.createSSLEngine(host, Http.port(origin));
         engine.setUseClientMode(true);
         SSLParameters parameters = engine.getSSLParameters();
         parameters.setEndpointIdentificationAlgorithm("HTTPS");

@@ -5,8 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.io.IOException;
+import java.net.URI;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
 
 class ArgumentsTest {
@@ -23,6 +25,13 @@ class ArgumentsTest {
             assertFalse(e.getMessage().contains("secret"));
         }
         assertThrows(IllegalArgumentException.class, () -> Endpoint.parse("http://localhost:1", true));
+    }
+
+    @Test
+    void hostHeaderOmitsTheDefaultPort() {
+        Map.of("https://a.test:443/p", "a.test", "http://[::1]:80", "[::1]", "https://a.test", "a.test",
+                "http://a.test:443", "a.test:443", "https://[::1]:80", "[::1]:80")
+                .forEach((url, host) -> assertEquals(host, Http.hostHeader(URI.create(url))));
     }
 
     @Test

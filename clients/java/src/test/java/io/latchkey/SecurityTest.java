@@ -117,6 +117,21 @@ class SecurityTest {
     }
 
     @Test
+    void defaultContextIsReadWhenTheClientIsBuilt() throws Exception {
+        SSLContext original = SSLContext.getDefault();
+        SSLContext.setDefault(tls);
+        LatchkeyClient client;
+        try {
+            client = LatchkeyClient.builder("https://" + server.address).login("worker", "secret").build();
+        } finally {
+            SSLContext.setDefault(original);
+        }
+        try (client) {
+            assertEquals(List.of(), client.holders("jobs/default"));
+        }
+    }
+
+    @Test
     void untrustedCertificate() {
         try (LatchkeyClient client =
                 LatchkeyClient.builder("https://" + server.address).requestTimeout(Duration.ofSeconds(2)).build()) {
