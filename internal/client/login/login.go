@@ -39,6 +39,8 @@ type Login struct {
 	next        *outcome
 	pause       time.Duration
 	nextAttempt time.Time
+	// unanswered is set while an attempt has started and next has no result.
+	unanswered bool
 }
 
 type outcome struct {
@@ -100,8 +102,8 @@ func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string)
 			return nil
 		}
 		if now := time.Now(); !now.Before(l.nextAttempt) {
-			l.nextAttempt = now.Add(patience)
-			go l.attempt(conn, old) // outlasts its caller, for at most timeout
+			go l.attempt(conn, old, l.unanswered) // outlasts its caller, for at most timeout
+			l.nextAttempt, l.unanswered = now.Add(patience), true
 		}
 		next, due := l.next, time.After(time.Until(l.nextAttempt))
 		l.mu.Unlock()
@@ -116,8 +118,8 @@ func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string)
 }
 
 // attempt logs in and publishes the result, unless another attempt has replaced old meanwhile.
-func (l *Login) attempt(conn *grpc.ClientConn, old *string) {
-	token, err := l.authenticate(conn)
+func (l *Login) attempt(conn *grpc.ClientConn, old *string, twice bool) {
+	token, err := l.authenticate(conn, twice)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -132,19 +134,19 @@ func (l *Login) attempt(conn *grpc.ClientConn, old *string) {
 	if old == nil {
 		err = Permanent(err) // these credentials have never worked
 	}
-	l.next.err = err
+	l.next.err, l.unanswered = err, false
 	close(l.next.done)
 	l.next, l.nextAttempt = &outcome{done: make(chan struct{})}, time.Now().Add(hedge.Jitter(l.pause))
 }
 
-func (l *Login) authenticate(conn *grpc.ClientConn) (token string, _ error) {
+func (l *Login) authenticate(conn *grpc.ClientConn, twice bool) (token string, _ error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	user, password, err := l.credentials(ctx)
 	if err != nil {
 		return "", credentialsError{fmt.Errorf("get credentials: %w", err)}
 	}
-	resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: password}, grpc.WaitForReady(true))
+	resp, err := send(ctx, conn, &pb.AuthenticateRequest{Name: user, Password: password}, twice)
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled):
 		return "", nil
@@ -154,6 +156,27 @@ func (l *Login) authenticate(conn *grpc.ClientConn) (token string, _ error) {
 		return "", fmt.Errorf("the response to a login has no token: %w", hedge.ErrRetry)
 	}
 	return resp.GetToken(), err
+}
+
+// send returns the first result of one request, or of two simultaneous ones, which the round-robin balancer sends to
+// different endpoints. Single retries can all reach the same frozen endpoint, because other calls advance the balancer.
+// The caller cancels ctx to end the slower request.
+func send(ctx context.Context, conn *grpc.ClientConn, req *pb.AuthenticateRequest, twice bool) (*pb.AuthenticateResponse, error) {
+	type result struct {
+		resp *pb.AuthenticateResponse
+		err  error
+	}
+	results := make(chan result, 2)
+	call := func() {
+		resp, err := pb.NewAuthClient(conn).Authenticate(ctx, req, grpc.WaitForReady(true))
+		results <- result{resp, err}
+	}
+	go call()
+	if twice {
+		go call()
+	}
+	first := <-results
+	return first.resp, first.err
 }
 
 // credentialsError is a transient failure to get valid credentials. It does not wrap its cause, because a gRPC code

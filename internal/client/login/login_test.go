@@ -26,6 +26,8 @@ type rig struct {
 	// The server has the password, and the callback returns known. If that is empty, the callback hangs.
 	password, known atomic.Pointer[string]
 	callbacks       atomic.Int64
+	// frozen, if set, reports whether a login gets no response.
+	frozen func() bool
 }
 
 func newRig(t *testing.T) *rig {
@@ -65,6 +67,10 @@ func (r *rig) unary(ctx context.Context, _ string, req, resp any, _ *grpc.Client
 	granted, ok := resp.(*pb.AuthenticateResponse)
 	if !ok {
 		return r.checkToken(ctx)
+	}
+	if r.frozen != nil && r.frozen() {
+		<-ctx.Done()
+		return ctx.Err()
 	}
 	if granted.Token = *r.password.Load(); login.GetPassword() != granted.Token {
 		return rpctypes.ErrGRPCAuthFailed
@@ -125,5 +131,17 @@ func TestHungCallbackBlocksNothing(t *testing.T) {
 		if wantError(t, r.call(), nil); time.Since(began) > 2*patience {
 			t.Errorf("the calls took %v", time.Since(began))
 		}
+	})
+}
+
+// Other calls advance the balancer too, so that each login can start at the same frozen endpoint.
+func TestLoginAvoidsFrozenEndpoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var last atomic.Int64
+		r := newRig(t)
+		r.frozen = func() bool { now := time.Now().UnixNano(); return last.Swap(now) != now }
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		wantError(t, r.Invoke(ctx, "/call", nil, nil), nil)
 	})
 }
