@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/client/internal/login"
 	"github.com/latchkey-db/latchkey/internal/client/callstream"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
-	"github.com/latchkey-db/latchkey/internal/client/login"
 )
 
 // Client opens sessions. It is safe for concurrent use.

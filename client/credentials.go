@@ -7,7 +7,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/latchkey-db/latchkey/internal/client/login"
+	"github.com/latchkey-db/latchkey/client/internal/login"
 )
 
 // WithCredentials returns the configuration for one etcd client that calls credentials for every login, so that its
