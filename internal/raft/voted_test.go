@@ -17,6 +17,8 @@ func TestQuestionsProveLeaders(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := c.other(a)
+		// The election and the write need only a quorum, which may not include b.
+		await(t, func() bool { return b.r.Voted().Term >= term })
 		before := b.r.Voted()
 		if before != (Voted{ReplicaID: b.id, Term: term}) {
 			t.Fatalf("a follower in term %d says %+v", term, before)
