@@ -247,8 +247,8 @@ func (c *oddCluster) starts(what string, d disks) disks {
 // on what is missing the log says what it is.
 func TestForgottenEntriesAreExplained(t *testing.T) {
 	var out bytes.Buffer
-	before := raftLog.Swap(slog.New(slog.NewTextHandler(&out, nil)))
-	defer raftLog.Store(before)
+	defer raftLog.Store(raftLog.Load())
+	setRaftLogger(slog.New(slog.NewTextHandler(&out, nil)), nil)
 	defer func() {
 		if recover() == nil || !strings.Contains(out.String(), remedy) {
 			t.Errorf("logged %s", out.String())
