@@ -93,7 +93,7 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 		return err
 	}
 	if !f.set.Changed(bumpFlag) {
-		f.ClockAbove = max(from.Summary().Revision, 1) + 1 + f.Bump
+		f.StartAtClock(from.Summary().Revision)
 	}
 	f.adoptLayout(c, from.Summary(), s)
 	f.warn(from.Summary(), s)

@@ -69,7 +69,8 @@ func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (i
 			return id, fmt.Errorf("%s: %w", plan.Backup, err)
 		}
 	}
-	of := datadir.Restore{Bump: b.Bump, MarkCompacted: b.Bump > 0, ClockAbove: max(b.Revision, 1) + 1 + b.Bump}
+	of := datadir.Restore{Bump: b.Bump, MarkCompacted: b.Bump > 0}
+	of.StartAtClock(b.Revision)
 	if l := b.Layout; l != nil {
 		of.Splits, of.Plan = l.Splits, backup.Plan{Placement: l.Placement, AutoSplits: l.AutoSplits}
 	}

@@ -40,6 +40,9 @@ type Restore struct {
 	NoQuotas bool `json:"no_quotas,omitempty"`
 }
 
+// StartAtClock sets ClockAbove for a backup of a revision. Bump must already be set.
+func (r *Restore) StartAtClock(revision int64) { r.ClockAbove = max(revision, 1) + 1 + r.Bump }
+
 // planned reports whether a release that ignored Plan and NoQuotas would create another cluster.
 func (r *Restore) planned() bool { return r != nil && (!r.Plan.IsZero() || r.NoQuotas) }
 
