@@ -88,7 +88,7 @@ final class Session {
 
     /** Returns the time for which the lease is guaranteed to last. 5% of the TTL is reserved for clock drift. */
     synchronized long remaining() {
-        return ended.fired() ? 0 : Math.max(0, Math.min(renewed + ttl - ttl / 20, giveUpAt) - Clock.now());
+        return ended.fired() ? 0 : Math.max(0, Math.min(expiry(), giveUpAt) - Clock.now());
     }
 
     /** Turns a waiter into a holder. If its renewals are overdue, it first waits for one. */
@@ -164,14 +164,15 @@ final class Session {
     /** Ends the session if its time has run out. A process that was paused calls this before any timer does. */
     boolean checkExpiry() {
         if (remaining() == 0 && !ended.fired()) {
-            lose(outlastsHoldLimit() ? new LockLostException(subject + " is not held: holdAtMost elapsed", null, true)
+            lose(expiry() >= giveUpAt ? new LockLostException(subject + " is not held: holdAtMost elapsed", null, true)
                     : lost("its lease was not renewed in time; last failure: " + transport.lastFailure()));
         }
         return ended.fired();
     }
 
-    private synchronized boolean outlastsHoldLimit() {
-        return renewed + ttl - ttl / 20 >= giveUpAt;
+    /** Returns the time until which the lease is sure to last. */
+    private synchronized long expiry() {
+        return renewed + ttl - ttl / 20;
     }
 
     /** Stops the renewals. The lease is not revoked before the holder has had time to stop. */
