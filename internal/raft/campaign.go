@@ -3,6 +3,7 @@ package raft
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -47,7 +48,7 @@ func (r *Replica) campaign(known Leader, lost uint64) {
 		}
 		// A leader sends this to the replica that it hands over to.
 		r.host.inbox.put(raftpb.Message{
-			Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.replicaID, From: lost, Term: known.Term,
+			Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load(), From: lost, Term: known.Term,
 		})
 		r.pause(changed, campaignPause)
 	}
@@ -61,6 +62,7 @@ type inbox struct {
 	// followers are told of what comes.
 	followers followers
 	probes    probes
+	standby   atomic.Pointer[standby]
 	// empty holds by shard the replicas that joined and have nothing yet.
 	empty sync.Map
 	// receive takes the chunks of snapshots, and passes their receipts to store.
@@ -80,6 +82,9 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 	heard := func(batch raftpb.MessageBatch) {
 		b.followers.note(&batch)
 		b.probes.note(batch.Requests)
+		if s := b.standby.Load(); s != nil {
+			s.note(batch.Requests)
+		}
 		batch.Requests = slices.DeleteFunc(batch.Requests, b.needless)
 		h(batch)
 	}

@@ -325,6 +325,8 @@ type testNode struct {
 }
 
 type cluster struct {
+	demotable bool
+
 	t     testing.TB
 	name  string
 	net   *network
@@ -417,7 +419,7 @@ func (c *cluster) open(nd *testNode) (err error) {
 	}
 	nd.m = newRegister(c.t, nd.db, Prefix(testShard, nd.id))
 	nd.m.reloads = nd.reloads
-	nd.r, err = nd.host.Start(ReplicaConfig{ShardID: testShard, ReplicaID: nd.id, Members: members, Machine: nd.m, Oracle: c.oracle, Resolved: c.resolved})
+	nd.r, err = nd.host.Start(ReplicaConfig{ShardID: testShard, ReplicaID: nd.id, Members: members, Machine: nd.m, Oracle: c.oracle, Resolved: c.resolved, Demotable: c.demotable})
 	return err
 }
 

@@ -91,7 +91,7 @@ func (r *Replica) confirm(term uint64) error {
 		case readCompleted:
 		}
 		r.Stall("read index")
-		if leader, now, valid, err := r.nh.GetLeaderID(r.shardID); err != nil || !valid || leader != r.replicaID || now != term {
+		if leader, now, valid, err := r.nh.GetLeaderID(r.shardID); err != nil || !valid || replicaOf(leader) != r.replicaID || now != term {
 			return ErrNotLeader
 		}
 		return nil

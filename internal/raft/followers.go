@@ -30,6 +30,8 @@ type follower struct {
 	since time.Time
 	// rejections counts the Replicate messages that it has rejected, in all terms.
 	rejections uint64
+	// raftID is that of the generation that has responded.
+	raftID uint64
 }
 
 // note takes note of the answers of followers in a batch of messages.
@@ -47,9 +49,9 @@ func (f *followers) note(b *raftpb.MessageBatch) {
 		if f.heard == nil {
 			f.heard = make(map[member]follower)
 		}
-		id := member{m.ShardID, m.From}
+		id := member{m.ShardID, replicaOf(m.From)}
 		last := f.heard[id]
-		if m.Term >= last.term {
+		if m.Term >= last.term && m.From >= last.raftID {
 			if m.Term == last.term {
 				match = max(match, last.match)
 			}
@@ -60,18 +62,18 @@ func (f *followers) note(b *raftpb.MessageBatch) {
 			if m.Reject {
 				last.rejections++
 			}
-			f.heard[id] = follower{m.Term, now, match, since, last.rejections}
+			f.heard[id] = follower{m.Term, now, match, since, last.rejections, m.From}
 		}
 		f.mu.Unlock()
 	}
 }
 
-// of returns what was heard of a replica in a term.
-func (f *followers) of(shardID, replicaID, term uint64) (follower, bool) {
+// of returns what was heard in a term from a Raft ID or a later generation.
+func (f *followers) of(shardID, raftID, term uint64) (follower, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	h, ok := f.heard[member{shardID, replicaID}]
-	return h, ok && h.term == term
+	h, ok := f.heard[member{shardID, replicaOf(raftID)}]
+	return h, ok && h.term == term && h.raftID/generation >= raftID/generation
 }
 
 // keptGaps is how many gaps a follower may be silent before the log is compacted without regard to it: five election
@@ -101,7 +103,7 @@ func (r *Replica) Follows(replicaID uint64) (match uint64, ok bool) {
 	if term == 0 {
 		return 0, false
 	}
-	f, ok := r.host.inbox.followers.of(r.shardID, replicaID, term)
+	f, ok := r.host.inbox.followers.of(r.shardID, r.raftIDOf(replicaID), term)
 	if f.match >= from {
 		match = f.match
 	}

@@ -23,7 +23,8 @@ var ErrNotTaken = errors.New("raft: the target replica did not take over leaders
 // Transfer has this replica, if it leads, hand over to another. It does not wait, and
 // nothing may come of it.
 func (r *Replica) Transfer(to uint64) error {
-	if err := r.nh.RequestLeaderTransfer(r.shardID, to); err != nil {
+	_, voters := r.raftVoters()
+	if err := r.nh.RequestLeaderTransfer(r.shardID, max(to, latestIn(voters, to))); err != nil {
 		return fmt.Errorf("transfer leadership of shard %d: %w", r.shardID, err)
 	}
 	return nil

@@ -104,6 +104,8 @@ type Host struct {
 	inbox   *inbox
 	durable *durableLogs
 	pacing  pacing
+	// commitLimits are those of the replicas that this host has demoted.
+	commitLimits commitLimits
 	// origin and sequence make command ids.
 	origin   uint64
 	sequence atomic.Uint64
@@ -209,6 +211,7 @@ func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	if h.cfg.Wire != nil {
 		h.inbox.TransportFactory = wired{
 			wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers, probes: &h.inbox.probes,
+			commitLimits: &h.commitLimits,
 		}
 	}
 	return config.NodeHostConfig{
@@ -270,6 +273,8 @@ type ReplicaConfig struct {
 	// every one of them. None stands for a replica that joins: the shard's leader adds it, at first
 	// without a vote (members.go).
 	Members map[uint64]string
+	// Demotable lets the replica lose its vote and run on (Replica.Demote). A host has at most one such replica, which is never wiped.
+	Demotable bool
 	// Machine applies the commands.
 	Machine Machine
 	// StartRun is called in place of Machine.Apply. If it is nil, Machine.Apply is adapted.
@@ -314,7 +319,6 @@ func (h *Host) newReplica(c ReplicaConfig) *Replica {
 		numbered:  c.Numbered,
 		kick:      make(chan struct{}, 1),
 		changed:   make(chan struct{}),
-		unloaded:  make(chan struct{}),
 
 		leaderless: time.Now(),
 	}
@@ -336,7 +340,7 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	if c.Bind != nil {
 		c.Bind(r)
 	}
-	birth, err := h.birthOf(c)
+	raftIDs, err := r.storedRaftIDs()
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
 	}
@@ -344,26 +348,9 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	if err == nil {
 		err = r.intake.files.removeExcept(r.intake.recorded)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
+	if err == nil {
+		err = r.load(slices.Max(raftIDs), c.Members, held)
 	}
-	if birth.joined {
-		h.inbox.joining(r)
-	}
-	h.logs.hold(c.ShardID, c.ReplicaID, held)
-	defer h.logs.hold(c.ShardID, c.ReplicaID, false)
-	err = h.nh.StartOnDiskReplica(birth.members, birth.join, r.newStateMachine(h.cfg.DB), config.Config{
-		ShardID:             c.ShardID,
-		ReplicaID:           c.ReplicaID,
-		CheckQuorum:         true,
-		PreVote:             true,
-		OrderedConfigChange: true,
-		HeartbeatRTT:        h.cfg.HeartbeatTicks,
-		ElectionRTT:         h.cfg.ElectionTicks,
-		MaxInMemLogSize:     maxInMemoryLog,
-		WaitReady:           true,
-		IsNonVoting:         birth.joined,
-	})
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
 	}
@@ -377,7 +364,50 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 		r.leaderUpdated(early)
 	}
 	r.wg.Go(r.leadAlone)
+	if c.Demotable {
+		s := &standby{r: r, demoted: make(chan struct{}, 1)}
+		h.inbox.standby.Store(s)
+		r.wg.Go(s.run)
+	}
 	return r, nil
+}
+
+// load starts dragonboat's replica. members is ReplicaConfig.Members, and held the result of checkReplica.
+func (r *Replica) load(raftID uint64, members map[uint64]string, held bool) error {
+	h := r.host
+	first, err := h.birthOf(r.shardID, r.replicaID, members)
+	if err != nil {
+		return err
+	}
+	if first.joined {
+		h.inbox.joining(r)
+	}
+	birth, err := h.birthOf(r.shardID, raftID, members)
+	if err != nil {
+		return err
+	}
+	h.logs.hold(r.shardID, raftID, held)
+	defer h.logs.hold(r.shardID, raftID, false)
+	unloaded := make(chan struct{})
+	err = h.nh.StartOnDiskReplica(birth.members, birth.join, r.newStateMachine(h.cfg.DB, unloaded), config.Config{
+		ShardID:             r.shardID,
+		ReplicaID:           raftID,
+		CheckQuorum:         true,
+		PreVote:             true,
+		OrderedConfigChange: true,
+		HeartbeatRTT:        h.cfg.HeartbeatTicks,
+		ElectionRTT:         h.cfg.ElectionTicks,
+		MaxInMemLogSize:     maxInMemoryLog,
+		WaitReady:           true,
+		IsNonVoting:         birth.joined,
+	})
+	if err != nil {
+		return err
+	}
+	r.unloaded = unloaded
+	r.raftID.Store(raftID)
+	r.intake.accept(raftID)
+	return nil
 }
 
 // birth is how a replica came to be.
@@ -392,17 +422,17 @@ type birth struct {
 }
 
 // birthOf returns how a replica came to be. The log tells, unless it is made now.
-func (h *Host) birthOf(c ReplicaConfig) (birth, error) {
-	made, err := h.logs.GetBootstrapInfo(c.ShardID, c.ReplicaID)
+func (h *Host) birthOf(shardID, raftID uint64, members map[uint64]string) (birth, error) {
+	made, err := h.logs.GetBootstrapInfo(shardID, raftID)
 	switch {
 	case err == nil:
 		return birth{joined: made.Join}, nil
 	case !errors.Is(err, raftio.ErrNoBootstrapInfo):
 		return birth{}, fmt.Errorf("read first members: %w", err)
-	case len(c.Members) == 0:
+	case len(members) == 0:
 		return birth{joined: true, join: true}, nil
 	}
-	return birth{members: maps.Clone(c.Members)}, nil
+	return birth{members: maps.Clone(members)}, nil
 }
 
 // replica returns a replica, or keeps the report for its start. A late report of a shard's former replica
@@ -428,8 +458,8 @@ func (h *Host) dispatch() {
 		case <-h.events.ready:
 		}
 		for _, i := range h.events.take() {
-			l := Leader{ReplicaID: i.LeaderID, Term: i.Term}
-			if r := h.replica(member{i.ShardID, i.ReplicaID}, l); r != nil {
+			l := Leader{ReplicaID: replicaOf(i.LeaderID), Term: i.Term}
+			if r := h.replica(member{i.ShardID, replicaOf(i.ReplicaID)}, l); r != nil {
 				r.leaderUpdated(l)
 			}
 		}
@@ -474,7 +504,7 @@ func (h *Host) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 	h.mu.Lock()
 	r := h.replicas[part.ShardID]
 	h.mu.Unlock()
-	return r != nil && r.replicaID == part.ReplicaID && r.intake.receive(part, store)
+	return r != nil && r.intake.receive(part, store)
 }
 
 // Close stops all replicas and closes the log. Calls that wait get ErrStopped or

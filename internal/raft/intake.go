@@ -42,6 +42,8 @@ type intake struct {
 	// turn protects the fields below. It is a channel because it is held during disk writes, which
 	// take fake time in simulations.
 	turn chan struct{}
+	// raftID is the only Raft ID whose chunks are accepted.
+	raftID uint64
 	// current is the incomplete transfer, and staged are those whose receipts dragonboat has taken.
 	current *transfer
 	staged  []*transfer
@@ -75,12 +77,20 @@ func (in *intake) unlock() {
 	<-in.turn
 }
 
+// accept abandons the incomplete transfer, and sets the Raft ID whose chunks are accepted; 0 for none.
+func (in *intake) accept(raftID uint64) {
+	in.lock()
+	defer in.unlock()
+	in.abandon()
+	in.raftID = raftID
+}
+
 // receive takes one chunk, and reports whether its sender may continue. After the last chunk it
 // passes the receipt to store.
 func (in *intake) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 	in.lock()
 	defer in.unlock()
-	if in.closed || part.ChunkId == 0 && !in.begin(part) {
+	if in.closed || part.ReplicaID != in.raftID || part.ChunkId == 0 && !in.begin(part) {
 		return false
 	}
 	t := in.current

@@ -44,7 +44,7 @@ func (l *logFactory) Create(
 	if err != nil {
 		return nil, err
 	}
-	l.store = &logStore{ILogDB: log, log: log, cfg: l.cfg, durable: l.durable, root: dirs[0], doing: fmt.Sprintf("write %s log in %s", l.cfg.Name, l.cfg.Dir)}
+	l.store = &logStore{ILogDB: sharedLog{log}, log: log, cfg: l.cfg, durable: l.durable, root: dirs[0], doing: fmt.Sprintf("write %s log in %s", l.cfg.Name, l.cfg.Dir)}
 	return l.store, nil
 }
 

@@ -16,6 +16,8 @@ type Members struct {
 	Voters, NonVoting map[uint64]string
 	// Removed can never be members again.
 	Removed map[uint64]struct{}
+	// Demoted have lost their vote, and receive nothing until AddNonVoting.
+	Demoted map[uint64]bool
 }
 
 // ErrStepRefused is returned for a step of membership that was not made: the members are other ones
@@ -30,12 +32,25 @@ func (r *Replica) Members(ctx context.Context) (Members, error) {
 	if err != nil {
 		return Members{}, fmt.Errorf("get members of shard %d: %w", r.shardID, err)
 	}
-	return Members{Version: m.ConfigChangeID, Voters: m.Nodes, NonVoting: m.NonVotings, Removed: m.Removed}, nil
+	for {
+		if last := r.members.Load(); last != nil && last.ConfigChangeID >= m.ConfigChangeID || r.members.CompareAndSwap(last, m) {
+			return membersOf(m), nil
+		}
+	}
 }
+
+// raftIDOf returns another replica's Raft ID as of the last call of Members.
+func (r *Replica) raftIDOf(replicaID uint64) uint64 { return raftIDIn(r.members.Load(), replicaID) }
 
 // Voters returns the members that vote, by replica id with the NodeHostIDs of their hosts, and the version of the
 // members, by what this replica has applied; none when the host is closed.
 func (r *Replica) Voters() (version uint64, voters map[uint64]string) {
+	version, voters = r.raftVoters()
+	return version, byReplica(voters)
+}
+
+// raftVoters is Voters by Raft ID.
+func (r *Replica) raftVoters() (version uint64, voters map[uint64]string) {
 	info := r.nh.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true})
 	if info == nil {
 		return 0, nil
@@ -61,21 +76,21 @@ func (r *Replica) votes(replicaID uint64) bool {
 // it will: the caller looks at the members again.
 func (r *Replica) AddNonVoting(ctx context.Context, replicaID uint64, host string, version uint64) error {
 	return r.step(ctx, func(ctx context.Context) error {
-		return r.nh.SyncRequestAddNonVoting(ctx, r.shardID, replicaID, host, version)
+		return r.nh.SyncRequestAddNonVoting(ctx, r.shardID, r.raftIDOf(replicaID), host, version)
 	})
 }
 
 // Promote makes a replica that follows a voter.
 func (r *Replica) Promote(ctx context.Context, replicaID uint64, host string, version uint64) error {
 	return r.step(ctx, func(ctx context.Context) error {
-		return r.nh.SyncRequestAddReplica(ctx, r.shardID, replicaID, host, version)
+		return r.nh.SyncRequestAddReplica(ctx, r.shardID, r.raftIDOf(replicaID), host, version)
 	})
 }
 
-// RemoveMember removes a replica for ever.
+// RemoveMember removes a replica for ever. After an unfinished demotion, that takes two calls.
 func (r *Replica) RemoveMember(ctx context.Context, replicaID, version uint64) error {
 	return r.step(ctx, func(ctx context.Context) error {
-		return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, replicaID, version)
+		return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, r.raftIDOf(replicaID), version)
 	})
 }
 

@@ -53,7 +53,7 @@ func (l *StoppedLog) Replicas() (map[uint64]uint64, error) {
 	}
 	replicas := make(map[uint64]uint64, len(infos))
 	for _, info := range infos {
-		replicas[info.ShardID] = info.ReplicaID
+		replicas[info.ShardID] = replicaOf(info.ReplicaID)
 	}
 	return replicas, nil
 }
@@ -266,5 +266,5 @@ func (o *Offline) Voters() (map[uint64]bool, error) {
 		index += uint64(len(entries))
 	}
 	maps.DeleteFunc(voters, func(_ uint64, votes bool) bool { return !votes })
-	return voters, nil
+	return byReplica(voters), nil
 }

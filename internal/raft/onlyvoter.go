@@ -31,7 +31,7 @@ func (r *Replica) leadAlone() {
 		if r.onlyVoter() {
 			// No term: it is that of the replica, whatever that is. Raft drops it while committed
 			// entries are to be applied.
-			r.host.inbox.put(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.replicaID})
+			r.host.inbox.put(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load()})
 		}
 		r.pause(changed, pause)
 	}

@@ -64,7 +64,7 @@ func (s *probes) added(messages []raftpb.Message) []raftpb.Message {
 		}
 		m := messages[i]
 		for p := range s.open {
-			if p.shardID == m.ShardID && !p.echoed[m.To] {
+			if p.shardID == m.ShardID && !p.echoed[replicaOf(m.To)] {
 				m.Hint, m.HintHigh = 0, s.last
 				messages = append(messages, m)
 				break
@@ -88,7 +88,7 @@ func (s *probes) note(messages []raftpb.Message) {
 		}
 		for p := range s.open {
 			if p.shardID == m.ShardID && p.term == m.Term && m.HintHigh >= p.number {
-				p.echoed[m.From] = true
+				p.echoed[replicaOf(m.From)] = true
 				select {
 				case p.changed <- struct{}{}:
 				default:

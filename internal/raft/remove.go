@@ -20,8 +20,13 @@ func (h *Host) Stop(r *Replica) error {
 	h.mu.Unlock()
 	h.inbox.empty.Delete(r.shardID)
 	r.close()
+	return r.unload()
+}
+
+// unload stops dragonboat's replica, and waits until no worker uses it.
+func (r *Replica) unload() error {
 	// Dragonboat has already stopped a replica that was removed from its group.
-	if err := h.nh.StopReplica(r.shardID, r.replicaID); err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) {
+	if err := r.nh.StopReplica(r.shardID, r.raftID.Load()); err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) {
 		return fmt.Errorf("stop shard %d: %w", r.shardID, err)
 	}
 	<-r.unloaded
@@ -36,7 +41,7 @@ func (h *Host) Stored() (map[uint64]uint64, error) {
 	}
 	stored := make(map[uint64]uint64, len(list))
 	for _, n := range list {
-		stored[n.ShardID] = n.ReplicaID
+		stored[n.ShardID] = replicaOf(n.ReplicaID)
 	}
 	return stored, nil
 }
@@ -74,11 +79,16 @@ func (h *Host) removeLog(ctx context.Context, shardID, replicaID uint64) error {
 	if waited != nil || err != nil {
 		return errors.Join(waited, err)
 	}
+	return h.removeSnapshots(shardID, replicaID)
+}
+
+// removeSnapshots removes the snapshot directory of a Raft ID.
+func (h *Host) removeSnapshots(shardID, raftID uint64) error {
 	fs := raftFS(h.cfg)
 	parts, err := fs.List(h.logs.root)
 	for _, part := range parts {
 		if strings.HasPrefix(part, "snapshot-part-") {
-			err = errors.Join(err, fs.RemoveAll(fs.PathJoin(h.logs.root, part, fmt.Sprintf("snapshot-%d-%d", shardID, replicaID))))
+			err = errors.Join(err, fs.RemoveAll(fs.PathJoin(h.logs.root, part, fmt.Sprintf("snapshot-%d-%d", shardID, raftID))))
 		}
 	}
 	return err

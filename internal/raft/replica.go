@@ -51,7 +51,11 @@ type Replica struct {
 	bounds share.Share[struct{}, uint64]
 	// resolving is what was promised of all keys.
 	resolving resolving
-	// unloaded is closed when dragonboat has closed the state machine.
+	// raftID is the ID under which dragonboat runs the replica (generation.go).
+	raftID atomic.Uint64
+	// members is the newest membership that Members has read, or nil.
+	members atomic.Pointer[dragonboat.Membership]
+	// unloaded is closed when dragonboat has closed the state machine. Each load replaces it.
 	unloaded chan struct{}
 	// kick wakes the proposer.
 	kick chan struct{}

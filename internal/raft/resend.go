@@ -10,12 +10,12 @@ import "github.com/lni/dragonboat/v4/raftpb"
 // replica has answered a heartbeat, which says nothing but that it is to be sent what it lacks, and of one without a vote proves
 // nothing. One that lacks nothing answers a further entry.
 func (r *Replica) Resend(replicaID uint64) {
-	term := r.Serving()
-	if term == 0 || r.votes(replicaID) || r.host.pacing.paused(member{r.shardID, replicaID}) {
+	term, raftID := r.Serving(), r.raftIDOf(replicaID)
+	if term == 0 || r.votes(replicaID) || r.host.pacing.paused(member{r.shardID, raftID}) {
 		return
 	}
-	if f, ok := r.host.inbox.followers.of(r.shardID, replicaID, term); ok && f.match >= r.Applied() {
+	if f, ok := r.host.inbox.followers.of(r.shardID, raftID, term); ok && f.match >= r.Applied() {
 		r.lengthen()
 	}
-	r.host.inbox.put(raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: r.shardID, To: r.replicaID, From: replicaID, Term: term})
+	r.host.inbox.put(raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: r.shardID, To: r.raftID.Load(), From: raftID, Term: term})
 }

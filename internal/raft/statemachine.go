@@ -23,6 +23,8 @@ var errNoLookup = errors.New("state is not read through Raft")
 type stateMachine struct {
 	r  *Replica
 	db *pebble.DB
+	// unloaded is closed by Close.
+	unloaded chan struct{}
 
 	// progress is protected by the replica's machineMu.
 	progress progress
@@ -265,11 +267,11 @@ func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) er
 
 // Close is called when the replica is unloaded; the node owns Pebble.
 func (s *stateMachine) Close() error {
-	close(s.r.unloaded)
+	close(s.unloaded)
 	return nil
 }
 
 // newStateMachine returns dragonboat's factory of the replica's state machine.
-func (r *Replica) newStateMachine(db *pebble.DB) sm.CreateOnDiskStateMachineFunc {
-	return func(uint64, uint64) sm.IOnDiskStateMachine { return &stateMachine{r: r, db: db} }
+func (r *Replica) newStateMachine(db *pebble.DB, unloaded chan struct{}) sm.CreateOnDiskStateMachineFunc {
+	return func(uint64, uint64) sm.IOnDiskStateMachine { return &stateMachine{r: r, db: db, unloaded: unloaded} }
 }

@@ -83,6 +83,8 @@ type wired struct {
 	probes    *probes
 	handle    raftio.MessageHandler
 	chunk     raftio.ChunkHandler
+
+	commitLimits *commitLimits
 }
 
 var (
@@ -143,7 +145,7 @@ func (t wired) GetConnection(ctx context.Context, target string) (raftio.IConnec
 	if err != nil {
 		return nil, err
 	}
-	return &messageConn{out: newOutbox(c, t.followers), acks: make(acks), durable: t.durable, pacing: t.pacing, probes: t.probes}, nil
+	return &messageConn{out: newOutbox(c, t.followers), acks: make(acks), durable: t.durable, pacing: t.pacing, probes: t.probes, limits: t.commitLimits}, nil
 }
 
 // GetSnapshotConnection opens a stream for one snapshot.
@@ -162,6 +164,7 @@ type messageConn struct {
 	durable *durableLogs
 	pacing  *pacing
 	probes  *probes
+	limits  *commitLimits
 }
 
 // SendMessageBatch sends one batch. An error makes dragonboat close the connection.
@@ -172,6 +175,7 @@ func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
 	if err := c.durable.await(b.Requests); err != nil {
 		return err
 	}
+	c.limits.apply(b.Requests)
 	b.Requests = c.probes.added(b.Requests)
 	return c.out.send(b)
 }

@@ -1,0 +1,107 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// Demote makes the next of the two changes that take another replica's vote. After the second, Members lists the
+// replica as Demoted, and the caller must call AddNonVoting. The replica must run with ReplicaConfig.Demotable.
+func (r *Replica) Demote(ctx context.Context, replicaID, version uint64) error {
+	m := r.members.Load()
+	if m == nil || m.ConfigChangeID != version {
+		return ErrStepRefused
+	}
+	return r.step(ctx, func(ctx context.Context) error {
+		id := raftIDIn(m, replicaID)
+		if _, marked := m.Removed[id+generation]; !marked {
+			return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, id+generation, version)
+		}
+		limits, to := &r.host.commitLimits, member{r.shardID, replicaID}
+		limits.set(to, commitLimit{id, r.Committed()})
+		err := r.nh.SyncRequestDeleteReplica(ctx, r.shardID, id, version)
+		if err != nil {
+			limits.set(to, commitLimit{}) // the replica may still be a voter
+		}
+		return err
+	})
+}
+
+// commitLimits keeps demoted voters from learning that their removal has committed. Dragonboat would stop them, and
+// if the leader then failed, the voters that had not learned of it could lack a quorum.
+type commitLimits struct {
+	used atomic.Bool
+
+	mu sync.Mutex
+	// by is keyed by replica ID, and protected by mu.
+	by map[member]commitLimit
+}
+
+type commitLimit struct{ raftID, index uint64 }
+
+func (c *commitLimits) set(m member, limit commitLimit) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.by == nil {
+		c.by = make(map[member]commitLimit)
+	}
+	c.by[m] = limit
+	c.used.Store(true)
+}
+
+// apply lowers the commit indexes of outgoing messages.
+func (c *commitLimits) apply(messages []raftpb.Message) {
+	if !c.used.Load() {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range messages {
+		m := &messages[i]
+		if limit := c.by[member{m.ShardID, replicaOf(m.To)}]; limit.raftID == m.To {
+			m.Commit = min(m.Commit, limit.index)
+		}
+	}
+}
+
+// restartAs restarts dragonboat's replica under a later Raft ID. It keeps the current ID if that has yet to load a
+// snapshot from its own directory. The caller retries then, and after an error.
+func (r *Replica) restartAs(raftID uint64) error {
+	r.intake.accept(0)
+	if err := r.unload(); err != nil {
+		return err
+	}
+	if l := r.Leader(); l.ReplicaID == r.replicaID {
+		r.report(Leader{Term: l.Term})
+	}
+	// The check must still hold after a power cut.
+	if err := r.intake.syncState(); err != nil {
+		return err
+	}
+	held, err := r.host.checkReplica(r)
+	if err != nil {
+		return err
+	}
+	if !held {
+		raftID = r.raftID.Load()
+	}
+	if err := r.load(raftID, nil, held); err != nil {
+		return err
+	}
+	return r.dropOldGenerations()
+}
+
+// dropOldGenerations deletes their snapshot directories and bootstrap records.
+func (r *Replica) dropOldGenerations() error {
+	ids, err := r.storedRaftIDs()
+	for _, id := range ids[:len(ids)-1] {
+		if err = errors.Join(err, r.host.removeSnapshots(r.shardID, id)); err == nil && id != r.replicaID {
+			err = r.host.logs.RemoveNodeData(r.shardID, id)
+		}
+	}
+	return err
+}

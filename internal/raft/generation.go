@@ -1,0 +1,129 @@
+package raft
+
+import (
+	"slices"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// generation is the unit of a Raft ID's upper half, whose lower half is the replica ID. Dragonboat cannot demote a
+// voter, so a demoted replica returns under a later Raft ID (docs/design/voters.md). No other package sees Raft IDs.
+const generation = 1 << 32
+
+// replicaOf returns the replica ID in a Raft ID.
+func replicaOf(raftID uint64) uint64 { return raftID % generation }
+
+// byReplica converts the keys of a map from Raft IDs to replica IDs. It may return its argument.
+func byReplica[V any](byRaftID map[uint64]V) map[uint64]V {
+	for id := range byRaftID {
+		if id < generation {
+			continue
+		}
+		converted := make(map[uint64]V, len(byRaftID))
+		for raftID, v := range byRaftID {
+			converted[replicaOf(raftID)] = v
+		}
+		return converted
+	}
+	return byRaftID
+}
+
+// latestIn returns a replica's highest Raft ID in a map, or 0.
+func latestIn[V any](byRaftID map[uint64]V, replicaID uint64) (raftID uint64) {
+	for id := range byRaftID {
+		if replicaOf(id) == replicaID {
+			raftID = max(raftID, id)
+		}
+	}
+	return raftID
+}
+
+// raftIDIn returns the Raft ID that a replica has in a group, was removed with, or is to be added with. m may be nil.
+func raftIDIn(m *dragonboat.Membership, replicaID uint64) uint64 {
+	if m == nil {
+		return replicaID
+	}
+	if id := max(latestIn(m.Nodes, replicaID), latestIn(m.NonVotings, replicaID)); id != 0 {
+		return id
+	}
+	id := max(replicaID, latestIn(m.Removed, replicaID))
+	if id/generation%2 == 1 {
+		id += generation
+	}
+	return id
+}
+
+// membersOf translates dragonboat's membership to replica IDs.
+func membersOf(m *dragonboat.Membership) Members {
+	members := Members{
+		Version: m.ConfigChangeID, Voters: byReplica(m.Nodes), NonVoting: byReplica(m.NonVotings),
+		Removed: make(map[uint64]struct{}), Demoted: make(map[uint64]bool),
+	}
+	for id := range byReplica(m.Removed) {
+		if _, gone := m.Removed[raftIDIn(m, id)]; gone {
+			members.Removed[id] = struct{}{}
+		} else if members.Voters[id] == "" && members.NonVoting[id] == "" {
+			members.Demoted[id] = true
+		}
+	}
+	return members
+}
+
+// sharedLog gives all generations of a replica one log, vote and snapshot. Each has its own bootstrap record, and
+// RemoveNodeData deletes only that unless it is given the replica ID.
+type sharedLog struct{ raftio.ILogDB }
+
+// SaveRaftState saves under the replica IDs.
+func (l sharedLog) SaveRaftState(updates []raftpb.Update, worker uint64) error {
+	return l.ILogDB.SaveRaftState(withReplicaIDs(updates), worker)
+}
+
+// SaveSnapshots saves under the replica IDs.
+func (l sharedLog) SaveSnapshots(updates []raftpb.Update) error {
+	return l.ILogDB.SaveSnapshots(withReplicaIDs(updates))
+}
+
+// GetSnapshot returns the replica's snapshot.
+func (l sharedLog) GetSnapshot(shardID, raftID uint64) (raftpb.Snapshot, error) {
+	return l.ILogDB.GetSnapshot(shardID, replicaOf(raftID))
+}
+
+// ReadRaftState returns the replica's term, vote and range of entries.
+func (l sharedLog) ReadRaftState(shardID, raftID, snapshotIndex uint64) (raftio.RaftState, error) {
+	return l.ILogDB.ReadRaftState(shardID, replicaOf(raftID), snapshotIndex)
+}
+
+// IterateEntries reads the replica's entries.
+func (l sharedLog) IterateEntries(to []raftpb.Entry, size, shardID, raftID, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
+	return l.ILogDB.IterateEntries(to, size, shardID, replicaOf(raftID), low, high, maxSize)
+}
+
+// RemoveEntriesTo compacts the replica's log.
+func (l sharedLog) RemoveEntriesTo(shardID, raftID, index uint64) error {
+	return l.ILogDB.RemoveEntriesTo(shardID, replicaOf(raftID), index)
+}
+
+func withReplicaIDs(updates []raftpb.Update) []raftpb.Update {
+	for i := range updates {
+		if id := updates[i].ReplicaID; id >= generation {
+			updates = slices.Clone(updates) // dragonboat still uses them
+			updates[i].ReplicaID = replicaOf(id)
+		}
+	}
+	return updates
+}
+
+// storedRaftIDs returns the Raft IDs of a replica that have a bootstrap record, in rising order. The first is the replica ID.
+func (r *Replica) storedRaftIDs() ([]uint64, error) {
+	list, err := r.host.logs.ListNodeInfo()
+	ids := []uint64{r.replicaID}
+	for _, n := range list {
+		if n.ShardID == r.shardID && n.ReplicaID >= generation && replicaOf(n.ReplicaID) == r.replicaID {
+			ids = append(ids, n.ReplicaID)
+		}
+	}
+	slices.Sort(ids)
+	return ids, err
+}

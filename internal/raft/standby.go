@@ -1,0 +1,110 @@
+package raft
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// A standby counts ticks instead of reading the clock, so a paused process keeps its leader when it resumes.
+const (
+	standbyTicksPerElection = 4
+	pollAfterTicks          = standbyTicksPerElection / 2
+	forgetAfterTicks        = 2 * standbyTicksPerElection
+)
+
+// standby runs beside a demotable replica. It follows the replica's Raft ID, and stands in for the election timer
+// that dragonboat's non-voting replicas lack.
+type standby struct {
+	r *Replica
+	// demoted has capacity 1, and signals that addressed has risen.
+	demoted chan struct{}
+	// silent counts the ticks without a message from the leader, and forgotten is the leader that was lost by that.
+	silent    int
+	forgotten Leader
+
+	// mu protects the fields below.
+	mu sync.Mutex
+	// addressed is the replica's highest Raft ID in any message.
+	addressed uint64
+	// heard is the highest term of a leader's message since the last tick.
+	heard uint64
+}
+
+// note inspects incoming messages.
+func (s *standby) note(messages []raftpb.Message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range messages {
+		m := &messages[i]
+		if m.ShardID != s.r.shardID || replicaOf(m.To) != s.r.replicaID {
+			continue
+		}
+		if m.Type == raftpb.Heartbeat || m.Type == raftpb.Replicate || m.Type == raftpb.ReadIndexResp {
+			s.heard = max(s.heard, m.Term)
+		}
+		if m.To > s.addressed {
+			s.addressed = m.To
+			select {
+			case s.demoted <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+func (s *standby) run() {
+	ticker := time.NewTicker(s.r.host.election() / standbyTicksPerElection)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-s.r.ctx.Done():
+			return
+		case <-ticker.C:
+			s.watchLeader()
+		case <-s.demoted:
+		}
+		s.mu.Lock()
+		addressed := s.addressed
+		s.mu.Unlock()
+		if addressed <= s.r.raftID.Load() {
+			continue
+		}
+		if err := s.r.restartAs(addressed); err != nil {
+			s.r.log.Error("cannot restart a demoted replica", slog.Uint64("shard", s.r.shardID), slog.Any("error", err))
+		}
+	}
+}
+
+func (s *standby) watchLeader() {
+	r, known := s.r, s.r.Leader()
+	s.mu.Lock()
+	heard := s.heard >= max(known.Term, 1)
+	s.heard = 0
+	s.mu.Unlock()
+	if heard && s.forgotten.ReplicaID != 0 {
+		r.report(s.forgotten) // dragonboat has seen no change; a later term takes precedence
+		s.forgotten = Leader{}
+	}
+	if s.silent++; heard || r.votes(r.replicaID) {
+		s.silent = 0
+	}
+	if s.silent >= pollAfterTicks {
+		// A leader with a pending ReadIndex sends heartbeats only to voters, but responds to this.
+		_, _ = r.nh.ReadIndex(r.shardID, r.host.attempt())
+	}
+	if s.silent >= forgetAfterTicks && known.ReplicaID != 0 {
+		if known.ReplicaID != r.replicaID {
+			s.forgotten = known
+		}
+		r.report(Leader{Term: known.Term})
+	}
+}
+
+// report queues a leader report as if it came from dragonboat.
+func (r *Replica) report(l Leader) {
+	r.host.events.LeaderUpdated(raftio.LeaderInfo{ShardID: r.shardID, ReplicaID: r.replicaID, Term: l.Term, LeaderID: l.ReplicaID})
+}
