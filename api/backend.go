@@ -147,6 +147,9 @@ type NodeStatus struct {
 // ErrNotMoved is returned for a member that did not take over the leadership in time.
 var ErrNotMoved = errors.New("api: leadership transfer timed out")
 
+// ErrCannotLead is returned for a member that has no vote in the system shard.
+var ErrCannotLead = errors.New("api: the member cannot lead")
+
 // Maintenance is the node's own business: state, hashes, backup.
 type Maintenance interface {
 	Status() NodeStatus

@@ -195,6 +195,8 @@ func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderReq
 	if err := s.node.MoveLeader(ctx, target.GetID()); err != nil {
 		if errors.Is(err, ErrNotMoved) {
 			err = errTransferTimeout
+		} else if errors.Is(err, ErrCannotLead) {
+			err = errBadLeaderTransferee
 		}
 		return nil, toStatus(err)
 	}

@@ -93,7 +93,7 @@ func Start(c Config) (*Cluster, error) {
 	cluster.holding.Store(c.HoldVersion)
 	cluster.witnesses = newWitnesses(cluster, c.Witness)
 	_, err := c.Host.Start(raft.ReplicaConfig{
-		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets,
+		ShardID: shardmap.SystemShard, ReplicaID: c.ReplicaID, Members: c.Targets, Demotable: true,
 		Machine: c.Machine, StartRun: raft.WithoutOverflow(c.Machine), Leads: cluster.counter,
 		Bind: func(r *raft.Replica) { cluster.replica = r },
 	})

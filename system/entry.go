@@ -118,6 +118,7 @@ func (r *run) enter(n NodeRecord, replaces uint64) (reason string, err error) {
 	if !old.Leaving {
 		n.Learner, n.Draining = old.Learner, old.Draining
 	}
+	n.Standby = now.Placement.SystemVoters != 0
 	s := r.change()
 	s.Cluster.Members++
 	s.Nodes[n.ID] = n

@@ -116,7 +116,7 @@ func (r *run) changeMember(p memberCommand) (reason string, err error) {
 	s.Cluster.Members++
 	switch p.Op {
 	case opAdd:
-		n = NodeRecord{ID: p.ID, PeerURLs: p.PeerURLs, Learner: p.Learner}
+		n = NodeRecord{ID: p.ID, PeerURLs: p.PeerURLs, Learner: p.Learner, Standby: s.Placement.SystemVoters != 0}
 	case opJoin:
 		n.Instance, n.Version = p.Instance, p.Version
 		r.addReplicas(s, n.ID)

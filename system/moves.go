@@ -36,12 +36,18 @@ type MoveRecord struct {
 func (s *State) Holders(shardID uint64) (nodes []uint64) {
 	h := s.Shard(shardID)
 	for id, node := range h.Replicas {
-		if id != h.Joining && !s.Nodes[node].Learner && !s.Leaves(shardID, id) {
+		if id != h.Joining && s.MayVote(shardID, node) && !s.Leaves(shardID, id) {
 			nodes = append(nodes, node)
 		}
 	}
 	slices.Sort(nodes)
 	return nodes
+}
+
+// MayVote reports whether a node's role allows it a vote in a shard.
+func (s *State) MayVote(shardID, node uint64) bool {
+	n := s.Nodes[node]
+	return !n.Learner && (!n.Standby || shardID != shardmap.SystemShard)
 }
 
 // VotersOf returns the holders of a shard that may lead it: those that have started and are not leaving.

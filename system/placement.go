@@ -17,6 +17,8 @@ import (
 type PlacementRecord struct {
 	// Factor is the number of voters that each data shard should have; 0 stands for every node.
 	Factor int `json:"factor,omitempty"`
+	// SystemVoters caps the voters of the system shard; 0 stands for every node.
+	SystemVoters int `json:"system_voters,omitempty"`
 	// Paused stops the placement driver from starting moves and reshards.
 	Paused bool `json:"paused,omitempty"`
 	// Auto lets the placement driver split and merge shards.
@@ -64,7 +66,7 @@ var (
 
 // placementReasons are the errors that a placementCommand can return. Nodes of different versions compare
 // their texts, so the texts must not change.
-var placementReasons = []error{ErrStale, ErrBadFactor, ErrTooFewNodes, ErrNoFactor, ErrNoShard, ErrMoving, ErrBadMove, ErrNotMember}
+var placementReasons = []error{ErrStale, ErrBadFactor, ErrTooFewNodes, ErrNoFactor, ErrNoShard, ErrMoving, ErrBadMove, ErrNotMember, ErrBadVoters}
 
 // placementOp is the type of a placementCommand. The numbers are in the log for ever.
 type placementOp uint8
@@ -75,6 +77,7 @@ const (
 	opMove     placementOp = 3
 	opCancel   placementOp = 4
 	opAdvance  placementOp = 5
+	opStandbys placementOp = 6
 )
 
 // placementCommand changes the placement. Its result is "", or the text of the error that rejected it.
@@ -88,6 +91,8 @@ type placementCommand struct {
 	// Node and Draining are for opDrain.
 	Node     uint64 `json:"node,omitempty"`
 	Draining bool   `json:"draining,omitempty"`
+	// Standbys is for opStandbys, whose Version is ClusterRecord.Members.
+	Standbys []uint64 `json:"standbys,omitempty"`
 	// Shard is for the other types, and Move for opMove.
 	Shard uint64     `json:"shard,omitempty"`
 	Move  MoveRecord `json:"move,omitzero"`
@@ -166,7 +171,7 @@ func (c *Cluster) changeSettings(ctx context.Context, plan func(*State) (p place
 }
 
 func (c *Cluster) changePlacement(ctx context.Context, p placementCommand) error {
-	if !c.State().Places() {
+	if s := c.State(); !s.Places() || (p.Op == opStandbys || p.Settings.SystemVoters != 0) && !s.allows(capsVoters) {
 		return ErrVersionForPlacement
 	}
 	payload, err := encode(p)
@@ -212,6 +217,8 @@ func (r *run) placement(payload []byte) (reason string, failed error) {
 		rejected = r.settings(p)
 	case opDrain:
 		rejected = r.drain(p)
+	case opStandbys:
+		rejected = r.standbys(p)
 	case opMove, opCancel, opAdvance:
 		rejected = r.move(p)
 	default:
@@ -228,13 +235,17 @@ func (r *run) settings(p placementCommand) error {
 	if p.Version != now.Placement.Version {
 		return ErrStale
 	}
-	if err := now.checkFactor(next.Factor); err != nil {
+	if err := cmp.Or(now.checkFactor(next.Factor), next.checkVoters()); err != nil {
 		return err
 	}
 	next.HadFactor = now.Partial() || next.Factor != 0
 	next.Version = p.Version
 	unset := now.Placement.Factor != 0 && next.Factor == 0
+	recapped := now.Placement.SystemVoters != next.SystemVoters
 	r.setPlacement(next)
+	if recapped {
+		r.markStandbys(now.Standbys())
+	}
 	if unset {
 		r.abortReshard("the replication factor was unset")
 		for _, id := range slices.Sorted(maps.Keys(r.current().Shards)) {

@@ -93,6 +93,8 @@ type NodeRecord struct {
 	Zone string `json:"zone,omitempty"`
 	// Draining says that the node receives no data replicas, and that those it has should be moved away.
 	Draining bool `json:"draining,omitempty"`
+	// Standby says that the node holds the system shard without a vote, because of PlacementRecord.SystemVoters.
+	Standby bool `json:"standby,omitempty"`
 }
 
 // Started reports whether the node has announced itself, as etcd's members do by their names.

@@ -59,6 +59,8 @@ const (
 	batchesForwards = 13
 	// writesJournal is the first version whose data shards may have a journal, and are compared by sums.
 	writesJournal = 14
+	// capsVoters is the first version whose system shard can have standbys.
+	capsVoters = 14
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.

@@ -638,6 +638,7 @@ components:
       additionalProperties: false
       properties:
         replication_factor: {type: integer, format: int32, description: 0 means that every node holds every shard.}
+        system_voters: {type: integer, format: int32, description: The most members that vote in the system shard. 0 means that every member does.}
         paused: {type: boolean, description: 'The driver starts no move, split or merge.'}
         auto_shard: {type: boolean, description: The driver splits and merges shards.}
         dead_after_seconds: {type: integer, format: int64, description: The silence after which a node's replicas are replaced.}
@@ -665,6 +666,7 @@ components:
         zone: {type: string}
         state: {type: string, description: 'One of up, down and dead.'}
         role: {type: string, description: 'One of voter, learner, draining and leaving.'}
+        standby: {type: boolean, description: The node has no vote in the system shard. Omitted if false.}
         copyset: {type: integer, format: int32, description: Nodes with the same number hold the same shards.}
         replicas: {type: integer, format: int32}
         leaders: {type: integer, format: int32}

@@ -21,7 +21,7 @@ import (
 
 // Moves moves replicas at random, one request after the other, through any node of a cluster with a
 // replication factor. It also shortens the placement driver's delays, so that it replaces the replicas of
-// a node whose fault lasts long.
+// a node whose fault lasts long, and keeps changing the cap on the system shard's voters.
 type Moves struct {
 	// Done counts the moves that finished, Refused those that did not start, and Unknown the rest.
 	Done, Refused, Unknown atomic.Int64
@@ -68,6 +68,8 @@ func (w *Moves) Run(ctx context.Context) {
 func (w *Moves) move(ctx context.Context, p latchkeyv1.PlacementClient) error {
 	ctx, cancel := context.WithTimeout(ctx, reshardPatience)
 	defer cancel()
+	// A failure leaves the old or the new cap, and either is valid.
+	_, _ = p.SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{SystemVoters: new([]int32{0, 3, 3, 5}[w.rnd.IntN(4)])})
 	list, err := p.ListShards(ctx, &latchkeyv1.ListShardsRequest{})
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -93,6 +94,9 @@ func (c *checker) show(out *printer, result *latchkeyv1.ClusterCheck) error {
 	section("Warning", result.GetWarnings())
 	section("Problem", result.GetProblems())
 	section("Blocker", result.GetBlockers())
+	if voters := result.GetSystemVoters(); len(voters) > 0 {
+		out.row(fmt.Sprintf("The system shard's voters are %s. It stops if %d of them are down at once.", strings.Join(voters, ","), (len(voters)+1)/2))
+	}
 	verdict := "is not"
 	if result.GetOk() {
 		verdict = "is"

@@ -68,6 +68,7 @@ func placementCommand(s Streams) *cobra.Command {
 // settingFlags registers the flags of placement set, and returns the function that reads them.
 func (p *placer) settingFlags(flags *pflag.FlagSet) func(*cobra.Command, []string) error {
 	factor := flags.Int32("replication-factor", 0, "replicas of each shard; 0 for every node")
+	voters := flags.Int32("system-voters", 0, "members that vote in the system shard: an odd number from 3, or 0 for every node")
 	auto := flags.String("auto-shard", "", "split and merge shards by load and size: on or off")
 	deadAfter := flags.Duration("dead-after", 0, "silence after which a node's replicas are replaced (initially 5m)")
 	window := flags.Duration("window", 0, "period over which load is averaged; scales the other delays (initially 1m)")
@@ -87,6 +88,7 @@ func (p *placer) settingFlags(flags *pflag.FlagSet) func(*cobra.Command, []strin
 		r.ReplicationFactor, r.AutoShard = given(flags, "replication-factor", *factor), given(flags, "auto-shard", *auto == "on")
 		r.DeadAfterSeconds, r.WindowSeconds = given(flags, "dead-after", int64(deadAfter.Seconds())), given(flags, "window", int64(window.Seconds()))
 		r.SplitWritesPerSecond, r.SplitBytes = given(flags, "split-load", *load), given(flags, "split-size", int64(min(bytes, math.MaxInt64)))
+		r.SystemVoters = given(flags, "system-voters", *voters)
 		if r.String() == "" {
 			return fmt.Errorf("give at least one setting; %w", errUsage)
 		}

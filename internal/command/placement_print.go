@@ -30,6 +30,9 @@ func (p *placer) showSettings(status *placementStatus) {
 	}
 	p.out.row("Driver:", driver)
 	p.out.row("Replication factor:", factor)
+	if s.GetSystemVoters() != 0 {
+		p.out.row("System voters:", s.GetSystemVoters())
+	}
 	p.out.row("Automatic sharding:", fmt.Sprintf("%s (split at %d writes/s or %s)", auto, s.GetSplitWritesPerSecond(), byteSize(s.GetSplitBytes())))
 	p.out.row("Dead after:", time.Duration(s.GetDeadAfterSeconds())*time.Second)
 	p.out.row("Window:", time.Duration(s.GetWindowSeconds())*time.Second)
@@ -42,7 +45,11 @@ func (p *placer) showNodes(status *placementStatus) {
 		if n.GetCopyset() != 0 {
 			copyset = fmt.Sprint(n.GetCopyset())
 		}
-		p.out.row(n.GetName(), n.GetZone(), n.GetState(), n.GetRole(), copyset, n.GetReplicas(), n.GetLeaders(),
+		role := n.GetRole()
+		if role == "voter" && n.GetStandby() {
+			role = "standby"
+		}
+		p.out.row(n.GetName(), n.GetZone(), n.GetState(), role, copyset, n.GetReplicas(), n.GetLeaders(),
 			byteSize(n.GetBytes()), fmt.Sprintf("%.1f", n.GetWritesPerSecond()))
 	}
 }

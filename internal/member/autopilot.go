@@ -45,7 +45,7 @@ func (m *Member) startAutopilot() {
 }
 
 // CheckJoined returns an error until a node that has joined automatically adds to the cluster's redundancy: it votes
-// in each of its shards, and its predecessor is gone. An orchestrator must not stop another node earlier.
+// in each of its shards or is a standby, and its predecessor is gone. An orchestrator must not stop another node earlier.
 func (m *Member) CheckJoined() error {
 	if !m.c.Autopilot.Admits || !m.Roster.joined || m.fullyJoined.Load() {
 		return nil
@@ -59,7 +59,7 @@ func (m *Member) CheckJoined() error {
 		replicas = slices.AppendSeq(replicas, maps.Values(m.Replicas.Groups()))
 	}
 	for _, r := range replicas {
-		if _, voters := r.Voters(); voters[r.ReplicaID()] == "" {
+		if _, voters := r.Voters(); voters[r.ReplicaID()] == "" && (r.ShardID() != shardmap.SystemShard || !state.Nodes[m.Roster.self].Standby) {
 			return fmt.Errorf("this node does not vote in shard %d yet", r.ShardID())
 		}
 	}
@@ -93,7 +93,7 @@ func (s Service) dismissDead(ctx context.Context, id uint64) error {
 	return s.judged(ctx, (*system.State).AdmitsNodes, func(state *system.State) error {
 		_, promoted := s.Replica().Voters()
 		n, voters := state.Nodes[id], slices.DeleteFunc(state.Voters(), func(v system.NodeRecord) bool {
-			return promoted[state.ReplicaOf(shardmap.SystemShard, v.ID)] == ""
+			return !v.Standby && promoted[state.ReplicaOf(shardmap.SystemShard, v.ID)] == ""
 		})
 		switch {
 		case !s.member.dead(n):

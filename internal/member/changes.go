@@ -209,9 +209,12 @@ func (s Service) caughtUp(ctx context.Context, id uint64, groups []control.Group
 	return true
 }
 
-// Votes reports whether a node has a voter in each shard that both nodes hold.
+// Votes reports whether a node has a voter in each shard that both nodes hold, except for a standby's system shard.
 func (s Service) Votes(ctx context.Context, id uint64) bool {
 	for _, g := range s.shared(id) {
+		if g.ShardID() == shardmap.SystemShard && s.State().Nodes[id].Standby {
+			continue
+		}
 		have, err := g.Members(ctx)
 		if err != nil {
 			return false

@@ -22,11 +22,11 @@ type memberRules struct {
 	caughtUp func(id uint64) bool
 }
 
-// voting returns the members that vote, or will.
+// voting returns the members that vote in the system shard, or will.
 func (r *memberRules) voting() []system.NodeRecord {
 	var all []system.NodeRecord
 	for _, m := range r.state.SortedNodes() {
-		if !m.Learner {
+		if r.state.MayVote(shardmap.SystemShard, m.ID) {
 			all = append(all, m)
 		}
 	}
@@ -36,7 +36,7 @@ func (r *memberRules) voting() []system.NodeRecord {
 // mayCome judges whether a member may be added: one more that votes must leave those that have started a majority, and
 // those that are reached must be one although the new one, or the learner when it is promoted, is not there.
 func (r *memberRules) mayCome(learner bool) error {
-	if !r.strict {
+	if !r.strict || r.state.Placement.SystemVoters != 0 { // a standby changes no quorum
 		return nil
 	}
 	all := r.voting()
@@ -112,7 +112,7 @@ func (r *memberRules) mayGo(gone system.NodeRecord) error {
 // mayOverlap checks the removal of a reachable voter while other voters are leaving. An operator whose request has
 // timed out may take them all for removed, and stop them.
 func (r *memberRules) mayOverlap(id uint64) error {
-	leaving := slices.DeleteFunc(r.voting(), func(m system.NodeRecord) bool { return !m.Leaving })
+	leaving := slices.DeleteFunc(r.state.SortedNodes(), func(m system.NodeRecord) bool { return m.Learner || !m.Leaving })
 	if len(leaving) == 0 {
 		return nil
 	}
@@ -126,7 +126,7 @@ func (r *memberRules) mayOverlap(id uint64) error {
 		h := r.state.Shard(shardID)
 		voters, staying := 0, 0
 		for replica, node := range h.Replicas {
-			if replica == h.Joining || r.state.Nodes[node].Learner {
+			if replica == h.Joining || !r.state.MayVote(shardID, node) {
 				continue
 			}
 			if voters++; node != id && !r.state.Nodes[node].Leaving && r.reached(node, false) {

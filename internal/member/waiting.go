@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/natural"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
 // waitLogInterval is how often a node that waits says so.
@@ -32,7 +33,7 @@ func sayWaiting(ctx context.Context, say func()) (stop func()) {
 // SayWaitingForQuorum periodically logs the members that a network does not reach, until stop is called.
 func (m *Member) SayWaitingForQuorum(ctx context.Context, network peer.Network) (stop func()) {
 	return sayWaiting(ctx, func() {
-		nodes, voters := m.Roster.Nodes(), m.Roster.Voters()
+		nodes, voters := m.Roster.Nodes(), m.Roster.VotersOf(shardmap.SystemShard)
 		var unreached []string
 		var reached int
 		for _, id := range nodes {

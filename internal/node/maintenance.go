@@ -83,6 +83,9 @@ func (m maintenance) Status() contract.NodeStatus {
 
 // MoveLeader has a node lead the system shard, and the data shards that this one leads.
 func (m maintenance) MoveLeader(ctx context.Context, node uint64) error {
+	if m.node.cluster.State().Nodes[node].Standby {
+		return api.ErrCannotLead
+	}
 	if !m.node.member.Placement.MoveLeaders(ctx, node) {
 		return api.ErrNotMoved
 	}

@@ -174,12 +174,15 @@ func (m *metrics) Swept(took, longest time.Duration) {
 	m.lastSweep.SetToCurrentTime()
 }
 
-// withoutVote is 1 for a replica that has no vote, by what it has applied.
-func withoutVote(r *raft.Replica) float64 {
-	if _, voters := r.Voters(); voters[r.ReplicaID()] == "" {
+// withoutVote counts a replica that has no vote, by what it has applied. Scripts wait for 0, so it omits a standby's system replica.
+func withoutVote(cluster *system.Cluster) func(*raft.Replica) float64 {
+	return func(r *raft.Replica) float64 {
+		self := cluster.State().Nodes[cluster.MemberID()]
+		if _, voters := r.Voters(); voters[r.ReplicaID()] != "" || r == cluster.Replica() && self.Standby && !self.Learner {
+			return 0
+		}
 		return 1
 	}
-	return 0
 }
 
 // follow registers what is looked up in the shards when it is asked for: the sums
@@ -230,7 +233,7 @@ func (m *metrics) follow(cluster *system.Cluster, local control.Replicas) error 
 			return float64(led)
 		}),
 		ownGauge("replicas_without_vote", "Non-voting replicas on this node, including the system shard's.",
-			groups(withoutVote)),
+			groups(withoutVote(cluster))),
 		ownGauge("cluster_version", "The highest data format version that every node supports.",
 			func() float64 { return float64(cluster.State().Cluster.Version) }),
 		ownGauge("transactions_holding", "Cross-shard transactions that hold key locks, counted once per shard.",

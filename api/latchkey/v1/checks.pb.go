@@ -80,7 +80,9 @@ type ClusterCheck struct {
 	Blockers []*Finding `protobuf:"bytes,5,rep,name=blockers,proto3" json:"blockers,omitempty"`
 	Problems []*Finding `protobuf:"bytes,6,rep,name=problems,proto3" json:"problems,omitempty"`
 	// warnings do not affect ok.
-	Warnings      []*Finding `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []*Finding `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// system_voters names the nodes that vote in the system shard, if their number is capped. It needs a majority of them.
+	SystemVoters  []string `protobuf:"bytes,8,rep,name=system_voters,json=systemVoters,proto3" json:"system_voters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,6 +166,13 @@ func (x *ClusterCheck) GetWarnings() []*Finding {
 	return nil
 }
 
+func (x *ClusterCheck) GetSystemVoters() []string {
+	if x != nil {
+		return x.SystemVoters
+	}
+	return nil
+}
+
 type Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// text and remedy are for people, and may change.
@@ -241,7 +250,7 @@ const file_latchkey_v1_checks_proto_rawDesc = "" +
 	"\n" +
 	"\x18latchkey/v1/checks.proto\x12\vlatchkey.v1\")\n" +
 	"\x13CheckClusterRequest\x12\x12\n" +
-	"\x04stop\x18\x01 \x03(\tR\x04stop\"\xfa\x01\n" +
+	"\x04stop\x18\x01 \x03(\tR\x04stop\"\x9f\x02\n" +
 	"\fClusterCheck\x12\x0e\n" +
 	"\x02ok\x18\x01 \x01(\bR\x02ok\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -249,7 +258,8 @@ const file_latchkey_v1_checks_proto_rawDesc = "" +
 	"\bstopping\x18\x04 \x03(\tR\bstopping\x120\n" +
 	"\bblockers\x18\x05 \x03(\v2\x14.latchkey.v1.FindingR\bblockers\x120\n" +
 	"\bproblems\x18\x06 \x03(\v2\x14.latchkey.v1.FindingR\bproblems\x120\n" +
-	"\bwarnings\x18\a \x03(\v2\x14.latchkey.v1.FindingR\bwarnings\"c\n" +
+	"\bwarnings\x18\a \x03(\v2\x14.latchkey.v1.FindingR\bwarnings\x12#\n" +
+	"\rsystem_voters\x18\b \x03(\tR\fsystemVoters\"c\n" +
 	"\aFinding\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x16\n" +
 	"\x06remedy\x18\x02 \x01(\tR\x06remedy\x12\x16\n" +

@@ -691,8 +691,8 @@ func (*GetPlacementRequest) Descriptor() ([]byte, []int) {
 	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{10}
 }
 
-// SetPlacementRequest has the fields of PlacementSettings. Unset fields keep their values. For the last
-// four, 0 restores the default.
+// SetPlacementRequest has the fields of PlacementSettings. Unset fields keep their values. For a time or a
+// threshold, 0 restores the default.
 type SetPlacementRequest struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
 	ReplicationFactor    *int32                 `protobuf:"varint,1,opt,name=replication_factor,json=replicationFactor,proto3,oneof" json:"replication_factor,omitempty"`
@@ -702,6 +702,7 @@ type SetPlacementRequest struct {
 	WindowSeconds        *int64                 `protobuf:"varint,5,opt,name=window_seconds,json=windowSeconds,proto3,oneof" json:"window_seconds,omitempty"`
 	SplitWritesPerSecond *int64                 `protobuf:"varint,6,opt,name=split_writes_per_second,json=splitWritesPerSecond,proto3,oneof" json:"split_writes_per_second,omitempty"`
 	SplitBytes           *int64                 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3,oneof" json:"split_bytes,omitempty"`
+	SystemVoters         *int32                 `protobuf:"varint,8,opt,name=system_voters,json=systemVoters,proto3,oneof" json:"system_voters,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -785,6 +786,13 @@ func (x *SetPlacementRequest) GetSplitBytes() int64 {
 	return 0
 }
 
+func (x *SetPlacementRequest) GetSystemVoters() int32 {
+	if x != nil && x.SystemVoters != nil {
+		return *x.SystemVoters
+	}
+	return 0
+}
+
 type DrainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A name or a hexadecimal member ID.
@@ -855,7 +863,9 @@ type PlacementSettings struct {
 	// The load below which a shard is not split to use more nodes.
 	SplitWritesPerSecond int64 `protobuf:"varint,6,opt,name=split_writes_per_second,json=splitWritesPerSecond,proto3" json:"split_writes_per_second,omitempty"`
 	// The size of its current keys and leases above which a shard is split.
-	SplitBytes    int64 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
+	SplitBytes int64 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
+	// The most members that vote in the system shard. 0 means that every member does.
+	SystemVoters  int32 `protobuf:"varint,8,opt,name=system_voters,json=systemVoters,proto3" json:"system_voters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -935,6 +945,13 @@ func (x *PlacementSettings) GetSplitWritesPerSecond() int64 {
 func (x *PlacementSettings) GetSplitBytes() int64 {
 	if x != nil {
 		return x.SplitBytes
+	}
+	return 0
+}
+
+func (x *PlacementSettings) GetSystemVoters() int32 {
+	if x != nil {
+		return x.SystemVoters
 	}
 	return 0
 }
@@ -1082,8 +1099,10 @@ type PlacementNode struct {
 	// The sums over its replicas.
 	Bytes           int64   `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	WritesPerSecond float64 `protobuf:"fixed64,10,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The node has no vote in the system shard, because of system_voters. It votes in its data shards.
+	Standby       bool `protobuf:"varint,11,opt,name=standby,proto3" json:"standby,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlacementNode) Reset() {
@@ -1184,6 +1203,13 @@ func (x *PlacementNode) GetWritesPerSecond() float64 {
 		return x.WritesPerSecond
 	}
 	return 0
+}
+
+func (x *PlacementNode) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
 }
 
 // PlacementStep is one change of the placement.
@@ -1401,7 +1427,7 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x02to\x18\x03 \x01(\tR\x02to\"G\n" +
 	"\fMoveProgress\x127\n" +
 	"\x06result\x18\x01 \x01(\v2\x1f.latchkey.v1.ListShardsResponseR\x06result\"\x15\n" +
-	"\x13GetPlacementRequest\"\xd2\x03\n" +
+	"\x13GetPlacementRequest\"\x8e\x04\n" +
 	"\x13SetPlacementRequest\x122\n" +
 	"\x12replication_factor\x18\x01 \x01(\x05H\x00R\x11replicationFactor\x88\x01\x01\x12\x1b\n" +
 	"\x06paused\x18\x02 \x01(\bH\x01R\x06paused\x88\x01\x01\x12\"\n" +
@@ -1411,17 +1437,19 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x0ewindow_seconds\x18\x05 \x01(\x03H\x04R\rwindowSeconds\x88\x01\x01\x12:\n" +
 	"\x17split_writes_per_second\x18\x06 \x01(\x03H\x05R\x14splitWritesPerSecond\x88\x01\x01\x12$\n" +
 	"\vsplit_bytes\x18\a \x01(\x03H\x06R\n" +
-	"splitBytes\x88\x01\x01B\x15\n" +
+	"splitBytes\x88\x01\x01\x12(\n" +
+	"\rsystem_voters\x18\b \x01(\x05H\aR\fsystemVoters\x88\x01\x01B\x15\n" +
 	"\x13_replication_factorB\t\n" +
 	"\a_pausedB\r\n" +
 	"\v_auto_shardB\x15\n" +
 	"\x13_dead_after_secondsB\x11\n" +
 	"\x0f_window_secondsB\x1a\n" +
 	"\x18_split_writes_per_secondB\x0e\n" +
-	"\f_split_bytes\":\n" +
+	"\f_split_bytesB\x10\n" +
+	"\x0e_system_voters\":\n" +
 	"\fDrainRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
-	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"\xa6\x02\n" +
+	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"\xcb\x02\n" +
 	"\x11PlacementSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\x05R\x11replicationFactor\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x1d\n" +
@@ -1431,7 +1459,8 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x0ewindow_seconds\x18\x05 \x01(\x03R\rwindowSeconds\x125\n" +
 	"\x17split_writes_per_second\x18\x06 \x01(\x03R\x14splitWritesPerSecond\x12\x1f\n" +
 	"\vsplit_bytes\x18\a \x01(\x03R\n" +
-	"splitBytes\"\x9a\x03\n" +
+	"splitBytes\x12#\n" +
+	"\rsystem_voters\x18\b \x01(\x05R\fsystemVoters\"\x9a\x03\n" +
 	"\x0fPlacementStatus\x12:\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1e.latchkey.v1.PlacementSettingsR\bsettings\x12\x16\n" +
 	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +
@@ -1443,7 +1472,7 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x04plan\x18\b \x03(\v2\x1a.latchkey.v1.PlacementStepR\x04plan\x12&\n" +
 	"\x03hot\x18\t \x03(\v2\x14.latchkey.v1.HotSpotR\x03hot\x12\x1a\n" +
 	"\bwarnings\x18\n" +
-	" \x03(\tR\bwarnings\"\x90\x02\n" +
+	" \x03(\tR\bwarnings\"\xaa\x02\n" +
 	"\rPlacementNode\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1455,7 +1484,8 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\aleaders\x18\b \x01(\x05R\aleaders\x12\x14\n" +
 	"\x05bytes\x18\t \x01(\x03R\x05bytes\x12*\n" +
 	"\x11writes_per_second\x18\n" +
-	" \x01(\x01R\x0fwritesPerSecond\"\x9f\x01\n" +
+	" \x01(\x01R\x0fwritesPerSecond\x12\x18\n" +
+	"\astandby\x18\v \x01(\bR\astandby\"\x9f\x01\n" +
 	"\rPlacementStep\x12\x16\n" +
 	"\x06action\x18\x01 \x01(\tR\x06action\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\x04R\x05shard\x12\x12\n" +

@@ -36,6 +36,7 @@ var refusals = []struct {
 	{control.ErrCancelled, codes.Aborted},
 	{system.ErrVersionForPlacement, codes.FailedPrecondition},
 	{system.ErrStale, codes.Aborted},
+	{system.ErrBadVoters, codes.FailedPrecondition},
 	{system.ErrBadFactor, codes.FailedPrecondition},
 	{system.ErrTooFewNodes, codes.FailedPrecondition},
 	{system.ErrNoFactor, codes.FailedPrecondition},

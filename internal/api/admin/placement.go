@@ -76,6 +76,9 @@ func (p *placement) SetPlacement(ctx context.Context, r *latchkeyv1.SetPlacement
 			if r.ReplicationFactor != nil {
 				s.Factor = int(r.GetReplicationFactor())
 			}
+			if r.SystemVoters != nil {
+				s.SystemVoters = int(r.GetSystemVoters())
+			}
 			update(&s.Paused, r.Paused)
 			update(&s.Auto, r.AutoShard)
 			update(&s.DeadAfter, r.DeadAfterSeconds)

@@ -30,6 +30,7 @@ type settingsJSON struct {
 	WindowSeconds        *int64 `json:"window_seconds"`
 	SplitWritesPerSecond *int64 `json:"split_writes_per_second"`
 	SplitBytes           *int64 `json:"split_bytes"`
+	SystemVoters         *int32 `json:"system_voters"`
 }
 
 type nodeJSON struct {
@@ -38,6 +39,7 @@ type nodeJSON struct {
 	Zone            string  `json:"zone,omitempty"`
 	State           string  `json:"state"`
 	Role            string  `json:"role"`
+	Standby         bool    `json:"standby,omitempty"`
 	Copyset         int32   `json:"copyset,omitempty"`
 	Replicas        int32   `json:"replicas"`
 	Leaders         int32   `json:"leaders"`
@@ -72,7 +74,7 @@ func StatusOf(r *latchkeyv1.PlacementStatus) Status {
 	status := Status{
 		Settings: settingsJSON{
 			new(s.GetReplicationFactor()), new(s.GetPaused()), new(s.GetAutoShard()), new(s.GetDeadAfterSeconds()),
-			new(s.GetWindowSeconds()), new(s.GetSplitWritesPerSecond()), new(s.GetSplitBytes()),
+			new(s.GetWindowSeconds()), new(s.GetSplitWritesPerSecond()), new(s.GetSplitBytes()), new(s.GetSystemVoters()),
 		},
 		Driver: r.GetDriver(), Stale: r.GetStale(), Nodes: []nodeJSON{}, Shards: r.GetShards(),
 		UnderReplicated: append([]uint64{}, r.GetUnderReplicated()...), Running: stepsOf(r.GetRunning()), Plan: stepsOf(r.GetPlan()),
@@ -80,7 +82,7 @@ func StatusOf(r *latchkeyv1.PlacementStatus) Status {
 	}
 	for _, n := range r.GetNodes() {
 		status.Nodes = append(status.Nodes, nodeJSON{
-			MemberID: strconv.FormatUint(n.GetMemberId(), 16), Name: n.GetName(), Zone: n.GetZone(), State: n.GetState(), Role: n.GetRole(),
+			MemberID: strconv.FormatUint(n.GetMemberId(), 16), Name: n.GetName(), Zone: n.GetZone(), State: n.GetState(), Role: n.GetRole(), Standby: n.GetStandby(),
 			Copyset: n.GetCopyset(), Replicas: n.GetReplicas(), Leaders: n.GetLeaders(), Bytes: n.GetBytes(), WritesPerSecond: tenths(n.GetWritesPerSecond()),
 		})
 	}

@@ -258,7 +258,7 @@ func (r *Recovered) took(from *replica, host string, rev int64) error {
 	if r.system.Placement.Factor != 0 && host == dataHost {
 		s.Replicas = max(s.Replicas, len(r.system.Holders(s.ID))) // the log may end before replicas were added
 	} else if from.Damage() != nil {
-		s.Replicas = max(s.Replicas, len(r.system.Nodes))
+		s.Replicas = max(s.Replicas, len(r.system.Nodes)-len(r.system.Standbys()))
 	}
 	for _, o := range r.directories {
 		// A replica that was replaced while its node was down still takes itself for a voter.

@@ -86,9 +86,11 @@ type Group interface {
 
 // Steps are the members of a replica's shard and changes of them.
 type Steps interface {
+	Voters() (version uint64, voters map[uint64]string)
 	Members(ctx context.Context) (raft.Members, error)
 	AddNonVoting(ctx context.Context, replicaID uint64, host string, version uint64) error
 	Promote(ctx context.Context, replicaID uint64, host string, version uint64) error
+	Demote(ctx context.Context, replicaID, version uint64) error
 	RemoveMember(ctx context.Context, replicaID, version uint64) error
 }
 

@@ -117,9 +117,10 @@ func (p *process) hooks() member.Hooks {
 			return &hiding{set: set, hides: func(shardID uint64) bool { return hides(p.node.id, shardID) }}
 		}
 	}
-	h.Group = func(g control.Group) control.Group { return fixedGroup{g} }
 	if c.monitor != nil {
 		h.Group = func(g control.Group) control.Group { return watchedGroup{g, p} }
+	} else if !c.options.unwatched {
+		h.Group = func(g control.Group) control.Group { return fixedGroup{g} }
 	}
 	return h
 }

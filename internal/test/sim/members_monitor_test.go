@@ -88,7 +88,10 @@ func (m *monitor) sent(b *raftpb.MessageBatch) {
 	}
 }
 
-func (w *watched) holds(replica, index uint64) { w.held[replica] = max(w.held[replica], index) }
+func (w *watched) holds(raftID, index uint64) {
+	replica := raftID % (1 << 32) // all generations share a log
+	w.held[replica] = max(w.held[replica], index)
+}
 
 func (m *monitor) run() {
 	for pause(m.c.ctx, monitorPause) {
@@ -118,7 +121,7 @@ func (m *monitor) told(shard uint64, now raft.Members) {
 		for id := range w.were {
 			_, votes := now.Voters[id]
 			_, follows := now.NonVoting[id]
-			if !votes && !follows {
+			if !votes && !follows && !now.Demoted[id] {
 				w.removed[id] = true
 			}
 		}

@@ -167,3 +167,8 @@ func (g watchedGroup) RemoveMember(ctx context.Context, replicaID, version uint6
 	defer g.p.node.c.monitor.look()
 	return g.Group.RemoveMember(ctx, replicaID, version)
 }
+
+func (g watchedGroup) Demote(ctx context.Context, replicaID, version uint64) error {
+	defer g.p.node.c.monitor.look()
+	return g.Group.Demote(ctx, replicaID, version)
+}

@@ -16,7 +16,7 @@ import (
 )
 
 // Seven nodes with a factor of 3 and the placement driver, under all other faults. An operator drains nodes,
-// moves replicas, changes the factor and reshards; one node loses its disks for good.
+// moves replicas, changes the factor and the voter cap, and reshards; one node loses its disks for good.
 func TestRandomPlacement(t *testing.T) {
 	first := testenv.Seed(t)
 	for round := range uint64(testenv.Sized(1, 40)) {
@@ -46,6 +46,8 @@ func runPlaced(t *testing.T, o options, length time.Duration) {
 		rnd := rand.New(rand.NewPCG(o.seed, 22))
 		lost := c.nodes[rnd.IntN(len(c.nodes))]
 		w.wg.Go(func() { every(rnd, 700*time.Millisecond, w.stop, func() { w.disturbPlacement(rnd) }) })
+		voting := rand.New(rand.NewPCG(o.seed, 23))
+		w.wg.Go(func() { every(voting, 1500*time.Millisecond, w.stop, func() { w.changeCap(voting) }) })
 		time.Sleep(length / 3)
 		if err := c.lose(lost); err != nil {
 			t.Fatal(err)
@@ -54,7 +56,8 @@ func runPlaced(t *testing.T, o options, length time.Duration) {
 		w.end()
 		w.calm()
 		w.wg.Wait()
-		c.configure(func(p *system.PlacementRecord) { p.Auto = false })
+		c.configure(func(p *system.PlacementRecord) { p.Auto, p.SystemVoters = false, 3 })
+		c.awaitVoters(lost.id)
 		c.awaitPlaced(lost.id)
 		state, moves := c.records(), uint64(0)
 		for _, h := range state.Shards {
@@ -77,6 +80,13 @@ func (c *cluster) configure(edit func(*system.PlacementRecord)) {
 			p.Factor = 3
 		}) == nil
 	})
+}
+
+func (w *workload) changeCap(rnd *rand.Rand) {
+	if p := w.c.any(rnd); p != nil && p.enter() {
+		defer p.leave()
+		_ = p.cluster.SetPlacement(p.ctx, func(s *system.PlacementRecord) { s.SystemVoters = []int{0, 3, 3, 5}[rnd.IntN(4)] })
+	}
 }
 
 // disturbPlacement makes one request of an operator. Many are refused, and that must change nothing.

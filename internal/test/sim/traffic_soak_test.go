@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -129,6 +130,8 @@ func measureTraffic(t *testing.T, size, shards int) (k costs) {
 		for _, n := range c.nodes {
 			c.slowDisk(n.id, trafficSync)
 		}
+		c.configure(func(p *system.PlacementRecord) { p.SystemVoters = 3 })
+		c.awaitVoters()
 		time.Sleep(20 * liveElection) // the leaders spread
 		k.idle = c.measure("per idle second", 5*time.Second, func() float64 { return time.Since(began).Seconds() })
 		k.routing, k.anyNode = c.cycleLocks(true), c.cycleLocks(false)

@@ -49,7 +49,7 @@ func explainStale(status *latchkeyv1.PlacementStatus) string {
 	var voters int
 	var down []string
 	for _, n := range status.GetNodes() {
-		if n.GetRole() == "learner" {
+		if n.GetRole() == "learner" || n.GetStandby() {
 			continue
 		}
 		if voters++; n.GetState() != "up" {
@@ -71,7 +71,7 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 	status := &latchkeyv1.PlacementStatus{
 		Settings: &latchkeyv1.PlacementSettings{
 			ReplicationFactor: small(settings.Factor), Paused: settings.Paused, AutoShard: settings.Auto, DeadAfterSeconds: settings.DeadAfter,
-			WindowSeconds: settings.Window, SplitWritesPerSecond: settings.SplitLoad, SplitBytes: settings.SplitBytes,
+			WindowSeconds: settings.Window, SplitWritesPerSecond: settings.SplitLoad, SplitBytes: settings.SplitBytes, SystemVoters: small(settings.SystemVoters),
 		},
 		Driver: view.Name(d.c.Cluster.MemberID()), Shards: small(len(view.Shards)), Running: d.running(state, view), Warnings: plan.Warnings,
 	}
@@ -106,7 +106,7 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 }
 
 func (d *Driver) nodeOf(state *system.State, view *planner.Cluster, n *planner.Node) *latchkeyv1.PlacementNode {
-	node := &latchkeyv1.PlacementNode{MemberId: n.ID, Name: view.Name(n.ID), Zone: n.Zone, State: "up", Role: "voter"}
+	node := &latchkeyv1.PlacementNode{MemberId: n.ID, Name: view.Name(n.ID), Zone: n.Zone, State: "up", Role: "voter", Standby: state.Nodes[n.ID].Standby}
 	switch {
 	case n.Dead:
 		node.State = "dead"

@@ -75,7 +75,7 @@ func (c *checking) checkStorage(name string, r vitals.Report) {
 func (c *checking) checkConnections(id uint64, r vitals.Report) {
 	name := nameOf(c.State, id)
 	// checkShard reports a voter without a leader, and checkNodes a link without a connection.
-	if c.State.Nodes[id].Learner && r.Has(vitals.HasLeader) && r.Sum(vitals.HasLeader).Value == 0 {
+	if n := c.State.Nodes[id]; (n.Learner || n.Standby) && r.Has(vitals.HasLeader) && r.Sum(vitals.HasLeader).Value == 0 {
 		c.problems.add(name+" has no leader", "if the system shard has a quorum, repair the links of "+name, name)
 	}
 	if r.Sum(vitals.Detours).Value > 0 && len(c.Probes[id].Unlinked) == 0 {

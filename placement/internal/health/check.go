@@ -30,10 +30,14 @@ type checking struct {
 func Check(s Survey, stop []uint64) *latchkeyv1.ClusterCheck {
 	c, self := &checking{Survey: s}, nameOf(s.State, s.Self)
 	c.checkNodes()
+	var systemVoters []string
 	for _, id := range shardIDs(s.State) {
 		g := groupOf(s.State, s.Probes, id)
 		c.checkShard(g)
 		c.checkStop(g, stop)
+		if id == shardmap.SystemShard && s.State.Placement.SystemVoters != 0 {
+			systemVoters = namesOf(s.State, g.voters)
+		}
 	}
 	c.checkSettings()
 	c.checkAlerts()
@@ -49,6 +53,7 @@ func Check(s Survey, stop []uint64) *latchkeyv1.ClusterCheck {
 	return &latchkeyv1.ClusterCheck{
 		Ok: len(c.blockers) == 0 && (len(stop) > 0 || len(c.problems) == 0), Node: self, Stale: stale, Stopping: namesOf(s.State, stop),
 		Blockers: c.blockers.finish(), Problems: c.problems.finish(), Warnings: append(c.warnings.finish(), ZoneRisks(s.State)...),
+		SystemVoters: systemVoters,
 	}
 }
 

@@ -15,7 +15,7 @@ type group struct {
 	voters []uint64
 	// current are the nodes whose replica has caught up, whether it votes or not.
 	current []uint64
-	// joining may be promoted at any moment, and leaving may be removed.
+	// joining may be promoted at any moment, and leaving may be removed or demoted.
 	joining, leaving []uint64
 }
 
@@ -53,7 +53,7 @@ func groupOf(state *system.State, probes map[uint64]Probe, shard uint64) *group 
 		if current {
 			g.current = append(g.current, node)
 		}
-		if state.Leaves(shard, id) {
+		if state.Leaves(shard, id) || shard == shardmap.SystemShard && state.Nodes[node].Standby {
 			g.leaving = append(g.leaving, node)
 		} else if current && !state.Nodes[node].Learner && !slices.Contains(g.voters, node) {
 			g.joining = append(g.joining, node)

@@ -206,13 +206,18 @@ func (s *Succession) inquire(ctx context.Context, node uint64) {
 		}()
 	}
 	missing := make([]int, len(groups))
+	for i, voters := range groups {
+		if slices.Contains(voters, s.self) {
+			missing[i]++
+		}
+	}
 	for range others {
 		n := <-answers
 		for i, voters := range groups {
 			if slices.Contains(voters, n) {
 				missing[i]++
 			}
-			if 1+missing[i] > len(voters)/2 {
+			if missing[i] > len(voters)/2 {
 				if s.Misses(node) { // still
 					s.Lost(node)
 				}

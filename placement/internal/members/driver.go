@@ -23,6 +23,7 @@ type Record interface {
 	State() *system.State
 	MemberGone(ctx context.Context, node uint64) error
 	AdvanceMove(ctx context.Context, shardID, version uint64) error
+	SetStandbys(ctx context.Context, standbys []uint64, members uint64) error
 }
 
 // Config says what a Driver drives.
@@ -49,6 +50,8 @@ type Driver struct {
 	c    Config
 	stop context.CancelFunc
 	wg   sync.WaitGroup
+	// uptimes belongs to the system shard's step in flight.
+	uptimes uptimes
 
 	mu sync.Mutex
 	// settled says of shards when nothing was left to do; protected by mu.
@@ -63,6 +66,8 @@ type Driver struct {
 type settled struct {
 	// term is that of this node's leadership, version that of the members, and record that of the shard's record.
 	term, version, record uint64
+	// group is the version of the Raft group's members.
+	group uint64
 	// followers are the replicas that have no vote.
 	followers []uint64
 }
@@ -99,6 +104,9 @@ func (d *Driver) driveAll(ctx context.Context) {
 		}
 		d.busy[id] = true
 		d.wg.Go(func() {
+			if id == shardmap.SystemShard {
+				d.chooseVoters(ctx, g, term)
+			}
 			d.drive(ctx, g, term)
 			d.mu.Lock()
 			defer d.mu.Unlock()
@@ -117,7 +125,7 @@ func (d *Driver) drive(ctx context.Context, g control.Group, term uint64) {
 	d.mu.Lock()
 	last := d.settled[g.ShardID()]
 	d.mu.Unlock()
-	if last.term == term && last.version == state.Cluster.Members && last.record == h.Version {
+	if last.term == term && last.version == state.Cluster.Members && last.record == h.Version && !changedLate(g, last.group) {
 		resend(g, last.followers)
 		return
 	}
@@ -131,6 +139,7 @@ func (d *Driver) drive(ctx context.Context, g control.Group, term uint64) {
 	followers := slices.Sorted(maps.Keys(have.NonVoting))
 	resend(g, followers)
 	p := plan{wanted: d.wanted(ctx, state, g.ShardID()), have: have, self: g.ReplicaID(), live: d.liveOnce(ctx, state, g)}
+	p.capped = g.ShardID() == shardmap.SystemShard && state.Placement.SystemVoters != 0
 	if h.Move.Running && d.move(ctx, g, p, h, state.Placement.Factor) {
 		return
 	}
@@ -139,16 +148,26 @@ func (d *Driver) drive(ctx context.Context, g control.Group, term uint64) {
 	s, done := p.next()
 	switch {
 	case s.do != nothing:
-		if d.make(ctx, g, s, p.wanted[s.replica].host, have.Version) && s.do == promote && h.Leaving != 0 {
-			d.drive(ctx, g, term) // the old replica's removal must not wait for the next interval
+		if d.make(ctx, g, s, p.wanted[s.replica].host, have.Version) && (s.do == demote || s.do == promote && h.Leaving != 0) {
+			d.drive(ctx, g, term) // the rest of a demotion or swap must not wait for the next interval
 		}
 	case len(have.NonVoting) > 0 && g.CutLog(ctx) != nil:
 		// Tried again: this leader may have to send its log to one that joined, which must not get it from the beginning.
 	case done && !h.Move.Running && !removing:
 		d.mu.Lock()
-		d.settled[g.ShardID()] = settled{term, state.Cluster.Members, h.Version, followers}
+		d.settled[g.ShardID()] = settled{term, state.Cluster.Members, h.Version, have.Version, followers}
 		d.mu.Unlock()
 	}
+}
+
+// changedLate reports whether a step that had timed out has changed the system shard's members after all. In a data
+// shard such a step is always still wanted, because replicas there move only one way.
+func changedLate(g control.Group, version uint64) bool {
+	if g.ShardID() != shardmap.SystemShard {
+		return false
+	}
+	now, _ := g.Voters()
+	return now > version
 }
 
 // resend has a shard's leader send again to those without a vote that it does not hear of.
@@ -164,7 +183,8 @@ func resend(g control.Group, followers []uint64) {
 func (d *Driver) wanted(ctx context.Context, state *system.State, shardID uint64) map[uint64]want {
 	wanted := make(map[uint64]want)
 	for id, node := range state.Shard(shardID).Replicas {
-		w := want{host: d.c.Host(shardID, node), votes: !state.Nodes[node].Learner, leaving: state.Leaves(shardID, id)}
+		w := want{host: d.c.Host(shardID, node), votes: state.MayVote(shardID, node), leaving: state.Leaves(shardID, id)}
+		w.standby = shardID == shardmap.SystemShard && state.Nodes[node].Standby
 		// The system replica is removed last, because the node learns of its removal from it. A replaced member's
 		// vote goes at once: beside its successor's, it would make the loss of that one node cost two votes.
 		w.held = w.leaving && shardID == shardmap.SystemShard && !state.Nodes[node].Replaced && !d.hasNoData(ctx, state, node)
@@ -253,6 +273,8 @@ func (d *Driver) make(ctx context.Context, g control.Group, s step, host string,
 		}
 	case promote:
 		err = g.Promote(ctx, s.replica, host, version)
+	case demote:
+		err = g.Demote(ctx, s.replica, version)
 	case remove:
 		err = g.RemoveMember(ctx, s.replica, version)
 	case nothing:

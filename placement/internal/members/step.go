@@ -13,6 +13,8 @@ type want struct {
 	host string
 	// votes says that it is to be a voter, leaving that it is to go.
 	votes, leaving bool
+	// standby says that it must give up its vote, if it has one.
+	standby bool
 	// held says that it must not be promoted or removed yet. The steps of other replicas go ahead.
 	held bool
 }
@@ -25,9 +27,10 @@ const (
 	add
 	promote
 	remove
+	demote
 )
 
-func (v verb) String() string { return [...]string{"nothing", "add", "promote", "remove"}[v] }
+func (v verb) String() string { return [...]string{"nothing", "add", "promote", "remove", "demote"}[v] }
 
 // step is one change of a shard's members.
 type step struct {
@@ -43,6 +46,8 @@ type plan struct {
 	have raft.Members
 	// self is the leader's replica. It is never removed: it hands over first.
 	self uint64
+	// capped says that the shard has a cap on its voters.
+	capped bool
 	// live reports whether a replica follows without delay, and so counts for a majority.
 	live func(replica uint64) bool
 }
@@ -50,6 +55,56 @@ type plan struct {
 // next returns the next step. done says that no step will be needed before the record changes; without a step
 // and not done something is waited for.
 func (p plan) next() (s step, done bool) {
+	ids := slices.Sorted(maps.Keys(p.wanted))
+	for _, id := range ids {
+		// Its node learns nothing until this step, not even that it is leaving.
+		if w := p.wanted[id]; p.have.Demoted[id] && (!w.leaving || w.held) {
+			return step{add, id}, false
+		}
+	}
+	if s, done = p.nextChange(); s.do != nothing {
+		return s, false
+	}
+	for _, id := range ids {
+		if _, votes := p.have.Voters[id]; votes && p.wanted[id].standby && !p.wanted[id].leaving {
+			if done = false; p.mayDemote(id) {
+				return step{demote, id}, false
+			}
+		}
+	}
+	return step{}, done
+}
+
+// mayDemote reports whether the group can spare a vote. It spares a live one only if all chosen voters vote and are
+// live, and after the dead ones have gone.
+func (p plan) mayDemote(id uint64) bool {
+	surplus, healthy := 0, true
+	for other, w := range p.wanted {
+		switch _, votes := p.have.Voters[other]; {
+		case w.leaving:
+		case votes:
+			if healthy = healthy && p.votes(other); w.standby {
+				surplus++
+			}
+		case w.votes:
+			surplus, healthy = surplus-1, false
+		}
+	}
+	return id != p.self && surplus > 0 && p.keepsMajority(id) && (healthy || !p.votes(id))
+}
+
+// awaitsSuccessor reports whether a live voter should stay until a standby, which can be promoted now, has its place.
+func (p plan) awaitsSuccessor(id uint64) bool {
+	for other := range p.have.NonVoting {
+		if w := p.wanted[other]; p.capped && w.votes && !w.leaving && p.live(other) {
+			return p.live(id)
+		}
+	}
+	return false
+}
+
+// nextChange is next without demotions.
+func (p plan) nextChange() (s step, done bool) {
 	done = true
 	for _, id := range slices.Sorted(maps.Keys(p.wanted)) {
 		w := p.wanted[id]
@@ -60,7 +115,7 @@ func (p plan) next() (s step, done bool) {
 		case w.leaving && !removed:
 			// One that was never added goes, too: a leader that does not know yet that it is leaving could add it later.
 			done = false
-			if id != p.self && !w.held && (!votes || p.keepsMajority(id)) {
+			if id != p.self && !w.held && (!votes || p.keepsMajority(id) && !p.awaitsSuccessor(id)) {
 				return step{remove, id}, false
 			}
 		case removed || votes:
