@@ -33,6 +33,8 @@ type cluster struct {
 	*faults.Cluster
 
 	sharded bool
+	// voters is the cap on the system shard's voters, or 0.
+	voters int32
 	// clients has a client of each node.
 	clients []*clientv3.Client
 }
@@ -51,6 +53,9 @@ func (b *bench) withCluster(sharded bool, nodes int, fn func(*cluster) error) (e
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
 	c := &cluster{sharded: sharded}
+	if b.factor > 0 && b.voters >= b.factor && b.voters < nodes {
+		c.voters = int32(b.voters) //nolint:gosec // below maxNodes
+	}
 	if c.Cluster, err = faults.New(o); err != nil {
 		return err
 	}
@@ -94,11 +99,29 @@ func (c *cluster) ready(ctx context.Context) (err error) {
 	if c.clients, _, err = faults.DialEach(c.Cluster); err != nil || !c.sharded {
 		return err
 	}
+	if err := c.capVoters(ctx); err != nil {
+		return err
+	}
 	return poll(ctx, "each node to lead one shard", func() bool {
 		return !slices.ContainsFunc(c.Nodes, func(n *faults.Node) bool {
 			led, err := n.ShardsLed(ctx)
 			return err != nil || led != 1
 		})
+	})
+}
+
+// capVoters sets the cap, if there is one, and waits until it has taken effect.
+func (c *cluster) capVoters(ctx context.Context) error {
+	if c.voters == 0 {
+		return nil
+	}
+	conn := c.clients[0].ActiveConnection()
+	if _, err := latchkeyv1.NewPlacementClient(conn).SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{SystemVoters: &c.voters}); err != nil {
+		return fmt.Errorf("cap the voters: %w", err)
+	}
+	return poll(ctx, "the standbys to give up their votes", func() bool {
+		check, _ := latchkeyv1.NewChecksClient(conn).CheckCluster(ctx, &latchkeyv1.CheckClusterRequest{}) // a failure names no voters
+		return len(check.GetSystemVoters()) == int(c.voters)
 	})
 }
 

@@ -45,6 +45,7 @@ type options struct {
 	sizes                   []int
 	skip                    []string
 	rounds, clients, factor int
+	voters                  int
 	duration, warmup        time.Duration
 }
 
@@ -66,6 +67,7 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.IntVar(&o.rounds, "rounds", 3, "`number` of rounds")
 	f.IntVar(&o.clients, "clients", 32, "`number` of clients per node")
 	f.IntVar(&o.factor, "factor", 3, "Latchkey's replication `factor`; 0 puts every shard on every node")
+	f.IntVar(&o.voters, "system-voters", 3, "`number` of voters of Latchkey's system shard; all nodes vote if it is below the factor")
 	f.DurationVar(&o.duration, "for", 4*time.Second, "how long to measure each workload")
 	f.DurationVar(&o.warmup, "warmup", 1500*time.Millisecond, "how long each workload runs before")
 	if err := f.Parse(args); err != nil {
