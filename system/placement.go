@@ -47,7 +47,8 @@ func (p PlacementRecord) WithDefaults() PlacementRecord {
 // wrap these and add details.
 var (
 	// ErrVersionForPlacement is returned while some node does not support partial replication.
-	ErrVersionForPlacement = errors.New("cannot change the placement: a node runs an older version or has never started; upgrade and start all nodes first")
+	ErrVersionForPlacement = errors.New("cannot change the placement: a node runs an older version or has never started; upgrade and start all nodes first, " +
+		"and run \"latchkey upgrade finalize\" if the cluster version is held")
 	// ErrStale is returned for a change that was planned from an older version of its record.
 	ErrStale = errors.New("the placement has changed since the request was planned")
 	// ErrBadFactor is returned for a negative factor, and for one that cannot be set now.

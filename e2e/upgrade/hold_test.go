@@ -96,6 +96,7 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
 	pending := before < system.Version
 
+	expect("placement set --system-voters 3 --window 1m", "did not apply --system-voters")
 	roll(held, c.Nodes[:2]...)
 	if pending {
 		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
@@ -107,6 +108,9 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	roll(held, last)
 	if r == thirdRelease {
 		expect("quota set a --keys 1", "upgrade finalize")
+	}
+	if pending {
+		expect("placement set --replication-factor 3 --system-voters 3", "upgrade finalize")
 	}
 	expect("shard split zebra", `"zebra"`)
 	succeed(t, last.Lose())

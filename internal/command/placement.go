@@ -146,9 +146,13 @@ func (p *placer) change(ctx context.Context, send func(context.Context) (*placem
 }
 
 func (p *placer) set(ctx context.Context, _ []string) (*placementStatus, error) {
-	return p.change(ctx, func(ctx context.Context) (*placementStatus, error) {
+	status, err := p.change(ctx, func(ctx context.Context) (*placementStatus, error) {
 		return p.calls.SetPlacement(ctx, &p.settings, anySize)
 	})
+	if err == nil && p.settings.GetSystemVoters() != 0 && status.GetSettings().GetSystemVoters() == 0 {
+		return nil, errors.New("the node did not apply --system-voters, only the other settings; if it runs an older release, upgrade all nodes first")
+	}
+	return status, err
 }
 
 func (p *placer) undrain(ctx context.Context, args []string) (*placementStatus, error) {

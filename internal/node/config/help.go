@@ -13,6 +13,7 @@ const helpIntro = `Usage:
   latchkey lock ...     run a command under a lock (lock --help)
   latchkey locks ...    inspect locks and their waiters (locks --help)
   latchkey shard ...    list, split and merge shards (shard --help)
+  latchkey placement    configure replicas and voters (placement --help)
   latchkey member ...   list and remove members (member --help)
   latchkey quota ...    limit the keys under a prefix (quota --help)
   latchkey check        check health, or whether a node can stop (check --help)

@@ -81,6 +81,23 @@ func TestReplacementAtTheFactor(t *testing.T) {
 	})
 }
 
+func TestJoiningAndReplacementWithCappedVoters(t *testing.T) {
+	o := autoOptions(4)
+	o.factor, o.driver = 3, true
+	runFleet(t, o, func(_ *testing.T, f *fleet) {
+		f.c.configure(func(p *system.PlacementRecord) { p.SystemVoters = 3 })
+		voters := f.c.awaitVoters()
+		f.size++
+		f.startEmpty(f.size)
+		f.awaitSettled()
+		for _, slot := range []uint64{f.size, voters[0]} {
+			f.loseDisks(slot)
+			f.awaitSettled()
+			f.c.awaitVoters()
+		}
+	})
+}
+
 // Without the driver, the lost member's replicas stay where they are.
 func TestSameVolumeIsLostTwice(t *testing.T) {
 	o := autoOptions(3)

@@ -318,7 +318,7 @@ func (p *process) settledMembers(ctx context.Context) bool {
 			return false
 		}
 		for id, node := range wanted {
-			if _, votes := m.Voters[id]; votes == state.Nodes[node].Learner {
+			if _, votes := m.Voters[id]; votes != state.MayVote(r.ShardID(), node) {
 				return false
 			}
 		}

@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -66,5 +67,19 @@ func TestStandbysAreNoQuorum(t *testing.T) {
 		}
 		c.revive(c.nodes[voters[0]-1])
 		c.awaitVoters(voters[1])
+	})
+}
+
+func TestStatusShowsAnUnfinishedChangeOfVoters(t *testing.T) {
+	capped(t, func(c *cluster, _ []uint64) {
+		warns := func() bool {
+			status := c.leader(c.ctx, shardmap.SystemShard).member.Placing.Status(c.ctx, time.Second)
+			return slices.ContainsFunc(status.GetWarnings(), func(w string) bool { return strings.Contains(w, "voters are still changing") })
+		}
+		if warns() {
+			c.tb.Error("a warning after the change has finished")
+		}
+		c.setPlacement(func(p *system.PlacementRecord) { p.SystemVoters = 7 })
+		c.eventually("the status warns", warns)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/natural"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
+	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/placement/internal/health"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -78,6 +79,9 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 	for _, risk := range health.ZoneRisks(state) {
 		status.Warnings = append(status.Warnings, risk.GetText()+"; "+risk.GetRemedy())
 	}
+	if names := d.changingVotes(state, view); len(names) > 0 {
+		status.Warnings = append(status.Warnings, "the system shard's voters are still changing on "+strings.Join(names, ",")+"; latchkey check lists the current ones")
+	}
 	if !state.Places() {
 		status.Warnings = append(status.Warnings, "a node runs an older version or has never started, so the states of the nodes are unknown")
 	}
@@ -103,6 +107,21 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		}
 	}
 	return status
+}
+
+// changingVotes names the nodes that have yet to gain or lose a vote in the system shard because of its cap.
+func (d *Driver) changingVotes(state *system.State, view *planner.Cluster) (names []string) {
+	if state.Placement.SystemVoters == 0 {
+		return nil
+	}
+	_, voters := d.c.Cluster.Replica().Voters()
+	for id, node := range state.System.Replicas {
+		if _, votes := voters[id]; votes != state.MayVote(shardmap.SystemShard, node) {
+			names = append(names, view.Name(node))
+		}
+	}
+	slices.SortFunc(names, natural.Compare)
+	return names
 }
 
 func (d *Driver) nodeOf(state *system.State, view *planner.Cluster, n *planner.Node) *latchkeyv1.PlacementNode {
