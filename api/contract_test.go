@@ -93,3 +93,15 @@ func TestAdaptersDoNotBypassAWrapperOfTheRouter(t *testing.T) {
 		t.Errorf("LeaseRenew: %v", err)
 	}
 }
+
+// withoutShardQuorum serves ordinary reads, as a quiet shard can without its quorum.
+type withoutShardQuorum struct{ contract.Store }
+
+func (withoutShardQuorum) RangeInShard(context.Context, *pb.RangeRequest, *contract.Scope) (*pb.RangeResponse, error) {
+	return nil, context.DeadlineExceeded
+}
+
+func TestHealthNeedsTheShardsQuorum(t *testing.T) {
+	r := start(t, func(c *Config) { c.Backend.Store = withoutShardQuorum{adaptStore(c.Store)} })
+	wantHTTP(t, r, "/health", 503, `{"health":"false","reason":"RANGE ERROR:context deadline exceeded"}`+"\n")
+}

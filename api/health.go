@@ -177,9 +177,13 @@ func (h *healthChecks) readLocal(ctx context.Context) error {
 	return nil
 }
 
-// readLinearizable reads one key with a quorum.
+// readLinearizable reads one key twice. The first read needs the oracle, and the second a quorum of the key's shard.
 func (h *healthChecks) readLinearizable(ctx context.Context) error {
-	_, err := h.store.Range(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: h.own.OwnKey(), KeysOnly: true, Limit: 1})
+	ctx, req := auth.With(ctx, auth.Server), &pb.RangeRequest{Key: h.own.OwnKey(), KeysOnly: true, Limit: 1}
+	_, err := h.store.Range(ctx, req)
+	if err == nil {
+		_, err = h.store.RangeInShard(ctx, req, nil)
+	}
 	if err != nil {
 		return errors.New(text(toStatus(err)))
 	}

@@ -160,7 +160,11 @@ func (r *routing) openBackup(ctx context.Context) (*backupState, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.takeLeases(ctx, r); err != nil {
+	// Grants take no revision, so the view of a quiet shard says nothing about its leases.
+	if err = r.confirmAll(ctx); err == nil {
+		err = s.takeLeases(ctx, r)
+	}
+	if err != nil {
 		s.close()
 		return nil, err
 	}

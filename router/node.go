@@ -122,6 +122,12 @@ func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResp
 // Hash hashes everything that the shards retain.
 func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 	err = r.reroute(ctx, func(rt *routing) error {
+		// The hash covers the shards' compaction revisions, which change without a new revision.
+		if rt.layout.State.Order.Begun {
+			if err := rt.direct.confirmAll(ctx); err != nil {
+				return err
+			}
+		}
 		return rt.hash(ctx, 0, func(l *view) error {
 			h, err := l.sum(ctx, &holder.Hash{Whole: true})
 			sum = h.GetSum()

@@ -175,7 +175,7 @@ func (r *Router) newestOf(ctx context.Context, read reading) (raft.Block, error)
 func (r *Router) newestOnce(ctx context.Context, d dataShard, reads []keys.Span) (n newest, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
-	if n.now, err = r.newestNumber(ctx); err != nil {
+	if n.now, err = r.newestNumber(ctx); err != nil || r.resolveQuiet(d, n.now) {
 		return n, err
 	}
 	err = d.upTo(ctx, func(ctx context.Context, l leader.Leader) (index uint64, err error) {

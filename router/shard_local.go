@@ -25,6 +25,7 @@ type localShard struct {
 	r      *Router
 	calls  raft.Caller[leader.Leader]
 	shared *proofs
+	gap    gap
 	// scans limits the writes with large scans.
 	scans *budget.Budget
 	// caughtUp is set by AwaitCaughtUp.

@@ -175,7 +175,8 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f fresh) (*
 	case f.rev > 0:
 		target = f.rev
 	}
-	if err := r.promise(ctx, reads, target); err != nil {
+	busy := slices.DeleteFunc(slices.Clone(reads), func(read reading) bool { return r.resolveQuiet(read.d, now) })
+	if err := r.promise(ctx, busy, target); err != nil {
 		return nil, err
 	}
 	return r.open(ctx, reads, now.Newest, now.Compacted)

@@ -8,12 +8,14 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -405,6 +407,9 @@ func (d *Data) Confirm(ctx context.Context) (index uint64, err error) {
 	return d.replica.Applied(), nil
 }
 
+// sweepRetry is the pause after a key lock has blocked a compaction.
+const sweepRetry = 100 * time.Millisecond
+
 // SweepTo makes the shard take over the compaction revision of the cluster, as soon as no
 // transaction may still change something below. Errors are those of Replica.Propose.
 func (d *Data) SweepTo(ctx context.Context, rev int64) error {
@@ -415,6 +420,10 @@ func (d *Data) SweepTo(ctx context.Context, rev int64) error {
 		_, err := d.replica.Propose(ctx, raft.Kind(kindSweep), binary.AppendVarint(nil, rev))
 		if !errors.Is(err, mvcc.ErrHeld) {
 			return err
+		}
+		// Apply checks a key lock's bound, which can be below what this replica had resolved.
+		if !timing.Sleep(ctx, sweepRetry) {
+			return context.Cause(ctx)
 		}
 	}
 }

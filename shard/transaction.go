@@ -80,6 +80,7 @@ func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o 
 	}
 	p.Kind, p.Numbers, p.Priority = raft.Kind(s.kind()), 1, s.priority()
 	if s.Decision != nil {
+		p.CrossShard = true
 		for _, share := range s.Decision.Shares {
 			if share.ShardID != d.replica.ShardID() {
 				continue

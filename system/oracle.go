@@ -72,6 +72,8 @@ type counter struct {
 	// Invariant: a term is in given, or its request counted, no later than it has numbers.
 	given   map[uint64]uint64
 	unnamed uint64
+	// activity covers every revision up to last; protected by mu.
+	activity raft.Activity
 }
 
 var _ raft.Leadership = (*counter)(nil)
@@ -87,6 +89,7 @@ func (c *counter) Began(term uint64) {
 	}
 	c.begun, c.last = term, c.machine.State().Order.Limit
 	c.step, c.ahead = minStep, 0
+	c.activity = raft.Activity{Floor: c.last}
 	c.held, c.lowering = false, false
 	c.given, c.unnamed = make(map[uint64]uint64), 0
 }
@@ -119,7 +122,7 @@ func (c *counter) allot(n int64, by raft.Leading) (b raft.Block, term uint64, li
 	case n > 0 && (c.held || c.lowering):
 		return b, 0, 0, raft.ErrNotLeader
 	}
-	c.last = max(c.last, order.Base)
+	c.last, c.activity.Floor = max(c.last, order.Base), max(c.activity.Floor, order.Base)
 	if c.last+n > order.Limit {
 		return b, 0, c.last + n + c.step, nil
 	}
@@ -131,7 +134,11 @@ func (c *counter) allot(n int64, by raft.Leading) (b raft.Block, term uint64, li
 		c.given[by.ShardID] = max(c.given[by.ShardID], by.Term)
 	}
 	b = raft.Block{First: c.last + 1, Newest: c.last + n, Compacted: order.Compacted}
-	c.last += n
+	if c.last += n; n > 0 {
+		c.activity.Record(by, c.last)
+	} else {
+		b.Activity = new(c.activity)
+	}
 	return b, c.term, 0, nil
 }
 
@@ -223,6 +230,9 @@ func (c *Cluster) askHere(ctx context.Context, count int, by raft.Leading, voted
 			}
 			continue
 		}
+		if b.Activity != nil {
+			b.Activity.SystemIndex = c.replica.LogBound()
+		}
 		c.raiseAhead()
 		if err := c.replica.ConfirmFor(ctx, voted); err != nil {
 			return b, err
@@ -237,12 +247,16 @@ func (c *Cluster) askHere(ctx context.Context, count int, by raft.Leading, voted
 // IsOracle reports whether this node is the oracle, as far as it knows.
 func (c *Cluster) IsOracle() bool { return c.replica.Serving() != 0 }
 
-// Newest asks the oracle for the newest number, again while it can't be reached.
+// Newest asks the oracle for the newest number, again while it can't be reached. The block has an Activity
+// only if State includes every change that any node had applied before the call.
 func (c *Cluster) Newest(ctx context.Context) (b raft.Block, err error) {
 	err = c.caller().Again(ctx, func(ctx context.Context, l Leader) error {
 		b, err = c.askOracle(ctx, l, 0, raft.Leading{})
 		return err
 	})
+	if b.Activity != nil && c.replica.Applied() < b.Activity.SystemIndex {
+		b.Activity = nil
+	}
 	return b, err
 }
 

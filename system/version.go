@@ -61,6 +61,8 @@ const (
 	writesJournal = 14
 	// capsVoters is the first version whose system shard can have standbys.
 	capsVoters = 14
+	// tracksActivity is the first version whose oracle reports which shards have had revisions.
+	tracksActivity = 14
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.
@@ -83,6 +85,9 @@ func (s *State) WritesDeltas() bool { return s.allows(writesDeltas) }
 
 // WritesJournal reports whether all nodes can read and compare a state with a journal (docs/design/journal.md).
 func (s *State) WritesJournal() bool { return s.allows(writesJournal) }
+
+// TracksActivity reports whether the oracle on any node reports which shards have had revisions.
+func (s *State) TracksActivity() bool { return s.allows(tracksActivity) }
 
 // CommandsLocks reports whether all nodes can apply lock commands.
 func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }

@@ -16,6 +16,8 @@ type Proposal struct {
 	// Numbers is how many of the oracle's numbers the command needs, 0 for one that
 	// has no place in the order of revisions. They follow each other.
 	Numbers int
+	// CrossShard says that other shards may also apply changes at these revisions.
+	CrossShard bool
 	// Announces says, in place of Numbers, that whoever sent the command asks for a number when it has
 	// applied. The command carries one that this is above: the highest that was used or promised
 	// before. Promises see it as a write with the next.

@@ -173,7 +173,8 @@ func (r *Replica) askLocked(turn turn) {
 // held, and the replica must serve, which the numbers are for.
 func (r *Replica) attemptLocked(a *ask, pause time.Duration) {
 	a.answered = make(chan struct{})
-	by := Leading{r.shardID, r.serving}
+	crossShard := slices.ContainsFunc(a.calls, func(c *call) bool { return c.CrossShard })
+	by := Leading{ShardID: r.shardID, Term: r.serving, Confined: !crossShard}
 	r.wg.Go(func() { r.attempt(a, by, pause) })
 }
 

@@ -24,10 +24,16 @@ type Block struct {
 	// Compacted is the revision below which history is gone, -1 if there was no
 	// compaction.
 	Compacted int64
+	// Activity is as of Newest. It is nil if revisions were requested, or if it is unknown.
+	Activity *Activity
 }
 
 // Leading is the leadership of a shard in a term.
-type Leading struct{ ShardID, Term uint64 }
+type Leading struct {
+	ShardID, Term uint64
+	// Confined, in a request, says that its revisions will change no other shard.
+	Confined bool
+}
 
 // Since is a time from which on an oracle has noted which leaderships were given numbers.
 // The zero value is none.

@@ -117,9 +117,12 @@ func (r *Replica) CommitBound(ctx context.Context) (index uint64, err error) {
 	return r.bounds.Get(ctx, struct{}{})
 }
 
+// LogBound is CommitBound for a caller that confirms the leadership itself.
+func (r *Replica) LogBound() uint64 { return max(r.host.durable.lastIndex(r.shardID), r.Applied()) }
+
 func (r *Replica) commitBoundOnce(context.Context, struct{}) (index uint64, err error) {
 	term := r.Serving()
-	index = max(r.host.durable.lastIndex(r.shardID), r.Applied())
+	index = r.LogBound()
 	probes := &r.host.inbox.probes
 	p := probes.begin(r.shardID, term)
 	defer probes.end(p)

@@ -82,7 +82,7 @@ func (r *Replica) claim(rev int64) *claimed {
 	r.promised = max(r.promised, rev)
 	c := &claimed{
 		Promised: &Promised{r: r, rev: rev, jumps: r.jumps},
-		claim:    Claim{Leading: Leading{r.shardID, r.serving}}, attempt: r.resolving.begin(rev),
+		claim:    Claim{Leading: Leading{ShardID: r.shardID, Term: r.serving}}, attempt: r.resolving.begin(rev),
 	}
 	if r.vouched.Term == r.serving {
 		c.claim.Since = r.vouched.Since
@@ -160,5 +160,5 @@ func (r *Replica) vouch(term uint64, since *Since) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.vouched = Claim{Leading{r.shardID, term}, *since}
+	r.vouched = Claim{Leading{ShardID: r.shardID, Term: term}, *since}
 }

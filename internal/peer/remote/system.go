@@ -20,6 +20,9 @@ const (
 
 	// methodWitness is answered by every replica.
 	methodWitness byte = 5
+	// methodAskConfined is methodAsk for revisions that change only the requesting shard. If it requests none,
+	// the response includes the shards' activity.
+	methodAskConfined byte = 6
 
 	firstDataMethod byte = 16
 )
@@ -40,11 +43,14 @@ func SystemLeader(mesh Mesh, c *system.Cluster) system.Leader {
 	if node == 0 || node == c.MemberID() {
 		return nil
 	}
-	return &systemLeader{client{mesh: mesh, node: node, over: over}}
+	return &systemLeader{client: client{mesh: mesh, node: node, over: over}, tracksActivity: c.State().TracksActivity()}
 }
 
 // systemLeader is the system shard's leader on another node.
-type systemLeader struct{ client }
+type systemLeader struct {
+	client
+	tracksActivity bool
+}
 
 var _ system.Leader = (*systemLeader)(nil)
 
@@ -75,7 +81,11 @@ func (l *systemLeader) Confirm(ctx context.Context) (index uint64, err error) {
 
 // Ask asks the oracle. An earlier version named no leadership, and leaves the name alone.
 func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, voted raft.Voted) (b raft.Block, err error) {
-	request := binary.AppendUvarint([]byte{methodAsk}, uint64(count))
+	method := methodAsk
+	if l.tracksActivity && (by.Confined || count == 0) {
+		method = methodAskConfined
+	}
+	request := binary.AppendUvarint([]byte{method}, uint64(count))
 	if count > 0 || voted != (raft.Voted{}) {
 		request = appendLeading(request, by)
 	}
@@ -94,7 +104,27 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 		return b, err
 	}
 	b.First, b.Newest, b.Compacted = r.varint(), r.varint(), r.varint()
+	if method == methodAskConfined && len(r.rest) > 0 {
+		b.Activity = r.activity()
+	}
 	return b, r.done()
+}
+
+// appendActivity writes each slot as its excess over the floor, which is 0 for most.
+func appendActivity(dst []byte, a *raft.Activity) []byte {
+	dst = binary.AppendVarint(binary.AppendUvarint(dst, a.SystemIndex), a.Floor)
+	for _, last := range &a.Last {
+		dst = binary.AppendVarint(dst, max(last-a.Floor, 0))
+	}
+	return dst
+}
+
+func (r *reader) activity() *raft.Activity {
+	a := &raft.Activity{SystemIndex: r.uvarint(), Floor: r.varint()}
+	for i := range a.Last {
+		a.Last[i] = a.Floor + r.varint()
+	}
+	return a
 }
 
 // Witness returns the term of a node's replica of the system shard.
@@ -162,11 +192,12 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 			return nil, err
 		}
 		return indexed(s.System.Confirm)(ctx, dst)
-	case methodAsk:
+	case methodAsk, methodAskConfined:
 		count := r.uvarint()
 		var by raft.Leading
 		if len(r.rest) > 0 {
 			by = r.leading()
+			by.Confined = method == methodAskConfined
 		}
 		var voted raft.Voted
 		if len(r.rest) > 0 {
@@ -182,7 +213,11 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 		if err != nil {
 			return nil, err
 		}
-		return binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(dst, b.First), b.Newest), b.Compacted), nil
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(dst, b.First), b.Newest), b.Compacted)
+		if method == methodAskConfined && b.Activity != nil {
+			dst = appendActivity(dst, b.Activity)
+		}
+		return dst, nil
 	case methodWitness:
 		if s.SystemLog == nil {
 			return nil, raft.ErrNotLeader

@@ -61,7 +61,7 @@ func (d *direct) Call(ctx context.Context, _ uint64, request []byte) ([]byte, er
 func systemAt(t *testing.T, l system.Leader) (*systemLeader, *direct) {
 	t.Helper()
 	d := &direct{server: &Server{System: l}}
-	return &systemLeader{client{mesh: d, node: 2, over: t.Context()}}, d
+	return &systemLeader{client: client{mesh: d, node: 2, over: t.Context()}}, d
 }
 
 func TestSystemCallsTravel(t *testing.T) {
@@ -106,7 +106,7 @@ func TestSystemCallsTravel(t *testing.T) {
 func TestUnnamedRequestForNumbers(t *testing.T) {
 	there := &oneLeader{}
 	_, d := systemAt(t, there)
-	if _, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3})); err != nil || there.heard != "ask 3 by {0 0}, voted "+fmt.Sprint(raft.Voted{}) {
+	if _, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3})); err != nil || there.heard != "ask 3 by {0 0 false}, voted "+fmt.Sprint(raft.Voted{}) {
 		t.Errorf("asked %q, %v", there.heard, err)
 	}
 }
@@ -122,7 +122,7 @@ func (r *recording) Call(_ context.Context, _ uint64, request []byte) ([]byte, e
 // An oracle of release 45a4d84 rejects any byte after the term.
 func TestRequestWithoutWitnessesKeepsItsFormat(t *testing.T) {
 	mesh := new(recording)
-	l := &systemLeader{client{mesh: mesh, node: 2, over: t.Context()}}
+	l := &systemLeader{client: client{mesh: mesh, node: 2, over: t.Context()}}
 	_, _ = l.Ask(t.Context(), 3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7})
 	if want := []byte{methodAsk, 3, 4, 5, 6, 7}; string(mesh.request) != string(want) {
 		t.Errorf("sent %v, want %v", mesh.request, want)
@@ -169,7 +169,7 @@ func TestSystemErrorsTravel(t *testing.T) {
 // A command whose answer can't be read may have applied.
 func TestUnreadableAnswerLeavesTheOutcomeOpen(t *testing.T) {
 	for _, answer := range []string{"", "\x00", "\x00\x01", "\x00\x01\x63", "\xc8"} {
-		l := &systemLeader{client{mesh: garbling(answer), node: 2, over: t.Context()}}
+		l := &systemLeader{client: client{mesh: garbling(answer), node: 2, over: t.Context()}}
 		if _, _, err := l.Propose(t.Context(), 1, nil); !errors.Is(err, raft.ErrTimeout) {
 			t.Errorf("proposed, answered %q: %v", answer, err)
 		}
@@ -184,7 +184,7 @@ func (g garbling) Call(context.Context, uint64, []byte) ([]byte, error) { return
 // A question that may be repeated ends with the term that it was put in.
 func TestSystemCallsEndWithTheTerm(t *testing.T) {
 	over, end := context.WithCancel(t.Context())
-	l := &systemLeader{client{mesh: silent{}, node: 2, over: over}}
+	l := &systemLeader{client: client{mesh: silent{}, node: 2, over: over}}
 	end()
 	if _, err := l.Confirm(t.Context()); !errors.Is(err, raft.ErrNotLeader) {
 		t.Errorf("confirmed by a node that says nothing: %v", err)

@@ -28,6 +28,9 @@ func TestMain(m *testing.M) {
 
 // options say what a cluster is made of.
 type options struct {
+	// voters caps the system shard's voters in a liveness run.
+	voters int
+
 	// driver runs the placement driver on every node.
 	driver bool
 	seed   uint64
@@ -70,6 +73,9 @@ func (o *options) timeout() time.Duration {
 // cluster is all nodes and the network between them. It must be made inside a
 // synctest bubble.
 type cluster struct {
+	// neverQuiet sends every read to the leader, as for a busy shard. Most scripted runs test rules of that path.
+	neverQuiet atomic.Bool
+
 	tb      testing.TB
 	options options
 	rnd     *rand.Rand

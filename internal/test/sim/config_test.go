@@ -153,5 +153,9 @@ func (o oracle) Ask(ctx context.Context, count int, by raft.Leading) (raft.Block
 
 func (o oracle) Newest(ctx context.Context) (raft.Block, error) {
 	o.delay(ctx, 0)
-	return o.Oracle.Newest(ctx)
+	b, err := o.Oracle.Newest(ctx)
+	if o.p.node.c.neverQuiet.Load() {
+		b.Activity = nil
+	}
+	return b, err
 }

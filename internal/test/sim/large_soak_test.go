@@ -16,6 +16,7 @@ func TestLargeCluster(t *testing.T) {
 	first := testenv.Seed(t)
 	for round := range uint64(3) {
 		o := options{seed: first + round, splits: fourShards, snapshotEntries: 400, tick: liveTick, members: 24, factor: 3}
+		o.voters = []int{0, 3, 5}[round]
 		t.Run(fmt.Sprint("liveness/seed ", o.seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runLiveness(t, o) })
 		})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -40,6 +41,10 @@ func runLiveness(t *testing.T, o options) {
 	t.Helper()
 	c := newCluster(t, o)
 	defer c.close()
+	if o.voters != 0 {
+		c.configure(func(p *system.PlacementRecord) { p.SystemVoters = o.voters })
+		c.awaitVoters()
+	}
 	w := newWorkload(t, c)
 	c.net.setFaults(faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60})
 	w.start(1)

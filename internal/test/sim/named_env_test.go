@@ -37,6 +37,7 @@ func bubble(t *testing.T, fn func(c *cluster)) {
 func bubbleOf(t *testing.T, o options, fn func(c *cluster)) {
 	t.Helper()
 	untilShown(t, o, func(c *cluster) {
+		c.neverQuiet.Store(true)
 		c.placeAll(c.nodes[0])
 		fn(c)
 	})

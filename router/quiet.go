@@ -1,0 +1,55 @@
+package router
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// gapTimeout is how long a replica may stay below the same allocation before its leader is asked to close it.
+// A write in flight arrives sooner, but a revision that was discarded or used elsewhere never does.
+const gapTimeout = 50 * time.Millisecond
+
+// resolveQuiet resolves the oracle's newest revision on a local replica that already has every change up to it, and
+// reports whether it did. A read then needs no leader. See docs/design/revisions.md#reads-of-quiet-shards.
+func (r *Router) resolveQuiet(d dataShard, now raft.Block) bool {
+	s := d.replica()
+	if s == nil || now.Activity == nil || !s.Shape().Ordered || !s.led() {
+		return false
+	}
+	if last := now.Activity.Of(s.ShardID()); s.Resolved() < last {
+		if s.gap.overdue(last) {
+			s.want(now.Newest)
+		}
+		return false
+	}
+	state := r.system.State()
+	switch {
+	case !state.Active(s.ShardID()), state.Reshard.Running && slices.Contains(state.Reshard.Sources, s.ShardID()):
+		return false
+	case s.Fence().Epoch < r.knownUsers().Epoch:
+		return false
+	case s.HeldFrom() < now.Newest: // asking the leader also hurries the end of a transaction
+		return false
+	}
+	s.Resolve(now.Newest)
+	return true
+}
+
+// gap times how long a replica has been below the same allocation.
+type gap struct {
+	mu    sync.Mutex
+	rev   int64
+	since time.Time
+}
+
+func (g *gap) overdue(rev int64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if rev > g.rev {
+		g.rev, g.since = rev, time.Now()
+	}
+	return time.Since(g.since) >= gapTimeout
+}
