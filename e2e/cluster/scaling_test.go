@@ -12,11 +12,11 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestScalingPage runs the commands of docs/scaling.md.
+// TestScalingPage runs the commands of docs/membership.md.
 func TestScalingPage(t *testing.T) {
 	t.Parallel()
 	hosts := harness.FreeHosts(t)
-	page := harness.OpenPage(t, "scaling.md", "10.0.0.", hosts)
+	page := harness.OpenPage(t, "membership.md", "10.0.0.", hosts)
 	if err := os.WriteFile(filepath.Join(page.Dir, "cluster.token"), []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
