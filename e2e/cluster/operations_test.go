@@ -22,7 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestOperations runs the commands of docs/operations.md and docs/backup.md: a cluster is started, restarted node by node
+// TestOperations runs the commands of docs/operations.md and the pages that continue it: a cluster is started, restarted node by node
 // while it is written to, gets other members, is saved, restored as a cluster, recovered from a directory, and restored as a node
 // that is alone, which grows.
 func TestOperations(t *testing.T) {
@@ -31,16 +31,21 @@ func TestOperations(t *testing.T) {
 	hosts := harness.FreeHosts(t)
 	host := func(i int) string { return fmt.Sprint(hosts, i) }
 	page := harness.OpenPage(t, "operations.md", "10.0.0.", hosts)
+	page.Include("membership.md")
+	page.Include("upgrading.md")
 	page.Include("backup.md")
 	page.Include("disasters.md")
-	page.Only(func(block string) bool { return !strings.HasPrefix(block, "helm-") }) // e2e/deploy covers those
+	// e2e/deploy and TestScalingPage cover the other blocks.
+	page.Only(func(block string) bool {
+		return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-")
+	})
 	node := func(i int) []string {
 		return []string{"name=n1", fmt.Sprint("name=n", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i)}
 	}
 	stops := make(map[int]func())
-	start := func(block string) {
+	start := func(block string, replace ...string) {
 		for i := 1; i <= 3; i++ {
-			stops[i] = page.Start(block, node(i)...)
+			stops[i] = page.Start(block, append(node(i), replace...)...)
 		}
 	}
 	stop := func() {
@@ -93,9 +98,9 @@ func TestOperations(t *testing.T) {
 	// The directory that is left of the first cluster.
 	page.Run("recover", "n3.latchkey", "n1.latchkey")
 	for i := 1; i <= 3; i++ {
-		page.Run("restore-recovered", node(i)...)
+		page.Run("restore", append(node(i), "backup.db", "recovered.db", "restored/", "recovered/")...)
 	}
-	start("start-recovered")
+	start("start-restored", "restored/", "recovered/")
 	page.Run("ready")
 	checkRestored(t, c, last, 1_000_000_000)
 	stop()
@@ -114,7 +119,6 @@ func TestOperations(t *testing.T) {
 // lost, and all but the first leave in the end.
 func members(t *testing.T, page *harness.Page, host func(i int) string, node func(i int) []string, second, third *harness.Started) {
 	t.Helper()
-	named := func(i, as int) []string { return []string{fmt.Sprint("name=n", as), fmt.Sprint("name=n", i)} }
 	page.Run("ready")
 	// join adds a node by a block that adds the node as, starts it, and has it vote.
 	join := func(block string, i, as int) *harness.Started {
@@ -134,7 +138,7 @@ func members(t *testing.T, page *harness.Page, host func(i int) string, node fun
 	// removed has a node removed that runs.
 	removed := func(i int, s *harness.Started) {
 		t.Helper()
-		page.RunAgain("remove", named(i, 3)...)
+		page.RunAgain("remove", "node-2", fmt.Sprint("n", i))
 		var exit *exec.ExitError
 		if err := s.Wait(); !errors.As(err, &exit) || exit.ExitCode() != 1 {
 			t.Errorf("a node that was removed ended with %v", err)
@@ -150,7 +154,7 @@ func members(t *testing.T, page *harness.Page, host func(i int) string, node fun
 	if err := os.RemoveAll(filepath.Join(page.Dir, "n2.latchkey")); err != nil {
 		t.Fatal(err)
 	}
-	page.RunAgain("remove", named(2, 3)...)
+	page.RunAgain("remove", "node-2", "n2")
 	second = join("add", 2, 4)
 
 	removed(5, join("learner", 5, 5))

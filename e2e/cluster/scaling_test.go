@@ -7,21 +7,23 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestScalingPage runs the commands of docs/membership.md.
+// TestScalingPage runs the commands of docs/membership.md for automatic membership. TestOperations runs the others.
 func TestScalingPage(t *testing.T) {
 	t.Parallel()
 	hosts := harness.FreeHosts(t)
 	page := harness.OpenPage(t, "membership.md", "10.0.0.", hosts)
+	page.Only(func(block string) bool { return block == "remove" || strings.HasPrefix(block, "auto-") })
 	if err := os.WriteFile(filepath.Join(page.Dir, "cluster.token"), []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	start := func(i int) *harness.Started {
-		return page.Launch("start", "name=node-0", fmt.Sprint("name=node-", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i+1),
+		return page.Launch("auto-start", "name=node-0", fmt.Sprint("name=node-", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i+1),
 			"state auto", fmt.Sprintf("state auto --log-outputs node-%d.log", i))
 	}
 	expect := func(out, pattern string) {
@@ -32,7 +34,7 @@ func TestScalingPage(t *testing.T) {
 	}
 	start(0)
 	second, third := start(1), start(2)
-	page.Run("ready")
+	page.Run("auto-ready")
 	c := harness.Dial(t, hosts+"1:2379")
 	defer c.Close()
 	written := writeAlong(t, c)
@@ -44,8 +46,8 @@ func TestScalingPage(t *testing.T) {
 	}
 	start(2)
 	expect(page.Run("remove"), `(?s)already removed.*node-2 +- +excluded`)
-	page.Run("allow")
-	page.Run("ready")
+	page.Run("auto-allow")
+	page.Run("auto-ready")
 	var logs []byte
 	for i := range 2 {
 		log, err := os.ReadFile(filepath.Join(page.Dir, fmt.Sprintf("node-%d.log", i)))
@@ -58,8 +60,8 @@ func TestScalingPage(t *testing.T) {
 
 	written()
 	second.Kill() // it is still listed as up, but must go first
-	expect(page.Run("scale", "--from 3", "--from 4"), `(?s)removed node-1.*removed node-2`)
+	expect(page.Run("auto-scale", "--from 3", "--from 4"), `(?s)removed node-1.*removed node-2`)
 	expect(page.Run("remove"), `node-3 +- +excluded`)
-	expect(page.Run("scale", "node 1 --from 3", "node 2"), "node-1 may join again")
+	expect(page.Run("auto-scale", "node 1 --from 3", "node 2"), "node-1 may join again")
 	page.AllRun()
 }

@@ -120,7 +120,7 @@ func TestKubernetesRepair(t *testing.T) {
 }
 
 // Changing replicas is the whole procedure: with a new image, in a rollback, and on retained volumes.
-// The test ends with the volume replacement of docs/install.md and the restore of docs/disasters.md.
+// The test ends with the volume replacement of docs/membership.md and the restore of docs/disasters.md.
 func TestKubernetesScaling(t *testing.T) {
 	const values = "--set image=current,zoneFrom=node,zoneSpread=required,backup.claim=backups,backup.interval=5s,extraArgs={--replication-factor=3,--initial-splits=m}"
 	k := newKubelet(t)

@@ -24,7 +24,7 @@ func (m *machine) relocate(t *testing.T) (url string) {
 	return "http://" + addrs[0]
 }
 
-// This follows "Change all addresses" in docs/operations.md.
+// This follows "Change all addresses" in docs/membership.md.
 func TestChangeAllAddresses(t *testing.T) {
 	c := newCluster(t, 3, "--initial-splits=m")
 	c.start(c.machines...)

@@ -15,7 +15,7 @@ var ErrDisagree = errors.New("log and state disagree")
 
 // remedy says what to do about ErrDisagree.
 const remedy = "put the node's most recent data directory back, or replace the node: remove the member, add it again, " +
-	"and start it with an empty directory (etcdctl member remove, member add; see docs/operations.md)"
+	"and start it with an empty directory (etcdctl member remove, member add; see docs/membership.md)"
 
 // logEnd is what a replica's log says before it is opened.
 type logEnd struct {

@@ -62,7 +62,7 @@ const (
 
 // Lost says what to do about a node whose data can't be put back.
 const Lost = "or replace the node: remove the member, add it again, and start it with an empty " +
-	"directory (etcdctl member remove, member add; see docs/operations.md)"
+	"directory (etcdctl member remove, member add; see docs/membership.md)"
 
 // etcdParts are what etcd keeps below a data directory: its state, and its log unless
 // that is kept elsewhere.

@@ -10,7 +10,7 @@ import (
 
 // foreign are quoted messages that come from etcd's libraries, etcdctl or the kernel.
 var foreign = []string{
-	"ALARM NOSPACE", "ALARM CORRUPT", "IS LEADER", "connection refused",
+	"ALARM NOSPACE", "ALARM CORRUPT",
 	"etcdserver: no leader", "etcdserver: mvcc: database space exceeded", "etcdserver: corrupt cluster",
 	"address already in use", "etcdserver: request timed out",
 }
@@ -34,7 +34,8 @@ func TestQuotedMessages(t *testing.T) {
 		}
 	}
 	all := pages(t, os.DirFS(root(t)))
-	page := all["docs/operations.md"] + all["docs/troubleshooting.md"] + all["docs/security.md"] + all["docs/backup.md"] + all["docs/disasters.md"]
+	page := all["docs/operations.md"] + all["docs/troubleshooting.md"] + all["docs/security.md"] + all["docs/backup.md"] + all["docs/disasters.md"] +
+		all["docs/membership.md"] + all["docs/upgrading.md"]
 	n := 0
 	for _, q := range quoted.FindAllStringSubmatch(page, -1) {
 		text := strings.Join(strings.Fields(q[1]), " ")
