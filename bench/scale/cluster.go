@@ -32,7 +32,7 @@ const (
 type cluster struct {
 	*faults.Cluster
 
-	sharded bool
+	server server
 	// voters is the cap on the system shard's voters, or 0.
 	voters int32
 	// clients has a client of each node.
@@ -40,9 +40,12 @@ type cluster struct {
 }
 
 // withCluster lays out a cluster, calls fn, and removes the cluster. fn starts the nodes.
-func (b *bench) withCluster(sharded bool, nodes int, fn func(*cluster) error) (err error) {
+func (b *bench) withCluster(kind server, nodes int, fn func(*cluster) error) (err error) {
 	o := faults.Options{Binary: b.etcd, Nodes: nodes}
-	if sharded {
+	if kind == oneShard {
+		o.Binary = b.latchkey
+	}
+	if kind == shardPerNode {
 		o.Binary, o.Args = b.latchkey, []string{"--initial-splits", rig.Splits(nodes)}
 		if b.factor > 0 {
 			o.Args = append(o.Args, "--replication-factor", strconv.Itoa(b.factor))
@@ -52,7 +55,7 @@ func (b *bench) withCluster(sharded bool, nodes int, fn func(*cluster) error) (e
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
-	c := &cluster{sharded: sharded}
+	c := &cluster{server: kind}
 	if b.factor > 0 && b.voters >= b.factor && b.voters < nodes {
 		c.voters = int32(b.voters) //nolint:gosec // below maxNodes
 	}
@@ -69,12 +72,12 @@ func (b *bench) withCluster(sharded bool, nodes int, fn func(*cluster) error) (e
 }
 
 // withClusters is like withCluster for one cluster of each size.
-func (b *bench) withClusters(sharded bool, sizes []int, fn func([]*cluster) error) error {
+func (b *bench) withClusters(kind server, sizes []int, fn func([]*cluster) error) error {
 	if len(sizes) == 0 {
 		return fn(nil)
 	}
-	return b.withCluster(sharded, sizes[0], func(c *cluster) error {
-		return b.withClusters(sharded, sizes[1:], func(others []*cluster) error { return fn(append(others, c)) })
+	return b.withCluster(kind, sizes[0], func(c *cluster) error {
+		return b.withClusters(kind, sizes[1:], func(others []*cluster) error { return fn(append(others, c)) })
 	})
 }
 
@@ -96,7 +99,7 @@ func (c *cluster) ready(ctx context.Context) (err error) {
 	if err := c.AwaitHealthy(ctx); err != nil {
 		return err
 	}
-	if c.clients, _, err = faults.DialEach(c.Cluster); err != nil || !c.sharded {
+	if c.clients, _, err = faults.DialEach(c.Cluster); err != nil || c.server != shardPerNode {
 		return err
 	}
 	if err := c.capVoters(ctx); err != nil {
@@ -167,7 +170,7 @@ func (c *cluster) fill(ctx context.Context) (most int64, _ error) {
 
 // held returns the bytes that a node holds, and whether they include its whole share of the data set.
 func (c *cluster) held(ctx context.Context, node int) (bytes int64, complete bool) {
-	if !c.sharded {
+	if c.server == etcd {
 		// etcd commits its database in batches, and a hash forces that.
 		_, hashErr := c.clients[node].HashKV(ctx, c.Nodes[node].Client, 0)
 		status, err := c.clients[node].Status(ctx, c.Nodes[node].Client)

@@ -18,41 +18,54 @@ import (
 // connections is the number of client connections that each node serves.
 const connections = 8
 
+// server is the kind of a cluster.
+type server int
+
+const (
+	etcd server = iota
+	oneShard
+	shardPerNode
+)
+
 // workload is a server with one kind of client.
 type workload struct {
 	// part is its name for -skip, and store the driver's name for the client.
 	part, name, store string
-	sharded           bool
+	server            server
 	// independent divides the nodes into clusters of the baseline size, which run at once.
 	independent bool
 }
 
 var workloads = []workload{
 	{part: "etcd", name: "etcd, Mutex", store: "etcd"},
-	{part: "mutex", name: "Latchkey, Mutex", store: "etcd", sharded: true},
-	{part: "routing", name: "Latchkey, routing", store: "routing", sharded: true},
-	{part: "independent", name: "Independent clusters", store: "routing", sharded: true, independent: true},
+	{part: "unsharded", name: "One shard, Mutex", store: "etcd", server: oneShard},
+	{part: "mutex", name: "Latchkey, Mutex", store: "etcd", server: shardPerNode},
+	{part: "routing", name: "Latchkey, routing", store: "routing", server: shardPerNode},
+	{part: "independent", name: "Independent clusters", store: "routing", server: shardPerNode, independent: true},
 }
 
 // measureLocks runs all rounds. It goes on after a failed cluster, and returns all failures.
 func (b *bench) measureLocks(ctx context.Context, r *report) (failed error) {
 	type setup struct {
-		sharded, independent bool
-		nodes                int
+		server      server
+		independent bool
+		nodes       int
 	}
 	var setups []setup
-	for _, sharded := range []bool{false, true} {
+	for _, server := range []server{etcd, oneShard, shardPerNode} {
 		for _, nodes := range b.sizes {
-			setups = append(setups, setup{sharded, false, nodes})
-			if sharded && nodes%b.sizes[0] == 0 {
-				setups = append(setups, setup{sharded, true, nodes})
+			if server != oneShard || nodes == b.sizes[0] {
+				setups = append(setups, setup{server, false, nodes})
+			}
+			if server == shardPerNode && nodes%b.sizes[0] == 0 {
+				setups = append(setups, setup{server, true, nodes})
 			}
 		}
 	}
 	for round := range b.rounds {
 		for _, s := range setups {
 			chosen := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool {
-				return w.sharded != s.sharded || w.independent != s.independent || b.skips(w.part)
+				return w.server != s.server || w.independent != s.independent || b.skips(w.part)
 			})
 			if len(chosen) == 0 || ctx.Err() != nil {
 				continue
@@ -64,7 +77,7 @@ func (b *bench) measureLocks(ctx context.Context, r *report) (failed error) {
 			if s.independent {
 				sizes = slices.Repeat(b.sizes[:1], s.nodes/b.sizes[0])
 			}
-			err := b.withClusters(s.sharded, sizes, func(all []*cluster) error { return b.measureClusters(ctx, all, chosen, round, r) })
+			err := b.withClusters(s.server, sizes, func(all []*cluster) error { return b.measureClusters(ctx, all, chosen, round, r) })
 			if err != nil {
 				failed = errors.Join(failed, fmt.Errorf("round %d, %d nodes: %w", round+1, s.nodes, err))
 			}

@@ -6,7 +6,7 @@
 // Latchkey gets as many shards as nodes, and each node leads one. Each client acquires and releases a lock
 // of its own, and the clients grow with the nodes. They use concurrency.Mutex on any node, or package
 // client with routing. For comparison, the same number of nodes also run as independent clusters of the first size, with
-// routing clients. The command prints Markdown tables of medians over alternating rounds:
+// routing clients. The first size also runs with one shard. The command prints Markdown tables of medians over alternating rounds:
 //
 //	Busiest node  the highest CPU time of one node per lock cycle. All nodes share the cores of one machine,
 //	              so total throughput cannot show scaling. On separate machines, capacity is the inverse of this.
@@ -37,7 +37,7 @@ import (
 const maxNodes = 32
 
 // parts are the names that -skip accepts.
-var parts = []string{"etcd", "mutex", "routing", "independent", "oracle"}
+var parts = []string{"etcd", "unsharded", "mutex", "routing", "independent", "oracle"}
 
 // options are the command line.
 type options struct {

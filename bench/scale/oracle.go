@@ -26,7 +26,7 @@ func (b *bench) measureOracles(ctx context.Context, r *report) (failed error) {
 		if ctx.Err() != nil {
 			return errors.Join(failed, ctx.Err())
 		}
-		if err := b.withCluster(true, nodes, func(c *cluster) error { return b.measureOracle(ctx, c, r) }); err != nil {
+		if err := b.withCluster(shardPerNode, nodes, func(c *cluster) error { return b.measureOracle(ctx, c, r) }); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("oracle, %d nodes: %w", nodes, err))
 		}
 	}

@@ -107,10 +107,10 @@ func (r *report) chart() rig.Chart {
 	}
 	for _, w := range workloads {
 		for _, nodes := range r.sizes {
-			if all := r.capacities(w.name, nodes); len(all) > 0 {
+			if all := r.capacities(w.name, nodes); len(all) > 0 && w.server != oneShard {
 				c.Bars = append(c.Bars, rig.Bar{
 					Label:  fmt.Sprintf("%s, %d nodes", w.name, nodes),
-					Middle: rig.Median(all), Least: slices.Min(all), Most: slices.Max(all), Baseline: !w.sharded,
+					Middle: rig.Median(all), Least: slices.Min(all), Most: slices.Max(all), Baseline: w.server == etcd,
 				})
 			}
 		}
