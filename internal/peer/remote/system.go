@@ -193,31 +193,7 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 		}
 		return indexed(s.System.Confirm)(ctx, dst)
 	case methodAsk, methodAskConfined:
-		count := r.uvarint()
-		var by raft.Leading
-		if len(r.rest) > 0 {
-			by = r.leading()
-			by.Confined = method == methodAskConfined
-		}
-		var voted raft.Voted
-		if len(r.rest) > 0 {
-			voted = raft.Voted{ReplicaID: r.uvarint(), Term: r.uvarint()}
-		}
-		if len(r.rest) > 0 {
-			copy(voted.Witnesses[:], list(r, r.count(1), r.uvarint))
-		}
-		if err := r.done(); err != nil || count > maxAsked {
-			return nil, errMalformed
-		}
-		b, err := s.System.Ask(ctx, int(count), by, voted)
-		if err != nil {
-			return nil, err
-		}
-		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(dst, b.First), b.Newest), b.Compacted)
-		if method == methodAskConfined && b.Activity != nil {
-			dst = appendActivity(dst, b.Activity)
-		}
-		return dst, nil
+		return s.askOracle(ctx, method == methodAskConfined, r)
 	case methodWitness:
 		if s.SystemLog == nil {
 			return nil, raft.ErrNotLeader
@@ -240,6 +216,35 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 		return dst, nil
 	}
 	return nil, fmt.Errorf("%w: method %d", errMalformed, method)
+}
+
+// askOracle serves methodAsk and methodAskConfined.
+func (s *Server) askOracle(ctx context.Context, confined bool, r *reader) ([]byte, error) {
+	count := r.uvarint()
+	var by raft.Leading
+	if len(r.rest) > 0 {
+		by = r.leading()
+		by.Confined = confined
+	}
+	var voted raft.Voted
+	if len(r.rest) > 0 {
+		voted = raft.Voted{ReplicaID: r.uvarint(), Term: r.uvarint()}
+	}
+	if len(r.rest) > 0 {
+		copy(voted.Witnesses[:], list(r, r.count(1), r.uvarint))
+	}
+	if err := r.done(); err != nil || count > maxAsked {
+		return nil, errMalformed
+	}
+	b, err := s.System.Ask(ctx, int(count), by, voted)
+	if err != nil {
+		return nil, err
+	}
+	dst := binary.AppendVarint(binary.AppendVarint(binary.AppendVarint([]byte{codeOK}, b.First), b.Newest), b.Compacted)
+	if confined && b.Activity != nil {
+		dst = appendActivity(dst, b.Activity)
+	}
+	return dst, nil
 }
 
 // appendResult writes the result of a command, which is a bool, a text or nothing.
