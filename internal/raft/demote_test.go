@@ -50,6 +50,7 @@ func demoting(t *testing.T, size uint64, fn func(t *testing.T, c *cluster, a, b 
 
 func TestDemotedReplicaKeepsItsLogAndLeadsAgain(t *testing.T) {
 	demoting(t, 3, func(t *testing.T, c *cluster, a, b *testNode) {
+		t.Helper()
 		for range 3 {
 			c.demote(b.id)
 			c.replicate(b)
@@ -75,6 +76,7 @@ func TestDemotedReplicaKeepsItsLogAndLeadsAgain(t *testing.T) {
 
 func TestReplicaIsDemotedWhileDown(t *testing.T) {
 	demoting(t, 3, func(t *testing.T, c *cluster, a, b *testNode) {
+		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		// The second round inherits the snapshot that the first has received.
@@ -114,6 +116,7 @@ func TestLeaderFailsDuringADemotion(t *testing.T) {
 
 func TestRemovalEndsADemotion(t *testing.T) {
 	demoting(t, 3, func(t *testing.T, c *cluster, a, b *testNode) {
+		t.Helper()
 		c.demoteStep(b.id)
 		for range 2 {
 			if m := c.members(); len(m.Removed) > 0 {
@@ -130,6 +133,7 @@ func TestRemovalEndsADemotion(t *testing.T) {
 
 func TestStandbyForgetsOnlyALostLeader(t *testing.T) {
 	demoting(t, 3, func(t *testing.T, c *cluster, a, b *testNode) {
+		t.Helper()
 		c.demote(b.id)
 		c.replicate(b)
 		var partitioned atomic.Bool
