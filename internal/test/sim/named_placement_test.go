@@ -214,3 +214,14 @@ func TestOperatorRequestsOnAnyNode(t *testing.T) {
 		}
 	})
 }
+
+// configure edits the placement settings, and sets the factor to 3.
+func (c *cluster) configure(edit func(*system.PlacementRecord)) {
+	c.eventually("the settings change", func() bool {
+		p := c.leads(1)
+		return p != nil && p.cluster.SetPlacement(c.ctx, func(p *system.PlacementRecord) {
+			edit(p)
+			p.Factor = 3
+		}) == nil
+	})
+}

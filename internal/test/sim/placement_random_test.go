@@ -71,17 +71,6 @@ func runPlaced(t *testing.T, o options, length time.Duration) {
 	})
 }
 
-// configure edits the placement settings, and sets the factor to 3.
-func (c *cluster) configure(edit func(*system.PlacementRecord)) {
-	c.eventually("the settings change", func() bool {
-		p := c.leads(1)
-		return p != nil && p.cluster.SetPlacement(c.ctx, func(p *system.PlacementRecord) {
-			edit(p)
-			p.Factor = 3
-		}) == nil
-	})
-}
-
 func (w *workload) changeCap(rnd *rand.Rand) {
 	if p := w.c.any(rnd); p != nil && p.enter() {
 		defer p.leave()
