@@ -504,7 +504,7 @@ func (h *Host) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 	h.mu.Lock()
 	r := h.replicas[part.ShardID]
 	h.mu.Unlock()
-	return r != nil && r.intake.receive(part, store)
+	return r != nil && r.replicaID == replicaOf(part.ReplicaID) && r.intake.receive(part, store)
 }
 
 // Close stops all replicas and closes the log. Calls that wait get ErrStopped or
