@@ -152,3 +152,18 @@ func TestStandbyForgetsOnlyALostLeader(t *testing.T) {
 		await(t, func() bool { return b.r.Leader() == a.r.Leader() })
 	})
 }
+
+func TestStandbyForgetsALostLeaderBeforeItAppliesItsDemotion(t *testing.T) {
+	demoting(t, 3, func(t *testing.T, c *cluster, a, b *testNode) {
+		t.Helper()
+		c.net.setDrop(func(_, to string, m *raftpb.Message) bool { return to == c.addr(b.id) && m.Type != raftpb.Heartbeat })
+		c.demote(b.id)
+		await(t, func() bool { return b.r.raftID.Load() != b.id })
+		time.Sleep(b.host.election())
+		if b.r.Leader() != a.r.Leader() || !b.r.votes(b.id) {
+			t.Fatal("the test did not reach its precondition: the standby has no leader, or has applied its demotion")
+		}
+		c.net.setDrop(func(_, to string, _ *raftpb.Message) bool { return to == c.addr(b.id) })
+		await(t, func() bool { return b.r.Leader().ReplicaID == 0 })
+	})
+}

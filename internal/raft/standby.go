@@ -89,7 +89,9 @@ func (s *standby) watchLeader() {
 		r.report(s.forgotten) // dragonboat has seen no change; a later term takes precedence
 		s.forgotten = Leader{}
 	}
-	if s.silent++; heard || r.votes(r.replicaID) {
+	// Until it applies its demotion, the replica still finds its earlier Raft ID among the voters.
+	_, voters := r.raftVoters()
+	if s.silent++; heard || voters[r.raftID.Load()] != "" {
 		s.silent = 0
 	}
 	if s.silent >= pollAfterTicks {
