@@ -49,7 +49,7 @@ func TestForeignMessagesAreDropped(t *testing.T) {
 	wire := &loop{name: "a"}
 	var batches []raftpb.MessageBatch
 	var chunks []raftpb.Chunk
-	transport := wired{wire: wire, durable: newDurableLogs(nil), pacing: &pacing{}, probes: &probes{}, log: slog.New(slog.DiscardHandler)}.Create(config.NodeHostConfig{},
+	transport := wired{wire: wire, durable: newDurableLogs(nil), pacing: &pacing{}, probes: &probes{}, commitLimits: &commitLimits{}, log: slog.New(slog.DiscardHandler)}.Create(config.NodeHostConfig{},
 		func(b raftpb.MessageBatch) { batches = append(batches, b) },
 		func(c raftpb.Chunk) bool {
 			chunks = append(chunks, c)
