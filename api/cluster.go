@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -54,7 +55,7 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	added := &pb.Member{ID: id, PeerURLs: urls.StringSlice(), IsLearner: r.GetIsLearner()}
+	added := &pb.Member{ID: id, PeerURLs: redact.Strip(urls.StringSlice()), IsLearner: r.GetIsLearner()}
 	return &pb.MemberAddResponse{Header: s.headers.of(0), Member: added, Members: members}, nil
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -258,7 +259,7 @@ func (c *Cluster) NodeOf(replicaID uint64) uint64 {
 	return c.first[replicaID]
 }
 
-// Members lists the nodes. A linearizable list is the leader's.
+// Members lists the nodes, without the credentials in their URLs. A linearizable list is the leader's.
 func (c *Cluster) Members(ctx context.Context, linearizable bool) ([]*pb.Member, error) {
 	if linearizable {
 		if err := c.confirmed(ctx); err != nil {
@@ -268,7 +269,9 @@ func (c *Cluster) Members(ctx context.Context, linearizable bool) ([]*pb.Member,
 	nodes := c.State().SortedNodes()
 	list := make([]*pb.Member, 0, len(nodes))
 	for _, n := range nodes {
-		list = append(list, &pb.Member{ID: n.ID, Name: n.Name, PeerURLs: n.PeerURLs, ClientURLs: n.ClientURLs, IsLearner: n.Learner})
+		list = append(list, &pb.Member{
+			ID: n.ID, Name: n.Name, PeerURLs: redact.Strip(n.PeerURLs), ClientURLs: redact.Strip(n.ClientURLs), IsLearner: n.Learner,
+		})
 	}
 	return list, nil
 }

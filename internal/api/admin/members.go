@@ -4,6 +4,7 @@ import (
 	"context"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -58,7 +59,7 @@ func (m *members) list() *latchkeyv1.MemberList {
 	list := &latchkeyv1.MemberList{Excluded: state.Cluster.Excluded, ReplicationFactor: int64(state.Placement.Factor), Responder: self}
 	for _, n := range state.SortedNodes() {
 		list.Members = append(list.Members, &latchkeyv1.Member{
-			Id: n.ID, Name: n.Name, PeerUrls: n.PeerURLs, ClientUrls: n.ClientURLs, Learner: n.Learner, Leaving: n.Leaving,
+			Id: n.ID, Name: n.Name, PeerUrls: redact.Strip(n.PeerURLs), ClientUrls: redact.Strip(n.ClientURLs), Learner: n.Learner, Leaving: n.Leaving,
 			Up: n.ID == self || m.s.c.Board.Up(n.ID), Replicas: replicas[n.ID],
 		})
 	}

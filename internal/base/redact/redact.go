@@ -1,4 +1,4 @@
-// Package redact removes the credentials in URLs from logs, errors and debug pages.
+// Package redact removes the credentials in URLs from logs, errors, member lists and debug pages.
 package redact
 
 import (
@@ -20,6 +20,14 @@ func URLs(text string) string {
 		return text
 	}
 	return credentials.ReplaceAllLiteralString(text, "://"+Mask+"@")
+}
+
+// Strip returns URLs without their users and passwords. Unlike masked URLs, they can still be dialed.
+func Strip(urls []string) (stripped []string) {
+	for _, u := range urls {
+		stripped = append(stripped, credentials.ReplaceAllLiteralString(u, "://"))
+	}
+	return stripped
 }
 
 // Setting is URLs for the value of one setting. The URLs may be invalid, so a password may contain any character.

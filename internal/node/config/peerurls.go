@@ -46,7 +46,7 @@ func comparableURL(text string) string {
 	if n, err := strconv.ParseUint(port, 10, 16); err == nil {
 		port = strconv.FormatUint(n, 10)
 	}
-	u.Host = net.JoinHostPort(host, port)
+	u.User, u.Host = nil, net.JoinHostPort(host, port) // the member list omits credentials
 	return u.String()
 }
 

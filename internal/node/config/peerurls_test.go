@@ -33,6 +33,7 @@ func TestSpellingsOfURLs(t *testing.T) {
 		{"http://[fe80::01%25eth0]:1", "http://[fe80::1%25eth0]:1", true, true},
 		{"HTTP://Node.Example:01", "http://node.example:1", true, true},
 		{"http://B:1,http://a:1", "http://A:1,http://b:1", true, true},
+		{"http://u:p@a:1", "http://a:1", true, true},
 		{"nonsense", "nonsense", true, true},
 		{"http://a:1,http://b:1", "http://B:1", false, true},
 		{"http://[fe80::1%25eth0]:1", "http://[fe80::1%25ETH0]:1", false, false},

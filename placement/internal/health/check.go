@@ -6,6 +6,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -69,7 +70,7 @@ func (c *checking) checkNodes() {
 		case !responded && n.Instance == "":
 			c.problems.add(name+" has never started", "start it, or "+remove, name)
 		case !responded:
-			c.problems.add(name+" does not respond at "+list(n.PeerURLs), "start it or repair its network; if it is lost, replace it or "+remove, name)
+			c.problems.add(name+" does not respond at "+list(redact.Strip(n.PeerURLs)), "start it or repair its network; if it is lost, replace it or "+remove, name)
 		case p.Unfit != "":
 			c.problems.add(name+" "+p.Unfit, "if this lasts, check its log and its disk", name)
 		case p.Legacy:
