@@ -98,6 +98,15 @@ func (r *Router) Sizes() (retained, current int64) {
 	return retained, current
 }
 
+// LocalSize returns the logical size in bytes of the versions and leases that this node's replicas retain.
+func (r *Router) LocalSize() (size int64) {
+	for _, d := range r.routes().local {
+		retained, _ := d.sizes()
+		size += retained
+	}
+	return size
+}
+
 // HashKV hashes the keys as they were at rev, 0 for the newest revision, as this node
 // holds them, or another for a remote shard. A compaction up to rev changes nothing about it.
 func (r *Router) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {

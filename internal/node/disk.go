@@ -137,15 +137,19 @@ func (n *Node) defragment(ctx context.Context) error {
 	if err := n.reclaimLogs(ctx); err != nil {
 		return err
 	}
-	// Pebble may write all retained data before it deletes the old tables.
-	stored := n.state.Metrics().Table.Local.LiveSize
-	retained, _ := n.router.Sizes()
+	stored, rewritten := n.defragmentSizes()
 	claim := n.space.Claim(stored)
 	defer claim.Release()
-	if err := claim.Resize(min(stored, uint64(retained))); err != nil {
+	if err := claim.Resize(rewritten); err != nil {
 		return fmt.Errorf("not enough disk space to defragment: %w; delete keys and compact the history, or add space", err)
 	}
 	return n.state.Compact(ctx, []byte{0}, []byte{0xff}, true)
+}
+
+// defragmentSizes returns the size of the state's tables, and how much Pebble may write before it deletes them.
+func (n *Node) defragmentSizes() (stored, rewritten uint64) {
+	stored = n.state.Metrics().Table.Local.LiveSize
+	return stored, min(stored, uint64(n.router.LocalSize()))
 }
 
 // measureDisk exports the sizes on disk.

@@ -254,3 +254,18 @@ func restoreWithAFactor(t *testing.T, file []byte) {
 		t.Errorf("the restored cluster: %+v, %+v", state.Placement, state.Shards)
 	}
 }
+
+func TestDefragmentNeedsNoRoomForRemoteShards(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, "--replication-factor=1")
+	c.startPaused()
+	c.write("a", "1", 0)
+	for _, m := range c.machines {
+		until(t, "the shard's size", func() bool { retained, _ := m.node.router.Sizes(); return retained > 0 })
+		check(t, m.node.state.Flush())
+		holds := len(m.node.replicas.Serving()) > 0
+		if stored, rewritten := m.node.defragmentSizes(); stored == 0 || holds != (rewritten > 0) {
+			t.Errorf("%s (holds the shard: %t) would rewrite %d of %d bytes", m.name, holds, rewritten, stored)
+		}
+	}
+}
