@@ -117,7 +117,7 @@ func (s *State) Eligible() (nodes []uint64) {
 // CheckWithout returns ErrTooFewNodes if the replication factor needs a node.
 func (s *State) CheckWithout(node uint64) error {
 	if eligible := s.Eligible(); slices.Contains(eligible, node) && len(eligible) <= s.Placement.Factor {
-		return fmt.Errorf("%w: without %s, %d would be left for a factor of %d; add a node or lower the factor first",
+		return fmt.Errorf("%w: without %s, %d would be left for a factor of %d; add or undrain a node, or lower the factor first",
 			ErrTooFewNodes, s.nodeName(node), len(eligible)-1, s.Placement.Factor)
 	}
 	return nil

@@ -63,14 +63,14 @@ func (c *checking) checkNodes() {
 	slices.SortStableFunc(nodes, func(a, b system.NodeRecord) int { return natural.Compare(a.Name, b.Name) })
 	for _, n := range nodes {
 		name := nameOf(c.State, n.ID)
-		remove := "run latchkey member remove " + name
 		switch p, responded := c.Probes[n.ID]; {
 		case n.Leaving:
-			c.problems.add(name+" is being removed", "wait, or "+remove+" to see the progress", name)
+			c.problems.add(name+" is being removed", "wait, or run latchkey member remove "+name+" to see the progress", name)
 		case !responded && n.Instance == "":
-			c.problems.add(name+" has never started", "start it, or "+remove, name)
+			c.problems.add(name+" has never started", "start it; if it is not needed, "+c.removal(n.ID, ""), name)
 		case !responded:
-			c.problems.add(name+" does not respond at "+list(redact.Strip(n.PeerURLs)), "start it or repair its network; if it is lost, replace it or "+remove, name)
+			c.problems.add(name+" does not respond at "+list(redact.Strip(n.PeerURLs)),
+				"start it or, if it runs, check its log and network; if it is lost, "+c.removal(n.ID, "replace it or "), name)
 		case p.Unfit != "":
 			c.problems.add(name+" "+p.Unfit, "if this lasts, check its log and its disk", name)
 		case p.Legacy:
@@ -85,6 +85,29 @@ func (c *checking) checkNodes() {
 	}
 }
 
+// removal returns the advice on removing a silent node, with what the cluster requires first. The advice starts with
+// alternative if the members can change.
+func (c *checking) removal(node uint64, alternative string) string {
+	holdsData := false
+	for _, id := range shardIDs(c.State) {
+		if c.State.ReplicaOf(id, node) == 0 && id != shardmap.SystemShard {
+			continue
+		}
+		if voters := groupOf(c.State, c.Probes, id).voters; len(voters)-len(c.silent(voters)) < quorum(voters) {
+			return "restore the quorum first"
+		}
+		holdsData = holdsData || id != shardmap.SystemShard
+	}
+	advice := alternative + "run latchkey member remove " + nameOf(c.State, node)
+	if c.State.CheckWithout(node) != nil {
+		advice += " after you add a node or lower the replication factor"
+	}
+	if p := c.State.Placement; p.Paused && p.Factor > 0 && holdsData {
+		advice = "resume placement, then " + advice
+	}
+	return advice
+}
+
 func (c *checking) checkShard(g *group) {
 	want := c.State.Placement.Factor
 	if want == 0 || g.shard == shardmap.SystemShard {
@@ -96,7 +119,7 @@ func (c *checking) checkShard(g *group) {
 	case len(g.voters)-len(silent) < need:
 		names := namesOf(c.State, silent)
 		c.problems.addShard(g.shard, fmt.Sprintf("no quorum, with %d of %d voters responding", len(g.voters)-len(silent), len(g.voters)),
-			"start "+list(names)+"; if their data is lost, see latchkey recover --help", names)
+			"start "+list(names)+"; if their data is lost or they wait with empty directories, see latchkey recover --help", names)
 	case have < need:
 		c.problems.addShard(g.shard, fmt.Sprintf("no leader or too far behind, with %d of %d voters caught up", have, len(g.voters)),
 			"wait for an election; if this lasts, check the logs, disks and links of "+list(missing), missing)
