@@ -68,7 +68,7 @@ func (a shardAdmin) await(text, path string) {
 func (a shardAdmin) command(args ...string) *exec.Cmd {
 	a.t.Helper()
 	bin, err := harness.Server()
-	if args[0] != "placement" && args[0] != "quota" {
+	if args[0] != "placement" && args[0] != "quota" && args[0] != "lock" {
 		args = append([]string{"shard"}, args...)
 	}
 	cmd := exec.CommandContext(a.Bound(), harness.Must(a.t, bin, err), args...)

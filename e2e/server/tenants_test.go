@@ -91,6 +91,15 @@ func TestATenantOverItsQuotaKeepsItsLocks(t *testing.T) {
 	a.DeletePrefix("r/")
 }
 
+func TestLockCommandNamesTheRateQuota(t *testing.T) {
+	t.Parallel()
+	a := shardAdmin{harness.Serve(t), t}
+	exceedWriteRate(t, a)
+	const reason = "refused an attempt: .*quota exceeded"
+	a.run(75, reason, "lock", "r/lock", "--wait=3s")
+	a.run(1, reason, "lock", "r/lock", "--wait=0", "--command-timeout=3s")
+}
+
 // exceedWriteRate limits "r/" to one write per second, and uses up more than a minute of that.
 func exceedWriteRate(t *testing.T, a shardAdmin) {
 	t.Helper()

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -28,6 +29,7 @@ type connection struct {
 	commandTimeout time.Duration
 	// keepAlive is the idle time after which the client pings a node, or 0 for no pings.
 	keepAlive time.Duration
+	refusals  refusals
 }
 
 // register adds the connection flags to a command and its subcommands. The ETCDCTL_ variables apply
@@ -91,7 +93,8 @@ var errNoAnswer = errors.New("no response within --command-timeout; check --endp
 func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 	config := clientv3.Config{
 		Endpoints: c.addresses(), DialTimeout: c.dialTimeout, DialKeepAliveTime: c.keepAlive, DialKeepAliveTimeout: c.dialTimeout,
-		Logger: etcdlog.New(slog.New(slog.DiscardHandler)), // Run prints the error
+		Logger:      etcdlog.New(slog.New(slog.DiscardHandler)), // Run prints the error
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(c.refusals.unary), grpc.WithChainStreamInterceptor(c.refusals.stream)},
 	}
 	config.Username, config.Password = c.user, c.password
 	if name, password, ok := strings.Cut(c.user, ":"); ok && c.password == "" {

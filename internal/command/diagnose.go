@@ -21,15 +21,23 @@ const diagnosisTime = time.Second
 // connectionKey is the context key of the running command's connection.
 type connectionKey struct{}
 
-// diagnose returns a line on each endpoint if a command failed with errNoAnswer. It needs no login, so it
+// diagnose explains a command's timeout with the latest refusal, and errNoAnswer also with a line on each endpoint. It needs no login, so it
 // works without a quorum.
 func diagnose(ctx context.Context, failure error) []string {
-	if !errors.Is(failure, errNoAnswer) {
+	silent := errors.Is(failure, errNoAnswer)
+	if !silent && !errors.Is(failure, errNotInTime) {
 		return nil
 	}
 	c, ok := ctx.Value(connectionKey{}).(*connection)
 	if !ok {
 		return nil
+	}
+	var refused []string
+	if reason := c.refusals.latest.Load(); reason != nil {
+		refused = []string{"a node refused an attempt: " + *reason}
+	}
+	if !silent {
+		return refused
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(diagnosisTime, c.commandTimeout))
 	defer cancel()
@@ -39,7 +47,7 @@ func diagnose(ctx context.Context, failure error) []string {
 		wg.Go(func() { lines[i] = address + " " + c.explainPing(c.ping(ctx, address)) })
 	}
 	wg.Wait()
-	return lines
+	return append(refused, lines...)
 }
 
 // ping sends an anonymous request that fails at once if the node is unreachable or has no leader.

@@ -193,7 +193,7 @@ func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.
 	return session, err
 }
 
-var errNotInTime = errors.New("the lock was not acquired in time: it is held, or its shard is unavailable")
+var errNotInTime = errors.New("the lock was not acquired in time: it is held, or its shard is unavailable or refuses writes")
 
 func (f *lockFlags) acquire(ctx context.Context, session *client.Session) (*client.Grant, error) {
 	opts := []client.Option{client.As(f.client), client.Metadata(f.metadata)}

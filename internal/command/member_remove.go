@@ -26,7 +26,7 @@ const (
 )
 
 var (
-	errNoQuorumToRemove = errors.New("the cluster has no quorum")
+	errNoQuorumToRemove = errors.New("the cluster has no quorum; see latchkey check")
 	errOthersUnhealthy  = errors.New("too few of the other members have caught up and been reachable for five election timeouts; see latchkey check")
 )
 
@@ -42,6 +42,8 @@ func (m *memberAdmin) removeAll(ctx context.Context, list *memberList, targets [
 	case len(targets) == 0:
 	case staying == 0:
 		return errors.New("no voting member would remain, so nothing was removed")
+	case staying < factor && list.GetStale():
+		return fmt.Errorf("nothing was removed: %w", errNoQuorumToRemove)
 	case staying < factor:
 		return fmt.Errorf("the replication factor is %d, and %d would remain, so nothing was removed; add a node or lower the factor first", factor, staying)
 	}

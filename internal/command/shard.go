@@ -142,6 +142,8 @@ func explainShardError(err error) error {
 		text = "the node runs an older version without this call; upgrade all nodes first"
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty), code == codes.PermissionDenied:
 		text += "; pass --user with a user that has the root role"
+	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
+		text += "; the node has no quorum, and latchkey check names the missing members"
 	case code == codes.AlreadyExists, code == codes.NotFound:
 		text += "; no shard was changed"
 	}
@@ -210,16 +212,22 @@ func (sh *sharder) move(ctx context.Context) (*latchkeyv1.ListShardsResponse, er
 // once lists the shards first, which waits for a working node, and then sends a change. It never repeats a
 // request that may have started: the duplicate would conflict with the first. advice is for an unknown outcome.
 func once[T any](ctx context.Context, sh *sharder, advice string, send func() (*T, error)) (result *T, err error) {
-	if _, err := sh.list(ctx); err != nil {
+	list, err := sh.list(ctx)
+	if err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	for range sh.addresses() {
-		if result, err = send(); !wrongNode(err) {
+		// Without a quorum, each node may take its whole request timeout to refuse.
+		if result, err = send(); !wrongNode(err) || list.GetStale() && time.Since(began) > sh.commandTimeout {
 			break
 		}
 	}
 	switch status.Code(err) {
 	case codes.Unavailable, codes.Canceled, codes.DeadlineExceeded, codes.Unknown, codes.Internal:
+		if status.Code(err) == codes.DeadlineExceeded {
+			err = errNoAnswer
+		}
 		if !wrongNode(err) {
 			return nil, fmt.Errorf("%w; the outcome is unknown and %s", withoutCode(err), advice)
 		}

@@ -217,7 +217,7 @@ func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
 				s.t.config.Latency.Observe(c.began)
 			}
 			c.result, served = r, true
-		} else if err = decodeError(failure.Error); NeedsLogin(err) {
+		} else if err = DecodeError(failure.Error); NeedsLogin(err) {
 			s.rejected.Store(true)
 			s.draining.Store(true) // clientv3 logs in for the next stream
 		}
@@ -229,7 +229,8 @@ func (s *Stream) deliver(batch *latchkeyv1.ResultBatch) {
 	}
 }
 
-func decodeError(encoded []byte) error {
+// DecodeError returns the error of a failed call from its CallResult.
+func DecodeError(encoded []byte) error {
 	decoded := new(spb.Status)
 	if proto.Unmarshal(encoded, decoded) != nil || decoded.GetCode() == 0 {
 		return fmt.Errorf("the lock stream returned a malformed error: %w", hedge.ErrRetry)
