@@ -5,7 +5,7 @@ project_name: latchkey
 builds:
   - main: ./cmd/latchkey
     env: [CGO_ENABLED=0]
-    # The binary takes its version and commit from Go's build information.
+    # The binary takes its commit from Go's build information.
     flags: [-trimpath, -buildvcs=true]
     ldflags: [-s -w]
     targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64]
@@ -40,7 +40,7 @@ nfpms:
       postremove: deploy/debian/reload
 
 snapshot:
-  version_template: "{{ incpatch .Version }}-snapshot.{{ .Timestamp }}"
+  version_template: 1.0.0
 
 changelog:
   disable: true

@@ -22,9 +22,9 @@ func revisionWarnings(now time.Time, b backup.Summary, bump int64, explicit bool
 				"check the clock, or choose the revision with --bump-revision (see docs/backup.md)")
 		}
 		if b.Version == backup.Version && b.ClusterVersion < restore.ClockVersion && first < restore.DigitLimit {
-			warnings = append(warnings, "the backup is from an earlier release; if release 9a75e2c has restored this cluster since it was taken, "+
+			warnings = append(warnings, "the backup is from an earlier release; if release 0.3 has restored this cluster since it was taken, "+
 				"clients have seen 16-digit fencing tokens, and this restore issues lower ones; in that case run \"date +%s000000\" once, "+
-				"and restore every node again, into an empty directory, with its output as --bump-revision and with --mark-compacted (see docs/backup.md)")
+				"and restore every node again, into an empty directory, with its output as --bump-revision and with --mark-compacted (see docs/upgrading.md)")
 		}
 	}
 	if first >= restore.DigitLimit {

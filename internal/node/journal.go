@@ -249,7 +249,7 @@ func tell[R any](log *slog.Logger, what string, was, now map[string]R) {
 func (n *Node) sayStarting(o *Options) error {
 	c, id := o.Config, n.dir.Identity()
 	attrs := []slog.Attr{
-		slog.String("version", config.Version()), slog.String("commit", config.Commit()),
+		slog.String("version", config.Version), slog.String("commit", config.Commit()),
 		slog.String("name", c.Name), slog.String("id", fmt.Sprintf("%x", id.NodeID)), slog.String("data_dir", c.DataDir),
 	}
 	if len(id.Nodes) > 1 {

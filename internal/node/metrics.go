@@ -102,7 +102,7 @@ func newMetrics() *metrics {
 	m.registry.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "latchkey_build_info", Help: "Always 1. The labels identify the build.",
-			ConstLabels: prometheus.Labels{"version": config.Version(), "commit": config.Commit()},
+			ConstLabels: prometheus.Labels{"version": config.Version, "commit": config.Commit()},
 		}, func() float64 { return 1 }),
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),

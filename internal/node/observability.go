@@ -58,7 +58,7 @@ func (n *Node) lockMeasurer(key string) uint64 {
 func (n *Node) openTracing(o *Options) (err error) {
 	if c := o.Config.Tracing; c.Enabled {
 		n.tracer, err = tracing.Start(tracing.Config{
-			Address: c.Address, Service: c.ServiceName, Instance: cmp.Or(c.InstanceID, o.Config.Name), Version: config.Version(),
+			Address: c.Address, Service: c.ServiceName, Instance: cmp.Or(c.InstanceID, o.Config.Name), Version: config.Version,
 			PerMillion: c.SamplingRate, Log: o.Log,
 		})
 	}

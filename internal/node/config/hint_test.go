@@ -81,14 +81,9 @@ func TestCommit(t *testing.T) {
 }
 
 // go install records a module version but no VCS settings.
-func TestVersionFromBuildInfo(t *testing.T) {
-	for recorded, want := range map[string][2]string{
-		"(devel)":                            {"0.0.0-devel", "unknown"},
-		"v1.2.3":                             {"1.2.3", "v1.2.3"},
-		"v0.0.0-20260102030405-45a4d84abcde": {"0.0.0-20260102030405-45a4d84abcde", "45a4d84abcde"},
-	} {
-		info := &debug.BuildInfo{Main: debug.Module{Version: recorded}}
-		if got := [2]string{versionOf(info), commitOf(info)}; got != want {
+func TestCommitFromModuleVersion(t *testing.T) {
+	for recorded, want := range map[string]string{"(devel)": "unknown", "v1.2.3": "v1.2.3", "v0.0.0-20260102030405-45a4d84abcde": "45a4d84abcde"} {
+		if got := commitOf(&debug.BuildInfo{Main: debug.Module{Version: recorded}}); got != want {
 			t.Errorf("%s: got %q, want %q", recorded, got, want)
 		}
 	}

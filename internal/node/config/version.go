@@ -11,9 +11,8 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Version returns the module version that the program was built from, without the "v": a tag, or
-// a pseudo-version between tags.
-func Version() string { return versionOf(buildInfo()) }
+// Version is the release of the server, the packages, the chart and the clients. TestVersionsAgree checks its copies.
+const Version = "1.0.0"
 
 func buildInfo() *debug.BuildInfo {
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -22,17 +21,10 @@ func buildInfo() *debug.BuildInfo {
 	return &debug.BuildInfo{}
 }
 
-func versionOf(info *debug.BuildInfo) string {
-	if v, ok := strings.CutPrefix(info.Main.Version, "v"); ok {
-		return v
-	}
-	return "0.0.0-devel"
-}
-
 // WriteVersion writes what --version prints.
 func WriteVersion(w io.Writer) error {
 	_, err := fmt.Fprintf(w, "latchkey %s\netcd API %s\n%s %s/%s\ncommit %s\n",
-		Version(), version.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, Commit())
+		Version, version.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, Commit())
 	if err != nil {
 		return fmt.Errorf("write version: %w", err)
 	}

@@ -1,0 +1,31 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+)
+
+func TestVersionsAgree(t *testing.T) {
+	const artifact = `(?:latchkey[-_:]|latchkey-client-|<version>)(\d+\.\d+\.\d+)`
+	for file, pattern := range map[string]string{
+		".goreleaser.yaml":                `version_template: (.+)`,
+		"CHANGELOG.md":                    `(?s)\A.*?\n## (\d\S*)`,
+		"clients/java/pom.xml":            `(?m)^  <version>(.+)</version>`,
+		"clients/python/pyproject.toml":   `(?m)^version = "(.+)"`,
+		"deploy/helm/latchkey/Chart.yaml": `(?m)^(?:version|appVersion): "?([^"\n]+)`,
+		"docs/java.md":                    artifact,
+	} {
+		text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
+		found := regexp.MustCompile(pattern).FindAllSubmatch(text, -1)
+		if len(found) == 0 {
+			t.Errorf("%s has no version: %v", file, err)
+		}
+		for _, match := range found {
+			if string(match[1]) != Version {
+				t.Errorf("%s has the version %s, want %s", file, match[1], Version)
+			}
+		}
+	}
+}
