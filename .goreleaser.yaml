@@ -1,4 +1,4 @@
-# Builds the release archives and Debian packages. See docs/install.md.
+# The archives and Debian packages of a release. .ci/release adds the other artifacts.
 version: 2
 project_name: latchkey
 
@@ -8,10 +8,15 @@ builds:
     # The binary takes its commit from Go's build information.
     flags: [-trimpath, -buildvcs=true]
     ldflags: [-s -w]
+    mod_timestamp: "{{ .CommitTimestamp }}"
     targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64]
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md]
+  - builds_info: &fixed {owner: root, group: root, mtime: "{{ .CommitDate }}"}
+    files:
+      - {src: LICENSE, info: *fixed}
+      - {src: README.md, info: *fixed}
+      - {src: CHANGELOG.md, info: *fixed}
     format_overrides:
       - goos: windows
         formats: [zip]
@@ -19,6 +24,7 @@ archives:
 nfpms:
   - formats: [deb]
     file_name_template: "{{ .ConventionalFileName }}"
+    mtime: "{{ .CommitDate }}"
     section: database
     maintainer: The Latchkey authors
     license: Apache-2.0

@@ -15,6 +15,9 @@ func TestVersionsAgree(t *testing.T) {
 		"clients/java/pom.xml":            `(?m)^  <version>(.+)</version>`,
 		"clients/python/pyproject.toml":   `(?m)^version = "(.+)"`,
 		"deploy/helm/latchkey/Chart.yaml": `(?m)^(?:version|appVersion): "?([^"\n]+)`,
+		"docs/getting-started.md":         artifact,
+		"docs/install.md":                 artifact,
+		"docs/python.md":                  artifact,
 		"docs/java.md":                    artifact,
 	} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
