@@ -15,7 +15,7 @@ func (n *Nemesis) freeDisk(node int) error {
 	if err := n.Gear.Disks.Free(node); err != nil {
 		return err
 	}
-	client, err := Dial(n.Cluster.Nodes[node].Client)
+	client, err := n.Cluster.dial(n.Cluster.Nodes[node].Client)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (n *Nemesis) awaitStop(node int) (err error) {
 			others = append(others, endpoint)
 		}
 	}
-	client, err := Dial(others...)
+	client, err := n.Cluster.dial(others...)
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,7 @@ func (w *chain) write(ctx context.Context, r *Report, pause time.Duration) {
 
 // watch sees to it that the numbers come one after the other.
 func (w *chain) watch(ctx context.Context, r *Report) {
-	next, from := int64(1), int64(1)
+	next, from := int64(1), r.After+1
 	for ctx.Err() == nil {
 		// A watch that a client ended, as clientv3 does with some errors, is resumed.
 		for resp := range w.reader.Watch(clientv3.WithRequireLeader(ctx), w.key, clientv3.WithRev(from)) {
@@ -135,7 +135,7 @@ func (c *Chains) history(ctx context.Context, w *chain, last int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	next := int64(1)
-	for resp := range w.writer.Watch(ctx, w.key, clientv3.WithRev(1)) {
+	for resp := range w.writer.Watch(ctx, w.key, clientv3.WithRev(c.report.After+1)) {
 		for _, e := range resp.Events {
 			if string(e.Kv.Value) != strconv.FormatInt(next, 10) {
 				c.report.Violation("%s: history has %q, expected %d", w.key, e.Kv.Value, next)

@@ -3,6 +3,7 @@ package faults
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -34,6 +35,8 @@ type Options struct {
 	PeerTLS bool
 	// ClientTLS gives every node a second client address on loopback, which serves TLS as Args say.
 	ClientTLS bool
+	// TLS, if not nil, makes each node's client address serve only TLS, as Args say. The cluster's own clients use it.
+	TLS *tls.Config
 	// Network, if not nil, gives every node a namespace of its own.
 	Network *Network
 	// Disks, if not nil, gives every node a file system of its own for its directory.
@@ -46,6 +49,8 @@ type Cluster struct {
 	Nodes, Later []*Node
 	// Learners are the members without a vote. They serve no workload.
 	Learners []*Node
+
+	tls *tls.Config
 }
 
 // Node is one server process and its directory.
@@ -63,6 +68,9 @@ type Node struct {
 	disk       *disk // nil without Disks
 	log        string
 	ns         string // network namespace, empty for the test's own
+	// url is the client URL, and web an HTTP client for it.
+	url string
+	web *http.Client
 
 	mu sync.Mutex
 	// cmd is the process, nil while there is none; waited yields its end. Protected by mu.
@@ -72,10 +80,11 @@ type Node struct {
 
 // New lays out a cluster and starts nothing.
 func New(o Options) (*Cluster, error) {
-	c := &Cluster{}
+	c := &Cluster{tls: o.TLS}
+	web := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: o.TLS, DisableKeepAlives: true}}
 	for i := range o.Nodes + o.Later {
 		name := fmt.Sprintf("n%d", i+1)
-		n := &Node{Name: name, binary: o.Binary, log: filepath.Join(o.Dir, name+".log")}
+		n := &Node{Name: name, web: web, binary: o.Binary, log: filepath.Join(o.Dir, name+".log")}
 		var client, peer string
 		if o.Network != nil {
 			n.ns = o.Network.namespaces[i]
@@ -91,7 +100,10 @@ func New(o Options) (*Cluster, error) {
 		if o.PeerTLS {
 			n.peer = "https://" + peer
 		}
-		listen := "http://" + client
+		if n.url = "http://" + client; o.TLS != nil {
+			n.url = "https://" + client
+		}
+		listen := n.url
 		if o.ClientTLS {
 			addrs, err := freeport.Addrs(1)
 			if err != nil {
@@ -107,7 +119,7 @@ func New(o Options) (*Cluster, error) {
 		n.data = filepath.Join(data, name)
 		n.args = append([]string{
 			"--name", name, "--data-dir", n.data,
-			"--listen-client-urls", listen, "--advertise-client-urls", "http://" + client,
+			"--listen-client-urls", listen, "--advertise-client-urls", n.url,
 			"--listen-peer-urls", n.peer, "--initial-advertise-peer-urls", n.peer,
 		}, o.Args...)
 		if i < o.Nodes {
@@ -286,10 +298,8 @@ func (n *Node) Thaw() error { return n.signal(syscall.SIGCONT) }
 // AwaitHealthy waits until the node says that it is healthy, which it does not before a
 // majority agrees.
 func (n *Node) AwaitHealthy(ctx context.Context) error {
-	client := &http.Client{Timeout: 5 * time.Second}
-	defer client.CloseIdleConnections()
 	for {
-		err := n.health(ctx, client)
+		err := n.health(ctx)
 		if err == nil {
 			return nil
 		}
@@ -307,12 +317,12 @@ func (n *Node) AwaitHealthy(ctx context.Context) error {
 	}
 }
 
-func (n *Node) health(ctx context.Context, client *http.Client) (err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Client+"/health", http.NoBody)
+func (n *Node) health(ctx context.Context) (err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.url+"/health", http.NoBody)
 	if err != nil {
 		return err
 	}
-	resp, err := client.Do(req)
+	resp, err := n.web.Do(req)
 	if err != nil {
 		return err
 	}
@@ -335,11 +345,11 @@ func (n *Node) ShardsLed(ctx context.Context) (led int, err error) {
 func (n *Node) Metric(ctx context.Context, name string) (v float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Client+"/metrics", http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.url+"/metrics", http.NoBody)
 	if err != nil {
 		return 0, err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := n.web.Do(req)
 	if err != nil {
 		return 0, err
 	}

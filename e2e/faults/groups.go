@@ -193,7 +193,7 @@ func (w *Groups) read(ctx context.Context, g *group, c *clientv3.Client) {
 // watch sees to it that the group comes and goes as a whole, and where it has a counter step by step.
 func (w *Groups) watch(ctx context.Context, g *group, c *clientv3.Client) {
 	step := int64(0)
-	watchRevisions(ctx, w.report, c, g.start, g.end, 1, func(rev int64, events []*clientv3.Event) {
+	watchRevisions(ctx, w.report, c, g.start, g.end, w.report.After+1, func(rev int64, events []*clientv3.Event) {
 		good := len(events) == groupKeys
 		for i, e := range events {
 			good = good && e.Type == events[0].Type && string(e.Kv.Key) == g.keys[i] && string(e.Kv.Value) == string(events[0].Kv.Value)

@@ -161,7 +161,7 @@ func change(ctx context.Context, fn func(try context.Context) error) error {
 
 // others returns a client of all nodes but one.
 func (c *Cluster) others(n *Node) (*clientv3.Client, error) {
-	return Dial(slices.DeleteFunc(c.Endpoints(), func(e string) bool { return e == n.Client })...)
+	return c.dial(slices.DeleteFunc(c.Endpoints(), func(e string) bool { return e == n.Client })...)
 }
 
 // withOthers calls fn with a client of all nodes but one, within the time that a cluster has to heal.

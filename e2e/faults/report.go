@@ -20,6 +20,8 @@ import (
 // Report collects what a run did and what was wrong.
 type Report struct {
 	Operations atomic.Int64
+	// After is a revision at which none of the workloads' keys exists. The workloads need only the later history.
+	After int64
 	// outages is the total duration of the faults that stop all nodes or a shard, each until its nodes are started again.
 	outages atomic.Int64
 
@@ -73,6 +75,13 @@ func Dial(endpoints ...string) (*clientv3.Client, error) {
 	return clientv3.New(ClientConfig(endpoints...))
 }
 
+// dial is Dial with the cluster's TLS configuration.
+func (c *Cluster) dial(endpoints ...string) (*clientv3.Client, error) {
+	config := ClientConfig(endpoints...)
+	config.TLS = c.tls
+	return clientv3.New(config)
+}
+
 // ClientConfig returns the configuration that Dial uses.
 func ClientConfig(endpoints ...string) clientv3.Config {
 	return clientv3.Config{
@@ -92,7 +101,7 @@ func DialEach(c *Cluster) (clients []*clientv3.Client, done func() error, err er
 		return errors.Join(errs...)
 	}
 	for _, endpoint := range c.Endpoints() {
-		client, err := Dial(endpoint)
+		client, err := c.dial(endpoint)
 		if err != nil {
 			return nil, done, errors.Join(err, done())
 		}

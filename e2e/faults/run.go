@@ -18,7 +18,7 @@ func Wide(r *Report, seed uint64, clients []*clientv3.Client) []Workload {
 // the replicas. An error says that the run itself failed; broken promises are in the
 // report.
 func Run(ctx context.Context, n *Nemesis, seed uint64, clients []*clientv3.Client, d time.Duration, workloads ...Workload) error {
-	return n.underLoad(ctx, clients, workloads, func() error {
+	return n.UnderLoad(ctx, clients, workloads, func() error {
 		limited, cancel := context.WithTimeout(ctx, d)
 		defer cancel()
 		return n.Run(limited, seed)
@@ -28,7 +28,7 @@ func Run(ctx context.Context, n *Nemesis, seed uint64, clients []*clientv3.Clien
 // RunEach is like Run, but injects each of the nemesis's faults once per round, however long
 // that takes.
 func RunEach(ctx context.Context, n *Nemesis, seed uint64, clients []*clientv3.Client, rounds uint64, workloads ...Workload) error {
-	return n.underLoad(ctx, clients, workloads, func() error {
+	return n.UnderLoad(ctx, clients, workloads, func() error {
 		for round := range rounds {
 			if err := n.Each(ctx, seed+round); err != nil {
 				return err
@@ -38,8 +38,8 @@ func RunEach(ctx context.Context, n *Nemesis, seed uint64, clients []*clientv3.C
 	})
 }
 
-// underLoad runs the workloads until inject returns, then checks them and the replicas.
-func (n *Nemesis) underLoad(ctx context.Context, clients []*clientv3.Client, workloads []Workload, inject func() error) error {
+// UnderLoad runs the workloads until inject returns, then checks them and the replicas.
+func (n *Nemesis) UnderLoad(ctx context.Context, clients []*clientv3.Client, workloads []Workload, inject func() error) error {
 	work, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup

@@ -74,7 +74,7 @@ type renewedLease struct {
 
 // during grants leases, calls begin to inject a fault, waits, and checks the leases. The caller ends the fault.
 func (s *LeaseSurvival) during(ctx context.Context, n *Nemesis, kind string, begin func() error) (err error) {
-	c, err := Dial(n.Cluster.Endpoints()...)
+	c, err := n.Cluster.dial(n.Cluster.Endpoints()...)
 	if err != nil {
 		return err
 	}
