@@ -275,7 +275,7 @@ func (r *Roster) refused(e *peer.RefusedError) error {
 		delete(r.refusals, e.Node)
 	}
 	if e.Kind == peer.RefusedRemoved {
-		return fmt.Errorf("%w: %w", peer.ErrRemoved, e)
+		return e
 	}
 	if all := len(r.Nodes()); e.Kind == peer.RefusedBarred || all-len(r.refusals) <= all/2 {
 		return fmt.Errorf("%w: %w", bootstrap.ErrRefused, e)

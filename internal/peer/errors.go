@@ -69,3 +69,6 @@ func (e *RefusedError) Error() string {
 	}
 	return fmt.Sprintf("node %x rejected this node: %s", e.Node, e.Text)
 }
+
+// Is matches ErrRemoved if the node was rejected as a removed member.
+func (e *RefusedError) Is(target error) bool { return target == ErrRemoved && e.Kind == RefusedRemoved }

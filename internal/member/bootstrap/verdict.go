@@ -138,7 +138,7 @@ func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
 	case refused.Kind == peer.RefusedAddress:
 		v.stance, v.failure = undecided, refused
 	case refused.Kind == peer.RefusedRemoved:
-		v.objection = fmt.Errorf("%w: %w", peer.ErrRemoved, refused)
+		v.objection = refused
 	case refused.Kind == peer.RefusedBarred:
 		v.objection = fmt.Errorf("%w: %w", ErrRefused, refused)
 	case refused.Proved && !found.OtherCluster:
