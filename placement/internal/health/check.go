@@ -93,7 +93,7 @@ func (c *checking) removal(node uint64, alternative string) string {
 		if c.State.ReplicaOf(id, node) == 0 && id != shardmap.SystemShard {
 			continue
 		}
-		if voters := groupOf(c.State, c.Probes, id).voters; len(voters)-len(c.silent(voters)) < quorum(voters) {
+		if !c.quorumResponds(groupOf(c.State, c.Probes, id)) {
 			return "restore the quorum first"
 		}
 		holdsData = holdsData || id != shardmap.SystemShard
@@ -116,7 +116,7 @@ func (c *checking) checkShard(g *group) {
 	silent := c.silent(g.voters)
 	missing := namesOf(c.State, without(g.voters, g.current))
 	switch have, need := len(g.voters)-len(missing), quorum(g.voters); {
-	case len(g.voters)-len(silent) < need:
+	case !c.quorumResponds(g):
 		names := namesOf(c.State, silent)
 		c.problems.addShard(g.shard, fmt.Sprintf("no quorum, with %d of %d voters responding", len(g.voters)-len(silent), len(g.voters)),
 			"start "+list(names)+"; if their data is lost or they wait with empty directories, see latchkey recover --help", names)
@@ -132,6 +132,10 @@ func (c *checking) checkShard(g *group) {
 		}
 		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d replicas voting", have, want), remedy, pending)
 	}
+}
+
+func (c *checking) quorumResponds(g *group) bool {
+	return len(g.voters)-len(c.silent(g.voters)) >= quorum(g.voters)
 }
 
 // silent returns those of some nodes that did not respond.
