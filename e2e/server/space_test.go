@@ -126,6 +126,13 @@ func TestRestartTakesNoMoreMemoryThanServing(t *testing.T) {
 		})
 	}
 	wg.Wait()
+	// Writes leave the block cache empty. Reads fill it, as loading the index does.
+	for prefix := range keys / 1000 {
+		from := fmt.Sprintf("service/%04d", prefix)
+		if _, err := s.KV.Range(s.Bound(), &pb.RangeRequest{Key: []byte(from), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(from))}); err != nil {
+			t.Fatal(err)
+		}
+	}
 	serving := s.PeakRSS()
 	s.Restart()
 	t.Logf("peak while serving: %d MiB, during a restart: %d MiB", serving/harness.MiB, s.PeakRSS()/harness.MiB)
