@@ -68,8 +68,11 @@ func (w *Moves) Run(ctx context.Context) {
 func (w *Moves) move(ctx context.Context, p latchkeyv1.PlacementClient) error {
 	ctx, cancel := context.WithTimeout(ctx, reshardPatience)
 	defer cancel()
-	// A failure leaves the old or the new cap, and either is valid.
-	_, _ = p.SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{SystemVoters: new([]int32{0, 3, 3, 5}[w.rnd.IntN(4)])})
+	if voters := []int32{0, 3, 3, 5}[w.rnd.IntN(4)]; w.report.voterCap.TryLock() {
+		// A failure leaves the old or the new cap, and either is valid.
+		_, _ = p.SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{SystemVoters: &voters})
+		w.report.voterCap.Unlock()
+	}
 	list, err := p.ListShards(ctx, &latchkeyv1.ListShardsRequest{})
 	if err != nil {
 		return err

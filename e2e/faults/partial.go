@@ -1,8 +1,10 @@
 package faults
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 
@@ -55,21 +57,53 @@ func (n *Nemesis) cutLink(node int, rnd *rand.Rand) (end func() error, err error
 
 // stopShard begins a ShardOutage.
 func (n *Nemesis) stopShard(_ int, rnd *rand.Rand) (end func() error, err error) {
+	n.Report.voterCap.Lock()
+	defer func() {
+		if err != nil {
+			n.Report.voterCap.Unlock()
+		}
+	}()
+	var system *latchkeyv1.Shard
 	var list *latchkeyv1.ListShardsResponse
 	err = n.Cluster.withOthers(n.Cluster.Nodes[0], func(ctx context.Context, through *clientv3.Client) (err error) {
-		list, err = awaitShards(ctx, through)
+		if system, err = awaitSystemVoters(ctx, through); err == nil {
+			list, err = awaitShards(ctx, through)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	// A separate generator keeps the seed's later faults independent of the placement.
-	names := outageVictims(list.GetShards(), len(n.Cluster.Nodes), rand.New(rand.NewPCG(rnd.Uint64(), 0)))
+	names := outageVictims(list.GetShards(), system, rand.New(rand.NewPCG(rnd.Uint64(), 0)))
 	if names == nil {
 		return nil, errNoTarget
 	}
 	victims := &Cluster{Nodes: slices.DeleteFunc(slices.Clone(n.Cluster.Nodes), func(n *Node) bool { return !slices.Contains(names, n.Name) })}
-	return victims.killAll()
+	restart, err := victims.killAll()
+	return func() error { defer n.Report.voterCap.Unlock(); return restart() }, err
+}
+
+// awaitSystemVoters returns the system shard with its voters as replicas, once their number matches the cap.
+func awaitSystemVoters(ctx context.Context, c *clientv3.Client) (system *latchkeyv1.Shard, err error) {
+	err = change(ctx, func(try context.Context) error {
+		status, err := latchkeyv1.NewPlacementClient(c.ActiveConnection()).GetPlacement(try, &latchkeyv1.GetPlacementRequest{})
+		if err != nil {
+			return err
+		}
+		system = &latchkeyv1.Shard{}
+		for _, node := range status.GetNodes() {
+			if !node.GetStandby() {
+				system.Replicas = append(system.Replicas, &latchkeyv1.Replica{Name: node.GetName()})
+			}
+		}
+		nodes := len(status.GetNodes())
+		if want := min(nodes, cmp.Or(int(status.GetSettings().GetSystemVoters()), nodes)); status.GetStale() || len(system.GetReplicas()) != want {
+			return fmt.Errorf("the system shard does not have %d voters: %v", want, status)
+		}
+		return nil
+	})
+	return system, err
 }
 
 // awaitShards retries ListShards until ctx ends.
@@ -81,26 +115,26 @@ func awaitShards(ctx context.Context, c *clientv3.Client) (list *latchkeyv1.List
 	return list, err
 }
 
-// outageVictims returns a minority of the nodes whose loss stops one shard and spares as many others as
-// possible. It returns nil if it finds none that spares a shard.
-func outageVictims(shards []*latchkeyv1.Shard, nodes int, rnd *rand.Rand) (victims []string) {
+// outageVictims returns nodes whose loss stops one shard, and spares the system shard and as many others as
+// possible. It returns nil if it finds none that spare a data shard.
+func outageVictims(shards []*latchkeyv1.Shard, system *latchkeyv1.Shard, rnd *rand.Rand) (victims []string) {
 	const triesPerShard = 20
 	mostSpared := 0
 	for range triesPerShard * len(shards) {
-		var voters []string
+		var voters []string // at every stage of a running move
 		for _, r := range shards[rnd.IntN(len(shards))].GetReplicas() {
-			if !r.GetLearner() || r.GetJoining() {
+			if !r.GetLearner() && !r.GetJoining() && !r.GetLeaving() {
 				voters = append(voters, r.GetName())
 			}
 		}
 		rnd.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
-		down, spared := voters[:(len(voters)+1)/2], 0
+		down, spared := voters[:min(len(voters), len(voters)/2+1)], 0
 		for _, s := range shards {
 			if keepsQuorum(s, down) {
 				spared++
 			}
 		}
-		if 2*len(down) < nodes && spared > mostSpared {
+		if keepsQuorum(system, down) && spared > mostSpared {
 			victims, mostSpared = down, spared
 		}
 	}

@@ -10,25 +10,27 @@ import (
 )
 
 func TestOutageVictims(t *testing.T) {
-	for _, c := range []struct {
-		nodes        int
-		shards, want string
-	}{
-		{5, "abc abd abd acd acd", "bc"},
-		{5, "abc abc", ""}, // no shard would be spared
-		{4, "abc bcd", ""}, // the system shard would stop
+	shard := func(names string) *latchkeyv1.Shard {
+		s := &latchkeyv1.Shard{}
+		for _, name := range names {
+			s.Replicas = append(s.Replicas, &latchkeyv1.Replica{Name: string(name), Leaving: name == 'L', Joining: name == 'J'})
+		}
+		return s
+	}
+	for _, c := range []struct{ system, shards, want string }{
+		{"abcde", "abc abd abd acd acd", "bc"},
+		{"abcde", "abc abc", ""}, // no shard would be spared
+		{"abcd", "abc bcd", ""},  // the system shard would stop
+		{"abc", "abc abd acd acd", "bd"},
+		{"cde", "abLJ cde", "ab"},
 	} {
 		var shards []*latchkeyv1.Shard
 		for names := range strings.FieldsSeq(c.shards) {
-			s := &latchkeyv1.Shard{}
-			for _, name := range names {
-				s.Replicas = append(s.Replicas, &latchkeyv1.Replica{Name: string(name)})
-			}
-			shards = append(shards, s)
+			shards = append(shards, shard(names))
 		}
-		got := outageVictims(shards, c.nodes, rand.New(rand.NewPCG(1, 1)))
+		got := outageVictims(shards, shard(c.system), rand.New(rand.NewPCG(1, 1)))
 		if slices.Sort(got); strings.Join(got, "") != c.want {
-			t.Errorf("%d nodes with %s: victims %q, want %q", c.nodes, c.shards, got, c.want)
+			t.Errorf("system voters %s with %s: victims %q, want %q", c.system, c.shards, got, c.want)
 		}
 	}
 }

@@ -24,6 +24,8 @@ type Report struct {
 	After int64
 	// outages is the total duration of the faults that stop all nodes or a shard, each until its nodes are started again.
 	outages atomic.Int64
+	// voterCap is held during a ShardOutage, which must spare the system shard, and during a change of the cap on its voters.
+	voterCap sync.Mutex
 
 	mu         sync.Mutex
 	faults     map[string]int
