@@ -140,6 +140,10 @@ func (n *Nemesis) Each(ctx context.Context, seed uint64) error {
 
 // strike has one fault befall a node, and returns when the cluster is whole again.
 func (n *Nemesis) strike(ctx context.Context, kind string, rnd *rand.Rand) error {
+	if kind == ShardOutage {
+		n.Report.voterCap.Lock()
+		defer n.Report.voterCap.Unlock()
+	}
 	node := rnd.IntN(len(n.Cluster.Nodes))
 	var end func() error
 	err := n.sustain(ctx, kind, rnd, func() (err error) {

@@ -57,12 +57,6 @@ func (n *Nemesis) cutLink(node int, rnd *rand.Rand) (end func() error, err error
 
 // stopShard begins a ShardOutage.
 func (n *Nemesis) stopShard(_ int, rnd *rand.Rand) (end func() error, err error) {
-	n.Report.voterCap.Lock()
-	defer func() {
-		if err != nil {
-			n.Report.voterCap.Unlock()
-		}
-	}()
 	var system *latchkeyv1.Shard
 	var list *latchkeyv1.ListShardsResponse
 	err = n.Cluster.withOthers(n.Cluster.Nodes[0], func(ctx context.Context, through *clientv3.Client) (err error) {
@@ -80,8 +74,7 @@ func (n *Nemesis) stopShard(_ int, rnd *rand.Rand) (end func() error, err error)
 		return nil, errNoTarget
 	}
 	victims := &Cluster{Nodes: slices.DeleteFunc(slices.Clone(n.Cluster.Nodes), func(n *Node) bool { return !slices.Contains(names, n.Name) })}
-	restart, err := victims.killAll()
-	return func() error { defer n.Report.voterCap.Unlock(); return restart() }, err
+	return victims.killAll()
 }
 
 // awaitSystemVoters returns the system shard with its voters as replicas, once their number matches the cap.
