@@ -115,13 +115,17 @@ func outageVictims(shards []*latchkeyv1.Shard, system *latchkeyv1.Shard, rnd *ra
 	mostSpared := 0
 	for range triesPerShard * len(shards) {
 		var voters []string // at every stage of a running move
+		moving := 0
 		for _, r := range shards[rnd.IntN(len(shards))].GetReplicas() {
-			if !r.GetLearner() && !r.GetJoining() && !r.GetLeaving() {
+			switch {
+			case r.GetJoining(), r.GetLeaving():
+				moving++
+			case !r.GetLearner():
 				voters = append(voters, r.GetName())
 			}
 		}
 		rnd.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
-		down, spared := voters[:min(len(voters), len(voters)/2+1)], 0
+		down, spared := voters[:min(len(voters), (len(voters)+moving+1)/2)], 0
 		for _, s := range shards {
 			if keepsQuorum(s, down) {
 				spared++

@@ -10,6 +10,7 @@ import (
 )
 
 func TestOutageVictims(t *testing.T) {
+	// Each letter names a replica. L is leaving and J is joining.
 	shard := func(names string) *latchkeyv1.Shard {
 		s := &latchkeyv1.Shard{}
 		for _, name := range names {
@@ -23,6 +24,7 @@ func TestOutageVictims(t *testing.T) {
 		{"abcd", "abc bcd", ""},  // the system shard would stop
 		{"abc", "abc abd acd acd", "bd"},
 		{"cde", "abLJ cde", "ab"},
+		{"cde", "abcd ace ade bce bde", "ab"}, // half of an even number of voters suffices
 	} {
 		var shards []*latchkeyv1.Shard
 		for names := range strings.FieldsSeq(c.shards) {
