@@ -228,7 +228,7 @@ func TestLockByHTTPOutlivesItsConnection(t *testing.T) {
 	lease := s.Grant(0, ttl)
 	first := s.lockHTTP(lease)
 	token := first.token(t)
-	other := s.lockingHTTP(s.Bound(), s.Grant(0, 60))
+	other := s.lockingHTTP(t.Context(), s.Grant(0, 3600)) // it must outlast the renewals
 	renewal := time.NewTicker(time.Duration(ttl) * time.Second / 3)
 	defer renewal.Stop()
 	for range testenv.Sized(6, 18) {
