@@ -206,7 +206,8 @@ func TestIdleWatchersAndReconnectStorm(t *testing.T) {
 	}
 	s.Compact(s.Revision())
 	s.comesDown("goroutines", began+20, s.goroutines)
-	s.comesDown("heap", heap+8*harness.MiB, s.heap)
+	// The map of watched keys keeps its capacity, about 30 bytes per watcher. A leaked watcher takes over 700.
+	s.comesDown("heap", heap+testenv.Sized[int64](8, 12)*harness.MiB, s.heap)
 }
 
 // Watches and streams that clients leave, in whatever way, leave nothing behind;
