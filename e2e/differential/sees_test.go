@@ -6,6 +6,7 @@ import (
 	"context"
 	"runtime"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -203,23 +204,36 @@ type liar struct {
 	lie lie
 	// armed is set while the lie is to be told, told once it was.
 	armed, told atomic.Bool
+	// mu serializes the attempts: a call's response and its events arrive concurrently.
+	mu sync.Mutex
+}
+
+// try calls tell if the lie is still to be told. tell reports whether it told the lie.
+func (l *liar) try(tell func() bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.armed.Load() && !l.told.Load() {
+		l.told.Store(tell())
+	}
 }
 
 // falsify changes an answer or an error on its way to the client.
 func (l *liar) falsify(reply any, err error) error {
-	if !l.armed.Load() || l.told.Load() {
+	if l.lie.tell == nil {
 		return err
 	}
-	if err == nil {
-		l.told.Store(l.lie.tell != nil && l.lie.tell(reply))
-		return nil
-	}
-	s := status.Convert(err)
-	if l.lie.tell == nil || !l.lie.tell(s) {
-		return err
-	}
-	l.told.Store(true)
-	return s.Err()
+	l.try(func() bool {
+		if err == nil {
+			return l.lie.tell(reply)
+		}
+		s := status.Convert(err)
+		if !l.lie.tell(s) {
+			return false
+		}
+		err = s.Err()
+		return true
+	})
+	return err
 }
 
 func (l *liar) unary(
@@ -253,12 +267,39 @@ func (s *lyingStream) RecvMsg(m any) error {
 	if err != nil {
 		return err
 	}
-	if l := s.liar; l.lie.split != nil && l.armed.Load() && !l.told.Load() {
-		s.rest = l.lie.split(m)
-		l.told.Store(s.rest != nil)
+	if split := s.liar.lie.split; split != nil {
+		s.liar.try(func() bool {
+			s.rest = split(m)
+			return s.rest != nil
+		})
 		return nil
 	}
 	return s.liar.falsify(m, nil)
+}
+
+// TestLieIsToldOnce checks that concurrent responses neither repeat a lie nor erase
+// the record of it.
+func TestLieIsToldOnce(t *testing.T) {
+	for range 1000 {
+		var lies atomic.Int32
+		l := &liar{lie: lie{tell: func(a any) bool {
+			runtime.Gosched()
+			_, fits := a.(*pb.WatchResponse)
+			if fits {
+				lies.Add(1)
+			}
+			return fits
+		}}}
+		l.armed.Store(true)
+		var wg sync.WaitGroup
+		for _, reply := range []any{&pb.WatchResponse{}, &pb.DeleteRangeResponse{}, &pb.WatchResponse{}} {
+			wg.Go(func() { _ = l.falsify(reply, nil) })
+		}
+		wg.Wait()
+		if lies.Load() != 1 || !l.told.Load() {
+			t.Fatalf("the lie was told %d times, recorded: %v", lies.Load(), l.told.Load())
+		}
+	}
 }
 
 // audience hears of the faults that a run reports, instead of the test.
