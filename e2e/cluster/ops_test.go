@@ -245,6 +245,16 @@ func (c *cluster) fillBytes(mib, size int) {
 	c.t.Helper()
 	keys := inShards(c.shards, "filler")
 	value := strings.Repeat("f", size)
+	// Other clusters share the machine, so each put has its own deadline and is retried.
+	put := func(client *clientv3.Client, key string) error {
+		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+		defer cancel()
+		for {
+			if _, err := client.Put(ctx, key, value); err == nil || ctx.Err() != nil {
+				return err
+			}
+		}
+	}
 	var wg sync.WaitGroup
 	var next atomic.Int64
 	most := mib << 20 / size
@@ -252,13 +262,9 @@ func (c *cluster) fillBytes(mib, size int) {
 		wg.Go(func() {
 			for n := int(next.Add(1)); n <= most; n = int(next.Add(1)) {
 				key := fmt.Sprintf("%s/%d", keys[n%len(keys)], n%(most/2))
-				// Other clusters share the machine, so each put has its own deadline and is retried.
-				ctx := c.bound()
-				for _, err := c.clients[w%3].Put(ctx, key, value); err != nil; _, err = c.clients[w%3].Put(ctx, key, value) {
-					if ctx.Err() != nil {
-						c.t.Error(err)
-						return
-					}
+				if err := put(c.clients[w%3], key); err != nil {
+					c.t.Error(err)
+					return
 				}
 			}
 		})
