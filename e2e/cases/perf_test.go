@@ -206,7 +206,8 @@ func TestIdleWatchersAndReconnectStorm(t *testing.T) {
 	}
 	s.Compact(s.Revision())
 	s.comesDown("goroutines", began+20, s.goroutines)
-	// The map of watched keys keeps its capacity, about 30 bytes per watcher. A leaked watcher takes over 700.
+	// The map of watched keys keeps its capacity, about 30 bytes per watcher, and the compaction's last Pebble
+	// batch can stay reachable, 5 MB in the soak tier. A leaked watcher takes over 700 bytes.
 	s.comesDown("heap", heap+testenv.Sized[int64](8, 12)*harness.MiB, s.heap)
 }
 
