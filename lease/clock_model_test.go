@@ -29,6 +29,8 @@ type modelLease struct {
 	// renewed is the reading at the last renewal, held the time that the lease
 	// was promised then.
 	renewed, held time.Duration
+	// withdrawn is the clock's time at the last withdrawal. Leases that were due earlier expire first.
+	withdrawn time.Duration
 }
 
 func (m *clockModel) at(now time.Duration) time.Duration {
@@ -60,7 +62,7 @@ func (m *clockModel) ready(limit int, want func(*modelLease) bool, at func(*mode
 func (m *clockModel) due(limit int) []*modelLease {
 	return m.ready(limit,
 		func(*modelLease) bool { return true },
-		func(l *modelLease) time.Duration { return l.deadline })
+		func(l *modelLease) time.Duration { return max(l.deadline, l.withdrawn) })
 }
 
 func (m *clockModel) aging(limit int) []*modelLease {
@@ -157,8 +159,8 @@ func TestClockModel(t *testing.T) {
 			},
 			"withdraw": func(t *rapid.T) {
 				id, l := lease(t)
-				if l != nil {
-					l.ending = false
+				if l != nil && l.ending {
+					l.ending, l.withdrawn = false, m.time
 				}
 				c.Withdraw(id)
 			},
