@@ -54,13 +54,14 @@ func Sized[T any](small, full T) T {
 var configureRapid sync.Once
 
 // Check runs a rapid property test with the tier's seed and number of cases. Explicit
-// -rapid.seed and -rapid.checks flags take precedence.
+// -rapid.seed and -rapid.checks flags take precedence. The seed replays a failure, so rapid
+// writes no failure file into the source tree.
 func Check(t *testing.T, property func(*rapid.T)) {
 	t.Helper()
 	seed := Seed(t)
 	configureRapid.Do(func() {
 		// rapid treats seed 0 as a request for a random seed.
-		values := map[string]uint64{"rapid.seed": max(seed, 1), "rapid.checks": Sized[uint64](100, 2000)}
+		values := map[string]uint64{"rapid.seed": max(seed, 1), "rapid.checks": Sized[uint64](100, 2000), "rapid.nofailfile": 1}
 		flag.Visit(func(f *flag.Flag) { delete(values, f.Name) })
 		for name, value := range values {
 			if err := flag.Set(name, strconv.FormatUint(value, 10)); err != nil {
