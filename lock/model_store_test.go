@@ -31,6 +31,10 @@ type memory struct {
 	lastLease int64
 	history   []*mvccpb.Event
 	watchers  []*memoryWatcher
+	// checkedClaim is the mod revision of the last claim of modelKey that a read of the queue has followed.
+	// claimedHead is set if the first such read found the entry at the head.
+	checkedClaim int64
+	claimedHead  bool
 }
 
 func newMemory(run *schedule) *memory {
@@ -148,7 +152,13 @@ func (m *memory) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb
 
 // Range is scheduled under the lock's name, so that concurrent reads of one call have a stable order.
 func (m *memory) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return scheduled(ctx, m, "read "+string(keys.Directory(r.Key)), func() (*pb.RangeResponse, error) { return m.scan(r), nil })
+	return scheduled(ctx, m, "read "+string(keys.Directory(r.Key)), func() (*pb.RangeResponse, error) {
+		resp, kv := m.scan(r), m.kvs[modelKey]
+		if m.divided && len(r.RangeEnd) > 0 && kv.GetModRevision() > max(kv.GetCreateRevision(), m.checkedClaim) {
+			m.checkedClaim, m.claimedHead = kv.ModRevision, firstKey(resp) == kv
+		}
+		return resp, nil
+	})
 }
 
 func (m *memory) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {

@@ -160,7 +160,8 @@ func (s *schedule) renewing(node int, g *Grant, ttl time.Duration) func(context.
 }
 
 // check returns a violated invariant, or "". Every unreleased grant must be first in its queue, with a
-// lease. If no write has failed, all calls must finish and leave no other entry.
+// lease. If no write has failed, all calls must finish and leave no other entry. The exception is an entry
+// that a claim found at the head of a divided queue: the claimant cannot tell whether another call has returned its grant.
 func (s *schedule) check(finished bool) string {
 	held := map[int64]bool{}
 	for _, g := range s.grants {
@@ -179,7 +180,8 @@ func (s *schedule) check(finished bool) string {
 		return s.violation
 	}
 	for _, kv := range s.m.kvs {
-		if !held[kv.CreateRevision] {
+		claimedHead := s.m.claimedHead && kv.ModRevision == s.m.checkedClaim
+		if !held[kv.CreateRevision] && !claimedHead {
 			return fmt.Sprintf("the entry %s %s was left behind", kv.Key, kv.Value)
 		}
 	}
