@@ -81,6 +81,19 @@ func TestPruningSparesNewerUploads(t *testing.T) {
 	})
 }
 
+func TestPruningDeletesAnOlderUploadAtOnce(t *testing.T) {
+	for _, missing := range []int{0, 100} {
+		synctest.Test(t, func(t *testing.T) {
+			m, crashed := newMemory(), store.NextID(1, 9, nil)
+			name := m.add(crashed, m.revision.Add(1))
+			m.files[name] = m.files[name][:len(m.files[name])-missing]
+			delete(m.files, crashed.ChecksumName())
+			runFor(time.Second, m.config(1, 3))
+			m.expect(t, 2, 2)
+		})
+	}
+}
+
 func TestPruningSparesAnUnreadableBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMemory()
