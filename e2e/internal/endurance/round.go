@@ -3,9 +3,6 @@ package endurance
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
-	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -15,10 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-const (
-	longestFault = 10 * time.Second
-	keptBackups  = 3
-)
+const longestFault = 10 * time.Second
 
 // Round starts the workloads on fresh keys, calls change unless it is nil, and injects each of some faults once. It then checks
 // the workloads, the replicas and the backups, and samples the nodes' resources.
@@ -79,22 +73,6 @@ func (c *Cluster) checkAnchor() {
 		}
 		return err
 	})
-}
-
-// checkBackups waits until the destination has only the kept backups, all from this round, and verifies the newest.
-func (c *Cluster) checkBackups(since time.Time) {
-	var files []os.DirEntry
-	c.await(func(context.Context) (err error) {
-		if files, err = os.ReadDir(c.path("backups")); err != nil {
-			return err
-		}
-		old := func(f os.DirEntry) bool { info, err := f.Info(); return err != nil || info.ModTime().Before(since) }
-		if len(files) != 2*keptBackups || slices.ContainsFunc(files, old) {
-			return fmt.Errorf("want %d recent backups and their checksums, got %v", keptBackups, files)
-		}
-		return nil
-	})
-	c.Command("snapshot", "status", c.path("backups/"+files[len(files)-2].Name()))
 }
 
 // compaction discards the history of earlier rounds while the faults are going on.
