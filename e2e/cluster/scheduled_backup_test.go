@@ -4,10 +4,12 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -49,7 +51,15 @@ func (c *cluster) awaitBackups(url string, after uint64) (last uint64) {
 		if err != nil {
 			return err
 		}
-		for _, e := range clusters {
+		for _, entries := range clusters {
+			// A killed leader can leave an upload without a header, which pruning spares for an hour.
+			e := slices.DeleteFunc(entries, func(e store.Entry) bool {
+				if e.Complete {
+					return false
+				}
+				summary, err := store.Verify(ctx, s, e.ID)
+				return errors.Is(err, backup.ErrDamaged) && summary.Revision == 0
+			})
 			if len(e) == 2 && e[0].Complete && e[1].Complete && e[0].Sequence > after {
 				last = e[1].Sequence
 				return nil
@@ -110,7 +120,7 @@ func TestScheduledBackupsToS3(t *testing.T) {
 	}
 }
 
-// Another node takes over the schedule. A new cluster with a hold is not held back.
+// Another node takes over the schedule, despite an empty upload. A new cluster with a hold is not held back.
 func TestScheduledBackupsOutliveTheLeader(t *testing.T) {
 	dir := t.TempDir()
 	c := layNodes(t, 1, nil, faults.Options{Nodes: 3, Args: []string{"--backup-url", dir, "--backup-interval=1s", "--backup-keep=2", "--hold-cluster-version"}})
@@ -124,6 +134,10 @@ func TestScheduledBackupsOutliveTheLeader(t *testing.T) {
 	if leader < 0 {
 		t.Fatal("no node reports the age of a backup")
 	}
+	resp, err := c.clients[leader].Get(c.bound(), "key")
+	c.must(err)
 	c.must(c.Nodes[leader].Kill())
+	unstarted := store.NextID(resp.Header.ClusterId, 0, nil)
+	c.must(os.WriteFile(filepath.Join(dir, unstarted.Name()), nil, 0o600))
 	c.awaitBackups(dir, last)
 }
