@@ -239,6 +239,13 @@ func TestLearnersDoNotServe(t *testing.T) {
 			_, err := c.clients[0].MemberPromote(ctx, s.Header.MemberId)
 			return err
 		})
+		c.until("the learner to apply its promotion", func(ctx context.Context) error {
+			s, err := learner.Status(ctx, n.Client)
+			if err == nil && s.IsLearner {
+				err = errors.New("still a learner")
+			}
+			return err
+		})
 		_, err = learner.Put(ctx, "k", "promoted")
 		c.must(err)
 	})

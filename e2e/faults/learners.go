@@ -49,6 +49,12 @@ func (n *Node) promote(ctx context.Context, through *clientv3.Client) error {
 			}
 		}
 	}
-	_, err = through.Put(ctx, "promoted", n.Name)
+	if _, err := through.Put(ctx, "promoted", n.Name); err != nil {
+		return err
+	}
+	status, err := through.Status(ctx, n.Client)
+	if err == nil && status.IsLearner {
+		return errors.New("the node has not applied its promotion")
+	}
 	return err
 }
