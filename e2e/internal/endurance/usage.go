@@ -55,14 +55,16 @@ const (
 	maxGrowth = 1.25
 )
 
-// growing describes the resources whose median in the last third of a run exceeds that of the middle third by maxGrowth.
+// growing describes the resources whose median in the last third of a run exceeds those of both earlier thirds by maxGrowth.
+// Disk use varies twofold between rounds, so the median of one third can be low by chance.
 func growing(usages []usage) (found []string) {
 	third := len(usages) / 3
 	for i, r := range resources {
 		median := func(part []usage) float64 {
 			return slices.SortedFunc(slices.Values(part), func(a, b usage) int { return cmp.Compare(a[i], b[i]) })[len(part)/2][i]
 		}
-		if before, after := median(usages[third:2*third]), median(usages[len(usages)-third:]); after > maxGrowth*before {
+		before := max(median(usages[:third]), median(usages[third:2*third]))
+		if after := median(usages[len(usages)-third:]); after > maxGrowth*before {
 			found = append(found, fmt.Sprintf("from %.0f to %.0f %s", before, after, r.name))
 		}
 	}

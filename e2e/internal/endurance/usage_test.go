@@ -16,3 +16,17 @@ func TestOnlySteadyGrowthCounts(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestADipIsNotGrowth(t *testing.T) {
+	var level, leaking []usage
+	// The disk use of a two-hour run, in MiB. The medians of its thirds are 50, 32 and 43.
+	for i, disk := range []float64{50, 56, 38, 55, 49, 32, 48, 27, 31, 44, 37, 60, 42, 43, 47, 47, 35} {
+		level, leaking = append(level, usage{3: disk}), append(leaking, usage{3: disk + float64(3*i)})
+	}
+	if got := growing(level); len(got) != 0 {
+		t.Errorf("without a leak: got %q", got)
+	}
+	if got := growing(leaking); !slices.Equal(got, []string{"from 59 to 83 MiB on disk"}) {
+		t.Errorf("with a leak: got %q", got)
+	}
+}
