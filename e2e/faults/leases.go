@@ -91,7 +91,8 @@ func (l *Leases) keep(ctx context.Context, i int) {
 			l.present(ctx, n, id, keys, renewed)
 			timing.Sleep(ctx, ttl/4)
 		case errors.Is(err, rpctypes.ErrLeaseNotFound):
-			if age := asked.Sub(renewed); age < ttl {
+			// A delayed request can find a lease that expired on time after it was sent.
+			if age := time.Since(renewed); age < ttl {
 				l.report.Violation("lease %x of %v ended %v after it was renewed", id, ttl, age)
 			}
 			return
