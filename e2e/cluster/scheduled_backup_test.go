@@ -53,7 +53,7 @@ func (c *cluster) awaitBackups(url string, after uint64) (last uint64) {
 		}
 		for _, entries := range clusters {
 			// A killed leader can leave an upload without a header, which pruning spares for an hour.
-			e := slices.DeleteFunc(entries, func(e store.Entry) bool {
+			e := slices.DeleteFunc(slices.Clone(entries), func(e store.Entry) bool {
 				if e.Complete {
 					return false
 				}
