@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -26,7 +27,12 @@ type Nemesis struct {
 	// Survival, if not nil, checks leases during CutLink and ShardOutage. These faults then last several
 	// lease TTLs, regardless of Longest.
 	Survival *LeaseSurvival
+
+	timeline []string
 }
+
+// Timeline lists when each fault began and when the cluster had recovered. Call it after Run or Each has returned.
+func (n *Nemesis) Timeline() string { return strings.Join(n.timeline, "\n") }
 
 // fault is one kind.
 type fault struct {
@@ -145,6 +151,9 @@ func (n *Nemesis) strike(ctx context.Context, kind string, rnd *rand.Rand) error
 		defer n.Report.voterCap.Unlock()
 	}
 	node := rnd.IntN(len(n.Cluster.Nodes))
+	defer func(began time.Time) {
+		n.timeline = append(n.timeline, fmt.Sprintf("%s to %s: %s of node %d", began.Format(logTime), time.Now().Format(logTime), kind, node+1))
+	}(time.Now())
 	var end func() error
 	err := n.sustain(ctx, kind, rnd, func() (err error) {
 		end, err = faults[kind].begin(n, node, rnd)

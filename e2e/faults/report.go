@@ -32,11 +32,14 @@ type Report struct {
 	violations []string
 }
 
+// logTime is precise enough to find an event in the nodes' logs.
+const logTime = "15:04:05.000"
+
 // Violation records a broken promise.
 func (r *Report) Violation(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.violations = append(r.violations, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, args...)) // to find it in the logs
+	r.violations = append(r.violations, time.Now().Format(logTime)+" "+fmt.Sprintf(format, args...))
 }
 
 // Violations returns what was wrong.

@@ -26,6 +26,7 @@ func (c *Cluster) Round(kinds []string, change func()) {
 		for _, v := range r.Violations() {
 			c.t.Error(v)
 		}
+		c.t.Logf("faults:\n%s", n.Timeline())
 	}()
 	chains, reshards, moves := faults.NewChains(r, 12, c.users), faults.NewReshards(r, seed, c.admins), faults.NewMoves(r, seed, c.admins)
 	chains.Pause = 20 * time.Millisecond
