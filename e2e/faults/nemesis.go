@@ -31,7 +31,8 @@ type Nemesis struct {
 	timeline []string
 }
 
-// Timeline lists when each fault began and when the cluster had recovered. Call it after Run or Each has returned.
+// Timeline lists the start and end of each attempted fault, including the wait for recovery. It names the node that was drawn,
+// which some faults, such as kill-all, ignore. Call it after Run or Each has returned.
 func (n *Nemesis) Timeline() string { return strings.Join(n.timeline, "\n") }
 
 // fault is one kind.
