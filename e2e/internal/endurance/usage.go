@@ -14,11 +14,12 @@ import (
 var resources = [...]struct {
 	name, metric string
 	unit         float64
+	noisy        bool // it varies twofold between rounds, so the median of one third can be low by chance
 }{
-	{"MiB resident", "process_resident_memory_bytes", harness.MiB},
-	{"descriptors", "process_open_fds", 1},
-	{"goroutines", "go_goroutines", 1},
-	{"MiB on disk", "", harness.MiB},
+	{"MiB resident", "process_resident_memory_bytes", harness.MiB, false},
+	{"descriptors", "process_open_fds", 1, false},
+	{"goroutines", "go_goroutines", 1, false},
+	{"MiB on disk", "", harness.MiB, true},
 }
 
 // usage has each resource's mean over the nodes. A single node's varies with the replicas that it holds.
@@ -55,15 +56,18 @@ const (
 	maxGrowth = 1.25
 )
 
-// growing describes the resources whose median in the last third of a run exceeds those of both earlier thirds by maxGrowth.
-// Disk use varies twofold between rounds, so the median of one third can be low by chance.
+// growing describes the resources whose median in the last third of a run exceeds that of the middle third by maxGrowth.
+// A noisy resource must exceed the first third's too.
 func growing(usages []usage) (found []string) {
 	third := len(usages) / 3
 	for i, r := range resources {
 		median := func(part []usage) float64 {
 			return slices.SortedFunc(slices.Values(part), func(a, b usage) int { return cmp.Compare(a[i], b[i]) })[len(part)/2][i]
 		}
-		before := max(median(usages[:third]), median(usages[third:2*third]))
+		before := median(usages[third : 2*third])
+		if r.noisy {
+			before = max(before, median(usages[:third]))
+		}
 		if after := median(usages[len(usages)-third:]); after > maxGrowth*before {
 			found = append(found, fmt.Sprintf("from %.0f to %.0f %s", before, after, r.name))
 		}

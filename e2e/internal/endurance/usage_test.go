@@ -30,3 +30,14 @@ func TestADipIsNotGrowth(t *testing.T) {
 		t.Errorf("with a leak: got %q", got)
 	}
 }
+
+func TestAnEarlyPeakDoesNotHideALeak(t *testing.T) {
+	var usages []usage
+	for _, v := range []float64{200, 200, 90, 100, 115, 130, 145, 160, 175} {
+		usages = append(usages, usage{v, v, v})
+	}
+	want := []string{"from 115 to 160 MiB resident", "from 115 to 160 descriptors", "from 115 to 160 goroutines"}
+	if got := growing(usages); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}
