@@ -33,6 +33,10 @@ func TestQuotaReached(t *testing.T) {
 	for i := 0; full == nil && i < 32; i++ {
 		_, full = s.KV.Put(s.Bound(), &pb.PutRequest{Key: []byte("fill"), Value: []byte(value)})
 	}
+	// A gateway learns the size of remote shards from periodic reports.
+	for end := time.Now().Add(harness.Promptly); harness.Gateway() && full == nil && time.Now().Before(end); {
+		_, full = s.KV.Put(s.Bound(), &pb.PutRequest{Key: []byte("fill")})
+	}
 	harness.WantStatus(t, "the put that is too much", full, rpctypes.ErrGRPCNoSpace)
 	grows := func(when string, want error) {
 		t.Helper()
