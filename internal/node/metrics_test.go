@@ -418,6 +418,8 @@ var fixed = map[string]float64{
 	"latchkey_build_info":            1,
 	"latchkey_cluster_version":       system.Version,
 	"latchkey_replicas_without_vote": 0, // TestLearner moves it
+	// TestRetentionIsProjected moves this.
+	"latchkey_retention_projected_bytes": 0,
 	// TestCatchUpWaitsForSpace in e2e/cluster moves this.
 	"latchkey_disk_snapshot_needed_bytes": 0,
 	// TestCertificateExpiryMetric moves this.

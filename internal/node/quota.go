@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api"
@@ -31,15 +32,16 @@ const (
 )
 
 // quotaWatch warns when the store reaches 75% of its quota. Users of the lock API do not expect to manage
-// history, so by default it also compacts once that API has been used at this node.
+// history, so by default it also compacts once that API has been used at this node. With --compact-near-quota, it always does.
 type quotaWatch struct {
 	store *router.Router
 	// quota is in bytes; negative means none.
 	quota int64
-	// mayCompact reports whether the default applies: in a new cluster without compaction flags.
+	// mayCompact reports whether compaction near the quota is on.
 	mayCompact func() bool
 	log        *slog.Logger
 	throttle   *throttle
+	forecast   retentionForecast
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -57,8 +59,21 @@ func (n *Node) watchQuota(c *config.Config) {
 	ctx, stop := context.WithCancel(context.Background())
 	w := &quotaWatch{
 		store: n.router, quota: cmp.Or(c.QuotaBytes, api.DefaultQuotaBytes), log: n.log, wake: make(chan struct{}, 1), stop: stop,
-		mayCompact: func() bool { return !c.CompactionConfigured && n.cluster.State().Cluster.Created != 0 },
 	}
+	w.mayCompact = func() bool {
+		return c.CompactNearQuota || !c.CompactionConfigured && w.locksUsed.Load() && n.cluster.State().Cluster.Created != 0
+	}
+	if !c.CompactNearQuota {
+		w.forecast.period, w.forecast.revisions = c.CompactionPeriod, c.CompactionRevisions
+		if c.CompactionConfigured && w.quota > 0 {
+			w.log.Warn("the compaction flags turn off compaction near the quota, so history can fill the store and stop all grants; "+
+				"add --compact-near-quota, or size the quota for the retention", slog.Int64("quota_bytes", w.quota))
+		}
+	}
+	n.metrics.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "latchkey_retention_projected_bytes",
+		Help: "Size that the store reaches at the recent write rate before the retention lets it compact; 0 without a retention or with --compact-near-quota.",
+	}, w.forecast.peak))
 	w.throttle = &throttle{quota: w.quota, size: w.store.DBSize}
 	w.running.Go(func() { w.run(ctx) })
 	n.quota = w
@@ -91,6 +106,10 @@ func (w *quotaWatch) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		if w.forecast.enabled() {
+			retained, current := w.store.Sizes()
+			w.forecast.observe(storeSample{at: time.Now(), retained: retained, current: current, revision: w.store.Revision()})
+		}
 		if err := w.check(ctx); err != nil && ctx.Err() == nil {
 			w.log.Warn("compaction near the quota failed; retrying", slog.Any("error", err))
 			timing.Sleep(ctx, quotaInterval)
@@ -108,7 +127,7 @@ func (w *quotaWatch) check(ctx context.Context) error {
 			w.log.Warn("the store has reached 75% of its quota; writes fail at 100% unless history is compacted or --quota-backend-bytes is raised",
 				slog.Int64("size_bytes", retained), slog.Int64("history_bytes", retained-current), slog.Int64("quota_bytes", w.quota))
 		}
-		if !w.locksUsed.Load() || !w.mayCompact() || w.store.Reclaimable() < w.quota/minHistoryShare {
+		if !w.mayCompact() || w.store.Reclaimable() < w.quota/minHistoryShare {
 			break
 		}
 		w.throttle.arm()
@@ -132,7 +151,7 @@ func (w *quotaWatch) check(ctx context.Context) error {
 		if _, err := w.store.AwaitCompacted(ctx); err != nil {
 			return err
 		}
-		w.log.Info("compacted older history to stay within the quota; set --auto-compaction-retention to choose a policy",
+		w.log.Info("compacted older history to stay within the quota",
 			slog.Int64("revision", rev), slog.Int64("size_bytes", w.store.DBSize()))
 	}
 	w.throttle.disarm()

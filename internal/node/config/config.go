@@ -110,6 +110,8 @@ type Config struct {
 	CompactionMode      CompactionMode
 	CompactionPeriod    time.Duration
 	CompactionRevisions int64
+	// CompactNearQuota compacts at 75% of the quota, whatever the retention and the API in use.
+	CompactNearQuota bool
 	// CompactionConfigured is set if a compaction flag was given, even with its default value.
 	CompactionConfigured bool
 

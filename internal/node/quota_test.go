@@ -1,0 +1,43 @@
+//go:build integration
+
+package node
+
+import (
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// etcd's lock recipes are plain writes, which do not start the default compaction.
+func TestCompactNearQuotaCoversEveryWrite(t *testing.T) {
+	for _, retention := range [][]string{nil, {"--auto-compaction-retention=1h"}} {
+		c := newCluster(t, 1, append(retention, "--quota-backend-bytes=200000", "--compact-near-quota")...)
+		c.start(c.machines...)
+		n := c.machines[0].node
+		for range 45 {
+			_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
+			check(t, err)
+		}
+		until(t, "history is compacted", func() bool { return !n.quota.nearlyFull() })
+		if peak := n.quota.forecast.peak(); peak != 0 {
+			t.Errorf("%q: the projected size is %.0f, want 0", retention, peak)
+		}
+	}
+}
+
+func TestRetentionIsProjected(t *testing.T) {
+	c := newCluster(t, 1, "--auto-compaction-retention=10000h")
+	c.start(c.machines...)
+	u, n := &lockUser{T: t, c: c}, c.machines[0].node
+	until(t, "the projected size exceeds the quota", func() bool {
+		u.cycle()
+		families, err := n.metrics.registry.Gather()
+		check(t, err)
+		for _, f := range families {
+			if f.GetName() == "latchkey_retention_projected_bytes" {
+				return f.GetMetric()[0].GetGauge().GetValue() > float64(n.quota.quota)
+			}
+		}
+		return false
+	})
+}
