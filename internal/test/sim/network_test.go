@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
@@ -184,7 +185,8 @@ type transport struct {
 	chunk   func(from uint64, frame []byte) bool
 	ctx     context.Context
 	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	// wg counts the host's senders and the deliveries to it.
+	wg sync.WaitGroup
 }
 
 func (t *transport) Listen(message func(from uint64, frame []byte), chunk func(from uint64, frame []byte) bool) {
@@ -205,15 +207,25 @@ func (t *transport) StopListening() {
 	t.wg.Wait()
 }
 
-// arrive hands a parcel to whoever listens at an address now.
-func (n *network) arrive(from *transport, address endpoint, data []byte) {
+// deliver calls fn with the host that listens at an address now, and reports whether that host accepted the delivery.
+// As on the real wires, its StopListening waits for fn.
+func (n *network) deliver(from *transport, address endpoint, fn func(to *transport) bool) bool {
 	n.mu.Lock()
 	to := n.ends[address]
-	n.mu.Unlock()
-	if to == nil || to.dead.Load() || !letIn(from.p, to.p) {
-		return
+	if to != nil {
+		to.wg.Add(1)
+		defer to.wg.Done()
 	}
-	to.message(from.node, data)
+	n.mu.Unlock()
+	return to != nil && !to.dead.Load() && letIn(from.p, to.p) && fn(to)
+}
+
+// arrive delivers a parcel.
+func (n *network) arrive(from *transport, address endpoint, data []byte) {
+	n.deliver(from, address, func(to *transport) bool {
+		to.message(from.node, data)
+		return true
+	})
 }
 
 func (t *transport) Connect(_ context.Context, node uint64) (peer.Sender, error) {
@@ -358,13 +370,9 @@ func (c *snapshotConnection) Send(part []byte) error {
 	}
 	time.Sleep(way)
 	n.mu.Lock()
-	to := n.ends[c.to]
 	n.snapshots++
 	n.mu.Unlock()
-	if to == nil || to.dead.Load() || !letIn(c.t.p, to.p) {
-		return errCut
-	}
-	if !to.chunk(c.t.node, part) {
+	if !n.deliver(c.t, c.to, func(to *transport) bool { return to.chunk(c.t.node, part) }) {
 		return errCut
 	}
 	return nil
@@ -375,4 +383,21 @@ func (n *network) begun() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.snapshots
+}
+
+func TestStopListeningAwaitsADelivery(t *testing.T) {
+	bubble(t, func(c *cluster) {
+		from := &transport{net: c.net, p: c.node(1), dead: new(atomic.Bool)}
+		to := &transport{net: c.net, p: c.node(2), dead: new(atomic.Bool), endpoint: endpoint{node: 99}}
+		var handled atomic.Bool
+		to.Listen(func(uint64, []byte) {
+			time.Sleep(time.Second)
+			handled.Store(true)
+		}, nil)
+		c.wg.Go(func() { c.net.arrive(from, to.endpoint, nil) })
+		time.Sleep(time.Millisecond)
+		if to.StopListening(); !handled.Load() {
+			c.tb.Error("the host may close while it handles a message")
+		}
+	})
 }
