@@ -18,6 +18,7 @@ var (
 	errNotAuto   = errors.New("this member admits no node automatically; start it with --initial-cluster-state=auto, or run etcdctl member add")
 	errNoSecret  = errors.New("the cluster has the default token, so automatic joining requires a peer certificate; or run etcdctl member add")
 	errBadEntry  = errors.New("the join request is invalid")
+	errNoRepair  = errors.New("no repair of this node was admitted")
 	errExcluded  = errors.New("an operator has removed this node")
 	errTaken     = errors.New("another member has this node's name or peer URL")
 	errNotSilent = errors.New("a member with this name and another data directory was reachable just now; it is replaced when it stays silent")
@@ -30,7 +31,7 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 	if j.Repair != nil {
 		action, j.Name = "MemberRepair", j.Repair.Name
 	}
-	if j.Name == "" || len(j.Name) > system.MaxEntryName || j.Instance == "" || len(j.PeerURLs) == 0 {
+	if j.Name == "" && !j.Repair.IsInquiry() || len(j.Name) > system.MaxEntryName || j.Instance == "" || len(j.PeerURLs) == 0 {
 		return nil, errBadEntry
 	}
 	err := s.judged(ctx, anyVersion, func(state *system.State) error {
@@ -38,6 +39,8 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 		switch {
 		case j.Repair != nil && j.Repair.Cluster != 0 && j.Repair.Cluster != state.Cluster.ID:
 			return errOtherCluster
+		case j.Repair.IsInquiry() && (m.Leaving || m.Instance != j.Instance):
+			return errNoRepair
 		case !known || m.Leaving:
 		case m.Instance == j.Instance:
 			return nil

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/internal/member/repair"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
@@ -101,7 +103,7 @@ func (s Service) dismissDead(ctx context.Context, id uint64) error {
 		case len(voters) <= s.member.c.Autopilot.MinMembers && slices.ContainsFunc(voters, func(v system.NodeRecord) bool { return v.ID == id }):
 			return errMinMembers
 		}
-		if err := s.rules(ctx, state).mayGo(n); err != nil {
+		if err := cmp.Or(repair.CheckAlarms(state), s.rules(ctx, state).mayGo(n)); err != nil {
 			return err
 		}
 		return s.audit(ctx, "DeadMemberRemove", s.member.Roster.Name(id), []slog.Attr{slog.Duration("silent", s.member.silence.of(id))},

@@ -32,7 +32,7 @@ func (n *Node) openDir(ctx context.Context, o *Options) error {
 		Join: join, KeepInstance: n.auto, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: newIdentity(o.Config, self, ""),
 	})
 	if err == nil {
-		n.keepAsking(ctx)
+		n.watchLateRepair(ctx)
 	}
 	return err
 }

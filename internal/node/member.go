@@ -112,5 +112,5 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	if err := n.member.Run(ctx); err != nil {
 		return err
 	}
-	return n.watchRepairs(ctx, o)
+	return n.watchRepairs(ctx)
 }

@@ -33,7 +33,6 @@ const (
 )
 
 var (
-	errOutvoted     = errors.New("this node's data differs from that of all other replicas; it repairs itself at its next start")
 	errRepairLimit  = fmt.Errorf("it has been repaired %d times in 24 hours; replace the disk", datadir.MaxRepairs)
 	errMarkTimeout  = errors.New("the disk does not respond")
 	errRepairAlone  = errors.New("--initial-cluster lists no other node")
@@ -45,7 +44,7 @@ func isDamage(err error) bool {
 	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
-	kinds := []error{errDamaged, errOutvoted, datadir.ErrTorn, raftlog.ErrDamaged, raft.ErrDisagree, raft.ErrBadFile, mvcc.ErrCorrupt}
+	kinds := []error{errDamaged, datadir.ErrTorn, raftlog.ErrDamaged, raft.ErrDisagree, raft.ErrBadFile, mvcc.ErrCorrupt}
 	return pebble.IsCorruptionError(err) || slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
@@ -131,13 +130,13 @@ func (n *Node) awaitRepair(ctx context.Context, o *Options, repairs *datadir.Rep
 	return nil
 }
 
-// keepAsking repeats an unanswered request for a repair, because it may have been admitted all the same.
-func (n *Node) keepAsking(ctx context.Context) {
+// watchLateRepair stops the node if an unanswered request for its repair turns out to be admitted.
+func (n *Node) watchLateRepair(ctx context.Context) {
 	if n.lateRepair == nil {
 		return
 	}
 	n.followers.Go(func() {
-		if err := n.lateRepair.Run(ctx); ctx.Err() == nil {
+		if err := n.lateRepair.Inquire(ctx); ctx.Err() == nil {
 			n.fail(cmp.Or(err, errRepairedLate))
 		}
 	})

@@ -142,39 +142,29 @@ func TestRepairIsAdmittedAfterTheFallback(t *testing.T) {
 	c.awaitRepaired(m, 1)
 }
 
-func TestOutvotedNodeRepairsItself(t *testing.T) {
+// Two replicas have the same wrong value, as after a snapshot from a corrupt leader.
+func TestOutvotedNodeKeepsItsData(t *testing.T) {
 	t.Parallel()
-	for _, flags := range [][]string{{"--corrupt-check-time=300ms", "--replication-factor=3"}, {"--feature-gates=InitialCorruptCheck=true"}} {
-		t.Run(flags[0], func(t *testing.T) {
-			t.Parallel()
-			c := startRepairing(t, flags...)
-			m := c.machines[2]
-			c.stop(m)
-			m.falsify(t, "right-z", "wrong-z")
-			c.start(m)
-			c.awaitFailure(m, errOutvoted)
-			c.start(m)
-			c.awaitRepaired(m, 1)
-			_, err := m.kv(t).Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
-			check(t, err)
-		})
+	c := startRepairing(t, "--corrupt-check-time=300ms")
+	c.holds("z", "right-z")
+	c.stop(c.machines...)
+	for _, m := range c.machines[:2] {
+		m.falsify(t, "right-z", "wrong-z")
 	}
-}
+	c.start(c.machines...)
+	sound := c.machines[2]
+	until(t, "the alarm", sound.node.singledOut)
 
-func TestOutvotedNodeWaitsForSoundPeers(t *testing.T) {
-	t.Parallel()
-	c := startRepairing(t)
-	named, unnoticed := c.machines[1], c.machines[2]
-	c.stop(unnoticed)
-	unnoticed.falsify(t, "right-z", "wrong-z")
-	until(t, "the alarm", func() bool {
-		_, err := named.node.cluster.RaiseAlarm(t.Context(), named.idOf(), pb.AlarmType_CORRUPT)
-		return err == nil
-	})
-	until(t, "the missing quorum", func() bool { return named.log.contains("has no quorum without this node") })
-	c.start(unnoticed)
-	until(t, "the comparison", func() bool { return named.log.contains("differ too") })
-	if named.node.repairs.Damage() != nil {
-		t.Error("the node is marked")
+	// Release 1.0 marks an outvoted node. The node must not get a repair even then.
+	sound.node.markDamage(errDamaged)
+	c.stop(sound)
+	c.start(sound)
+	if !sound.log.contains("a CORRUPT alarm is raised") || sound.node.repairs.Total() != 0 || !sound.node.singledOut() {
+		t.Errorf("%d repairs, and alarms for %x", sound.node.repairs.Total(), sound.corrupt())
+	}
+	got, err := sound.node.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("z")})
+	check(t, err)
+	if value := string(got.Kvs[0].Value); value != "right-z" {
+		t.Errorf("the only correct copy is now %q", value)
 	}
 }

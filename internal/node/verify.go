@@ -36,8 +36,8 @@ const (
 // ErrCorrupt is returned for a node whose data differs from that of the others.
 var ErrCorrupt = errors.New("this node's data differs from that of the other nodes")
 
-// verifier compares the data of the nodes. What most of a shard's replicas hold is right: an alarm
-// names those that hold something else, or the whole cluster if there is no such majority.
+// verifier compares the data of the nodes. An alarm names the replicas outside the majority, or the whole cluster if
+// there is none. Replicas copy each other, so the majority can be wrong, and only an operator acts on the alarm.
 type verifier struct {
 	self uint64
 	// nodes returns the members that have a replica of a shard.
@@ -250,7 +250,7 @@ func (v *verifier) accuse(ctx context.Context, shardID uint64, at shard.Fingerpr
 		for node, sum := range sums {
 			hashes[fmt.Sprintf("%x", node)] = fmt.Sprintf("%08x", sum)
 		}
-		v.log.Error("replicas differ: rejecting writes; stop the corrupt node, then disarm the alarm",
+		v.log.Error("replicas differ: rejecting writes; keep all data directories, because the majority can be wrong, and see docs/troubleshooting.md",
 			slog.String("corrupt", corruptName(member)), slog.Uint64("shard", shardID), slog.Int64("revision", at.Rev),
 			slog.Int64("compacted", at.Floor), slog.Any("hashes", hashes))
 		if err := v.raise(ctx, member); err != nil && ctx.Err() == nil {
@@ -263,25 +263,6 @@ func (v *verifier) accused(member uint64) bool {
 	return slices.ContainsFunc(v.alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == member })
 }
 
-// checkUnanimous checks that all replicas of the local shards respond and agree, except those of one member.
-func (v *verifier) checkUnanimous(ctx context.Context, except uint64) error {
-	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
-		sums, _, err := v.compare(ctx, id)
-		if err != nil {
-			return fmt.Errorf("compare shard %d with other nodes: %w", id, err)
-		}
-		for _, node := range v.nodes(id) {
-			if _, ok := sums[node]; !ok && node != except {
-				return fmt.Errorf("member %x has not sent its hash of shard %d", node, id)
-			}
-		}
-		if delete(sums, except); judge(len(sums), sums) != nil {
-			return fmt.Errorf("the other replicas of shard %d differ too", id)
-		}
-	}
-	return nil
-}
-
 func corruptName(member uint64) string {
 	if member == wholeCluster {
 		return "no majority agrees"
@@ -290,8 +271,8 @@ func corruptName(member uint64) string {
 }
 
 // atStart refuses this node if its data differs from that of a majority, or if there is no
-// majority that agrees. Nodes that have not answered by the end of ctx are passed over. A node that repairs
-// itself starts under an alarm if a majority outvotes it.
+// majority that agrees. Nodes that have not answered by the end of ctx are passed over. With --auto-repair,
+// a node starts under an alarm if a majority outvotes it.
 func (v *verifier) atStart(ctx context.Context, repairs bool) error {
 	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
 		sums, at, err := v.compareAll(ctx, id)

@@ -34,10 +34,14 @@ type Joining struct {
 
 // Repair describes a node that asks to replace its own member.
 type Repair struct {
+	// Name is empty in an inquiry, so that earlier releases reject that.
 	Name string `json:"name"`
 	// Cluster is the cluster of its data, or 0 if that is unknown.
 	Cluster uint64 `json:"cluster,string"`
 }
+
+// IsInquiry reports whether the node only asks for the outcome of an earlier request. r may be nil.
+func (r *Repair) IsInquiry() bool { return r != nil && r.Name == "" }
 
 // Join asks the node at one of some peer URLs to let this one, which has no id and no mesh yet, become a member, and
 // returns what it is told. An error that wraps RefusedError is the other node's; one that could not be asked is

@@ -26,7 +26,7 @@ const (
 
 var (
 	errPaused       = errors.New("placement is paused; resume it")
-	errOtherAlarm   = errors.New("another CORRUPT alarm is raised, so a replacement might copy corrupt data")
+	errAlarm        = errors.New("a CORRUPT alarm is raised, so any replica may have the only correct data")
 	errUnknownOwner = errors.New("it cannot be shown to be a copy of this cluster's data; delete it if you do not need it")
 	errNotRemoved   = errors.New("its member has not been removed yet")
 )
@@ -42,14 +42,20 @@ type Request struct {
 }
 
 // Run asks all peers until one admits the node or ctx ends. It stores the admission.
-func (r *Request) Run(ctx context.Context) error {
+func (r *Request) Run(ctx context.Context) error { return r.run(ctx, peer.Repair{Name: r.Name}) }
+
+// Inquire is Run for a node that serves. It only learns of the admission of an earlier request.
+func (r *Request) Inquire(ctx context.Context) error { return r.run(ctx, peer.Repair{}) }
+
+func (r *Request) run(ctx context.Context, request peer.Repair) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	damage, admitted := *r.Repairs.Damage(), make(chan datadir.Identity, len(r.Peers))
+	request.Cluster = damage.Owner.Cluster
 	for _, p := range r.Peers {
-		asking.Go(func() { r.ask(ctx, p, damage, admitted) })
+		asking.Go(func() { r.ask(ctx, p, damage.Successor, request, admitted) })
 	}
 	select {
 	case <-ctx.Done():
@@ -64,10 +70,10 @@ func (r *Request) Run(ctx context.Context) error {
 	}
 }
 
-func (r *Request) ask(ctx context.Context, p datadir.Member, d datadir.Damage, admitted chan<- datadir.Identity) {
+func (r *Request) ask(ctx context.Context, p datadir.Member, instance string, request peer.Repair, admitted chan<- datadir.Identity) {
 	var sometimes *rate.Sometimes
 	for last := ""; ctx.Err() == nil; timing.Sleep(ctx, askPause) {
-		id, err := r.Join(ctx, p, d.Successor, &peer.Repair{Name: r.Name, Cluster: d.Owner.Cluster})
+		id, err := r.Join(ctx, p, instance, &request)
 		if err == nil {
 			admitted <- id
 			return
@@ -75,7 +81,7 @@ func (r *Request) ask(ctx context.Context, p datadir.Member, d datadir.Damage, a
 		if sometimes == nil || err.Error() != last {
 			last, sometimes = err.Error(), &rate.Sometimes{Interval: logInterval}
 		}
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !request.IsInquiry() {
 			sometimes.Do(func() {
 				r.Log.Warn("waiting for a member to admit this node's repair", slog.String("asked", p.Name), slog.String("error", last))
 			})
@@ -84,18 +90,18 @@ func (r *Request) ask(ctx context.Context, p datadir.Member, d datadir.Damage, a
 }
 
 // CheckCluster checks that a cluster can give a member's replacement sound copies of its shards.
-func CheckCluster(state *system.State, member uint64) error {
+func CheckCluster(state *system.State) error {
 	if state.Placement.Factor != 0 && state.Placement.Paused {
 		return errPaused
 	}
-	return checkAlarms(state, member)
+	return CheckAlarms(state)
 }
 
-// checkAlarms fails if a CORRUPT alarm names anything but the given member.
-func checkAlarms(state *system.State, member uint64) error {
+// CheckAlarms fails under a CORRUPT alarm, during which nothing automatic may give up a replica.
+func CheckAlarms(state *system.State) error {
 	for _, a := range state.Alarms {
-		if a.Type == pb.AlarmType_CORRUPT && (a.Member != member || member == 0) {
-			return errOtherAlarm
+		if a.Type == pb.AlarmType_CORRUPT {
+			return errAlarm
 		}
 	}
 	return nil
@@ -109,5 +115,5 @@ func CheckSurplus(state *system.State, owner datadir.Owner) error {
 	case state.Removed[owner.Member].ID == 0:
 		return errNotRemoved
 	}
-	return checkAlarms(state, owner.Member)
+	return CheckAlarms(state)
 }

@@ -17,10 +17,10 @@ func TestCheckSurplus(t *testing.T) {
 		want            error
 	}{
 		{cluster: 7, member: 1},
-		{cluster: 7, member: 1, alarm: system.AlarmRecord{Type: pb.AlarmType_CORRUPT, Member: 1}},
+		{cluster: 7, member: 1, alarm: system.AlarmRecord{Type: pb.AlarmType_CORRUPT, Member: 1}, want: errAlarm},
 		{cluster: 7, member: 1, alarm: system.AlarmRecord{Type: pb.AlarmType_NOSPACE, Member: 2}},
-		{cluster: 7, member: 1, alarm: system.AlarmRecord{Type: pb.AlarmType_CORRUPT, Member: 2}, want: errOtherAlarm},
-		{cluster: 7, member: 1, alarm: system.AlarmRecord{Type: pb.AlarmType_CORRUPT}, want: errOtherAlarm},
+		{cluster: 7, member: 1, alarm: system.AlarmRecord{Type: pb.AlarmType_CORRUPT, Member: 2}, want: errAlarm},
+		{cluster: 7, member: 1, alarm: system.AlarmRecord{Type: pb.AlarmType_CORRUPT}, want: errAlarm},
 		{cluster: 7, member: 2, want: errNotRemoved},
 		{cluster: 8, member: 1, want: errUnknownOwner},
 		{member: 1, want: errUnknownOwner},
@@ -36,7 +36,7 @@ func TestCheckSurplus(t *testing.T) {
 func TestPausedPlacementAdmitsNoRepair(t *testing.T) {
 	state := new(system.State)
 	state.Placement.Factor, state.Placement.Paused = 3, true
-	if err := CheckCluster(state, 1); !errors.Is(err, errPaused) {
+	if err := CheckCluster(state); !errors.Is(err, errPaused) {
 		t.Error(err)
 	}
 }

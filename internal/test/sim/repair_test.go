@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/raftpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/member/repair"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -133,5 +134,53 @@ func TestRepairNeedsAConfirmedQuorum(t *testing.T) {
 		ask(f.c.newestState().Cluster.ID+1, "another cluster")
 		f.c.net.setDecide(func(l link, isSystem bool, _ *raftpb.Message) fate { return fate{lose: !isSystem && l.from == 2} })
 		ask(0, "has not confirmed a quorum")
+	})
+}
+
+// Node 3 seems silent but votes, as at the end of a pause. The data shards need that vote.
+func TestRepairDoesNotCountTheAskersVote(t *testing.T) {
+	runFleet(t, autoOptions(3), func(t *testing.T, f *fleet) {
+		t.Helper()
+		f.c.net.sever(f.c.linksOf(3)...)
+		time.Sleep(10 * time.Second)
+		f.c.net.setDecide(func(l link, isSystem bool, _ *raftpb.Message) fate { return fate{lose: !isSystem && l.from == 2} })
+		f.c.wg.Go(func() {
+			time.Sleep(100 * time.Millisecond)
+			f.c.net.heal()
+		})
+		_, err := f.join(t.Context(), 1, repairOf(3, "new", &peer.Repair{Name: address("node", 3)}))
+		if err == nil || !strings.Contains(err.Error(), "has not confirmed a quorum") {
+			t.Errorf("got %v, want a rejection for the lack of a quorum", err)
+		}
+	})
+}
+
+func TestInquiryStartsNoRepair(t *testing.T) {
+	runFleet(t, autoOptions(3), func(t *testing.T, f *fleet) {
+		t.Helper()
+		f.stop(3)
+		time.Sleep(10 * time.Second)
+		for i, r := range []*peer.Repair{{}, {Name: address("node", 3)}, {}} {
+			if _, err := f.join(t.Context(), 1, repairOf(3, "new", r)); (err != nil) != (i == 0) {
+				t.Errorf("request %d: %v", i, err)
+			}
+		}
+	})
+}
+
+// A removed node deletes its data when it joins again.
+func TestDeadMemberStaysUnderACorruptAlarm(t *testing.T) {
+	o := autoOptions(3)
+	o.autopilot.RemoveAfter, o.autopilot.MinMembers = 5*time.Second, 1
+	runFleet(t, o, func(t *testing.T, f *fleet) {
+		t.Helper()
+		if _, err := f.c.at(1).member.Cluster.RaiseAlarm(t.Context(), 3, pb.AlarmType_CORRUPT); err != nil {
+			t.Fatal(err)
+		}
+		f.stop(3)
+		time.Sleep(15 * time.Second)
+		if state := f.c.newestState(); state.Cluster.Members != 0 {
+			t.Errorf("the members changed: %v", state.Nodes)
+		}
 	})
 }

@@ -129,7 +129,7 @@ func describe(request []byte) (call, error) {
 	switch {
 	case name == "Ask":
 		count, shardID = int(shardID), shardmap.SystemShard
-	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, request[0] == diskMethod:
+	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, request[0] == diskMethod, name == "Probe":
 		shardID = 0
 	case name != "" && request[0] < 16:
 		shardID = shardmap.SystemShard
