@@ -21,7 +21,7 @@ var (
 	errNoRepair  = errors.New("no repair of this node was admitted")
 	errExcluded  = errors.New("an operator has removed this node")
 	errTaken     = errors.New("another member has this node's name or peer URL")
-	errNotSilent = errors.New("a member with this name and another data directory was reachable just now; it is replaced when it stays silent")
+	errNotSilent = errors.New("a member with this name or peer URL and another data directory was reachable just now; it is replaced when it stays silent")
 )
 
 // Admit makes a node with the state auto a member, and returns a state that has it. It is idempotent. It returns
@@ -100,7 +100,7 @@ func (s Service) checkEntry(ctx context.Context, state *system.State, j peer.Joi
 		if m.Replaced || m.Name != j.Name && !config.ShareURL(m.PeerURLs, j.PeerURLs) {
 			continue
 		}
-		if m.Name != j.Name || old != 0 {
+		if m.Name != j.Name && m.ID != atURLs.ID || old != 0 {
 			return 0, fmt.Errorf("%w: %s at %v; remove that member first", errTaken, s.member.Roster.Name(m.ID), m.PeerURLs)
 		}
 		old = m.ID

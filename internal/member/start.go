@@ -144,7 +144,7 @@ func (m *Member) join(ctx context.Context) error {
 			return nil
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case errors.Is(err, system.ErrSplits) && m.restarted:
+		case errors.Is(err, system.ErrSplits) && (m.restarted || m.Roster.joined):
 			IgnoreSplits(m.log, m.c.Splits, m.Cluster.State().Cluster.Splits)
 			return nil
 		case errors.Is(err, system.ErrSplits):
@@ -160,7 +160,7 @@ func (m *Member) join(ctx context.Context) error {
 // IgnoreSplits warns if the configured split keys differ from those that the node already has.
 func IgnoreSplits(log *slog.Logger, configured, have [][]byte) {
 	if len(configured) > 0 && !slices.EqualFunc(configured, have, bytes.Equal) {
-		log.Warn("ignoring --initial-splits: the data directory has other split keys", slog.String("splits", fmt.Sprintf("%q", have)))
+		log.Warn("ignoring --initial-splits: the cluster was created with other split keys", slog.String("splits", fmt.Sprintf("%q", have)))
 	}
 }
 

@@ -184,3 +184,29 @@ func TestAutoJoinNeedsConsentAndASecret(t *testing.T) {
 		})
 	}
 }
+
+// A backup has the split keys of its time, which the nodes' flags need not list.
+func TestJoiningNodeIgnoresInitialSplits(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, stateAuto, secretToken, "--initial-splits=g")
+	c.divide(1)
+	c.restoreByHand(c.machines[0], 0, "--initial-splits=g,m")
+	c.start(c.machines...)
+	c.awaitVoters()
+	c.holds("k", "by hand")
+}
+
+func TestReplacementWithANewName(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, stateAuto, secretToken, "--replication-factor=3")
+	c.start(c.machines...)
+	c.awaitVoters()
+	c.put("k", "v")
+	m := c.machines[2]
+	c.lose(m)
+	m.name = "renamed"
+	m.flags = append(m.flags, listing(t, c.machines...), "--name", m.name)
+	c.start(m)
+	c.awaitVoters()
+	c.holds("k", "v")
+}
