@@ -16,10 +16,15 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // credentialsTimeout bounds one refresh. It is below reconnectAfter, so that a download reports the right cause.
 const credentialsTimeout = 20 * time.Second
+
+// credentialsAttempts bounds the attempts of one refresh. Their pauses add up to about six seconds.
+const credentialsAttempts = 7
 
 const (
 	webTokenVariable    = "AWS_WEB_IDENTITY_TOKEN_FILE"
@@ -37,10 +42,10 @@ type fetcher func(*credentials.CredContext) (credentials.Value, error)
 func chooseCredentials(env map[string]string, region string, instance bool, transport *http.Transport) (_ *credentials.Credentials, err error) {
 	direct := transport.Clone()
 	direct.Proxy = nil // a proxy would reach its own machine's agent
-	p := &provider{client: &http.Client{Transport: transport}, calls: make(blocking, maxBlocked)}
+	p := &provider{transport: transport, calls: make(blocking, maxBlocked)}
 	switch id, secret := env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"]; {
 	case instance:
-		p.source, p.client.Transport = "instance metadata", direct
+		p.source, p.transport = "instance metadata", direct
 		p.fetch, err = fromInstance(env)
 	case id != "" && secret != "":
 		return credentials.NewStaticV4(id, secret, env["AWS_SESSION_TOKEN"]), nil
@@ -53,7 +58,7 @@ func chooseCredentials(env map[string]string, region string, instance bool, tran
 		p.source = cmp.Or(env["AWS_SHARED_CREDENTIALS_FILE"], filepath.Join(cmp.Or(env["HOME"], env["USERPROFILE"], "/"), ".aws", "credentials"))
 		p.fetch = fromFile(p.source, cmp.Or(env["AWS_PROFILE"], "default"))
 	case env[relativeURIVariable] != "" || env[fullURIVariable] != "":
-		p.source, p.client.Transport = "the container agent", direct
+		p.source, p.transport = "the container agent", direct
 		p.fetch, err = fromContainer(env)
 	default:
 		err = errors.New("no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " + webTokenVariable +
@@ -120,19 +125,36 @@ func fromContainer(env map[string]string) (fetcher, error) {
 				return credentials.Value{}, err
 			}
 			iam.Container.AuthorizationToken = strings.TrimSpace(string(token))
+			iam.Client = &http.Client{Transport: withToken(cc.Client.Transport, iam.Container.AuthorizationToken)}
 		}
 		return iam.RetrieveWithCredContext(cc)
 	}, nil
 }
 
-// provider adds a timeout and validation to a fetcher. credentials.Credentials serializes its calls.
+type roundTripper func(*http.Request) (*http.Response, error)
+
+// RoundTrip implements http.RoundTripper.
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// withToken replaces a request's token, because credentials.IAM prefers AWS_CONTAINER_AUTHORIZATION_TOKEN to its fields.
+func withToken(next http.RoundTripper, token string) roundTripper {
+	return func(r *http.Request) (*http.Response, error) {
+		if r.Header.Get("Authorization") != "" { // a redirect to another host has none
+			r = r.Clone(r.Context())
+			r.Header.Set("Authorization", token)
+		}
+		return next.RoundTrip(r)
+	}
+}
+
+// provider adds a timeout, retries and validation to a fetcher. credentials.Credentials serializes its calls.
 type provider struct {
 	credentials.Expiry
 
-	source string
-	fetch  fetcher
-	client *http.Client
-	calls  blocking
+	source    string
+	fetch     fetcher
+	transport http.RoundTripper
+	calls     blocking
 }
 
 // Retrieve implements credentials.Provider.
@@ -146,7 +168,7 @@ func (p *provider) RetrieveWithCredContext(cc *credentials.CredContext) (credent
 	defer cancel()
 	var value credentials.Value
 	err := p.calls.run(ctx, func() (err error) {
-		value, err = p.fetch(&credentials.CredContext{Client: p.client, Context: ctx})
+		value, err = p.fetchWithRetries(ctx)
 		if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
 			return errors.New("the keys are empty") // minio-go would send anonymous requests
 		}
@@ -158,4 +180,21 @@ func (p *provider) RetrieveWithCredContext(cc *credentials.CredContext) (credent
 	}
 	p.SetExpiration(value.Expiration, credentials.DefaultExpiryWindow)
 	return value, nil
+}
+
+// fetchWithRetries retries a failed request unless it was denied. That includes status 400, with which STS reports
+// throttling and an unreachable identity provider. It observes the transport, because minio-go's errors lack the status.
+func (p *provider) fetchWithRetries(ctx context.Context) (credentials.Value, error) {
+	for attempt, pause := 1, firstPause; ; attempt, pause = attempt+1, timing.Backoff(pause, firstPause, lastPause) {
+		transient := false
+		client := &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+			resp, err := p.transport.RoundTrip(r)
+			transient = err != nil || resp.StatusCode != http.StatusUnauthorized && resp.StatusCode != http.StatusForbidden
+			return resp, err
+		})}
+		value, err := p.fetch(&credentials.CredContext{Client: client, Context: ctx})
+		if err == nil || !transient || attempt == credentialsAttempts || !timing.Sleep(ctx, pause) {
+			return value, err
+		}
+	}
 }

@@ -20,6 +20,9 @@ import (
 type mockAWS struct {
 	lifetime time.Duration
 	issued   atomic.Int32
+	// outage, unless nil, serves the first request.
+	outage   http.HandlerFunc
+	requests atomic.Int32
 }
 
 func (m *mockAWS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -30,6 +33,10 @@ func (m *mockAWS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	issue := func(format, key string) {
 		m.issued.Add(1)
 		fmt.Fprintf(w, format, key, time.Now().Add(m.lifetime).Format(time.RFC3339))
+	}
+	if m.requests.Add(1) == 1 && m.outage != nil {
+		m.outage(w, r)
+		return
 	}
 	switch r.URL.Path {
 	case "/sts":
@@ -86,6 +93,7 @@ func TestCredentialSources(t *testing.T) {
 		"profile":           {"", "AWS_PROFILE=p", profiles, "p#,t"},
 		"pod identity":      {"", podIdentity, "jwt#\n", "jwt#,session"},
 		"container token":   {"", agent + "AWS_CONTAINER_AUTHORIZATION_TOKEN=fixed", "", "fixed,session"},
+		"token file first":  {"", podIdentity + "AWS_CONTAINER_AUTHORIZATION_TOKEN=fixed", "jwt#", "jwt#,session"},
 		"instance":          {"&credentials=instance", strings.Join(staticKeys, " "), "", "imds,session"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -118,7 +126,7 @@ func TestFailingCredentials(t *testing.T) {
 				check(t, os.WriteFile(file, []byte(test.file), 0o600))
 			}
 			_, _, err := Highest(t.Context(), b)
-			if text := fmt.Sprint(err); !strings.Contains(text, "get S3 credentials") || strings.Contains(text, "hunter2") || aws.issued.Load() > 0 {
+			if text := fmt.Sprint(err); !strings.Contains(text, "get S3 credentials") || strings.Contains(text, "hunter2") || aws.issued.Load() > 0 || aws.requests.Load() > 1 {
 				t.Errorf("%d keys issued: %v", aws.issued.Load(), err)
 			}
 		})
@@ -142,4 +150,16 @@ func TestCredentialsRefreshEarlyAndTimeOut(t *testing.T) {
 		}
 		<-issued
 	})
+}
+
+func TestCredentialsOutlastAnOutage(t *testing.T) {
+	for variables, query := range map[string]string{webIdentity: "", podIdentity: "", "": "&credentials=instance"} {
+		for i, outage := range []http.HandlerFunc{failing(503, "Unavailable"), failing(400, "Throttling"), cut} {
+			b, file := (&mockAWS{outage: outage}).open(t, query, variables)
+			check(t, os.WriteFile(file, []byte("jwt"), 0o600))
+			if _, err := b.List(t.Context(), ""); err != nil {
+				t.Errorf("outage %d: %v", i, err)
+			}
+		}
+	}
 }
