@@ -49,8 +49,8 @@ func (a attempt) surplus(ctx context.Context, verified store.ID) (ids []store.ID
 	for i, c := range a.ranked {
 		var drop bool
 		switch {
-		case errors.Is(c.Err, fs.ErrNotExist): // only the checksum file is left
-			drop = true
+		case errors.Is(c.Err, fs.ErrNotExist): // only the checksum file is left, unless the volume was briefly unmounted
+			drop = !c.Complete
 		case c.Undecided():
 			err = cmp.Or(err, fmt.Errorf("%s: %w", c.Name(), c.Err))
 		case !c.Complete: // an upload in flight may have newer data

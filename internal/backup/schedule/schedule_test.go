@@ -74,6 +74,11 @@ func (m *memory) Get(ctx context.Context, name string) (io.ReadCloser, int64, er
 	return io.NopCloser(bytes.NewReader(b)), int64(len(b)), nil
 }
 
+func (m *memory) Stat(ctx context.Context, name string) (size int64, exists bool, err error) {
+	err = m.do(ctx, "stat", name, func() { size, exists = int64(len(m.files[name])), m.files[name] != nil })
+	return size, exists, err
+}
+
 func (m *memory) Delete(ctx context.Context, name string) error {
 	return m.do(ctx, "delete", name, func() { delete(m.files, name) })
 }

@@ -94,3 +94,8 @@ func (s pacedStore) Get(ctx context.Context, name string) (io.ReadCloser, int64,
 		io.Closer
 	}{s.dog.pace(r), r}, size, nil
 }
+
+// Stat implements store.Getter.
+func (s pacedStore) Stat(ctx context.Context, name string) (size int64, exists bool, _ error) {
+	return s.from.Stat(ctx, name)
+}

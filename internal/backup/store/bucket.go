@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -48,7 +50,7 @@ func newBucket(at backup.Location, environ []string, transport *http.Transport) 
 	if err != nil {
 		return nil, err
 	}
-	client, err := minio.New(u.Host, &minio.Options{Creds: creds, Secure: u.Scheme == "https", Region: region, Transport: transport})
+	client, err := minio.New(u.Host, &minio.Options{Creds: creds, Secure: u.Scheme == "https", Region: region, Transport: strictTransport{transport, at.Bucket}})
 	if err != nil {
 		return nil, fmt.Errorf("create S3 client: %w", err)
 	}
@@ -56,7 +58,21 @@ func newBucket(at backup.Location, environ []string, transport *http.Transport) 
 }
 
 // List implements Store.
-func (b *bucket) List(ctx context.Context, prefix string) (names []string, _ error) {
+func (b *bucket) List(ctx context.Context, prefix string) ([]string, error) {
+	sizes, err := b.sizes(ctx, prefix)
+	return slices.Sorted(maps.Keys(sizes)), err
+}
+
+// Stat implements Store. It uses a listing, because the response to HEAD has no body to identify the service.
+func (b *bucket) Stat(ctx context.Context, name string) (size int64, exists bool, _ error) {
+	sizes, err := b.sizes(ctx, name)
+	size, exists = sizes[name]
+	return size, exists, err
+}
+
+// sizes lists the objects that start with a prefix.
+func (b *bucket) sizes(ctx context.Context, prefix string) (map[string]int64, error) {
+	sizes := make(map[string]int64)
 	ctx, progress, stop := watch(ctx)
 	defer stop()
 	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix}) {
@@ -67,9 +83,9 @@ func (b *bucket) List(ctx context.Context, prefix string) (names []string, _ err
 			return nil, cmp.Or(context.Cause(ctx), o.Err)
 		}
 		progress()
-		names = append(names, strings.TrimPrefix(o.Key, b.prefix))
+		sizes[strings.TrimPrefix(o.Key, b.prefix)] = o.Size
 	}
-	return names, context.Cause(ctx) // a cancelled listing may end without an error
+	return sizes, context.Cause(ctx) // a cancelled listing may end without an error
 }
 
 // Delete implements Store.

@@ -173,12 +173,30 @@ func Copy(ctx context.Context, w io.Writer, s Getter, id ID, verified backup.Sum
 func read(ctx context.Context, s Getter, id ID, c backup.Contents) (backup.Summary, error) {
 	r, size, err := s.Get(ctx, id.Name())
 	if err != nil {
-		return backup.Summary{}, err
+		return backup.Summary{}, confirm(ctx, s, id, 0, err)
 	}
-	defer func() { _ = r.Close() }()
 	summary, err := backup.Read(r, size, c)
+	_ = r.Close()                          // the bytes that were read are not affected
 	if errors.Is(err, backup.ErrForeign) { // its name says that it was a backup
 		err = fmt.Errorf("%w: its header is missing", backup.ErrDamaged)
 	}
-	return summary, err
+	return summary, confirm(ctx, s, id, size, err)
+}
+
+// confirm checks a finding that a backup is missing or damaged, because callers then delete or skip it. A proxy may have
+// sent its own page or part of the object. Unless the listing agrees, the result matches only backup.ErrUnreadable.
+func confirm(ctx context.Context, s Getter, id ID, received int64, finding error) error {
+	missing := errors.Is(finding, fs.ErrNotExist)
+	if !missing && !errors.Is(finding, backup.ErrDamaged) {
+		return finding
+	}
+	switch size, exists, err := s.Stat(ctx, id.Name()); {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%w: the destination has disappeared", backup.ErrUnreadable)
+	case err != nil:
+		return backup.Unreadable(err)
+	case missing == exists || size != received:
+		return fmt.Errorf("%w: the download does not match the listing; check the destination and any proxy in front of it", backup.ErrUnreadable)
+	}
+	return finding
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"path"
 	"slices"
 	"testing"
@@ -34,6 +35,22 @@ type stored struct {
 	serve    http.HandlerFunc
 }
 
+// routed serves each name from its handler. The listing of a single object agrees with that handler.
+func routed(handlers map[string]http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name := r.URL.Query().Get("prefix")
+		if handlers[name] == nil {
+			handlers[path.Base(r.URL.Path)].ServeHTTP(w, r)
+			return
+		}
+		s3, object := newMockS3(), httptest.NewRecorder()
+		if handlers[name].ServeHTTP(object, r); object.Code == http.StatusOK {
+			s3.objects[name] = object.Body.Bytes()
+		}
+		s3.ServeHTTP(w, r)
+	}
+}
+
 func bucketWith(t *testing.T, backups ...stored) *bucket {
 	t.Helper()
 	s3 := newMockS3()
@@ -42,7 +59,7 @@ func bucketWith(t *testing.T, backups ...stored) *bucket {
 		id := ID{Sequence: b.sequence, Started: b.started}
 		s3.objects[id.Name()], s3.objects[id.ChecksumName()], handlers[id.Name()] = nil, nil, b.serve
 	}
-	return scripted(t, func(w http.ResponseWriter, r *http.Request) { handlers[path.Base(r.URL.Path)].ServeHTTP(w, r) })
+	return scripted(t, routed(handlers))
 }
 
 func TestCandidatesAreOrderedByData(t *testing.T) {
@@ -100,10 +117,10 @@ func TestVerifyTellsDamageFromFailure(t *testing.T) {
 		"flipped in transit": {serving(flipped), serving(intact), nil},
 		"cut once":           {partly(intact, 20, cut), serving(intact), nil},
 		"cut for good":       {partly(intact, 20, cut), cut, backup.ErrUnreadable},
-		"missing":            {failing(404, "NoSuchKey"), nil, backup.ErrUnreadable},
+		"missing":            {failing(404, "NoSuchKey"), failing(404, "NoSuchKey"), backup.ErrUnreadable},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			_, err := Verify(t.Context(), scripted(t, test.first, test.later), ID{})
+			_, err := Verify(t.Context(), scripted(t, test.first, routed(map[string]http.Handler{ID{}.Name(): test.later})), ID{})
 			if !errors.Is(err, test.want) || errors.Is(err, backup.ErrDamaged) && errors.Is(err, backup.ErrUnreadable) {
 				t.Errorf("%s: %v", name, err)
 			}

@@ -95,6 +95,20 @@ func (d *directory) List(ctx context.Context, prefix string) (names []string, _ 
 	return names, nil
 }
 
+// Stat implements Store.
+func (d *directory) Stat(ctx context.Context, name string) (size int64, exists bool, _ error) {
+	var info fs.FileInfo
+	if err := d.do(ctx, func() (err error) {
+		if info, err = os.Stat(filepath.Join(d.path, name)); errors.Is(err, fs.ErrNotExist) {
+			_, err = os.Stat(d.path) // an unmounted volume may still have the file
+		}
+		return err
+	}); err != nil || info == nil {
+		return 0, false, err
+	}
+	return info.Size(), true, nil
+}
+
 // Put implements Store.
 func (d *directory) Put(ctx context.Context, name string, r io.Reader, _ int64) error {
 	var f *os.File

@@ -34,22 +34,28 @@ func (pipes) Addr() net.Addr { return &net.TCPAddr{} }
 func scripted(t *testing.T, handlers ...http.HandlerFunc) *bucket {
 	t.Helper()
 	var requests atomic.Int32
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return openBucket(t, "s3://backups?region=r&endpoint=http://127.0.0.1:1", staticKeys, inMemory(t, func(w http.ResponseWriter, r *http.Request) {
 		handlers[min(int(requests.Add(1)), len(handlers))-1](w, r)
-	})}
+	}))
+}
+
+// inMemory returns a transport that reaches only a handler.
+func inMemory(t *testing.T, handler http.HandlerFunc) *http.Transport {
+	t.Helper()
+	server := &http.Server{Handler: handler}
 	listener := make(pipes)
 	go server.Serve(listener)
 	t.Cleanup(func() {
 		synctest.Wait()
 		server.Close()
 	})
-	return openBucket(t, "s3://backups?region=r&endpoint=http://127.0.0.1:1", staticKeys, &http.Transport{
+	return &http.Transport{
 		DialContext: func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			listener <- far
 			return near, nil
 		},
-	})
+	}
 }
 
 func hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }

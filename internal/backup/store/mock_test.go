@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -33,6 +34,8 @@ func check(t *testing.T, err error) {
 type mockS3 struct {
 	mu      sync.Mutex
 	objects map[string][]byte
+	// region is empty if clients must not look it up.
+	region string
 	// parts are indexed by number and ETag.
 	parts map[string][]byte
 }
@@ -59,12 +62,16 @@ func (m *mockS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		serveError(w, http.StatusLengthRequired, "MissingContentLength")
 	case put && r.Header.Get("Content-MD5") != base64.StdEncoding.EncodeToString(sum[:]):
 		serveError(w, http.StatusBadRequest, "BadDigest")
+	case query.Has("location") && m.region != "":
+		fmt.Fprintf(w, "<LocationConstraint>%s</LocationConstraint>", m.region)
 	case query.Has("location"):
 		serveError(w, http.StatusBadRequest, "UnexpectedRegionLookup")
 	case query.Has("list-type"):
 		fmt.Fprint(w, "<ListBucketResult>")
-		for name := range m.objects {
-			fmt.Fprintf(w, "<Contents><Key>%s</Key></Contents>", name)
+		for name, content := range m.objects {
+			if strings.HasPrefix(name, query.Get("prefix")) {
+				fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size></Contents>", name, len(content))
+			}
 		}
 		fmt.Fprint(w, "</ListBucketResult>")
 	case query.Has("uploads"):
@@ -87,6 +94,7 @@ func (m *mockS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 	case put:
 		m.objects[name] = body
+		w.Header().Set("ETag", fmt.Sprintf(`"%x"`, sum))
 	case m.objects[name] == nil:
 		serveError(w, http.StatusNotFound, "NoSuchKey")
 	case r.Method == http.MethodDelete:

@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"net/http"
-	"path"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -43,7 +42,7 @@ func TestSelect(t *testing.T) {
 				s3.objects[id.Name()], s3.objects[id.ChecksumName()], handlers[id.Name()] = nil, nil, f.serve
 				want = cmp.Or(want, id.Name())
 			}
-			b := scripted(t, func(w http.ResponseWriter, r *http.Request) { handlers[path.Base(r.URL.Path)].ServeHTTP(w, r) })
+			b := scripted(t, routed(handlers))
 			got, _, err := Select(t.Context(), b, func(string, error) { skipped++ })
 			if skipped != test.skipped || test.err == "" && got != want || test.err != "" && (err == nil || !strings.Contains(err.Error(), test.err)) {
 				t.Errorf("%s: selected %q after skipping %d: %v", name, got, skipped, err)

@@ -26,6 +26,8 @@ type Store interface {
 type Getter interface {
 	// Get opens a file. Its errors and the reader's match backup.ErrUnreadable, and fs.ErrNotExist if the file is missing.
 	Get(ctx context.Context, name string) (r io.ReadCloser, size int64, err error)
+	// Stat returns the size with which the store lists a file. It does not rely on the request that Get sends.
+	Stat(ctx context.Context, name string) (size int64, exists bool, err error)
 }
 
 // Open returns the store at a location, without accessing it. environ supplies the AWS_ variables.

@@ -116,3 +116,14 @@ func TestHungDirectoryHoldsFewThreads(t *testing.T) {
 		check(t, err)
 	})
 }
+
+func TestProxyCannotAcknowledgeAChange(t *testing.T) {
+	for i, proxy := range []http.HandlerFunc{http.NotFound, serving([]byte("<html/>")), func(http.ResponseWriter, *http.Request) {}} {
+		synctest.Test(t, func(t *testing.T) {
+			b := scripted(t, proxy)
+			if put, del := b.Put(t.Context(), "a", strings.NewReader("x"), 1), b.Delete(t.Context(), "a"); put == nil || del == nil {
+				t.Errorf("response %d: put: %v; delete: %v", i, put, del)
+			}
+		})
+	}
+}
