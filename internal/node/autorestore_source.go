@@ -44,7 +44,7 @@ func (s *restoreSource) Newest(ctx context.Context) (string, error) {
 
 // Select implements restoration.Source.
 func (s *restoreSource) Select(ctx context.Context) (_ string, err error) {
-	if name := store.Unverified(ctx, s.store); name != "" {
+	if name, _ := store.Unverified(ctx, s.store); name != "" {
 		s.log.Warn("ignoring the latest backup, which is unfinished or lacks its .sha256 file", slog.String("backup", name))
 	}
 	s.verified, s.summary, err = store.Select(ctx, s.store, func(name string, err error) {

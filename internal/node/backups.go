@@ -45,7 +45,7 @@ func (b *backups) find(ctx context.Context) (found bootstrap.Backups, err error)
 	defer cancel()
 	found.Name, found.Revision, err = store.Highest(ctx, b.store)
 	if err == nil && found.Name == "" {
-		found.Unverified = store.Unverified(ctx, b.store)
+		found.Unverified, err = store.Unverified(ctx, b.store)
 	}
 	return found, err
 }

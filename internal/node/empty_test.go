@@ -172,6 +172,8 @@ func TestEmptyNodeAndS3(t *testing.T) {
 	}{
 		{http.StatusOK, "<ListBucketResult></ListBucketResult>", ""},
 		{http.StatusNotFound, "<Error><Code>NoSuchBucket</Code></Error>", ""},
+		{http.StatusNotFound, "404 page not found", "not a valid S3 response"},
+		{http.StatusOK, "<html><body>Down for maintenance</body></html>", "not a valid S3 response"},
 		{http.StatusForbidden, "<Error><Code>AccessDenied</Code></Error>", "cannot list --backup-url"},
 		{http.StatusOK, fmt.Sprintf("<ListBucketResult><Contents><Key>%s</Key></Contents><Contents><Key>%[1]s.sha256</Key></Contents></ListBucketResult>", name), name},
 	} {
@@ -190,4 +192,43 @@ func TestEmptyNodeAndS3(t *testing.T) {
 			t.Errorf("a new cluster starts at revision %d", rev)
 		}
 	}
+}
+
+func TestAutoRestoreWaitsForAMissingDirectory(t *testing.T) {
+	t.Parallel()
+	c, dir := newRestoring(t, 1)
+	storeBackup(t, dir, time.Hour, backupWith(t, 1, "v"))
+	check(t, os.Rename(dir, dir+".unmounted"))
+	results, _ := c.waits("--backup-url does not exist", c.machines...)
+	check(t, os.Rename(dir+".unmounted", dir))
+	check(t, <-results)
+	c.holds("k", "v")
+}
+
+func TestAutoRestoreWaitsForAMissingBucket(t *testing.T) {
+	t.Setenv("AWS_ACCESS_KEY_ID", "id")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	s3 := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "<Error><Code>NoSuchBucket</Code></Error>", http.StatusNotFound)
+	}))
+	t.Cleanup(s3.Close)
+	c := newCluster(t, 1, stateAuto, secretToken, "--auto-restore", "--backup-url", "s3://backups?endpoint="+s3.URL)
+	c.waits("--backup-url does not exist", c.machines...)
+}
+
+// The flag that permits a first installation must not prevent a later restore.
+func TestAutoRestoreWithAllowEmpty(t *testing.T) {
+	t.Parallel()
+	c, dir := newRestoring(t, 1)
+	check(t, os.WriteFile(dir+".file", nil, 0o600))
+	m := c.machines[0]
+	m.flags = append(m.flags, allowEmpty, "--backup-url", dir+".file")
+	_, stop := c.waits("cannot list --backup-url", m)
+	stop()
+	check(t, os.Remove(dir+".file"))
+	c.startsAtTheClock()
+	c.awaitBackup()
+	c.lose(m)
+	c.start(m)
+	c.holds("a", "v")
 }

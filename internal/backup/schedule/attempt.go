@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
@@ -24,6 +25,9 @@ type attempt struct {
 
 func (a attempt) list(ctx context.Context) ([]store.Entry, error) {
 	clusters, err := store.Catalog(ctx, a.c.Store)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil // the upload creates a directory, and reports a missing bucket
+	}
 	return clusters[a.c.Cluster], err
 }
 

@@ -40,7 +40,7 @@ func (c Candidate) Undecided() bool {
 }
 
 // Candidates returns each cluster's complete backups, newest data first. It fails with backup.ErrUnreadable rather than
-// guess the order. The error also matches fs.ErrNotExist if the bucket does not exist. A caller may skip a candidate
+// guess the order. The error also matches fs.ErrNotExist if the store does not exist. A caller may skip a candidate
 // only if Verify returns backup.ErrDamaged.
 func Candidates(ctx context.Context, s Store) (map[uint64][]Candidate, error) {
 	clusters, err := rankComplete(ctx, s)
@@ -53,12 +53,10 @@ func Candidates(ctx context.Context, s Store) (map[uint64][]Candidate, error) {
 }
 
 // Highest returns the verified backup with the highest revision of any cluster. The name is empty if
-// there is none or the store does not exist. A backup that cannot be read counts with revision 0.
+// there is none. The error matches fs.ErrNotExist if the store does not exist.
+// A backup that cannot be read counts with revision 0.
 func Highest(ctx context.Context, s Store) (name string, revision int64, err error) {
 	clusters, err := rankComplete(ctx, s)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", 0, nil
-	}
 	for _, ranked := range clusters {
 		for _, c := range ranked {
 			if name == "" || c.Revision > revision {

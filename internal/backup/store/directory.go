@@ -80,9 +80,7 @@ func Resolve(ctx context.Context, path string) (_ string, isDir bool, _ error) {
 func (d *directory) List(ctx context.Context, prefix string) (names []string, _ error) {
 	var entries []fs.DirEntry
 	if err := d.do(ctx, func() (err error) {
-		if entries, err = os.ReadDir(d.path); errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
+		entries, err = os.ReadDir(d.path)
 		return err
 	}); err != nil {
 		return nil, err

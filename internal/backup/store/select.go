@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -18,9 +17,6 @@ var errAmbiguous = errors.New("cannot tell which cluster was lost")
 // Complete returns the complete backups of all clusters, in the order of their start times. It reads none of them.
 func Complete(ctx context.Context, s Store) (ids []ID, err error) {
 	clusters, err := Catalog(ctx, s)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
 	for _, entries := range clusters {
 		for _, e := range entries {
 			if e.Complete {
@@ -34,9 +30,9 @@ func Complete(ctx context.Context, s Store) (ids []ID, err error) {
 	return ids, err
 }
 
-// Unverified returns the name of the latest backup if that is incomplete. It returns "" if the listing fails.
-func Unverified(ctx context.Context, s Store) string {
-	clusters, _ := Catalog(ctx, s)
+// Unverified returns the name of the latest backup if that is incomplete.
+func Unverified(ctx context.Context, s Store) (string, error) {
+	clusters, err := Catalog(ctx, s)
 	latest := Entry{Complete: true}
 	for _, entries := range clusters {
 		if last := entries[len(entries)-1]; last.Started > latest.Started {
@@ -44,9 +40,9 @@ func Unverified(ctx context.Context, s Store) string {
 		}
 	}
 	if latest.Complete {
-		return ""
+		return "", err
 	}
-	return latest.Name()
+	return latest.Name(), nil
 }
 
 // CheckSelects returns an error if other clusters' backups would keep Select from choosing one of this cluster.

@@ -14,7 +14,8 @@ import (
 // Listing and reading time out by themselves.
 type Store interface {
 	Getter
-	// List returns the names of the files that start with a prefix.
+	// List returns the names of the files that start with a prefix. Its error matches fs.ErrNotExist if the bucket or
+	// directory is missing.
 	List(ctx context.Context, prefix string) ([]string, error)
 	// Put durably creates a file. size is -1 if it is unknown. A failure may leave part of the file.
 	Put(ctx context.Context, name string, r io.Reader, size int64) error

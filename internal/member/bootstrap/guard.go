@@ -47,6 +47,7 @@ type Config struct {
 	// Listen is how long an empty node waits for the calls of members before it creates a cluster.
 	Listen time.Duration
 	// Backups lists the backup destination; nil if there is none. It must return when its context ends.
+	// Its error matches fs.ErrNotExist if the bucket or directory is missing.
 	Backups func(context.Context) (Backups, error)
 	// AllowEmpty and AutoRestore are --allow-empty-cluster and --auto-restore.
 	AllowEmpty, AutoRestore bool

@@ -2,7 +2,9 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"sync"
 	"time"
@@ -177,18 +179,24 @@ func (g *Guard) watchBackups(ctx context.Context) (stop func()) {
 }
 
 func (g *Guard) noteBackups(found Backups, err error) {
-	const remedy = "; to create an empty cluster without authentication all the same, " + allowEmpty
+	remedy := "; to create an empty cluster without authentication all the same, " + allowEmpty
+	missing := errors.Is(err, fs.ErrNotExist)
+	if g.autoRestore && !missing {
+		remedy += " and without --auto-restore"
+	}
 	e := &g.evidence
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch e.backups = ""; {
 	case err == nil && found.Unverified != "" && g.autoRestore:
 		e.backups = "--backup-url has only backups without a .sha256 file, such as " + found.Unverified + "; add those files, restore by hand, or delete the backups"
-	case err == nil && found.Name == "":
+	case missing && g.autoRestore && !g.allowEmpty:
+		e.backups = "the bucket or directory of --backup-url does not exist; mount it or fix the URL, or create it if this is a new cluster" + remedy
+	case missing, err == nil && found.Name == "":
 		if g.autoRestore { // the destination may be wrong or unmounted, and tokens must grow all the same
 			e.known.ClockAbove = max(e.known.ClockAbove, 1)
 		}
-	case g.allowEmpty:
+	case g.allowEmpty && !g.autoRestore:
 		e.known.ClockAbove = max(e.known.ClockAbove, found.Revision+1)
 	case err != nil:
 		e.backups = fmt.Sprintf("it cannot list --backup-url, which may hold the backups of a lost cluster: %v; fix the destination%s", err, remedy)

@@ -40,8 +40,6 @@ func (c *Config) finishBackup() error {
 	switch {
 	case c.Backup.AutoRestore && (c.backupURL == "" || c.ClusterState != AutoCluster):
 		return errors.New("--auto-restore requires --backup-url and --initial-cluster-state=auto")
-	case c.Backup.AutoRestore && c.AllowEmptyCluster:
-		return errors.New("--auto-restore and --allow-empty-cluster are mutually exclusive")
 	case c.backupURL == "":
 		return nil
 	}

@@ -11,7 +11,7 @@ func TestAutoRestoreNeedsOtherSettings(t *testing.T) {
 	for flags, want := range map[string]string{
 		auto:              "requires --backup-url",
 		"--backup-url=/b": "--initial-cluster-state=auto",
-		auto + "--backup-url=/b --allow-empty-cluster": "mutually exclusive",
+		auto + "--backup-url=/b --allow-empty-cluster": "<nil>",
 		auto + "--backup-url=/b":                       "<nil>",
 	} {
 		if _, err := Parse(strings.Fields(flags+" --auto-restore"), nil); !strings.Contains(fmt.Sprint(err), want) {
