@@ -22,8 +22,11 @@ const diagnosisTime = time.Second
 type connectionKey struct{}
 
 // diagnose explains a command's timeout with the latest refusal, and errNoAnswer also with a line on each endpoint. It needs no login, so it
-// works without a quorum.
+// works without a quorum. For a listError, it returns the items.
 func diagnose(ctx context.Context, failure error) []string {
+	if list, ok := errors.AsType[*listError](failure); ok {
+		return list.items
+	}
 	silent := errors.Is(failure, errNoAnswer)
 	if !silent && !errors.Is(failure, errNotInTime) {
 		return nil

@@ -18,6 +18,15 @@ func (e *messageError) Error() string { return e.text }
 // Unwrap returns the sentinel.
 func (e *messageError) Unwrap() error { return e.sentinel }
 
+// listError is a message whose items Run prints on separate lines. Run escapes line breaks in the message itself.
+type listError struct {
+	text  string
+	items []string
+}
+
+// Error returns the message without the items.
+func (e *listError) Error() string { return e.text }
+
 // reword replaces an error's text. It drops the gRPC status, so that the error is not explained twice, and keeps
 // only errNoAnswer, which diagnose needs.
 func reword(err error, text string) error {

@@ -88,6 +88,8 @@ func newestIn(ctx context.Context, in store.Store, at backup.Location) (name str
 	case 1:
 		return name, nil
 	}
-	return "", fmt.Errorf("%s holds backups of %d clusters; compare their newest with latchkey snapshot status, and pass one: %s",
-		at, len(choices), strings.Join(choices, " or "))
+	return "", &listError{
+		text:  fmt.Sprintf("%s holds backups of %d clusters; compare their newest with latchkey snapshot status, and pass one:", at, len(choices)),
+		items: choices,
+	}
 }

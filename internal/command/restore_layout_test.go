@@ -77,7 +77,7 @@ func TestDirectorySelectsTheNewestVerifiedBackup(t *testing.T) {
 	add(20, second.Name(), second.ChecksumName())
 	expectSnapshot(t, true, second.Name()+`.*"revision":20`, "status", dir, "--json")
 	add(1, other.Name(), other.ChecksumName())
-	expectSnapshot(t, false, "2 clusters.*"+second.Name()+".*"+other.Name(), "status", dir)
+	expectSnapshot(t, false, `2 clusters.*:\n  \S+`+second.Name()+`\n  \S+`+other.Name()+`\n$`, "status", dir)
 }
 
 // Release 2aaab8f restarts at number 1 in an emptied directory, and a mirror has both series.
