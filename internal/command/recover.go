@@ -52,6 +52,7 @@ func runRecover(ctx context.Context, paths []string, output string, options reco
 	case output == "":
 		return fmt.Errorf("no --output; %w", errUsage)
 	}
+	removeAbandonedWork(filepath.Dir(output), s.Err)
 	if _, err := os.Lstat(output); err == nil {
 		return fmt.Errorf("%s already exists; choose another --output", output)
 	}
@@ -61,11 +62,11 @@ func runRecover(ctx context.Context, paths []string, output string, options reco
 		defer stop()
 	}
 	defer func() { err = explainRecover(ctx, err, paths, output, options) }()
-	work, err := os.MkdirTemp(filepath.Dir(output), filepath.Base(output)+".work-")
+	work, remove, err := makeWork(output)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
+	defer func() { err = errors.Join(err, remove()) }()
 	directories := make([]recovery.Directory, len(paths))
 	for i, path := range paths {
 		directories[i] = recovery.Directory{Path: path, Work: filepath.Join(work, fmt.Sprint(i))}
