@@ -12,6 +12,7 @@ func (s *State) BackupLayout() backup.Layout {
 	p := s.Placement
 	l := backup.Layout{Placement: backup.Placement{
 		Factor: p.Factor, Paused: p.Paused, Auto: p.Auto, DeadAfter: p.DeadAfter, Window: p.Window, SplitLoad: p.SplitLoad, SplitBytes: p.SplitBytes,
+		SystemVoters: p.SystemVoters,
 	}}
 	for i, r := range s.Map.Ranges() {
 		if i == 0 {
@@ -36,9 +37,15 @@ func (b *bootstrap) follow(plan backup.Plan, members map[uint64]uint64) {
 	}
 	b.Placement = PlacementRecord{
 		Factor: p.Factor, Paused: p.Paused, Auto: p.Auto, DeadAfter: p.DeadAfter, Window: p.Window, SplitLoad: p.SplitLoad, SplitBytes: p.SplitBytes,
-		HadFactor: p.Factor != 0,
+		HadFactor: p.Factor != 0, SystemVoters: p.SystemVoters,
 	}
 	b.Cluster.Version, b.Cluster.Created, b.System = places, places, members
+	if b.Placement.checkVoters() != nil { // the factor is not the backup's
+		b.Placement.SystemVoters = 0
+	}
+	if b.Placement.SystemVoters != 0 {
+		b.Cluster.Version = capsVoters
+	}
 	for _, i := range plan.AutoSplits {
 		b.Shards[i+1].AutoSplit = true
 	}

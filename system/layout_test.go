@@ -11,14 +11,16 @@ import (
 func TestLayoutSurvivesARestore(t *testing.T) {
 	for _, holders := range [][][]uint64{nil, {{8}, {7}, {8}}} {
 		want := backup.Layout{Splits: [][]byte{[]byte("a"), {0xff}}, AutoSplits: []int{1}, Placement: backup.Placement{
-			Factor: min(len(holders), 1), Paused: true, Auto: true, DeadAfter: 2, Window: 3, SplitLoad: 4, SplitBytes: 5,
+			Factor: min(len(holders), 1), Paused: true, Auto: true, DeadAfter: 2, Window: 3, SplitLoad: 4, SplitBytes: 5, SystemVoters: len(holders),
 		}}
 		members := map[uint64]uint64{1: 7, 2: 8}
 		b, err := newBootstrap([]NodeRecord{{ID: 7}, {ID: 8}}, members, want.Splits)
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.follow(backup.Plan{Placement: want.Placement, AutoSplits: want.AutoSplits, Holders: holders}, members)
+		capped := want.Placement
+		capped.SystemVoters = 3 // dropped without a factor
+		b.follow(backup.Plan{Placement: capped, AutoSplits: want.AutoSplits, Holders: holders}, members)
 		s := newSystem(t)
 		s.apply(kindBootstrap, b)
 		s.reloaded()

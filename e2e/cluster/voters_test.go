@@ -63,6 +63,7 @@ func TestSystemVoters(t *testing.T) {
 	}
 	l.end()
 	c.awaitOutput("no acknowledged write is missing", args...)
+	c.awaitOutput(`System voters: +3`, "snapshot", "status", output)
 	p := &harness.Process{T: t, Dir: output + ".latchkey", Addr: harness.FreeAddr(t)}
 	c.awaitOutput("(?i)restored", "snapshot", "restore", output, "--data-dir", p.Dir)
 	p.Start()

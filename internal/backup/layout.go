@@ -27,6 +27,17 @@ type Placement struct {
 	Window     int64 `json:"window,omitempty"`
 	SplitLoad  int64 `json:"split_load,omitempty"`
 	SplitBytes int64 `json:"split_bytes,omitempty"`
+	// SystemVoters is ignored by release 1.0.
+	SystemVoters int `json:"system_voters,omitempty"`
+}
+
+// DropUnfitVoterCap removes a cap on the system voters that the factor does not allow, and reports whether it did.
+func (p *Placement) DropUnfitVoterCap() bool {
+	unfit := p.SystemVoters != 0 && (p.Factor == 0 || p.Factor > p.SystemVoters)
+	if unfit {
+		p.SystemVoters = 0
+	}
+	return unfit
 }
 
 // Plan is the placement that a restored cluster starts with.
@@ -69,6 +80,6 @@ func (l *Layout) valid() bool {
 		last = key
 	}
 	p := l.Placement
-	return len(l.Splits) < shardmap.MaxShards && min(int64(p.Factor), p.DeadAfter, p.Window, p.SplitLoad, p.SplitBytes) >= 0 &&
+	return len(l.Splits) < shardmap.MaxShards && min(int64(p.Factor), int64(p.SystemVoters), p.DeadAfter, p.Window, p.SplitLoad, p.SplitBytes) >= 0 &&
 		!slices.ContainsFunc(l.AutoSplits, func(i int) bool { return i < 0 || i >= len(l.Splits) })
 }

@@ -34,6 +34,10 @@ func (f *restoreFlags) adoptLayout(c *config.Config, b backup.Summary, s Streams
 			"after adding nodes, set it again with latchkey placement\n", *factor)
 		*factor = 0
 	}
+	if f.Plan.Placement.DropUnfitVoterCap() {
+		_, _ = fmt.Fprintln(s.Err, "warning: the backup's cap on system voters does not suit the replication factor, so every node votes; "+
+			"set it again with latchkey placement")
+	}
 }
 
 // layout prints the shards and placement settings of a backup or of a restored cluster.
@@ -50,7 +54,10 @@ func (p *printer) layout(splits [][]byte, s backup.Placement) {
 		p.row("Split keys:", fmt.Sprintf("%q", splits))
 	}
 	p.row("Replication factor:", factor)
-	if s == (backup.Placement{Factor: s.Factor}) {
+	if s.SystemVoters != 0 {
+		p.row("System voters:", s.SystemVoters)
+	}
+	if s == (backup.Placement{Factor: s.Factor, SystemVoters: s.SystemVoters}) {
 		return
 	}
 	d := system.PlacementRecord{DeadAfter: s.DeadAfter, Window: s.Window, SplitLoad: s.SplitLoad, SplitBytes: s.SplitBytes}.WithDefaults()

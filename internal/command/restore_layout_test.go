@@ -39,15 +39,15 @@ func expectSnapshot(t *testing.T, ok bool, want string, args ...string) {
 
 func TestRestoreAdoptsTheLayout(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "backup.db")
-	saveWithLayout(t, file, 5, backup.Layout{Splits: [][]byte{[]byte("m"), {0xff}}, AutoSplits: []int{1}, Placement: backup.Placement{Factor: 2, Auto: true}})
+	saveWithLayout(t, file, 5, backup.Layout{Splits: [][]byte{[]byte("m"), {0xff}}, AutoSplits: []int{1}, Placement: backup.Placement{Factor: 2, Auto: true, SystemVoters: 3}})
 	expectSnapshot(t, true, `\["m" "\\xff"\].*factor: +2.*sharding: +on.*"a/" --bytes=0 --keys=7`, "status", file)
 	expectSnapshot(t, true, `"splits":\["bQ==","/w=="\].*"factor":2.*"keys":7`, "status", file, "--json")
 	const three = "--initial-cluster=default=http://localhost:2380,b=http://localhost:1,c=http://localhost:2 "
 	for flags, want := range map[string]string{
 		"":                               `factor of 2 exceeds.*Shards: +3.*every node.*sharding: +on`,
-		three:                            `Shards: +3.*factor: +2`,
+		three:                            `Shards: +3.*factor: +2.*voters: +3`,
 		three + "--initial-splits=":      `Shards: +1.*factor: +2`,
-		three + "--replication-factor=0": `every node.*sharding: +on`,
+		three + "--replication-factor=0": `every node votes.*every node\nAutomatic sharding: +on`,
 		three + "--skip-placement":       `Shards: +3.*every node\n\S+ now holds`,
 	} {
 		dir := t.TempDir()

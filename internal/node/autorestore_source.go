@@ -78,6 +78,9 @@ func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (i
 		s.log.Warn("the backup's replication factor exceeds the number of nodes, so every node holds every shard", slog.Int("factor", factor))
 		of.Plan.Placement.Factor = 0
 	}
+	if of.Plan.Placement.DropUnfitVoterCap() {
+		s.log.Warn("the backup's cap on system voters needs a replication factor, so every node votes")
+	}
 	salt, err := plan.Salt()
 	if err != nil {
 		return id, err

@@ -209,6 +209,9 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 			Leads: func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
 		})
 	}
+	if err := n.dir.ForgetVoterCap(); err != nil {
+		return err
+	}
 	n.watchDisk()
 	n.startBackups(ctx, o.Config.Backup)
 	n.journal = n.openJournal()

@@ -39,7 +39,7 @@ func decodeIdentity(b []byte) (id Identity, checked bool, err error) {
 	if err := json.Unmarshal(b, &stored); err != nil {
 		return id, false, err
 	}
-	if stored.Format > journalFormat {
+	if stored.Format > cappedFormat {
 		return stored.Identity, true, nil
 	}
 	strict := json.NewDecoder(bytes.NewReader(b))

@@ -46,6 +46,22 @@ func (r *Restore) StartAtClock(revision int64) { r.ClockAbove = max(revision, 1)
 // planned reports whether a release that ignored Plan and NoQuotas would create another cluster.
 func (r *Restore) planned() bool { return r != nil && (!r.Plan.IsZero() || r.NoQuotas) }
 
+func (r *Restore) capped() bool { return r != nil && r.Plan.Placement.SystemVoters != 0 }
+
+// ForgetVoterCap removes the cap on system voters from the plan, so that release 1.0 can open the directory.
+// The cluster must have been created. It may be called concurrently, after Finish.
+func (d *Dir) ForgetVoterCap() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.id.Restore.capped() {
+		return nil
+	}
+	r := *d.id.Restore
+	r.Plan.Placement.SystemVoters = 0
+	d.id.Restore = &r
+	return d.write()
+}
+
 // Make makes the directory of a node that begins with a backup, which save writes. The first
 // start loads it, and begins with it anew if it is cut. identity returns the node's, whose Restore is set, by the
 // SHA-256 of the backup. After an error nothing new is there.
