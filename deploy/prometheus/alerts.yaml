@@ -95,7 +95,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days or has expired."
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }}, its chain or a trusted CA expires within 14 days or has expired."
       - alert: LatchkeyBudgetRefusing
         expr: rate(latchkey_budget_refusals_total{job=~".*latchkey.*"}[2m]) > 0
         for: 5m

@@ -237,7 +237,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, certificate: peer, severity: warning}
             exp_annotations:
-              summary: The peer certificate of a expires within 14 days or has expired.
+              summary: The peer certificate of a, its chain or a trusted CA expires within 14 days or has expired.
       - {alertname: LatchkeyCertificateExpiring, eval_time: 45m, exp_alerts: []}
 
   - interval: 1m

@@ -1,13 +1,19 @@
 package node
 
 import (
+	"bytes"
+	"crypto/x509"
+	"encoding/pem"
 	"math"
+	"os"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// expiryMetrics exports when the node's own certificates expire. A pointer is nil if its port has no TLS.
+// expiryMetrics exports when the node's certificates expire. A pointer is nil if its port has no TLS.
 type expiryMetrics struct {
 	client, peer atomic.Pointer[certificates]
 }
@@ -16,7 +22,7 @@ func (e *expiryMetrics) register(r *prometheus.Registry) {
 	for port, certs := range map[string]*atomic.Pointer[certificates]{"client": &e.client, "peer": &e.peer} {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Namespace: "latchkey", Name: "certificate_expiry_timestamp_seconds", ConstLabels: prometheus.Labels{"certificate": port},
-			Help: "Unix time at which the node's certificate expires, or +Inf without TLS.",
+			Help: "Unix time of the first expiry among a port's certificates, their chains and its trusted CAs, or +Inf without TLS.",
 		}, func() float64 {
 			if c := certs.Load(); c != nil {
 				return float64(c.newest().expires.Unix())
@@ -24,4 +30,50 @@ func (e *expiryMetrics) register(r *prometheus.Registry) {
 			return math.Inf(1)
 		}))
 	}
+}
+
+// firstExpiry returns the first expiry among the presented chains, which must not be empty, and the trusted CAs.
+// Any CA may have signed a caller's certificate, so it omits only renewed CAs and the leftovers of a rotation.
+func firstExpiry(presented, trusted []*x509.Certificate) time.Time {
+	valid := func(c *x509.Certificate) bool { return time.Now().Before(c.NotAfter) }
+	all := slices.Clone(presented)
+	for _, ca := range trusted {
+		signed := func(c *x509.Certificate) bool { return c.CheckSignatureFrom(ca) == nil }
+		if valid(ca) || slices.ContainsFunc(presented, signed) || !slices.ContainsFunc(trusted, valid) {
+			all = append(all, ca)
+		}
+	}
+	first := presented[0].NotAfter
+	for _, c := range all {
+		renews := func(ca *x509.Certificate) bool {
+			return ca.NotAfter.After(c.NotAfter) && bytes.Equal(ca.RawSubject, c.RawSubject) && bytes.Equal(ca.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+		}
+		if c.NotAfter.Before(first) && !slices.ContainsFunc(trusted, renews) {
+			first = c.NotAfter
+		}
+	}
+	return first
+}
+
+// readAuthorities returns the certificates in a PEM file, or none if the name is empty.
+func readAuthorities(name string) ([]*x509.Certificate, error) {
+	if name == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(name)
+	var blocks [][]byte
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		blocks = append(blocks, block.Bytes)
+	}
+	return parseCertificates(blocks), err
+}
+
+// parseCertificates skips invalid blocks, because crypto/tls requires only the leaf to parse.
+func parseCertificates(blocks [][]byte) (certs []*x509.Certificate) {
+	for _, der := range blocks {
+		if c, err := x509.ParseCertificate(der); err == nil {
+			certs = append(certs, c)
+		}
+	}
+	return certs
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -86,7 +87,7 @@ type certificates struct {
 type loaded struct {
 	// serving is for incoming connections, and dialing for outgoing peer connections.
 	serving, dialing *tls.Config
-	// expires is the earlier expiry of the certificates that the two present.
+	// expires is the first expiry among the certificates that the two present or trust.
 	expires time.Time
 }
 
@@ -156,36 +157,25 @@ func (c *certificates) read() (*loaded, error) {
 	}
 	dialing.RootCAs = serving.ClientCAs // the file may have changed since it was checked
 	// The library would read the certificates at each handshake.
-	own, expires, err := readPair(c.info.CertFile, c.info.KeyFile)
+	own, err := tlsutil.NewCert(c.info.CertFile, c.info.KeyFile, nil)
 	if err != nil {
 		return nil, err
 	}
-	shown, shownExpires := own, expires
+	shown := own
 	if c.info.ClientCertFile != "" {
-		if shown, shownExpires, err = readPair(c.info.ClientCertFile, c.info.ClientKeyFile); err != nil {
+		if shown, err = tlsutil.NewCert(c.info.ClientCertFile, c.info.ClientKeyFile, nil); err != nil {
 			return nil, err
 		}
 	}
-	if shownExpires.Before(expires) {
-		expires = shownExpires
+	trusted, err := readAuthorities(c.info.TrustedCAFile)
+	if err != nil {
+		return nil, err
 	}
+	expires := firstExpiry(parseCertificates(slices.Concat(own.Certificate, shown.Certificate)), trusted)
 	serving.GetCertificate, serving.Certificates = nil, []tls.Certificate{*own}
 	dialing.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return shown, nil }
 	c.info.ConfigureCRLVerification(serving)
 	return &loaded{serving: serving, dialing: dialing, expires: expires}, nil
-}
-
-// readPair reads a certificate with its key, and returns its expiry too.
-func readPair(certFile, keyFile string) (*tls.Certificate, time.Time, error) {
-	cert, err := tlsutil.NewCert(certFile, keyFile, nil)
-	if err != nil {
-		return nil, time.Time{}, err
-	}
-	leaf, err := x509.ParseCertificate(cert.Certificate[0])
-	if err != nil {
-		return nil, time.Time{}, err
-	}
-	return cert, leaf.NotAfter, nil
 }
 
 // dialingConfig is info.ClientConfig with the revocation check, which the library omits.
