@@ -14,6 +14,35 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "At least half of the nodes of {{ $labels.job }} are down."
+      - alert: LatchkeyNoTargets
+        expr: |
+          group by (job) (last_over_time(up{job=~".*latchkey.*"}[1d]))
+            unless group by (job) (up{job=~".*latchkey.*"})
+            or absent_over_time(up{job=~".*latchkey.*"}[1d])
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Service discovery finds no node of {{ or $labels.job `any Latchkey job` }}."
+      - alert: LatchkeyNodeWaiting
+        expr: sum without (reason) (latchkey_waiting{job=~".*latchkey.*"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs, but does not serve clients. Its log says what it waits for."
+      - alert: LatchkeyClusterWaiting
+        expr: |
+          sum by (job) (latchkey_waiting{job=~".*latchkey.*"}) > 0
+            unless max by (job) (etcd_server_has_leader{job=~".*latchkey.*"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader, and nodes wait to start. They may have lost their data."
+      - alert: LatchkeyAlarm
+        expr: max by (job, type) (latchkey_alarm{job=~".*latchkey.*"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has raised the {{ $labels.type }} alarm and grants no locks."
       - alert: LatchkeyNoLeader
         expr: etcd_server_has_leader{job=~".*latchkey.*"} == 0
         for: 1m
@@ -119,6 +148,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no verified backup from the last two intervals. The leader's log has the cause."
+      - alert: LatchkeyAutoRestored
+        expr: min by (job) (latchkey_auto_restore_age_seconds{job=~".*latchkey.*"}) < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has restored a backup in the last 24 hours, and lost all writes after that backup."
       - alert: LatchkeyBackupFailing
         expr: sum by (job) (increase(latchkey_backup_failures_total{job=~".*latchkey.*"}[6h])) > 3
         labels: {severity: warning}

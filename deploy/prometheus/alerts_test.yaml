@@ -308,3 +308,80 @@ tests:
             exp_annotations:
               summary: Clients keep waiting for the calls budget of a. The node's console names the heaviest.
       - {alertname: LatchkeyBudgetQueueing, eval_time: 19m, exp_alerts: []}
+
+  # One of two clusters vanishes from service discovery.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="latchkey", instance="a"}', values: 1x4 stale}
+      - {series: 'up{job="latchkey-2", instance="b"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: LatchkeyNoTargets, eval_time: 6m, exp_alerts: []}
+      - alertname: LatchkeyNoTargets
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: critical}
+            exp_annotations:
+              summary: Service discovery finds no node of latchkey.
+
+  # No cluster was ever discovered.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="other", instance="a"}', values: 1x5}
+    alert_rule_test:
+      - alertname: LatchkeyNoTargets
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Service discovery finds no node of any Latchkey job.
+
+  # A node waits, for changing reasons. Later the rest of its cluster is lost.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_waiting{job="latchkey", instance="a", reason="join"}', values: 1x2 0x20}
+      - {series: 'latchkey_waiting{job="latchkey", instance="a", reason="backups"}', values: 0x2 1x20}
+      - {series: 'latchkey_waiting{job="latchkey", instance="b", reason="join"}', values: 0x9 stale}
+      - {series: 'etcd_server_has_leader{job="latchkey", instance="b"}', values: 1x9 stale}
+    alert_rule_test:
+      - {alertname: LatchkeyNodeWaiting, eval_time: 4m, exp_alerts: []}
+      - alertname: LatchkeyNodeWaiting
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a runs, but does not serve clients. Its log says what it waits for.
+      - {alertname: LatchkeyClusterWaiting, eval_time: 9m, exp_alerts: []}
+      - alertname: LatchkeyClusterWaiting
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: critical}
+            exp_annotations:
+              summary: latchkey has no leader, and nodes wait to start. They may have lost their data.
+
+  # All nodes export an alarm, which alerts once.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_alarm{job="latchkey", instance="a", type="NOSPACE"}', values: 1x5}
+      - {series: 'latchkey_alarm{job="latchkey", instance="b", type="NOSPACE"}', values: 1x5}
+      - {series: 'latchkey_alarm{job="latchkey", instance="a", type="CORRUPT"}', values: 0x5}
+    alert_rule_test:
+      - alertname: LatchkeyAlarm
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: latchkey, type: NOSPACE, severity: critical}
+            exp_annotations:
+              summary: latchkey has raised the NOSPACE alarm and grants no locks.
+
+  # A restore alerts for a day, although a node has joined since.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_auto_restore_age_seconds{job="latchkey", instance="a"}', values: 86300+60x5}
+      - {series: 'latchkey_auto_restore_age_seconds{job="latchkey", instance="b"}', values: '+Inf +Inf +Inf'}
+    alert_rule_test:
+      - alertname: LatchkeyAutoRestored
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: warning}
+            exp_annotations:
+              summary: latchkey has restored a backup in the last 24 hours, and lost all writes after that backup.
+      - {alertname: LatchkeyAutoRestored, eval_time: 2m, exp_alerts: []}

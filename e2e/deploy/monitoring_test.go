@@ -83,7 +83,7 @@ func TestDashboard(t *testing.T) {
 
 	dir, addr, nodes := t.TempDir(), harness.FreeAddr(t), cluster.Endpoints()
 	config := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(read(t, "docs/monitoring.md"))[1]
-	const targets = `["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"]`
+	const targets = `["10.0.0.1:2381", "10.0.0.2:2381", "10.0.0.3:2381"]`
 	if !strings.Contains(config, targets) {
 		t.Fatalf("the page's configuration has other targets:\n%s", config)
 	}

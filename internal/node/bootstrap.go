@@ -41,7 +41,7 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster, AutoRestore: c.Backup.AutoRestore,
 	}
 	if c.Backup.To != nil {
-		guard.Backups = n.backups.find
+		guard.Backups = n.findBackups
 	}
 	if c.AllowEmptyCluster {
 		n.log.Warn("--allow-empty-cluster lets this node replace a lost cluster by an empty one; remove the flag after the cluster has formed")

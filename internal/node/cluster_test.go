@@ -40,6 +40,8 @@ type machine struct {
 	node  *Node
 	// dir, unless empty, is a data directory on the real disk, which replaces state and raft.
 	dir string
+	// ownPorts makes the node open the client and metrics ports that its flags name.
+	ownPorts bool
 	// redirect is Options.RedirectPeers.
 	redirect func(url string) string
 	// log holds the warnings and errors of all its starts.
@@ -118,6 +120,10 @@ func (m *machine) launchOn(address string, stop <-chan struct{}, flags ...string
 	o := Options{
 		Config: cfg, StateFS: m.state, RaftFS: m.raft, Listeners: []net.Listener{l}, Stop: stop, RedirectPeers: m.redirect,
 		Log: slog.New(slog.NewTextHandler(&m.log, &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("name", m.name)),
+	}
+	if m.ownPorts {
+		l.Close()
+		o.Listeners = nil
 	}
 	if m.dir != "" {
 		cfg.DataDir, o.StateFS, o.RaftFS = m.dir, nil, nil

@@ -53,8 +53,12 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 		return datadir.Identity{}, fmt.Errorf("cannot join: %s holds no node and --initial-cluster names no other member; "+
 			"check --data-dir, or pass the settings that etcdctl member add printed", c.DataDir)
 	}
+	n.metrics.waiting.set(waitJoin)
+	if err := n.openTLS(o); err != nil {
+		return datadir.Identity{}, err
+	}
 	secure, err := n.openPeerTLS(o)
-	if err != nil {
+	if err = cmp.Or(err, n.openProbes(o)); err != nil {
 		return datadir.Identity{}, err
 	}
 	ask := n.newJoiner(o, instance, secure)

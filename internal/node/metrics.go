@@ -30,6 +30,7 @@ type metrics struct {
 	registry *prometheus.Registry
 	locks    *lockmetrics.Metrics
 	expiry   expiryMetrics
+	waiting  waitingMetric
 
 	fsync, commit          prometheus.Histogram
 	logBytes, loading      prometheus.Gauge
@@ -107,7 +108,7 @@ func newMetrics() *metrics {
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		m.fsync, m.logBytes, m.loading, m.commit, m.apply, m.slowApplies, m.failedProposals, m.slowReads, m.failedReads,
-		m.granted, m.revoked, m.renewed, m.expired, m.ttls, m.sweepPause, m.sweepTotal, m.lastSweep,
+		m.granted, m.revoked, m.renewed, m.expired, m.ttls, m.sweepPause, m.sweepTotal, m.lastSweep, &m.waiting,
 	)
 	m.expiry.register(m.registry)
 	return m

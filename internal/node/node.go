@@ -196,8 +196,11 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	verify := func(o *Options) error { return n.verify(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
-		dir, n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
-		guard, n.openHosts, shards, verify, n.openServer, others,
+		n.waitsFor(waitRepair), dir, // or joinCluster sets another reason
+		n.waitsFor(waitLoading), n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
+		n.waitsFor(waitJoin), guard,
+		n.waitsFor(waitLoading), n.measureRestore, n.openHosts,
+		n.waitsFor(waitQuorum), shards, verify, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
 			return n.explain(err)
@@ -243,6 +246,7 @@ func (n *Node) openServer(o *Options) error {
 	}
 	n.measureDisk()
 	n.measureRepairs()
+	n.measureAlarms()
 	var err error
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
@@ -283,6 +287,7 @@ func (n *Node) serve() error {
 		return err
 	}
 	n.serving = true
+	n.metrics.waiting.set(notWaiting)
 	var serving sync.WaitGroup
 	for _, l := range n.listeners {
 		if l.traffic == api.MetricsTraffic {

@@ -9,6 +9,7 @@
 //	restore/      the backup that the node begins with, until its first start has loaded it
 //	predecessor.json  evidence of an earlier cluster, until the node has one
 //	repair.json   the state of automatic repairs
+//	auto-restored the time of an automatic restore
 //	damaged/      the data that repairs have set aside
 //	*/INSTANCE    the marker that ties raft/ and state/ to node.json
 //

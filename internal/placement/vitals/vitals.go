@@ -28,6 +28,7 @@ const (
 	BackupAge         Metric = "latchkey_backup_age_seconds"
 	BackupInterval    Metric = "latchkey_backup_interval_seconds"
 	BackupFailures    Metric = "latchkey_backup_failures_total"
+	RestoreAge        Metric = "latchkey_auto_restore_age_seconds"
 	Acquires          Metric = "latchkey_lock_acquires_total"
 	Expiries          Metric = "latchkey_lock_expiries_total"
 	Deadlocks         Metric = "latchkey_lock_deadlocks_total"
@@ -37,6 +38,7 @@ const (
 var Windows = map[Metric]time.Duration{
 	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0,
 	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
+	RestoreAge: 0,
 
 	BudgetRefusals: 2 * time.Minute, BudgetWaiting: 2 * time.Minute,
 	Fsyncs: 5 * time.Minute, Acquires: 5 * time.Minute,

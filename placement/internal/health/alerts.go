@@ -20,6 +20,7 @@ const (
 	stuckTransaction  = 30 * time.Second
 	certificateNotice = 14 * 24 * time.Hour
 	backupGrace       = 15 * time.Minute
+	restoreNotice     = 24 * time.Hour
 	manyLeaderChanges = 5
 	manyFailedBackups = 3
 	manyExpiries      = 3
@@ -43,6 +44,7 @@ func (c *checking) checkAlerts() {
 			"unless nodes were restarted, check the network, the disks and --election-timeout")
 	}
 	c.checkBackups()
+	c.checkRestore()
 	c.checkLocks()
 }
 

@@ -29,6 +29,7 @@ func nearlyAlerting() Survey {
 		vitals.BackupAge: {"": {Value: 7200}}, vitals.BackupInterval: {"": {Value: 3600}},
 		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
 		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
+		vitals.RestoreAge:    {"": {Value: 86400}},
 		vitals.RecentRepairs: nil, vitals.RepairPending: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
 	}}
 	s.Probes[1] = p
@@ -64,6 +65,11 @@ var alertCases = map[string]struct {
 }{
 	"NodeDown":              {"== 0", down(5), "n5 does not respond"},
 	"QuorumLost":            {"/ 2", down(3, 4, 5), "the system shard: no quorum"},
+	"NoTargets":             {"unless", down(2, 3, 4, 5), "no quorum"},
+	"NodeWaiting":           {"> 0", func(s Survey) { s.Probes[5] = Probe{Unfit: "is starting"} }, "n5 is starting"},
+	"ClusterWaiting":        {"> 0", down(3, 4, 5), "they wait with empty directories"},
+	"Alarm":                 {"== 1", func(s Survey) { s.State.Alarms = []system.AlarmRecord{{Member: 2, Type: 1}} }, "n2 has raised the NOSPACE"},
+	"AutoRestored":          {"< 86400", reads(vitals.RestoreAge, "", series{Value: 60}), "automatically 1m0s ago"},
 	"NoLeader":              {"== 0", leaderless(1, 5), "get n5 running and caught up"},
 	"ShardWithoutLeader":    {"== 0", leaderless(2, 1, 2, 3), "shard 2: no leader"},
 	"ShardsUnderReplicated": {"> 0", down(3), "shard 2: under-replicated"},
@@ -112,13 +118,13 @@ func TestEveryAlertHasAFinding(t *testing.T) {
 	if got := Check(nearlyAlerting(), nil); !got.GetOk() || len(got.GetWarnings()) > 0 {
 		t.Errorf("below the thresholds: %v", got)
 	}
-	rules, ranges := alertRules(t), regexp.MustCompile(`(\w+?)(?:_bucket)?\{[^}]*\}\[(\w+)\]`)
+	rules, ranges := alertRules(t), regexp.MustCompile(`((?:etcd|latchkey)_\w+?)(?:_bucket)?\{[^}]*\}\[(\w+)\]`)
 	if len(rules) != len(alertCases) {
 		t.Errorf("%d alerts have %d cases", len(rules), len(alertCases))
 	}
 	for _, rule := range rules {
 		c, ok := alertCases[strings.TrimPrefix(rule.Alert, "Latchkey")]
-		if !ok || !strings.Contains(strings.TrimSpace(rule.Expr)+" ", " "+c.comparison+" ") {
+		if !ok || !strings.Contains(strings.Join(strings.Fields(rule.Expr), " ")+" ", " "+c.comparison+" ") {
 			t.Errorf("%s is new or has another threshold; update alerts.go and alertCases", rule.Alert)
 			continue
 		}
