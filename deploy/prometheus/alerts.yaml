@@ -148,6 +148,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no verified backup from the last two intervals. The leader's log has the cause."
+      - alert: LatchkeyRecoveryBlocked
+        expr: latchkey_recovery_blocked{job=~".*latchkey.*"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails the {{ $labels.precondition }} precondition of recovery. Run latchkey check."
+      - alert: LatchkeyRecoverySettingsDiffer
+        expr: |
+          max by (job, setting) (latchkey_recovery_setting{job=~".*latchkey.*"})
+            != min by (job, setting) (latchkey_recovery_setting{job=~".*latchkey.*"})
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} differ in the recovery setting {{ $labels.setting }}. Run latchkey check."
       - alert: LatchkeyAutoRestored
         expr: min by (job) (latchkey_auto_restore_age_seconds{job=~".*latchkey.*"}) < 86400
         labels: {severity: warning}

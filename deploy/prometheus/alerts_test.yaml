@@ -385,3 +385,32 @@ tests:
             exp_annotations:
               summary: latchkey has restored a backup in the last 24 hours, and lost all writes after that backup.
       - {alertname: LatchkeyAutoRestored, eval_time: 2m, exp_alerts: []}
+
+  # A wrong token lasts, and an outage of the destination passes.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_recovery_blocked{job="latchkey", instance="a", precondition="token"}', values: 1x20}
+      - {series: 'latchkey_recovery_blocked{job="latchkey", instance="a", precondition="destination"}', values: 0x10 1x9 0}
+    alert_rule_test:
+      - alertname: LatchkeyRecoveryBlocked
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, precondition: token, severity: warning}
+            exp_annotations:
+              summary: a fails the token precondition of recovery. Run latchkey check.
+
+  # A rolling restart turns backups on, but misses --auto-restore on one node.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_recovery_setting{job="latchkey", instance="a", setting="backups"}', values: 1x40}
+      - {series: 'latchkey_recovery_setting{job="latchkey", instance="b", setting="backups"}', values: 0x10 1x30}
+      - {series: 'latchkey_recovery_setting{job="latchkey", instance="a", setting="auto_restore"}', values: 1x40}
+      - {series: 'latchkey_recovery_setting{job="latchkey", instance="b", setting="auto_restore"}', values: 0x40}
+    alert_rule_test:
+      - {alertname: LatchkeyRecoverySettingsDiffer, eval_time: 10m, exp_alerts: []}
+      - alertname: LatchkeyRecoverySettingsDiffer
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {job: latchkey, setting: auto_restore, severity: warning}
+            exp_annotations:
+              summary: The nodes of latchkey differ in the recovery setting auto_restore. Run latchkey check.

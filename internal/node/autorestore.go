@@ -152,15 +152,3 @@ func (n *Node) checkNotOvertaken(ctx context.Context, o *Options) error {
 	}
 	return nil
 }
-
-// watchDestination logs an error at each backup interval while an automatic restore would not select this cluster.
-func (n *Node) watchDestination(ctx context.Context, interval time.Duration) {
-	for timing.Sleep(ctx, interval) {
-		if n.cluster.Leader() != n.cluster.MemberID() {
-			continue
-		}
-		if err := store.CheckSelects(ctx, n.backups.store, n.cluster.ClusterID()); err != nil {
-			n.log.Error("an automatic restore would not select this cluster's backups", slog.String("reason", err.Error()))
-		}
-	}
-}

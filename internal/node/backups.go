@@ -57,7 +57,7 @@ func (b *backups) close() {
 	}
 }
 
-func (n *Node) startBackups(ctx context.Context, c config.Backup) {
+func (n *Node) startBackups(c config.Backup) {
 	if c.To == nil {
 		return
 	}
@@ -68,9 +68,6 @@ func (n *Node) startBackups(ctx context.Context, c config.Backup) {
 		Write: n.writeBackup, Log: n.log.With(slog.String("destination", c.To.String())),
 	})
 	n.backups.scheduler = s
-	if c.AutoRestore {
-		n.followers.Go(func() { n.watchDestination(ctx, c.Interval) })
-	}
 	n.metrics.registry.MustRegister(
 		ownGauge("backup_age_seconds", "Age of the newest verified backup that this node has seen; +Inf if none.", s.Age),
 		ownGauge("backup_interval_seconds", "The value of --backup-interval.", c.Interval.Seconds),

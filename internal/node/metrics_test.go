@@ -426,6 +426,8 @@ var fixed = map[string]float64{
 	"latchkey_certificate_expiry_timestamp_seconds": math.Inf(1),
 	// The tests in metrics_disasters_test.go move these.
 	"latchkey_waiting": 0, "latchkey_alarm": 0, "latchkey_auto_restore_age_seconds": math.Inf(1),
+	// TestCheckFindsUnmetPreconditions moves these.
+	"latchkey_recovery_blocked": 0, "latchkey_recovery_setting": 0,
 	// TestLockMetrics in e2e/server moves these.
 	"latchkey_lock_acquires_total": 0, "latchkey_lock_wait_seconds": 0, "latchkey_lock_hold_seconds": 0, "latchkey_lock_waiters": 0,
 	"latchkey_lock_expiries_total": 0, "latchkey_lock_deadlocks_total": 0, "latchkey_lock_force_releases_total": 0,

@@ -28,6 +28,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
@@ -104,6 +105,8 @@ type Node struct {
 	verifier   *verifier
 	journal    *journal
 	backups    backups
+	// preconditions are those of recovery.
+	preconditions precondition.Monitor
 	// alarmBarrier is nil before the API is made.
 	alarmBarrier *sharedBarrier
 	// admin is nil before the API is made.
@@ -216,7 +219,8 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 		return err
 	}
 	n.watchDisk()
-	n.startBackups(ctx, o.Config.Backup)
+	n.startBackups(o.Config.Backup)
+	n.watchPreconditions(ctx, &o)
 	n.journal = n.openJournal()
 	n.journal.start()
 	if err = n.serve(); err != nil {

@@ -46,9 +46,8 @@ func Unverified(ctx context.Context, s Store) (string, error) {
 }
 
 // CheckSelects returns an error if other clusters' backups would keep Select from choosing one of this cluster.
-// It ignores a destination that fails or has no backup of the cluster.
-func CheckSelects(ctx context.Context, s Store, cluster uint64) error {
-	clusters, _ := rankComplete(ctx, s)
+// It takes the result of Candidates, and passes if that has no backup of the cluster.
+func CheckSelects(clusters map[uint64][]Candidate, cluster uint64) error {
 	for _, other := range slices.Sorted(maps.Keys(clusters)) {
 		if other != cluster && !succeeds(clusters[cluster], clusters[other]) {
 			return fmt.Errorf("another cluster has later times or higher revisions; move its files, %s%016x-*, away", namePrefix, other)

@@ -47,7 +47,8 @@ func TestSelect(t *testing.T) {
 			if skipped != test.skipped || test.err == "" && got != want || test.err != "" && (err == nil || !strings.Contains(err.Error(), test.err)) {
 				t.Errorf("%s: selected %q after skipping %d: %v", name, got, skipped, err)
 			}
-			if err := CheckSelects(t.Context(), b, 1); (err != nil) != (test.err == errAmbiguous.Error()) {
+			clusters, _ := Candidates(t.Context(), b)
+			if err := CheckSelects(clusters, 1); (err != nil) != (test.err == errAmbiguous.Error()) {
 				t.Errorf("%s: CheckSelects: %v", name, err)
 			}
 		})

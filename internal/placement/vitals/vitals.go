@@ -29,6 +29,8 @@ const (
 	BackupInterval    Metric = "latchkey_backup_interval_seconds"
 	BackupFailures    Metric = "latchkey_backup_failures_total"
 	RestoreAge        Metric = "latchkey_auto_restore_age_seconds"
+	RecoveryBlocked   Metric = "latchkey_recovery_blocked"
+	RecoverySetting   Metric = "latchkey_recovery_setting"
 	Acquires          Metric = "latchkey_lock_acquires_total"
 	Expiries          Metric = "latchkey_lock_expiries_total"
 	Deadlocks         Metric = "latchkey_lock_deadlocks_total"
@@ -38,7 +40,7 @@ const (
 var Windows = map[Metric]time.Duration{
 	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0,
 	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
-	RestoreAge: 0,
+	RestoreAge: 0, RecoveryBlocked: 0, RecoverySetting: 0,
 
 	BudgetRefusals: 2 * time.Minute, BudgetWaiting: 2 * time.Minute,
 	Fsyncs: 5 * time.Minute, Acquires: 5 * time.Minute,
@@ -62,6 +64,8 @@ type Report struct {
 	Observed time.Duration `json:"observed"`
 	// Series has each metric's series by the value of their label, which is "" if the metric has none.
 	Series map[Metric]map[string]Series `json:"series"`
+	// Unmet has the reason for each series of RecoveryBlocked that is 1.
+	Unmet map[Precondition]string `json:"unmet,omitempty"`
 }
 
 // Series summarizes one time series.

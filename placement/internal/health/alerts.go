@@ -37,6 +37,7 @@ func (c *checking) checkAlerts() {
 		c.checkConnections(id, r)
 		c.checkCertificates(name, r)
 		c.checkBudgets(name, r)
+		c.checkPreconditions(name, r)
 		leaderChanges = max(leaderChanges, r.Sum(vitals.LeaderChanges).Increase)
 	}
 	if leaderChanges >= manyLeaderChanges {
@@ -45,6 +46,7 @@ func (c *checking) checkAlerts() {
 	}
 	c.checkBackups()
 	c.checkRestore()
+	c.checkRecoverySettings()
 	c.checkLocks()
 }
 

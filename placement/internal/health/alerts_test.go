@@ -29,7 +29,7 @@ func nearlyAlerting() Survey {
 		vitals.BackupAge: {"": {Value: 7200}}, vitals.BackupInterval: {"": {Value: 3600}},
 		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
 		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
-		vitals.RestoreAge:    {"": {Value: 86400}},
+		vitals.RestoreAge: {"": {Value: 86400}}, vitals.RecoverySetting: {vitals.AutoRestore: {Value: 1}},
 		vitals.RecentRepairs: nil, vitals.RepairPending: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
 	}}
 	s.Probes[1] = p
@@ -49,6 +49,21 @@ func reads(m vitals.Metric, label string, value series) func(Survey) {
 	}
 }
 
+// fails makes n1 fail a precondition.
+func fails(unmet vitals.Precondition) func(Survey) {
+	return func(s Survey) {
+		p := s.Probes[1]
+		p.Vitals.Unmet = map[vitals.Precondition]string{unmet: "the reason"}
+		s.Probes[1] = p
+	}
+}
+
+func lacksAutoRestore(s Survey) {
+	p := s.Probes[2]
+	p.Vitals.Series = map[vitals.Metric]map[string]series{vitals.RecoverySetting: {vitals.AutoRestore: {}}}
+	s.Probes[2] = p
+}
+
 func leaderless(shard uint64, nodes ...uint64) func(Survey) {
 	return func(s Survey) {
 		for _, n := range nodes {
@@ -63,34 +78,36 @@ var alertCases = map[string]struct {
 	cause      func(Survey)
 	finding    string
 }{
-	"NodeDown":              {"== 0", down(5), "n5 does not respond"},
-	"QuorumLost":            {"/ 2", down(3, 4, 5), "the system shard: no quorum"},
-	"NoTargets":             {"unless", down(2, 3, 4, 5), "no quorum"},
-	"NodeWaiting":           {"> 0", func(s Survey) { s.Probes[5] = Probe{Unfit: "is starting"} }, "n5 is starting"},
-	"ClusterWaiting":        {"> 0", down(3, 4, 5), "they wait with empty directories"},
-	"Alarm":                 {"== 1", func(s Survey) { s.State.Alarms = []system.AlarmRecord{{Member: 2, Type: 1}} }, "n2 has raised the NOSPACE"},
-	"AutoRestored":          {"< 86400", reads(vitals.RestoreAge, "", series{Value: 60}), "automatically 1m0s ago"},
-	"NoLeader":              {"== 0", leaderless(1, 5), "get n5 running and caught up"},
-	"ShardWithoutLeader":    {"== 0", leaderless(2, 1, 2, 3), "shard 2: no leader"},
-	"ShardsUnderReplicated": {"> 0", down(3), "shard 2: under-replicated"},
-	"FrequentLeaderChanges": {"> 5", reads(vitals.LeaderChanges, "", series{Increase: 5}), "changed 5 times"},
-	"DiskBypassed":          {"== 1", reads(vitals.DiskSlow, "", series{Value: 1}), "n1 routes around"},
-	"NodeRepaired":          {"> 0", reads(vitals.RecentRepairs, "", series{Value: 1}), "n1 has replaced damaged"},
-	"RepairPending":         {"== 1", reads(vitals.RepairPending, "", series{Value: 1}), "n1 runs with data"},
-	"SlowDisk":              {"> 0.1", reads(vitals.Fsyncs, vitals.Slow, series{Increase: 2}), "fsync latency of n1"},
-	"QuotaNearlyFull":       {"> 0.8", reads(vitals.Size, "", series{Value: 81}), "n1 uses 81%"},
-	"TransactionStuck":      {"> 30", reads(vitals.OldestTransaction, "", series{Value: 31}), "on n1 for 31s"},
-	"SnapshotDoesNotFit":    {"> 0", reads(vitals.SnapshotNeeds, "", series{Value: 5 << 20}), "until 5 MiB"},
-	"PeerLinkDown":          {"> 0", reads(vitals.Detours, "", series{Value: 1}), "n1 reaches a peer only"},
-	"PeerConnectFailing":    {"> 0", reads(vitals.ConnectFailing, "2", series{Value: 1}), "new connections to n2"},
-	"CertificateExpiring":   {"< 14 * 86400", reads(vitals.CertificateExpiry, "peer", inDays(13)), "peer certificate of n1"},
-	"BudgetRefusing":        {"> 0", reads(vitals.BudgetRefusals, "memory", series{Increase: 1}), "memory budget of n1 refused"},
-	"BudgetQueueing":        {">= 1", reads(vitals.BudgetWaiting, "memory", series{Mean: 1}), "waited for the memory budget"},
-	"BackupOverdue":         {"> 2 * max", reads(vitals.BackupAge, "", series{Value: 8100}), "2h15m0s old"},
-	"BackupFailing":         {"> 3", reads(vitals.BackupFailures, "", series{Increase: 3}), "3 attempts"},
-	"AcquiresFailing":       {"> 0.05", reads(vitals.Acquires, "failed", series{Increase: 6, Earlier: 6}), "6 of 101 acquire"},
-	"LocksExpiring":         {"> 3", reads(vitals.Expiries, "", series{Increase: 3}), "3 held locks expired"},
-	"Deadlocks":             {"> 0", reads(vitals.Deadlocks, "", series{Increase: 1}), "deadlocked"},
+	"NodeDown":               {"== 0", down(5), "n5 does not respond"},
+	"QuorumLost":             {"/ 2", down(3, 4, 5), "the system shard: no quorum"},
+	"NoTargets":              {"unless", down(2, 3, 4, 5), "no quorum"},
+	"NodeWaiting":            {"> 0", func(s Survey) { s.Probes[5] = Probe{Unfit: "is starting"} }, "n5 is starting"},
+	"ClusterWaiting":         {"> 0", down(3, 4, 5), "they wait with empty directories"},
+	"Alarm":                  {"== 1", func(s Survey) { s.State.Alarms = []system.AlarmRecord{{Member: 2, Type: 1}} }, "n2 has raised the NOSPACE"},
+	"AutoRestored":           {"< 86400", reads(vitals.RestoreAge, "", series{Value: 60}), "automatically 1m0s ago"},
+	"NoLeader":               {"== 0", leaderless(1, 5), "get n5 running and caught up"},
+	"ShardWithoutLeader":     {"== 0", leaderless(2, 1, 2, 3), "shard 2: no leader"},
+	"ShardsUnderReplicated":  {"> 0", down(3), "shard 2: under-replicated"},
+	"FrequentLeaderChanges":  {"> 5", reads(vitals.LeaderChanges, "", series{Increase: 5}), "changed 5 times"},
+	"DiskBypassed":           {"== 1", reads(vitals.DiskSlow, "", series{Value: 1}), "n1 routes around"},
+	"NodeRepaired":           {"> 0", reads(vitals.RecentRepairs, "", series{Value: 1}), "n1 has replaced damaged"},
+	"RepairPending":          {"== 1", reads(vitals.RepairPending, "", series{Value: 1}), "n1 runs with data"},
+	"SlowDisk":               {"> 0.1", reads(vitals.Fsyncs, vitals.Slow, series{Increase: 2}), "fsync latency of n1"},
+	"QuotaNearlyFull":        {"> 0.8", reads(vitals.Size, "", series{Value: 81}), "n1 uses 81%"},
+	"TransactionStuck":       {"> 30", reads(vitals.OldestTransaction, "", series{Value: 31}), "on n1 for 31s"},
+	"SnapshotDoesNotFit":     {"> 0", reads(vitals.SnapshotNeeds, "", series{Value: 5 << 20}), "until 5 MiB"},
+	"PeerLinkDown":           {"> 0", reads(vitals.Detours, "", series{Value: 1}), "n1 reaches a peer only"},
+	"PeerConnectFailing":     {"> 0", reads(vitals.ConnectFailing, "2", series{Value: 1}), "new connections to n2"},
+	"CertificateExpiring":    {"< 14 * 86400", reads(vitals.CertificateExpiry, "peer", inDays(13)), "peer certificate of n1"},
+	"BudgetRefusing":         {"> 0", reads(vitals.BudgetRefusals, "memory", series{Increase: 1}), "memory budget of n1 refused"},
+	"BudgetQueueing":         {">= 1", reads(vitals.BudgetWaiting, "memory", series{Mean: 1}), "waited for the memory budget"},
+	"BackupOverdue":          {"> 2 * max", reads(vitals.BackupAge, "", series{Value: 8100}), "2h15m0s old"},
+	"BackupFailing":          {"> 3", reads(vitals.BackupFailures, "", series{Increase: 3}), "3 attempts"},
+	"RecoveryBlocked":        {"== 1", fails(vitals.Token), "n1 could not rejoin after losing its data: the reason"},
+	"RecoverySettingsDiffer": {"!= min", lacksAutoRestore, "n1 and n2 differ in --auto-restore"},
+	"AcquiresFailing":        {"> 0.05", reads(vitals.Acquires, "failed", series{Increase: 6, Earlier: 6}), "6 of 101 acquire"},
+	"LocksExpiring":          {"> 3", reads(vitals.Expiries, "", series{Increase: 3}), "3 held locks expired"},
+	"Deadlocks":              {"> 0", reads(vitals.Deadlocks, "", series{Increase: 1}), "deadlocked"},
 }
 
 type alertRule struct {
@@ -164,6 +181,10 @@ func TestSeverityOfAlerts(t *testing.T) {
 		"the leader is older":      {[]func(Survey){none, reads(vitals.IsLeader, "", series{})}, 0, 0},
 		"a backup is just overdue": {[]func(Survey){reads(vitals.BackupAge, "", series{Value: 7201})}, 0, 1},
 		"a burst of failures":      {[]func(Survey){reads(vitals.Acquires, "failed", series{Increase: 50})}, 0, 1},
+		"a wrong token":            {[]func(Survey){fails(vitals.Token)}, 1, 0},
+		"a later release's test":   {[]func(Survey){fails("unknown")}, 0, 1},
+		"an unshared destination":  {[]func(Survey){fails(vitals.RecentBackup)}, 1, 0},
+		"a slow first backup":      {[]func(Survey){fails(vitals.RecentBackup), none, justStarted}, 0, 2},
 		"a leaderless learner":     {[]func(Survey){learner, reads(vitals.HasLeader, "", series{})}, 1, 1},
 	} {
 		s := nearlyAlerting()

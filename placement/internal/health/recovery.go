@@ -2,9 +2,68 @@ package health
 
 import (
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 )
+
+// unmet describes the finding for each precondition. Those that routine work fails for a while are only warnings.
+var unmet = map[vitals.Precondition]struct {
+	problem             bool
+	consequence, remedy string
+}{
+	vitals.Token:        {true, "could not rejoin after losing its data", "restart it with the token with which the cluster was created or restored"},
+	vitals.PeerList:     {false, "might wait or create a second cluster after losing its data", "restart it with a list of exactly the members"},
+	vitals.Admission:    {false, "would not be admitted after losing its data", "finish the upgrade, or run latchkey member allow"},
+	vitals.Repair:       {false, "could not repair itself", "fix the cause, or be ready to replace the node by hand"},
+	vitals.Destination:  {true, "cannot read its backups", "check its --backup-url, credentials and network"},
+	vitals.RecentBackup: {true, "could not restore a recent backup", "make sure that backups succeed, and that all nodes share one destination"},
+	vitals.Selection:    {true, "would not restore this cluster", "give each cluster its own destination"},
+	vitals.Clock:        {true, "would not restore the newest backup", "synchronize the clocks"},
+}
+
+func (c *checking) checkPreconditions(name string, r vitals.Report) {
+	for _, p := range slices.Sorted(maps.Keys(r.Unmet)) {
+		f, known := unmet[p]
+		if !known { // from a later release
+			f.consequence, f.remedy = "might not recover", "see its log"
+		}
+		// If no node has a recent backup, checkBackups decides when that is a problem.
+		overdue := p == vitals.RecentBackup && c.least(vitals.BackupAge) > 2*r.Sum(vitals.BackupInterval).Value
+		to := &c.warnings
+		if f.problem && !overdue {
+			to = &c.problems
+		}
+		to.add(fmt.Sprintf("%s %s: %s", name, f.consequence, r.Unmet[p]), f.remedy, name)
+	}
+}
+
+// checkRecoverySettings compares the nodes that export a setting. Release 1.0 exports none.
+func (c *checking) checkRecoverySettings() {
+	for _, setting := range []struct{ label, text string }{
+		{vitals.AutoJoin, "--initial-cluster-state=auto, so some could not rejoin by themselves"},
+		{vitals.Backups, "having a --backup-url, so backups stop under some leaders"},
+		{vitals.AutoRestore, "--auto-restore, so an automatic restore would not start"},
+		{vitals.Spelling, "the spelling of --initial-cluster or a newline after the token, so an automatic restore would not start"},
+	} {
+		byValue := make(map[float64][]uint64)
+		for id, p := range c.Probes {
+			if s, exported := p.Vitals.Series[vitals.RecoverySetting][setting.label]; exported {
+				byValue[s.Value] = append(byValue[s.Value], id)
+			}
+		}
+		var groups []string
+		var all []uint64
+		for _, ids := range byValue {
+			groups, all = append(groups, list(namesOf(c.State, ids))), append(all, ids...)
+		}
+		if slices.Sort(groups); len(groups) > 1 {
+			c.warnings.add(strings.Join(groups, " and ")+" differ in "+setting.text, "give all nodes the same setting", namesOf(c.State, all)...)
+		}
+	}
+}
 
 func (c *checking) checkRestore() {
 	if age := c.least(vitals.RestoreAge); age < restoreNotice.Seconds() {

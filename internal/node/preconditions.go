@@ -1,0 +1,104 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/precondition"
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+)
+
+const (
+	// The intervals at which a node tests the preconditions of recovery. A shorter --backup-interval replaces the last.
+	membersInterval     = 2 * time.Second
+	repairInterval      = 30 * time.Second
+	destinationInterval = 5 * time.Minute
+	// minRepairMembers is the smallest cluster that has a quorum without the damaged node.
+	minRepairMembers = 3
+)
+
+// watchPreconditions tests the preconditions of each kind of recovery that the flags enable, until ctx ends.
+func (n *Node) watchPreconditions(ctx context.Context, o *Options) {
+	c := o.Config
+	watch := func(interval time.Duration, probe func(context.Context) precondition.Results) {
+		n.followers.Go(func() { n.preconditions.Watch(ctx, n.log, interval, probe) })
+	}
+	n.metrics.registry.MustRegister(&n.preconditions)
+	n.measureSettings(c)
+	n.preconditions.Set(n.log, vitals.Token, checkToken(c, n.dir.Identity(), len(n.cluster.State().Nodes)))
+	if n.auto {
+		list := precondition.NewList(firstNodes(c), n.cluster.State(), c.Backup.AutoRestore)
+		watch(membersInterval, func(context.Context) precondition.Results {
+			state := n.cluster.State()
+			return precondition.Results{vitals.PeerList: list.Check(state), vitals.Admission: precondition.CheckAdmission(state, n.cluster.MemberID())}
+		})
+	}
+	if n.repairs != nil {
+		watch(repairInterval, func(context.Context) precondition.Results {
+			return precondition.Results{vitals.Repair: n.probeRepair(o)}
+		})
+	}
+	if n.backups.store != nil {
+		d := precondition.Destination{
+			Store: n.backups.store, Cluster: n.cluster.ClusterID(), Interval: c.Backup.Interval, AutoRestore: c.Backup.AutoRestore, Started: time.Now(),
+		}
+		watch(min(c.Backup.Interval, destinationInterval), d.Probe)
+	}
+}
+
+// checkToken checks that the members would accept a join request with the configured token.
+func checkToken(c *config.Config, id datadir.Identity, members int) error {
+	// A sole member has nothing to rejoin, and a node that an operator adds needs no token.
+	if c.ClusterState != config.AutoCluster && (members == 1 || c.ClusterToken == config.DefaultClusterToken) {
+		return nil
+	}
+	if !slices.ContainsFunc(joinCredentials(c.ClusterToken), func(given credential) bool { return given.secret == cmp.Or(id.JoinSecret, id.PeerSecret) }) {
+		return errors.New("its --initial-cluster-token is not the cluster's token")
+	}
+	return nil
+}
+
+// probeRepair checks the lasting conditions of a repair. precondition.List covers the peer list.
+func (n *Node) probeRepair(o *Options) error {
+	state := n.cluster.State()
+	if len(state.Nodes) < minRepairMembers {
+		return nil
+	}
+	if state.Placement.Factor != 0 && state.Placement.Paused {
+		return errors.New("placement is paused")
+	}
+	if err := n.checkRepairable(o); !errors.Is(err, errRepairAlone) {
+		return err
+	}
+	return nil
+}
+
+// measureSettings exports the settings on which all nodes must agree.
+func (n *Node) measureSettings(c *config.Config) {
+	export := func(setting string, value func() float64) {
+		n.metrics.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: string(vitals.RecoverySetting), Help: "A setting that recovery requires to be equal on all nodes.", ConstLabels: prometheus.Labels{"setting": setting},
+		}, value))
+	}
+	for setting, on := range map[string]bool{vitals.AutoJoin: n.auto, vitals.Backups: c.Backup.To != nil, vitals.AutoRestore: c.Backup.AutoRestore} {
+		export(setting, func() float64 { return oneIf(on) })
+	}
+	if c.Backup.AutoRestore {
+		listed := firstNodes(c)
+		export(vitals.Spelling, func() float64 { return float64(precondition.Spelling(c.ClusterToken, listed, n.cluster.State())) })
+	}
+}
+
+// reportVitals is member.Config.Vitals.
+func (n *Node) reportVitals(ctx context.Context) vitals.Report {
+	r := n.vitals.Report(ctx)
+	r.Unmet = n.preconditions.Unmet()
+	return r
+}

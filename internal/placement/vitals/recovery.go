@@ -1,0 +1,27 @@
+package vitals
+
+// Precondition names a precondition of recovery. It is the label of RecoveryBlocked.
+type Precondition string
+
+// docs/check.md describes the preconditions.
+const (
+	Token        Precondition = "token"
+	PeerList     Precondition = "peer_list"
+	Admission    Precondition = "admission"
+	Repair       Precondition = "repair"
+	Destination  Precondition = "destination"
+	RecentBackup Precondition = "recent_backup"
+	Selection    Precondition = "selection"
+	Clock        Precondition = "clock"
+)
+
+// Preconditions lists them all. It is read-only.
+var Preconditions = []Precondition{Token, PeerList, Admission, Repair, Destination, RecentBackup, Selection, Clock}
+
+// The labels of RecoverySetting.
+const (
+	AutoJoin    = "auto_join"
+	Backups     = "backups"
+	AutoRestore = "auto_restore"
+	Spelling    = "spelling"
+)
