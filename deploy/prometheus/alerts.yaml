@@ -83,6 +83,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is above 80% of its quota. Compact before writes stop."
+      - alert: LatchkeyRetentionExceedsQuota
+        expr: latchkey_retention_projected_bytes{job=~".*latchkey.*"} / etcd_server_quota_backend_bytes > 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "At the recent write rate, the retention of {{ $labels.instance }} fills its quota. Pass --compact-near-quota or shorten the retention."
       - alert: LatchkeyTransactionStuck
         expr: latchkey_transactions_holding_oldest_seconds{job=~".*latchkey.*"} > 30
         for: 1m

@@ -414,3 +414,19 @@ tests:
           - exp_labels: {job: latchkey, setting: auto_restore, severity: warning}
             exp_annotations:
               summary: The nodes of latchkey differ in the recovery setting auto_restore. Run latchkey check.
+
+  # The load rises. Node b has no quota.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_retention_projected_bytes{job="latchkey", instance="a"}', values: 90x2 900x5}
+      - {series: 'latchkey_retention_projected_bytes{job="latchkey", instance="b"}', values: 90x2 900x5}
+      - {series: 'etcd_server_quota_backend_bytes{job="latchkey", instance="a"}', values: 100x8}
+      - {series: 'etcd_server_quota_backend_bytes{job="latchkey", instance="b"}', values: -1x8}
+    alert_rule_test:
+      - {alertname: LatchkeyRetentionExceedsQuota, eval_time: 2m, exp_alerts: []}
+      - alertname: LatchkeyRetentionExceedsQuota
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: At the recent write rate, the retention of a fills its quota. Pass --compact-near-quota or shorten the retention.

@@ -15,6 +15,7 @@ const (
 	Fsyncs            Metric = "etcd_disk_wal_fsync_duration_seconds"
 	Size              Metric = "etcd_mvcc_db_total_size_in_bytes"
 	Quota             Metric = "etcd_server_quota_backend_bytes"
+	ProjectedSize     Metric = "latchkey_retention_projected_bytes"
 	DiskSlow          Metric = "latchkey_disk_slow"
 	RecentRepairs     Metric = "latchkey_repairs_recent"
 	RepairPending     Metric = "latchkey_repair_pending"
@@ -40,7 +41,7 @@ const (
 var Windows = map[Metric]time.Duration{
 	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0,
 	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
-	RestoreAge: 0, RecoveryBlocked: 0, RecoverySetting: 0,
+	ProjectedSize: 0, RestoreAge: 0, RecoveryBlocked: 0, RecoverySetting: 0,
 
 	BudgetRefusals: 2 * time.Minute, BudgetWaiting: 2 * time.Minute,
 	Fsyncs: 5 * time.Minute, Acquires: 5 * time.Minute,

@@ -29,7 +29,7 @@ func nearlyAlerting() Survey {
 		vitals.BackupAge: {"": {Value: 7200}}, vitals.BackupInterval: {"": {Value: 3600}},
 		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
 		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
-		vitals.RestoreAge: {"": {Value: 86400}}, vitals.RecoverySetting: {vitals.AutoRestore: {Value: 1}},
+		vitals.ProjectedSize: {"": {Value: 100}}, vitals.RestoreAge: {"": {Value: 86400}}, vitals.RecoverySetting: {vitals.AutoRestore: {Value: 1}},
 		vitals.RecentRepairs: nil, vitals.RepairPending: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
 	}}
 	s.Probes[1] = p
@@ -94,6 +94,7 @@ var alertCases = map[string]struct {
 	"RepairPending":          {"== 1", reads(vitals.RepairPending, "", series{Value: 1}), "n1 runs with data"},
 	"SlowDisk":               {"> 0.1", reads(vitals.Fsyncs, vitals.Slow, series{Increase: 2}), "fsync latency of n1"},
 	"QuotaNearlyFull":        {"> 0.8", reads(vitals.Size, "", series{Value: 81}), "n1 uses 81%"},
+	"RetentionExceedsQuota":  {"> 1", reads(vitals.ProjectedSize, "", series{Value: 101}), "retention of n1 needs 101%"},
 	"TransactionStuck":       {"> 30", reads(vitals.OldestTransaction, "", series{Value: 31}), "on n1 for 31s"},
 	"SnapshotDoesNotFit":     {"> 0", reads(vitals.SnapshotNeeds, "", series{Value: 5 << 20}), "until 5 MiB"},
 	"PeerLinkDown":           {"> 0", reads(vitals.Detours, "", series{Value: 1}), "n1 reaches a peer only"},
@@ -181,6 +182,7 @@ func TestSeverityOfAlerts(t *testing.T) {
 		"the leader is older":      {[]func(Survey){none, reads(vitals.IsLeader, "", series{})}, 0, 0},
 		"a backup is just overdue": {[]func(Survey){reads(vitals.BackupAge, "", series{Value: 7201})}, 0, 1},
 		"a burst of failures":      {[]func(Survey){reads(vitals.Acquires, "failed", series{Increase: 50})}, 0, 1},
+		"no quota":                 {[]func(Survey){reads(vitals.Quota, "", series{Value: -1})}, 0, 0},
 		"a wrong token":            {[]func(Survey){fails(vitals.Token)}, 1, 0},
 		"a later release's test":   {[]func(Survey){fails("unknown")}, 0, 1},
 		"an unshared destination":  {[]func(Survey){fails(vitals.RecentBackup)}, 1, 0},
