@@ -25,11 +25,12 @@ const (
 	secondRelease release = "45a4d849efb7d671827f46b9a8af2b972239d0c9"
 	thirdRelease  release = "9a75e2cd7b486836050addfeaf0ad8c0385f7b9e"
 	fourthRelease release = "2aaab8f204de8da935381a474267b889e48ba359"
-	latestRelease         = fourthRelease
+	fifthRelease  release = "7211a4c9c2490f5fde5299ed9eff21a64a1d2ff1" // 1.0
+	latestRelease         = fifthRelease
 )
 
 // latestVersion is the cluster version of latestRelease.
-const latestVersion = 13
+const latestVersion = 14
 
 // String returns the abbreviated commit.
 func (r release) String() string { return string(r[:7]) }

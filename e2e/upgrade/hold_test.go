@@ -24,11 +24,11 @@ import (
 // again and finalized, after which the old release refuses to start, unless it has this build's cluster version.
 func TestHoldRollBackAndFinalize(t *testing.T) {
 	t.Parallel()
-	older := latestRelease
+	recent := []release{latestRelease}
 	if latestVersion == system.Version {
-		older = thirdRelease // an upgrade from the latest release leaves nothing to finalize
+		recent = append(recent, fourthRelease) // an upgrade from the latest release leaves nothing to finalize
 	}
-	for _, r := range testenv.Sized([]release{older}, []release{thirdRelease, latestRelease}) {
+	for _, r := range testenv.Sized(recent, []release{thirdRelease, fourthRelease, latestRelease}) {
 		t.Run(r.String(), func(t *testing.T) { holdRollBackAndFinalize(t, r) })
 	}
 }
@@ -96,7 +96,9 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
 	pending := before < system.Version
 
-	expect("placement set --system-voters 3 --window 1m", "did not apply --system-voters")
+	if r == thirdRelease || r == fourthRelease {
+		expect("placement set --system-voters 3 --window 1m", "did not apply --system-voters")
+	}
 	roll(held, c.Nodes[:2]...)
 	if pending {
 		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))

@@ -33,7 +33,7 @@ func succeed(t *testing.T, err error) {
 func TestDirectoriesOfEveryRelease(t *testing.T) {
 	now, err := harness.Server()
 	succeed(t, err)
-	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease} {
+	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease} {
 		for _, l := range layoutsOf(r) {
 			t.Run(fmt.Sprintf("%s/%+v", r, l), func(t *testing.T) { l.upgrade(t, r.server(t), now) })
 		}
@@ -58,7 +58,7 @@ func layoutsOf(r release) []layout {
 		always = append(always, layout{nodes: 3, shards: 1, killed: true, resharded: true})
 		soak = append(soak, layout{nodes: 3, shards: 4, resharded: true})
 	}
-	if r == thirdRelease {
+	if r == thirdRelease || r == fourthRelease {
 		always, soak = nil, slices.Concat(always, soak) // internal/test/releases opens its directories in every tier
 	}
 	return testenv.Sized(always, slices.Concat(always, soak))
