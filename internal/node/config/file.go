@@ -39,6 +39,10 @@ func decodeFile(b []byte) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The last of repeated keys wins, which would drop all settings of an earlier section.
+	if _, err := yaml.YAMLToJSONStrict(b); err != nil && strings.Contains(err.Error(), `-transport-security" already set`) {
+		return nil, errors.New("a transport-security section appears more than once; merge the sections")
+	}
 	d := json.NewDecoder(bytes.NewReader(j))
 	d.UseNumber()
 	var doc any
@@ -71,6 +75,9 @@ func (p *parser) fileSettings(prefix string, level map[string]any) error {
 					return err
 				}
 				continue
+			}
+			if err := p.checkUnknownKey(prefix, key, v); err != nil {
+				return err
 			}
 			p.strange = append(p.strange, Warning{Setting: prefix + key, Text: "unknown configuration key" + p.keyHint(prefix+key)})
 			continue

@@ -27,24 +27,24 @@ func TestHints(t *testing.T) {
 			t.Errorf("%s: %v, want %s", arg, err, want)
 		}
 	}
-	c := parse(t, []string{"ETCD_INITIAL_CLUSTR=x", "LATCHKEY_VERSION=1", "ETCD_UNHEARD_OF=1", "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=true"})
+	c := parse(t, []string{"ETCD_INIT_CLUSTER=x", "LATCHKEY_VERSION=1", "ETCD_UNHEARD_OF=1", "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=true"})
 	var told []string
 	for _, w := range c.Warnings {
 		told = append(told, w.Setting+": "+w.Text)
 	}
 	want := `LATCHKEY_VERSION: unknown environment variable
 ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK: unknown environment variable; did you mean ETCD_FEATURE_GATES=InitialCorruptCheck=true?
-ETCD_INITIAL_CLUSTR: unknown environment variable; did you mean ETCD_INITIAL_CLUSTER?
+ETCD_INIT_CLUSTER: unknown environment variable; did you mean ETCD_INITIAL_CLUSTER?
 ETCD_UNHEARD_OF: unknown environment variable`
 	if got := strings.Join(told, "\n"); got != want {
 		t.Errorf("warnings\n%s\nwant\n%s", got, want)
 	}
-	c = parse(t, nil, "--config-file", writeFile(t, "initial-clustr: a\npeer-transport-security: {cert-fiel: a}\nunheard-of: 1"))
+	c = parse(t, nil, "--config-file", writeFile(t, "init-cluster: a\npeer-transport-security: {cert-fiel: ''}\nunheard-of: 1"))
 	told = nil
 	for _, w := range c.Warnings {
 		told = append(told, w.Setting+": "+w.Text)
 	}
-	want = `initial-clustr: unknown configuration key; did you mean initial-cluster?
+	want = `init-cluster: unknown configuration key; did you mean initial-cluster?
 peer-transport-security.cert-fiel: unknown configuration key; did you mean peer-transport-security.cert-file?
 unheard-of: unknown configuration key`
 	if got := strings.Join(told, "\n"); got != want {

@@ -31,6 +31,8 @@ type option struct {
 	// fileOnly settings are neither flags nor environment variables, flagOnly ones
 	// nothing but flags.
 	fileOnly, flagOnly bool
+	// critical settings are never ignored. The parser sets it; see isCritical.
+	critical bool
 }
 
 const (
@@ -109,7 +111,7 @@ func (c *Config) groups() []group {
 
 func (c *Config) generalOptions() []option {
 	return []option{
-		{name: "config-file", value: text(&c.configFile), key: noKey, help: "YAML configuration file with etcd's keys; if set, other flags and environment variables are ignored"},
+		{name: "config-file", value: text(&c.configFile), key: noKey, help: "YAML configuration file with etcd's keys; if set, other flags and environment variables are ignored, except for security and irreversible settings"},
 		{name: "version", value: toggle(&c.showVersion), key: noKey, flagOnly: true, help: "Print the version and exit"},
 		{name: "help", value: toggle(&c.showHelp), key: noKey, flagOnly: true, help: "Print this help and exit"},
 	}

@@ -42,6 +42,7 @@ func Parse(args, environ []string) (*Config, error) {
 		}
 		return nil, &UsageError{Err: err}
 	}
+	p.config.warnOfEmptyToken(environ)
 	return p.config, nil
 }
 
@@ -59,15 +60,17 @@ type parser struct {
 	byName  map[string]*option
 	// made says under which name the options that were set were given.
 	made map[string]string
+	// flagTexts has the values on the command line, by option.
+	flagTexts map[string]string
 	// strange lists the settings that nobody knows.
 	strange []Warning
 }
 
 func newParser(c *Config) *parser {
-	p := &parser{config: c, byName: map[string]*option{}, made: map[string]string{}}
+	p := &parser{config: c, byName: map[string]*option{}, made: map[string]string{}, flagTexts: map[string]string{}}
 	for _, g := range c.groups() {
 		for _, o := range g.options {
-			o.normal = o.value.String()
+			o.normal, o.critical = o.value.String(), isCritical(g, &o)
 			p.options = append(p.options, &o)
 			p.byName[o.name] = &o
 		}
@@ -92,6 +95,14 @@ func (p *parser) run(args, environ []string) error {
 			}
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		if p.envOption(name) != nil {
+			continue
+		}
+		if err := p.checkUnknownVariable(name, env[name]); err != nil {
+			return err
+		}
+	}
 	if file := p.config.configFile; file != "" {
 		return p.runFile(file, env)
 	}
@@ -104,27 +115,26 @@ func (p *parser) run(args, environ []string) error {
 	return p.finish()
 }
 
-// runFile starts again with nothing but the file.
+// runFile starts again with the file. Like etcd, it ignores flags and variables, but not the critical ones.
 func (p *parser) runFile(path string, env map[string]string) error {
-	delete(p.made, "config-file")
-	ignored := len(p.made) > 0
-	for name := range env {
-		if o := p.envOption(name); o != nil && o.name != "config-file" {
-			ignored = true
-		}
-	}
 	*p.config = *newConfig()
 	clear(p.made)
 	if err := p.file(path); err != nil {
 		return err
 	}
-	if ignored {
-		p.strange = append(p.strange, Warning{
-			Setting: "--config-file",
-			Text:    "flags and environment variables are ignored when a configuration file is used",
-		})
+	ignored, err := p.besideFile(env)
+	if err != nil {
+		return err
 	}
-	return p.finish()
+	if len(ignored) == 0 {
+		return p.finish()
+	}
+	text := "these flags and environment variables are ignored when a configuration file is used: " + strings.Join(ignored, ", ")
+	p.strange = append(p.strange, Warning{Setting: "--config-file", Text: text})
+	if err := p.finish(); err != nil {
+		return fmt.Errorf("%w; %s", err, text)
+	}
+	return nil
 }
 
 // set makes a setting that was given under the name setting.
@@ -166,6 +176,7 @@ func (p *parser) flags(args []string) error {
 		default:
 			s, args = args[0], args[1:]
 		}
+		p.flagTexts[name] = s
 		if err := p.set(o, "--"+name, s); err != nil {
 			return err
 		}

@@ -97,6 +97,9 @@ func (c *Config) checkPeerTLS() error {
 	for _, u := range c.ListenPeerURLs {
 		switch {
 		case !secure(u):
+			if public(u) && (t.Given() || t.ClientCertAuth || t.TrustedCAFile != "") {
+				c.warn("--listen-peer-urls", "%s does not use TLS, so the peer certificate settings do not protect it", u.String())
+			}
 		case !t.Given():
 			return fmt.Errorf("--peer-cert-file and --peer-key-file, or --peer-auto-tls, are required for --listen-peer-urls %s", u.String())
 		case (t.CertFile == "") != (t.KeyFile == ""):
