@@ -41,9 +41,9 @@ nfpms:
         file_info: {mode: 0640, group: latchkey}
     scripts:
       preinstall: deploy/debian/preinst
-      postinstall: deploy/debian/reload
+      postinstall: deploy/debian/postinst
       preremove: deploy/debian/prerm
-      postremove: deploy/debian/reload
+      postremove: deploy/debian/postrm
 
 snapshot:
   version_template: 1.0.0

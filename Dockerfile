@@ -15,4 +15,4 @@ WORKDIR /var/lib/latchkey
 VOLUME /var/lib/latchkey
 EXPOSE 2379 2380
 ENTRYPOINT ["/usr/local/bin/latchkey"]
-CMD ["--data-dir=/var/lib/latchkey/data", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"]
+CMD ["--data-dir=/var/lib/latchkey/data", "--compact-near-quota", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"]

@@ -1,12 +1,12 @@
 # As shipped, this is a single node that only this machine can reach.
-# The keys are the flags of `latchkey --help`.
+# The keys are the flags of `latchkey --help`, except for the TLS sections below.
 name: default
 data-dir: /var/lib/latchkey/data
 listen-client-urls: http://127.0.0.1:2379
 advertise-client-urls: http://127.0.0.1:2379
 listen-peer-urls: http://127.0.0.1:2380
 initial-advertise-peer-urls: http://127.0.0.1:2380
-auto-compaction-retention: 1h
+compact-near-quota: true
 
 # For a cluster, set this node's name and address above and the following on every node,
 # before the first start.

@@ -16,7 +16,8 @@ x-node: &node
     LATCHKEY_INITIAL_CLUSTER_TOKEN: ${LATCHKEY_INITIAL_CLUSTER_TOKEN:-latchkey-development}
     # List every service. One that you add later joins by itself.
     LATCHKEY_INITIAL_CLUSTER: n1=http://n1:2380,n2=http://n2:2380,n3=http://n3:2380
-    LATCHKEY_AUTO_COMPACTION_RETENTION: 1h
+    LATCHKEY_COMPACT_NEAR_QUOTA: "true"
+    LATCHKEY_HOLD_CLUSTER_VERSION: ${LATCHKEY_HOLD_CLUSTER_VERSION:-false}
   healthcheck:
     test: [CMD, /usr/local/bin/latchkey, locks, show, healthcheck, "--endpoints=127.0.0.1:2379"]
     interval: 5s

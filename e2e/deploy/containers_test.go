@@ -103,6 +103,7 @@ func TestDockerfile(t *testing.T) {
 	must(t, json.Unmarshal([]byte(last["CMD"]), &c.args))
 	c.args = append(c.args, "--listen-peer-urls=http://localhost:2380") // the default, which must be translated too
 	n := newNetwork(t, c.host)
+	checkShippedCompaction(t, n.command(t.Context(), c))
 	background(t, n.command(t.Context(), c))
 	takeLock(t, "--endpoints="+n.addr(c.host, "2379"))
 }
@@ -121,7 +122,7 @@ func TestCompose(t *testing.T) {
 			}
 		}
 	}
-	must(t, json.Unmarshal(tool(t, "docker-compose", "-f", "deploy/docker/compose.yaml", "config", "--format", "json"), &project))
+	must(t, json.Unmarshal(tool(t, "env", "LATCHKEY_HOLD_CLUSTER_VERSION=true", "docker-compose", "-f", "deploy/docker/compose.yaml", "config", "--format", "json"), &project))
 	n := newNetwork(t, "n1", "n2", "n3")
 	containers := make(map[string]container)
 	for _, name := range n.hosts {
@@ -131,6 +132,10 @@ func TestCompose(t *testing.T) {
 			c.env = append(c.env, key+"="+value)
 		}
 		containers[name] = c
+		checkShippedCompaction(t, n.command(t.Context(), c))
+		if !settings(t, n.command(t.Context(), c)).HoldClusterVersion {
+			t.Errorf("%s does not hold the cluster version", name)
+		}
 		background(t, n.command(t.Context(), c))
 	}
 	for name, c := range containers {

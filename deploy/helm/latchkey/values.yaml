@@ -59,8 +59,10 @@ deadMembers:
 # Keep an upgrade reversible until you run `latchkey upgrade finalize`.
 holdClusterVersion: false
 
-# History to keep. "0" turns automatic compaction off.
-compactionRetention: 1h
+# History to keep, such as 1h. "0" keeps everything. A retention can fill the store unless compactNearQuota is true.
+compactionRetention: ""
+# Compact the oldest history at 75% of the quota: true, false, or "auto" for true unless you set a retention.
+compactNearQuota: auto
 # Further flags, such as --initial-splits=m.
 extraArgs: []
 # Further variables, volumes and mounts of the servers and the restore Jobs, in Kubernetes' syntax.

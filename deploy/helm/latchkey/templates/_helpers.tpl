@@ -174,3 +174,22 @@ metadata:
   annotations: {{ merge $owner ((.Values.serviceAccount).annotations | default dict) | toJson }}
 {{- end }}
 {{- end -}}
+
+{{/* The value of --auto-compaction-retention, or nothing. The number 0 is a value. */}}
+{{- define "latchkey.retention" -}}
+{{- if not (kindIs "invalid" .Values.compactionRetention) -}}
+{{ toJson .Values.compactionRetention | trimAll "\"" }}
+{{- end -}}
+{{- end -}}
+
+{{/* The value of --compact-near-quota. After --reuse-values from chart 1.0, compactNearQuota is absent and 1h was the default. */}}
+{{- define "latchkey.compactNearQuota" -}}
+{{- if kindIs "bool" .Values.compactNearQuota -}}
+{{ .Values.compactNearQuota }}
+{{- else -}}
+{{- $retention := include "latchkey.retention" . -}}
+{{- $inherited := and (not .Values.compactNearQuota) (eq $retention "1h") -}}
+{{- $extra := list .Values.extraArgs .Values.extraEnv | toJson | regexMatch "(?i)auto.compaction.retention" -}}
+{{ and (not $extra) (or (not $retention) $inherited) }}
+{{- end -}}
+{{- end -}}

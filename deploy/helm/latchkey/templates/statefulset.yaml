@@ -10,6 +10,14 @@
 {{- if and (.Values.backup).autoRestore (or .Values.allowEmptyCluster (eq .Values.clusterState "existing")) }}
 {{- fail "backup.autoRestore cannot be combined with allowEmptyCluster or clusterState=existing" }}
 {{- end }}
+{{- /* Helm ignores unknown values, which must not happen to these. */}}
+{{- range $given := keys .Values }}
+{{- range list "holdClusterVersion" "tokenSecret" "clusterState" "tls" }}
+{{- if and (ne $given .) (eq (regexReplaceAll "[-_]" (lower $given) "") (lower .)) }}
+{{- fail (printf "unknown value %s; use %s" $given .) }}
+{{- end }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -70,7 +78,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --advertise-client-urls={{ $url }}:2379
             - --initial-advertise-peer-urls={{ $url }}:2380
-            - --auto-compaction-retention={{ .Values.compactionRetention }}
+            {{- with include "latchkey.retention" . }}
+            - --auto-compaction-retention={{ . }}
+            {{- end }}
             - --log-format=json
             {{- if ne .Values.clusterState "existing" }}
             - --initial-cluster-state=auto
@@ -134,6 +144,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             - name: LATCHKEY_INITIAL_CLUSTER_TOKEN
               valueFrom:
                 secretKeyRef: {name: {{ include "latchkey.tokenSecret" . }}, key: token}
+            # Release 1.0 would reject the flag after a rollback of the image.
+            - name: LATCHKEY_COMPACT_NEAR_QUOTA
+              value: {{ include "latchkey.compactNearQuota" . | quote }}
             {{- if eq $zoneFrom "pod" }}
             - name: LATCHKEY_ZONE
               valueFrom:
