@@ -6,6 +6,8 @@ listen-client-urls: http://127.0.0.1:2379
 advertise-client-urls: http://127.0.0.1:2379
 listen-peer-urls: http://127.0.0.1:2380
 initial-advertise-peer-urls: http://127.0.0.1:2380
+# For Prometheus. Unlike the client port, it also responds while the node waits to start.
+listen-metrics-urls: http://127.0.0.1:2381
 compact-near-quota: true
 
 # For a cluster, set this node's name and address above and the following on every node,

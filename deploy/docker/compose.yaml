@@ -11,6 +11,7 @@ x-node: &node
     LATCHKEY_DATA_DIR: /var/lib/latchkey/data
     LATCHKEY_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
     LATCHKEY_LISTEN_PEER_URLS: http://0.0.0.0:2380
+    LATCHKEY_LISTEN_METRICS_URLS: http://0.0.0.0:2381
     LATCHKEY_INITIAL_CLUSTER_STATE: auto
     # Anyone who knows the token and reaches the peer port can join.
     LATCHKEY_INITIAL_CLUSTER_TOKEN: ${LATCHKEY_INITIAL_CLUSTER_TOKEN:-latchkey-development}

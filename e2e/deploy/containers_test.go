@@ -146,6 +146,8 @@ func TestCompose(t *testing.T) {
 		c.args = s.Healthcheck.Test[2:]
 		eventually(t, func(ctx context.Context) error { return n.command(ctx, c).Run() })
 		takeLock(t, "--endpoints="+n.addr(name, fmt.Sprint(s.Ports[0].Target)))
+		_, err := get(t.Context(), "http://"+n.addr(name, "2381")+"/metrics")
+		must(t, err)
 	}
 	etcd := harness.Dial(t, n.addr("n1", "2379"))
 	defer etcd.Close()

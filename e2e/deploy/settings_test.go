@@ -58,6 +58,9 @@ func TestHelmCompaction(t *testing.T) {
 func TestSystemdUnitSettings(t *testing.T) {
 	cmd := &exec.Cmd{Args: []string{"latchkey", "--config-file=../../deploy/debian/latchkey.yaml"}}
 	checkShippedCompaction(t, cmd)
+	if len(settings(t, cmd).ListenMetricsURLs) == 0 {
+		t.Error("Prometheus cannot scrape a node that waits to start")
+	}
 	unit, _, _ := strings.Cut(read(t, "deploy/debian/latchkey.service"), "[Service]")
 	if dir := settings(t, cmd).DataDir; !strings.Contains(unit, "\nRequiresMountsFor="+dir+"\n") {
 		t.Errorf("the unit does not require the mounts of %s", dir)
