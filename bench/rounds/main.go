@@ -59,6 +59,8 @@ func parse(args []string, out io.Writer) (options, error) {
 	nodes := f.Int("nodes", 1, "`number` of nodes of each server, for -work")
 	clients := f.Int("clients", 64, "`number` of clients, for -work")
 	shards := f.String("shards", "1", "comma-separated `numbers` of shards, for -work")
+	attached := &running{store: "etcd", lockAPI: true, close: func() error { return nil }}
+	f.Func("attach", "`address,pid,data-dir` of a running Latchkey node to measure; repeat it for each node", attached.attach)
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -76,6 +78,10 @@ func parse(args []string, out io.Writer) (options, error) {
 	var err error
 	if o.groups, err = choose(o.groups, *only); err != nil {
 		return o, err
+	}
+	if len(attached.nodes) > 0 {
+		o.servers = []server{{name: "attached", attached: attached}}
+		o.notes = []string{fmt.Sprintf("nodes of the attached cluster, in every figure: %d", len(attached.nodes))}
 	}
 	for _, arg := range f.Args() {
 		name, command, ok := strings.Cut(arg, "=")

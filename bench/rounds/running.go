@@ -38,6 +38,9 @@ const startTimeout = time.Minute
 
 // start starts a variant on empty directories in dir, and waits until it serves.
 func (v variant) start(ctx context.Context, g group, dir string) (r running, err error) {
+	if v.server.attached != nil {
+		return *v.server.attached, nil
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return r, err
 	}

@@ -16,6 +16,8 @@ type server struct {
 	command []string
 	// rival is set for a server that does not speak etcd's protocol.
 	rival *rival
+	// attached is set instead of command for nodes that already run.
+	attached *running
 }
 
 // divisible reports whether the command has a place for splits.
