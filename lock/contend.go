@@ -81,6 +81,12 @@ func (c *contender) enter(ctx context.Context) error {
 			c.mod, c.removable = c.Token, true
 			return nil
 		}
+		if c.Token < c.s.floors().Restore {
+			if err := c.removeRestored(ctx); err != nil {
+				return err
+			}
+			continue
+		}
 		// The entry's owner may withdraw it before the claim.
 		if err := c.claim(ctx, c.campaigns); !errors.Is(err, ErrLost) {
 			return err

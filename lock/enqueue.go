@@ -118,6 +118,9 @@ const maxConflicts = 8
 // enqueue lists the attempt in its client's queue entry, which it creates if necessary.
 func (t *ticket) enqueue(ctx context.Context) error {
 	for conflicts := 0; ; {
+		if err := t.passInherited(ctx); err != nil {
+			return err
+		}
 		status, err := t.write(ctx)
 		if t.check.GetRequired() && t.s.host.Rejected(err) && t.divided() {
 			t.check, conflicts = nil, maxConflicts // cross-shard transactions may be disabled

@@ -26,7 +26,7 @@ type fixedShards struct {
 // Layout returns the shards under the system shard's present map.
 func (f *fixedShards) Layout() *layout.Layout {
 	l, state := f.layout.Load(), f.system.State()
-	if l == nil || l.State.Cluster.Epoch != state.Cluster.Epoch {
+	if l == nil || !l.Matches(state) {
 		l = layout.New(state, f.shards)
 		f.layout.Store(l)
 	}

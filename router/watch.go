@@ -126,14 +126,19 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	compacted := g.r.system.State().Order.Compacted
 	o.Compacted = compacted
 	if o.Start > 0 && o.Start < compacted {
-		g.watches[id] = watching{}
-		g.ended = append(g.ended, mvcc.WatchBatch{ID: id, CompactRev: compacted})
-		g.signal()
+		g.end(id, compacted)
 	} else {
 		now = max(now, g.open(id, parts, o, nil))
 	}
 	raiseTo(&g.r.shown, now)
 	return now
+}
+
+// end reports a compaction to a watcher that has no feed.
+func (g *WatchGroup) end(id, compacted int64) {
+	g.watches[id] = watching{}
+	g.ended = append(g.ended, mvcc.WatchBatch{ID: id, CompactRev: compacted})
+	g.signal()
 }
 
 // presentOf returns the highest present revision of some shards. It asks remote shards concurrently.

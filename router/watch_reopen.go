@@ -45,7 +45,12 @@ func (g *WatchGroup) follow() {
 	retired := func(f *feed) bool { return g.rt.shards[f.d.ShardID()] != f.d }
 	for id, w := range g.watches {
 		var from cursors
-		switch {
+		switch rollback := g.rt.layout.State.Cluster.Rollback.Revision; {
+		case rollback > max(w.options.Compacted, 0) && (w.feed != nil || w.merged != nil):
+			// The client's cache may be from the cluster that had replaced this one.
+			g.Remove(id)
+			g.end(id, rollback)
+			continue
 		case w.feed != nil && retired(w.feed):
 			if rev, ok := w.feed.group.Cursor(id); ok {
 				from = cursors{{rev: rev}}

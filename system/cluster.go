@@ -126,7 +126,8 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 			}
 		}
 		p.follow(c.plan, c.first)
-		if restored := c.State().Order; restored.Begun {
+		restored := c.State().Order
+		if p.Cluster.FirstRevision = max(restored.Compacted, 0); restored.Begun {
 			p.Order = restored
 		}
 		if c.firstRevision != nil {

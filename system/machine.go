@@ -202,6 +202,8 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		return nil, rejected, failed
 	case kindOrder:
 		return nil, nil, carried(r, c, r.order)
+	case kindRollback:
+		return nil, nil, carried(r, c, r.rollback)
 	case kindUsers:
 		rejected, failed = r.changeUsers(c.Payload)
 		return nil, rejected, failed

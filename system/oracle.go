@@ -358,6 +358,6 @@ func (r *run) order(p OrderRecord) {
 		return
 	}
 	s := r.change()
-	s.Order = p
+	s.Order = p.from(s.Cluster.Rollback.Revision)
 	r.out.set(orderKey(), s.Order)
 }

@@ -52,9 +52,11 @@ type ClusterRecord struct {
 	// Created is the first version that the nodes agreed on, or 0 if that was below 8. It lets a default
 	// change for new clusters only.
 	Created uint32 `json:"created,omitempty"`
-	// FirstRevision, unless 0, is the revision at which a restored cluster started. All earlier
-	// revisions are compacted.
+	// FirstRevision, unless 0, is the first revision of a restored cluster that was not compacted at its start.
+	// The restored keys are below it.
 	FirstRevision int64 `json:"first_revision,omitempty"`
+	// Rollback is the last rollback, if any.
+	Rollback RollbackRecord `json:"rollback,omitzero"`
 	// Epoch is the version of the map; it rises with every change of it.
 	Epoch uint64 `json:"epoch"`
 	// Splits are the keys at which the users' keys were divided when the cluster was

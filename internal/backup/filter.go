@@ -12,8 +12,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
-// Filter copies the Contents of a backup into one that is marked as partial. keep selects the keys, and may change them.
-func Filter(w io.Writer, r io.Reader, size int64, keep func(*mvccpb.KeyValue) bool) error {
+// Filter copies the Contents of a backup into one that is marked as partial. keepLease and keep select the leases and
+// the keys. keep may change a key.
+func Filter(w io.Writer, r io.Reader, size int64, keepLease func(*pb.LeaseGrantRequest) bool, keep func(*mvccpb.KeyValue) bool) error {
 	return Seal(w, func(w io.Writer) error {
 		var (
 			rev    int64
@@ -35,10 +36,15 @@ func Filter(w io.Writer, r io.Reader, size int64, keep func(*mvccpb.KeyValue) bo
 				return nil
 			},
 			Quota: func(q quota.Quota) { quotas = append(quotas, q) },
-			Lease: func(m *pb.LeaseGrantRequest) error { return write(letterLease, m) },
-			Auth:  func(m *pb.AuthStatusResponse) error { return write(letterAuth, m) },
-			Role:  func(m *authpb.Role) error { return write(letterRole, m) },
-			User:  func(m *authpb.User) error { return write(letterUser, m) },
+			Lease: func(m *pb.LeaseGrantRequest) error {
+				if !keepLease(m) {
+					return nil
+				}
+				return write(letterLease, m)
+			},
+			Auth: func(m *pb.AuthStatusResponse) error { return write(letterAuth, m) },
+			Role: func(m *authpb.Role) error { return write(letterRole, m) },
+			User: func(m *authpb.User) error { return write(letterUser, m) },
 			Key: func(kv *mvccpb.KeyValue) error {
 				if !keep(kv) {
 					return nil

@@ -95,6 +95,7 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	if !f.set.Changed(bumpFlag) {
 		f.StartAtClock(from.Summary().Revision)
 	}
+	f.FromEtcd = strings.HasPrefix(from.Summary().Version, "etcd")
 	f.adoptLayout(c, from.Summary(), s)
 	f.warn(from.Summary(), s)
 	save := func(w io.Writer) error { return from.Save(interruptible{ctx.Done(), w}) }

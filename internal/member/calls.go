@@ -3,6 +3,9 @@ package member
 import (
 	"context"
 	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -27,7 +30,7 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
 	}
-	s.Quotas, s.Version = m.Tenants.Serve, m.serveVersion
+	s.Quotas, s.Version, s.RollbackChecked = m.Tenants.Serve, m.serveVersion, m.c.RollbackChecked
 	m.handle(s)
 }
 
@@ -52,6 +55,24 @@ func (m *Member) applied(ctx context.Context, node, shardID uint64) (uint64, err
 	ctx, cancel := context.WithTimeoutCause(ctx, appliedElections*m.c.Election, raft.ErrTimeout)
 	defer cancel()
 	return m.Leaders().Applied(ctx, node, shardID)
+}
+
+// PeerCheckedRollback reports whether another member has finished its check for a rollback.
+func (m *Member) PeerCheckedRollback(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, min(m.c.Election, time.Second))
+	defer cancel()
+	var checked atomic.Bool
+	var asking sync.WaitGroup
+	for _, node := range m.Roster.Nodes() {
+		asking.Go(func() {
+			if node != m.Roster.self && remote.RollbackChecked(ctx, m.Network, node) {
+				checked.Store(true)
+				cancel()
+			}
+		})
+	}
+	asking.Wait()
+	return checked.Load()
 }
 
 // LockPeers returns the other nodes for deadlock detection.

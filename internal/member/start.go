@@ -51,6 +51,9 @@ func (m *Member) StartSystem() (err error) {
 	return nil
 }
 
+// Founding reports whether this is the first start of one of the cluster's initial members.
+func (m *Member) Founding() bool { return !m.restarted && !m.Roster.joined }
+
 func (m *Member) oracle() Oracle { return hooked[Oracle](m.c.Hooks.Oracle, m.Cluster) }
 
 // Join creates the cluster if there is none, and starts the data replicas. It waits for a quorum until ctx ends.

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/backup/restore"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
@@ -85,7 +86,12 @@ func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (i
 	if err != nil {
 		return id, err
 	}
-	write, identity, err := prepareRestore(s.config, func(w io.Writer) error { return s.copy(ctx, w, file, b) }, of, salt)
+	whole := func(w io.Writer) error { return s.copy(ctx, w, file, b) }
+	save := whole
+	if plan.Grace > 0 {
+		save = func(w io.Writer) error { return restore.WriteUnexpired(w, whole, b.Size, plan.Grace) }
+	}
+	write, identity, err := prepareRestore(s.config, save, of, salt)
 	if err != nil {
 		return id, err
 	}

@@ -18,8 +18,8 @@ func (n *Node) backend(strictReconfig bool) contract.Backend {
 	}
 }
 
-// guardedStore rejects reads while a CORRUPT alarm names this node. It embeds nothing, so a new method of the store
-// does not compile until it is handled here.
+// guardedStore rejects reads while a CORRUPT alarm names this node, and delays puts until the rollback check.
+// It embeds nothing, so a new method of the store does not compile until it is handled here.
 type guardedStore struct {
 	store contract.Store
 	node  *Node
@@ -75,6 +75,11 @@ func (s guardedStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnRespons
 	if err := s.node.trusted(ctx, false); err != nil {
 		return nil, err
 	}
+	if !s.node.rollback.open() && mayPut(r) {
+		if err := s.node.rollback.await(ctx); err != nil {
+			return nil, err
+		}
+	}
 	return s.store.Txn(ctx, r)
 }
 
@@ -82,6 +87,11 @@ func (s guardedStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnRespons
 func (s guardedStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
 	if err := s.node.trusted(ctx, false); err != nil {
 		return nil, err
+	}
+	if !s.node.rollback.open() && mayPut(c.Txn()) {
+		if err := s.node.rollback.await(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if err := s.node.quota.throttle.wait(ctx, c); err != nil {
 		return nil, err
@@ -98,7 +108,7 @@ func (s guardedStore) BatchShard(key []byte) (uint64, bool) { return s.store.Bat
 
 // WriteBatch makes lock writes, unless this node's data may be corrupt or acquires are throttled.
 func (s guardedStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
-	if s.node.suspect() || s.node.quota.throttle.delays(writes) {
+	if s.node.suspect() || !s.node.rollback.open() || s.node.quota.throttle.delays(writes) {
 		contract.Fail(writes, contract.ErrDeclined)
 		return
 	}
@@ -157,8 +167,11 @@ func (s guardedStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least i
 	return s.store.PeekQueue(ctx, r, least)
 }
 
-// Put needs no guard: package api rejects all writes under a CORRUPT alarm.
+// Put waits only for the rollback check: package api rejects all writes under a CORRUPT alarm.
 func (s guardedStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
+	if err := s.node.rollback.await(ctx); err != nil {
+		return nil, err
+	}
 	return s.store.Put(ctx, r)
 }
 

@@ -64,8 +64,9 @@ func (n *Node) startBackups(c config.Backup) {
 	s := schedule.Start(schedule.Config{
 		Store: n.backups.store, Cluster: n.cluster.ClusterID(), Node: n.cluster.MemberID(), Interval: c.Interval,
 		Keep: c.Keep, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly,
-		Leads: func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
-		Write: n.writeBackup, Log: n.log.With(slog.String("destination", c.To.String())),
+		Leads:       func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
+		MinRevision: func() int64 { return n.cluster.State().Cluster.Rollback.Revision },
+		Write:       n.writeBackup, Log: n.log.With(slog.String("destination", c.To.String())),
 	})
 	n.backups.scheduler = s
 	n.metrics.registry.MustRegister(
@@ -80,6 +81,9 @@ func (n *Node) startBackups(c config.Backup) {
 func (n *Node) writeBackup(ctx context.Context, w io.Writer) error {
 	if slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT }) {
 		return errors.New("the CORRUPT alarm is raised")
+	}
+	if err := n.rollback.check(ctx); err != nil {
+		return fmt.Errorf("check for a rollback: %w", err)
 	}
 	return n.router.WriteCurrentSnapshot(ctx, w)
 }

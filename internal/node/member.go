@@ -48,7 +48,8 @@ func (n *Node) newMember(o *Options) (err error) {
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
 		Autopilot: autopilotOf(c, n.dir.Identity()), Vitals: n.reportVitals,
-		Limits: limitsOf(c), Tokens: n.tokens, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,
+		RollbackChecked: func() bool { return n.rollback.checked() },
+		Limits:          limitsOf(c), Tokens: n.tokens, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,
 	})
 	return err
 }
@@ -83,7 +84,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 		return n.member.Join(ctx, nil) // data is served only after the check
 	}
 	return n.member.Join(ctx, func() error {
-		if err := n.openServer(o); err != nil {
+		if err := n.openServer(ctx, o); err != nil {
 			return err
 		}
 		return n.serve()

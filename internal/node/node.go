@@ -107,6 +107,7 @@ type Node struct {
 	backups    backups
 	// preconditions are those of recovery.
 	preconditions precondition.Monitor
+	rollback      rollbackGate
 	// alarmBarrier is nil before the API is made.
 	alarmBarrier *sharedBarrier
 	// admin is nil before the API is made.
@@ -197,13 +198,14 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	guard := func(o *Options) error { return n.checkBootstrap(ctx, o) }
 	shards := func(o *Options) error { return n.openShards(ctx, o) }
 	verify := func(o *Options) error { return n.verify(ctx, o) }
+	server := func(o *Options) error { return n.openServer(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
 		n.waitsFor(waitRepair), dir, // or joinCluster sets another reason
 		n.waitsFor(waitLoading), n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
 		n.waitsFor(waitJoin), guard,
 		n.waitsFor(waitLoading), n.measureRestore, n.openHosts,
-		n.waitsFor(waitQuorum), shards, verify, n.openServer, others,
+		n.waitsFor(waitQuorum), shards, verify, server, others,
 	} {
 		if err := step(&o); err != nil {
 			return n.explain(err)
@@ -234,7 +236,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 func requestTimeout(c *config.Config) time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
 
 // openServer makes the API, unless it was made early.
-func (n *Node) openServer(o *Options) error {
+func (n *Node) openServer(ctx context.Context, o *Options) error {
 	if n.server != nil {
 		return nil
 	}
@@ -254,6 +256,7 @@ func (n *Node) openServer(o *Options) error {
 	var err error
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
+	n.guardRollback(ctx, requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
 		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Check: n.member.Placement.Check, SetExcluded: n.member.Service(true).SetExcluded,
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
@@ -273,7 +276,7 @@ func (n *Node) openServer(o *Options) error {
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
-		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(),
+		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(), TokenFloors: n.tokenFloors(),
 	})
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)

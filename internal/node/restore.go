@@ -21,12 +21,19 @@ import (
 // maxPlainParameters bounds the bytes of restore parameters in a salt, which must fit into the handshake of a joining node.
 const maxPlainParameters = 2048
 
+// etcdMarker ends the salt of a cluster that was restored from an etcd snapshot. Nodes that join inherit the salt.
+const etcdMarker = "\x00etcd"
+
 // Restore makes the data directory of a node of a new cluster that begins with a backup, which
 // has been checked and which save writes. It is called for each node with the same backup and the same of; nodes
 // for which it was called otherwise are of different clusters.
 func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) error {
 	of.Splits = c.InitialSplits
-	write, identity, err := prepareRestore(c, save, of, "")
+	suffix := ""
+	if of.FromEtcd {
+		suffix = etcdMarker
+	}
+	write, identity, err := prepareRestore(c, save, of, suffix)
 	if err != nil {
 		return err
 	}

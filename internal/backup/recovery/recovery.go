@@ -177,7 +177,7 @@ func build(ctx context.Context, directories []Directory, options Options, fail f
 // newestRevision returns the highest revision that the cluster is known to have reached.
 func (r *Recovered) newestRevision() int64 {
 	// The surviving replicas of a restored cluster may not have reached its first revision yet.
-	rev := r.system.Cluster.FirstRevision
+	rev := max(r.system.Cluster.FirstRevision, r.system.Cluster.Rollback.Revision)
 	if len(r.Lost) > 0 || len(r.Damaged) > 0 {
 		// A lost or damaged shard may have issued far higher fencing tokens than any surviving one.
 		rev = max(rev, r.system.Order.Limit, 1)

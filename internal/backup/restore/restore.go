@@ -81,7 +81,7 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 			return err
 		}
 	}
-	order := system.OrderRecord{Compacted: -1}
+	order := system.OrderRecord{Compacted: compact}
 	if len(l.shards) > 1 {
 		order = system.OrderRecord{Begun: true, Limit: rev, Base: rev, Compacted: compact}
 	}

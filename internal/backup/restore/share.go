@@ -6,6 +6,7 @@ import (
 	"io"
 	"sync"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
@@ -20,15 +21,9 @@ func WriteShare(w io.Writer, save func(io.Writer) error, o Options) (sum []byte,
 	if err := save(whole); err != nil {
 		return nil, err
 	}
-	from, to := io.Pipe()
-	var saving sync.WaitGroup
-	defer saving.Wait()
-	defer func() { _ = from.Close() }()
-	saving.Go(func() { to.CloseWithError(save(to)) })
-
 	pieces := shardmap.FirstMap(o.Splits)
 	held := func(s keys.Span) bool { return !o.Omitted[pieces.Locate(s.Start, s.End)[0].Shard] }
-	err = backup.Filter(w, from, whole.size, func(kv *mvccpb.KeyValue) bool {
+	err = filter(w, save, whole.size, func(*pb.LeaseGrantRequest) bool { return true }, func(kv *mvccpb.KeyValue) bool {
 		if held(keys.Positions(keys.Point(kv.Key))) {
 			return true
 		}
@@ -36,10 +31,22 @@ func WriteShare(w io.Writer, save func(io.Writer) error, o Options) (sum []byte,
 		kv.Value = nil
 		return kv.Lease != 0 && held(keys.LeasePositions(kv.Lease))
 	})
+	return whole.Sum(nil), err
+}
+
+// filter is backup.Filter for the backup that save writes.
+func filter(w io.Writer, save func(io.Writer) error, size int64, keepLease func(*pb.LeaseGrantRequest) bool, keep func(*mvccpb.KeyValue) bool) error {
+	from, to := io.Pipe()
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	defer func() { _ = from.Close() }()
+	saving.Go(func() { to.CloseWithError(save(to)) })
+
+	err := backup.Filter(w, from, size, keepLease, keep)
 	if err == nil {
 		_, err = io.Copy(io.Discard, from) // save may fail after its last byte
 	}
-	return whole.Sum(nil), err
+	return err
 }
 
 // measured is a hash that counts its input.

@@ -35,6 +35,8 @@ type Config struct {
 	KeepDaily, KeepWeekly int
 	// Leads reports whether this node should take the backups. It may be true on several nodes.
 	Leads func() bool
+	// MinRevision, unless nil, returns a revision below which no backup counts as recent.
+	MinRevision func() int64
 	// Write writes a current backup, without the padding and the SHA-256.
 	Write func(context.Context, io.Writer) error
 	Log   *slog.Logger
@@ -56,6 +58,9 @@ type Scheduler struct {
 
 // Start starts a scheduler.
 func Start(c Config) *Scheduler {
+	if c.MinRevision == nil {
+		c.MinRevision = func() int64 { return 0 }
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Scheduler{c: c, stop: stop, done: make(chan struct{}), writing: make(chan struct{}, 1)}
 	go s.run(ctx)
@@ -85,9 +90,12 @@ func (s *Scheduler) Failures() uint64 { return s.failures.Load() }
 
 func (s *Scheduler) run(ctx context.Context) {
 	defer close(s.done)
-	next, retry := time.Now(), firstRetry
+	next, retry, least := time.Now(), firstRetry, int64(0)
 	periodic.Run(ctx, tick, func() {
 		began := time.Now()
+		if rev := s.c.MinRevision(); rev != least {
+			next, least = began, rev
+		}
 		if ctx.Err() != nil || began.Before(next) || !s.c.Leads() {
 			return
 		}
@@ -117,7 +125,7 @@ func (s *Scheduler) round(ctx context.Context) (time.Duration, error) {
 	newest, found := store.LastComplete(entries)
 	if age := newest.Age(); found && age >= -min(maxSkew, s.c.Interval) {
 		s.newest.Store(new(now.Add(-max(age, 0))))
-		if age < s.c.Interval {
+		if age < s.c.Interval && !s.outdated(ctx, newest) {
 			return s.c.Interval - age, nil
 		}
 	}
@@ -131,4 +139,10 @@ func (s *Scheduler) round(ctx context.Context) (time.Duration, error) {
 	s.c.Log.Info("took and verified a backup", slog.String("name", id.Name()), slog.Int64("revision", summary.Revision),
 		slog.Int64("bytes", summary.Size), slog.Duration("took", time.Since(now)))
 	return s.c.Interval, dog.explain(a.prune(ctx, id))
+}
+
+// outdated reports whether a complete backup may be below Config.MinRevision.
+func (s *Scheduler) outdated(ctx context.Context, id store.ID) bool {
+	least := s.c.MinRevision()
+	return least > 0 && store.Rank(ctx, s.c.Store, []store.Entry{{ID: id, Complete: true}}, s.ranked)[0].Revision < least
 }

@@ -41,12 +41,15 @@ func (id ID) Compare(other ID) int {
 	return cmp.Or(cmp.Compare(id.Sequence, other.Sequence), cmp.Compare(id.Started, other.Started), cmp.Compare(id.Node, other.Node))
 }
 
+// Time returns when the backup started.
+func (id ID) Time() time.Time { return time.Unix(id.Started, 0) }
+
 // Age returns the time since the backup started. Clock skew can make it negative.
-func (id ID) Age() time.Duration { return time.Since(time.Unix(id.Started, 0)) }
+func (id ID) Age() time.Duration { return time.Since(id.Time()) }
 
 // Name returns the name of the backup's file.
 func (id ID) Name() string {
-	return fmt.Sprintf("%s%016x-%08d-%s-%016x.db", namePrefix, id.Cluster, id.Sequence, time.Unix(id.Started, 0).UTC().Format(timeLayout), id.Node)
+	return fmt.Sprintf("%s%016x-%08d-%s-%016x.db", namePrefix, id.Cluster, id.Sequence, id.Time().UTC().Format(timeLayout), id.Node)
 }
 
 // ChecksumName returns the name of the file that marks the backup as verified.

@@ -39,6 +39,8 @@ type Plan struct {
 	Backup string `json:"backup"`
 	// Directories are the IDs of the data directories that restore it.
 	Directories []string `json:"directories"`
+	// Grace is how long no lease can have been renewed. It is 0 in a plan of release 1.0, which keeps all leases.
+	Grace time.Duration `json:"grace,omitempty"`
 }
 
 // Names reports whether a directory takes part in the plan, which may be nil.
@@ -147,7 +149,7 @@ func (r round) planFor(directory string) *Plan {
 
 // plan returns the plan by which the round's nodes restore a backup.
 func (r round) plan(backup string) *Plan {
-	p := &Plan{Backup: backup}
+	p := &Plan{Backup: backup, Grace: r.grace()}
 	for _, a := range r {
 		p.Directories = append(p.Directories, a.Directory)
 	}

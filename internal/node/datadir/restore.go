@@ -38,6 +38,8 @@ type Restore struct {
 	Plan backup.Plan `json:"plan,omitzero"`
 	// NoQuotas drops the backup's tenant quotas.
 	NoQuotas bool `json:"no_quotas,omitempty"`
+	// FromEtcd says that the backup was an etcd snapshot. Only the salt stores it.
+	FromEtcd bool `json:"-"`
 }
 
 // StartAtClock sets ClockAbove for a backup of a revision. Bump must already be set.

@@ -45,6 +45,8 @@ type Server struct {
 	LockMetrics func(batch []byte) error
 	// Version, if not nil, serves member.Member.AskVersion.
 	Version func(ctx context.Context, announce uint32) (supported uint32, hold bool, err error)
+	// RollbackChecked, if not nil, is rollback.Guard.Checked.
+	RollbackChecked func() bool
 	// Probe, if not nil, returns an encoded health.Probe of this node.
 	Probe func(ctx context.Context) ([]byte, error)
 	// Quotas, if not nil, serves a request to this node's enforcer of tenant quotas.
@@ -83,6 +85,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.lockMetrics
 	case request[0] == methodVersion:
 		serve = s.version
+	case request[0] == methodChecked:
+		serve = s.rollbackChecked
 	case request[0] == methodProbe:
 		serve = s.probe
 	case request[0] == methodQuotas:

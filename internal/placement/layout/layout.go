@@ -13,7 +13,7 @@ import (
 // Layout is one version of the shard map together with the local replicas of its shards. It is
 // immutable.
 type Layout struct {
-	// State is a system state of the layout's epoch. Only its map and shard records belong to the layout.
+	// State is a system state of the layout's epoch. Only its map, shard records and last rollback belong to the layout.
 	State *system.State
 	// Shards are the local replicas that the node serves from, by ID. With partial replication, the other
 	// shards of the map are served by other nodes.
@@ -35,6 +35,11 @@ func New(state *system.State, replicas map[uint64]*shard.Data) *Layout {
 		}
 	}
 	return l
+}
+
+// Matches reports whether a state has the layout's epoch and last rollback.
+func (l *Layout) Matches(state *system.State) bool {
+	return l.State.Cluster.Epoch == state.Cluster.Epoch && l.State.Cluster.Rollback == state.Cluster.Rollback
 }
 
 // Retire ends l.Current. Only the layout's creator may call it.

@@ -32,7 +32,7 @@ func (s *Set) publishLocked(state *system.State) {
 		return
 	}
 	old := s.Layout()
-	if old != nil && old.State.Cluster.Epoch == state.Cluster.Epoch {
+	if old != nil && old.Matches(state) {
 		return
 	}
 	next := layout.New(state, s.Running())
@@ -56,7 +56,7 @@ func (s *Set) publishPartialLocked(state *system.State) {
 		state = old.State
 	}
 	next := layout.New(state, usable)
-	if old != nil && old.State.Cluster.Epoch == state.Cluster.Epoch && maps.Equal(old.Shards, next.Shards) {
+	if old != nil && old.Matches(state) && maps.Equal(old.Shards, next.Shards) {
 		next.Retire()
 		return
 	}

@@ -1,0 +1,183 @@
+package rollback
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/backup/restore"
+	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+const self, other, current = 1, 2, 100
+
+// taken is a backup of some minutes ago. It is unreadable if its revision is 0.
+type taken struct {
+	cluster  uint64
+	ago      int
+	revision int64
+}
+
+// world is a guard's destination and cluster.
+type world struct {
+	store.Store
+	*Guard
+	hangs, peer, noQuorum, emptied atomic.Bool
+
+	files map[string][]byte
+	state atomic.Pointer[system.State]
+}
+
+func (w *world) List(ctx context.Context, _ string) ([]string, error) {
+	if w.hangs.Load() {
+		<-ctx.Done()
+	}
+	if w.emptied.Load() {
+		return nil, nil
+	}
+	return slices.Collect(maps.Keys(w.files)), ctx.Err()
+}
+
+func (w *world) Get(_ context.Context, name string) (io.ReadCloser, int64, error) {
+	if w.files[name] == nil {
+		return nil, 0, backup.ErrUnreadable
+	}
+	return io.NopCloser(bytes.NewReader(w.files[name])), int64(len(w.files[name])), nil
+}
+
+func (w *world) Changes() (*system.State, <-chan struct{}) { return w.state.Load(), nil }
+
+func (w *world) RecordRollback(_ context.Context, r system.RollbackRecord, _ int64) error {
+	if w.noQuorum.Load() {
+		return context.DeadlineExceeded
+	}
+	w.state.Store(&system.State{Cluster: system.ClusterRecord{ID: self, Rollback: r}})
+	return nil
+}
+
+// expect checks the guard after some time.
+func (w *world) expect(t *testing.T, after time.Duration, admits, risen bool) {
+	t.Helper()
+	time.Sleep(after)
+	synctest.Wait()
+	admitted := false
+	select {
+	case <-w.Admitted():
+		admitted = true
+	default:
+	}
+	clock, _ := restore.FirstRevision(time.Now(), 1)
+	rev := w.cluster().Rollback.Revision
+	if admitted != admits || (rev > clock-3600*restore.RevisionsPerSecond) != risen || rev > clock {
+		t.Fatalf("admits writes: %t; the rollback revision is %d at the clock's %d", admitted, rev, clock)
+	}
+}
+
+// run runs a test whose guard starts when the test first sleeps.
+func run(t *testing.T, backups []taken, test func(*testing.T, *world)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)))
+		w := &world{files: make(map[string][]byte)}
+		w.state.Store(&system.State{Cluster: system.ClusterRecord{ID: self}})
+		for i, b := range backups {
+			id := store.ID{Cluster: b.cluster, Sequence: uint64(i), Started: time.Now().Add(-time.Duration(b.ago) * time.Minute).Unix()}
+			var file bytes.Buffer
+			if b.revision != 0 {
+				if err := backup.Save(&file, b.revision, func(*backup.Writer) error { return nil }); err != nil {
+					t.Fatal(err)
+				}
+			}
+			w.files[id.Name()], w.files[id.ChecksumName()] = file.Bytes(), nil
+		}
+		w.Guard = New(Config{
+			Store: w, Cluster: w, Log: slog.New(slog.DiscardHandler),
+			Confirm:     func(context.Context) error { return nil },
+			Revision:    func(context.Context) (int64, error) { return max(current, w.cluster().Rollback.Revision), nil },
+			PeerChecked: func(context.Context) bool { return w.peer.Load() },
+		})
+		var running sync.WaitGroup
+		t.Cleanup(running.Wait)
+		running.Go(func() {
+			time.Sleep(time.Nanosecond)
+			w.Run(t.Context())
+		})
+		test(t, w)
+	})
+}
+
+var replaced = []taken{{self, 9, 90}, {other, 5, 1000}}
+
+func TestSuccessor(t *testing.T) {
+	for name, test := range map[string]struct {
+		backups []taken
+		rises   bool
+	}{
+		"a successor":                   {replaced, true},
+		"an unreadable successor":       {[]taken{{self, 9, 90}, {other, 5, 0}}, true},
+		"an absurd revision":            {[]taken{{self, 9, 90}, {other, 5, 1 << 62}}, true},
+		"alternating volumes":           {[]taken{{self, 9, 10}, {other, 8, 50}, {self, 7, 90}, {other, 5, 1000}}, true},
+		"no backups":                    {nil, false},
+		"only its own backups":          {[]taken{{self, 9, 90}}, false},
+		"only a stranger's backups":     {[]taken{{other, 5, 1000}}, false},
+		"a predecessor":                 {[]taken{{other, 9, 1000}, {self, 5, 90}}, false},
+		"a cluster with lower tokens":   {[]taken{{self, 9, 90}, {other, 5, 95}}, false},
+		"a copy that runs concurrently": {[]taken{{other, 9, 1000}, {self, 7, 90}, {other, 5, 2000}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, test.backups, func(t *testing.T, w *world) {
+				t.Helper()
+				if w.expect(t, time.Millisecond, true, test.rises); w.Detected() != test.rises {
+					t.Errorf("detected: %t", w.Detected())
+				}
+			})
+		})
+	}
+}
+
+func TestUnreachableDestination(t *testing.T) {
+	run(t, replaced, func(t *testing.T, w *world) {
+		t.Helper()
+		w.hangs.Store(true)
+		w.expect(t, patience-time.Second, false, false)
+		w.expect(t, 2*time.Second, true, false)
+		if w.Check(t.Context()) == nil {
+			t.Error("a backup may hide the successor")
+		}
+		w.hangs.Store(false)
+		w.expect(t, time.Minute, true, true)
+		w.emptied.Store(true)
+		if w.expect(t, time.Minute, true, true); w.Detected() {
+			t.Error("the alert outlasts the successor's backups")
+		}
+	})
+}
+
+func TestKnownRollbackDelaysWritesUntilItIsRecorded(t *testing.T) {
+	run(t, replaced, func(t *testing.T, w *world) {
+		t.Helper()
+		w.noQuorum.Store(true)
+		w.expect(t, 2*patience, false, false)
+		w.noQuorum.Store(false)
+		w.expect(t, time.Second, true, true)
+	})
+}
+
+func TestRollingRestartNeedsNoDestination(t *testing.T) {
+	run(t, replaced, func(t *testing.T, w *world) {
+		t.Helper()
+		w.hangs.Store(true)
+		w.peer.Store(true)
+		w.expect(t, time.Millisecond, true, false)
+	})
+}

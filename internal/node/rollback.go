@@ -1,0 +1,93 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/member/rollback"
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// rollbackGate delays writes until the node has checked for a rollback. Its zero value, for a node without backups, is open.
+type rollbackGate struct {
+	guard   *rollback.Guard
+	timeout time.Duration
+}
+
+func (g rollbackGate) open() bool {
+	if g.guard == nil {
+		return true
+	}
+	select {
+	case <-g.guard.Admitted():
+		return true
+	default:
+		return false
+	}
+}
+
+// await returns nil when the gate is open.
+func (g rollbackGate) await(ctx context.Context) error {
+	if g.open() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, g.timeout, raft.ErrTimeout)
+	defer cancel()
+	select {
+	case <-g.guard.Admitted():
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (g rollbackGate) check(ctx context.Context) error {
+	if g.guard == nil {
+		return nil
+	}
+	return g.guard.Check(ctx)
+}
+
+func (g rollbackGate) checked() bool { return g.guard != nil && g.guard.Checked() }
+
+// mayPut reports whether any branch of a transaction has a put.
+func mayPut(r *pb.TxnRequest) bool {
+	puts := func(op *pb.RequestOp) bool { return op.GetRequestPut() != nil || mayPut(op.GetRequestTxn()) }
+	return slices.ContainsFunc(r.GetSuccess(), puts) || slices.ContainsFunc(r.GetFailure(), puts)
+}
+
+// guardRollback starts the check for a rollback, which runs until ctx ends.
+func (n *Node) guardRollback(ctx context.Context, timeout time.Duration) {
+	if n.backups.store == nil {
+		return
+	}
+	g := rollback.New(rollback.Config{
+		Store: n.backups.store, Cluster: n.cluster, New: n.member.Founding(), Log: n.log,
+		Confirm: n.alarmBarrier.await, Revision: n.router.ClusterRevision, PeerChecked: n.member.PeerCheckedRollback,
+	})
+	n.rollback = rollbackGate{g, timeout}
+	n.followers.Go(func() { g.Run(ctx) })
+	n.metrics.registry.MustRegister(ownGauge("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.", func() float64 {
+		if g.Detected() {
+			return 1
+		}
+		return 0
+	}))
+}
+
+// tokenFloors returns api.Config.TokenFloors.
+func (n *Node) tokenFloors() func() contract.TokenFloors {
+	migrated := strings.HasSuffix(n.dir.Identity().Salt, etcdMarker)
+	return func() contract.TokenFloors {
+		c := &n.cluster.State().Cluster
+		if migrated {
+			return contract.TokenFloors{Rollback: c.Rollback.Revision}
+		}
+		return contract.TokenFloors{Restore: c.FirstRevision, Rollback: c.Rollback.Revision}
+	}
+}
