@@ -126,6 +126,9 @@ func (t *ticket) enqueue(ctx context.Context) error {
 			t.check, conflicts = nil, maxConflicts // cross-shard transactions may be disabled
 			continue
 		}
+		if t.found == nil && t.s.host.Rejected(err) && !t.s.host.Overloaded(err) && t.findOwnHold(ctx) {
+			continue
+		}
 		if err != nil || status == lockcmd.Applied {
 			return err
 		}
@@ -152,6 +155,25 @@ func (t *ticket) enqueue(ctx context.Context) error {
 	}
 }
 
+// findOwnHold finds the entry that already has the request's hold, and reports whether there is one. A full store or
+// quota rejects a new entry before the shard can tell that the request is a retry.
+func (t *ticket) findOwnHold(ctx context.Context) bool {
+	if t.r.ID == "" {
+		return false
+	}
+	e, _, _ := t.s.load(ctx, t.key) // after a failure, the rejection stands
+	if e == nil && t.ownKey() != "" {
+		if e, _, _ = t.s.load(ctx, t.ownKey()); !t.reenters(e) {
+			return false
+		}
+	}
+	if e == nil || callIndex(e.Calls, t.request) < 0 {
+		return false
+	}
+	t.key, t.found = e.Key, e
+	return true
+}
+
 // write runs one command that lists the attempt. It awaits the outcome even if the caller hangs up, so
 // that the cancellation cannot overtake the command.
 func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
@@ -162,9 +184,12 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	prepare := t.create
+	prepare, quota := t.create, contract.WithinQuota
 	if t.found != nil {
 		prepare = t.join
+		if callIndex(t.found.Calls, t.request) >= 0 {
+			quota = contract.BeyondQuota
+		}
 	}
 	e, c, err := prepare()
 	if err != nil {
@@ -175,9 +200,9 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	l := t.newEnlistment(e)
 	var result *lockcmd.Result
 	if c != nil {
-		result, err = t.s.execute(ctx, c, contract.WithinQuota)
+		result, err = t.s.execute(ctx, c, quota)
 	} else {
-		result, err = t.s.resize(ctx, e, contract.WithinQuota)
+		result, err = t.s.resize(ctx, e, quota)
 	}
 	return t.record(l, result, err)
 }

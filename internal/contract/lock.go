@@ -28,7 +28,7 @@ type Quota bool
 const (
 	// WithinQuota is for ordinary writes.
 	WithinQuota Quota = false
-	// BeyondQuota is for releases, renewals and cancellations. They can rewrite a queue entry, and rejecting
+	// BeyondQuota is for releases, renewals, retries and cancellations. They can rewrite a queue entry, and rejecting
 	// them would strand locks or let them expire.
 	BeyondQuota Quota = true
 )

@@ -73,6 +73,15 @@ func TestLocksInAFullStore(t *testing.T) {
 		}
 	}
 	token := inner.num("fencing_token")
+	for _, lease := range []string{`"lease_time_ms":60000`, fmt.Sprintf(`"session_id":%q`, inner["session_id"])} {
+		for _, block := range []int{0, 1000} {
+			const retry = `{"lock_key":"l","client_id":"a",%s,"block_time_ms":%d,"request_id":%q}`
+			u.post(507, "locks/acquire", retry, lease, block, "new")
+			if g := u.post(200, "locks/acquire", retry, lease, block, inner["request_id"]); g.num("fencing_token") != token {
+				t.Errorf("the holder's retry: %v", g)
+			}
+		}
+	}
 	u.post(200, "locks/renew", `{"lock_key":"l","client_id":"a","fencing_token":%d,"extend_time_ms":90000}`, token)
 	u.post(200, "sessions/renew", `{"session_id":%q}`, inner["session_id"])
 	const release = `{"lock_key":"l","client_id":"a","fencing_token":%d,"request_id":%q}`
