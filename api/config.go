@@ -66,8 +66,8 @@ type Config struct {
 	ShardsOfRange func(key, end []byte) []uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
-	// TokenFloors is lock.Config.TokenFloors.
-	TokenFloors func() contract.TokenFloors
+	// TokenFloor is lock.Config.TokenFloor.
+	TokenFloor func() int64
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.
 	Budgets *budget.Set
 	// Delivery paces event streams. If it is nil, the server adds its own to Budgets.

@@ -38,6 +38,7 @@ var codesByText = map[string]errorCode{
 	text(toStatus(lock.ErrNotHolder)):      "not_holder",
 	text(toStatus(lock.ErrUnknownRequest)): "unknown_request",
 	text(toStatus(lock.ErrLost)):           "entry_lost",
+	text(toStatus(lock.ErrInherited)):      "entry_inherited",
 	text(toStatus(lock.ErrOtherMode)):      "mode_conflict",
 	text(toStatus(lock.ErrOtherClient)):    "client_conflict",
 	text(errNoSession):                     "session_not_found",

@@ -160,6 +160,7 @@ var sentinels = []struct{ is, wire error }{
 	{lock.ErrTooManyHolds, errTooManyHolds},
 	{lock.ErrTooManyWaiters, errTooManyWaiters},
 	{lock.ErrNoSession, errNoSession},
+	{lock.ErrInherited, precondition("latchkey: the session's queue entry predates a restore; release the lock or close the session, and retry")},
 	{lock.ErrOtherMode, precondition("latchkey: the client already holds or awaits this lock with a different mode, permits or of")},
 	{lock.ErrOtherClient, precondition("latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id")},
 	// Lock and Election have texts of etcd's for it.

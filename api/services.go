@@ -76,7 +76,7 @@ func (s *Server) services() *services {
 	below := lockStore{kv: kv, lease: leases, watches: b.Watches}
 	s.locks = lock.New(lock.Config{
 		Backend: contract.LockBackend{Store: below, Node: below, Host: below},
-		Peers:   c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues, TokenFloors: c.TokenFloors,
+		Peers:   c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues, TokenFloor: c.TokenFloor,
 	})
 	t := turns{locks: s.locks, streams: s.streams, headers: h}
 	all.lock, all.election = &lockService{turns: t, metrics: c.LockMetrics}, &electionService{turns: t}

@@ -81,7 +81,7 @@ func (a *attempt) run(ctx context.Context, names []string) ([]*Grant, error) {
 	if a.limit != nil {
 		defer a.limit.Release()
 	}
-	grants, err := a.acquireInTurn(ctx, names)
+	grants, err := a.acquireFresh(ctx, names)
 	if err == nil {
 		return grants, nil
 	}

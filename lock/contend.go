@@ -56,6 +56,9 @@ func (c *contender) contend(ctx context.Context, lease int64) error {
 	if err == nil && !c.first {
 		err = c.await(ctx)
 	}
+	if err == nil && c.s.inherited(c.Place) {
+		err = ErrInherited
+	}
 	if err == nil && !c.owns() {
 		err = c.claim(ctx, false)
 	}
@@ -81,11 +84,8 @@ func (c *contender) enter(ctx context.Context) error {
 			c.mod, c.removable = c.Token, true
 			return nil
 		}
-		if c.Token < c.s.floors().Restore {
-			if err := c.removeRestored(ctx); err != nil {
-				return err
-			}
-			continue
+		if c.s.inherited(c.Place) {
+			return ErrInherited
 		}
 		// The entry's owner may withdraw it before the claim.
 		if err := c.claim(ctx, c.campaigns); !errors.Is(err, ErrLost) {

@@ -66,6 +66,8 @@ type env struct {
 	failRenewal func(id int64) error
 	// keysRead counts the keys that reads return.
 	keysRead atomic.Int64
+	// floor is the value of Config.TokenFloor.
+	floor atomic.Int64
 	// stale, if set, is what this node knows of the queue.
 	stale *pb.RangeResponse
 }
@@ -107,7 +109,7 @@ func runAtVersion(t *testing.T, m shardmap.Map, version uint32, test func(*env))
 
 // config is that of a service of a node which is alone.
 func (e *env) config() Config {
-	return Config{Store: e, Node: e, Patience: time.Second, Now: time.Now, ShardOf: e.router.ShardOfKey}
+	return Config{Store: e, Node: e, Patience: time.Second, Now: time.Now, ShardOf: e.router.ShardOfKey, TokenFloor: e.floor.Load}
 }
 
 // runBoth runs a test on one shard and on several.

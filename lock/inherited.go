@@ -2,23 +2,31 @@ package lock
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
-// An inherited entry dates from before a restore or rollback. Other clients may have had higher tokens since, so an
-// acquire must not return its token. See docs/design/rollback.md.
+// An inherited entry dates from before a restore or rollback. Other clients may have had higher tokens since, so no
+// acquire returns its token. Its holder may still be working, so no acquire ends it. See docs/design/rollback.md.
+
+// ErrInherited is returned if the caller's session has an entry from before a restore, which would never expire by itself.
+var ErrInherited = errors.New("lock: the session's queue entry predates a restore")
+
+// errRequeue fails an attempt whose entry became inherited while it waited.
+var errRequeue = errors.New("the cluster has recorded a rollback")
 
 // The pause between two reads of an inherited entry doubles from the first to the second.
 const minInheritedPause, maxInheritedPause = 100 * time.Millisecond, time.Second
 
-// passInherited returns when the entry that the ticket has found is one that it may join, or is gone.
+func (s *Service) inherited(p Place) bool { return p.Token < s.tokenFloor() }
+
+// passInherited returns nil when the entry that the ticket has found is not inherited, or is gone.
 func (t *ticket) passInherited(ctx context.Context) error {
-	for pause := minInheritedPause; t.found != nil && t.inherited(t.found); {
+	for pause := minInheritedPause; t.found != nil && t.s.inherited(t.found.Place); {
 		if err := t.mayJoin(); err != nil {
 			return err
 		}
@@ -29,13 +37,15 @@ func (t *ticket) passInherited(ctx context.Context) error {
 			}
 		}})
 		switch {
-		case err != nil, t.found == nil, !t.inherited(t.found):
-		case t.mayReplace(t.found):
+		case err != nil, t.found == nil, !t.s.inherited(t.found.Place):
+		case parked(t.found.Calls): // it has returned no grant
 			_, err = t.s.execute(ctx, t.found.deleteCommand(), contract.BeyondQuota)
+		case t.r.Session != 0:
+			err = ErrInherited
 		case refusal != nil:
 			err = refusal
 		default:
-			if t.r.Waiting != nil && pause == minInheritedPause {
+			if t.r.Waiting != nil {
 				t.r.Waiting(t.key)
 			}
 			if !timing.Sleep(ctx, min(pause, time.Until(t.deadline))) {
@@ -50,32 +60,16 @@ func (t *ticket) passInherited(ctx context.Context) error {
 	return nil
 }
 
-// inherited reports whether the ticket must not join an entry because of its token.
-func (t *ticket) inherited(e *Standing) bool {
-	floors := t.s.floors()
-	return e.Token < floors.Restore || e.Token < floors.Rollback && (parked(e.Calls) || !t.retriesOnSession(e))
-}
-
-// mayReplace reports whether no holder can rely on an inherited entry.
-func (t *ticket) mayReplace(e *Standing) bool {
-	return parked(e.Calls) || e.Token < t.s.floors().Restore && (!e.Holds || t.retriesOnSession(e))
-}
-
-// retriesOnSession reports whether an entry serves only this request, and would not expire without it.
-func (t *ticket) retriesOnSession(e *Standing) bool {
-	return !e.Own && !e.servesOthersThan(t.request)
-}
-
-// servesOthersThan reports whether an entry has a hold of another request that is not parked.
-func (e *Standing) servesOthersThan(request string) bool {
-	return slices.ContainsFunc(active(e.Calls), func(c queue.Call) bool { return c.ID != request })
-}
-
-// removeRestored deletes the entry of the call's lease that a restore has brought back, unless it has changed.
-func (c *contender) removeRestored(ctx context.Context) error {
-	if e := standingOf(c.kv); e.Own || e.servesOthersThan(etcdRequest) {
-		return ErrOtherClient
+// acquireFresh is acquireInTurn, but queues again instead of returning an inherited token.
+func (a *attempt) acquireFresh(ctx context.Context, names []string) ([]*Grant, error) {
+	for {
+		grants, err := a.acquireInTurn(ctx, names)
+		if err != nil || !slices.ContainsFunc(grants, func(g *Grant) bool { return a.s.inherited(g.Place) }) {
+			return grants, err
+		}
+		if err := a.cancel(ctx, errRequeue); err != nil {
+			return nil, err
+		}
+		a.tickets = nil
 	}
-	_, err := c.s.deleteAt(ctx, c.kv.Key, c.kv.ModRevision)
-	return err
 }

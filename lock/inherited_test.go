@@ -4,38 +4,28 @@ import (
 	"errors"
 	"testing"
 	"time"
-
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// inherit makes all entries up to a token inherited.
-func (e *env) inherit(restored bool, token int64) {
-	floors := contract.TokenFloors{Rollback: token + 1}
-	if restored {
-		floors = contract.TokenFloors{Restore: token + 1}
-	}
-	e.floors = func() contract.TokenFloors { return floors }
-}
-
-func runInherited(t *testing.T, test func(e *env, restored bool)) {
-	t.Helper()
-	t.Run("restore", func(t *testing.T) { runBoth(t, func(e *env) { test(e, true) }) })
-	t.Run("rollback", func(t *testing.T) { runBoth(t, func(e *env) { test(e, false) }) })
+// inherit makes all entries inherited.
+func (e *env) inherit() {
+	rev, err := e.router.ClusterRevision(e.ctx())
+	check(e.t, err)
+	e.floor.Store(rev + 1)
 }
 
 func TestAcquireWaitsForItsInheritedEntry(t *testing.T) {
-	runInherited(t, func(e *env, restored bool) {
+	runBoth(t, func(e *env) {
 		old := e.granted(e.acquire(ask("a")))
-		e.inherit(restored, old.Token)
+		e.inherit()
 		for _, r := range []*Request{
 			{TTL: time.Minute}, {TTL: time.Minute, ID: old.Request}, {TTL: time.Minute, Wait: time.Second},
-			{Session: old.Lease}, {Session: old.Lease, Wait: time.Second},
 		} {
 			r.Name, r.Client = "l", "a"
 			if g, err := e.Acquire(e.ctx(), r); !errors.As(err, new(*NotGrantedError)) {
 				e.t.Fatalf("%+v: got %+v, %v", r, g, err)
 			}
 		}
+		e.refused(e.acquire(&Request{Name: "l", Client: "a", Session: old.Lease, Wait: time.Second}), ErrInherited)
 		again, other := e.acquire(ask("a")), e.acquire(ask("b"))
 		_, err := e.Renew(e.ctx(), "l", "a", old.Token, 0)
 		check(e.t, err)
@@ -50,23 +40,24 @@ func TestAcquireWaitsForItsInheritedEntry(t *testing.T) {
 }
 
 func TestInheritedEntryOnASession(t *testing.T) {
-	runInherited(t, func(e *env, restored bool) {
+	runBoth(t, func(e *env) {
 		e.grant(1)
 		request := func(client, id string) *Request { return &Request{Name: "l", Client: client, Session: 1, ID: id} }
 		old := e.granted(e.acquire(request("a", "1")))
-		e.inherit(restored, old.Token)
+		e.inherit()
+		other := e.acquire(ask("b"))
 		e.refused(e.acquire(request("b", "1")), ErrOtherClient)
-		if g, err := e.Acquire(e.ctx(), request("a", "2")); !errors.As(err, new(*NotGrantedError)) {
-			e.t.Fatalf("a reentrant request got %+v, %v", g, err)
-		}
-		if g := e.granted(e.acquire(request("a", "1"))); (g.Token > old.Token) != restored {
-			e.t.Errorf("the retry got token %d after %d", g.Token, old.Token)
-		}
+		e.refused(e.acquire(request("a", "1")), ErrInherited)
+		e.refused(e.acquire(request("a", "2")), ErrInherited)
+		e.wantErr(e.lock("l", 1), ErrInherited)
+		e.waits(other)
+		e.release(old)
+		e.granted(other)
 	})
 }
 
 func TestInheritedWaiterQueuesAgain(t *testing.T) {
-	runInherited(t, func(e *env, restored bool) {
+	runBoth(t, func(e *env) {
 		holder := e.granted(e.acquire(ask("a")))
 		stopping := New(e.config())
 		first := e.acquireAt(stopping, ask("b"))
@@ -74,7 +65,7 @@ func TestInheritedWaiterQueuesAgain(t *testing.T) {
 		<-first.done
 		old, _, err := e.load(e.ctx(), clientKey("l/", "b"))
 		check(e.t, err)
-		e.inherit(restored, old.Token)
+		e.inherit()
 		again := e.acquire(ask("b"))
 		e.waits(again)
 		e.release(holder)
@@ -85,24 +76,20 @@ func TestInheritedWaiterQueuesAgain(t *testing.T) {
 	})
 }
 
-func TestLockOnAnInheritedEntry(t *testing.T) {
-	runInherited(t, func(e *env, restored bool) {
-		e.grant(1)
-		old := e.wantHeld(e.lock("l", 1))
-		e.inherit(restored, old.Token)
-		if h := e.wantHeld(e.lock("l", 1)); (h.Token > old.Token) != restored {
-			e.t.Errorf("got token %d after %d", h.Token, old.Token)
-		}
-	})
-}
-
-func TestLockLeavesARestoredHoldOfTheLockAPI(t *testing.T) {
+func TestRollbackWhileCallsWait(t *testing.T) {
 	runBoth(t, func(e *env) {
-		e.grant(1)
-		old := e.granted(e.acquire(&Request{Name: "l", Session: 1}))
-		e.inherit(true, old.Token)
-		e.wantErr(e.lock("l", 1), ErrOtherClient)
-		_, err := e.Renew(e.ctx(), "l", "", old.Token, 0)
-		check(e.t, err)
+		e.grant(1, 2)
+		holder := e.wantHeld(e.lock("l", 1))
+		locking, acquiring := e.lock("l", 2), e.acquire(ask("b"))
+		e.inherit()
+		e.wantErr(e.lock("l", 1), ErrInherited)
+		e.wantWaiting(locking)
+		e.unlock(holder.Key)
+		e.wantErr(locking, ErrInherited)
+		g := e.granted(acquiring)
+		e.release(g)
+		if h := e.wantHeld(e.lock("l", 2)); min(g.Token, h.Token) < e.floor.Load() {
+			e.t.Errorf("tokens %d and %d under a floor of %d", g.Token, h.Token, e.floor.Load())
+		}
 	})
 }

@@ -39,8 +39,8 @@ type Service struct {
 	waiting, parked, retrying *budget.Budget
 	// memory is Config.Memory.
 	memory *budget.Budget
-	// floors is Config.TokenFloors.
-	floors func() contract.TokenFloors
+	// tokenFloor is Config.TokenFloor.
+	tokenFloor func() int64
 	// trying enforces maxTrying, by lock name.
 	trying fairGates
 
@@ -96,8 +96,8 @@ type Config struct {
 	ShardOf func(key []byte) uint64
 	// Memory bounds the bytes of the queue entries that the service keeps for queries and lists. If it is nil, nothing does.
 	Memory *budget.Budget
-	// TokenFloors is for Latchkey's own server. If it is nil, the store has never continued from older data.
-	TokenFloors func() contract.TokenFloors
+	// TokenFloor, unless nil, returns the revision at which the store last continued from older data. No acquire returns a lower token.
+	TokenFloor func() int64
 }
 
 // New returns a service over a node's keyspace.
@@ -107,11 +107,11 @@ func New(c Config) *Service {
 	if c.ShardOf == nil {
 		c.ShardOf = func([]byte) uint64 { return 0 }
 	}
-	if c.TokenFloors == nil {
-		c.TokenFloors = func() contract.TokenFloors { return contract.TokenFloors{} }
+	if c.TokenFloor == nil {
+		c.TokenFloor = func() int64 { return 0 }
 	}
 	return &Service{
-		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), floors: c.TokenFloors,
+		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), tokenFloor: c.TokenFloor,
 		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, patience: c.Patience, now: c.Now, memory: c.Memory,
 		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),

@@ -15,13 +15,6 @@ type LockBackend struct {
 	Host  LockHost
 }
 
-// TokenFloors are the revisions at which a cluster has continued from older data, or 0. Clients may have seen higher
-// tokens than those of the queue entries below them.
-type TokenFloors struct {
-	// Restore never changes, but Rollback can rise while calls are in flight.
-	Restore, Rollback int64
-}
-
 // Quota says whether the store's quota, the NOSPACE alarm and tenant quotas can reject a write.
 type Quota bool
 

@@ -8,7 +8,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/member/rollback"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -80,14 +79,14 @@ func (n *Node) guardRollback(ctx context.Context, timeout time.Duration) {
 	}))
 }
 
-// tokenFloors returns api.Config.TokenFloors.
-func (n *Node) tokenFloors() func() contract.TokenFloors {
+// tokenFloor returns api.Config.TokenFloor.
+func (n *Node) tokenFloor() func() int64 {
 	migrated := strings.HasSuffix(n.dir.Identity().Salt, etcdMarker)
-	return func() contract.TokenFloors {
+	return func() int64 {
 		c := &n.cluster.State().Cluster
 		if migrated {
-			return contract.TokenFloors{Rollback: c.Rollback.Revision}
+			return c.Rollback.Revision
 		}
-		return contract.TokenFloors{Restore: c.FirstRevision, Rollback: c.Rollback.Revision}
+		return max(c.FirstRevision, c.Rollback.Revision)
 	}
 }

@@ -32,9 +32,12 @@ func list(ctx context.Context, s store.Store) (catalog, error) {
 	return clusters, err
 }
 
-// last returns the time of a cluster's last backup, which must exist.
-func (c catalog) last(cluster uint64) time.Time {
-	return c[cluster][len(c[cluster])-1].Time()
+// last returns the time of a cluster's last backup, or the zero time.
+func (c catalog) last(cluster uint64) (t time.Time) {
+	if id, found := store.LastComplete(c[cluster]); found {
+		t = id.Time()
+	}
+	return t
 }
 
 // later returns the other clusters whose last backup is no older than that of self.
@@ -42,9 +45,17 @@ func (c catalog) later(self uint64) []uint64 {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(c)), func(id uint64) bool { return id == self || c.last(id).Before(c.last(self)) })
 }
 
-// successor returns the cluster that has replaced self and passed its current revision, with the revision of that
-// cluster's backups. The ID is 0 if there is none.
-func (c catalog) successor(ctx context.Context, s store.Store, self uint64, current int64) (id uint64, revision int64) {
+// finding is what the backups say about a rollback.
+type finding struct {
+	// successor is 0 if there is none. revision is that of its backups.
+	successor uint64
+	revision  int64
+	// partial says that a header could not be read, so a later attempt may find more.
+	partial bool
+}
+
+// examine looks for a cluster that has replaced self and passed its current revision.
+func (c catalog) examine(ctx context.Context, s store.Store, self uint64, current int64) finding {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
 	clock := func(t time.Time) int64 {
@@ -53,31 +64,32 @@ func (c catalog) successor(ctx context.Context, s store.Store, self uint64, curr
 	}
 	own := store.Rank(ctx, s, c[self], nil)
 	limit := max(clock(time.Now()), clock(c.last(self))) + maxLead // this node's clock may not be set yet
-	revision = current
+	f := finding{revision: current}
 	for _, other := range c.later(self) {
 		backups := store.Rank(ctx, s, c[other], nil)
+		f.partial = f.partial || slices.ContainsFunc(slices.Concat(own, backups), store.Candidate.Undecided)
 		newest := backups[0].Revision
 		if backups[0].Err != nil || newest > limit {
-			estimate, ahead := restore.FirstRevision(c.last(other), current)
-			switch newest = estimate; {
-			case !ahead:
+			var passed bool
+			if newest, passed = restore.FirstRevision(c.last(other), current); !passed {
 				continue
-			case estimate > limit:
-				newest = clock(time.Now())
 			}
 		}
-		if newest > revision && !concurrent(own, backups) {
-			id, revision = other, newest
+		if newest > limit {
+			newest = clock(time.Now())
+		}
+		if newest > f.revision && !concurrent(own, backups) {
+			f.successor, f.revision = other, newest
 		}
 	}
-	return id, revision
+	return f
 }
 
-// concurrent reports whether a cluster kept running below another one's revisions.
+// concurrent reports whether a cluster may have kept running below another one's revisions.
 func concurrent(own, other []store.Candidate) bool {
 	for _, a := range own {
 		for _, b := range other {
-			if a.Err == nil && b.Err == nil && a.Started > b.Started && a.Revision < b.Revision {
+			if a.Started > b.Started && (a.Undecided() || b.Undecided() || a.Err == nil && b.Err == nil && a.Revision < b.Revision) {
 				return true
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,8 @@ const (
 	// patience is how long a destination that cannot be listed delays writes, and listTimeout bounds one listing.
 	patience    = 5 * time.Second
 	listTimeout = 15 * time.Second
+	// maxDoubt is how long the node repeats a check whose evidence may be incomplete.
+	maxDoubt = time.Hour
 	// The pause between two attempts doubles from minPause to maxPause.
 	minPause, maxPause = 50 * time.Millisecond, 10 * time.Second
 )
@@ -48,19 +51,22 @@ type Config struct {
 
 // Guard is one node's check. It is safe for concurrent use.
 type Guard struct {
-	c Config
+	c       Config
+	started time.Time
 	// admit closes admitted.
 	admitted chan struct{}
 	admit    func()
 	// turn is a semaphore that is held during Check.
 	turn chan struct{}
+	// deferred is a finding that the cluster version keeps the node from recording; protected by turn.
+	deferred finding
 	// suspected says that a listing has shown a later cluster, so that writes wait for the result.
 	suspected, checked, detected atomic.Bool
 }
 
 // New returns a guard, which the caller must run.
 func New(c Config) *Guard {
-	g := &Guard{c: c, admitted: make(chan struct{}), turn: make(chan struct{}, 1)}
+	g := &Guard{c: c, started: time.Now(), admitted: make(chan struct{}), turn: make(chan struct{}, 1)}
 	g.admit = sync.OnceFunc(func() { close(g.admitted) })
 	if c.New {
 		g.checked.Store(true)
@@ -80,10 +86,8 @@ func (g *Guard) Detected() bool { return g.detected.Load() }
 
 // Run repeats Check until it has a result, and then keeps Detected current until ctx ends.
 func (g *Guard) Run(ctx context.Context) {
-	for g.c.Confirm(ctx) != nil {
-		if !timing.Sleep(ctx, minPause) {
-			return
-		}
+	if persist(ctx, func() error { return g.c.Confirm(ctx) }) != nil {
+		return
 	}
 	overdue := time.AfterFunc(patience, func() {
 		if !g.suspected.Load() {
@@ -113,23 +117,44 @@ func (g *Guard) Check(ctx context.Context) error {
 	if g.Checked() {
 		return nil
 	}
+	final, err := g.investigate(ctx)
+	if err == nil {
+		err = persist(ctx, func() error { return g.confirmRisen(ctx) })
+	}
+	if err == nil {
+		g.checked.Store(final)
+		g.admit()
+	}
+	return err
+}
+
+// investigate records a rollback if it finds one, and reports whether the result is final.
+func (g *Guard) investigate(ctx context.Context) (final bool, _ error) {
+	if g.deferred.successor != 0 {
+		return g.record(ctx, g.deferred)
+	}
 	if g.c.PeerChecked(ctx) {
-		return g.finish(ctx)
+		return true, nil
 	}
 	backups, err := list(ctx, g.c.Store)
-	switch self := g.cluster().ID; {
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return err
-	case len(backups[self]) == 0: // the destination is new, or not mounted yet
-		g.admit()
-		return nil
-	case len(backups.later(self)) > 0:
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	self, f := g.cluster(), finding{}
+	// An operator may have moved the backups of a restored cluster away.
+	if len(backups.later(self.ID)) > 0 && (len(backups[self.ID]) > 0 || self.FirstRevision > 0) {
 		g.suspected.Store(true)
-		if err := persist(ctx, func() error { return g.rise(ctx, backups) }); err != nil {
-			return err
+		if f, err = g.examine(ctx, backups); err != nil {
+			return false, err
 		}
 	}
-	return g.finish(ctx)
+	if f.successor != 0 {
+		return g.record(ctx, f)
+	}
+	// Without a backup from before the start, the destination may be an empty mount point. Names have whole seconds.
+	uptime := time.Since(g.started)
+	mounted := slices.ContainsFunc(backups[self.ID], func(e store.Entry) bool { return e.Age() > uptime+time.Second })
+	return mounted && !f.partial || uptime > maxDoubt, nil
 }
 
 func (g *Guard) cluster() system.ClusterRecord {
@@ -147,45 +172,51 @@ func persist(ctx context.Context, step func() error) error {
 	return nil
 }
 
-// rise records a rollback if the backups show one.
-func (g *Guard) rise(ctx context.Context, backups catalog) error {
-	current, err := g.c.Revision(ctx)
-	if err != nil {
+// examine compares the backups with the cluster's revision, and reports a successor.
+func (g *Guard) examine(ctx context.Context, backups catalog) (finding, error) {
+	var current int64
+	if err := persist(ctx, func() (err error) {
+		current, err = g.c.Revision(ctx)
 		return err
+	}); err != nil {
+		return finding{}, err
 	}
-	successor, above := backups.successor(ctx, g.c.Store, g.cluster().ID, current)
-	if successor == 0 {
+	f := backups.examine(ctx, g.c.Store, g.cluster().ID, current)
+	if f.successor != 0 {
+		g.detected.Store(true)
+		g.c.Log.Error("this cluster has returned with older data after another one had replaced it; raising the revision; see docs/disasters.md",
+			slog.String("successor", fmt.Sprintf("%016x", f.successor)), slog.Int64("revision", current), slog.Int64("successor_revision", f.revision))
+	}
+	return f, nil
+}
+
+// record raises the revision above a successor's, and reports whether the cluster version has allowed that.
+func (g *Guard) record(ctx context.Context, f finding) (recorded bool, err error) {
+	err = persist(ctx, func() error {
+		rev, _ := restore.FirstRevision(time.Now(), f.revision)
+		err := g.c.Cluster.RecordRollback(ctx, system.RollbackRecord{Successor: f.successor, Revision: rev}, f.revision)
+		if recorded = err == nil; !errors.Is(err, system.ErrVersionForRollback) {
+			return err
+		}
+		if g.deferred != f {
+			g.c.Log.Error("fencing tokens stay below the successor's", slog.String("reason", err.Error()))
+		}
+		g.deferred = f
 		return nil
-	}
-	g.detected.Store(true)
-	g.c.Log.Error("this cluster has returned with older data after another one had replaced it; raising the revision; see docs/disasters.md",
-		slog.String("successor", fmt.Sprintf("%016x", successor)), slog.Int64("revision", current), slog.Int64("successor_revision", above))
-	rev, _ := restore.FirstRevision(time.Now(), above)
-	err = g.c.Cluster.RecordRollback(ctx, system.RollbackRecord{Successor: successor, Revision: rev}, above)
-	if errors.Is(err, system.ErrVersionForRollback) {
-		g.c.Log.Error("fencing tokens are below the successor's; restore a backup", slog.String("reason", err.Error()))
-		return nil
-	}
-	return err
+	})
+	return recorded, err
 }
 
 var errBehind = errors.New("the data shard has not reached the rollback revision")
 
-// finish admits writes when the last rollback, which any node may have recorded, has taken effect.
-func (g *Guard) finish(ctx context.Context) error {
-	err := persist(ctx, func() error {
-		if err := g.c.Confirm(ctx); err != nil || g.cluster().Rollback.Revision == 0 {
-			return err
-		}
-		current, err := g.c.Revision(ctx)
-		if err == nil && current < g.cluster().Rollback.Revision {
-			return errBehind
-		}
+// confirmRisen checks that the last rollback, which any node may have recorded, has taken effect.
+func (g *Guard) confirmRisen(ctx context.Context) error {
+	if err := g.c.Confirm(ctx); err != nil || g.cluster().Rollback.Revision == 0 {
 		return err
-	})
-	if err == nil {
-		g.checked.Store(true)
-		g.admit()
+	}
+	current, err := g.c.Revision(ctx)
+	if err == nil && current < g.cluster().Rollback.Revision {
+		return errBehind
 	}
 	return err
 }

@@ -32,7 +32,7 @@ type taken struct {
 type world struct {
 	store.Store
 	*Guard
-	hangs, peer, noQuorum, emptied atomic.Bool
+	hangs, peer, noQuorum, held, emptied atomic.Bool
 
 	files map[string][]byte
 	state atomic.Pointer[system.State]
@@ -58,6 +58,9 @@ func (w *world) Get(_ context.Context, name string) (io.ReadCloser, int64, error
 func (w *world) Changes() (*system.State, <-chan struct{}) { return w.state.Load(), nil }
 
 func (w *world) RecordRollback(_ context.Context, r system.RollbackRecord, _ int64) error {
+	if w.held.Load() {
+		return system.ErrVersionForRollback
+	}
 	if w.noQuorum.Load() {
 		return context.DeadlineExceeded
 	}
@@ -132,6 +135,7 @@ func TestSuccessor(t *testing.T) {
 		"only a stranger's backups":     {[]taken{{other, 5, 1000}}, false},
 		"a predecessor":                 {[]taken{{other, 9, 1000}, {self, 5, 90}}, false},
 		"a cluster with lower tokens":   {[]taken{{self, 9, 90}, {other, 5, 95}}, false},
+		"a copy with failing reads":     {[]taken{{other, 9, 0}, {self, 7, 0}, {other, 5, 0}}, false},
 		"a copy that runs concurrently": {[]taken{{other, 9, 1000}, {self, 7, 90}, {other, 5, 2000}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -179,5 +183,37 @@ func TestRollingRestartNeedsNoDestination(t *testing.T) {
 		w.hangs.Store(true)
 		w.peer.Store(true)
 		w.expect(t, time.Millisecond, true, false)
+	})
+}
+
+func TestRollbackIsRecordedAfterTheUpgrade(t *testing.T) {
+	run(t, replaced, func(t *testing.T, w *world) {
+		t.Helper()
+		w.held.Store(true)
+		w.expect(t, time.Second, true, false)
+		w.emptied.Store(true)
+		w.held.Store(false)
+		w.expect(t, time.Minute, true, true)
+	})
+}
+
+func TestRestoredClusterNeedsNoBackupOfItsOwn(t *testing.T) {
+	run(t, replaced[1:], func(t *testing.T, w *world) {
+		t.Helper()
+		w.state.Store(&system.State{Cluster: system.ClusterRecord{ID: self, FirstRevision: 50}})
+		w.expect(t, time.Millisecond, true, true)
+	})
+}
+
+// The backup may lie in a mount point whose volume is still to come.
+func TestBackupFromAfterTheStartEndsNoCheck(t *testing.T) {
+	run(t, []taken{{self, 0, 90}}, func(t *testing.T, w *world) {
+		t.Helper()
+		if w.expect(t, time.Minute, true, false); w.Checked() {
+			t.Error("the check has ended")
+		}
+		if w.expect(t, maxDoubt, true, false); !w.Checked() {
+			t.Error("the check never ends")
+		}
 	})
 }
