@@ -430,3 +430,17 @@ tests:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
               summary: At the recent write rate, the retention of a fills its quota. Pass --compact-near-quota or shorten the retention.
+
+  # One node detects a rollback, until the other cluster's backups are moved.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_rollback_detected{job="latchkey", instance="a"}', values: 1 1 0}
+      - {series: 'latchkey_rollback_detected{job="latchkey", instance="b"}', values: 0 0 0}
+    alert_rule_test:
+      - alertname: LatchkeyRollbackDetected
+        eval_time: 0m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: critical}
+            exp_annotations:
+              summary: latchkey has returned on older data after a restore. Decide which data to keep, then move the other cluster's backups away.
+      - {alertname: LatchkeyRollbackDetected, eval_time: 2m, exp_alerts: []}

@@ -32,6 +32,7 @@ const (
 	RestoreAge        Metric = "latchkey_auto_restore_age_seconds"
 	RecoveryBlocked   Metric = "latchkey_recovery_blocked"
 	RecoverySetting   Metric = "latchkey_recovery_setting"
+	RollbackDetected  Metric = "latchkey_rollback_detected"
 	Acquires          Metric = "latchkey_lock_acquires_total"
 	Expiries          Metric = "latchkey_lock_expiries_total"
 	Deadlocks         Metric = "latchkey_lock_deadlocks_total"
@@ -41,7 +42,7 @@ const (
 var Windows = map[Metric]time.Duration{
 	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0,
 	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
-	ProjectedSize: 0, RestoreAge: 0, RecoveryBlocked: 0, RecoverySetting: 0,
+	ProjectedSize: 0, RestoreAge: 0, RollbackDetected: 0, RecoveryBlocked: 0, RecoverySetting: 0,
 
 	BudgetRefusals: 2 * time.Minute, BudgetWaiting: 2 * time.Minute,
 	Fsyncs: 5 * time.Minute, Acquires: 5 * time.Minute,

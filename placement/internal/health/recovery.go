@@ -66,6 +66,10 @@ func (c *checking) checkRecoverySettings() {
 }
 
 func (c *checking) checkRestore() {
+	if c.sum(vitals.RollbackDetected).Value > 0 {
+		c.problems.add("this cluster has returned on older data: a cluster that was restored from its backups ran while it was down",
+			"decide which data to keep (see docs/disasters.md), then move the other cluster's backups out of --backup-url")
+	}
 	if age := c.least(vitals.RestoreAge); age < restoreNotice.Seconds() {
 		c.warnings.add(fmt.Sprintf("the cluster restored a backup automatically %v ago, and lost all writes after that backup", seconds(age)),
 			"find out why every node lost its data, and make sure that the old volumes do not return")
