@@ -24,7 +24,7 @@ var nodeFlags = map[string]string{
 	"data-dir":                    "data directory to create",
 	"name":                        "name of this node",
 	"initial-cluster":             "members of the new cluster, as name=peer-URL pairs",
-	"initial-cluster-token":       "token of the new cluster",
+	"initial-cluster-token":       "token of the new cluster (default: the server's environment variable)",
 	"initial-advertise-peer-urls": "peer URLs of this node",
 	splitsFlag:                    "split keys that divide the new cluster into shards; empty for one shard (default: the backup's)",
 	factorFlag:                    "`number` of nodes that hold each shard; 0 for every node (default: the backup's)",
@@ -51,6 +51,7 @@ type restoreFlags struct {
 	set       *pflag.FlagSet
 	// defaultPlacement ignores the backup's placement settings.
 	defaultPlacement bool
+	retry            bool
 }
 
 func (f *restoreFlags) flags(set *pflag.FlagSet) {
@@ -62,6 +63,7 @@ func (f *restoreFlags) flags(set *pflag.FlagSet) {
 	set.StringVar(&f.tokenFile, tokenFileFlag, "", "file that holds the token of the new cluster, which keeps the token out of the process list")
 	set.BoolVar(&f.defaultPlacement, "skip-placement", false, "ignore the backup's placement settings, including its replication factor")
 	set.BoolVar(&f.NoQuotas, "skip-quotas", false, "ignore the backup's tenant quotas")
+	set.BoolVar(&f.retry, retryFlag, false, "replace an earlier restore in the data directory, unless a node has started on it (also "+retryVariable+")")
 	set.String(walDirFlag, "", "ignored: the Raft log is kept in the data directory")
 	set.BoolVar(&f.MarkCompacted, compactedFlag, false, "mark all revisions below the new one as compacted (implied without --bump-revision)")
 }
@@ -72,6 +74,9 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 		return fmt.Errorf("--%s must be between 0 and %d; %w", bumpFlag, int64(maxBump), errUsage)
 	}
 	if err := f.readToken(); err != nil {
+		return err
+	}
+	if err := f.readVariables(s.Environ); err != nil {
 		return err
 	}
 	var args []string
@@ -99,7 +104,7 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	f.adoptLayout(c, from.Summary(), s)
 	f.warn(from.Summary(), s)
 	save := func(w io.Writer) error { return from.Save(interruptible{ctx.Done(), w}) }
-	if err := node.Restore(c, vfs.Default, save, f.Restore); err != nil {
+	if err := f.attempt(path, c.DataDir, func() error { return node.Restore(c, vfs.Default, save, f.Restore) }); err != nil {
 		return err
 	}
 	p := newPrinter(s.Out, false)
@@ -184,9 +189,6 @@ func (f *restoreFlags) warn(b backup.Summary, s Streams) {
 		prefix, name, _ := strings.Cut(variable, "_")
 		flag := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 		if _, ok := nodeFlags[flag]; ok && (prefix == "LATCHKEY" || prefix == "ETCD") && value != "" && !f.set.Changed(flag) {
-			if flag == tokenFlag {
-				flag = tokenFileFlag
-			}
 			say("a restore ignores " + variable + "; to apply it, restore again with --" + flag)
 		}
 	}

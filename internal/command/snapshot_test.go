@@ -205,8 +205,7 @@ func TestInterruptedRestoreLeavesNothing(t *testing.T) {
 func TestRestoreWarnsOfIgnoredEnvironment(t *testing.T) {
 	environ := []string{"LATCHKEY_INITIAL_CLUSTER_TOKEN=secret", "ETCD_INITIAL_SPLITS=m", "ETCD_NAME=n1", "ETCD_INITIAL_CLUSTER=", "ETCD_LOG_LEVEL=warn"}
 	_, code, stderr := restoreSaved(t.Context(), t, environ, "--name=n1")
-	want := "warning: a restore ignores LATCHKEY_INITIAL_CLUSTER_TOKEN; to apply it, restore again with --initial-cluster-token-file\n" +
-		"warning: a restore ignores ETCD_INITIAL_SPLITS; to apply it, restore again with --initial-splits\n"
+	want := "warning: a restore ignores ETCD_INITIAL_SPLITS; to apply it, restore again with --initial-splits\n"
 	if code != 0 || stderr != want {
 		t.Errorf("exit code %d, %q", code, stderr)
 	}

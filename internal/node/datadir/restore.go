@@ -100,7 +100,7 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 // refuseUsed rejects a restore into a directory with these entries, unless it is empty.
 func refuseUsed(path string, names []string) error {
 	only := func(allowed ...string) bool {
-		return !slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(allowed, name) })
+		return !slices.ContainsFunc(names, func(name string) bool { return name != retryLockFile && !slices.Contains(allowed, name) })
 	}
 	switch {
 	case only(lostAndFound):
