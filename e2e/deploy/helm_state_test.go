@@ -73,7 +73,7 @@ func TestHelmClusterState(t *testing.T) {
 }
 
 func TestHelmAllowsAnEmptyClusterOnlyOnRequest(t *testing.T) {
-	for values, want := range map[string]bool{"replicas=3": false, "allowEmptyCluster=true": true} {
+	for values, want := range map[string]bool{"replicas=3": false, "allowEmptyCluster=true": true, "allowEmptyCluster=true,backup.autoRestore=true,backup.claim=c": true} {
 		args := template(t, values)[setKey].Spec.Template.Spec.Containers[0].Args
 		if slices.Contains(args, "--allow-empty-cluster") != want {
 			t.Errorf("%s: arguments %q", values, args)

@@ -128,9 +128,10 @@ func TestHelmRejectsBadValues(t *testing.T) {
 		"image=x,antiAffinity=none":                "antiAffinity",
 		"image=x,tls.clientCertAuth=true":          "requires tls.secret",
 
-		"image=x,serviceAccount.name=a,serviceAccount.annotations.b=c":          "existing account",
-		"image=x,backup.autoRestore=true":                                       "requires backup.url",
-		"image=x,backup.autoRestore=true,backup.claim=c,allowEmptyCluster=true": "cannot be combined",
+		"image=x,serviceAccount.name=a,serviceAccount.annotations.b=c":         "existing account",
+		"image=x,backup.autoRestore=true":                                      "requires backup.url",
+		"image=x,backup.autoRestore=true,backup.claim=c,clusterState=existing": "cannot be combined",
+		"image=x,restoreFrom=b,extraArgs={--initial-cluster-token=a}":          "set tokenSecret",
 	} {
 		out, err := exec.CommandContext(t.Context(), "helm", "template", "../../"+chart, "--set="+values).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {

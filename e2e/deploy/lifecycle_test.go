@@ -108,6 +108,15 @@ func TestHelmLifecycle(t *testing.T) {
 	for i := range 3 {
 		must(t, r.runJob(jobs["Job/"+podName(i)+"-restore"]))
 	}
+	// The first Job was killed before it wrote the identity, and the second before it could exit.
+	must(t, os.Remove(filepath.Join(r.volume("data-"+podName(0)), "data", "node.json")))
+	for i := range 2 {
+		job := jobs["Job/"+podName(i)+"-restore"]
+		if job.Spec.BackoffLimit == 0 {
+			t.Errorf("%s does not retry", job.Metadata.Name)
+		}
+		must(t, r.runJob(job))
+	}
 	r.startAll()
 	l.start()
 	l.check(t, 3)

@@ -28,6 +28,7 @@ type object struct {
 	Spec      struct {
 		ServiceName              string
 		Replicas, MaxUnavailable int
+		BackoffLimit             int
 		PublishNotReadyAddresses bool
 		UpdateStrategy, Strategy struct{ Type string }
 		Template                 pod

@@ -42,6 +42,7 @@ backup:
 # Let a pod with damaged data set it aside and join as its own replacement. It has no effect with clusterState: existing.
 autoRepair: true
 # Let empty pods create an empty cluster beside the backups of a lost one. Unset it after the cluster has formed.
+# With backup.autoRestore, it only lets them start although the bucket is missing.
 allowEmptyCluster: false
 # The backup that templates/restore.yaml restores. Set it only as docs/disasters.md shows, never in a release.
 restoreFrom: ""

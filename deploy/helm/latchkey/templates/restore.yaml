@@ -3,6 +3,9 @@
 {{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}
 {{- fail "restoreFrom is only for helm template --show-only templates/restore.yaml; see docs/disasters.md" }}
 {{- end }}
+{{- if list .Values.extraArgs .Values.extraEnv | toJson | regexMatch "-initial-cluster-token|LATCHKEY_INITIAL_CLUSTER_TOKEN" }}
+{{- fail "a restore would ignore the token in extraArgs or extraEnv; move it into a Secret, and set tokenSecret" }}
+{{- end }}
 {{- include "latchkey.account" . }}
 {{- $labels := printf "%s\napp.kubernetes.io/component: restore" (include "latchkey.helperLabels" .) }}
 {{- range until (int .Values.replicas) }}
@@ -21,7 +24,7 @@ metadata:
   name: {{ $pod }}-restore
   labels: {{- $labels | nindent 4 }}
 spec:
-  backoffLimit: 0
+  backoffLimit: 6
   template:
     metadata:
       labels: {{- $labels | nindent 8 }}
@@ -51,9 +54,12 @@ spec:
           envFrom:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
-          {{- with $.Values.extraEnv }}
-          env: {{- toYaml . | nindent 12 }}
-          {{- end }}
+          env:
+            # Replace the result of a killed attempt, but never the data of a node.
+            - {name: LATCHKEY_RESTORE_RETRY, value: "true"}
+            {{- with $.Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/latchkey}
             - {name: token, mountPath: /etc/latchkey/token, readOnly: true}

@@ -7,8 +7,8 @@
 {{- if and (.Values.backup).autoRestore (not (or .Values.backup.url .Values.backup.claim)) }}
 {{- fail "backup.autoRestore requires backup.url or backup.claim" }}
 {{- end }}
-{{- if and (.Values.backup).autoRestore (or .Values.allowEmptyCluster (eq .Values.clusterState "existing")) }}
-{{- fail "backup.autoRestore cannot be combined with allowEmptyCluster or clusterState=existing" }}
+{{- if and (.Values.backup).autoRestore (eq .Values.clusterState "existing") }}
+{{- fail "backup.autoRestore cannot be combined with clusterState=existing" }}
 {{- end }}
 {{- /* Helm ignores unknown values, which must not happen to these. */}}
 {{- range $given := keys .Values }}
