@@ -71,12 +71,8 @@ func (n *Node) guardRollback(ctx context.Context, timeout time.Duration) {
 	})
 	n.rollback = rollbackGate{g, timeout}
 	n.followers.Go(func() { g.Run(ctx) })
-	n.metrics.registry.MustRegister(ownGauge("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.", func() float64 {
-		if g.Detected() {
-			return 1
-		}
-		return 0
-	}))
+	n.metrics.registry.MustRegister(ownGauge("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.",
+		func() float64 { return oneIf(g.Detected()) }))
 }
 
 // tokenFloor returns api.Config.TokenFloor.
