@@ -178,11 +178,8 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		reason, err := r.entry(c.Payload)
 		return reason, nil, errors.Join(err, r.out.err)
 	case kindAlarm:
-		var p alarm
-		if err := decode(c.Payload, &p); err != nil {
-			return nil, nil, fmt.Errorf("decode alarm: %w", err)
-		}
-		return r.alarm(p), nil, r.out.err
+		failed = carried(r, c, func(p alarm) { result = r.alarm(p) })
+		return result, nil, failed
 	case kindReshard:
 		return nil, nil, r.reshard(c.Payload)
 	case kindPlacement:

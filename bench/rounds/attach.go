@@ -7,7 +7,7 @@ import (
 )
 
 // attach adds a Latchkey node that another program runs, given as ADDRESS,PID,DATA-DIR.
-func (r *running) attach(text string) error {
+func attach(r *running, text string) error {
 	address, rest, _ := strings.Cut(text, ",")
 	process, data, _ := strings.Cut(rest, ",")
 	pid, err := strconv.Atoi(process)

@@ -60,7 +60,7 @@ func parse(args []string, out io.Writer) (options, error) {
 	clients := f.Int("clients", 64, "`number` of clients, for -work")
 	shards := f.String("shards", "1", "comma-separated `numbers` of shards, for -work")
 	attached := &running{store: "etcd", lockAPI: true, close: func() error { return nil }}
-	f.Func("attach", "`address,pid,data-dir` of a running Latchkey node to measure; repeat it for each node", attached.attach)
+	f.Func("attach", "`address,pid,data-dir` of a running Latchkey node to measure; repeat it for each node", func(text string) error { return attach(attached, text) })
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}

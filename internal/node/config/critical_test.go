@@ -56,7 +56,7 @@ func TestCriticalSettingsAreNeverDropped(t *testing.T) {
 		{"listen-peer-urls: http://0.0.0.0:1", "LATCHKEY_LISTEN_PEER_URLS=http://127.0.0.1:1", "conflicts"},
 		{"name: a", "ETCD_DISCOVERY_SRV=example.com", "not supported"},
 		{"initial-cluster: a=http://localhost:2380", "ETCD_NAME=a", "ETCD_NAME"},
-		{"name: a", "LATCHKEY_HOLD_CLUSTER_VERISON=true", "use LATCHKEY_HOLD_CLUSTER_VERSION"},
+		{"name: a", "LATCHKEY_HOLD_CLUSTER_VERSIOM=true", "use LATCHKEY_HOLD_CLUSTER_VERSION"},
 		{"", "LATCHKEY_INITIAL_CLUSTER_TOKEN_FILE=s3cret", "use LATCHKEY_INITIAL_CLUSTER_TOKEN"},
 		{"", "ETCD_CLIENT_CERT_ALLOWED_CN=a", "use the key client-transport-security.allowed-cn"},
 		{"hold_cluster_version: true", "", "use the key hold-cluster-version"},

@@ -30,6 +30,7 @@ func nearlyAlerting() Survey {
 		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
 		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
 		vitals.ProjectedSize: {"": {Value: 100}}, vitals.RestoreAge: {"": {Value: 86400}}, vitals.RecoverySetting: {vitals.AutoRestore: {Value: 1}},
+		vitals.RecoveryBlocked: nil, vitals.RollbackDetected: nil,
 		vitals.RecentRepairs: nil, vitals.RepairPending: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
 	}}
 	s.Probes[1] = p
@@ -60,7 +61,8 @@ func fails(unmet vitals.Precondition) func(Survey) {
 
 func lacksAutoRestore(s Survey) {
 	p := s.Probes[2]
-	p.Vitals.Series = map[vitals.Metric]map[string]series{vitals.RecoverySetting: {vitals.AutoRestore: {}}}
+	p.Vitals.Series = make(map[vitals.Metric]map[string]series)
+	p.Vitals.Series[vitals.RecoverySetting] = map[string]series{vitals.AutoRestore: {}}
 	s.Probes[2] = p
 }
 
