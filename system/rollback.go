@@ -13,7 +13,7 @@ const (
 )
 
 // ErrVersionForRollback is returned by RecordRollback before all nodes support it.
-var ErrVersionForRollback = errors.New("the cluster version is too low to raise the revision; finish the upgrade")
+var ErrVersionForRollback = errors.New("the cluster version is too low to raise the revision; run latchkey upgrade finalize")
 
 // RollbackRecord says that the cluster has returned after another one had replaced it. See docs/design/rollback.md.
 type RollbackRecord struct {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -125,6 +126,9 @@ func (g *Guard) Check(ctx context.Context) error {
 		g.checked.Store(final)
 		g.admit()
 	}
+	if err == nil && !final && g.deferred.successor != 0 {
+		return system.ErrVersionForRollback
+	}
 	return err
 }
 
@@ -140,7 +144,11 @@ func (g *Guard) investigate(ctx context.Context) (final bool, _ error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
-	self, f := g.cluster(), finding{}
+	self, f, uptime := g.cluster(), finding{}, time.Since(g.started)
+	// A cluster that began while this node was running has not replaced it.
+	maps.DeleteFunc(backups, func(id uint64, all []store.Entry) bool {
+		return id != self.ID && all[0].Age() >= 0 && all[0].Age() < uptime
+	})
 	// An operator may have moved the backups of a restored cluster away.
 	if len(backups.later(self.ID)) > 0 && (len(backups[self.ID]) > 0 || self.FirstRevision > 0) {
 		g.suspected.Store(true)
@@ -152,7 +160,6 @@ func (g *Guard) investigate(ctx context.Context) (final bool, _ error) {
 		return g.record(ctx, f)
 	}
 	// Without a backup from before the start, the destination may be an empty mount point. Names have whole seconds.
-	uptime := time.Since(g.started)
 	mounted := slices.ContainsFunc(backups[self.ID], func(e store.Entry) bool { return e.Age() > uptime+time.Second })
 	return mounted && !f.partial || uptime > maxDoubt, nil
 }

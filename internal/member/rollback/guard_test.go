@@ -191,6 +191,9 @@ func TestRollbackIsRecordedAfterTheUpgrade(t *testing.T) {
 		t.Helper()
 		w.held.Store(true)
 		w.expect(t, time.Second, true, false)
+		if w.Check(t.Context()) == nil {
+			t.Error("a backup would hide the successor from the next start")
+		}
 		w.emptied.Store(true)
 		w.held.Store(false)
 		w.expect(t, time.Minute, true, true)
@@ -215,5 +218,15 @@ func TestBackupFromAfterTheStartEndsNoCheck(t *testing.T) {
 		if w.expect(t, maxDoubt, true, false); !w.Checked() {
 			t.Error("the check never ends")
 		}
+	})
+}
+
+func TestCopyThatBeginsLaterIsNoSuccessor(t *testing.T) {
+	run(t, []taken{{self, 0, 90}, {other, -1, 1000}}, func(t *testing.T, w *world) {
+		t.Helper()
+		w.emptied.Store(true)
+		w.expect(t, 2*time.Minute, true, false)
+		w.emptied.Store(false)
+		w.expect(t, time.Minute, true, false)
 	})
 }

@@ -47,6 +47,7 @@ var proofs = map[byte]string{
 	methodHolder:        "the wrapped call's proof; a query names the index or revision that it reads at, or has the holder prove it",
 	methodPiece:         "the call whose response it continues",
 	methodReport:        "the sender's belief: it guides placement and the quota, and no client's read",
+	methodChecked:       "the asked node alone; the caller then passes a read barrier",
 	methodProbe:         "a linearizable read on each replica of the asked node",
 	methodVersion:       "the asked node's binary; the system shard's log for an announcement",
 	methodQuotas:        "a proof of leadership for usage; the sender alone for demand",

@@ -14,7 +14,7 @@ var unmet = map[vitals.Precondition]struct {
 	problem             bool
 	consequence, remedy string
 }{
-	vitals.Token:        {true, "could not rejoin after losing its data", "restart it with the token with which the cluster was created or restored"},
+	vitals.Token:        {true, "could not rejoin after losing its data", "restart it with the token with which the cluster was created or restored; its log says if that is the public default"},
 	vitals.PeerList:     {false, "might wait or create a second cluster after losing its data", "restart it with a list of exactly the members"},
 	vitals.Admission:    {false, "would not be admitted after losing its data", "finish the upgrade, or run latchkey member allow"},
 	vitals.Repair:       {false, "could not repair itself", "fix the cause, or be ready to replace the node by hand"},
@@ -26,6 +26,9 @@ var unmet = map[vitals.Precondition]struct {
 
 func (c *checking) checkPreconditions(name string, r vitals.Report) {
 	for _, p := range slices.Sorted(maps.Keys(r.Unmet)) {
+		if p == vitals.Selection && c.sum(vitals.RollbackDetected).Value > 0 {
+			continue // checkRestore has the steps that must precede this remedy
+		}
 		f, known := unmet[p]
 		if !known { // from a later release
 			f.consequence, f.remedy = "might not recover", "see its log"
@@ -68,7 +71,7 @@ func (c *checking) checkRecoverySettings() {
 func (c *checking) checkRestore() {
 	if c.sum(vitals.RollbackDetected).Value > 0 {
 		c.problems.add("this cluster has returned on older data: a cluster that was restored from its backups ran while it was down",
-			"decide which data to keep (see docs/disasters.md), then move the other cluster's backups out of --backup-url")
+			"finalize any held upgrade, decide which data to keep (see docs/disasters.md), and only then move the other cluster's backups out of --backup-url")
 	}
 	if age := c.least(vitals.RestoreAge); age < restoreNotice.Seconds() {
 		c.warnings.add(fmt.Sprintf("the cluster restored a backup automatically %v ago, and lost all writes after that backup", seconds(age)),
