@@ -35,6 +35,8 @@ type Cluster struct {
 	first   map[uint64]uint64
 	remote  func() Leader
 	timeout time.Duration
+	// restoredVersion is Config.RestoredVersion.
+	restoredVersion uint32
 	// holding is Config.HoldVersion until ReleaseHold.
 	holding atomic.Bool
 	// firstRevision is Config.FirstRevision.
@@ -67,6 +69,8 @@ type Config struct {
 	Timeout time.Duration
 	// HoldVersion keeps this node from raising the version of an existing cluster until ReleaseHold.
 	HoldVersion bool
+	// RestoredVersion, unless 0, is the version at which HoldVersion keeps an automatically restored cluster.
+	RestoredVersion uint32
 	// FirstRevision, unless nil, returns ClusterRecord.FirstRevision for a cluster that this node
 	// proposes to create, or 0. The first proposal that applies decides for all nodes.
 	FirstRevision func() int64
@@ -85,7 +89,7 @@ type Config struct {
 func Start(c Config) (*Cluster, error) {
 	cluster := &Cluster{
 		machine: c.Machine, counter: &counter{machine: c.Machine}, raising: make(chan struct{}, 1),
-		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision,
+		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision, restoredVersion: c.RestoredVersion,
 		zones: c.Zones, factor: c.Factor, restored: c.Restored, plan: c.Plan,
 	}
 	if c.Plan.Placement.Factor != 0 {

@@ -10,7 +10,11 @@ func (c *Cluster) versionToAnnounce() uint32 {
 	if !c.holding.Load() {
 		return Version
 	}
-	return min(c.State().heldVersion(c.self), Version)
+	s, highest := c.State(), uint32(Version)
+	if c.restoredVersion != 0 {
+		highest = min(highest, max(c.restoredVersion, s.Cluster.Version, admitsNodes)) // nodes that missed the restore must be able to join
+	}
+	return min(s.heldVersion(c.self), highest)
 }
 
 // heldVersion returns the version that a holding node announces. Until all initial members have started, it is

@@ -82,14 +82,15 @@ func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (i
 	if of.Plan.Placement.DropUnfitVoterCap() {
 		s.log.Warn("the backup's cap on system voters needs a replication factor, so every node votes")
 	}
-	salt, err := plan.Salt()
-	if err != nil {
-		return id, err
-	}
 	whole := func(w io.Writer) error { return s.copy(ctx, w, file, b) }
 	save := whole
 	if plan.Grace > 0 {
+		plan.Version = uint32(b.ClusterVersion)
 		save = func(w io.Writer) error { return restore.WriteUnexpired(w, whole, b.Size, plan.Grace) }
+	}
+	salt, err := plan.Salt()
+	if err != nil {
+		return id, err
 	}
 	write, identity, err := prepareRestore(s.config, save, of, salt)
 	if err != nil {

@@ -185,3 +185,25 @@ func TestRestoredNodeCannotStartAlone(t *testing.T) {
 		c.waits(reason, c.machines[0])
 	}
 }
+
+func TestAutoRestoreFinalizesNoHeldUpgrade(t *testing.T) {
+	t.Parallel()
+	const held = system.Version - 1
+	c, dir := newRestoring(t, 3)
+	var file bytes.Buffer
+	check(t, backup.Save(&file, 1, func(b *backup.Writer) error {
+		b.ClusterVersion(held)
+		return nil
+	}))
+	storeBackup(t, dir, time.Hour, file.Bytes())
+	m := c.machines[0]
+	m.flags = append(m.flags, "--hold-cluster-version")
+	c.start(c.machines...)
+	c.awaitVoters()
+	if got := m.node.cluster.State().Cluster.Version; got != held {
+		t.Errorf("the cluster version is %d", got)
+	}
+	_, _, err := m.node.member.AskVersion(t.Context(), m.idOf(), system.Version)
+	check(t, err)
+	until(t, "the end of the upgrade", func() bool { return m.node.cluster.State().Cluster.Version == system.Version })
+}

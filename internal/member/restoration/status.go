@@ -41,6 +41,8 @@ type Plan struct {
 	Directories []string `json:"directories"`
 	// Grace is how long no lease can have been renewed. It is 0 in a plan of release 1.0, which keeps all leases.
 	Grace time.Duration `json:"grace,omitempty"`
+	// Version is the cluster version of the backup, or 0 in such a plan. Source.Download sets it.
+	Version uint32 `json:"version,omitempty"`
 }
 
 // Names reports whether a directory takes part in the plan, which may be nil.
