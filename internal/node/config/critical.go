@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math"
@@ -8,6 +9,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"go.yaml.in/yaml/v2"
 )
 
 // A critical setting protects the cluster or has an irreversible effect. It takes effect however it is given, or Parse fails.
@@ -72,6 +75,39 @@ func (p *parser) besideFile(env map[string]string) (ignored []string, err error)
 	return ignored, nil
 }
 
+// checkNothingDropped rejects a file in which the decoder would skip a critical setting. It reads only the first
+// document, and the last of repeated keys.
+func (p *parser) checkNothingDropped(file []byte) error {
+	decoder := yaml.NewDecoder(bytes.NewReader(file))
+	for later := false; ; later = true {
+		var document yaml.MapSlice
+		if more := decoder.Decode(&document) == nil; !more {
+			return nil
+		}
+		if key := p.dropped("", document, later); key != "" {
+			return fmt.Errorf("%s appears more than once, or after a --- line; set it once, in the first document", key)
+		}
+	}
+}
+
+// dropped returns a critical key or section that is repeated with another value, or is in a later document.
+func (p *parser) dropped(section string, items yaml.MapSlice, later bool) string {
+	seen := make(map[string]string)
+	for _, item := range items {
+		key, value := section+fmt.Sprint(item.Key), fmt.Sprint(item.Value)
+		critical := slices.ContainsFunc(p.options, func(o *option) bool { return o.critical && strings.HasPrefix(asKey(o)+".", key+".") })
+		if before, repeated := seen[key]; critical && (later || repeated && before != value) {
+			return key
+		}
+		seen[key] = value
+		nested, _ := item.Value.(yaml.MapSlice)
+		if key := p.dropped(key+".", nested, later); key != "" {
+			return key
+		}
+	}
+	return ""
+}
+
 // checkUnknownVariable rejects an unknown variable that was meant as a critical setting.
 func (p *parser) checkUnknownVariable(variable, text string) error {
 	prefix, name, _ := strings.Cut(variable, "_")
@@ -82,7 +118,7 @@ func (p *parser) checkUnknownVariable(variable, text string) error {
 	case o.fileOnly:
 		return fmt.Errorf("unknown environment variable %s; use the key %s in a configuration file", variable, asKey(o))
 	}
-	return fmt.Errorf("unknown environment variable %s; use %s, or unset it", variable, envName(prefix+"_", o.name))
+	return fmt.Errorf("unknown environment variable %s; use %s%s, or unset it", variable, envName(prefix+"_", o.name), o.valueHint())
 }
 
 // checkUnknownKey rejects an unknown key that was meant as a critical setting. section is empty or ends in a dot.
@@ -96,7 +132,15 @@ func (p *parser) checkUnknownKey(section, key string, v any) error {
 	case asKey(o) == "":
 		return fmt.Errorf("unknown configuration key %s%s; use %s or --%s instead", section, key, envName(envPrefixes[0], o.name), o.name)
 	}
-	return fmt.Errorf("unknown configuration key %s%s; use the key %s, in which a dot stands for nesting, or remove it", section, key, asKey(o))
+	return fmt.Errorf("unknown configuration key %s%s; use the key %s%s, in which a dot stands for nesting, or remove it", section, key, asKey(o), o.valueHint())
+}
+
+// valueHint keeps an operator from making the path of a token file the token.
+func (o *option) valueHint() string {
+	if o.name == "initial-cluster-token" {
+		return " (with the token itself, not a path)"
+	}
+	return ""
 }
 
 // criticalMeant returns the critical option that one of the names misspells, unless text is empty or its default.

@@ -20,6 +20,9 @@ func (p *parser) file(path string) error {
 		return fmt.Errorf("read configuration file: %w", err)
 	}
 	settings, err := decodeFile(b)
+	if err == nil {
+		err = p.checkNothingDropped(b)
+	}
 	if err != nil {
 		return fmt.Errorf("parse configuration file %s: %w", path, oneLine(err))
 	}
@@ -38,10 +41,6 @@ func decodeFile(b []byte) (map[string]any, error) {
 	j, err := yaml.YAMLToJSON(b)
 	if err != nil {
 		return nil, err
-	}
-	// The last of repeated keys wins, which would drop all settings of an earlier section.
-	if _, err := yaml.YAMLToJSONStrict(b); err != nil && strings.Contains(err.Error(), `-transport-security" already set`) {
-		return nil, errors.New("a transport-security section appears more than once; merge the sections")
 	}
 	d := json.NewDecoder(bytes.NewReader(j))
 	d.UseNumber()
