@@ -94,9 +94,9 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	locks := &heldLocks{t: t, clients: clients}
 	locks.check(ctx, len(c.Nodes))
 	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
-	pending := before < system.Version
+	pending, before14 := before < system.Version, r == thirdRelease || r == fourthRelease
 
-	if r == thirdRelease || r == fourthRelease {
+	if before14 {
 		expect("placement set --system-voters 3 --window 1m", "did not apply --system-voters")
 	}
 	roll(held, c.Nodes[:2]...)
@@ -111,7 +111,7 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 	if r == thirdRelease {
 		expect("quota set a --keys 1", "upgrade finalize")
 	}
-	if pending {
+	if before14 {
 		expect("placement set --replication-factor 3 --system-voters 3", "upgrade finalize")
 	}
 	expect("shard split zebra", `"zebra"`)
@@ -151,7 +151,10 @@ func holdRollBackAndFinalize(t *testing.T, r release) {
 		}
 		locks.check(ctx, len(c.Nodes)) // this lock starts the node's journal
 		launch(old, last)
-		const refusal = "data directory has an unknown format: 6"
+		refusal := "written by a newer version of Latchkey"
+		if before14 {
+			refusal = "data directory has an unknown format: 6"
+		}
 		if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
 			t.Errorf("a late rollback: ended %v, %v", ended, how)
 		}
