@@ -15,6 +15,8 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
+const lockStreamMethod = "latchkey.v1.lockstream/open"
+
 // lockStreamBody returns the request body of a lock stream. The interceptor sees each call as its unary equivalent, and
 // breaks the stream by handling one.
 func (r *relay) lockStreamBody(stream *call) io.ReadCloser {
@@ -24,8 +26,7 @@ func (r *relay) lockStreamBody(stream *call) io.ReadCloser {
 		unary := &call{Request: template.Clone(template.Context()), node: stream.node}
 		var request proto.Message
 		unary.URL.Path, request = unaryOf(c)
-		encoded, _ := proto.Marshal(request)
-		unary.body = append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(encoded))), encoded...)
+		unary.body = frameOf(request)
 		return r.handled(httptest.NewRecorder(), unary)
 	}
 	go func() {
@@ -46,6 +47,12 @@ func (r *relay) lockStreamBody(stream *call) io.ReadCloser {
 		}
 	}()
 	return body
+}
+
+// frameOf encodes a gRPC message with its header.
+func frameOf(m proto.Message) []byte {
+	encoded, _ := proto.Marshal(m)
+	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(encoded))), encoded...)
 }
 
 // readFrame returns a gRPC message with its header, or nil.

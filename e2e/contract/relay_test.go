@@ -66,6 +66,18 @@ func (c *call) grpc() bool {
 	return strings.HasPrefix(c.Header.Get("Content-Type"), "application/grpc")
 }
 
+// proxyTo returns a reverse proxy that uses the transport for the call's protocol.
+func (c *call) proxyTo(node string, plain, h2 *http.Transport) http.Handler {
+	proxy := &httputil.ReverseProxy{
+		Rewrite:   func(p *httputil.ProxyRequest) { p.Out.URL.Scheme, p.Out.URL.Host = "http", node },
+		Transport: plain, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+	}
+	if c.grpc() {
+		proxy.Transport = h2
+	}
+	return proxy
+}
+
 // deliver sends the call to its node, even if the client has hung up, and discards the response.
 func (c *call) deliver() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -105,17 +117,11 @@ func (r *relay) serve(t *testing.T, node string) string {
 			instead.ServeHTTP(w, req)
 			return
 		}
-		proxy := &httputil.ReverseProxy{
-			Rewrite:   func(p *httputil.ProxyRequest) { p.Out.URL.Scheme, p.Out.URL.Host = "http", node },
-			Transport: plain, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
-		}
-		c := &call{Request: req, node: proxy}
-		if c.grpc() {
-			proxy.Transport = h2
-		}
+		c := &call{Request: req}
+		c.node = c.proxyTo(node, plain, h2)
 		if c.stream = c.grpc() && c.is("leasekeepalive", "watch"); c.stream {
 			req.Body = &streamBody{req.Body, func() bool { return r.handled(httptest.NewRecorder(), c) }}
-		} else if c.is("latchkey.v1.lockstream/open") {
+		} else if c.is(lockStreamMethod) {
 			req.Body = r.lockStreamBody(c)
 		} else {
 			c.body, _ = io.ReadAll(req.Body) // a truncated request fails at the node
@@ -129,7 +135,7 @@ func (r *relay) serve(t *testing.T, node string) string {
 		idle := cmp.Or(r.idleTimeout, time.Hour)
 		timer := time.AfterFunc(idle, cancel)
 		defer timer.Stop()
-		proxy.ServeHTTP(activeWriter{w, func() {
+		c.node.ServeHTTP(activeWriter{w, func() {
 			timer.Reset(idle)
 			time.Sleep(time.Duration(r.delay.Load()))
 		}}, req.WithContext(ctx))
