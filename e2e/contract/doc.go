@@ -32,4 +32,19 @@
 //
 // A listener prints "event renewal_failed", "event failover ENDPOINT", or "event KIND NAME MILLISECONDS" for the
 // kinds acquired, acquire_failed, released and lost.
+//
+// # Counting work
+//
+// The scenarios "fleet_*" and "burst" run behind a proxy that counts calls, streams and dials. It can delay responses,
+// pause nodes, and model a server with one FIFO queue. Run them with -v to see the counts.
+//
+// Their two modes run until the worker is killed. Client number I keeps the lock NAME/hold-I, and prints
+// "acquired TOKEN" and "lost" for it.
+//
+// Mode "fleet" takes the options clients=N, period_ms=N and credentials=PATH. Each client has its own connections.
+// Once per period it acquires and releases NAME/cycle-I, and prints "cycled I" or "error TEXT". The clients' starts
+// are spread evenly over a quarter of the TTL, and their cycles over the period.
+//
+// Mode "burst" has one client, and takes the options locks=N and burst_ttl_ms=N. On the command "burst" it tries
+// that many free locks at once with a timeout of 10 s, releases each on its grant, and prints "granted COUNT".
 package contract

@@ -25,13 +25,14 @@ const goWorkerEnv = "LATCHKEY_E2E_CONTRACT_WORKER"
 var errThrown = errors.New("thrown on command")
 
 type goWorker struct {
-	locks    *client.Client
-	name, id string
-	ttl      time.Duration
-	options  map[string]string
+	locks     *client.Client
+	endpoints []string
+	name, id  string
+	ttl       time.Duration
+	options   map[string]string
 	// done is closed when the work has ended.
 	done chan struct{}
-	// leave receives the commands "release" and "throw".
+	// leave receives the commands "release", "throw" and "burst".
 	leave chan string
 }
 
@@ -41,11 +42,8 @@ func runGoWorker(args []string) error {
 		name, value, _ := strings.Cut(option, "=")
 		w.options[name] = value
 	}
-	config := clientv3.Config{Endpoints: strings.Split(args[1], ",")}
-	if w.options["credentials"] != "" {
-		config = client.WithCredentials(config, w.credentials)
-	}
-	etcd, err := clientv3.New(config)
+	w.endpoints = strings.Split(args[1], ",")
+	etcd, err := clientv3.New(w.config())
 	if err != nil {
 		return err
 	}
@@ -79,6 +77,14 @@ func runGoWorker(args []string) error {
 	return nil
 }
 
+func (w *goWorker) config() clientv3.Config {
+	config := clientv3.Config{Endpoints: w.endpoints}
+	if w.options["credentials"] != "" {
+		config = client.WithCredentials(config, w.credentials)
+	}
+	return config
+}
+
 func (w *goWorker) run(ctx context.Context, mode string) {
 	defer func() {
 		if r := recover(); r != nil && r != any(errThrown) {
@@ -87,10 +93,7 @@ func (w *goWorker) run(ctx context.Context, mode string) {
 		fmt.Println("done")
 		close(w.done)
 	}()
-	run := w.lock
-	if mode == "lead" {
-		run = w.lead
-	}
+	run := map[string]func(context.Context) error{"lock": w.lock, "lead": w.lead, "fleet": w.fleet, "burst": w.burst}[mode]
 	if err := run(ctx); err != nil {
 		fmt.Println("error", err)
 	}

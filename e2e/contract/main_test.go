@@ -32,17 +32,19 @@ type language struct {
 	env  []string
 	// command returns the worker's command line without its arguments.
 	command func(*testing.T) []string
+	// cycleCalls is the number of calls that acquire and release a free lock.
+	cycleCalls int
 	// extra are scenarios for this client alone.
 	extra []scenario
 }
 
 var languages = []language{
 	{
-		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand,
+		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand, cycleCalls: 2,
 		extra: []scenario{{"many_waiters", manyGoWaiters}},
 	},
-	{name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand},
-	{name: "java", command: javaCommand},
+	{name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3},
+	{name: "java", command: javaCommand, cycleCalls: 3},
 }
 
 func goCommand(t *testing.T) []string {
@@ -100,7 +102,7 @@ func (e *env) scenarios() []scenario {
 	if e.nginx {
 		return all // the others have their own proxy or do not depend on one
 	}
-	return slices.Concat(all, transientScenarios(), holdScenarios(), listenerScenarios())
+	return slices.Concat(all, transientScenarios(), holdScenarios(), listenerScenarios(), fleetScenarios())
 }
 
 func runScenarios(t *testing.T, base env, scenarios []scenario) {

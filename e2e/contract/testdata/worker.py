@@ -3,11 +3,13 @@
 It prints one line per event, and reads one command per line.
 """
 
+import asyncio
 import os
 import queue
 import signal
 import sys
 import threading
+import time
 from pathlib import Path
 
 import latchkey
@@ -64,11 +66,15 @@ def seconds(option: str) -> float | None:
     return int(options[option]) / 1000 if option in options else None
 
 
-client = latchkey.Client(
-    endpoints,
-    credentials=read_credentials if "credentials" in options else None,
-    listener=Printer() if "listener" in options else None,
-)
+def connect() -> latchkey.Client:
+    return latchkey.Client(
+        endpoints,
+        credentials=read_credentials if "credentials" in options else None,
+        listener=Printer() if "listener" in options else None,
+    )
+
+
+client = connect()
 
 
 def close() -> None:
@@ -153,13 +159,61 @@ def lead() -> None:
     client.lead(name, work, value=identity, ttl=float(ttl))
 
 
+def fleet() -> None:
+    clients, period = int(options["clients"]), int(options["period_ms"]) / 1000
+    began = time.monotonic()
+
+    def service(i: int) -> None:
+        time.sleep(float(ttl) / 4 * i / clients)
+        try:
+            own = connect()
+            grant = own.acquire(f"{name}/hold-{i}", ttl=float(ttl))
+            say(f"acquired {grant.token}")
+            threading.Thread(target=report_loss, args=(grant,), daemon=True).start()
+            due = began + period * i / clients
+            while not input_ended.wait(due - time.monotonic()):
+                own.acquire(f"{name}/cycle-{i}", ttl=float(ttl)).release()
+                say(f"cycled {i}")
+                due += period
+        except latchkey.Error as error:
+            say(f"error {type(error).__name__}: {error}")
+
+    for i in range(clients):
+        threading.Thread(target=service, args=(i,), daemon=True).start()
+    input_ended.wait()
+
+
+async def burst() -> None:
+    own = latchkey.AsyncClient(endpoints)
+    grants = 0
+
+    async def try_lock(i: int) -> None:
+        nonlocal grants
+        try:
+            grant = await own.acquire(f"{name}/burst-{i}", ttl=int(options["burst_ttl_ms"]) / 1000, timeout=0)
+            grants += 1
+            await grant.release()
+        except latchkey.Error as error:
+            print(error, file=sys.stderr)
+
+    try:
+        async with own.lock(f"{name}/hold-0", ttl=float(ttl)) as held:
+            say(f"acquired {held.token}")
+            await asyncio.to_thread(exits.get)
+            await asyncio.gather(*map(try_lock, range(int(options["locks"]))))
+            say(f"granted {grants}")
+            await asyncio.to_thread(input_ended.wait)
+    except latchkey.LockLost:
+        say("lost")
+
+
 def main() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a parent may have ignored it
     threading.Thread(target=read_commands, daemon=True).start()
     try:
         say("ready")
         started.wait()
-        {"lock": lock, "lead": lead}[mode]()
+        {"lock": lock, "lead": lead, "fleet": fleet, "burst": lambda: asyncio.run(burst())}[mode]()
     except (Thrown, KeyboardInterrupt):
         pass
     except latchkey.Error as error:

@@ -9,18 +9,24 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 
 /**
  * The Java worker of e2e/contract: {@code MODE ENDPOINTS NAME TTL_SECONDS ID [OPTION=VALUE...]}. It prints one line per
  * event, and reads one command per line.
  */
 public final class ContractWorker {
+    private final LatchkeyClient.Builder builder;
     private final LatchkeyClient client;
     private final String name;
     private final Duration ttl;
@@ -28,12 +34,13 @@ public final class ContractWorker {
     /** The reasons to leave the block. */
     private final BlockingQueue<String> exits = new LinkedBlockingQueue<>();
     private final Map<String, String> options = new HashMap<>();
+    private final CompletableFuture<Void> inputEnded = new CompletableFuture<>();
     private volatile boolean closing;
     private boolean exiting;
 
     private ContractWorker(String[] args) {
         Arrays.stream(args).skip(5).map(arg -> arg.split("=", 2)).forEach(pair -> options.put(pair[0], pair[1]));
-        LatchkeyClient.Builder builder = LatchkeyClient.builder(args[1]);
+        builder = LatchkeyClient.builder(args[1]);
         if (options.containsKey("credentials")) {
             builder.credentials(() -> {
                 String[] pair = Files.readString(Path.of(options.get("credentials"))).split(":", 2);
@@ -64,6 +71,7 @@ public final class ContractWorker {
             }
         }
         worker.close();
+        worker.inputEnded.complete(null);
         work.join();
     }
 
@@ -77,6 +85,8 @@ public final class ContractWorker {
             switch (mode) {
                 case "lock" -> lock();
                 case "lead" -> client.lead(name, id, ttl, this::lead);
+                case "fleet" -> fleet();
+                case "burst" -> burst();
                 default -> throw new IllegalArgumentException("unknown mode " + mode);
             }
         } catch (InterruptedException | Thrown e) {
@@ -150,6 +160,67 @@ public final class ContractWorker {
             System.out.println("stopped");
         }
         return null;
+    }
+
+    private void fleet() {
+        List<LatchkeyClient> clients = Stream.generate(builder::build).limit(count("clients")).toList();
+        long began = System.nanoTime();
+        for (int i = 0; i < clients.size(); i++) {
+            int number = i;
+            Thread service = new Thread(() -> service(clients.get(number), number, began));
+            service.setDaemon(true);
+            service.start();
+        }
+        inputEnded.join();
+    }
+
+    private void service(LatchkeyClient own, int number, long began) {
+        long period = millis("period_ms").orElseThrow().toNanos();
+        try {
+            TimeUnit.NANOSECONDS.sleep(ttl.toNanos() / 4 * number / count("clients"));
+            longHold(own, number);
+            for (long due = began + period * number / count("clients"); !closing; due += period) {
+                TimeUnit.NANOSECONDS.sleep(due - System.nanoTime());
+                own.lock(name + "/cycle-" + number, ttl).close();
+                System.out.println("cycled " + number);
+            }
+        } catch (InterruptedException | LatchkeyException e) {
+            System.out.println("error " + e);
+        }
+    }
+
+    private void longHold(LatchkeyClient own, int number) throws InterruptedException {
+        Grant grant = own.lock(name + "/hold-" + number, ttl);
+        System.out.println("acquired " + grant.token());
+        grant.onLoss(() -> {
+            System.out.println("lost");
+            exits.add("lost");
+        });
+    }
+
+    private void burst() throws InterruptedException {
+        longHold(client, 0);
+        exits.take();
+        LockOptions how = LockOptions.ttl(millis("burst_ttl_ms").orElseThrow());
+        AtomicInteger grants = new AtomicInteger();
+        CompletableFuture<?>[] tries = new CompletableFuture<?>[count("locks")];
+        Arrays.setAll(tries, i -> client.tryAcquireAsync(name + "/burst-" + i, how, Duration.ZERO)
+                .thenApply(Optional::orElseThrow)
+                .thenCompose(grant -> {
+                    grants.incrementAndGet();
+                    return grant.closeAsync();
+                })
+                .exceptionally(e -> {
+                    System.err.println(e);
+                    return null;
+                }));
+        CompletableFuture.allOf(tries).join();
+        System.out.println("granted " + grants);
+        inputEnded.join();
+    }
+
+    private int count(String option) {
+        return Integer.parseInt(options.get(option));
     }
 
     private void awaitExit() throws InterruptedException, Thrown {
