@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -66,6 +67,8 @@ type Config struct {
 	ShardsOfRange func(key, end []byte) []uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
+	// Stranded is router.Router.Stranded. If it is nil, lock streams report every slow read barrier as lag.
+	Stranded func(ctx context.Context, shard uint64) bool
 	// TokenFloor is lock.Config.TokenFloor.
 	TokenFloor func() int64
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -16,6 +18,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
@@ -35,9 +38,13 @@ func newCallMux(c *Config) *callmux.Server {
 	if shardOf == nil {
 		shardOf = func([]byte) uint64 { return 0 }
 	}
+	stranded := c.Stranded
+	if stranded == nil {
+		stranded = func(ctx context.Context, _ uint64) bool { return timing.Sleep(ctx, time.Second) }
+	}
 	return callmux.NewServer(callmux.Config{
 		MemberID: c.Backend.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: errTooManyRequests,
-		MaxGroup: maxGroup(c.Budgets.Limits),
+		MaxGroup: maxGroup(c.Budgets.Limits), Stranded: stranded, KeyOf: keyOfCall,
 		Barrier: func(ctx context.Context, key []byte) error {
 			_, err := c.Backend.Store.RangeInShard(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, CountOnly: true}, nil)
 			return err
@@ -50,7 +57,20 @@ func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error 
 	ctx := stream.Context()
 	callOf(ctx).unpin() // only its calls keep the connection from being evicted
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx)}
-	return lockStreamStatus(s.mux.Serve(ctx, p))
+	return lockStreamStatus(s.mux.Serve(ctx, p, askedHeartbeat(ctx)))
+}
+
+// heartbeatMetadata is the metadata key by which a client chooses its heartbeat interval.
+const heartbeatMetadata = "latchkey-heartbeat-ms"
+
+// askedHeartbeat returns the interval in a stream's metadata, or 0 if it is missing or malformed.
+func askedHeartbeat(ctx context.Context) time.Duration {
+	values := metadata.ValueFromIncomingContext(ctx, heartbeatMetadata)
+	if len(values) == 0 {
+		return 0
+	}
+	ms, _ := strconv.ParseUint(values[0], 10, 32) // saturates
+	return time.Duration(ms) * time.Millisecond
 }
 
 // streamPeer implements callmux.Peer.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -100,6 +101,18 @@ func (p *streamPeer) Run(c *callmux.Call) (err error) {
 		p.addHint(c, c, routed)
 	}
 	return err
+}
+
+// keyOfCall returns the key of a call's queue entry or the prefix of its first lock. A session's renewal has neither.
+func keyOfCall(c *latchkeyv1.Call) []byte {
+	name := cmp.Or(c.GetAcquire().GetLockKey(), c.GetRelease().GetLockKey(), c.GetRenew().GetLockKey())
+	if names := c.GetAcquire().GetKeys(); len(names) > 0 {
+		name = names[0]
+	}
+	if name != "" {
+		return []byte(name + "/")
+	}
+	return cmp.Or(c.GetRemove(), c.GetMonitor()).GetKey()
 }
 
 // addHint names the leader in the result of a successful call, if the client has asked for that.

@@ -36,13 +36,18 @@ type rawStream struct {
 
 func openRawStream(t *testing.T, conn *grpc.ClientConn) *rawStream {
 	t.Helper()
-	ctx, hangUp := context.WithTimeout(t.Context(), 5*time.Minute)
+	return openRawStreamWith(t.Context(), t, conn, 1000)
+}
+
+func openRawStreamWith(ctx context.Context, t *testing.T, conn *grpc.ClientConn, wantIntervalMs int64) *rawStream {
+	t.Helper()
+	ctx, hangUp := context.WithTimeout(ctx, 5*time.Minute)
 	stream, err := latchkeyv1.NewLockStreamClient(conn).Open(ctx)
 	check(t, err)
 	s := &rawStream{
 		LockStream_OpenClient: stream, t: t, locks: latchkeyv1.NewLocksClient(conn), hangUp: hangUp, results: map[uint64]*latchkeyv1.CallResult{},
 	}
-	diff(t, &latchkeyv1.Heartbeat{MemberId: testMember, IntervalMs: 1000}, s.next().GetHeartbeat())
+	diff(t, &latchkeyv1.Heartbeat{MemberId: testMember, IntervalMs: wantIntervalMs}, s.next().GetHeartbeat())
 	return s
 }
 

@@ -38,7 +38,7 @@ type limited struct {
 	batches  *batchingStore
 }
 
-func withLimits(t *testing.T, limits budget.Limits, test func(*limited)) {
+func withLimits(t *testing.T, limits budget.Limits, test func(*limited), options ...func(*Config)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := &limited{node: newNode(t), t: t, budgets: budget.NewSet(limits), listener: bufconn.Listen(32 << 10)}
@@ -47,6 +47,9 @@ func withLimits(t *testing.T, limits budget.Limits, test func(*limited)) {
 		c.ShardsOfRange = func(key, _ []byte) []uint64 { return []uint64{1 + uint64(bytes.Count(key, []byte("dead")))} }
 		l.batches = &batchingStore{Store: adaptStore(c.Store)}
 		c.Backend.Store = l.batches
+		for _, set := range options {
+			set(&c)
+		}
 		var err error
 		l.server, err = NewServer(c)
 		check(t, err)

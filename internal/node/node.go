@@ -276,7 +276,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
-		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(), TokenFloor: n.tokenFloor(),
+		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(), TokenFloor: n.tokenFloor(), Stranded: n.router.Stranded,
 	})
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)

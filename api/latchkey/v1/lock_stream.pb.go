@@ -582,9 +582,9 @@ type Heartbeat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// member_id identifies the node.
 	MemberId uint64 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// interval_ms is the longest time between two heartbeats while a call is unfinished.
+	// interval_ms is the longest time between two messages while a call is unfinished.
 	IntervalMs int64 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
-	// lagging has the key of one waiting call for each shard on which the node may be missing events.
+	// lagging has the key of one call for each shard that another node would probably serve better.
 	Lagging       [][]byte `protobuf:"bytes,3,rep,name=lagging,proto3" json:"lagging,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

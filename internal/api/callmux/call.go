@@ -53,6 +53,7 @@ func (c *Call) Waiting(key string) {
 		s.untold = append(s.untold, id)
 	}
 	s.waits[id] = []byte(key)
+	s.reviewSoonLocked()
 	s.mu.Unlock()
 	signal(s.wake)
 }
@@ -111,7 +112,7 @@ func (c *Call) seal(err error) bool {
 	if err != nil {
 		c.fail(err)
 	}
-	c.Request, c.size = nil, proto.Size(&c.Result)
+	c.size = proto.Size(&c.Result)
 	// Only a refusal can be much larger than its request. It has had no effect, so an error can replace it.
 	if len(c.Result.GetAcquire().GetHolders()) > 0 && s.backlog.Load()+int64(c.size) > MaxBatchBytes {
 		var ok bool
@@ -129,6 +130,7 @@ func (s *stream) finish(calls ...*Call) {
 	s.mu.Lock()
 	first := len(s.finished) == 0
 	for _, c := range calls {
+		c.Request = nil
 		delete(s.calls, c.Result.Id)
 		delete(s.waits, c.Result.Id)
 	}

@@ -9,78 +9,110 @@ import (
 )
 
 const (
-	// barrierInterval is the pause between two read barriers of a shard.
+	// barrierInterval is the pause after a shard's successful read barrier.
 	barrierInterval = time.Second
-	// maxBarrierTime is how long a barrier may take before its shard counts as lagging.
-	maxBarrierTime = time.Second
-	// idleBarriers is the number of barriers after which a shard that nobody asks about is no longer checked.
-	idleBarriers = 2
+	// slowBarrier is how long a barrier may take before the node looks for the cause. It is also the pause before a retry.
+	slowBarrier = 250 * time.Millisecond
+	// maxUnasked is how long a shard is checked after a stream last asked about it. Streams ask for each heartbeat.
+	maxUnasked = 2 * maxHeartbeatInterval
 )
 
-// lag checks, for all streams together, that the node keeps up with the shards on which calls wait.
+// lag checks, for all streams together, that the node keeps up with the shards of their calls.
 type lag struct {
-	barrier  func(ctx context.Context, key []byte) error
+	config   *Config
 	ctx      context.Context //nolint:containedctx // the lifetime of the checks
 	cancel   context.CancelFunc
 	checking sync.WaitGroup
 
-	// mu protects shards and its elements.
-	mu     sync.Mutex
-	shards map[uint64]*shardLag
+	// mu protects streams, shards and its elements.
+	mu      sync.Mutex
+	streams map[*stream]struct{}
+	shards  map[uint64]*shardLag
 }
 
 type shardLag struct {
-	key []byte
-	// since is the start of the first barrier after the last successful one, or zero.
-	since time.Time
-	// unasked counts the barriers since the last call of lagging.
-	unasked int
+	id      uint64
+	key     []byte
+	asked   time.Time
+	lagging bool
 }
 
-func newLag(barrier func(context.Context, []byte) error) *lag {
+func newLag(c *Config) *lag {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &lag{barrier: barrier, ctx: ctx, cancel: cancel, shards: make(map[uint64]*shardLag)}
+	return &lag{config: c, ctx: ctx, cancel: cancel, streams: make(map[*stream]struct{}), shards: make(map[uint64]*shardLag)}
 }
 
-// lagging reports whether the node may be missing events of a shard, which contains key. It never waits.
+// subscribe has a stream review its calls whenever a shard starts or stops lagging.
+func (l *lag) subscribe(s *stream) (unsubscribe func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.streams[s] = struct{}{}
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.streams, s)
+	}
+}
+
+// lagging reports whether another node would serve a shard, which contains key, better. It never waits.
 func (l *lag) lagging(shard uint64, key []byte) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.shards[shard]
 	if s == nil {
-		s = new(shardLag)
+		s = &shardLag{id: shard}
 		l.shards[shard] = s
-		l.checking.Go(func() { l.check(shard, s) })
+		l.checking.Go(func() {
+			for l.check(s) {
+				timing.Sleep(l.ctx, barrierInterval)
+			}
+		})
 	}
-	s.key, s.unasked = key, 0
-	return !s.since.IsZero() && time.Since(s.since) >= maxBarrierTime
+	s.key, s.asked = key, time.Now()
+	return s.lagging
 }
 
-func (l *lag) check(shard uint64, s *shardLag) {
-	for key := l.begin(shard, s); key != nil; key = l.begin(shard, s) {
-		if l.barrier(l.ctx, key) == nil {
-			l.mu.Lock()
-			s.since = time.Time{}
-			l.mu.Unlock()
+// check passes one read barrier. It returns false if the shard is no longer to be checked.
+func (l *lag) check(s *shardLag) bool {
+	pending, passed := context.WithCancel(l.ctx)
+	var diagnosis sync.WaitGroup
+	defer diagnosis.Wait()
+	defer passed()
+	diagnosis.Go(func() {
+		for timing.Sleep(pending, slowBarrier) {
+			l.set(s, l.config.Stranded(pending, s.id) && pending.Err() == nil)
 		}
-		if !timing.Sleep(l.ctx, barrierInterval) {
-			return
+		l.set(s, false)
+	})
+	for key := l.keyOf(s); key != nil; key = l.keyOf(s) {
+		if l.config.Barrier(l.ctx, key) == nil {
+			return true
 		}
+		timing.Sleep(l.ctx, slowBarrier)
 	}
+	return false
 }
 
-// begin records the start of a barrier and returns its key, or forgets the shard and returns nil.
-func (l *lag) begin(shard uint64, s *shardLag) []byte {
+// keyOf returns the key for the next barrier, or forgets the shard and returns nil.
+func (l *lag) keyOf(s *shardLag) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if s.unasked++; s.unasked > idleBarriers {
-		delete(l.shards, shard)
+	if time.Since(s.asked) > maxUnasked || l.ctx.Err() != nil {
+		delete(l.shards, s.id)
 		return nil
 	}
-	if s.since.IsZero() {
-		s.since = time.Now()
-	}
 	return s.key
+}
+
+func (l *lag) set(s *shardLag, lagging bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s.lagging != lagging {
+		s.lagging = lagging
+		for st := range l.streams {
+			st.reviewNow()
+		}
+	}
 }
 
 func (l *lag) close() {

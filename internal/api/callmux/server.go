@@ -14,9 +14,6 @@ const (
 	// MaxBatchBytes bounds a batch of calls. A batch of results exceeds it by at most one result.
 	MaxBatchBytes = 64 << 10
 	maxBatchCalls = 1024
-	// heartbeatInterval is the longest time between two heartbeats while a call is unfinished. Otherwise they only keep
-	// proxies from closing the stream, and one per second would cost more than an occasional caller's calls.
-	heartbeatInterval, idleHeartbeatInterval = time.Second, 10 * time.Second
 	// writeTimeout is how long a client may take to read a batch of results.
 	writeTimeout = 10 * time.Second
 )
@@ -52,6 +49,10 @@ type Config struct {
 	ShardOf func(key []byte) uint64
 	// Barrier returns nil once the node is up to date with the shard of a key.
 	Barrier func(ctx context.Context, key []byte) error
+	// Stranded reports whether a shard's slow barrier is due to this node. Its context ends when the barrier passes.
+	Stranded func(ctx context.Context, shard uint64) bool
+	// KeyOf returns a key on the shard that a call needs, or nil.
+	KeyOf func(r *latchkeyv1.Call) []byte
 	// Responses is charged for refusals that a stream queues beyond one batch. If it is full, they fail with Overloaded.
 	Responses  *budget.Budget
 	Overloaded error
@@ -66,7 +67,7 @@ type Server struct {
 }
 
 // NewServer returns a server, which the caller must close.
-func NewServer(c Config) *Server { return &Server{config: c, lag: newLag(c.Barrier)} }
+func NewServer(c Config) *Server { return &Server{config: c, lag: newLag(&c)} }
 
 // Close waits for the server's goroutines. All calls of Serve must have returned.
 func (s *Server) Close() {

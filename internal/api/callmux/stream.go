@@ -23,7 +23,11 @@ type stream struct {
 	backlog atomic.Int64
 	// starting counts the calls and groups that no worker has begun, and running those that have not ended.
 	starting, running sync.WaitGroup
-	heartbeatDue      *time.Timer
+	// heartbeatDue fires after interval without a message, and reviewDue when the lagging keys may have changed.
+	heartbeatDue, reviewDue *time.Timer
+	interval                time.Duration
+	// lagOfAllCalls extends the lagging keys to calls that are not waiting.
+	lagOfAllCalls bool
 
 	// mu protects the remaining fields.
 	mu    sync.Mutex
@@ -36,17 +40,23 @@ type stream struct {
 	closed bool
 	// resting is set while heartbeatDue runs for idleHeartbeatInterval.
 	resting bool
+	// reviewing is set while a review is scheduled.
+	reviewing bool
 }
 
 // Serve runs a stream until it fails, ctx ends, or the client has closed its side and received all results. No call
-// outlives it.
-func (s *Server) Serve(ctx context.Context, peer Peer) error {
+// outlives it. interval is the heartbeat interval that the client has asked for, or 0.
+func (s *Server) Serve(ctx context.Context, peer Peer, interval time.Duration) error {
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
 	st := &stream{
 		ctx: ctx, server: s, peer: peer, wake: make(chan struct{}, 1), drained: make(chan struct{}, 1),
-		calls: make(map[uint64]*Call), waits: make(map[uint64][]byte), heartbeatDue: time.NewTimer(heartbeatInterval),
+		calls: make(map[uint64]*Call), waits: make(map[uint64][]byte),
+		interval: min(max(interval, minHeartbeatInterval), maxHeartbeatInterval), lagOfAllCalls: interval > 0,
 	}
+	st.heartbeatDue, st.reviewDue = time.NewTimer(st.interval), time.NewTimer(reviewDelay)
+	unsubscribe := s.lag.subscribe(st)
+	defer unsubscribe()
 	// The calls must not see the stream's error as their cause: its code would claim that their writes were rejected.
 	writing, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -128,7 +138,10 @@ func (s *stream) register(ctx context.Context, batch *latchkeyv1.CallBatch) []*C
 	}
 	if s.resting && len(calls) > 0 {
 		s.resting = false
-		s.heartbeatDue.Reset(heartbeatInterval)
+		s.heartbeatDue.Reset(s.interval)
+	}
+	if s.lagOfAllCalls && len(calls) > 0 {
+		s.reviewSoonLocked()
 	}
 	s.running.Add(len(calls))
 	for _, id := range batch.GetCancel() {

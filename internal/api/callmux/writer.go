@@ -1,10 +1,8 @@
 package callmux
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"maps"
 	"runtime"
 	"slices"
 	"time"
@@ -27,6 +25,8 @@ type writer struct {
 	// sent has the calls of the last message.
 	sent          []*Call
 	lastHeartbeat time.Time
+	// reported has the lagging keys of the last heartbeat.
+	reported [][]byte
 }
 
 func newWriter(s *stream) *writer {
@@ -43,8 +43,8 @@ func (w *writer) run(ctx context.Context) error {
 			return err
 		}
 		batch, unfinished, closed := w.take()
-		// A heartbeat goes early if that saves a message.
-		if due || time.Since(w.lastHeartbeat) >= heartbeatInterval/2 && !isEmpty(batch) {
+		// A busy stream gets its heartbeats with its results.
+		if due || time.Since(w.lastHeartbeat) >= w.interval/2 && !isEmpty(batch) {
 			batch.Heartbeat, due = w.heartbeat(), false
 		}
 		if err := w.send(batch); err != nil {
@@ -60,21 +60,12 @@ func (w *writer) run(ctx context.Context) error {
 			}
 		case <-w.heartbeatDue.C:
 			due = !w.rest()
+		case <-w.reviewDue.C:
+			due = w.lagChanged()
 		case <-ctx.Done():
 		}
 	}
 	return context.Cause(ctx)
-}
-
-// rest postpones the heartbeat that is due if the stream has become idle, and reports whether it did.
-func (w *writer) rest() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	left := idleHeartbeatInterval - time.Since(w.lastHeartbeat)
-	if w.resting = len(w.calls) == 0 && left > 0; w.resting {
-		w.heartbeatDue.Reset(left)
-	}
-	return w.resting
 }
 
 // awaitIdle waits until the previous message is written. The caller must then call send.
@@ -103,6 +94,7 @@ func (w *writer) send(batch *latchkeyv1.ResultBatch) error {
 		w.written()
 		return nil
 	}
+	w.heartbeatDue.Reset(w.interval)
 	return w.peer.Send(batch, w.written)
 }
 
@@ -118,6 +110,9 @@ func (w *writer) take() (_ *latchkeyv1.ResultBatch, unfinished int, closed bool)
 	w.sent, w.untold = append(w.sent[:0], w.finished[:n]...), nil
 	if w.finished = slices.Delete(w.finished, 0, n); len(w.finished) > 0 {
 		signal(w.wake)
+	}
+	if n > 0 && len(w.reported) > 0 {
+		w.reviewSoonLocked()
 	}
 	unfinished, closed = len(w.calls)+len(w.finished), w.closed
 	w.mu.Unlock()
@@ -136,32 +131,9 @@ func release(calls []*Call) {
 	clear(calls)
 }
 
-func (w *writer) heartbeat() *latchkeyv1.Heartbeat {
-	w.lastHeartbeat = time.Now()
-	w.heartbeatDue.Reset(heartbeatInterval)
-	w.mu.Lock()
-	keys := slices.Collect(maps.Values(w.waits))
-	w.mu.Unlock()
-	// The lowest key stands for its shard, so a client can tell that the same shard still lags.
-	config, lowest := &w.server.config, make(map[uint64][]byte)
-	for _, key := range keys {
-		if shard := config.ShardOf(key); lowest[shard] == nil || bytes.Compare(key, lowest[shard]) < 0 {
-			lowest[shard] = key
-		}
-	}
-	h := &latchkeyv1.Heartbeat{MemberId: config.MemberID, IntervalMs: heartbeatInterval.Milliseconds()}
-	for shard, key := range lowest {
-		if w.server.lag.lagging(shard, key) {
-			h.Lagging = append(h.Lagging, key)
-		}
-	}
-	return h
-}
-
 // finish sends the remaining results if the client reads them promptly, because they may include grants. All calls must
 // have ended.
 func (w *writer) finish() {
-	w.heartbeatDue.Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), finishTimeout)
 	defer cancel()
 	for len(w.finished) > 0 && w.awaitIdle(ctx) == nil {

@@ -32,7 +32,7 @@ func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
 	server, err := api.NewServer(api.Config{
 		Budgets: p.member.Budgets, Delivery: p.member.Delivery, ShardsOfRange: p.router.ShardsOfRange,
 		Backend: contract.Backend{Store: b, Leases: b, Watches: b, Users: b}, Maintenance: backend{p.router}, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
-		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Tokens: tokens, DisableGateway: true,
+		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Stranded: p.router.Stranded, Tokens: tokens, DisableGateway: true,
 		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
 	})
 	if err != nil {

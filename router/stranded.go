@@ -1,0 +1,67 @@
+package router
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/peer/holder"
+)
+
+// Each half of a survey lasts surveySteps steps. A pause of this process uses up only one, so it does not look like
+// silence of the other nodes.
+const (
+	surveyStep  = 100 * time.Millisecond
+	surveySteps = 5
+)
+
+// Stranded reports whether a slow read barrier of a shard is due to this node: it reaches no majority of the replicas,
+// or another replica passes a barrier promptly. The result is a hint for clients.
+//
+// Stranded takes a second. The caller must cancel ctx when its own barrier passes, and the result is then false.
+func (r *Router) Stranded(ctx context.Context, shardID uint64) bool {
+	if r.holders == nil {
+		return false
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	defer cancel()
+	var silent, current atomic.Int64
+	replicas := r.system.State().Shard(shardID).Replicas
+	for _, node := range replicas {
+		if node == r.self {
+			continue
+		}
+		silent.Add(1)
+		asking.Go(func() {
+			other := r.holders.Holder(holder.Target{Node: node, Over: ctx}, shardID, func(*holder.Status) {})
+			for {
+				if _, err := other.Query(ctx, &holder.Query{}); err == nil {
+					break
+				}
+				if !timing.Sleep(ctx, surveyStep) {
+					return
+				}
+			}
+			silent.Add(-1)
+			if _, err := other.Confirm(ctx); err == nil {
+				current.Add(1)
+			}
+		})
+	}
+	awaitHalfSurvey(ctx)
+	// If the whole shard has just recovered, the caller's barrier passes in the second half.
+	overtaken := current.Load() > 0
+	awaitHalfSurvey(ctx)
+	partitioned := len(replicas) > 0 && 2*int(silent.Load()) >= len(replicas)
+	return ctx.Err() == nil && (overtaken || partitioned)
+}
+
+func awaitHalfSurvey(ctx context.Context) {
+	for range surveySteps {
+		timing.Sleep(ctx, surveyStep)
+	}
+}
