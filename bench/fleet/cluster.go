@@ -1,0 +1,128 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
+	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+)
+
+const (
+	nodes = 3
+	// nodeTimeout bounds the wait for a healthy node or a leader.
+	nodeTimeout = time.Minute
+	// prefix is that of all locks. It suits rig.Splits.
+	prefix = "bench/"
+)
+
+// cluster is the servers, and what a client needs to reach them.
+type cluster struct {
+	*faults.Cluster
+
+	config   clientv3.Config
+	users    int
+	password string
+}
+
+func newCluster(ctx context.Context, o *options, dir string) (_ *cluster, err error) {
+	layout := faults.Options{Nodes: nodes, Dir: dir, PeerTLS: o.tls}
+	if len(o.server) > 0 {
+		layout.Binary, layout.Args = o.server[0], o.server[1:]
+	} else if layout.Binary, err = rig.BuildLatchkey(ctx, dir); err != nil {
+		return nil, err
+	}
+	if o.tls {
+		layout.TLS = &tls.Config{InsecureSkipVerify: true} // the certificates are self-signed
+		layout.Args = append(layout.Args, "--auto-tls", "--peer-auto-tls")
+	}
+	c := &cluster{users: o.users, password: rand.Text()}
+	if c.Cluster, err = faults.New(layout); err != nil {
+		return nil, err
+	}
+	c.config = clientv3.Config{Endpoints: c.Endpoints(), TLS: layout.TLS, Logger: etcdlog.New(slog.New(slog.DiscardHandler))}
+	if o.staticWindows {
+		c.config.DialOptions = []grpc.DialOption{grpc.WithStaticStreamWindowSize(1 << 20), grpc.WithStaticConnWindowSize(1 << 20)}
+	}
+	return c, nil
+}
+
+func (c *cluster) start(ctx context.Context) error {
+	starting, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	if err := c.Start(starting); err != nil || c.users <= 0 {
+		return err
+	}
+	admin, err := clientv3.New(c.config)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = admin.Close() }()
+	errOf := func(_ any, err error) error { return err }
+	add := func(user, role string) error {
+		return errors.Join(errOf(admin.UserAdd(ctx, user, c.password)), errOf(admin.UserGrantRole(ctx, user, role)))
+	}
+	const role = "service"
+	err = errors.Join(errOf(admin.RoleAdd(ctx, "root")), add("root", "root"), errOf(admin.RoleAdd(ctx, role)),
+		errOf(admin.RoleGrantPermission(ctx, role, prefix, clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite))))
+	for i := 0; i < c.users && err == nil; i++ {
+		err = add(c.userOf(i), role)
+	}
+	if err != nil {
+		return fmt.Errorf("add users: %w", err)
+	}
+	return errOf(admin.AuthEnable(ctx))
+}
+
+func (c *cluster) userOf(service int) string { return fmt.Sprint("service-", service%c.users) }
+
+// dial returns a service's client of all nodes.
+func (c *cluster) dial(ctx context.Context, service int) (*clientv3.Client, error) {
+	config := c.config
+	if config.Context = ctx; c.users > 0 {
+		config.Username, config.Password = c.userOf(service), c.password
+	}
+	return clientv3.New(config)
+}
+
+// leader returns the index of a node that leads a data shard, or of etcd's leader.
+func (c *cluster) leader(ctx context.Context) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	for {
+		for i, n := range c.Nodes {
+			led, err := n.Metric(ctx, "latchkey_shards_led")
+			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+				led, err = n.Metric(ctx, "etcd_server_is_leader")
+			}
+			if err == nil && led > 0 {
+				return i, nil
+			}
+		}
+		if !timing.Sleep(ctx, 100*time.Millisecond) {
+			return 0, fmt.Errorf("find the leader: %w", ctx.Err())
+		}
+	}
+}
+
+// cpu returns the CPU time that the running servers have used.
+func (c *cluster) cpu() (sum time.Duration, _ error) {
+	for _, n := range c.Nodes {
+		used, err := rig.CPU(n.PID())
+		if err != nil {
+			return 0, err
+		}
+		sum += used
+	}
+	return sum, nil
+}

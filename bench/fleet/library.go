@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"github.com/latchkey-db/latchkey/client"
+)
+
+// session is a session with a long hold.
+type session struct {
+	// cycle acquires and releases a lock.
+	cycle func(ctx context.Context, name string) error
+	// lost is closed when the long hold ends.
+	lost  <-chan struct{}
+	close func()
+}
+
+// An opener opens a session and acquires the lock named hold.
+type opener func(ctx context.Context, ttl time.Duration, hold string) (*session, error)
+
+var libraries = map[string]func(*clientv3.Client) opener{"client": goClient, "mutex": mutex}
+
+func goClient(etcd *clientv3.Client) opener {
+	locks := client.New(etcd)
+	return func(ctx context.Context, ttl time.Duration, hold string) (*session, error) {
+		s, err := locks.Open(ctx, ttl)
+		if err != nil {
+			return nil, err
+		}
+		closeSession := func() { _ = s.Close(ctx) }
+		held, err := s.Acquire(ctx, hold)
+		if err != nil {
+			closeSession()
+			return nil, err
+		}
+		return &session{lost: held.Context().Done(), close: closeSession, cycle: func(ctx context.Context, name string) error {
+			g, err := s.Acquire(ctx, name)
+			if err != nil {
+				return err
+			}
+			return g.Release(ctx)
+		}}, nil
+	}
+}
+
+func mutex(etcd *clientv3.Client) opener {
+	return func(ctx context.Context, ttl time.Duration, hold string) (*session, error) {
+		s, err := concurrency.NewSession(etcd, concurrency.WithTTL(int(ttl.Seconds())))
+		if err != nil {
+			return nil, err
+		}
+		closeSession := func() { _ = s.Close() }
+		if err := concurrency.NewMutex(s, hold).Lock(ctx); err != nil {
+			closeSession()
+			return nil, err
+		}
+		return &session{lost: s.Done(), close: closeSession, cycle: func(ctx context.Context, name string) error {
+			m := concurrency.NewMutex(s, name)
+			if err := m.Lock(ctx); err != nil {
+				return err
+			}
+			return m.Unlock(ctx)
+		}}, nil
+	}
+}

@@ -1,0 +1,122 @@
+// Command fleet measures how a fleet of separate services rides out trouble in a three-node cluster. Each service has
+// its own connections, a session and one long hold. Together they start short lock cycles at a fixed rate.
+//
+//	go run ./bench/fleet -disturb pause-all,surge
+//	go run ./bench/fleet -library mutex /tmp/etcd
+//
+// The arguments are the server's command; the default is a build of this module. The disturbances follow each other
+// on one fleet, and each prints a line:
+//
+//	lost       long holds that ended, from the start of the disturbance to the end of -after
+//	failed     lock cycles that returned an error
+//	recovery   time from the end of the disturbance to the end of the last second below 80% of the rate
+//	cycles/s   the rate in each second after the disturbance
+//
+// The line "idle" has the cores that all servers and the fleet use before the first cycle.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+)
+
+type options struct {
+	library                          string
+	services, rate, users            int
+	ttl, idle, warmup, during, after time.Duration
+	tls, staticWindows               bool
+	disturbances, server             []string
+}
+
+func main() { rig.Main("fleet", run) }
+
+func parse(args []string, out io.Writer) (*options, error) {
+	o := new(options)
+	f := flag.NewFlagSet("fleet", flag.ContinueOnError)
+	f.SetOutput(out)
+	f.StringVar(&o.library, "library", "client", "client for the Go client, or mutex for concurrency.Mutex")
+	f.IntVar(&o.services, "services", 4000, "`number` of services")
+	f.IntVar(&o.rate, "rate", 400, "lock cycles per second of the whole fleet")
+	f.IntVar(&o.users, "users", 0, "enable auth, and spread the services over this `number` of users other than root")
+	f.BoolVar(&o.tls, "tls", false, "use TLS for clients and peers")
+	f.BoolVar(&o.staticWindows, "static-windows", false, "turn off the bandwidth pings of gRPC clients")
+	f.DurationVar(&o.ttl, "ttl", 30*time.Second, "TTL of the sessions")
+	f.DurationVar(&o.idle, "idle", 15*time.Second, "how long to measure the idle CPU; 0 skips that")
+	f.DurationVar(&o.warmup, "warmup", 3*time.Second, "pause before the idle measurement, and before the first disturbance")
+	f.DurationVar(&o.during, "during", 3*time.Second, "how long a pause or surge lasts, and a killed node stays down")
+	f.DurationVar(&o.after, "after", 30*time.Second, "how long to observe after each disturbance; a loss can take a TTL to show")
+	list := f.String("disturb", "pause-one,pause-all,surge,kill-leader,restart", "comma-separated `disturbances`; also pause-leader and none")
+	if err := f.Parse(args); err != nil {
+		return nil, err
+	}
+	o.server, o.disturbances = f.Args(), strings.FieldsFunc(*list, func(r rune) bool { return r == ',' })
+	for _, name := range o.disturbances {
+		if disturbances[name] == nil {
+			return nil, fmt.Errorf("unknown disturbance %q; -h lists them", name)
+		}
+	}
+	if libraries[o.library] == nil {
+		return nil, fmt.Errorf("unknown library %q; use client or mutex", o.library)
+	}
+	if o.services < 1 || o.rate < 1 || o.after < time.Second {
+		return nil, errors.New("-services and -rate must be positive, and -after at least 1s")
+	}
+	return o, nil
+}
+
+func run(ctx context.Context, args []string, out io.Writer) (err error) {
+	o, err := parse(args, out)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "latchkey-fleet-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	c, err := newCluster(ctx, o, dir)
+	if err != nil {
+		return err
+	}
+	f := &fleet{options: o, cluster: c}
+	ctx, cancel := context.WithCancel(ctx)
+	defer func() {
+		cancel()
+		err = errors.Join(err, c.Close())
+		f.running.Wait()
+	}()
+	if err := c.start(ctx); err != nil {
+		return err
+	}
+	report := func(name string, step func(context.Context) (string, error)) error {
+		line, err := step(ctx)
+		if err = errors.Join(err, ctx.Err()); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		_, err = fmt.Fprintf(out, "%-12s %s\n", name, line)
+		return err
+	}
+	if err = report("start", f.start); err == nil && o.idle > 0 {
+		err = report("idle", f.measureIdle)
+	}
+	if err != nil || len(o.disturbances) == 0 {
+		return err
+	}
+	f.running.Go(func() { f.drive(ctx) })
+	timing.Sleep(ctx, o.warmup)
+	for _, name := range o.disturbances {
+		if err := report(name, func(ctx context.Context) (string, error) { return f.measure(ctx, disturbances[name]) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
