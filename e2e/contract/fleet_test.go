@@ -102,9 +102,9 @@ func (e *env) startFleet(options ...string) *fleet {
 		usual := f.meter.take()
 		f.usual = float64(usual.total()) / time.Since(began).Seconds()
 		e.Logf("usual work in %v: %v", cyclePeriod, usual)
+		f.readEvents()
 		return max(usual["acquire"]-fleetSize, fleetSize-usual["acquire"]) <= 2
 	})
-	f.readEvents()
 	return f
 }
 
