@@ -41,7 +41,7 @@ func amplificationScenarios(options ...string) []scenario {
 		}},
 		{"fleet_pause_one", func(e *env) {
 			f := e.startFleet(options...)
-			f.wantWork(2, 1, func() { pauseWires(fleetPause, f.meter.busiest()) })
+			f.wantWork(2, 1, func() { pauseWires(fleetPause, f.meter.typical()) })
 		}},
 	}
 }

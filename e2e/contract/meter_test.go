@@ -149,11 +149,17 @@ func (m *meter) take() work {
 	return taken
 }
 
-// busiest returns the wire that has carried the most work.
-func (m *meter) busiest() *wire {
+// typical returns the least busy wire that has carried a quarter of the work or more. Clients choose nodes at
+// random, so the share of the busiest one varies too much.
+func (m *meter) typical() *wire {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.wires[slices.Index(m.load, slices.Max(m.load))]
+	total := 0
+	for _, n := range m.load {
+		total += n
+	}
+	busy := slices.DeleteFunc(slices.Clone(m.load), func(n int) bool { return 4*n < total })
+	return m.wires[slices.Index(m.load, slices.Min(busy))]
 }
 
 func (m *meter) setCost(cost time.Duration) {
