@@ -40,7 +40,7 @@ type Cluster interface {
 type Config struct {
 	Store   store.Store
 	Cluster Cluster
-	// New says that the node has just created the cluster, which therefore has no successor.
+	// New says that the node is an initial member at its first start, which delays no writes. Its cluster may be much older.
 	New bool
 	// Confirm passes a read barrier of the system shard, and Revision returns the cluster's current revision.
 	Confirm  func(context.Context) error
@@ -70,7 +70,6 @@ func New(c Config) *Guard {
 	g := &Guard{c: c, started: time.Now(), admitted: make(chan struct{}), turn: make(chan struct{}, 1)}
 	g.admit = sync.OnceFunc(func() { close(g.admitted) })
 	if c.New {
-		g.checked.Store(true)
 		g.admit()
 	}
 	return g
@@ -145,6 +144,9 @@ func (g *Guard) investigate(ctx context.Context) (final bool, _ error) {
 		return false, err
 	}
 	self, f, uptime := g.cluster(), finding{}, time.Since(g.started)
+	if g.c.New && len(backups[self.ID]) == 0 {
+		return true, nil
+	}
 	// A cluster that began while this node was running has not replaced it.
 	maps.DeleteFunc(backups, func(id uint64, all []store.Entry) bool {
 		return id != self.ID && all[0].Age() >= 0 && all[0].Age() < uptime

@@ -186,6 +186,21 @@ func TestRollingRestartNeedsNoDestination(t *testing.T) {
 	})
 }
 
+// Its peers would otherwise skip their own checks.
+func TestLateInitialMemberChecksToo(t *testing.T) {
+	for late, backups := range map[bool][]taken{true: replaced, false: replaced[1:]} {
+		run(t, backups, func(t *testing.T, w *world) {
+			t.Helper()
+			config := w.c
+			config.New = true
+			g := New(config)
+			if g.Checked() || g.Check(t.Context()) != nil || !g.Checked() || g.Detected() != late {
+				t.Errorf("late is %t, and detected is %t", late, g.Detected())
+			}
+		})
+	}
+}
+
 func TestRollbackIsRecordedAfterTheUpgrade(t *testing.T) {
 	run(t, replaced, func(t *testing.T, w *world) {
 		t.Helper()
