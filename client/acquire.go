@@ -87,6 +87,7 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 			err = clearErr
 		}
 	}
+	sent := !errors.Is(err, errUnsent)
 	// Reading the clock after the response ensures that an expired session gets no grant.
 	switch ended := s.life.cause(); {
 	case ended != nil:
@@ -96,7 +97,7 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
 	}
-	sl.disown(true)
+	sl.disown(sent)
 	return nil, err
 }
 

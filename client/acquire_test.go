@@ -66,8 +66,8 @@ func TestBlockedAcquireEnds(t *testing.T) {
 					if wantError(t, <-result, want); time.Now().After(latest) {
 						t.Errorf("the acquire ended %v late", time.Since(latest))
 					}
-					if errors.Is(want, errCaller) && stage != "slot" && !f.sweeps("a") {
-						t.Error("no sweeper looks for the abandoned entry")
+					if errors.Is(want, errCaller) && (stage != "slot" && stage != "opening") != f.sweeps("a") {
+						t.Error("a sweeper must run if and only if the entry may exist")
 					}
 				})
 			})
@@ -96,7 +96,7 @@ func (f *fake) blockAcquire(ctx context.Context, t *testing.T, stage string) <-c
 	result := make(chan error, 1)
 	go func() { _, err := f.Acquire(ctx, "a"); result <- err }()
 	if stage == "hedge" {
-		time.Sleep(4 * hedge.Delay)
+		time.Sleep(2 * hedge.Timeout)
 	}
 	synctest.Wait()
 	return result
@@ -138,15 +138,15 @@ func TestEndedAcquireSendsNothing(t *testing.T) {
 	})
 }
 
-func TestSlowFirstAttemptsAreHedged(t *testing.T) {
+func TestCallsBecomeUnaryIfOnlyStreamsFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		f.c.transport.Await(t.Context())
 		f.streamFrozen.Store(true)
 		began := time.Now()
 		check(t, f.hold(t, "a").Release(t.Context()))
-		if took := time.Since(began); took > 4*hedge.Delay {
-			t.Errorf("two hedges took %v", took)
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("the cycle took %v", took)
 		}
 		if !f.sweeps("a") {
 			t.Error("no sweeper waits for the first attempt")

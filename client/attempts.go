@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -17,83 +19,80 @@ const (
 	maxAttempts = 16
 	// linger is how long an attempt stays open after its acquire has returned.
 	linger = 10 * time.Minute
-	// maxRetryPause bounds the growing pause after an attempt has failed.
-	maxRetryPause = 500 * time.Millisecond
+	// maxQueuedPause bounds the backoff of a request that may have a queue position, which a server keeps for five seconds.
+	maxQueuedPause = 3 * time.Second
 )
 
 // enqueue sends an idempotent write that may create the slot's queue entry, and returns the first
 // definite result. It retries after a transient error. If there is no response within patience, it calls overdue
-// repeatedly, and starts another attempt if that returns true. After an overloaded server's refusal, it starts no attempt until
+// repeatedly, and starts another attempt if that returns true. After an error, it starts no attempt until
 // its backoff has passed.
 //
 // Unlike package hedge, enqueue does not cancel the remaining attempts. A frozen node may execute one
 // much later, and only its response tells the sweeper when to look for the orphan.
 func enqueue[T any](
-	ctx context.Context, sl *slot, patience time.Duration, send func(context.Context) (T, error), overdue func(context.Context) bool,
+	ctx context.Context, sl *slot, patience time.Duration, send func(context.Context) (T, error),
+	overdue func(ctx context.Context, repeated bool) bool,
 ) (zero T, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
 		value T
 		err   error
+		began time.Time
 	}
-	results, inFlight := make(chan result), 0
+	var (
+		inFlight []time.Time
+		repeated atomic.Bool
+		backoff  hedge.Backoff
+		retry    <-chan time.Time // nil unless the request is backing off
+	)
+	results, due, pacer := make(chan result), make(chan struct{}, 1), &sl.s.c.conns.pacer
 	attempt := func() {
-		inFlight++
-		done := sl.track()
+		done, began := sl.track(), time.Now()
+		inFlight = append(inFlight, began)
 		sl.s.start(func() {
 			lingering, hangUp := sl.s.outliving(ctx)
 			value, err := send(lingering)
 			hangUp()
 			done(err)
 			select {
-			case results <- result{value, err}:
+			case results <- result{value, err, began}:
 			case <-ctx.Done():
 			}
 		})
 	}
 	attempt()
-	due := make(chan struct{}, 1)
 	check := time.AfterFunc(patience, func() {
-		for ctx.Err() == nil && !overdue(ctx) {
+		for ctx.Err() == nil && !overdue(ctx, repeated.Load()) {
 			_ = sleep(ctx, hedge.Delay) // the loop checks the context
 		}
 		due <- struct{}{}
 	})
 	defer check.Stop()
-	var backoff hedge.Backoff
-	var retryAt time.Time
-	var retry <-chan time.Time // nil unless the request is backing off until retryAt
-	for pause := retryPause; ; {
+	for maxPause := linger; ; {
 		select {
 		case r := <-results:
-			if inFlight--; !hedge.Transient(r.err) {
+			if !hedge.Transient(r.err) {
+				pacer.Overtook(inFlight[0], r.began)
 				return r.value, r.err
 			}
-			if errors.Is(r.err, errReplaced) || retry != nil {
-				continue
+			i := slices.IndexFunc(inFlight, r.began.Equal)
+			if inFlight = slices.Delete(inFlight, i, i+1); !hedge.Overloaded(r.err) {
+				maxPause = maxQueuedPause
 			}
-			if hedge.Overloaded(r.err) {
-				retryAt = time.Now().Add(backoff.After(r.err))
-				retry = time.After(time.Until(retryAt))
-				continue
+			if retry == nil && !errors.Is(r.err, errReplaced) {
+				retry = time.After(min(backoff.After(r.err), maxPause))
 			}
-			if sleep(ctx, pause) == nil {
-				attempt()
-			}
-			pause = min(pause+pause/2, maxRetryPause)
 		case <-retry:
 			retry = nil
 			attempt()
 		case <-due:
-			if early := time.Until(retryAt.Add(hedge.Delay)); early > 0 {
-				check.Reset(early)
-				continue
-			}
-			if inFlight < maxAttempts && ctx.Err() == nil {
+			if retry == nil && len(inFlight) < maxAttempts && ctx.Err() == nil {
+				repeated.Store(true)
 				attempt()
 			}
-			check.Reset(hedge.Jitter(time.Duration(inFlight)*hedge.Delay/2 + sl.s.c.conns.latency.Patience() - hedge.Delay))
+			check.Reset(hedge.Jitter(pacer.Patience()))
 		case <-ctx.Done():
 			return zero, context.Cause(ctx)
 		}

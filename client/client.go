@@ -28,8 +28,6 @@ type Client struct {
 	// transport has the lock streams to the endpoints.
 	transport *callstream.Transport
 	clock     clock
-	// hedges limits repeated attempts. Renewals and releases do not use its budget.
-	hedges hedge.Limits
 	// attemptTime and auditInterval are the constants of those names, except in tests.
 	attemptTime, auditInterval time.Duration
 	// routes is nil unless the client comes from NewRouting.
@@ -60,7 +58,6 @@ func New(etcd *clientv3.Client) *Client {
 	return &Client{
 		etcd: etcd, conns: conns, transport: conns.streams, clock: conns.suspend.clock, attemptTime: attemptTime, auditInterval: auditInterval,
 		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed,
-		hedges: hedge.Limits{Budget: hedge.NewBudget(), Latency: &conns.latency},
 	}
 }
 
@@ -147,7 +144,7 @@ func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, aw
 	}
 	// A lease granted to a duplicate attempt has no keys and expires by itself.
 	r := &request{c: c}
-	resp, err := hedge.Within(ctx, c.hedges, func(ctx context.Context) (granted, error) {
+	resp, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (granted, error) {
 		sent := c.clock()
 		resp, err := c.grant(ctx, r, int64((ttl-1)/time.Second)+1, name)
 		if err == nil && c.clock()-sent >= safe(time.Duration(resp.TTL)*time.Second) {
@@ -166,7 +163,7 @@ func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, aw
 		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
 		slots: make(map[string]*slot),
 	}
-	s.life = newLifetime(&c.conns.suspend, resp.sent, s.ttl)
+	s.life = newLifetime(c.conns.suspend, resp.sent, s.ttl)
 	if !c.adopt(s) {
 		s.life.end(ErrClosed) // the lease has no keys and expires by itself
 		return nil, ErrClosed

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"context"
+	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -14,4 +16,22 @@ func systemClock() time.Duration {
 		return wallClock()
 	}
 	return time.Duration(t.Nano())
+}
+
+// systemAlarm waits on CLOCK_BOOTTIME, so it returns when a suspend ends that was longer than d.
+func systemAlarm(ctx context.Context, d time.Duration) bool {
+	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
+	if err != nil {
+		return false
+	}
+	timer := os.NewFile(uintptr(fd), "timerfd")
+	stop := func() { _ = timer.Close() } // fails only if it is closed
+	defer stop()
+	if unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}, nil) != nil {
+		return false
+	}
+	defer context.AfterFunc(ctx, stop)()
+	var expirations [8]byte
+	_, err = timer.Read(expirations[:])
+	return err == nil
 }

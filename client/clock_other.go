@@ -2,6 +2,11 @@
 
 package client
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 func systemClock() time.Duration { return wallClock() }
+
+func systemAlarm(context.Context, time.Duration) bool { return false }

@@ -35,7 +35,7 @@ func (g *Grant) Proclaim(ctx context.Context, value string) error {
 		unchanged := clientv3.Compare(clientv3.ModRevision(g.key), "=", kv.ModRevision)
 		var resp *clientv3.TxnResponse
 		api := g.s.c.kv()
-		resp, err = hedge.Do(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		resp, err = hedge.Do(ctx, &g.s.c.conns.pacer, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 			return api.Txn(ctx).If(unchanged).Then(clientv3.OpPut(g.key, value, clientv3.WithLease(g.s.id))).Commit()
 		})
 		if err != nil || resp.Succeeded {

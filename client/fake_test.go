@@ -28,6 +28,9 @@ type fake struct {
 	clockReads atomic.Int64
 	// Streams, or unary calls other than those for the lease, get no responses while these are set.
 	streamFrozen, unaryFrozen atomic.Bool
+	// leaseFrozen does the same for unaryRenewals.
+	leaseFrozen   atomic.Bool
+	unaryRenewals atomic.Int64
 	// onCall, if set, runs before the response to a call on a stream.
 	onCall atomic.Pointer[func(*latchkeyv1.Call)]
 	// monitors receives the monitors, which wait until the test reports a deletion.
@@ -53,7 +56,7 @@ func newFake(t *testing.T) *fake {
 	})
 	check(t, err)
 	t.Cleanup(func() { _ = etcd.Close(); time.Sleep(time.Minute) })
-	connectionsOf(etcd).suspend.clock = func() time.Duration { f.clockReads.Add(1); return f.clock.now() }
+	connectionsOf(etcd).suspend = &suspendCheck{clock: func() time.Duration { f.clockReads.Add(1); return f.clock.now() }}
 	f.Session = open(t, New(etcd), fakeTTL, "")
 	return f
 }
@@ -93,8 +96,13 @@ func (f *fake) unary(ctx context.Context, _ string, _, resp any, _ *grpc.ClientC
 		return nil
 	case *latchkeyv1.Session:
 		resp.SessionId, resp.TtlMs = 0xab, fakeTTL.Milliseconds()
-		return nil
+		if f.unaryRenewals.Add(1); f.leaseFrozen.Load() {
+			<-ctx.Done()
+		}
+		return ctx.Err()
 	case *pb.RangeResponse:
+		resp.Header = new(pb.ResponseHeader)
+	case *pb.MemberListResponse:
 		resp.Header = new(pb.ResponseHeader)
 	case *pb.TxnResponse:
 		resp.Header = new(pb.ResponseHeader)

@@ -20,7 +20,7 @@ const (
 // read is a hedged, linearizable range request.
 func (c *Client) read(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	kv := c.kv()
-	return hedge.Within(ctx, c.hedges, func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, key, opts...) })
+	return hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, key, opts...) })
 }
 
 // get returns a key, or nil if it does not exist.
@@ -36,10 +36,12 @@ func (c *Client) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, err 
 }
 
 // awaitPoll waits until the caller's next poll is due.
-func (c *Client) awaitPoll(ctx context.Context) error {
+func (c *Client) awaitPoll(ctx context.Context) error { return c.awaitPollAfter(ctx, pollInterval) }
+
+func (c *Client) awaitPollAfter(ctx context.Context, least time.Duration) error {
 	pollers := c.pollers.Add(1)
 	defer c.pollers.Add(-1)
-	return sleep(ctx, max(pollInterval, time.Duration(pollers)*pollSpacing))
+	return sleep(ctx, max(least, time.Duration(pollers)*pollSpacing))
 }
 
 // pollDeleted returns nil when one of the keys has been deleted, or an error when ctx ends.

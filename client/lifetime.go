@@ -17,6 +17,8 @@ type lifetime struct {
 	context.Context //nolint:containedctx // it is one
 	cancel          context.CancelCauseFunc
 	clock           clock
+	// resumed gets a signal after a system suspend.
+	resumed chan struct{}
 
 	mu sync.Mutex
 	// until is when the lease may have ended, by the clock, and timer fires then. Protected
@@ -29,7 +31,7 @@ type lifetime struct {
 // sent at a time, with a time to live.
 func newLifetime(c *suspendCheck, sent, ttl time.Duration) *lifetime {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	l := &lifetime{Context: ctx, cancel: cancel, clock: c.clock, until: sent + safe(ttl)}
+	l := &lifetime{Context: ctx, cancel: cancel, clock: c.clock, resumed: make(chan struct{}, 1), until: sent + safe(ttl)}
 	l.mu.Lock()
 	l.timer = time.AfterFunc(l.until-l.clock(), l.check)
 	l.mu.Unlock()
@@ -82,11 +84,11 @@ func (l *lifetime) left() time.Duration {
 	return l.until - l.clock()
 }
 
-// endsBy reports whether the lease may have ended at a time of the clock, without another renewal.
-func (l *lifetime) endsBy(t time.Duration) bool {
+// deadline returns when the lease may have ended, by the clock.
+func (l *lifetime) deadline() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.until <= t
+	return l.until
 }
 
 // Err returns nil while the lease certainly lasts.

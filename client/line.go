@@ -75,12 +75,12 @@ func (l line) checkFree(ctx context.Context, value string) error {
 // enter creates the session's entry, or finds the one that another attempt has created.
 func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error) {
 	kv := l.s.c.kv()
-	resp, err := enqueue(ctx, l.slot, hedge.Jitter(l.s.c.conns.latency.Patience()), func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	resp, err := enqueue(ctx, l.slot, hedge.Jitter(l.s.c.conns.pacer.Patience()), func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return kv.Txn(ctx).
 			If(clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)).
 			Then(clientv3.OpPut(l.key, value, clientv3.WithLease(l.s.id)), clientv3.OpGet(l.key)).
 			Else(clientv3.OpGet(l.key)).Commit()
-	}, l.awaitQuorum)
+	}, l.s.c.conns.pacer.Turn)
 	if err != nil {
 		return nil, err
 	}
@@ -89,18 +89,6 @@ func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error)
 		return nil, errOtherEntry
 	}
 	return own, nil
-}
-
-// awaitQuorum returns true when the cluster serves a read. Until then, more attempts would only pile up.
-func (l line) awaitQuorum(ctx context.Context) bool {
-	_, _ = l.s.c.get(ctx, l.key)
-	return l.admitHedge(ctx)
-}
-
-// admitHedge returns true when the client's budget allows another attempt.
-func (l line) admitHedge(ctx context.Context) bool {
-	<-l.s.c.hedges.Budget.Admit(ctx)
-	return true
 }
 
 func (l line) entries(ctx context.Context, opts ...clientv3.OpOption) (_ []*mvccpb.KeyValue, rev int64, _ error) {

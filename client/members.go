@@ -168,7 +168,7 @@ func (ms *members) dropRemovedLocked(list *clientv3.MemberListResponse, except *
 func (ms *members) list() (*clientv3.MemberListResponse, error) {
 	ctx, cancel := context.WithTimeout(ms.open, probeTimeout)
 	defer cancel()
-	return hedge.Do(ctx, func(ctx context.Context) (*clientv3.MemberListResponse, error) { return ms.etcd.MemberList(ctx) })
+	return hedge.Do(ctx, &ms.conns.pacer, func(ctx context.Context) (*clientv3.MemberListResponse, error) { return ms.etcd.MemberList(ctx) })
 }
 
 // connect returns a verified link to one of a member's client URLs, or nil.
@@ -205,7 +205,8 @@ func (ms *members) dial(id uint64, endpoint string) *link {
 		return nil
 	}
 	watcher := clientv3.NewWatchFromWatchClient(pb.NewWatchClient(watchConn{ms.etcd.ActiveConnection(), ms, id}), ms.etcd)
-	return &link{endpoint: endpoint, conn: conn, watcher: watcher, streams: ms.conns.newTransport(leaderhint.Ask(ms.conns.alive), conn)}
+	streams := ms.conns.newTransport(leaderhint.Ask(ms.conns.alive), conn, func() { ms.suspect(id) })
+	return &link{endpoint: endpoint, conn: conn, watcher: watcher, streams: streams}
 }
 
 // verify reports whether a link leads to the expected member, and whether that reaches a quorum. An

@@ -65,7 +65,7 @@ func (r *request) route(ctx context.Context, first bool, call rpc) error {
 		err = r.toEndpoints(ctx, call)
 	} else {
 		r.awaited.Store(leader)
-		err = r.send(ctx, direct.conn, call.with(grpc.WaitForReady(false)))
+		err = r.send(ctx, direct.conn, call)
 		r.awaited.Store(0)
 		if hedge.Transient(err) && !hedge.Overloaded(err) {
 			routes.members.suspect(leader)

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,8 +15,18 @@ import (
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
+// refusalsPerDetour refusals on a stream cause one unary attempt, in case only that node is overloaded.
+const refusalsPerDetour = 3
+
+// Callers see the cause of the acquire's end instead of these errors.
+var (
+	errUnsent   = errors.New("the acquire ended before it was sent")
+	errUnwanted = errors.New("the acquire ended before its retry was sent")
+)
+
 // acquisition is an acquire through the lock service. Its first attempt goes on a lock stream, and usually is the only
-// one. Hedges are unary calls, which reach other nodes. A waiter that has no attempt on a working stream polls
+// one. If the stream fails, it moves to the next. Other retries are unary calls, which reach other nodes.
+// A waiter that has no attempt on a working stream polls
 // until it gets one.
 type acquisition struct {
 	line
@@ -30,8 +41,8 @@ type acquisition struct {
 	polls int
 	// unaries counts the unary attempts in flight.
 	unaries atomic.Int64
-	// returned is set when run has returned.
-	returned atomic.Bool
+	// refusals counts those on a stream.
+	refusals atomic.Int64
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -42,19 +53,23 @@ type acquisition struct {
 	unclaimed *streamed
 	// rejoin lets the next attempt use the stream on which the latest has failed.
 	rejoin bool
+	// sent is when the latest unary attempt began.
+	sent time.Time
 }
 
 // run returns the first definite result.
 func (a *acquisition) run(sc *scope) (*latchkeyv1.AcquireResponse, error) {
 	first := a.startStreamed(sc.caller, false)
 	if first == nil {
-		first = a.startStreamed(sc.context(), true)
+		if first = a.startStreamed(sc.context(), true); first == nil && sc.cause() != nil {
+			return nil, errUnsent
+		}
 	}
 	// The slot has an owner meanwhile, so this attempt needs no tracking unless it outlasts the call.
 	slow := first != nil && !sc.await(first.Call)
 	if slow {
-		if err := sc.cause(); err != nil && first.Withdraw() {
-			return nil, err
+		if sc.cause() != nil && first.Withdraw() {
+			return nil, errUnsent
 		}
 	} else if first != nil {
 		if result, err := first.result(); !outcomeUnknown(err) && !callstream.NeedsLogin(err) {
@@ -63,15 +78,12 @@ func (a *acquisition) run(sc *scope) (*latchkeyv1.AcquireResponse, error) {
 	}
 	var patience time.Duration
 	if !slow {
-		patience = hedge.Jitter(a.c.conns.latency.Patience())
+		patience = hedge.Jitter(a.c.conns.pacer.Patience())
 	}
 	a.unary, a.unclaimed, a.checked = newWaiter(a.line), first, first
-	defer a.returned.Store(true)
-	resp, err := enqueue(sc.context(), a.slot, patience, a.send, a.overdue)
-	if err == nil {
-		first.overtaken()
-	}
-	return resp, err
+	wanted, returned := context.WithCancel(sc.context())
+	defer returned()
+	return enqueue(wanted, a.slot, patience, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return a.send(ctx, wanted) }, a.overdue)
 }
 
 // startStreamed starts an attempt on a stream, unless that stream has been tried. It blocks only if patient is set.
@@ -107,39 +119,33 @@ func (a *acquisition) allowRejoin() {
 	a.rejoin = true
 }
 
-// nextStreamed returns the next attempt on a stream, or nil once a unary attempt is allowed instead.
-func (a *acquisition) nextStreamed(ctx context.Context) (*streamed, error) {
+func (a *acquisition) sinceSent() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return time.Since(a.sent)
+}
+
+// send makes one attempt, unless wanted ends before there is a way to send it.
+func (a *acquisition) send(ctx, wanted context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
 	a.mu.Lock()
 	attempt := a.unclaimed
 	a.unclaimed = nil
 	a.mu.Unlock()
-	for attempt == nil {
-		if attempt = a.startStreamed(ctx, true); attempt != nil || a.c.mayFallBack(ctx) {
-			break
-		}
-		if latest := a.latestAttempt(); latest != nil && !latest.Finished() || a.unaries.Load() > 0 {
-			return nil, errReplaced // overdue will ask again
-		}
-		if sleep(ctx, hedge.Delay) != nil || a.returned.Load() {
-			return nil, context.Canceled
-		}
-		a.allowRejoin()
-	}
-	return attempt, nil
-}
-
-// send makes one attempt.
-func (a *acquisition) send(ctx context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
-	attempt, err := a.nextStreamed(ctx)
-	if err != nil {
-		return nil, err
+	if attempt == nil {
+		attempt = a.startStreamed(wanted, true)
 	}
 	if attempt != nil {
 		if resp, err = a.finish(ctx, attempt); !callstream.NeedsLogin(err) {
 			return resp, err
 		}
-		a.c.transport.Await(ctx) // the next stream's login also serves unary calls
+		a.c.transport.Await(wanted) // the next stream's login also serves unary calls
 	}
+	if wanted.Err() != nil {
+		return nil, errUnwanted
+	}
+	a.mu.Lock()
+	a.sent = time.Now()
+	a.mu.Unlock()
 	a.unaries.Add(1)
 	err = a.unary.attempt(ctx, func(ctx context.Context) error {
 		resp, err = latchkeyv1.NewLocksClient(&a.request).Acquire(ctx, a.message)
@@ -166,12 +172,14 @@ func (a *acquisition) finish(ctx context.Context, attempt *streamed) (*latchkeyv
 		return nil, errReplaced
 	case status.Code(err) == codes.Canceled:
 		return nil, hedge.ErrRetry // not by this client
+	case hedge.Overloaded(err) && a.refusals.Add(1)%refusalsPerDetour != 0:
+		a.allowRejoin()
 	}
 	return result.GetAcquire(), err
 }
 
 // overdue blocks while the attempts in flight suffice, and reports whether to start another. Calls must not overlap.
-func (a *acquisition) overdue(ctx context.Context) bool {
+func (a *acquisition) overdue(ctx context.Context, repeated bool) bool {
 	latest := a.latestAttempt()
 	if latest != nil && latest != a.checked {
 		// If it has failed, enqueue retries by itself.
@@ -189,13 +197,12 @@ func (a *acquisition) overdue(ctx context.Context) bool {
 		return !latest.Finished()
 	case latest != nil && !latest.Finished() && !latest.Live() && a.c.transport.Await(ctx) != nil:
 		return true // the new stream paces the move
-	case !a.c.mayFallBack(ctx):
-		_ = sleep(ctx, pollInterval) // the caller checks the context
+	case a.sinceSent() < a.c.conns.pacer.Patience():
 		return false
 	case a.message.GetBlockTimeMs() == 0:
-		return a.awaitQuorum(ctx)
+		return a.c.conns.pacer.Turn(ctx, repeated)
 	}
-	return a.poll(ctx) && a.admitHedge(ctx)
+	return a.poll(ctx, repeated)
 }
 
 // cancelAllBut ends the attempts that a waiting one has made redundant.
@@ -215,7 +222,7 @@ func (a *acquisition) cancelAllBut(waiting *streamed) {
 }
 
 // poll is overdue for a waiter that no stream has confirmed.
-func (a *acquisition) poll(ctx context.Context) bool {
+func (a *acquisition) poll(ctx context.Context, repeated bool) bool {
 	polling, stop := a.c.untilRejoin(ctx, a.polls, func() bool {
 		if latest := a.latestAttempt(); latest != nil && latest.Live() {
 			return latest.Waiting()
@@ -228,7 +235,7 @@ func (a *acquisition) poll(ctx context.Context) bool {
 	})
 	defer stop()
 	a.polls++
-	a.unary.await(polling)
+	a.unary.await(polling, repeated)
 	latest := a.latestAttempt()
 	return latest == nil || !latest.Waiting()
 }

@@ -101,7 +101,7 @@ func (s *Session) revoke(ctx context.Context) error {
 	ctx, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
 	defer cancel()
 	leases := (&request{c: s.c}).leases()
-	_, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
+	_, err := hedge.Do(ctx, &s.c.conns.pacer, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
 		resp, err := leases.Revoke(ctx, s.id)
 		return resp, s.c.conns.retryForeign(err)
 	})

@@ -7,15 +7,15 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 const (
 	// doubtPeriod is how long a slot is swept after a write whose outcome is unknown. Later, the
 	// session's audit restarts the sweeper if necessary.
-	doubtPeriod   = time.Minute
-	maxSweepPause = 30 * time.Second
+	doubtPeriod = 10 * time.Second
+	// The pause between two passes triples.
+	minSweepPause, maxSweepPause = time.Second, 30 * time.Second
 )
 
 // slot is a session's state for one lock name. One caller at a time owns it, from the start of an
@@ -141,8 +141,9 @@ func (sl *slot) track() (done func(error)) {
 		defer s.mu.Unlock()
 		sl.inFlight--
 		if outcomeUnknown(err) {
-			sl.doubtUntil = s.c.clock() + doubtPeriod
-			sl.doubtLocked()
+			if sl.doubtLocked(); !hedge.Overloaded(err) { // repeated passes would add to the overload
+				sl.doubtUntil = s.c.clock() + doubtPeriod
+			}
 		}
 		sl.wakeLocked()
 	}
@@ -165,7 +166,7 @@ func (sl *slot) clear(sc *scope) (found bool, err error) {
 
 // sweep deletes orphans until no more can appear or the session ends.
 func (sl *slot) sweep() {
-	for delay := hedge.Delay; ; {
+	for delay := minSweepPause; ; {
 		select {
 		case <-sl.wake: // this pass covers it
 		default:
@@ -175,9 +176,9 @@ func (sl *slot) sweep() {
 		}
 		select {
 		case <-sl.wake:
-			delay = hedge.Delay
-		case <-time.After(delay):
-			delay = timing.Backoff(delay, hedge.Delay, maxSweepPause)
+			delay = minSweepPause
+		case <-time.After(hedge.Jitter(delay)):
+			delay = min(3*delay, maxSweepPause)
 		case <-sl.s.life.Done():
 			return
 		}

@@ -15,7 +15,9 @@ import (
 var unwrappedKV = reflect.TypeOf(clientv3.NewKVFromKVClient(nil, nil))
 
 // wrapped reports whether the program has replaced the client's KV.
-func (c *Client) wrapped() bool { return reflect.TypeOf(c.etcd.KV) != unwrappedKV }
+func (c *Client) wrapped() bool { return wrapped(c.etcd) }
+
+func wrapped(etcd *clientv3.Client) bool { return reflect.TypeOf(etcd.KV) != unwrappedKV }
 
 // countedKV counts the attempts of a request that goes through a wrapper, so that a stall ends gRPC's backoff.
 type countedKV struct {
@@ -75,7 +77,7 @@ func (c *Client) probeWrapper(ctx context.Context, key string, p place) {
 	if c.plain.Load() || c.literal.Load() != nil {
 		return
 	}
-	resp, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) {
+	resp, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (*clientv3.GetResponse, error) {
 		return clientv3.NewKV(c.etcd).Get(ctx, key, clientv3.WithRev(p.rev))
 	})
 	if err == nil || errors.Is(err, rpctypes.ErrPermissionDenied) {

@@ -144,7 +144,7 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 func (f *lockFlags) taken(ctx context.Context, kv clientv3.KV, session *client.Session, grant *client.Grant) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
 	defer cancel()
-	resp, err := hedge.Do(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, grant.Key()) })
+	resp, err := hedge.Do(ctx, new(hedge.Pacer), func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, grant.Key()) })
 	return err == nil && (len(resp.Kvs) == 0 || resp.Kvs[0].CreateRevision != int64(grant.Token()))
 }
 

@@ -7,6 +7,7 @@ import (
 	"math"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -81,7 +82,7 @@ func request[T any](ctx context.Context, c *connection, send func(context.Contex
 	defer cancel()
 	var unavailable atomic.Pointer[error]
 	// Hedge late: a page can be expensive, and duplicates would slow it down further.
-	resp, err := hedge.Every(ctx, c.commandTimeout/3, func(ctx context.Context) (T, error) {
+	resp, err := hedge.Paced(ctx, nil, func() time.Duration { return c.commandTimeout / 3 }, func(ctx context.Context) (T, error) {
 		resp, err := send(ctx)
 		if status.Code(err) == codes.Unavailable || hedge.Overloaded(err) {
 			unavailable.Store(&err)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,8 +21,8 @@ import (
 )
 
 const (
-	// timeout bounds an attempt, including its callback. Another attempt may start after patience, because the node
-	// or the connection of the first may be frozen.
+	// timeout bounds an attempt, including its callback. Another attempt may start after patience, which doubles,
+	// because the node or the connection of the first may be frozen.
 	timeout, patience = 10 * time.Second, time.Second
 	// The pause after a failed attempt doubles from minPause to maxPause.
 	minPause, maxPause = 100 * time.Millisecond, time.Second
@@ -39,8 +40,8 @@ type Login struct {
 	next        *outcome
 	pause       time.Duration
 	nextAttempt time.Time
-	// unanswered is set while an attempt has started and next has no result.
-	unanswered bool
+	// unanswered counts the attempts since the last result.
+	unanswered int
 }
 
 type outcome struct {
@@ -71,17 +72,19 @@ func (l *Login) Unary(ctx context.Context, method string, req, resp any, conn *g
 	return invoke(withToken(ctx, *l.token.Load()), method, req, resp, conn, opts...)
 }
 
-// Stream is a grpc.StreamClientInterceptor. It logs in for each stream, because streams report a rejected token only in
-// their messages. If the login fails or is slow, it uses the previous token, which may still be valid.
+// Stream is a grpc.StreamClientInterceptor. It logs in for each stream without callstream.KeepToken, because streams report
+// a rejected token only in their messages. If the login fails or is slow, it uses the previous token, which may still be valid.
 func (l *Login) Stream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	if token := l.token.Load(); token != nil {
+	if token := l.token.Load(); token == nil {
+		if err := l.replace(ctx, conn, nil); err != nil {
+			return nil, err
+		}
+	} else if !slices.Contains(opts, grpc.CallOption(callstream.KeepToken{})) {
 		brief, cancel := context.WithTimeout(ctx, patience/2)
 		defer cancel()
 		_ = l.replace(brief, conn, token)
-	} else if err := l.replace(ctx, conn, nil); err != nil {
-		return nil, err
 	}
 	return open(withToken(ctx, *l.token.Load()), desc, conn, method, opts...)
 }
@@ -102,8 +105,8 @@ func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string)
 			return nil
 		}
 		if now := time.Now(); !now.Before(l.nextAttempt) {
-			go l.attempt(conn, old, l.unanswered) // outlasts its caller, for at most timeout
-			l.nextAttempt, l.unanswered = now.Add(patience), true
+			go l.attempt(conn, old, l.unanswered > 0) // outlasts its caller, for at most timeout
+			l.nextAttempt, l.unanswered = now.Add(hedge.Jitter(patience<<min(l.unanswered, 3))), l.unanswered+1
 		}
 		next, due := l.next, time.After(time.Until(l.nextAttempt))
 		l.mu.Unlock()
@@ -134,7 +137,7 @@ func (l *Login) attempt(conn *grpc.ClientConn, old *string, twice bool) {
 	if old == nil {
 		err = Permanent(err) // these credentials have never worked
 	}
-	l.next.err, l.unanswered = err, false
+	l.next.err, l.unanswered = err, 0
 	close(l.next.done)
 	l.next, l.nextAttempt = &outcome{done: make(chan struct{})}, time.Now().Add(hedge.Jitter(l.pause))
 }

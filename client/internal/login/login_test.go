@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-db/latchkey/internal/client/callstream"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -143,5 +144,18 @@ func TestLoginAvoidsFrozenEndpoint(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 		defer cancel()
 		wantError(t, r.Invoke(ctx, "/call", nil, nil), nil)
+	})
+}
+
+func TestLockStreamKeepsItsToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		for range 3 {
+			_, err := r.NewStream(t.Context(), new(grpc.StreamDesc), "/stream", callstream.KeepToken{})
+			wantError(t, err, nil)
+		}
+		if n := r.callbacks.Load(); n != 1 {
+			t.Errorf("%d logins", n)
+		}
 	})
 }

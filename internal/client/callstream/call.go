@@ -15,15 +15,13 @@ type Call struct {
 	request *latchkeyv1.Call
 	size    int
 	began   time.Time
-	// before is the stream's progress when the call began.
-	before  uint64
 	waiting atomic.Bool
 	// window is nil unless the call has or awaits a place in one. The stream's mu protects it and cancelled.
 	window    *window
 	cancelled bool
-	// Only findSlow uses age.
-	age time.Duration
-	// wake is closed when the call has finished or is slow. The stream's mu protects woken, which says so.
+	// limit is the argument of AwaitAbout, or 0.
+	limit atomic.Int64
+	// wake is closed when Await is to return. The stream's mu protects woken, which says so.
 	wake  chan struct{}
 	woken bool
 	// finished is set after result and err.
@@ -67,7 +65,7 @@ func (c *Call) Live() bool { return !c.Finished() && !isClosed(c.s.failed) }
 func (c *Call) Waiting() bool { return c.waiting.Load() && c.Live() }
 
 // Await waits until the call has finished, and then returns true. It returns false if ctx ends, the call is Waiting,
-// or it is so slow that another node should be tried.
+// its stream has failed, or the server's timeout has passed without a result.
 func (c *Call) Await(ctx context.Context) bool { return c.AwaitUntil(ctx, nil) }
 
 // AwaitUntil is like Await, but also returns when stop is closed.
@@ -78,6 +76,16 @@ func (c *Call) AwaitUntil(ctx context.Context, stop <-chan struct{}) bool {
 	case <-ctx.Done():
 	}
 	return c.Finished()
+}
+
+// AwaitAbout is like Await, but also returns about d after the call was sent. Unless d is short, it needs no timer.
+func (c *Call) AwaitAbout(ctx context.Context, d time.Duration) bool {
+	if c.limit.Store(int64(d)); d < 5*tick {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, d)
+		defer cancel()
+	}
+	return c.Await(ctx)
 }
 
 func (c *Call) wakeLocked() {
@@ -130,18 +138,12 @@ func (c *Call) Withdraw() bool {
 	return unsent
 }
 
-// Overtaken says that a later attempt has succeeded elsewhere. Unless the stream catches up, new calls go to another node.
-func (c *Call) Overtaken() {
-	stuck := func() bool { return !c.Finished() && !c.waiting.Load() }
-	time.AfterFunc(c.s.t.config.Latency.Patience(), func() {
-		unavailable := c.Finished() && hedge.Transient(c.err) && !hedge.Overloaded(c.err)
-		switch {
-		case (stuck() || unavailable) && c.s.progress.Load() == c.before:
-			c.s.shun()
-		case stuck() && !c.AwaitFor(c.s.ctx, busyPatience) && stuck():
-			c.s.shun() // the node serves other shards, but not this one
-		}
-	})
+// answered reports whether the node has responded, other than that the cluster is unavailable.
+func (c *Call) answered() bool {
+	if c.Finished() {
+		return !hedge.Transient(c.err) || hedge.Overloaded(c.err)
+	}
+	return c.waiting.Load()
 }
 
 func isClosed(c <-chan struct{}) bool {

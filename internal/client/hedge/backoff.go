@@ -2,6 +2,7 @@ package hedge
 
 import (
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -16,17 +17,19 @@ const (
 	maxBackoff = 2 * time.Second
 	// maxRetryDelay bounds the delay that a server can ask for.
 	maxRetryDelay = 30 * time.Second
+	// The pause between two probes doubles from firstProbePause to maxProbePause.
+	firstProbePause, maxProbePause = 2 * time.Second, 8 * time.Second
 )
 
 // Backoff spaces the retries of one request. The zero value is ready to use.
 type Backoff struct{ pause time.Duration }
 
-// After returns the pause after a failed attempt. It doubles while the errors are Overloaded, and is at least
-// the delay that the server asks for. Any other error resets it and gets about Delay.
+// After returns the pause after a failed attempt, which doubles. It grows further while the errors are Overloaded,
+// and is at least the delay that the server asks for.
 func (b *Backoff) After(err error) time.Duration {
 	if !Overloaded(err) {
-		b.pause = 0
-		return Jitter(Delay)
+		b.pause = timing.Backoff(b.pause, firstBackoff, maxBackoff/2)
+		return Jitter(b.pause)
 	}
 	b.pause = timing.Backoff(b.pause, firstBackoff, maxBackoff)
 	least := max(b.pause, min(retryDelay(err), maxRetryDelay))
@@ -41,4 +44,47 @@ func retryDelay(err error) time.Duration {
 		}
 	}
 	return 0
+}
+
+// Schedule is the backoff of probes or dials that all calls of a client share. It is safe for concurrent use, and the zero
+// value allows one at once.
+type Schedule struct {
+	mu         sync.Mutex
+	last, next time.Time
+	// pause follows the next probe.
+	pause time.Duration
+}
+
+// Take reports whether a probe may start now, and then counts it.
+func (s *Schedule) Take() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	if now.Before(s.next) {
+		return false
+	}
+	if now.Sub(s.last) > memory {
+		s.pause = firstProbePause
+	}
+	s.last, s.next, s.pause = now, now.Add(Jitter(s.pause)), min(2*s.pause, maxProbePause)
+	return true
+}
+
+// Wait returns the time until Take succeeds.
+func (s *Schedule) Wait() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(time.Until(s.next), 0)
+}
+
+// Reset ends the backoff.
+func (s *Schedule) Reset() { s.restart(firstProbePause) }
+
+// hurry is Reset for probes that a balancer may send to a node that is known to be bad.
+func (s *Schedule) hurry() { s.restart(Delay) }
+
+func (s *Schedule) restart(pause time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last, s.next, s.pause = time.Now(), time.Time{}, pause
 }

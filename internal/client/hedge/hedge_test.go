@@ -17,7 +17,7 @@ func TestDoSkipsFrozenAndUnavailableNodes(t *testing.T) {
 	for _, want := range []error{nil, rpctypes.ErrPermissionDenied} {
 		synctest.Test(t, func(t *testing.T) {
 			var attempts atomic.Int32
-			got, err := Do(t.Context(), func(ctx context.Context) (int32, error) {
+			got, err := Do(t.Context(), new(Pacer), func(ctx context.Context) (int32, error) {
 				switch n := attempts.Add(1); n {
 				case 1:
 					<-ctx.Done()
@@ -38,7 +38,7 @@ func TestDoSkipsFrozenAndUnavailableNodes(t *testing.T) {
 func TestAttemptsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var inFlight atomic.Int32
-		go Every(t.Context(), time.Second, func(ctx context.Context) (int, error) {
+		go Do(t.Context(), new(Pacer), func(ctx context.Context) (int, error) {
 			inFlight.Add(1)
 			defer inFlight.Add(-1)
 			<-ctx.Done()

@@ -21,14 +21,17 @@ func TestRefusedAttemptsInTenSeconds(t *testing.T) {
 		t.Fatal(err)
 	}
 	type attempt = func(context.Context) (int, error)
-	renew := func(ctx context.Context, a attempt) (int, error) { return Every(ctx, 200*time.Millisecond, a) }
+	renew := func(ctx context.Context, a attempt) (int, error) {
+		return Paced(ctx, new(Pacer), func() time.Duration { return time.Second }, a)
+	}
+	do := func(ctx context.Context, a attempt) (int, error) { return Do(ctx, new(Pacer), a) }
 	for name, c := range map[string]struct {
 		send        func(context.Context, attempt) (int, error)
 		err         error
 		least, most int32
 	}{
-		"overload": {Do[int], tooMany, 7, 9}, "write rate": {Do[int], rate.Err(), 2, 2},
-		"full quota": {Do[int], quota.Err(), 1, 1}, "renewal": {renew, tooMany, 40, 67},
+		"overload": {do, tooMany, 7, 9}, "write rate": {do, rate.Err(), 2, 2},
+		"full quota": {do, quota.Err(), 1, 1}, "renewal": {renew, rate.Err(), 8, 14}, "outage": {do, ErrRetry, 11, 17},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -37,42 +40,6 @@ func TestRefusedAttemptsInTenSeconds(t *testing.T) {
 			_, _ = c.send(ctx, func(context.Context) (int, error) { attempts.Add(1); return 0, c.err })
 			if n := attempts.Load(); n < c.least || n > c.most {
 				t.Errorf("%s: %d attempts, want %d to %d", name, n, c.least, c.most)
-			}
-		})
-	}
-}
-
-func TestBudget(t *testing.T) {
-	const requests = 1000
-	for name, c := range map[string]struct {
-		failsOver   bool
-		after       time.Duration
-		least, most int32
-	}{
-		"a slow cluster gets few hedges": {false, 2 * time.Second, budgetSlots, 8 * budgetSlots},
-		"no request starves":             {false, 3500 * time.Millisecond, requests, requests + 14*budgetSlots},
-		"a failover is not delayed":      {true, 2 * Delay, requests, requests},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			var hedges atomic.Int32
-			b := Limits{Budget: NewBudget()}
-			for range requests {
-				go func() {
-					var repeated atomic.Bool
-					_, _ = Within(t.Context(), b, func(ctx context.Context) (int, error) {
-						if repeated.Swap(true) {
-							if hedges.Add(1); c.failsOver {
-								return 0, nil
-							}
-						}
-						<-ctx.Done()
-						return 0, ctx.Err()
-					})
-				}()
-			}
-			time.Sleep(c.after)
-			if n := hedges.Load(); n < c.least || n > c.most {
-				t.Errorf("%s: %d hedges, want %d to %d", name, n, c.least, c.most)
 			}
 		})
 	}

@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestLeasePacesRenewals(t *testing.T) {
+	for range 50 {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake(t)
+			f.c.transport.Await(t.Context())
+			f.freeze()
+			f.leaseFrozen.Store(true)
+			time.Sleep(fakeTTL/renewals + fakeTTL*55/100)
+			if n := f.unaryRenewals.Load(); n > 12 {
+				t.Errorf("%d unary attempts during the outage", n)
+			}
+			f.leaseFrozen.Store(false)
+			time.Sleep(fakeTTL)
+			check(t, f.life.cause())
+		})
+	}
+}
+
+func TestRenewalFollowsASuspend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		synctest.Wait()
+		f.clock.stopped.Add(int64(fakeTTL * 9 / 10))
+		if time.Sleep(maxAlarm); f.Left() < fakeTTL/2 {
+			t.Errorf("%v are left", f.Left())
+		}
+	})
+}
+
+func TestAlarmReplacesPolling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var alarms atomic.Int64
+		c, resume := &testClock{began: time.Now()}, make(chan struct{})
+		done := newLifetime(&suspendCheck{clock: c.now, alarm: func(ctx context.Context, d time.Duration) bool {
+			alarms.Add(1)
+			select {
+			case <-time.After(d):
+			case <-resume:
+			case <-ctx.Done():
+			}
+			return true
+		}}, 0, time.Minute).Done()
+		if time.Sleep(10 * time.Second); alarms.Load() != 10 {
+			t.Errorf("%d alarms in ten seconds", alarms.Load())
+		}
+		c.stopped.Store(int64(time.Hour))
+		resumed := time.Now()
+		resume <- struct{}{}
+		if <-done; time.Since(resumed) > 0 {
+			t.Errorf("Done was closed %v after the resume", time.Since(resumed))
+		}
+	})
+}
+
+func TestSystemAlarm(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux has an alarm")
+	}
+	const d = 5 * time.Millisecond
+	if before := systemClock(); !systemAlarm(t.Context(), d) || systemClock()-before < d {
+		t.Error("the alarm failed or was early")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	if systemAlarm(ctx, time.Hour) {
+		t.Error("a cancelled alarm went off")
+	}
+}
