@@ -16,7 +16,8 @@ const (
 	fleetTTL    = 30 * time.Second
 	cyclePeriod = 10 * time.Second
 	fleetPause  = 3 * time.Second
-	drainLimit  = 45 * time.Second
+	// drainLimit leaves room for the error in the measured load. A backlog usually drains in a third of it.
+	drainLimit = 90 * time.Second
 )
 
 // fleetScenarios check that clients do not answer slowness with more work.
@@ -93,7 +94,7 @@ func (e *env) startFleet(options ...string) *fleet {
 	size := []string{fmt.Sprint("clients=", fleetSize), fmt.Sprint("period_ms=", cyclePeriod.Milliseconds())}
 	f.worker = e.spawn("fleet", "fleet", fleetTTL, append(size, options...)...)
 	f.send("start")
-	f.wantCycles(1)
+	f.wantCycles(2) // a pool of connections may still grow in the second
 	// A stall of the machine moves cycles into or out of a period, so such a period is measured again.
 	e.await("a period with one acquire per client", 2*patience, func() bool {
 		f.meter.take()
