@@ -91,8 +91,8 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
+		f.running.Wait() // first, or all clients would try to reconnect
 		err = errors.Join(err, c.Close())
-		f.running.Wait()
 	}()
 	if err := c.start(ctx); err != nil {
 		return err
