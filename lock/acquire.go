@@ -156,6 +156,7 @@ func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error)
 	for _, name := range names[len(a.tickets):] { // a Prepared has its ticket already
 		t := a.newTicket(name)
 		a.tickets = append(a.tickets, t)
+		t.recall(ctx)
 		// A try-lock examines all queues before it writes to any.
 		if a.try && a.s.mayBeBusy(ctx, t.prefix) {
 			if err := t.survey(ctx); err != nil {

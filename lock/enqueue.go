@@ -111,6 +111,21 @@ func (t *ticket) examine(x *index) error {
 	return nil
 }
 
+// recall looks for the entry of a blocking request's earlier attempt in the local replica, which saves a retry the command
+// that would only find the key taken. The entry may be stale, so recall accepts only one that leads to no error or wait
+// before a command has compared its mod revision.
+func (t *ticket) recall(ctx context.Context) {
+	if t.try || t.r.ID == "" || t.key == "" {
+		return
+	}
+	if t.found = t.s.loadLocal(ctx, t.key); t.found == nil {
+		return
+	}
+	if e := t.found; e.Lease == 0 || callIndex(e.Calls, t.request) < 0 || t.mayJoin() != nil || t.s.inherited(e.Place) {
+		t.found = nil
+	}
+}
+
 // maxConflicts is how often a try-lock retries a command that runs in steps, where every new key under the
 // prefix is a conflict. Then it enters the queue unconditionally, and leaves if it is blocked.
 const maxConflicts = 8

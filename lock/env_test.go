@@ -109,7 +109,10 @@ func runAtVersion(t *testing.T, m shardmap.Map, version uint32, test func(*env))
 
 // config is that of a service of a node which is alone.
 func (e *env) config() Config {
-	return Config{Store: e, Node: e, Patience: time.Second, Now: time.Now, ShardOf: e.router.ShardOfKey, TokenFloor: e.floor.Load}
+	return Config{
+		Store: e, Node: e, Patience: time.Second, Now: time.Now, ShardOf: e.router.ShardOfKey, TokenFloor: e.floor.Load,
+		Local: func([]byte) bool { return true },
+	}
 }
 
 // runBoth runs a test on one shard and on several.

@@ -284,7 +284,7 @@ func explore(t *testing.T, store func(*memory) Store, scenario func(*schedule), 
 			s := &schedule{faults: faults, released: map[modelGrant]bool{}}
 			s.m = newMemory(s)
 			for i := range s.nodes {
-				s.nodes[i] = New(Config{Store: store(s.m), Node: s.m, Now: time.Now})
+				s.nodes[i] = New(Config{Store: store(s.m), Node: s.m, Now: time.Now, Local: func([]byte) bool { return i == 0 }})
 			}
 			defer s.end()
 			scenario(s)

@@ -17,7 +17,7 @@ type Prepared struct {
 }
 
 // Prepare starts an Acquire and returns its first command. The caller runs that within the quota, awaits the outcome
-// even if its client hangs up, and then calls Finish. Prepare returns nil and has no effect if the request is invalid, or needs
+// even if its client hangs up, and then calls Finish. Prepare returns nil and has no effect if the request is invalid or a retry, or needs
 // more than a read of the local replica first.
 func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.Command) {
 	names := []string{r.Name}
@@ -30,6 +30,10 @@ func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.
 		return nil, nil // a try-lock holds no limit
 	}
 	a.tickets = []*ticket{t}
+	if t.recall(ctx); t.found != nil {
+		a.limit.Release()
+		return nil, nil
+	}
 	e, c, _ := t.create()
 	return &Prepared{enlistment: t.newEnlistment(e), ticket: t}, c
 }

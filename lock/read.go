@@ -91,6 +91,18 @@ func (s *Service) load(ctx context.Context, key string) (e *Standing, rev int64,
 	return e, header.GetRevision(), err
 }
 
+// loadLocal reads one key from this node's replica, if it has one. The result may be stale or nil.
+func (s *Service) loadLocal(ctx context.Context, key string) *Standing {
+	r := &pb.RangeRequest{Key: []byte(key)}
+	if !s.local(r.Key) {
+		return nil
+	}
+	if resp, _ := s.store.RangeLocal(ctx, r); len(resp.GetKvs()) > 0 {
+		return standingOf(resp.Kvs[0])
+	}
+	return nil
+}
+
 // find reads the entry with a token linearizably. If only its lock-delay key is left it returns that, and
 // otherwise nil. ErrNotHolder means that the token has not been issued yet.
 func (s *Service) find(ctx context.Context, name string, token int64) (e *Standing, err error) {

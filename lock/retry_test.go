@@ -260,3 +260,36 @@ func TestUnknownRequestReleasesNoOtherEntry(t *testing.T) {
 		e.queued("l", 0)
 	})
 }
+
+func TestDuplicateCostsOneCommand(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.grant(1)
+		for _, r := range []*Request{
+			{Name: "session", Session: 1, ID: "1", Wait: time.Hour},
+			{Name: "own", Client: "a", TTL: time.Hour, ID: "1", Wait: time.Hour},
+			{Name: "try", Session: 1, ID: "1"},
+		} {
+			first, before := e.take(r), e.txns.Load()
+			if p, _ := e.Prepare(e.ctx(), r); p != nil {
+				t.Errorf("%s: a batch would try to create the entry again", r.Name)
+			}
+			if again, commands := e.take(r), e.txns.Load()-before; again.Token != first.Token || again.Holds != 1 || commands != 1 {
+				t.Errorf("%s: %d commands returned %+v after %+v", r.Name, commands, again, first)
+			}
+		}
+	})
+}
+
+func TestDuplicateAtAStaleNode(t *testing.T) {
+	run(t, whole, func(e *env) {
+		r := &Request{Name: "l", Client: "a", TTL: time.Hour, ID: "1", Wait: time.Hour}
+		first := e.take(r)
+		old, err := e.router.Range(e.ctx(), under("l/"))
+		check(t, err)
+		e.release(first)
+		e.stale = old
+		if again := e.take(r); again.Token <= first.Token {
+			t.Errorf("the released token %d was granted again", again.Token)
+		}
+	})
+}

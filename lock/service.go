@@ -35,6 +35,8 @@ type Service struct {
 	now func() time.Time
 
 	shardOf func(key []byte) uint64
+	// local is Config.Local.
+	local func(key []byte) bool
 	// waiting enforces MaxWaiters, parked maxParked, and retrying maxRetrying.
 	waiting, parked, retrying *budget.Budget
 	// memory is Config.Memory.
@@ -94,6 +96,8 @@ type Config struct {
 	Now func() time.Time
 	// ShardOf returns the shard of a key. If it is nil, all shards share the service's limits.
 	ShardOf func(key []byte) uint64
+	// Local reports whether this node reads a key from its own replica. If it is nil, no key counts as local.
+	Local func(key []byte) bool
 	// Memory bounds the bytes of the queue entries that the service keeps for queries and lists. If it is nil, nothing does.
 	Memory *budget.Budget
 	// TokenFloor, unless nil, returns the revision at which the store last continued from older data. No acquire returns a lower token.
@@ -107,13 +111,16 @@ func New(c Config) *Service {
 	if c.ShardOf == nil {
 		c.ShardOf = func([]byte) uint64 { return 0 }
 	}
+	if c.Local == nil {
+		c.Local = func([]byte) bool { return false }
+	}
 	if c.TokenFloor == nil {
 		c.TokenFloor = func() int64 { return 0 }
 	}
 	return &Service{
 		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), tokenFloor: c.TokenFloor,
 		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, patience: c.Patience, now: c.Now, memory: c.Memory,
-		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, limits: make(map[uint64]*shardLimits),
+		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, local: c.Local, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}
 }
