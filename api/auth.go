@@ -22,7 +22,7 @@ type authService struct {
 	rules   *rules
 	// cost is what a password's hash costs.
 	cost      int
-	passwords passwordWork
+	passwords *passwordWork
 	log       *slog.Logger
 }
 

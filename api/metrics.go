@@ -171,7 +171,9 @@ func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,
 		s.upkeep.defragmenting, s.upkeep.defragment, s.upkeep.snapshot,
-		s.clients.requests, s.times.seconds, budgetMetrics{s.config.Budgets})
+		s.clients.requests, s.times.seconds, budgetMetrics{s.config.Budgets},
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_password_hashes_total", Help: "Passwords hashed with bcrypt."},
+			func() float64 { return float64(s.passwords.hashes.Load()) }))
 	all = append(all, s.config.LockMetrics.Collectors(s.locks.Waiting)...)
 	for _, m := range all {
 		if err := s.config.Metrics.Register(m); err != nil {

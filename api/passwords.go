@@ -14,11 +14,19 @@ type passwordWork struct {
 	cpu *budget.Budget
 	// took is the duration of the last hash in nanoseconds.
 	took atomic.Int64
+	// hashes counts the hashes so far.
+	hashes   atomic.Uint64
+	verified verifiedPasswords
 }
 
-// run calls hash in the caller's turn. bcrypt cannot be interrupted, so a queued call is refused once its
-// deadline is less than two hashes away. Otherwise a full queue would only produce results that come too late.
+// run calls hash in the caller's turn.
 func (p *passwordWork) run(ctx context.Context, hash func() error) error {
+	return p.inTurn(ctx, func() error { return p.timed(hash) })
+}
+
+// inTurn calls work in the caller's turn. bcrypt cannot be interrupted, so a queued call is refused once its
+// deadline is less than two hashes away. Otherwise a full queue would only produce results that come too late.
+func (p *passwordWork) inTurn(ctx context.Context, work func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -38,19 +46,36 @@ func (p *passwordWork) run(ctx context.Context, hash func() error) error {
 		}
 	}
 	defer turn.Release()
+	return work()
+}
+
+func (p *passwordWork) timed(hash func() error) error {
+	p.hashes.Add(1)
 	began := time.Now()
 	defer func() { p.took.Store(int64(time.Since(began))) }()
 	return hash()
 }
 
 // verify is auth.State.Verify. The work is charged to the named user, so that users take turns.
-func (p *passwordWork) verify(ctx context.Context, users *auth.State, name, password string) (revision uint64, err error) {
-	if u := users.Users[name]; !users.Enabled || u == nil || u.NoPassword {
+func (p *passwordWork) verify(ctx context.Context, users *auth.State, name, password string) (revision uint64, _ error) {
+	u := users.Users[name]
+	if !users.Enabled || u == nil || u.NoPassword {
 		return users.Verify(name, password) // fails without hashing
 	}
-	err = p.run(budget.WithClient(ctx, budget.Client{User: name, Conn: budget.ClientOf(ctx).Conn}), func() error {
-		revision, err = users.Verify(name, password)
-		return err
+	offered := p.verified.credential(u, password)
+	if p.verified.matchAtOnce(offered) {
+		return users.Revision, nil
+	}
+	return users.Revision, p.inTurn(budget.WithClient(ctx, budget.Client{User: name, Conn: budget.ClientOf(ctx).Conn}), func() error {
+		if p.verified.match(offered) { // by a login that was ahead in the queue
+			return nil
+		}
+		return p.timed(func() error {
+			_, err := users.Verify(name, password)
+			if err == nil {
+				p.verified.add(offered)
+			}
+			return err
+		})
 	})
-	return revision, err
 }

@@ -53,13 +53,14 @@ type Server struct {
 	// gateway is nil where it is disabled.
 	gateway *gateway
 	// http has the server of HTTP for each traffic that has any.
-	http     map[Traffic]*http.Server
-	health   *health.Server
-	streams  *streams
-	timeline timeline
-	conns    *connections
-	limiter  *limiter
-	mux      *callmux.Server
+	http      map[Traffic]*http.Server
+	health    *health.Server
+	streams   *streams
+	timeline  timeline
+	conns     *connections
+	limiter   *limiter
+	mux       *callmux.Server
+	passwords passwordWork
 	// locks are behind Lock and Election.
 	locks *lock.Service
 	log   *slog.Logger

@@ -48,6 +48,7 @@ func (s *Server) services() *services {
 		leases: b.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate,
 		shardOfLease: c.ShardOfLease, election: c.ElectionTimeout, keepalives: c.Budgets.Keepalives,
 	}
+	s.passwords.cpu = c.Budgets.CPU
 	all := &services{
 		kv: kv,
 		watch: &watchService{
@@ -64,7 +65,7 @@ func (s *Server) services() *services {
 		cluster: &clusterService{cluster: b.Cluster, headers: h, gate: gate},
 		auth: &authService{
 			users: b.Users, tokens: c.Tokens, gate: gate, headers: h, rules: ru, cost: c.BcryptCost, log: s.log,
-			passwords: passwordWork{cpu: c.Budgets.CPU},
+			passwords: &s.passwords,
 		},
 		maintenance: &maintenanceService{
 			node: b.Maintenance, cluster: b.Cluster, headers: h, gate: gate, metrics: s.upkeep, quota: c.QuotaBytes,
@@ -77,6 +78,10 @@ func (s *Server) services() *services {
 	s.locks = lock.New(lock.Config{
 		Backend: contract.LockBackend{Store: below, Node: below, Host: below},
 		Peers:   c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues, TokenFloor: c.TokenFloor,
+		Local: func(key []byte) bool {
+			_, local := b.Store.BatchShard(key)
+			return local
+		},
 	})
 	t := turns{locks: s.locks, streams: s.streams, headers: h}
 	all.lock, all.election = &lockService{turns: t, metrics: c.LockMetrics}, &electionService{turns: t}
