@@ -72,6 +72,9 @@ func (l adaptedLeases) LeaseRenew(ctx context.Context, id int64, admit contract.
 	return l.Leases.LeaseRenew(contract.Carry(ctx, admit), id)
 }
 
+// LeaseRenewBatch declines everything.
+func (adaptedLeases) LeaseRenewBatch(context.Context, []int64) []int64 { return nil }
+
 type adaptedWatches struct{ watches Watches }
 
 // NewWatchGroup adapts the group.

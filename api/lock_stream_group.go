@@ -42,6 +42,7 @@ const (
 	tryLocks
 	releases
 	removals
+	renewals
 )
 
 var groupKinds = [...]groupKind{
@@ -49,9 +50,10 @@ var groupKinds = [...]groupKind{
 	tryLocks:         {latchkeyv1.Locks_Acquire_FullMethodName, needUser, contract.WithinQuota},
 	releases:         {latchkeyv1.Locks_Release_FullMethodName, needUser, contract.BeyondQuota},
 	removals:         {pb.KV_Txn_FullMethodName, needNothing, contract.BeyondQuota},
+	renewals:         {method: latchkeyv1.Locks_RenewSession_FullMethodName},
 }
 
-// GroupOf groups small acquires, releases and removals by shard.
+// GroupOf groups small acquires, releases, removals and renewals of sessions by shard.
 func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (key callmux.GroupKey, ok bool) {
 	var req any
 	var at []byte
@@ -65,11 +67,19 @@ func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (key callmux.GroupKey, ok bool)
 		req, at, ok, key.Kind = r.Release, []byte(r.Release.GetLockKey()+"/"), true, releases
 	case *latchkeyv1.Call_Remove:
 		req, at, ok, key.Kind = r.Remove, r.Remove.GetKey(), checkEntry(r.Remove) == nil, removals
+	case *latchkeyv1.Call_RenewSession:
+		req, ok, key.Kind = r.RenewSession, checkSession(r.RenewSession.GetSessionId()) == nil, renewals
 	}
 	// A removal's transaction has its key twice, and must be small enough to be urgent. A traced call needs a context of its own.
 	l := p.steps.limiter
 	if !ok || messageSize(req) > budget.FreeBytes/3 || l.config.Tracing != nil || l.lacksLeader(req) {
 		return key, false
+	}
+	if key.Kind == renewals {
+		if l.config.ShardOfLease != nil {
+			key.Shard = l.config.ShardOfLease(c.GetRenewSession().GetSessionId())
+		}
+		return key, true
 	}
 	key.Shard, ok = p.kv.store.BatchShard(at)
 	return key, ok
@@ -86,6 +96,9 @@ type callGroup struct {
 
 // Admit takes the places of a group's calls. Without room for all, each call waits or is refused by itself.
 func (p *streamPeer) Admit(mux *callmux.Group) func() {
+	if mux.Key.Kind == renewals && len(mux.Calls) < minRenewalGroup {
+		return nil
+	}
 	places, err := p.steps.limiter.begin(mux)
 	if err != nil {
 		return nil
@@ -142,6 +155,10 @@ func (g *callGroup) write(ctx context.Context, kind *groupKind) {
 			contract.Fail(g.writes(), g.peer.steps.recovered(ctx, p))
 		}
 	}()
+	if g.mux.Key.Kind == renewals {
+		g.renew(ctx)
+		return
+	}
 	preparing := ctx
 	if g.mux.Key.Kind != removals {
 		var cancel context.CancelFunc

@@ -21,7 +21,7 @@ type groupStart struct {
 	login       keptLogin
 }
 
-// groupedCall is an acquire, release or removal, split at its first write.
+// groupedCall is an acquire, release or removal, split at its first write. For a renewal, write has only the outcome.
 type groupedCall struct {
 	*groupStart
 
@@ -41,6 +41,8 @@ func unaryRequest(c *latchkeyv1.Call) proto.Message {
 		return r.Acquire
 	case *latchkeyv1.Call_Release:
 		return r.Release
+	case *latchkeyv1.Call_RenewSession:
+		return r.RenewSession
 	default:
 		return removal(c.GetRemove())
 	}
@@ -102,6 +104,10 @@ func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 			return locks.Release(ctx, r)
 		}
 		return &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}, locks.status(ctx, toStatus(c.write.Err))
+	case *latchkeyv1.RenewSessionRequest:
+		if c.declined() {
+			return locks.RenewSession(ctx, r)
+		}
 	case *pb.TxnRequest:
 		if c.declined() {
 			return c.peer.kv.Txn(ctx, r)
@@ -120,6 +126,8 @@ func (c *groupedCall) end(ctx context.Context, resp any, err error) error {
 		c.call.Result.Response = &latchkeyv1.CallResult_Acquire{Acquire: r}
 	case *latchkeyv1.ReleaseResponse:
 		c.call.Result.Response = &latchkeyv1.CallResult_Release{Release: r}
+	case *latchkeyv1.Session:
+		c.call.Result.Response = &latchkeyv1.CallResult_RenewSession{RenewSession: r}
 	}
 	c.peer.addHint(ctx, c.call, c.request)
 	return nil

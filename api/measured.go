@@ -182,6 +182,11 @@ func (m measuredLeases) LeaseRenew(ctx context.Context, id int64, admit contract
 	return m.leases.LeaseRenew(ctx, id, admit)
 }
 
+// LeaseRenewBatch is not measured.
+func (m measuredLeases) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64) {
+	return m.leases.LeaseRenewBatch(ctx, ids)
+}
+
 // LeaseTimeToLive is not measured.
 func (m measuredLeases) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return m.leases.LeaseTimeToLive(ctx, r)

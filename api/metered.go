@@ -189,6 +189,11 @@ func (m *meteredStore) LeaseRenew(ctx context.Context, id int64, admit contract.
 	return m.leases.LeaseRenew(ctx, id, admit)
 }
 
+// LeaseRenewBatch returns no keys.
+func (m *meteredStore) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64) {
+	return m.leases.LeaseRenewBatch(ctx, ids)
+}
+
 // LeaseNear reads no keys.
 func (m *meteredStore) LeaseNear(key []byte) int64 { return m.store.LeaseNear(key) }
 

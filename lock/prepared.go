@@ -67,3 +67,10 @@ func (s *Service) PrepareRelease(ctx context.Context, name, client string, token
 	c, holds, _ = s.hint(ctx, name, client, token).releaseCommand(client, request)
 	return c, holds
 }
+
+// PrepareRenewals starts renewals of sessions that the caller makes itself. The returned function gives the result
+// of RenewSession for a lease that has since been renewed for ttl seconds.
+func (s *Service) PrepareRenewals() func(id, ttl int64) *Session {
+	began := s.now()
+	return func(id, ttl int64) *Session { return &Session{life(began, ttl), id} }
+}

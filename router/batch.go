@@ -101,3 +101,25 @@ func (r *Router) settle(w *contract.Write, o raft.Outcome) {
 		w.Err = o.Err
 	}
 }
+
+// LeaseRenewBatch declines everything if auth is enabled, because each lease then needs a check of its keys.
+func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64) {
+	r := b.routes()
+	a, err := r.access(ctx)
+	if err != nil || len(ids) == 0 || a.users.Enabled || r.holdsOnAll(a) != nil {
+		return nil
+	}
+	var home dataShard
+	for _, id := range ids {
+		d, err := r.lease(id)
+		if err != nil || home != nil && d != home {
+			return nil
+		}
+		home = d
+	}
+	_ = r.atLeader(ctx, home, func(ctx context.Context, l leader.Leader) error {
+		ttls, err = l.RenewBatch(ctx, a.epoch(), ids)
+		return err
+	})
+	return ttls
+}

@@ -68,6 +68,9 @@ type Leases interface {
 	LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
 	// LeaseRenew renews a lease at the moment of the call. A TTL of 0 means that there is no such lease.
 	LeaseRenew(ctx context.Context, id int64, admit AdmitFunc) (*pb.LeaseKeepAliveResponse, error)
+	// LeaseRenewBatch makes one attempt to renew leases of one shard. It returns a TTL for each, or nil. Without a
+	// positive TTL, the caller must call LeaseRenew.
+	LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64)
 	LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error)
 	LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error)
 	// KnowsDataLeader reports whether this node knows the leader of any data shard.

@@ -26,17 +26,23 @@ type Leader interface {
 	WriteBatch(ctx context.Context, commands []shard.Sent, requests []proto.Message) []raft.Outcome
 	CommitBound(ctx context.Context) (index uint64, err error)
 	RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error)
+	RenewBatch(ctx context.Context, epoch contract.AuthEpoch, ids []int64) (ttls []int64, err error)
 	RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error)
 	TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
 	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
 }
 
-// Unbatched is embedded by a Leader that takes only single writes.
+// Unbatched is embedded by a Leader that takes only single writes and renewals.
 type Unbatched struct{}
 
 // WriteBatch proposes nothing.
 func (Unbatched) WriteBatch(_ context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
 	return slices.Repeat([]raft.Outcome{{Err: raft.ErrWouldWait}}, len(commands))
+}
+
+// RenewBatch renews nothing.
+func (Unbatched) RenewBatch(context.Context, contract.AuthEpoch, []int64) (ttls []int64, err error) {
+	return nil, raft.ErrWouldWait
 }
 
 var _ Leader = (*shard.Data)(nil)

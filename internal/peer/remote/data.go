@@ -39,6 +39,8 @@ const (
 	methodForwardMany   byte = 71
 	// methodSumFingerprint replaces methodFingerprint from cluster version 14 on.
 	methodSumFingerprint byte = 72
+	// methodRenewBatch is unknown to release 1.0. Its error makes the caller renew singly.
+	methodRenewBatch byte = 73
 	// methodOpen is about a transaction, and answered by the node that coordinates it.
 	methodOpen byte = 42
 	// methodMissed is about a node, and answered by every other.

@@ -26,6 +26,7 @@ var proofs = map[byte]string{
 	methodPromise:       "a proof of leadership",
 	methodRaise:         "the log",
 	methodSweepTo:       "the log",
+	methodRenewBatch:    "a proof of leadership in the term of the clock",
 	methodRenew:         "a proof of leadership, or the log, in the term of the clock",
 	methodRenewAhead:    "the asked node's belief: who asks takes it for true when its own replica has applied what was proposed in the term later",
 	methodTimeToLive:    "a proof of leadership",

@@ -261,6 +261,7 @@ var dataCalls = map[byte]func(d *shard.Data, r *reader) func(ctx context.Context
 		}
 	},
 	methodForwardMany: serveForwardMany,
+	methodRenewBatch:  serveRenewBatch,
 	methodCommitBound: func(d *shard.Data, _ *reader) func(context.Context, []byte) ([]byte, error) {
 		return indexed(d.CommitBound)
 	},

@@ -47,6 +47,9 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 	},
 	"SweepTo": func(ctx context.Context, l leader.Leader) error { return l.SweepTo(ctx, 1) },
 	"RenewAt": func(ctx context.Context, l leader.Leader) error { _, err := l.RenewAt(ctx, 0, idOfProof); return err },
+	"RenewBatch": func(ctx context.Context, l leader.Leader) error {
+		return failureOf(l.RenewBatch(ctx, 0, []int64{heldOfProof}))
+	},
 	// What proves a renewal ahead is what was proposed after it and has applied.
 	"RenewAheadAt": func(ctx context.Context, l leader.Leader) error {
 		if _, err := l.RenewAheadAt(ctx, 0, heldOfProof); err != nil {

@@ -311,3 +311,62 @@ func TestScopedBarrierFailsOnALockedKey(t *testing.T) {
 		}
 	})
 }
+
+func (p *process) wantBatchRenewed(ctx context.Context, ids []int64, want ...int64) {
+	tb := p.node.c.tb
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	if got := p.router.Backend().LeaseRenewBatch(ctx, ids); !slices.Equal(got, want) {
+		tb.Errorf("node %d renewed a batch for %v s, want %v", p.node.id, got, want)
+	}
+}
+
+func TestBatchRenewsOnlyPlainLiveLeases(t *testing.T) {
+	withBacklog(t, func(c *cluster) {
+		p, live := c.node(2), c.leaseOn(shardA)
+		p.grant(c.tb, live, 3)
+		locks := p.locks()
+		defer locks.Close()
+		delayed, err := locks.Acquire(c.ctx, &lock.Request{Name: "a/lock", Client: "c", TTL: time.Minute, Delay: time.Second})
+		if err != nil {
+			c.tb.Fatal(err)
+		}
+		ids := []int64{c.leasesAt(shardA, 2)[1], live, delayed.Lease}
+		for i := range uint64(10) {
+			c.node(1+i%3).wantBatchRenewed(c.ctx, ids, 0, 3, 0)
+			time.Sleep(500 * time.Millisecond)
+		}
+		p.wantBatchRenewed(c.ctx, []int64{live, c.leaseOn(shardB)})
+		time.Sleep(2 * time.Second) // long enough for a checkpoint
+		p.wantBatchRenewed(c.ctx, ids, 0, 0, 0)
+		// The batch has left the checkpoint, which only a log entry clears.
+		p.wantBatchRenewed(c.ctx, ids, 0, 0, 0)
+		must(c.tb, p.renewingLease(c.ctx, live))
+		p.wantBatchRenewed(c.ctx, ids, 0, 3, 0)
+	})
+}
+
+func TestBatchOfRenewalsFollowsARevocation(t *testing.T) {
+	withBacklog(t, func(c *cluster) {
+		p, id := c.node(2), c.leaseOn(shardA)
+		p.grant(c.tb, id, 100)
+		resume := c.stopApply(1)
+		defer resume()
+		must(c.tb, meanwhile(func() (*pb.LeaseRevokeResponse, error) {
+			return p.router.LeaseRevoke(c.ctx, &pb.LeaseRevokeRequest{ID: id})
+		}))
+		p.wantBatchRenewed(c.ctx, []int64{id})
+		resume()
+		p.wantBatchRenewed(c.ctx, []int64{id}, 0)
+	})
+}
+
+func TestBatchOfRenewalsSkipsNoPermissions(t *testing.T) {
+	laggingNodes(t, func(c *cluster, fresh, stale *process) {
+		ids := []int64{c.leaseBeforeAuth(fresh, stale)}
+		stale.wantBatchRenewed(c.ctx, ids)
+		fresh.wantBatchRenewed(c.ctx, ids)
+		fresh.wantNotRenewed(c.tb, ids[0])
+	})
+}

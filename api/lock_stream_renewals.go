@@ -1,0 +1,36 @@
+package api
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+)
+
+const (
+	// minRenewalGroup is the least number of renewals for which a group saves more than its failure would cost.
+	minRenewalGroup = 4
+	// maxRenewingTogether bounds a group's read barrier. Single renewals can pass a backlog of writes, and a group cannot.
+	maxRenewingTogether = 50 * time.Millisecond
+)
+
+// renew gives each call of a group of renewals its response, or declines it. It ignores errors, because renewals are
+// idempotent and the single calls will report them.
+func (g *callGroup) renew(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, maxRenewingTogether)
+	defer cancel()
+	ids := make([]int64, len(g.calls))
+	for i, c := range g.calls {
+		ids[i] = c.call.Request.GetRenewSession().GetSessionId()
+	}
+	renewed := g.peer.locks.locks.PrepareRenewals()
+	ttls, _ := checked(ctx, g.peer.kv.gate, needUser, func(ctx context.Context) ([]int64, error) {
+		return g.peer.steps.leases.LeaseRenewBatch(ctx, ids), nil
+	})
+	for i, ttl := range ttls {
+		if ttl > 0 {
+			g.calls[i].write.Result, _ = sessionMessage(renewed(ids[i], ttl), nil)
+		}
+	}
+	contract.Fail(g.writes(), contract.ErrDeclined)
+}
