@@ -363,9 +363,9 @@ func nodeDeeds() []deed {
 			return err
 		}, `etcd_disk_backend_snapshot_duration_seconds`},
 		{"user", func(ctx context.Context, n *measuredNode) error {
-			_, err := pb.NewAuthClient(n.conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"})
+			_, err := pb.NewAuthClient(n.conn).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "u", Password: "p"})
 			return err
-		}, `etcd_debugging_auth_revision etcd_server_request_duration_seconds`},
+		}, `latchkey_password_hashes_total etcd_debugging_auth_revision etcd_server_request_duration_seconds`},
 		{"impatience", abandon, `etcd_server_proposals_failed_total`},
 		// What a healthy node does not do.
 		{"slowness", func(_ context.Context, n *measuredNode) error {
