@@ -22,9 +22,10 @@ const bytesPerCall = 16 << 10
 //
 // A call acquires request memory, a place among the calls, response memory and the CPU, in that order.
 type limiter struct {
-	config *Config
-	gate   *gate
-	codec  *countingCodec
+	config  *Config
+	gate    *gate
+	codec   *countingCodec
+	surplus surplus
 	// outage is nil while every shard has a leader.
 	outage atomic.Pointer[outage]
 	// exchanges has the HTTP requests in flight by ID.
@@ -105,6 +106,13 @@ func (c *budgetedCall) markHolder() {
 
 // serve admits a unary call and runs it.
 func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+	done, err := c.l.surplus.admit(c, req)
+	if err != nil {
+		return nil, err
+	}
+	if done != nil {
+		defer done()
+	}
 	ctx = c.classify(ctx, req)
 	if err := c.takePlace(ctx, req); err != nil {
 		return nil, toStatus(err)

@@ -162,6 +162,8 @@ type conn struct {
 	login atomic.Pointer[login]
 	// holder is set once the connection has asked for a lease or a lock, or made an urgent call, so it probably holds leases.
 	holder atomic.Bool
+	// polls is set once the connection has opened a lock stream as the Go client of release 1.0 does.
+	polls atomic.Bool
 	// calls counts the calls, streams and transfers in flight. lastCall is when the first began or one last
 	// ended, in nanoseconds after opened, or 0.
 	calls, lastCall atomic.Int64

@@ -252,6 +252,14 @@ func overQuota(over *tenant.ExceededError) error {
 	return withDetails(s, &errdetails.RetryInfo{RetryDelay: durationpb.New(over.RetryAfter)})
 }
 
+// The refusals of surplus calls. clientv3 would drop the details of an error with etcd's text, and it retries a read that
+// is Unavailable.
+var (
+	errSurplusPoll    = withDetails(status.New(codes.Unavailable, "latchkey: too many requests; the node is congested, retry later"), surplusRetry)
+	errSurplusAcquire = withDetails(status.Convert(errTooManyRequests), surplusRetry)
+	surplusRetry      = &errdetails.RetryInfo{RetryDelay: durationpb.New(surplusDelay)}
+)
+
 // retryDelay returns the delay in an error's details, or 0.
 func retryDelay(err error) time.Duration {
 	return detailOf[*errdetails.RetryInfo](err).GetRetryDelay().AsDuration()

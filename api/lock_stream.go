@@ -57,7 +57,11 @@ func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error 
 	ctx := stream.Context()
 	callOf(ctx).unpin() // only its calls keep the connection from being evicted
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx)}
-	return lockStreamStatus(s.mux.Serve(ctx, p, askedHeartbeat(ctx)))
+	interval := askedHeartbeat(ctx)
+	if conn := callOf(ctx).conn; conn != nil && interval == 0 {
+		conn.polls.Store(true)
+	}
+	return lockStreamStatus(s.mux.Serve(ctx, p, interval))
 }
 
 // heartbeatMetadata is the metadata key by which a client chooses its heartbeat interval.

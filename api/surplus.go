@@ -1,0 +1,94 @@
+package api
+
+import (
+	"bytes"
+	"hash/maphash"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/callmux"
+)
+
+const (
+	// surplusDelay is the retry delay of a surplus call. With the clients' jitter, it stays below the five seconds
+	// for which a waiter keeps its position.
+	surplusDelay = 2 * time.Second
+	// One of pollsPerAdmission polls is served.
+	pollsPerAdmission = 4
+)
+
+// surplus refuses, while the node is congested, the calls that clients of release 1.0 add because of the congestion.
+// See docs/design/overload.md#surplus.
+type surplus struct {
+	congestion
+
+	polls atomic.Uint64
+	// acquires has the start time of acquires in flight, by the hash of their acquireID. The budgets of calls bound it.
+	acquires sync.Map
+}
+
+// acquireID is the same for all attempts of a request. The try-lock that abandons a wait is another request.
+type acquireID struct {
+	user, name, request string
+	session             int64
+	blocks              bool
+}
+
+var acquireSeed = maphash.MakeSeed()
+
+// ended takes the outcome of a call.
+func (s *surplus) ended(req any, took time.Duration, err error) {
+	if _, renews := req.(*latchkeyv1.RenewSessionRequest); renews && err == nil {
+		s.observe(took)
+	}
+}
+
+// admit refuses a surplus call. If done is not nil, the caller must call it when the call ends.
+func (s *surplus) admit(c *budgetedCall, req any) (done func(), _ error) {
+	if !s.active() || c.conn == nil || callmux.From(c) != nil {
+		return nil, nil
+	}
+	switch r := req.(type) {
+	case *pb.RangeRequest:
+		if c.conn.polls.Load() && readsEntry(r) && s.polls.Add(1)%pollsPerAdmission != 0 {
+			return nil, errSurplusPoll
+		}
+	case *latchkeyv1.AcquireRequest:
+		// The Go client follows a refused acquire with several reads, so only HTTP clients get one.
+		if c.exchange != nil {
+			return s.admitAcquire(budget.ClientOf(c).User, r)
+		}
+	}
+	return nil, nil
+}
+
+// admitAcquire refuses a duplicate of an acquire that has just begun. The duplicate may have the only working
+// connection, so the request must keep its position without an attempt, and the retry passes.
+func (s *surplus) admitAcquire(user string, r *latchkeyv1.AcquireRequest) (done func(), _ error) {
+	id := acquireID{user, r.GetLockKey(), r.GetRequestId(), r.GetSessionId(), awaitsLock(r)}
+	if id.name == "" || id.request == "" || id.session == 0 || id.blocks && !r.GetKeepPosition() {
+		return nil, nil
+	}
+	key := maphash.Comparable(acquireSeed, id)
+	first, duplicate := s.acquires.LoadOrStore(key, time.Now())
+	if !duplicate {
+		return func() { s.acquires.Delete(key) }, nil
+	}
+	if began, _ := first.(time.Time); time.Since(began) < surplusDelay {
+		return nil, errSurplusAcquire
+	}
+	return nil, nil
+}
+
+// readsEntry reports whether a request reads one key that is named like the queue entry of a lease with a random ID.
+func readsEntry(r *pb.RangeRequest) bool {
+	slash := bytes.LastIndexByte(r.GetKey(), '/')
+	lease, err := strconv.ParseInt(string(r.GetKey()[slash+1:]), 16, 64)
+	return slash > 0 && err == nil && lease >= 1<<40 && len(r.GetRangeEnd()) == 0 && !r.GetSerializable()
+}
