@@ -3,10 +3,10 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -43,8 +43,11 @@ func newCluster(ctx context.Context, o *options, dir string) (_ *cluster, err er
 		return nil, err
 	}
 	if o.tls {
-		layout.TLS = &tls.Config{InsecureSkipVerify: true} // the certificates are self-signed
-		layout.Args = append(layout.Args, "--auto-tls", "--peer-auto-tls")
+		pem := filepath.Join(dir, "server.pem")
+		if layout.TLS, err = writeCertificate(pem); err != nil {
+			return nil, err
+		}
+		layout.Args = append(layout.Args, "--cert-file", pem, "--key-file", pem, "--peer-auto-tls")
 	}
 	c := &cluster{users: o.users, password: rand.Text()}
 	if c.Cluster, err = faults.New(layout); err != nil {
