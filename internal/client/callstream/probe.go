@@ -163,6 +163,7 @@ func (s *Stream) worseThan(ctx context.Context, detour Detour, t trouble) bool {
 	}
 	if !timing.Sleep(ctx, max(took/4, minGrace)) || !t.lasts() {
 		s.t.config.Pacer.Observe(time.Now().Add(-took))
+		s.t.probes.Futile(took)
 		return false
 	}
 	prompt := took < hedge.Delay

@@ -77,6 +77,15 @@ func (s *Schedule) Wait() time.Duration {
 	return max(time.Until(s.next), 0)
 }
 
+// Futile records that a call has responded after took, so that its probe was wasted. The cluster is probably slow.
+func (s *Schedule) Futile(took time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if next := time.Now().Add(min(2*took, maxProbePause)); next.After(s.next) {
+		s.next = next
+	}
+}
+
 // Reset ends the backoff.
 func (s *Schedule) Reset() { s.restart(firstProbePause) }
 

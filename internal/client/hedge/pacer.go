@@ -146,10 +146,12 @@ func (p *Pacer) admitLocked() {
 	}
 }
 
-// Overtook records a response to an attempt that began at began, while one that began at older has none.
-func (p *Pacer) Overtook(older, began time.Time) {
-	if time.Since(older) > 2*time.Since(began) {
+// Overtook records a response to an attempt that began at began, while one that began at other has none.
+func (p *Pacer) Overtook(other, began time.Time) {
+	if took := time.Since(began); time.Since(other) > 2*took {
 		p.Evidence()
+	} else if other.After(began) {
+		p.probes.Futile(took)
 	}
 }
 
