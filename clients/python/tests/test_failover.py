@@ -1,3 +1,4 @@
+import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor
 
@@ -6,12 +7,33 @@ from conftest import PATIENCE, eventually, free_address
 
 import latchkey
 from latchkey import _lifetime, _waiting
+from latchkey._calls import Rank
+from latchkey._pacing import Lease
+from latchkey._responses import RENEW_SESSION, VALIDATE
 
 
 def test_dead_and_frozen_endpoints_are_skipped(server, proxy, name):
     proxy.flowing.clear()
     with latchkey.Client([free_address(), proxy.address, server.address]) as client, client.lock(name):
         pass
+
+
+def test_cancelled_renewal_keeps_its_connection(proxy, monkeypatch):
+    monkeypatch.setattr("latchkey._pacing.MIN_PATIENCE", PATIENCE)
+
+    async def run(transport):
+        renewal = RENEW_SESSION, {"session_id": "1"}, Lease(600, 600), Rank.WAITER
+        await transport.renew(*renewal)
+        proxy.flowing.clear()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(transport.renew(*renewal), 0.1)
+        proxy.flowing.set()
+        await asyncio.to_thread(eventually, lambda: transport._pools[0]._idle[False])
+        return await transport.fetch(VALIDATE, {"lock_key": "free", "fencing_token": 1})
+
+    with latchkey.Client(proxy.address) as client, client._core.calling(run) as result:
+        assert result.get()["valid"] is False
+    assert len(proxy.sockets) == 2  # both ends of one connection
 
 
 def test_no_endpoint(name):

@@ -57,7 +57,7 @@ def test_timeout_and_cancellation(server, client, name, listener):
 
 
 def test_failed_renewal_and_failover(server, endpoint, name, listener, fast_renewals, monkeypatch):
-    monkeypatch.setattr("latchkey._transport.HEDGE_DELAY", PATIENCE)
+    monkeypatch.setattr("latchkey._pacing.MIN_PATIENCE", PATIENCE)
     endpoint.responses[RENEW] = 503, {"error": "latchkey: stopping", "error_code": "unavailable"}
     with latchkey.Client([endpoint.address, server.address], listener=listener) as client:
         client.acquire(name, ttl=600)

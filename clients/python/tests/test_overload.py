@@ -1,19 +1,16 @@
 """Refusals by an overloaded server and by tenant quotas."""
 
 import pytest
-from conftest import eventually
 
 import latchkey
-from latchkey import _transport
 from latchkey._responses import Response
 
-SESSION, RENEW = "/api/v1/sessions", "/api/v1/locks/renew"
+SESSION = "/api/v1/sessions"
 TOO_MANY = 429, {"error": "etcdserver: too many requests"}
 
 
 @pytest.mark.parametrize(("retry_after", "most"), [("1", 1), ("soon", 3)])
-def test_refused_call_backs_off(endpoint, name, monkeypatch, retry_after, most):
-    monkeypatch.setattr(_transport, "HEDGE_DELAY", 60)
+def test_refused_call_backs_off(endpoint, name, retry_after, most):
     endpoint.responses[SESSION] = *TOO_MANY, ("Retry-After", retry_after)
     with (
         latchkey.Client(endpoint.address, request_timeout=0.6) as client,
@@ -21,13 +18,6 @@ def test_refused_call_backs_off(endpoint, name, monkeypatch, retry_after, most):
     ):
         client.acquire(name, timeout=0)
     assert endpoint.paths.count(SESSION) <= most
-
-
-def test_renewal_ignores_retry_after(endpoint, name, fast_renewals):
-    endpoint.responses[RENEW] = *TOO_MANY, ("Retry-After", "30")
-    with latchkey.Client(endpoint.address) as client, client.lock(name, ttl=30) as grant:
-        eventually(lambda: endpoint.paths.count(RENEW) > 4)
-        assert grant.held
 
 
 def test_write_rate_is_retried(server, client, name):

@@ -41,8 +41,10 @@ def test_foreign_response_fails_over(server, endpoint, name, fast_renewals, path
         with client.lock(name, ttl=600) as grant:
             assert server.tokens(name) == [grant.token]
             if path == RENEW:
-                eventually(lambda: client._core.transport.preferred == 1 or endpoint.paths.count(path) > 2)
-                assert client._core.transport.preferred == 1
+                eventually(
+                    lambda: client._core.transport.calls.preferred == 1 or endpoint.paths.count(path) > 2
+                )
+                assert client._core.transport.calls.preferred == 1
         assert server.tokens(name) == []
     assert LOGIN not in endpoint.paths, "the password was sent to a foreign endpoint"
 

@@ -1,7 +1,5 @@
 """A request that gets no response delays neither other requests nor a loss notice."""
 
-import asyncio
-import functools
 import itertools
 import threading
 import time
@@ -11,7 +9,7 @@ import pytest
 from conftest import PATIENCE, eventually
 
 import latchkey
-from latchkey import _descriptors, _lifetime, _probes, _responses, _session, _slots, _transport, _waiting
+from latchkey import _calls, _lifetime, _responses, _session, _transport, _waiting
 
 
 @pytest.fixture
@@ -23,7 +21,7 @@ def stall():
 
 
 def test_unavailable_shard_does_not_starve_renewals(endpoint, name, stall, fast_renewals, monkeypatch):
-    monkeypatch.setattr(_transport, "MAX_CALLS", 2)
+    monkeypatch.setattr(_calls, "MAX_CALLS", 2)
     stalled = set()
 
     def renew(request):
@@ -46,8 +44,8 @@ def test_unavailable_shard_does_not_starve_renewals(endpoint, name, stall, fast_
 def test_renewal_overtakes_more_stalled_ones_than_there_are_slots(
     endpoint, name, stall, fast_renewals, monkeypatch, fault
 ):
-    monkeypatch.setattr(_transport, "MAX_CALLS", 2)
-    monkeypatch.setattr(_transport, "FIRST_TURN", 3600)
+    monkeypatch.setattr(_calls, "MAX_CALLS", 2)
+    monkeypatch.setattr(_calls, "MAX_EXTRA_RENEWALS", 2)
     failing = threading.Event()
     to_lose = [name] if fault == "hang after a lost renewal" else []
 
@@ -69,33 +67,8 @@ def test_renewal_overtakes_more_stalled_ones_than_there_are_slots(
         assert grant.held
 
 
-def test_probes_take_turns_within_the_descriptor_limit(client, monkeypatch):
-    monkeypatch.setattr(_descriptors, "_limit", lambda: 16)
-    monkeypatch.setattr(_probes, "OVERDUE", 0)
-    monkeypatch.setattr(_probes, "PROBE_TURN", 0.01)
-    running, most = set(), []
-
-    async def probe(index, _count):
-        running.add(index)
-        most.append(len(running))
-        try:
-            return "renewed" if index == 9 else await asyncio.Event().wait()
-        finally:
-            running.remove(index)
-
-    async def run(transport):
-        probes = _probes.Probes(transport.engine, lambda: True)
-        renewals = (probes.run(asyncio.Event().wait(), functools.partial(probe, i), 3600) for i in range(10))
-        with transport.engine.spawning(renewals) as tasks:
-            return await asyncio.wait_for(tasks[-1], PATIENCE)
-
-    with client._core.calling(run) as result:
-        assert result.get() == "renewed"
-    assert max(most) == 2
-
-
 def test_unavailable_shard_does_not_starve_a_release(server, endpoint, name, stall, monkeypatch):
-    monkeypatch.setattr(_transport, "MAX_CALLS", 2)
+    monkeypatch.setattr(_calls, "MAX_CALLS", 2)
     endpoint.responses[_responses.VALIDATE] = lambda _: stall()
     with ThreadPoolExecutor() as pool, latchkey.Client(endpoint.address, request_timeout=PATIENCE) as client:
         grant = client.acquire(name, ttl=600)
@@ -104,24 +77,6 @@ def test_unavailable_shard_does_not_starve_a_release(server, endpoint, name, sta
         grant.release()
         assert server.tokens(name) == []
         assert not any(read.done() for read in reads)
-
-
-def test_slow_request_is_not_restarted_if_it_can_keep_a_slot(client):
-    sent, second_sent = [], asyncio.Event()
-
-    async def send():
-        sent.append(None)
-        if len(sent) == 2:
-            second_sent.set()
-        await second_sent.wait()
-
-    async def run(transport):
-        slots = _slots.Slots(transport.engine, 1, lambda: 0.05)
-        await asyncio.gather(slots.run(send, PATIENCE), slots.run(send, PATIENCE))
-
-    with client._core.calling(run) as result:
-        result.get()
-    assert len(sent) == 2
 
 
 def test_force_release_is_noticed_while_another_renewal_stalls(server, endpoint, name, stall, fast_renewals):
@@ -216,7 +171,7 @@ def test_older_server_keeps_a_waiter_whose_refresh_was_lost(server, proxy, clien
             proxy.lose_request_to = "block_time_ms"
             transport = other._core.transport
             while len(proxy.acquires) < 4:
-                transport.engine.submit(lambda: transport._fail_over(0))
+                transport.engine.submit(lambda: transport._fail_over(0, 0))
                 time.sleep(0.02)
             assert len(server.queue(name)["waiters"]) == 1
             proxy.lose_request_to = None

@@ -58,7 +58,7 @@ _thread.stack_size(0)
 client.holders(name)
 
 _thread.stack_size(IMPOSSIBLE)
-client._core.transport._tokens.clear()
+client._core.transport._token = None
 with client.lock(name, ttl=600) as grant:
     lifetime = grant._session.lifetime
     first = lifetime.until

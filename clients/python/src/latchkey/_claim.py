@@ -4,7 +4,9 @@ import abc
 import math
 from typing import SupportsFloat
 
+from ._calls import Rank
 from ._errors import LockLost
+from ._pacing import Lease
 from ._responses import RENEW_SESSION, Response
 from ._transport import Transport
 
@@ -31,13 +33,15 @@ class Claim(abc.ABC):
         """Return when the session holds the claim."""
 
     @abc.abstractmethod
-    async def renew(self, transport: Transport, session_id: str, ttl: float, name: str, token: int) -> float:
+    async def renew(
+        self, transport: Transport, session_id: str, lease: Lease, name: str, token: int
+    ) -> float:
         """Renew the lease, and return when the renewal was sent. Raise LockLost if the name was lost."""
 
 
-async def renew_session(transport: Transport, session_id: str, ttl: float, holding: bool) -> float:
+async def renew_session(transport: Transport, session_id: str, lease: Lease, rank: Rank) -> float:
     """Like `Claim.renew`, for the lease alone."""
-    return renewal_time(await transport.renew(RENEW_SESSION, {"session_id": session_id}, ttl, holding))
+    return renewal_time(await transport.renew(RENEW_SESSION, {"session_id": session_id}, lease, rank))
 
 
 def renewal_time(response: Response) -> float:

@@ -7,6 +7,7 @@ its log handlers, its executor and its instrumentation.
 import asyncio
 import contextlib
 import enum
+import math
 import socket
 from collections.abc import AsyncIterator
 from typing import Any
@@ -19,9 +20,8 @@ from ._resolver import Address, Resolver
 from ._tls import ContextSource
 
 MAX_IDLE = 16
-# Seconds for which an idle connection is kept: longer than a renewal interval, and shorter than the idle
-# timeout of a proxy.
-IDLE_TIMEOUT = 10.0
+# Seconds for which an idle connection is kept: less than the 60 s of common proxies.
+IDLE_TIMEOUT = 50.0
 # Seconds to wait for a connection if the host has further addresses.
 NEXT_ADDRESS_DELAY = 1.0
 MAX_RESPONSE_BYTES = 32 << 20
@@ -31,8 +31,9 @@ class Use(enum.Flag):
     """The kind of connection that a request needs."""
 
     ANY = 0
-    VITAL = enum.auto()  # for a holder; other requests cannot take its connections or descriptors
+    VITAL = enum.auto()  # for a holder; other requests cannot take its last connection or its descriptors
     FRESH = enum.auto()  # a new one, because the idle ones may have died silently
+    DRAIN = enum.auto()  # one that is worth keeping if the request is cancelled
 
 
 class Connection(asyncio.Protocol):
@@ -79,10 +80,7 @@ class Connection(asyncio.Protocol):
         if self.closed or self._transport is None:
             raise ConnectionError("the connection was closed")
         self._received = 0
-        try:
-            head = h11.Request(method="POST", target=target, headers=headers)
-        except (h11.ProtocolError, UnicodeError):
-            raise ConnectionError("the endpoint's login token is not a valid HTTP header") from None
+        head = h11.Request(method="POST", target=target, headers=headers)
         for part in head, h11.Data(data=body), h11.EndOfMessage():
             self._transport.write(self._http.send(part) or b"")
         while not isinstance(event := await self._next_event(), h11.Response):
@@ -100,6 +98,10 @@ class Connection(asyncio.Protocol):
         while (part := await self.read()) is not None:
             parts.append(part)
         return b"".join(parts)
+
+    async def discard_response(self) -> None:
+        while self._http.their_state in (h11.SEND_RESPONSE, h11.SEND_BODY):
+            await self._next_event()
 
     def recycle(self) -> bool:
         """Prepare for another request, and report whether that is possible."""
@@ -131,6 +133,7 @@ class Connections:
         self._tls = tls if endpoint.secure else None
         self._resolver = Resolver(endpoint.host, endpoint.port)
         self._idle: dict[bool, list[Connection]] = {False: [], True: []}  # by whether they are vital
+        self._draining: asyncio.Task[None] | None = None
 
     @contextlib.asynccontextmanager
     async def request(
@@ -144,20 +147,35 @@ class Connections:
         ]
         if token:
             headers.append(("Authorization", token))
-        vital = Use.VITAL in use
-        connection = None if Use.FRESH in use else self._take(vital) or self._take(False)
+        vital, spare = Use.VITAL in use, len(self._idle[True]) > 1
+        connection = None if Use.FRESH in use else self._take(vital) or self._take(not vital and spare)
         connection = connection or await self._connect(vital)
         try:
             yield await connection.send(self._endpoint.prefix + path, headers, body), connection
-        except BaseException:
-            connection.close()
+        except BaseException as error:
+            keep = isinstance(error, asyncio.CancelledError) and Use.DRAIN in use and Use.FRESH not in use
+            if keep and (self._draining is None or self._draining.done()):
+                self._drain(connection, self._idle[vital])
+            else:
+                connection.close()
             raise
         self._put(connection, self._idle[vital])
 
-    def close_idle(self) -> None:
-        for vital in self._idle:
-            while connection := self._take(vital):
-                connection.close()
+    def _drain(self, connection: Connection, idle: list[Connection]) -> None:
+        """A slow server makes releases overtake renewals. A dial for each would keep it slow."""
+        timer = self._engine.loop.call_later(self._timeout, connection.close)
+        self._draining = self._engine.spawn(connection.discard_response())
+        self._draining.add_done_callback(lambda _: timer.cancel())
+        self._draining.add_done_callback(lambda _: self._put(connection, idle))
+
+    def close_idle(self, before: float = math.inf) -> None:
+        """Close the connections that became idle before a time of the loop."""
+        if self._draining is not None:
+            self._draining.cancel()
+        for idle in self._idle.values():
+            while idle and (expiry := idle[0].expiry) and expiry.when() - IDLE_TIMEOUT < before:
+                expiry.cancel()
+                idle.pop(0).close()
 
     def _take(self, vital: bool) -> Connection | None:
         idle = self._idle[vital]

@@ -148,9 +148,9 @@ class Core:
         self.engine.submit(lambda: self.engine.spawn(self._close(caller, closed)))
         return closed
 
-    def _blocking(self, request: LockRequest, caller: Caller) -> list[Hold]:
-        """Return the caller's locks that nobody else can release."""
-        return [
+    def _blocking(self, request: LockRequest, caller: Caller) -> Iterator[Hold]:
+        """Yield the caller's locks that nobody else can release. Only the first fetch scans the sessions."""
+        yield from [
             Hold(held, session.lifetime)
             for session in self.sessions.copy()
             if isinstance(held := session.claim, LockRequest)

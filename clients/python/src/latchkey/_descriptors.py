@@ -16,8 +16,8 @@ if sys.platform != "win32":
 RESERVE = 4
 # The share of the process's descriptors that blocking requests may take.
 BLOCKING_SHARE = 5 / 8
-# The share that the probes of one client may take.
-PROBE_SHARE = 1 / 8
+# The share that the extra renewals of one client may take.
+RENEWAL_SHARE = 1 / 8
 
 
 def _limit() -> int:
@@ -41,9 +41,9 @@ class Descriptors:
         """Report whether another blocking request leaves enough descriptors for everything else."""
         return self.blocking < _limit() * BLOCKING_SHARE
 
-    def for_probes(self) -> int:
-        """Return the number of descriptors that the probes of one client may take."""
-        return max(1, int(_limit() * PROBE_SHARE))
+    def for_renewals(self) -> int:
+        """Return the number of descriptors that the extra renewals of one client may take."""
+        return max(1, int(_limit() * RENEWAL_SHARE))
 
     def new_socket(self, family: int, vital: bool) -> socket.socket:
         """Return a non-blocking TCP socket. A vital one may use the reserve."""

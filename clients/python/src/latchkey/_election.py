@@ -7,9 +7,11 @@ import asyncio
 import base64
 from dataclasses import dataclass
 
+from ._calls import Rank
 from ._claim import Claim, Tokens, check_name, renew_session
 from ._errors import LockLost, Unavailable
 from ._keys import all_keys, await_change, encode, entry_key
+from ._pacing import Lease
 from ._responses import RANGE, TXN, Json
 from ._transport import Transport
 
@@ -73,10 +75,12 @@ class Candidacy(Claim):
             return int(body["header"]["revision"])
         return _token(body["responses"][0]["response_range"])
 
-    async def renew(self, transport: Transport, session_id: str, ttl: float, name: str, token: int) -> float:
+    async def renew(
+        self, transport: Transport, session_id: str, lease: Lease, name: str, token: int
+    ) -> float:
         own = entry_key(self._name, session_id)
-        with transport.engine.spawning([transport.renew(RANGE, own, ttl, True)]) as (reading,):
-            sent = await renew_session(transport, session_id, ttl, True)
+        with transport.engine.spawning([transport.renew(RANGE, own, lease, Rank.HOLDER)]) as (reading,):
+            sent = await renew_session(transport, session_id, lease, Rank.HOLDER)
             if _token((await reading).success()) != token:
                 raise self._deleted()
             return sent
@@ -86,22 +90,22 @@ class Candidacy(Claim):
 
 
 async def read_leader(transport: Transport, name: str) -> Leader | None:
-    return _leader(await transport.fetch(RANGE, _oldest(name), initial=True))
+    return _leader(await transport.fetch(RANGE, _oldest(name), Rank.INITIAL))
 
 
 async def next_leader(transport: Transport, name: str, seen: list[Leader | None]) -> Leader | None:
     """Return the leader as soon as it is not in `seen`. Retry while the cluster is unavailable."""
     while True:
-        read = await _read(transport, _oldest(name), initial=not seen)
+        read = await _read(transport, _oldest(name), Rank.STEP if seen else Rank.INITIAL)
         if (leader := _leader(read)) not in seen:
             return leader
         await await_change(transport, {"key": read["kvs"][0]["key"]} if leader else all_keys(name), read)
 
 
-async def _read(transport: Transport, query: Json, initial: bool = False) -> Json:
+async def _read(transport: Transport, query: Json, rank: Rank = Rank.STEP) -> Json:
     while True:
         try:
-            return await transport.fetch(RANGE, query, initial=initial)
+            return await transport.fetch(RANGE, query, rank)
         except Unavailable:
             await asyncio.sleep(CAMPAIGN_PAUSE)
 

@@ -9,6 +9,7 @@ import collections
 import contextlib
 import contextvars
 import logging
+import math
 import os
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator
@@ -23,6 +24,19 @@ T = TypeVar("T")
 MAX_PENDING_WARNINGS = 100
 
 log = logging.getLogger("latchkey")
+
+
+class Alarm:
+    """A timer that can be moved. Setting it to infinity stops it."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, ring: Callable[[], None]) -> None:
+        self._loop, self._ring = loop, ring
+        self._timer: asyncio.TimerHandle | None = None
+
+    def set(self, at: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_at(at, self._ring) if at < math.inf else None
 
 
 class Engine:

@@ -5,6 +5,7 @@ import base64
 import contextlib
 
 from ._lifetime import clock
+from ._pacing import earlier, later
 from ._responses import WATCH, Json
 from ._transport import Transport
 
@@ -30,11 +31,11 @@ def all_keys(name: str) -> Json:
 
 async def await_change(transport: Transport, keys: Json, read: Json) -> None:
     """Return when the keys may have changed after a read, and after a few seconds at the latest."""
-    began = clock()
+    began, patience = clock(), max(POLL_INTERVAL, transport.pacing.patience)
     request = {"create_request": keys | {"start_revision": int(read["header"]["revision"]) + 1}}
     if transport.engine.descriptors.may_block():
         with contextlib.suppress(OSError):  # includes the timeout
-            async with asyncio.timeout(POLL_INTERVAL) as limit, transport.stream(WATCH, request) as stream:
+            async with asyncio.timeout(patience) as limit, transport.stream(WATCH, request) as stream:
                 status, connection = stream
                 received = b""
                 while status == 200 and (part := await connection.read()) is not None:
@@ -44,5 +45,5 @@ async def await_change(transport: Transport, keys: Json, read: Json) -> None:
                     if b'"canceled"' in received:
                         break
                     if b'"created"' in received:
-                        limit.reschedule(transport.engine.loop.time() + WATCH_INTERVAL)
-    await asyncio.sleep(began + POLL_INTERVAL - clock())
+                        limit.reschedule(transport.engine.loop.time() + earlier(WATCH_INTERVAL))
+    await asyncio.sleep(began + later(POLL_INTERVAL) - clock())

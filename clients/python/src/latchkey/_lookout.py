@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 from ._flag import Flag
-from ._session import CHECK_INTERVAL, Session
+from ._session import Session, until_check
 
 
 class Lookout:
@@ -28,7 +28,7 @@ class Lookout:
         if self._timer is not None:
             self._timer.cancel()
         if remaining := self.session.lifetime.remaining():
-            self._timer = self.loop.call_later(min(remaining, CHECK_INTERVAL), self._check)
+            self._timer = self.loop.call_later(min(remaining, until_check()), self._check)
         elif not self.ended.is_set():
             # The block is interrupted first, because a task that waits for the end may resume it.
             if self.on_end is not None:

@@ -11,11 +11,13 @@ from dataclasses import dataclass
 from typing import TypedDict
 
 from ._attempts import MAX_ATTEMPTS
+from ._calls import Rank
 from ._claim import Claim, Tokens, check_name, check_seconds, renewal_time
 from ._errors import Deadlock, Error, LockLost, NotAcquired
 from ._lifetime import Lifetime, clock
+from ._pacing import Lease
 from ._responses import ACQUIRE, RENEW, VALIDATE, Json, Response, grants_of
-from ._transport import HEDGE_DELAY, Transport
+from ._transport import Transport
 from ._waiting import Waiting
 
 # The server's limit for block_time_ms, in seconds.
@@ -94,7 +96,7 @@ class LockRequest(Claim):
         self._body |= {"client_id": self.client_id, "request_id": request_id, "metadata": metadata}
         self._holds: list[Hold] = []
 
-    def nest_in(self, holds: Sequence[Hold]) -> None:
+    def nest_in(self, holds: Iterable[Hold]) -> None:
         """Record the caller's own locks. They matter only without a timeout, which would end the wait."""
         if self._timeout in (None, math.inf):
             # A caller that passes two client IDs acts as two clients.
@@ -137,17 +139,19 @@ class LockRequest(Claim):
                 raise deadlock
         if (left := self._deadline - clock()) > 0:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(left + HEDGE_DELAY + transport.round_trip):
+                async with asyncio.timeout(left + transport.pacing.patience):
                     response = await Waiting(transport, body, self._deadline).response()
                 if not response.gone or clock() < self._deadline - EARLY_TIMEOUT:
                     return response
         # The response is overdue, or another attempt has timed out and removed the queue entry.
         return await _try_lock(transport, body)
 
-    async def renew(self, transport: Transport, session_id: str, ttl: float, name: str, token: int) -> float:
+    async def renew(
+        self, transport: Transport, session_id: str, lease: Lease, name: str, token: int
+    ) -> float:
         # Renewing a lock renews its session, and also checks that the lock is still held.
         body = {"lock_key": name, "client_id": self.client_id, "fencing_token": token}
-        return renewal_time(await transport.renew(RENEW, body, ttl, True))
+        return renewal_time(await transport.renew(RENEW, body, lease, Rank.HOLDER))
 
     def _refusal(self, response: Response) -> Error:
         body = response.body
@@ -178,7 +182,7 @@ async def _try_lock(transport: Transport, body: Json) -> Response:
 
 async def read_holders(transport: Transport, name: str) -> list[Holder]:
     # A validation lists the holders for any token. Its name is in the body, which no proxy normalizes.
-    body = await transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": 1}, initial=True)
+    body = await transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": 1}, Rank.INITIAL)
     return [
         Holder(
             client_id=entry["client_id"],

@@ -104,7 +104,7 @@ def grants_of(body: Json) -> Any:
 
 def _is_success(path: str, request: Json, body: Json) -> bool:
     if path == LOGIN:
-        return _is_text(body.get("token"))
+        return _is_text(body.get("token")) and all("!" <= character <= "~" for character in body["token"])
     if path == OPEN_SESSION:
         return _is_text(body.get("session_id")) and _is_positive(body.get("ttl_ms"))
     if path == RENEW_SESSION:

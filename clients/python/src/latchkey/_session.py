@@ -10,12 +10,12 @@ import copy
 import math
 from collections.abc import Callable
 
-from ._attempts import MAX_RETRY_PAUSE
+from ._calls import Rank
 from ._claim import Claim, Tokens, renew_session
-from ._connections import Use
 from ._errors import Error, HoldLimitReached, LockLost, Unavailable
 from ._flag import Flag, Result
-from ._lifetime import Lifetime, clock
+from ._lifetime import SAFE_SHARE, Lifetime, clock
+from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
 from ._responses import CLOSE_SESSION, OPEN_SESSION, VALIDATE
 from ._tether import Tether
 from ._transport import Transport
@@ -25,9 +25,7 @@ RENEWALS_PER_TTL = 4
 # Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare.
 MAX_RENEWAL_INTERVAL = 4.0
 # Bounds how late an abandoned lock is noticed, or the end after a system suspend, which timers do not count.
-CHECK_INTERVAL = 0.5
-# Seconds between the further attempts of a release that has timed out, and for each of them.
-REVOKE_INTERVAL = 1.0
+CHECK_INTERVAL = 1.0
 # Seconds for which the release after `hold_at_most` waits for a blocked event loop to cancel the holder.
 NOTICE_TIMEOUT = 1.0
 
@@ -37,6 +35,11 @@ RELEASED = "it was released"
 ABANDONED = "its block was interrupted, or its thread or task died"
 # The reasons that the application did not bring about. None stands for a lease that ran out.
 LOSSES = (None, TAKEN, HOLD_LIMIT)
+
+
+def until_check() -> float:
+    """Return the seconds until the next check. All sessions share that wake-up."""
+    return CHECK_INTERVAL - clock() % CHECK_INTERVAL
 
 
 class Session:
@@ -127,7 +130,8 @@ class Session:
                 self.close(ABANDONED)
             self._was_cut = True
         if remaining := self.lifetime.remaining():
-            self._timer = self.engine.loop.call_later(min(remaining, CHECK_INTERVAL), self._check)
+            delay = CHECK_INTERVAL if self._was_cut else until_check()
+            self._timer = self.engine.loop.call_later(min(remaining, delay), self._check)
             return
         if not self.ended.is_set:
             self._announce_end()
@@ -204,7 +208,7 @@ class Session:
     async def _open(self) -> tuple[str, float]:
         # A repeated attempt opens an extra session, which expires unused.
         request = {"ttl_ms": math.ceil(self.ttl * 1000), "lock_key": self.claim.names[0]}
-        response = await self._transport.call(OPEN_SESSION, request, initial=True)
+        response = await self._transport.call(OPEN_SESSION, request, Rank.INITIAL)
         if response.status == 400:  # an older server cannot place the session on the lock's shard
             del request["lock_key"]
             response = await self._transport.call(OPEN_SESSION, request)
@@ -216,17 +220,29 @@ class Session:
         self.lifetime.renewed(response.sent, self.ttl)
         return body["session_id"], response.sent
 
-    async def _renew(self, session_id: str, name: str) -> None:
-        interval = min(self.ttl / RENEWALS_PER_TTL, MAX_RENEWAL_INTERVAL)
+    async def _await_renewal(self, sent: float) -> None:
+        """Return when the next renewal is due. A slow server gets fewer, as far as the contract allows."""
+        took, interval = clock() - sent, earlier(MAX_RENEWAL_INTERVAL)
+        latest = sent + earlier(self.ttl / RENEWALS_PER_TTL)
         while True:
-            await asyncio.sleep(self._renewed[name] + interval - clock())
+            if self.tokens:
+                start = max(sent + min(took, MAX_RENEWAL_INTERVAL / 4), self._since)
+            else:
+                start = sent + 2 * took  # the grant may be on its way
+            if (left := min(start + interval, latest) - clock()) <= 0:
+                return
+            await asyncio.sleep(min(left, MAX_RENEWAL_INTERVAL))
+
+    async def _renew(self, session_id: str, name: str) -> None:
+        sent = self._renewed[name]
+        await self._await_renewal(sent)
+        while True:
+            lease = Lease(self.ttl, sent + self.ttl * SAFE_SHARE - clock())
             try:
                 if self.tokens:
-                    sent = await self.claim.renew(
-                        self._transport, session_id, self.ttl, name, self.tokens[name]
-                    )
+                    sent = await self.claim.renew(self._transport, session_id, lease, name, self.tokens[name])
                 else:
-                    sent = await renew_session(self._transport, session_id, self.ttl, False)
+                    sent = await renew_session(self._transport, session_id, lease, Rank.WAITER)
             except LockLost as error:
                 self._loss_code = error.code
                 return self.end(TAKEN)
@@ -234,10 +250,11 @@ class Session:
                 # The lease still runs, so only the lifetime decides when to give up.
                 self._transport.record_failure(str(error), error.code)
                 self._transport.report_renewal(copy.copy(error))
-                await asyncio.sleep(MAX_RETRY_PAUSE)
+                await asyncio.sleep(min(earlier(MAX_RETRY_PAUSE), lease.pace(0)))
                 continue
             self._renewed[name] = sent
             self.lifetime.renewed(min(self._renewed.values()), self.ttl)
+            await self._await_renewal(sent)
 
     async def _revoke(self) -> None:
         timeout = self._transport.timeout
@@ -248,7 +265,7 @@ class Session:
             async with asyncio.timeout(timeout):
                 if self._confirming:
                     await self._confirm(timeout / 2)  # the release must get its turn
-                await self._send_close()
+                await self._send_close(Rank.RELEASE)
         except (TimeoutError, Unavailable):
             self.revoked.fail(self._transport.unavailable(timeout))
             await self._keep_revoking()
@@ -260,19 +277,18 @@ class Session:
     async def _keep_revoking(self) -> None:
         """Spare the next holder the rest of a long TTL after an outage."""
         while clock() < self.lifetime.until:
-            await asyncio.sleep(REVOKE_INTERVAL)
-            with contextlib.suppress(TimeoutError, Error):
-                async with asyncio.timeout(REVOKE_INTERVAL):
-                    return await self._send_close()
+            await asyncio.sleep(earlier(MAX_RETRY_PAUSE))
+            with contextlib.suppress(Error):
+                return await self._send_close(Rank.CLEANUP)
 
-    async def _send_close(self) -> None:
+    async def _send_close(self, rank: Rank) -> None:
         if self.id is not None:
-            await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, use=Use.VITAL)
+            await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, rank)
 
     async def _confirm(self, timeout: float) -> None:
         """Turn the release into a loss if a lock was force-released after the last renewal."""
         validations = (
-            self._transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": token}, use=Use.VITAL)
+            self._transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": token}, Rank.RELEASE)
             for name, token in self.tokens.items()
         )
         try:

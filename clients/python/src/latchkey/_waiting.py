@@ -8,11 +8,12 @@ enough descriptors. With an older server, which lacks that field, two attempts a
 
 import asyncio
 import contextlib
-import random
+import math
 
-from ._attempts import Attempt, Attempts
+from ._attempts import Attempt, Attempts, Refused, Sent
 from ._connections import Use
 from ._lifetime import clock
+from ._pacing import Backoff, earlier
 from ._responses import ACQUIRE, Json, Response
 from ._transport import Transport
 
@@ -23,6 +24,8 @@ FIRST_REFRESH = 2.0
 # The least seconds between two early refreshes: at first, and at most. A slow server needs time to respond.
 MIN_SPACING = 1.0
 MAX_SPACING = 8.0
+# The longest pause of a queued waiter, in seconds. It must return before its position expires.
+MAX_PAUSE = 3.0
 # A waiter without a connection of its own borrows one for so many seconds and round trips, at this interval.
 VISIT = 0.1
 VISIT_ROUND_TRIPS = 6
@@ -35,56 +38,75 @@ class Waiting:
     def __init__(self, transport: Transport, request: Json, deadline: float) -> None:
         self._transport, self._request, self._deadline = transport, request, deadline
         self._descriptors = transport.engine.descriptors
-        self._attempts = Attempts(transport.engine, max_pause=MIN_SPACING)
+        self._attempts = Attempts(transport.engine)
+        self._endpoint = transport.calls.preferred
+        self._retry_at = 0.0  # the end of the pause after a failure, by clock()
+        self._queued = False  # whether an attempt may have entered the queue
         self._doubt = asyncio.Event()  # set if an attempt has failed, or other requests have failed over
         self._spacing = MIN_SPACING
         self._overlap = False  # whether a node has rejected keep_position
 
     async def response(self) -> Response:
-        transport, attempts = self._transport, self._attempts
+        transport, attempts, backoff = self._transport, self._attempts, Backoff()
         sending = transport.engine.spawn(self._send())
-        transport.on_failover.add(self._doubt.set)
+        transport.on_failover.add(self._follow)
         try:
             with attempts:
-                while not (won := await attempts.result(REFRESH_INTERVAL)):
-                    for endpoint in attempts.failed:
-                        transport.skip(endpoint)
+                while not (won := await attempts.result(math.inf)):
+                    for sent, error in attempts.failed:
+                        pause, onward = backoff.after(error)
+                        self._queued |= bool(attempts.running) or not isinstance(error, Refused)
+                        self._retry_at = clock() + min(pause, earlier(MAX_PAUSE) if self._queued else pause)
+                        if onward and sent.endpoint == self._endpoint:
+                            self._endpoint = (sent.endpoint + 1) % transport.endpoints
                         self._doubt.set()
                 return won[1]
         finally:
-            transport.on_failover.discard(self._doubt.set)
+            transport.on_failover.discard(self._follow)
             sending.cancel()
+
+    def _follow(self) -> None:
+        self._endpoint = self._transport.calls.preferred
+        self._doubt.set()
 
     async def _send(self) -> None:
         await self._await_connection()
         self._start(Use.ANY)
-        interval = min(FIRST_REFRESH, REFRESH_INTERVAL)
+        interval = first = min(FIRST_REFRESH + 4 * self._transport.pacing.latency, REFRESH_INTERVAL)
         while True:
             early = await self._await_refresh(interval)
+            await asyncio.sleep(self._retry_at - clock())
             interval, running = REFRESH_INTERVAL, len(self._attempts.running)
             spare = self._descriptors.may_block()
             if self._overlap and running == 1 and not early and not spare:
                 continue  # without a second connection, a refresh would lose the position
             if not (self._overlap and early and spare):  # after a failure, the newest may not have arrived
                 self._attempts.keep_newest(1 if self._overlap or spare else 0)
-            self._start(Use.FRESH)
+            self._queued |= running > 0
+            if self._endpoint != self._transport.calls.preferred:  # no renewal notices if that node is frozen
+                if early or not running:
+                    interval = first
+                else:
+                    self._endpoint = (self._endpoint + 1) % self._transport.endpoints
+            self._start(Use.FRESH if running else Use.ANY)
 
     async def _await_connection(self) -> None:
         """While waiters have too many connections, borrow one briefly to enter the queue or get the grant."""
         visit_at = 0.0
         while not self._descriptors.may_block() and clock() < self._deadline:
-            if clock() >= visit_at:
+            if clock() >= max(visit_at, self._retry_at):
                 async with self._transport.visits:
-                    length = VISIT + VISIT_ROUND_TRIPS * self._transport.round_trip
+                    length = VISIT + VISIT_ROUND_TRIPS * self._transport.pacing.latency
                     await asyncio.wait([self._start(Use.ANY)], timeout=min(length, REFRESH_INTERVAL))
                     self._attempts.keep_newest(0)
+                self._queued = True
                 visit_at = clock() + VISIT_INTERVAL
             await asyncio.sleep(VISIT)
 
     async def _await_refresh(self, interval: float) -> bool:
         """Return when it is time for another attempt, and report whether a failure brought that forward."""
         started, early = clock(), False
-        due = started + interval * random.uniform(0.7, 1)  # spreads the waiters that started together
+        due = started + earlier(interval)  # spreads the waiters that started together
         while self._attempts.running and (left := due - clock()) > 0:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left):
@@ -99,8 +121,8 @@ class Waiting:
         def finished(_: Attempt) -> None:
             self._descriptors.blocking -= 1
 
-        endpoint = self._transport.preferred
-        attempt = self._attempts.start(endpoint, self._attempt(endpoint, use))
+        sent = Sent(self._endpoint, self._transport.engine.loop.time())
+        attempt = self._attempts.start(sent, self._attempt(sent.endpoint, use))
         self._descriptors.blocking += 1
         attempt.add_done_callback(finished)
         self._doubt.clear()
