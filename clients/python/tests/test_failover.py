@@ -1,9 +1,10 @@
 import asyncio
 import json
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import PATIENCE, eventually, free_address
+from conftest import PATIENCE, eventually
 
 import latchkey
 from latchkey import _lifetime, _waiting
@@ -12,9 +13,17 @@ from latchkey._pacing import Lease
 from latchkey._responses import RENEW_SESSION, VALIDATE
 
 
-def test_dead_and_frozen_endpoints_are_skipped(server, proxy, name):
+@pytest.fixture
+def dead():
+    """An address that refuses connections, and that no other process can take."""
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{bound.getsockname()[1]}"
+
+
+def test_dead_and_frozen_endpoints_are_skipped(server, dead, proxy, name):
     proxy.flowing.clear()
-    with latchkey.Client([free_address(), proxy.address, server.address]) as client, client.lock(name):
+    with latchkey.Client([dead, proxy.address, server.address]) as client, client.lock(name):
         pass
 
 
@@ -36,11 +45,10 @@ def test_cancelled_renewal_keeps_its_connection(proxy, monkeypatch):
     assert len(proxy.sockets) == 2  # both ends of one connection
 
 
-def test_no_endpoint(name):
-    address = free_address()
+def test_no_endpoint(dead, name):
     with (
-        latchkey.Client(address, request_timeout=2) as client,
-        pytest.raises(latchkey.Unavailable, match=address),
+        latchkey.Client(dead, request_timeout=2) as client,
+        pytest.raises(latchkey.Unavailable, match=dead),
     ):
         client.acquire(name)
 
