@@ -4,17 +4,23 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
-import java.util.concurrent.ThreadLocalRandom;
 
 /** The concurrent attempts of one request. A subclass decides when to start them. It is used on the loop. */
 abstract class Attempts {
-    private static final int MAX_IN_FLIGHT = 6;
-    private static final long FIRST_PAUSE = 20 * Clock.MILLISECOND;
-    private static final long FIRST_REFUSAL_PAUSE = 100 * Clock.MILLISECOND;
-    /** With jitter, this stays below the five seconds for which a server keeps a waiter's position. */
+    static final long NEVER = Long.MAX_VALUE;
+
+    private static final int MAX_IN_FLIGHT = 4;
+    /** One node can be overloaded while the others are idle. */
+    private static final int REFUSALS_PER_TARGET = 3;
     private static final long MAX_REFUSAL_PAUSE = 2 * Clock.SECOND;
 
     final Transport transport;
+    Attempt newest;
+    /** Whether the last failure was a refusal. */
+    boolean refused;
+    /** The retry that {@link #backOff} has planned. Any new attempt replaces it. */
+    long retryAt = NEVER;
+    int retryTarget;
 
     private final Signal abort;
     private final CompletableFuture<Response> result = new CompletableFuture<>();
@@ -22,28 +28,32 @@ abstract class Attempts {
     private final List<Attempt> running = new ArrayList<>();
     private Future<?> timer;
     private boolean woken;
-    private long pause = FIRST_PAUSE;
-    private long refusalPause = FIRST_REFUSAL_PAUSE;
+    private long pause = Pacing.FIRST_PAUSE;
+    private int refusals;
 
     /** One exchange. After it has finished, a null response means that it failed. */
     static final class Attempt {
         final int target;
         final Request request;
-        final boolean pooled;
-        final long started = Clock.now();
+        final long started;
+        /** The client's patience at the start. */
+        final long patience;
+        final CompletableFuture<Response> outcome;
         Response response;
         /** Set if the failure was a response. */
         RetryException rejection;
         private final Signal abort = new Signal();
 
-        private Attempt(int target, Request request, boolean pooled) {
+        private Attempt(Transport transport, int target, Request request, boolean pooled) {
             this.target = target;
             this.request = request;
-            this.pooled = pooled;
+            started = transport.now();
+            patience = transport.pacing.patience(started);
+            outcome = transport.attempt(target, request, pooled, abort);
         }
 
-        boolean refused() {
-            return rejection != null && rejection.refused;
+        void cancel() {
+            abort.fire(LatchkeyException::cancelled);
         }
     }
 
@@ -63,39 +73,40 @@ abstract class Attempts {
 
     /** Starts the request. When it ends, the attempts in flight are aborted. */
     CompletableFuture<Response> run() {
-        Runnable waker = () -> Loop.execute(this::wake);
+        Runnable waker = () -> transport.execute(this::wake);
         abort.add(waker);
         advance(null);
         return result.whenComplete((response, failure) -> {
             abort.remove(waker);
-            cancel(running);
             cleanUp();
+            abortAll();
         });
     }
 
     /** Ends the request. {@link #step} returns the value. */
     long finish(Response response) {
         result.complete(response);
-        return Long.MAX_VALUE;
+        return NEVER;
     }
 
-    Attempt start(int target, Request request, boolean pooled) {
+    void start(int target, Request request, boolean pooled) {
         if (running.size() == MAX_IN_FLIGHT) {
             // The oldest stays: it is the first to succeed at a slow server, and may hold a queue position.
-            abort(running.get(1));
+            running.remove(1).cancel();
         }
-        Attempt attempt = new Attempt(target, request, pooled);
+        Attempt attempt = new Attempt(transport, target, request, pooled);
         running.add(attempt);
+        newest = attempt;
+        retryAt = NEVER;
         // An attempt can fail at once, and step is not reentrant.
-        transport.attempt(target, request, pooled, attempt.abort).whenComplete(
-                (response, failure) -> Loop.execute(() -> ended(attempt, response, Loop.cause(failure))));
-        return attempt;
+        attempt.outcome.whenComplete(
+                (response, failure) -> transport.execute(() -> ended(attempt, response, Loop.cause(failure))));
     }
 
     void wake() {
         if (!woken) {
             woken = true;
-            Loop.execute(() -> {
+            transport.execute(() -> {
                 woken = false;
                 advance(null);
             });
@@ -115,25 +126,26 @@ abstract class Attempts {
         cancel(surplus());
     }
 
-    /** Aborts an attempt, unless it has finished. */
-    void abort(Attempt attempt) {
-        if (running.remove(attempt)) {
-            attempt.abort.fire(LatchkeyException::cancelled);
-        }
+    void abortAll() {
+        cancel(running);
     }
 
-    /** Returns the pause after a failure: exponential backoff with jitter, up to a limit. */
-    long backoff(long limit) {
-        long current = Math.min(pause, limit);
-        pause = current * 2;
-        return ThreadLocalRandom.current().nextLong(current / 2, current + 1);
+    /** Returns the oldest attempt in flight at a target, or null. */
+    Attempt oldestAt(int target) {
+        return running.stream().filter(attempt -> attempt.target == target).findFirst().orElse(null);
     }
 
-    /** Returns the pause after a refusal, which is at least the delay that the server asks for. */
-    long backoff(RetryException refusal) {
-        long least = Math.max(refusalPause, refusal.retryAfter);
-        refusalPause = Math.min(refusalPause * 2, MAX_REFUSAL_PAUSE);
-        return ThreadLocalRandom.current().nextLong(least, least * 3 / 2);
+    /** Lets an attempt outlive the request. The caller must cancel it. */
+    void detach(Attempt attempt) {
+        running.remove(attempt);
+    }
+
+    /** Plans the retry of the attempt that has just failed. */
+    void backOff(Attempt failed, long now) {
+        retryAt = now + (refused ? Pacing.later(Math.max(pause, failed.rejection.retryAfter))
+                : Pacing.earlier(Math.min(pause, Pacing.MAX_PAUSE)));
+        retryTarget = refused && ++refusals % REFUSALS_PER_TARGET != 0 ? newest.target : transport.after(newest.target);
+        pause = Math.min(pause * 2, MAX_REFUSAL_PAUSE);
     }
 
     private void ended(Attempt attempt, Response response, Throwable failure) {
@@ -141,6 +153,7 @@ abstract class Attempts {
             attempt.response = response;
             if (failure != null) {
                 attempt.rejection = failure instanceof RetryException rejection ? rejection : null;
+                refused = attempt.rejection != null && attempt.rejection.refused;
                 transport.failed(attempt.target, failure);
             }
             advance(attempt);
@@ -156,9 +169,9 @@ abstract class Attempts {
         }
         try {
             abort.check();
-            long next = step(done, Clock.now());
+            long next = step(done, transport.now());
             if (!result.isDone()) {
-                timer = Loop.after(next - Clock.now(), this::wake);
+                timer = transport.schedule(next - transport.now(), this::wake);
             }
         } catch (RuntimeException | Error e) {
             result.completeExceptionally(e);
@@ -179,7 +192,7 @@ abstract class Attempts {
     }
 
     private static void cancel(List<Attempt> attempts) {
-        attempts.forEach(attempt -> attempt.abort.fire(LatchkeyException::cancelled));
+        attempts.forEach(Attempt::cancel);
         attempts.clear();
     }
 }

@@ -48,7 +48,7 @@ final class Changes implements AutoCloseable {
             watched = keys;
             started = Clock.now();
         }
-        if (events.tryAcquire(POLL_INTERVAL, TimeUnit.NANOSECONDS)) {
+        if (events.tryAcquire(Pacing.later(POLL_INTERVAL), TimeUnit.NANOSECONDS)) {
             watched = null;
         }
         abort.check();

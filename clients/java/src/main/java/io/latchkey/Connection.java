@@ -25,7 +25,7 @@ final class Connection {
     final InetAddress address;
     /** When the last exchange ended. */
     long idleSince;
-    /** Whether only renewals may reuse the connection. */
+    /** Whether the pool keeps the connection for renewals and logins. */
     boolean reserved;
 
     private final SocketChannel channel = SocketChannel.open();

@@ -11,6 +11,8 @@ import java.util.function.Consumer;
 
 /** An election on the keys of etcd's concurrency.Election: the oldest key under NAME/ leads. */
 final class Election {
+    private static final long CAMPAIGN_PAUSE = 250 * Clock.MILLISECOND;
+
     private final Transport transport;
     private final Sessions sessions;
     private final String name;
@@ -46,7 +48,7 @@ final class Election {
                 }
             }
             sessions.closing.check();
-            TimeUnit.NANOSECONDS.sleep(Transport.MAX_RETRY_PAUSE);
+            TimeUnit.NANOSECONDS.sleep(Pacing.later(CAMPAIGN_PAUSE));
         }
     }
 
@@ -86,7 +88,7 @@ final class Election {
     /** Adds a candidate, and waits until no older one is left. */
     private Grant campaign(Session session, String value, long started) throws InterruptedException {
         String key = session.keyUnder(name);
-        Request create = Request.create(key, value, session.lease()).awaitingPassword();
+        Request create = Request.create(key, value, session.lease()).asStep();
         Response created = transport.call(create, session.ended);
         if (created.gone()) {
             throw session.lost(Session.TAKEN);
@@ -94,7 +96,7 @@ final class Election {
         long token = created.require().findPath("create_revision").asLong();
         // The candidate itself, and its predecessor.
         Request newest = Request.range(candidates().put("max_create_revision", token).put("sort_target", "CREATE")
-                .put("sort_order", "DESCEND").put("limit", 2).put("keys_only", true)).awaitingPassword();
+                .put("sort_order", "DESCEND").put("limit", 2).put("keys_only", true)).asStep();
         try (Changes changes = new Changes(transport, session.ended)) {
             while (true) {
                 JsonNode read;
@@ -113,7 +115,7 @@ final class Election {
                 changes.await(keyOf(read.at("/kvs/1")), read);
             }
         }
-        session.probe(Request.get(key), read -> tokenOf(read) == token);
+        session.monitor(Request.get(key), read -> tokenOf(read) == token);
         return new Call<>(sessions.closing, abort -> {
             abort.add(() -> session.failWaiter(abort::exception));
             return Grant.of(session, Map.of(name, token), LockOptions.Bounds.NONE, started);
@@ -123,7 +125,7 @@ final class Election {
     private JsonNode readOldest(boolean first) throws InterruptedException {
         ObjectNode oldest = candidates().put("sort_target", "CREATE").put("sort_order", "ASCEND").put("limit", 1);
         Request range = Request.range(oldest);
-        return transport.call(first ? range : range.awaitingPassword(), sessions.closing).require();
+        return transport.call(first ? range : range.asStep(), sessions.closing).require();
     }
 
     private ObjectNode candidates() {

@@ -5,41 +5,24 @@ import java.io.IOException;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.nio.charset.StandardCharsets;
-import java.util.HashMap;
-import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.Future;
-import java.util.concurrent.ThreadLocalRandom;
 import javax.net.ssl.SSLContext;
 
-/** One URL of the cluster, with its auth token. It is used on the loop. */
+/** One URL of the cluster. It is used on the loop. */
 final class Endpoint {
-    /** A login that has had no response for this long is not shared any further. Its connection may be dead. */
-    private static final long LOGIN_SHARING = Clock.SECOND;
-    /** The pause after a failed login, because each costs the server a bcrypt hash: at first, and at most. */
-    private static final long FIRST_LOGIN_PAUSE = 100 * Clock.MILLISECOND;
-    private static final long MAX_LOGIN_PAUSE = Clock.SECOND;
+    final Http http;
 
     private final String url;
-    private final Http http;
     /** Null without credentials. */
-    private final CredentialSource credentials;
-    private final long timeout;
+    private final Login login;
     private final Signal closed = new Signal();
-    /** The last login for each address. */
-    private final Map<Integer, Login> logins = new HashMap<>();
-    private String token;
-    private long loginPause = FIRST_LOGIN_PAUSE;
-    private long nextLogin;
+    /** Whether the endpoint has asked for a token. Until then it gets none, as it may be another service. */
+    private boolean asked;
 
-    private record Login(CompletableFuture<Response> result, long started) {
-    }
-
-    Endpoint(String url, SSLContext tls, CredentialSource credentials, long timeout) {
+    Endpoint(String url, SSLContext tls, Login login) {
         this.url = url;
-        this.credentials = credentials;
-        this.timeout = timeout;
+        this.login = login;
         http = new Http(url, tls);
     }
 
@@ -69,38 +52,32 @@ final class Endpoint {
         return uri.toString().replaceAll("/+$", "");
     }
 
-    boolean congested() {
-        return http.congested();
-    }
-
-    Addresses addresses() {
-        return http.addresses;
-    }
-
     /**
      * Makes one attempt, with a login if the server asks for one. The result is a definite response from Latchkey.
      * After a failure, another attempt may succeed.
      */
     CompletableFuture<Response> send(Http.Route route, Request request) {
-        String used = token;
+        String used = token();
         return post(route, request, used).thenCompose(response -> {
-            if (credentials == null || !response.needsLogin()) {
+            if (login == null || !response.needsLogin()) {
                 return CompletableFuture.completedFuture(response);
             }
-            if (token != null && !token.equals(used)) {
+            asked = true;
+            if (token() != null && !token().equals(used)) {
                 return resend(route, request);
             }
-            return sharedLogin(route.address()).thenCompose(login -> {
-                if (!login.wrongPassword()) {
+            Login.Sender sender = (user, abort) -> post(new Http.Route(route.address(), true, abort), user, null);
+            return login.share(sender, closed).thenCompose(result -> {
+                if (!result.wrongPassword()) {
                     return resend(route, request);
                 }
-                return retryIf(credentials.rotates && request.awaitsPassword(), login);
+                return retryIf(login.rotates && request.rank() != Window.Rank.INITIAL, result);
             });
         });
     }
 
     CompletableFuture<Boolean> watch(Http.Route route, ObjectNode watch) {
-        return http.post(route, new Request("/v3/watch", watch, body -> true), token, Endpoint::hasEvent)
+        return http.post(route, new Request("/v3/watch", watch, body -> true), token(), Endpoint::hasEvent)
                 .thenApply(Endpoint::hasEvent);
     }
 
@@ -120,7 +97,8 @@ final class Endpoint {
 
     /** Sends a request with the new token, which the server rejects if users or roles have changed again. */
     private CompletableFuture<Response> resend(Http.Route route, Request request) {
-        return post(route, request, token).thenCompose(response -> retryIf(response.needsLogin(), response));
+        return post(new Http.Route(route.address(), true, route.abort()), request, token())
+                .thenCompose(response -> retryIf(response.needsLogin(), response));
     }
 
     private static CompletableFuture<Response> retryIf(boolean retry, Response response) {
@@ -128,38 +106,8 @@ final class Endpoint {
                 : CompletableFuture.completedFuture(response);
     }
 
-    /** Returns a login that concurrent attempts share and that outlives them. */
-    private CompletableFuture<Response> sharedLogin(int address) {
-        Login login = logins.get(address);
-        long now = Clock.now();
-        if (login == null || login.result().isDone() || now - login.started() > LOGIN_SHARING) {
-            long start = Math.max(now, nextLogin);
-            login = new Login(Loop.pause(start - now).thenCompose(unused -> logIn(address)), start);
-            logins.put(address, login);
-        }
-        return login.result();
-    }
-
-    private CompletableFuture<Response> logIn(int address) {
-        closed.check();
-        Http.Route route = new Http.Route(address, false, new Signal());
-        Runnable abort = () -> route.abort().fire(() -> new LatchkeyException("the login timed out"));
-        Future<?> timer = Loop.after(timeout, abort);
-        closed.add(abort);
-        return credentials.get(route.abort())
-                .thenCompose(user -> post(route, Request.login(user.user(), user.password()), null))
-                .whenComplete((response, failure) -> {
-                    timer.cancel(false);
-                    closed.remove(abort);
-                    if (failure == null && !response.wrongPassword()) {
-                        // The login fails in another way if authentication has been disabled.
-                        token = response.status() == 200 ? response.body().path("token").textValue() : null;
-                        loginPause = FIRST_LOGIN_PAUSE;
-                    } else {
-                        nextLogin = Clock.now() + ThreadLocalRandom.current().nextLong(loginPause / 2, loginPause);
-                        loginPause = Math.min(loginPause * 3 / 2, MAX_LOGIN_PAUSE);
-                    }
-                });
+    private String token() {
+        return asked ? login.token : null;
     }
 
     private CompletableFuture<Response> post(Http.Route route, Request request, String authorization) {

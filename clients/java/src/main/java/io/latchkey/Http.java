@@ -23,7 +23,8 @@ import javax.net.ssl.SSLContext;
  */
 final class Http {
     private static final int MAX_IDLE = 64;
-    private static final long IDLE_TIMEOUT = 20 * Clock.SECOND;
+    /** Less than the 60 s of common proxies. */
+    private static final long IDLE_TIMEOUT = 50 * Clock.SECOND;
     /** The head start of a renewal's TLS handshake over a call's, and of a call's over a waiter's. */
     private static final long HEAD_START = 30 * Clock.SECOND;
 
@@ -80,7 +81,7 @@ final class Http {
             route.abort().check();
             ByteBuffer bytes = encode(request, token);
             Connection connection = connect(address, route.pooled(), request);
-            connection.reserved = request.renews();
+            connection.reserved = request.logsIn() ? connection.reserved : request.renews();
             CompletableFuture<Reply> result = connection.exchange(bytes, enough);
             Runnable abort = () -> result.completeExceptionally(route.abort().exception());
             route.abort().add(abort);
@@ -98,6 +99,13 @@ final class Http {
     /** Reports whether a new connection would queue for its TLS handshake. */
     boolean congested() {
         return secure(origin) && Threads.HANDSHAKES.hasBacklog();
+    }
+
+    /** Closes the connections that have been idle since a time, and any that the pool has no room for. */
+    void closeIdle(long since) {
+        while (!idle.isEmpty() && (closed || idle.size() > MAX_IDLE || idle.getLast().idleSince <= since)) {
+            idle.removeLast().close();
+        }
     }
 
     void close() {
@@ -118,16 +126,19 @@ final class Http {
 
     /**
      * Waiters keep their connections, so a burst of them needs seconds of TLS handshakes. They therefore leave the
-     * renewals' connections alone, and also the last idle ones while handshakes queue up.
+     * renewals a connection, and leave all the last idle ones while handshakes queue up.
      */
     private Connection connect(InetAddress address, boolean pooled, Request request) {
         if (closed) {
             throw LatchkeyException.closed();
         }
         boolean yields = request.blocks() && idle.size() < MAX_IDLE && congested();
-        Connection found = pooled && request.renews() ? takeIdle(address, true) : null;
+        Connection found = pooled && request.renews() ? takeIdle(address, one -> one.reserved) : null;
         if (found == null && pooled && !yields) {
-            found = takeIdle(address, false);
+            found = takeIdle(address, one -> !one.reserved || request.logsIn()); // renewals need the login too
+        }
+        if (found == null && pooled && idle.size() > 1 && !congested()) {
+            found = takeIdle(address, one -> one != idle.getFirst());
         }
         if (found != null) {
             return found;
@@ -140,9 +151,9 @@ final class Http {
         }
     }
 
-    private Connection takeIdle(InetAddress address, boolean reserved) {
+    private Connection takeIdle(InetAddress address, Predicate<Connection> usable) {
         for (Connection connection : idle) {
-            if (connection.reserved == reserved && connection.isOpen() && connection.address.equals(address)) {
+            if (usable.test(connection) && connection.isOpen() && connection.address.equals(address)) {
                 idle.remove(connection);
                 return connection;
             }
@@ -159,9 +170,7 @@ final class Http {
 
     private void trim() {
         long expired = Clock.now() - IDLE_TIMEOUT;
-        while (!idle.isEmpty() && (closed || idle.size() > MAX_IDLE || idle.getLast().idleSince <= expired)) {
-            idle.removeLast().close();
-        }
+        closeIdle(expired);
         if (sweep == null && !idle.isEmpty()) {
             sweep = Loop.after(idle.getLast().idleSince - expired, () -> {
                 sweep = null;

@@ -228,9 +228,9 @@ public final class LatchkeyClient implements AutoCloseable {
          * @throws IllegalArgumentException if an endpoint is malformed
          */
         public LatchkeyClient build() {
-            CredentialSource source = credentials == null ? null : new CredentialSource(credentials, rotates);
+            Login login = credentials == null ? null : new Login(credentials, rotates, timeout);
             List<Endpoint> parsed = Arrays.stream(endpoints.split(",", -1))
-                    .map(text -> new Endpoint(Endpoint.parse(text, tls != null), tls, source, timeout)).toList();
+                    .map(text -> new Endpoint(Endpoint.parse(text, tls != null), tls, login)).toList();
             return new LatchkeyClient(new Transport(parsed, listener, timeout, refresh));
         }
     }

@@ -198,7 +198,7 @@ final class Locks {
         session.renewWith(Request.renewLock(session.id, first, clientId, tokens.get(first)));
         tokens.forEach((name, token) -> {
             if (!name.equals(first)) {
-                session.probe(Request.validate(name, token), result -> result.path("valid").booleanValue());
+                session.monitor(Request.validate(name, token), result -> result.path("valid").booleanValue());
             }
         });
         return Grant.of(session, tokens, order.options().bounds, order.started());

@@ -9,19 +9,20 @@ import java.util.function.Predicate;
  * A POST that is safe to repeat.
  *
  * @param success tells Latchkey's 200 response from that of another service at the same address
- * @param awaitsPassword whether it is retried while the credentials callback returns a wrong password
+ * @param rank an initial request has nothing to lose, so it queues last and does not wait for a new password
  */
-record Request(String path, ObjectNode body, Predicate<JsonNode> success, boolean awaitsPassword) {
+record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window.Rank rank) {
     static final String KEEP_POSITION = "keep_position";
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
+    private static final String LOGIN = "/v3/auth/authenticate";
 
     Request(String path, ObjectNode body, Predicate<JsonNode> success) {
-        this(path, body, success, false);
+        this(path, body, success, Window.Rank.INITIAL);
     }
 
     static Request login(String user, String password) {
-        return new Request("/v3/auth/authenticate", Json.object().put("name", user).put("password", password),
+        return new Request(LOGIN, Json.object().put("name", user).put("password", password),
                 r -> r.path("token").asText().matches("[!-~]+"));
     }
 
@@ -39,7 +40,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, boolea
 
     static Request closeSession(String session) {
         return new Request("/api/v1/sessions/close", Json.object().put("session_id", session),
-                r -> r.path("closed").booleanValue()).awaitingPassword();
+                r -> r.path("closed").booleanValue(), Window.Rank.RELEASE);
     }
 
     static Request acquire(ObjectNode body, long wait) {
@@ -53,7 +54,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, boolea
                 granted += on(session, grant) && positive(grant, "fencing_token") ? 1 : 0;
             }
             return r.path("acquired").booleanValue() && granted == Math.max(1, names.size());
-        }).awaitingPassword();
+        }).asStep();
     }
 
     /** Renews the lock's session, and also checks that the lock is still held. */
@@ -91,8 +92,12 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, boolea
         return new Request("/v3/kv/txn", txn, r -> fromGateway(r) && r.findPath("create_revision").asLong() > 0);
     }
 
-    Request awaitingPassword() {
-        return new Request(path, body, success, true);
+    Request asStep() {
+        return new Request(path, body, success, Window.Rank.STEP);
+    }
+
+    boolean logsIn() {
+        return path.equals(LOGIN);
     }
 
     boolean renews() {
@@ -109,7 +114,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, boolea
 
     /** Returns the request for a server that does not know the field. */
     Request withoutKeepPosition() {
-        return new Request(path, body.deepCopy().without(KEEP_POSITION), success, awaitsPassword);
+        return new Request(path, body.deepCopy().without(KEEP_POSITION), success, rank);
     }
 
     /** Reports whether Latchkey could have sent this response. */

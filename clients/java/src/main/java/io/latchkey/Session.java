@@ -28,7 +28,7 @@ final class Session {
     /** Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare. */
     private static final long MAX_RENEWAL_INTERVAL = 4 * Clock.SECOND;
     /** Bounds how late a loss is announced after a system suspend, which timers do not count. */
-    private static final long CHECK_INTERVAL = 500 * Clock.MILLISECOND;
+    private static final long CHECK_INTERVAL = Clock.SECOND;
     private static final long RENEWAL_POLL = 20 * Clock.MILLISECOND;
 
     final String id;
@@ -57,6 +57,7 @@ final class Session {
     private long renewed;
     /** A waiter's lease may run out locally and recover, because nobody relies on it yet. */
     private boolean granted;
+    private long grantedAt;
     /** The ends of the shortest and the longest hold. */
     private volatile long keepUntil;
     private volatile long giveUpAt = Long.MAX_VALUE;
@@ -74,7 +75,7 @@ final class Session {
     }
 
     synchronized void start() {
-        Loop.after(renewed + interval - Clock.now(), this::renew);
+        scheduleRenewal(renewed);
     }
 
     long lease() {
@@ -112,6 +113,7 @@ final class Session {
         ended.check();
         if (remaining() >= ttl / 3 * 2 || renewed >= since && remaining() > 0) {
             granted = true;
+            grantedAt = since;
             return CompletableFuture.completedFuture(null);
         }
         if (Clock.now() - since > transport.timeout) {
@@ -133,11 +135,11 @@ final class Session {
     }
 
     /** Repeats a read as often as the renewal, and ends the session if the result fails the test. */
-    void probe(Request request, Predicate<JsonNode> held) {
-        probe(request, held, interval);
+    void monitor(Request request, Predicate<JsonNode> held) {
+        monitor(request.asStep(), held, Pacing.earlier(interval));
     }
 
-    private void probe(Request request, Predicate<JsonNode> held, long delay) {
+    private void monitor(Request request, Predicate<JsonNode> held, long delay) {
         Loop.after(delay, () -> {
             long started = Clock.now();
             transport.send(request, ended, transport.timeout).thenApply(Response::require).whenComplete((body, e) -> {
@@ -147,7 +149,7 @@ final class Session {
                     lose(lost(TAKEN));
                 }
                 if (!ended.fired()) {
-                    probe(request, held, started + interval - Clock.now());
+                    monitor(request, held, started + Pacing.earlier(interval) - Clock.now());
                 }
             });
         });
@@ -255,7 +257,24 @@ final class Session {
 
     private void expire() {
         if (!checkExpiry()) {
-            Threads.onTimer(Math.min(remaining(), CHECK_INTERVAL), this::expire);
+            // All sessions share one wake-up.
+            Threads.onTimer(Math.min(remaining(), CHECK_INTERVAL - Clock.now() % CHECK_INTERVAL), this::expire);
+        }
+    }
+
+    private void scheduleRenewal(long sent) {
+        renewWhenDue(sent, Clock.now() - sent, Pacing.earlier(MAX_RENEWAL_INTERVAL),
+                sent + Pacing.earlier(ttl / RENEWALS_PER_TTL));
+    }
+
+    /** A slow server gets fewer renewals, but a holder still checks for a force-release every five seconds. */
+    private synchronized void renewWhenDue(long sent, long took, long pause, long latest) {
+        long from = granted ? Math.max(sent + Math.min(took, Clock.SECOND), grantedAt) : sent + 2 * took;
+        long left = Math.min(from + pause, latest) - Clock.now();
+        if (left <= 0) {
+            Loop.execute(this::renew);
+        } else if (!ended.fired()) {
+            Loop.after(Math.min(left, MAX_RENEWAL_INTERVAL), () -> renewWhenDue(sent, took, pause, latest));
         }
     }
 
@@ -272,14 +291,14 @@ final class Session {
             });
         }
         Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(interval, null)));
-        transport.renew(renewal, ended, ttl, this::reportFailure).thenAccept(response -> {
+        transport.renew(renewal, ended, new Retry.Lease(ttl, expiry(), this::reportFailure)).thenAccept(response -> {
             if (response.gone()) {
                 lose(lost(TAKEN, response.code()));
                 return;
             }
             response.require();
             record(response.sent());
-            Loop.after(response.sent() + interval - Clock.now(), this::renew);
+            scheduleRenewal(response.sent());
         }).whenComplete((unused, e) -> {
             overdue.cancel(false);
             if (e != null && !ended.fired()) {
@@ -297,7 +316,8 @@ final class Session {
             }
         }
         transport.failed(failure);
-        Loop.after(Math.min(Transport.MAX_RETRY_PAUSE, ttl / 20), this::renew);
+        long pause = Math.min(Pacing.earlier(Pacing.MAX_PAUSE), Pacing.renewal(ttl, expiry() - Clock.now()));
+        Loop.after(pause, this::renew);
     }
 
     private synchronized void record(long sent) {

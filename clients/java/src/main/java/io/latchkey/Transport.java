@@ -2,22 +2,21 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
 import java.util.function.BiConsumer;
-import java.util.function.Consumer;
 
 /**
- * Sends requests to the endpoints of one cluster, with hedging and failover. Times are in nanoseconds.
+ * Sends requests to the endpoints of one cluster, by the policy in docs/design/clients.md. Times are in nanoseconds.
  *
  * <p>A target is one address of one endpoint. Targets are numbered with the first address of each endpoint first,
  * because the addresses of one name may belong to the same node.
+ *
+ * <p>The policy reaches the clock, the loop and the network only through this class, so that tests can simulate them.
  */
-final class Transport {
-    static final long MAX_RETRY_PAUSE = 250 * Clock.MILLISECOND;
+class Transport {
     /** The time until a blocking request is repeated. Proxies may time out after 15 s. */
     static final long REFRESH = 10 * Clock.SECOND;
 
@@ -30,22 +29,13 @@ final class Transport {
     private volatile String lastFailure = "no response";
 
     // The loop owns the fields below.
-    final Lane renewals = new Lane(new Slots(), new Slots());
-    final Set<Attempts> waiters = new HashSet<>();
-    private final Lane calls = new Lane(new Slots(), new Slots());
+    final Pacing pacing = new Pacing();
+    final Failover failover = new Failover(this);
+    final Window calls = new Window(this);
+    final Window renewals = new Window(this);
+    /** The one abandoned renewal that may still finish. */
+    Future<?> draining = CompletableFuture.completedFuture(null);
     private final List<Endpoint> endpoints;
-    /** The target that gets first attempts. */
-    private int preferred;
-    /** When a request last succeeded only by being repeated. Connections from before then may be dead. */
-    private long lastFailover;
-
-    /**
-     * Limits the rate of attempts. Otherwise a burst would delay its own responses, and an outage would cost
-     * thousands of connections. An attempt keeps its slot until the next one is due. Repeats have their
-     * own slots, so that they do not delay first attempts. A renewal that gets no slot still has its {@link Turns}.
-     */
-    record Lane(Slots first, Slots repeats) {
-    }
 
     /** The listener may be null. */
     Transport(List<Endpoint> endpoints, LatchkeyListener listener, long timeout, long refresh) {
@@ -62,6 +52,18 @@ final class Transport {
         });
     }
 
+    long now() {
+        return Clock.now();
+    }
+
+    void execute(Runnable task) {
+        Loop.execute(task);
+    }
+
+    Future<?> schedule(long delay, Runnable task) {
+        return Loop.after(delay, task);
+    }
+
     /** Like {@link #send}, for a thread of the application. */
     Response call(Request request, Signal abort) throws InterruptedException {
         return new Call<>(abort, signal -> send(request, signal, timeout)).await();
@@ -69,53 +71,45 @@ final class Transport {
 
     /** Returns the first definite response of any target, or fails with UnavailableException after the limit. */
     CompletableFuture<Response> send(Request request, Signal abort, long limit) {
-        return new Hedge(this, request, abort, calls, limit).run();
+        return new Retry(this, request, abort, limit, null).run();
     }
 
-    /** Like send, but other requests cannot starve it. */
-    CompletableFuture<Response> renew(Request request, Signal abort, long ttl, Consumer<LatchkeyException> failed) {
-        return new Hedge(this, request, abort, renewals, Math.max(ttl, timeout)).renewing(ttl, failed).run();
+    /** Like send, but the lease paces it, and other requests cannot starve it. */
+    CompletableFuture<Response> renew(Request request, Signal abort, Retry.Lease lease) {
+        return new Retry(this, request, abort, Math.max(lease.ttl(), timeout), lease).run();
     }
 
     CompletableFuture<Response> attempt(int target, Request request, boolean pooled, Signal abort) {
         // A failover during a DNS outage needs the addresses of the other endpoints.
-        endpoints.forEach(endpoint -> endpoint.addresses().refresh());
+        endpoints.forEach(endpoint -> endpoint.http.addresses.refresh());
         return endpoint(target).send(new Http.Route(target / endpoints.size(), pooled, abort), request);
     }
 
     /** Opens an etcd watch. The result is true at its first event, or false if it ends without one. */
     CompletableFuture<Boolean> watch(ObjectNode request, Signal abort) {
+        int preferred = failover.preferred();
         return endpoint(preferred).watch(new Http.Route(preferred / endpoints.size(), false, abort), request);
     }
 
     boolean congested() {
-        return endpoint(preferred).congested();
-    }
-
-    int preferred() {
-        return preferred;
+        return endpoint(failover.preferred()).http.congested();
     }
 
     int after(int target) {
         for (int next = target + 1; next <= target + endpoints.size(); next++) {
-            if (next / endpoints.size() < endpoint(next).addresses().count()) {
+            if (next / endpoints.size() < endpoint(next).http.addresses.count()) {
                 return next;
             }
         }
         return 0;
     }
 
-    void failOver(int target) {
-        if (target != preferred) {
-            events.send(listener -> listener.failedOver(endpoint(target).toString()));
+    /** Leaves a path that an attempt has shown to be bad. Its idle connections may have died as well. */
+    void moved(int old, Attempts.Attempt evidence) {
+        endpoint(old).http.closeIdle(evidence.started);
+        if (evidence.target != old) {
+            events.send(listener -> listener.failedOver(endpoint(evidence.target).toString()));
         }
-        preferred = target;
-        lastFailover = Clock.now();
-        waiters.forEach(Attempts::wake);
-    }
-
-    boolean failedOverSince(long time) {
-        return lastFailover > time;
     }
 
     void failed(int target, Throwable e) {

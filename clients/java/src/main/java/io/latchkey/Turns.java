@@ -7,8 +7,8 @@ package io.latchkey;
  * those for an unavailable shard. Each renewal has to try for itself.
  *
  * <p>A renewal starts at 25% of the TTL or earlier, so its turns are at 30%, 55% and 85%. The last follows an outage of
- * 55% and precedes the loss at 95%. An extra attempt lasts at most 10% of the TTL, because thousands of stalled
- * connections would delay the recovery from an outage.
+ * 55% and precedes the loss at 95%. Unless responses are slow, an extra attempt lasts only 10% of the TTL, because
+ * thousands of stalled connections would delay the recovery from an outage.
  */
 final class Turns {
     private final long start;
@@ -41,7 +41,7 @@ final class Turns {
         return next;
     }
 
-    /** Returns the time after which an extra attempt is aborted. */
+    /** Returns the least time after which an extra attempt is aborted. */
     long patience() {
         return tenth;
     }

@@ -5,59 +5,57 @@ import java.util.function.Supplier;
 
 /**
  * An acquire that blocks at the server until a deadline. Its result is the first definite response, or null if there
- * is none shortly after the deadline.
+ * is none one patience after the deadline.
  *
  * <p>Silence is normal here, so it cannot reveal a frozen node or a dead connection. The attempt is therefore
- * replaced regularly, and sooner if it is on a pooled connection or other calls have failed over.
+ * replaced regularly, and sooner if it may not have arrived or the client has moved.
  */
 final class Wait extends Attempts {
+    /** A queued waiter must return within the five seconds for which a server keeps its position. */
+    private static final long MAX_QUEUED_PAUSE = 3 * Clock.SECOND;
+
     private final Supplier<Request> request;
-    private final long end;
-    private final long refresh;
-    private final long shortest;
-    private Attempt newest;
-    /** The lifetime of a suspect attempt. It grows, so that waiters add little load to a slow cluster. */
-    private long hurry;
-    /** Negative unless the newest attempt has failed. */
-    private long retryAt = -1;
+    private final long deadline;
+    private final long refresh = transport.refresh;
+    /** The least lifetime of an attempt after a move. It grows, so that waiters add little load to a slow cluster. */
+    private long spacing = refresh / 10;
+    private long refreshAt;
+    /** Whether the client has moved since the newest attempt. */
+    private boolean moved;
+    /** Whether an attempt may have entered the lock's queue. */
+    private boolean queued;
 
     Wait(Transport transport, Supplier<Request> request, Signal abort, long deadline) {
         super(transport, abort);
         this.request = request;
-        end = deadline + Hedge.DELAY;
-        refresh = transport.refresh;
-        shortest = refresh / 10;
-        hurry = shortest;
+        this.deadline = deadline;
     }
 
     @Override
     long step(Attempt done, long now) {
+        long end = deadline + transport.pacing.patience(now);
         if (newest == null) {
-            transport.waiters.add(this);
-            newest = start(transport.preferred(), request.get(), true);
+            transport.failover.waiters.add(this);
+            send(transport.failover.preferred(), true, true);
         } else if (done != null && done.response != null) {
             if (!done.request.keepsPosition() || !done.response.rejects(Request.KEEP_POSITION)) {
                 return finish(done.response);
             }
             if (done == newest) { // the next attempt has the field again, as nodes may differ or be upgraded
-                newest = start(done.target, request.get().withoutKeepPosition(), done.pooled);
+                start(done.target, request.get().withoutKeepPosition(), true);
             }
         } else if (now >= end) {
             return finish(null);
-        } else if (done == newest && done.refused()) {
-            retryAt = now + backoff(done.rejection);
         } else if (done == newest) {
-            retryAt = now + backoff(isEmpty() ? Transport.MAX_RETRY_PAUSE : shortest);
+            queued |= !refused;
+            backOff(done, now);
+            retryAt = Math.min(retryAt, queued ? now + Pacing.earlier(MAX_QUEUED_PAUSE) : NEVER);
         } else if (done == null && now >= replaceAt()) {
-            if (retryAt < 0 && now < newest.started + 3 * refresh && transport.congested()) {
+            if (retryAt == NEVER && now < newest.started + 3 * refresh && transport.congested()) {
                 // Replacements that queue for a handshake would displace the attempts that have reached the server.
-                return Math.min(now + ThreadLocalRandom.current().nextLong(shortest), end);
+                return Math.min(now + ThreadLocalRandom.current().nextLong(refresh / 10), end);
             }
-            if (retryAt < 0 && !newest.pooled) {
-                hurry = suspect() ? Math.min(hurry * 2, refresh) : shortest;
-            }
-            newest = start(retryAt < 0 ? transport.preferred() : transport.after(newest.target), request.get(), false);
-            retryAt = -1;
+            replace();
         } else if (done == null && now >= trimAt()) {
             abortSurplus();
         }
@@ -66,19 +64,43 @@ final class Wait extends Attempts {
 
     @Override
     void cleanUp() {
-        transport.waiters.remove(this);
+        transport.failover.waiters.remove(this);
     }
 
-    private boolean suspect() {
-        return newest.pooled || newest.target != transport.preferred() || transport.failedOverSince(newest.started);
+    /** Brings the next attempt forward, because the client has found a bad path. */
+    void follow() {
+        if (!moved) {
+            moved = true;
+            refreshAt = Math.min(refreshAt, newest.started + Pacing.later(spacing));
+            wake();
+        }
+    }
+
+    private void replace() {
+        int preferred = transport.failover.preferred();
+        if (retryAt != NEVER) {
+            int target = moved ? preferred : retryTarget;
+            send(target, refused, target != preferred); // no renewal notices if another node is frozen
+        } else {
+            queued = true;
+            spacing = moved ? Math.min(spacing * 2, refresh) : refresh / 10;
+            send(moved || newest.target == preferred ? preferred : transport.after(newest.target), false, false);
+        }
+    }
+
+    private void send(int target, boolean pooled, boolean doubtful) {
+        start(target, request.get(), pooled);
+        long lifetime = doubtful ? refresh / 5 + 4 * transport.pacing.latency(newest.started) : refresh;
+        refreshAt = newest.started + Pacing.earlier(Math.min(lifetime, refresh));
+        moved = false;
     }
 
     private long replaceAt() {
-        return retryAt >= 0 ? retryAt : newest.started + (suspect() ? hurry : refresh);
+        return retryAt == NEVER ? refreshAt : retryAt;
     }
 
     /** The overlap ensures that some attempt hears of a force-release or a deadlock. */
     private long trimAt() {
-        return retryAt < 0 && hasSurplus() ? newest.started + refresh / 20 : end;
+        return retryAt == NEVER && hasSurplus() ? newest.started + refresh / 20 : NEVER;
     }
 }

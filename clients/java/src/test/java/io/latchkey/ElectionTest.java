@@ -104,7 +104,7 @@ class ElectionTest extends WithServer {
         ObjectNode watch = Json.object();
         watch.putObject("create_request").put("key", Json.encode(name + "/")).put("range_end", Json.encode(name + "0"))
                 .put("start_revision", token);
-        Endpoint endpoint = new Endpoint("http://" + server.address, null, null, 1);
+        Endpoint endpoint = new Endpoint("http://" + server.address, null, null);
         assertTrue(new Call<>(new Signal(), abort -> endpoint.watch(new Http.Route(0, false, abort), watch)).await());
     }
 }

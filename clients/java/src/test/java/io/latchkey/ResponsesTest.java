@@ -1,8 +1,8 @@
 package io.latchkey;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
@@ -24,7 +24,8 @@ class ResponsesTest {
     private volatile int status = 200;
     private volatile String body = VALID;
     private volatile boolean chunked;
-    private volatile int recoverAfter = Integer.MAX_VALUE;
+    private volatile String authorization;
+    private Login login;
 
     @Test
     void foreignResponsesAreFailures() throws Exception {
@@ -68,29 +69,6 @@ class ResponsesTest {
     }
 
     @Test
-    void onlyRenewalsIgnoreRetryAfter() throws Exception {
-        withEndpoint(endpoint -> {
-            Transport transport = new Transport(List.of(endpoint), null, Clock.SECOND, Transport.REFRESH);
-            try {
-                send(endpoint, QUERY);
-                takeCount();
-                status = 429;
-                body = "{\"error\":\"etcdserver: too many requests\"}";
-                assertThrows(UnavailableException.class, () -> transport.call(QUERY, transport.closed));
-                assertTrue(takeCount() <= 3, "a call backs off"); // a slow refusal is hedged
-                long deadline = Clock.now() + Clock.SECOND / 2;
-                new Call<>(transport.closed, abort -> new Wait(transport, () -> QUERY, abort, deadline).run()).await();
-                assertTrue(takeCount() <= 3, "a waiter backs off");
-                recoverAfter = 4; // four delays exceed the TTL
-                new Call<>(transport.closed, abort -> transport.renew(QUERY, abort, 15 * Clock.SECOND, e -> { }))
-                        .await().require();
-            } finally {
-                transport.close();
-            }
-        });
-    }
-
-    @Test
     void onlyTheWriteRateOfAQuotaIsRetried() throws Exception {
         withEndpoint(endpoint -> {
             status = 429;
@@ -103,6 +81,20 @@ class ResponsesTest {
             }
             body = start + "}";
             assertThrows(LatchkeyException.class, send(endpoint, QUERY)::require);
+        });
+    }
+
+    @Test
+    void endpointGetsNoTokenBeforeItAsks() throws Exception {
+        login = new Login(() -> new Credentials("a", "b"), false, Clock.SECOND);
+        login.token = "secret";
+        withEndpoint(endpoint -> {
+            send(endpoint, QUERY);
+            assertNull(authorization);
+            status = 401;
+            body = "{\"error\":\"etcdserver: user name is empty\"}";
+            assertThrows(IOException.class, () -> send(endpoint, QUERY));
+            assertEquals("secret", authorization);
         });
     }
 
@@ -124,14 +116,6 @@ class ResponsesTest {
         }
     }
 
-    private int takeCount() {
-        synchronized (clientPorts) {
-            int count = clientPorts.size();
-            clientPorts.clear();
-            return count;
-        }
-    }
-
     private interface Check {
         void run(Endpoint endpoint) throws Exception;
     }
@@ -142,11 +126,8 @@ class ResponsesTest {
             try (exchange) {
                 synchronized (clientPorts) {
                     clientPorts.add(exchange.getRemoteAddress().getPort());
-                    if (clientPorts.size() > recoverAfter) {
-                        status = 200;
-                        body = VALID;
-                    }
                 }
+                authorization = exchange.getRequestHeaders().getFirst("Authorization");
                 exchange.getRequestBody().readAllBytes();
                 exchange.getResponseHeaders().set("Retry-After", "5");
                 exchange.sendResponseHeaders(status, chunked ? 0 : body.isEmpty() ? -1 : body.length());
@@ -154,7 +135,7 @@ class ResponsesTest {
             }
         });
         server.start();
-        Endpoint endpoint = new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), null, null, 1);
+        Endpoint endpoint = new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), null, login);
         try {
             check.run(endpoint);
         } finally {

@@ -103,6 +103,21 @@ class SecurityTest {
     }
 
     @Test
+    void endpointsShareOneLogin() throws Exception {
+        AtomicInteger logins = new AtomicInteger();
+        Login login = new Login(() -> {
+            logins.incrementAndGet();
+            return new Credentials("worker", "secret");
+        }, true, Server.PATIENCE.toNanos());
+        for (int i = 0; i < 2; i++) {
+            Endpoint endpoint = new Endpoint("https://" + server.address, tls, login);
+            new Call<>(new Signal(), abort -> endpoint.send(new Http.Route(0, true, abort), Request.get("jobs/a"))
+                    .whenComplete((response, failure) -> endpoint.close())).await().require();
+        }
+        assertEquals(1, logins.get());
+    }
+
+    @Test
     void denied() {
         Map.of("user name is empty", builder(), "authentication failed", builder().login("worker", "wrong"),
                 "permission denied", builder().login("worker", "secret")).forEach((message, builder) -> {

@@ -27,12 +27,13 @@ class StalledShardTest {
         server.createContext("/api/v1/sessions", StalledShardTest::respond);
         server.createContext("/api/v1/sessions/renew", this::renew);
         server.start();
-        Endpoint endpoint = new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), null, null, 1);
+        Endpoint endpoint = new Endpoint("http://127.0.0.1:" + server.getAddress().getPort(), null, null);
         Transport transport = new Transport(List.of(endpoint), null, Server.PATIENCE.toNanos(), Transport.REFRESH);
         Signal done = new Signal();
+        Retry.Lease lease = new Retry.Lease(60 * Clock.SECOND, Clock.now() + 50 * Clock.SECOND, e -> { });
         try {
             for (int i = 0; i < STALLED; i++) {
-                Loop.execute(() -> transport.renew(Request.renewSession("b"), done, 60 * Clock.SECOND, e -> { }));
+                Loop.execute(() -> transport.renew(Request.renewSession("b"), done, lease));
             }
             Session session = new Call<>(done,
                     abort -> new Sessions(transport).open(List.of("a"), "the lock", 3 * Clock.SECOND, abort)).await();
