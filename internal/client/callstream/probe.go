@@ -46,6 +46,10 @@ type suspicion struct {
 	failure  *Call
 	// probed is when the last probe began. It is zero after a response, and when the trouble has ended.
 	probed time.Time
+	// comparing counts the probes that have had a response and await the verdict.
+	comparing int
+	// cancelDial ends the last dial that silence has caused, or is nil.
+	cancelDial context.CancelFunc
 	// shared is the client's connection at the last probe, or when the stream opened.
 	shared *grpc.ClientConn
 }
@@ -67,6 +71,8 @@ func (s *Stream) suspectLocked(overdue *Call, silence time.Duration) bool {
 	}
 	shared, dial := s.t.config.Shared(), false
 	switch unanswered := !s.probed.IsZero(); {
+	case s.comparing > 0:
+		return true
 	case shared != s.shared: // a new connection is worth a probe at once, because it has just worked
 	case found.silent && silence >= dialAfter, unanswered && time.Since(s.probed) >= dialAfter:
 		if dial = s.t.config.Dials.Take(); !dial {
@@ -76,7 +82,11 @@ func (s *Stream) suspectLocked(overdue *Call, silence time.Duration) bool {
 		return true
 	}
 	s.shared, s.probed = shared, time.Now()
-	go s.compare(found, dial) // ends within its timeout
+	ctx, cancel := context.WithTimeout(s.ctx, hedge.Timeout)
+	if dial && found.silent {
+		s.cancelDial = cancel
+	}
+	go func() { s.compare(ctx, found, dial); cancel() }()
 	return true
 }
 
@@ -134,9 +144,7 @@ func read(key []byte) *latchkeyv1.Call {
 }
 
 // compare fails the stream if another path is better.
-func (s *Stream) compare(t trouble, dial bool) {
-	ctx, cancel := context.WithTimeout(s.ctx, hedge.Timeout)
-	defer cancel()
+func (s *Stream) compare(ctx context.Context, t trouble, dial bool) {
 	detour := s.t.config.Detour(s.path, dial)
 	better := s.worseThan(ctx, detour, t) && !isClosed(s.failed)
 	if detour.Close(better); !better {
@@ -158,7 +166,14 @@ func (s *Stream) worseThan(ctx context.Context, detour Detour, t trouble) bool {
 	if s.mu.Lock(); ctx.Err() == nil {
 		s.probed = time.Time{}
 	}
-	if s.mu.Unlock(); !responded {
+	s.comparing++
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.comparing--
+	}()
+	if !responded {
 		return false
 	}
 	if !timing.Sleep(ctx, max(took/4, minGrace)) || !t.lasts() {

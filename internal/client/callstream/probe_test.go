@@ -46,7 +46,7 @@ func TestSilenceDialsInTimeForAForceRelease(t *testing.T) {
 		e.frozen.Store(true)
 		time.Sleep(3 * time.Second)
 		e.remove() // its probe starts the backoff
-		if time.Sleep(1600 * time.Millisecond); e.dials.Load() != 1 {
+		if time.Sleep(1750 * time.Millisecond); e.dials.Load() != 1 {
 			e.t.Errorf("%d dials", e.dials.Load())
 		}
 		if _, err := c.Result(); !hedge.Transient(err) {
