@@ -74,11 +74,9 @@ func (s *Stream) suspectLocked(overdue *Call, silence time.Duration) bool {
 	case s.comparing > 0:
 		return true
 	case shared != s.shared: // a new connection is worth a probe at once, because it has just worked
-	case found.silent && silence >= dialAfter, unanswered && time.Since(s.probed) >= dialAfter:
-		if dial = s.t.config.Dials.Take(); !dial {
-			return true
-		}
-	case unanswered, !s.t.probes.Take():
+	case unanswered && (found.silent && silence >= dialAfter || time.Since(s.probed) >= dialAfter) && s.t.config.Dials.Take():
+		dial = true
+	case unanswered && time.Since(s.probed) < dialAfter, !s.t.probes.Take():
 		return true
 	}
 	s.shared, s.probed = shared, time.Now()

@@ -55,6 +55,18 @@ func TestSilenceDialsInTimeForAForceRelease(t *testing.T) {
 	})
 }
 
+func TestLiveConnectionRulesOutADial(t *testing.T) {
+	run(t, func(e *env) {
+		e.stalled.Store(true)
+		for range 100 {
+			e.acquire("a").Overtaken()
+			if time.Sleep(time.Second / 2); e.config.Dials.Take() || e.dials.Load() > 0 {
+				e.t.Fatal("the client may dial although heartbeats arrive")
+			}
+		}
+	})
+}
+
 func TestSlowCallIsNotRepeatedBeforeItsTimeout(t *testing.T) {
 	run(t, func(e *env) {
 		e.stalled.Store(true)

@@ -97,3 +97,28 @@ func (s *Schedule) restart(pause time.Duration) {
 	defer s.mu.Unlock()
 	s.last, s.next, s.pause = time.Now(), time.Time{}, pause
 }
+
+// Dials is the Schedule of a client's new connections. With TLS, one costs as much as dozens of calls, and it helps only
+// if the open connections are dead.
+type Dials struct {
+	Schedule
+
+	// The Schedule's mu protects heard.
+	heard time.Time
+}
+
+// Heard records that an open connection works, which rules a dial out for a while.
+func (d *Dials) Heard(now time.Time, while time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.heard = now; now.Add(while).After(d.next) {
+		d.next = now.Add(while)
+	}
+}
+
+// Silence returns the time since Heard.
+func (d *Dials) Silence() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return time.Since(d.heard)
+}
