@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"container/list"
 	"context"
 	"crypto/rand"
 	"sync"
@@ -14,6 +15,8 @@ const DefaultTokenTTL = 5 * time.Minute
 const (
 	tokenLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	tokenLength  = 16
+	// maxTokensPerUser bounds the tokens of a user to about 25 MiB.
+	maxTokensPerUser = 1 << 17
 )
 
 // Simple issues tokens that mean nothing by themselves: letters drawn at random, a
@@ -25,6 +28,8 @@ type Simple struct {
 	// sessions are the tokens, by their text; protected by mu, like what follows.
 	// Some may have expired.
 	sessions map[string]*session
+	// byUse has the texts of each user's tokens, least recently used first. No list is empty.
+	byUse map[string]*list.List
 	// swept is when expired tokens were removed last.
 	swept time.Time
 }
@@ -34,6 +39,8 @@ type session struct {
 	user string
 	// until is when it expires.
 	until time.Time
+	// use is its element in byUse.
+	use *list.Element
 }
 
 var _ Tokens = (*Simple)(nil)
@@ -44,7 +51,7 @@ func NewSimple(ttl time.Duration) *Simple {
 	if ttl <= 0 {
 		ttl = DefaultTokenTTL
 	}
-	return &Simple{ttl: ttl, sessions: make(map[string]*session)}
+	return &Simple{ttl: ttl, sessions: make(map[string]*session), byUse: make(map[string]*list.List)}
 }
 
 // Issue draws a token and has it logged.
@@ -78,22 +85,33 @@ func (t *Simple) Identify(token string, revision uint64) (Identity, bool) {
 		return Identity{}, false
 	}
 	s.until = now.Add(t.ttl)
+	t.byUse[s.user].MoveToBack(s.use)
 	return Identity{User: s.user, Revision: revision, Known: true}, true
 }
 
-// Begin takes over a token, and forgets those that have expired.
+// Begin takes over a token, and forgets those that have expired. A user with too many loses the least recently used.
 func (t *Simple) Begin(token, user string) {
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.sessions[token] = &session{user: user, until: now.Add(t.ttl)}
+	t.forgetLocked(token)
+	own := t.byUse[user]
+	if own == nil {
+		own = list.New()
+		t.byUse[user] = own
+	}
+	t.sessions[token] = &session{user: user, until: now.Add(t.ttl), use: own.PushBack(token)}
+	if own.Len() > maxTokensPerUser {
+		oldest, _ := own.Front().Value.(string)
+		t.forgetLocked(oldest)
+	}
 	if now.Sub(t.swept) < t.ttl {
 		return
 	}
 	t.swept = now
 	for text, s := range t.sessions {
 		if now.After(s.until) {
-			delete(t.sessions, text)
+			t.forgetLocked(text)
 		}
 	}
 }
@@ -104,7 +122,7 @@ func (t *Simple) End(user string) {
 	defer t.mu.Unlock()
 	for text, s := range t.sessions {
 		if s.user == user {
-			delete(t.sessions, text)
+			t.forgetLocked(text)
 		}
 	}
 }
@@ -114,4 +132,17 @@ func (t *Simple) EndAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.sessions)
+	clear(t.byUse)
+}
+
+func (t *Simple) forgetLocked(token string) {
+	s := t.sessions[token]
+	if s == nil {
+		return
+	}
+	delete(t.sessions, token)
+	own := t.byUse[s.user]
+	if own.Remove(s.use); own.Len() == 0 {
+		delete(t.byUse, s.user)
+	}
 }

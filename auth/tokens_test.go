@@ -319,3 +319,26 @@ func TestDescriptions(t *testing.T) {
 		t.Error("simple tokens are of another kind")
 	}
 }
+
+// A login with a verified password is cheap, so a client that logs in for every request issues thousands of tokens per second.
+func TestSimpleTokensOfAUserAreBounded(t *testing.T) {
+	tokens := NewSimple(time.Hour)
+	login := logged(tokens)
+	other, used, unused := issue(t, tokens, "other", login), issue(t, tokens, "u", login), issue(t, tokens, "u", login)
+	var newest string
+	for range maxTokensPerUser {
+		newest = issue(t, tokens, "u", login)
+		tokens.Identify(used, 7)
+	}
+	if n := len(tokens.sessions); n != maxTokensPerUser+1 {
+		t.Errorf("%d tokens are kept, want %d", n, maxTokensPerUser+1)
+	}
+	for token, want := range map[string]bool{other: true, used: true, newest: true, unused: false} {
+		if _, ok := tokens.Identify(token, 7); ok != want {
+			t.Errorf("token %s: valid is %t, want %t", token, ok, want)
+		}
+	}
+	if tokens.End("u"); len(tokens.sessions) != 1 {
+		t.Errorf("%d tokens are left, want only the other user's", len(tokens.sessions))
+	}
+}
