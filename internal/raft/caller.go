@@ -8,8 +8,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-// retryPause lies between two attempts of a call that certainly did not apply.
-const retryPause = 2 * time.Millisecond
+// The pause between two attempts of a call grows by an eighth, between these bounds. A leadership transfer thus adds
+// little latency, and the calls that pile up during an outage take little CPU.
+const minRetryPause, maxRetryPause = 2 * time.Millisecond, 50 * time.Millisecond
 
 // Caller makes the calls that only a shard's leader, an L, can answer. It is for the node that
 // holds the client's call: nobody else may make one again, and each command in a call is a new
@@ -44,7 +45,7 @@ func (c *Caller[L]) Again(ctx context.Context, fn func(context.Context, L) error
 
 // Retry calls fn until its error no longer says that nothing was applied, or ctx ends.
 func Retry(ctx context.Context, fn func(context.Context) error) error {
-	for {
+	for pause := minRetryPause; ; pause = min(pause+pause/8, maxRetryPause) {
 		err := fn(ctx)
 		if !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrNotApplied) {
 			return err
@@ -52,7 +53,7 @@ func Retry(ctx context.Context, fn func(context.Context) error) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if !timing.Sleep(ctx, retryPause) {
+		if !timing.Sleep(ctx, pause) {
 			return context.Cause(ctx)
 		}
 	}
