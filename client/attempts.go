@@ -74,7 +74,9 @@ func enqueue[T any](
 		select {
 		case r := <-results:
 			if !hedge.Transient(r.err) {
-				pacer.Overtook(inFlight[0], r.began)
+				if time.Since(r.began) < pacer.Patience() { // a wait for the lock says nothing about a node
+					pacer.Overtook(inFlight[0], r.began)
+				}
 				return r.value, r.err
 			}
 			i := slices.IndexFunc(inFlight, r.began.Equal)

@@ -17,3 +17,19 @@ func TestHolderReadsAtOnceWhenItsStreamFails(t *testing.T) {
 		wantError(t, g.Lost(), ErrTaken)
 	})
 }
+
+func TestHolderDoesNotWaitLongForAStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		for range 2 { // the next probe is then eight seconds away
+			began := time.Now()
+			time.Sleep(2 * time.Second)
+			f.c.conns.pacer.Observe(began)
+		}
+		f.streamFrozen.Store(true)
+		began := time.Now()
+		if !f.c.awaitDeleted(t.Context(), "a/ab", place{7, 7}) || time.Since(began) > 5*time.Second {
+			t.Errorf("the deletion was found after %v", time.Since(began))
+		}
+	})
+}

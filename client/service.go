@@ -59,9 +59,9 @@ type acquisition struct {
 
 // run returns the first definite result.
 func (a *acquisition) run(sc *scope) (*latchkeyv1.AcquireResponse, error) {
-	first := a.startStreamed(sc.caller, false)
+	first := a.startStreamed(sc.caller, 0)
 	if first == nil {
-		if first = a.startStreamed(sc.context(), true); first == nil && sc.cause() != nil {
+		if first = a.startStreamed(sc.context(), maxBlock); first == nil && sc.cause() != nil {
 			return nil, errUnsent
 		}
 	}
@@ -86,9 +86,9 @@ func (a *acquisition) run(sc *scope) (*latchkeyv1.AcquireResponse, error) {
 	return enqueue(wanted, a.slot, patience, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return a.send(ctx, wanted) }, a.overdue)
 }
 
-// startStreamed starts an attempt on a stream, unless that stream has been tried. It blocks only if patient is set.
-func (a *acquisition) startStreamed(ctx context.Context, patient bool) *streamed {
-	use := streamUse{key: a.key[:len(a.name)+1], patient: patient}
+// startStreamed starts an attempt on a stream, unless that stream has been tried. It waits for a stream at most for patience.
+func (a *acquisition) startStreamed(ctx context.Context, patience time.Duration) *streamed {
+	use := streamUse{key: a.key[:len(a.name)+1], patience: patience}
 	a.mu.Lock()
 	if a.latest != nil && !a.rejoin {
 		use.not = a.latest.Stream()
@@ -132,7 +132,7 @@ func (a *acquisition) send(ctx, wanted context.Context) (resp *latchkeyv1.Acquir
 	a.unclaimed = nil
 	a.mu.Unlock()
 	if attempt == nil {
-		attempt = a.startStreamed(wanted, true)
+		attempt = a.startStreamed(wanted, maxQueuedPause)
 	}
 	if attempt != nil {
 		if resp, err = a.finish(ctx, attempt); !callstream.NeedsLogin(err) {

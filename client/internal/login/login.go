@@ -42,6 +42,9 @@ type Login struct {
 	nextAttempt time.Time
 	// unanswered counts the attempts since the last result.
 	unanswered int
+	// needed ends with the next successful attempt, which calls succeeded. The others would each cost the server a hash.
+	needed    context.Context //nolint:containedctx // the lifetime of the attempts
+	succeeded context.CancelFunc
 }
 
 type outcome struct {
@@ -52,7 +55,9 @@ type outcome struct {
 
 // New returns a Login that calls credentials for each attempt, on the attempt's own goroutine.
 func New(credentials func(context.Context) (user, password string, err error)) *Login {
-	return &Login{credentials: credentials, next: &outcome{done: make(chan struct{})}}
+	l := &Login{credentials: credentials, next: &outcome{done: make(chan struct{})}}
+	l.needed, l.succeeded = context.WithCancel(context.Background())
+	return l
 }
 
 // Unary is a grpc.UnaryClientInterceptor. If the server rejects the token, it logs in and repeats the call.
@@ -105,7 +110,7 @@ func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string)
 			return nil
 		}
 		if now := time.Now(); !now.Before(l.nextAttempt) {
-			go l.attempt(conn, old, l.unanswered > 0) // outlasts its caller, for at most timeout
+			go l.attempt(l.needed, conn, old, l.unanswered > 0) // outlasts its caller, for at most timeout
 			l.nextAttempt, l.unanswered = now.Add(hedge.Jitter(patience<<min(l.unanswered, 3))), l.unanswered+1
 		}
 		next, due := l.next, time.After(time.Until(l.nextAttempt))
@@ -121,8 +126,8 @@ func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string)
 }
 
 // attempt logs in and publishes the result, unless another attempt has replaced old meanwhile.
-func (l *Login) attempt(conn *grpc.ClientConn, old *string, twice bool) {
-	token, err := l.authenticate(conn, twice)
+func (l *Login) attempt(ctx context.Context, conn *grpc.ClientConn, old *string, twice bool) {
+	token, err := l.authenticate(ctx, conn, twice)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -131,6 +136,8 @@ func (l *Login) attempt(conn *grpc.ClientConn, old *string, twice bool) {
 	case err == nil:
 		l.token.Store(&token)
 		l.pause = 0
+		l.succeeded()
+		l.needed, l.succeeded = context.WithCancel(context.Background())
 	default:
 		l.pause = timing.Backoff(l.pause, minPause, maxPause)
 	}
@@ -142,8 +149,8 @@ func (l *Login) attempt(conn *grpc.ClientConn, old *string, twice bool) {
 	l.next, l.nextAttempt = &outcome{done: make(chan struct{})}, time.Now().Add(hedge.Jitter(l.pause))
 }
 
-func (l *Login) authenticate(conn *grpc.ClientConn, twice bool) (token string, _ error) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+func (l *Login) authenticate(ctx context.Context, conn *grpc.ClientConn, twice bool) (token string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	user, password, err := l.credentials(ctx)
 	if err != nil {

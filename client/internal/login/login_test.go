@@ -25,8 +25,8 @@ type rig struct {
 	*grpc.ClientConn
 
 	// The server has the password, and the callback returns known. If that is empty, the callback hangs.
-	password, known atomic.Pointer[string]
-	callbacks       atomic.Int64
+	password, known    atomic.Pointer[string]
+	callbacks, pending atomic.Int64
 	// frozen, if set, reports whether a login gets no response.
 	frozen func() bool
 }
@@ -70,6 +70,8 @@ func (r *rig) unary(ctx context.Context, _ string, req, resp any, _ *grpc.Client
 		return r.checkToken(ctx)
 	}
 	if r.frozen != nil && r.frozen() {
+		r.pending.Add(1)
+		defer r.pending.Add(-1)
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -144,6 +146,17 @@ func TestLoginAvoidsFrozenEndpoint(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 		defer cancel()
 		wantError(t, r.Invoke(ctx, "/call", nil, nil), nil)
+	})
+}
+
+func TestLoginCancelsTheOtherAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.frozen = func() bool { return r.callbacks.Load() < 3 }
+		wantError(t, r.call(), nil)
+		if synctest.Wait(); r.pending.Load() > 0 {
+			t.Errorf("%d logins are still pending", r.pending.Load())
+		}
 	})
 }
 

@@ -81,7 +81,8 @@ func (s *Stream) suspectLocked(overdue *Call, silence time.Duration) bool {
 	}
 	s.shared, s.probed = shared, time.Now()
 	ctx, cancel := context.WithTimeout(s.ctx, hedge.Timeout)
-	if dial && found.silent {
+	// With a single endpoint, every probe dials.
+	if (dial || len(s.endpoints) == 1 && !s.path.Proxied) && (found.silent || overdue != nil && !s.lags()) {
 		s.cancelDial = cancel
 	}
 	go func() { s.compare(ctx, found, dial); cancel() }()

@@ -86,6 +86,7 @@ func TestCallsWaitForAStreamUnlessUnaryCallsWork(t *testing.T) {
 			e.t.Errorf("in an outage: returned is %t after %d streams and %d probes", isClosed(done), e.opened.Load(), e.probed.Load())
 		}
 		e.othersWork.Store(true)
+		e.config.Dials.Heard(time.Now(), time.Hour) // renewals succeed
 		if time.Sleep(11 * time.Second); !isClosed(done) {
 			e.t.Error("calls still wait for a stream")
 		}
