@@ -9,7 +9,7 @@
 //
 //	lost       long holds that ended, from the start of the disturbance to the end of -after
 //	failed     lock cycles that returned an error
-//	recovery   time from the end of the disturbance to the end of the last second below 80% of the rate
+//	recovery   time from the end of the disturbance to the first five seconds in a row with 80% of the rate
 //	cycles/s   the rate in each second after the disturbance
 //
 // The line "idle" has the cores that all servers and the fleet use before the first cycle.

@@ -46,16 +46,21 @@ func (f *fleet) measure(ctx context.Context, disturb disturbance) (string, error
 	return fmt.Sprintf("lost=%d failed=%d recovery=%s cycles/s=%.0f", f.lost.Swap(0), f.failed.Swap(0), recovery(samples, f.rate), rates), nil
 }
 
-// recovery returns the end of the last slow sample, or "never" if no good one follows it.
+// steadySamples in a row at the full rate are a recovery. Later dips are mostly garbage collections of the fleet's process.
+const steadySamples = 5
+
+// recovery returns when the rate became steady or stayed full until the end, or else "never".
 func recovery(samples []sample, rate int) string {
 	var took time.Duration
-	slow := true
+	good := 0
 	for _, s := range samples {
-		if slow = s.rate < fullRate*float64(rate); slow {
-			took = s.end
+		if good++; s.rate < fullRate*float64(rate) {
+			took, good = s.end, 0
+		} else if good == steadySamples {
+			break
 		}
 	}
-	if slow {
+	if good == 0 {
 		return "never"
 	}
 	return took.Round(time.Second).String()
