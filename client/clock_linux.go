@@ -30,7 +30,8 @@ func systemAlarm(ctx context.Context, d time.Duration) bool {
 	if unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}, nil) != nil {
 		return false
 	}
-	defer context.AfterFunc(ctx, stop)()
+	detach := context.AfterFunc(ctx, stop)
+	defer detach()
 	var expirations [8]byte
 	_, err = timer.Read(expirations[:])
 	return err == nil

@@ -1,9 +1,12 @@
 package client
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // Detecting a silent stream takes most of the time within which a holder must notice a force-release.
@@ -18,9 +21,19 @@ func TestHolderReadsAtOnceWhenItsStreamFails(t *testing.T) {
 	})
 }
 
+// silentWatcher replaces clientv3's, which keeps fake time from advancing.
+type silentWatcher struct{ clientv3.Watcher }
+
+func (silentWatcher) Watch(ctx context.Context, _ string, _ ...clientv3.OpOption) clientv3.WatchChan {
+	responses := make(chan clientv3.WatchResponse)
+	context.AfterFunc(ctx, func() { close(responses) })
+	return responses
+}
+
 func TestHolderDoesNotWaitLongForAStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
+		f.c.etcd.Watcher = silentWatcher{f.c.etcd.Watcher}
 		for range 2 { // the next probe is then eight seconds away
 			began := time.Now()
 			time.Sleep(2 * time.Second)
