@@ -25,7 +25,7 @@ func (cs *connections) detour(from callstream.Path, dial bool) callstream.Detour
 	d := &detour{conns: cs, from: from, mustDial: dial}
 	switch conn := cs.current.Load(); {
 	case conn == cs.own && len(cs.etcd.Endpoints()) > 1:
-	case conn != from.Conn, from.Proxied: // an HTTP proxy chooses a node for each request
+	case conn != from.Conn, from.Proxied:
 		d.from.Addr = ""
 	default:
 		d.mustDial = true
@@ -37,6 +37,9 @@ func (cs *connections) detour(from callstream.Path, dial bool) callstream.Detour
 
 // Probe implements callstream.Detour.
 func (d *detour) Probe(ctx context.Context, call *latchkeyv1.Call) bool {
+	if d.from.Proxied && !d.mustDial {
+		return probeTwice(ctx, d.conns.current.Load(), call)
+	}
 	for tries := 2 * len(d.conns.etcd.Endpoints()); tries > 0 && !d.mustDial; tries-- {
 		veto := callstream.Veto{Addr: d.from.Addr}
 		err := probe(ctx, d.conns.current.Load(), call, veto.Options()...)
@@ -79,6 +82,23 @@ func (d *detour) Close(better bool) {
 	default:
 		d.spare.close()
 	}
+}
+
+// probeTwice is probe through an HTTP proxy, which chooses a node for each request and may choose the frozen one.
+// Simultaneous requests usually go to different nodes.
+func probeTwice(ctx context.Context, conn *grpc.ClientConn, call *latchkeyv1.Call) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan error, 2)
+	for range cap(results) {
+		go func() { results <- probe(ctx, conn, call) }()
+	}
+	for range cap(results) {
+		if <-results == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // probe returns nil if a member gives a definite response to the unary equivalent of a call, which may be nil.

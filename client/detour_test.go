@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -50,4 +52,16 @@ func TestProbeAvoidsTheTroubledNode(t *testing.T) {
 		}
 		d.Close(false)
 	}
+}
+
+func TestProbeGetsPastAProxysFrozenNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		f.unaryLosses.Store(1)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if cs := f.c.conns; !cs.detour(callstream.Path{Conn: cs.own, Proxied: true}, false).Probe(ctx, nil) {
+			t.Error("the probe has failed")
+		}
+	})
 }

@@ -31,6 +31,8 @@ type fake struct {
 	// leaseFrozen does the same for unaryRenewals.
 	leaseFrozen   atomic.Bool
 	unaryRenewals atomic.Int64
+	// unaryLosses is the number of further unary calls that get no response.
+	unaryLosses atomic.Int64
 	// onCall, if set, runs before the response to a call on a stream.
 	onCall atomic.Pointer[func(*latchkeyv1.Call)]
 	// monitors receives the monitors, which wait until the test reports a deletion.
@@ -109,7 +111,7 @@ func (f *fake) unary(ctx context.Context, _ string, _, resp any, _ *grpc.ClientC
 	case *latchkeyv1.AcquireResponse:
 		resp.Acquired, resp.Revision, resp.Grants = true, 7, fakeGrant.Acquire.Grants
 	}
-	if f.unaryFrozen.Load() {
+	if f.unaryFrozen.Load() || f.unaryLosses.Add(-1) >= 0 {
 		<-ctx.Done()
 	}
 	return status.FromContextError(ctx.Err()).Err()
