@@ -50,6 +50,9 @@ func (d *detour) Probe(ctx context.Context, call *latchkeyv1.Call) bool {
 	if !d.dial(ctx) { // the trouble may be the stream's alone
 		return probe(ctx, d.conns.current.Load(), call) == nil
 	}
+	if d.from.Proxied {
+		return probeTwice(ctx, d.spare.ClientConn, call)
+	}
 	return probe(ctx, d.spare.ClientConn, call) == nil
 }
 

@@ -120,6 +120,11 @@ func (c *Call) Overtaken() {
 	defer c.s.mu.Unlock()
 	if c.Live() {
 		c.s.failure, c.s.failures = c, failuresPerProbe
+		if !c.s.probed.IsZero() && time.Since(c.s.probed) > hedge.Delay { // it has overtaken the probe too, which a balancer has lost
+			c.s.probed = time.Time{}
+			c.s.t.probes.Reset()
+		}
+		c.s.checkSoonLocked(time.Now())
 	}
 }
 
