@@ -67,6 +67,20 @@ func TestLiveConnectionRulesOutADial(t *testing.T) {
 	})
 }
 
+func TestOvertakenProbeIsRepeated(t *testing.T) {
+	run(t, func(e *env) {
+		e.Await(e.ctx)
+		e.frozen.Store(true)
+		c := e.remove()
+		time.Sleep(3 * time.Second / 2) // the first probe is lost
+		e.othersWork.Store(true)
+		c.Overtaken()
+		if time.Sleep(time.Second); c.Live() {
+			e.t.Error("the stream has not failed")
+		}
+	})
+}
+
 func TestSlowCallIsNotRepeatedBeforeItsTimeout(t *testing.T) {
 	run(t, func(e *env) {
 		e.stalled.Store(true)
