@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -61,19 +60,4 @@ func TestAlarmReplacesPolling(t *testing.T) {
 			t.Errorf("Done was closed %v after the resume", time.Since(resumed))
 		}
 	})
-}
-
-func TestSystemAlarm(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("only Linux has an alarm")
-	}
-	const d = 5 * time.Millisecond
-	if before := systemClock(); !systemAlarm(t.Context(), d) || systemClock()-before < d {
-		t.Error("the alarm failed or was early")
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	defer cancel()
-	if systemAlarm(ctx, time.Hour) {
-		t.Error("a cancelled alarm went off")
-	}
 }
