@@ -16,7 +16,7 @@ func TestLeasePacesRenewals(t *testing.T) {
 			f.freeze()
 			f.leaseFrozen.Store(true)
 			time.Sleep(fakeTTL/renewals + fakeTTL*55/100)
-			if n := f.unaryRenewals.Load(); n > 12 {
+			if n := f.unaryRenewals.Load(); n > 16 { // at most 8 by the lease, and 8 probes
 				t.Errorf("%d unary attempts during the outage", n)
 			}
 			f.leaseFrozen.Store(false)
