@@ -39,3 +39,35 @@ func (a acks) news(messages []raftpb.Message) []raftpb.Message {
 		return false
 	})
 }
+
+// maxHeartbeatResponses bounds those that a batch delivers for one shard, with and without a read barrier.
+// A follower that keeps up sends fewer.
+const maxHeartbeatResponses = 4
+
+// withoutStaleHeartbeats returns one host's messages with only the newest heartbeat responses of each shard.
+//
+// After a pause, a follower responds to thousands of queued heartbeats. For each response, dragonboat's leader can read
+// the missing entries from disk again, which blocks the shard for seconds. A barrier's response also confirms earlier barriers.
+func withoutStaleHeartbeats(messages []raftpb.Message) []raftpb.Message {
+	if len(messages) <= maxHeartbeatResponses {
+		return messages
+	}
+	type kind struct {
+		shard   uint64
+		barrier bool
+	}
+	left := make(map[kind]int)
+	for i := range messages {
+		if messages[i].Type == raftpb.HeartbeatResp {
+			left[kind{messages[i].ShardID, messages[i].Hint != 0}]++
+		}
+	}
+	return slices.DeleteFunc(messages, func(m raftpb.Message) bool {
+		if m.Type != raftpb.HeartbeatResp {
+			return false
+		}
+		k := kind{m.ShardID, m.Hint != 0}
+		left[k]--
+		return left[k] >= maxHeartbeatResponses
+	})
+}

@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"reflect"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,4 +46,18 @@ func TestAcknowledgementsAreSentOnce(t *testing.T) {
 			t.Errorf("one that may have been lost is not sent again")
 		}
 	})
+}
+
+func TestResumedFollowerDeliversFewHeartbeatResponses(t *testing.T) {
+	kept := []raftpb.Message{
+		{Type: raftpb.HeartbeatResp, ShardID: 1, Hint: 7}, {Type: raftpb.HeartbeatResp, ShardID: 2}, {Type: raftpb.ReplicateResp, ShardID: 1},
+	}
+	all := slices.Clone(kept)
+	for i := range uint64(1000) {
+		all = append(all, raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: 1, HintHigh: i})
+	}
+	kept = append(kept, all[len(all)-maxHeartbeatResponses:]...)
+	if got := withoutStaleHeartbeats(all); !reflect.DeepEqual(got, kept) {
+		t.Errorf("got %d messages, want the %d that carry news", len(got), len(kept))
+	}
 }

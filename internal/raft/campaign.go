@@ -85,7 +85,7 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 		if s := b.standby.Load(); s != nil {
 			s.note(batch.Requests)
 		}
-		batch.Requests = slices.DeleteFunc(batch.Requests, b.needless)
+		batch.Requests = withoutStaleHeartbeats(slices.DeleteFunc(batch.Requests, b.needless))
 		h(batch)
 	}
 	taken := func(part raftpb.Chunk) bool { return b.receive(part, chunk) }
