@@ -19,7 +19,7 @@ var servedWhileCorrupt = []string{
 	// Package api rejects these writes on all nodes.
 	"Put", "DeleteRange", "Compact", "LeaseGrant", "LeaseRevoke", "WriteBatch",
 	// Holders keep their leases and waiters their watches.
-	"LeaseRenew", "LeaseTimeToLive", "LeaseLeases", "NewWatchGroup",
+	"LeaseRenew", "LeaseRenewBatch", "LeaseTimeToLive", "LeaseLeases", "NewWatchGroup",
 	// Operators examine and retire the node.
 	"Hash", "HashKV", "Status", "Defragment", "MoveLeader",
 	// These read no keys.
