@@ -39,10 +39,12 @@ type delayer struct {
 	timeOut bool
 	// apply delivers a function that sends the request.
 	apply chan func()
+	// conn sends it. The client may have used a spare connection, and closed that since.
+	conn *grpc.ClientConn
 }
 
 func (l *locks) delaying(match func(any) bool, timeOut bool) (*locks, *delayer) {
-	d := &delayer{match: match, timeOut: timeOut, apply: make(chan func(), 1)}
+	d := &delayer{match: match, timeOut: timeOut, apply: make(chan func(), 1), conn: l.etcd.ActiveConnection()}
 	return l.redial(grpc.WithChainUnaryInterceptor(d.intercept), grpc.WithChainStreamInterceptor(d.interceptStream)), d
 }
 
@@ -51,7 +53,7 @@ func (d *delayer) intercept(ctx context.Context, method string, req, reply any, 
 		return invoke(ctx, method, req, reply, cc, opts...)
 	}
 	late, result := proto.Clone(reply.(proto.Message)), make(chan error, 1)
-	d.apply <- func() { result <- invoke(context.WithoutCancel(ctx), method, req, late, cc) }
+	d.apply <- func() { result <- invoke(context.WithoutCancel(ctx), method, req, late, d.conn) }
 	if d.timeOut {
 		return rpctypes.ErrGRPCTimeout
 	}
@@ -71,15 +73,14 @@ func (d *delayer) interceptStream(
 	if method != latchkeyv1.LockStream_Open_FullMethodName {
 		return s, err
 	}
-	return &delayingStream{ClientStream: s, d: d, cc: cc, late: make(chan *latchkeyv1.CallResult, 8)}, err
+	return &delayingStream{ClientStream: s, d: d, late: make(chan *latchkeyv1.CallResult, 8)}, err
 }
 
 // delayingStream holds back a call of a lock stream, and runs it later on another stream.
 type delayingStream struct {
 	grpc.ClientStream
 
-	d  *delayer
-	cc *grpc.ClientConn
+	d *delayer
 	// late has results to add to the next message.
 	late chan *latchkeyv1.CallResult
 }
@@ -102,7 +103,7 @@ func (s *delayingStream) SendMsg(m any) error {
 }
 
 func (s *delayingStream) run(c *latchkeyv1.Call) {
-	other := must(latchkeyv1.NewLockStreamClient(s.cc).Open(context.Background()))
+	other := must(latchkeyv1.NewLockStreamClient(s.d.conn).Open(context.Background()))
 	must(0, other.Send(&latchkeyv1.CallBatch{Calls: []*latchkeyv1.Call{c}}))
 	must(0, other.CloseSend())
 	for batch, err := other.Recv(); err == nil; batch, err = other.Recv() {
