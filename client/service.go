@@ -25,9 +25,8 @@ var (
 )
 
 // acquisition is an acquire through the lock service. Its first attempt goes on a lock stream, and usually is the only
-// one. If the stream fails, it moves to the next. Other retries are unary calls, which reach other nodes.
-// A waiter that has no attempt on a working stream polls
-// until it gets one.
+// one. If the stream fails, it moves to the next. Most refusals are retried on the stream. Other retries are unary calls,
+// which reach other nodes. A waiter that has no attempt on a working stream polls until it gets one.
 type acquisition struct {
 	line
 	request

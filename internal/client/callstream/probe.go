@@ -58,7 +58,7 @@ type suspicion struct {
 type trouble struct {
 	probe *latchkeyv1.Call
 	lasts func() bool
-	// silent says that the trouble is proof enough if it lasts.
+	// silent is set if the stream has had no message for silentAfter.
 	silent bool
 }
 
@@ -120,7 +120,7 @@ func (c *Call) Overtaken() {
 	defer c.s.mu.Unlock()
 	if c.Live() {
 		c.s.failure, c.s.failures = c, failuresPerProbe
-		if !c.s.probed.IsZero() && time.Since(c.s.probed) > hedge.Delay { // it has overtaken the probe too, which a balancer has lost
+		if !c.s.probed.IsZero() && time.Since(c.s.probed) > hedge.Delay { // a balancer has probably sent the probe to the bad node
 			c.s.probed = time.Time{}
 			c.s.t.probes.Reset()
 		}
@@ -128,7 +128,7 @@ func (c *Call) Overtaken() {
 	}
 }
 
-// probe returns a request that needs the call's shard and writes nothing.
+// probe returns a request that needs the call's shard and changes no queue.
 func (c *Call) probe() *latchkeyv1.Call {
 	switch r := c.request.GetRequest().(type) {
 	case *latchkeyv1.Call_RenewSession:
@@ -199,7 +199,7 @@ func (s *Stream) worseThan(ctx context.Context, detour Detour, t trouble) bool {
 		took = time.Since(began)
 	}
 	here.AwaitFor(ctx, hedge.Delay+2*took-time.Since(began))
-	// The node rejects an expired token without its shard.
+	// A lagging node can still reject an expired token, so only a success shows that it has caught up.
 	works := here.Finished() && here.answered() && (here.err == nil || !s.lags())
 	return !works && ctx.Err() == nil && t.lasts()
 }
