@@ -37,12 +37,12 @@ func TestAcknowledgementsAreSentOnce(t *testing.T) {
 			{"a rejection", []raftpb.Message{resp(func(m *raftpb.Message) { m.Reject = true }), same}, 1},
 			{"others", []raftpb.Message{{Type: raftpb.HeartbeatResp}, same, {Type: raftpb.HeartbeatResp}}, 2},
 		} {
-			if got := sent.news(step.messages); len(got) != step.news {
+			if got := sent.withoutDuplicates(step.messages); len(got) != step.news {
 				t.Errorf("%s: %v is sent, want %d messages", step.name, got, step.news)
 			}
 		}
-		time.Sleep(ackLoss)
-		if got := sent.news([]raftpb.Message{same}); len(got) != 1 {
+		time.Sleep(ackDedupWindow)
+		if got := sent.withoutDuplicates([]raftpb.Message{same}); len(got) != 1 {
 			t.Errorf("one that may have been lost is not sent again")
 		}
 	})

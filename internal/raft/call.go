@@ -92,16 +92,16 @@ type Outcome struct {
 type call struct {
 	// Proposal.Payload is nil if fill makes it when the command leaves the queue.
 	Proposal
-	// number is the first of the command's numbers, or what it carries that announces one; else 0.
-	number int64
+	// rev is the first of the command's numbers, or what it carries that announces one; else 0.
+	rev int64
 	// fill makes the payload at the moment the command is proposed; false
 	// says that there is nothing left to do. The leader's mutex is not held.
 	fill func() ([]byte, bool)
 	// settled receives the outcome. It is called once, with no lock of the replica
 	// but leadMu and machineMu held, and must not block.
 	settled func(Outcome)
-	// until is up to when the call waits for others to go with, if it is patient; else the zero time.
-	until time.Time
+	// deferredUntil is up to when the call waits for others to go with, if it is patient; else the zero time.
+	deferredUntil time.Time
 	// abandoned is set when nobody waits any more. A command that is still in
 	// the queue is then dropped.
 	abandoned atomic.Bool

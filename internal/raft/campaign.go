@@ -47,7 +47,7 @@ func (r *Replica) campaign(known Leader, lost uint64) {
 			return
 		}
 		// A leader sends this to the replica that it hands over to.
-		r.host.inbox.put(raftpb.Message{
+		r.host.inbox.inject(raftpb.Message{
 			Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load(), From: lost, Term: known.Term,
 		})
 		r.pause(changed, campaignPause)
@@ -85,7 +85,7 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 		if s := b.standby.Load(); s != nil {
 			s.note(batch.Requests)
 		}
-		batch.Requests = withoutStaleHeartbeats(slices.DeleteFunc(batch.Requests, b.needless))
+		batch.Requests = withoutStaleHeartbeats(slices.DeleteFunc(batch.Requests, b.bypassesSnapshot))
 		h(batch)
 	}
 	taken := func(part raftpb.Chunk) bool { return b.receive(part, chunk) }
@@ -95,11 +95,11 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 // joining is told of a replica that joined.
 func (b *inbox) joining(r *Replica) { b.empty.Store(r.shardID, r) }
 
-// needless reports whether a message is to be dropped: the beginning of a log, for a replica that
+// bypassesSnapshot reports whether a message is to be dropped: the beginning of a log, for a replica that
 // joined and has nothing. What a shard's first replicas began with is not in the log (a backup that was
 // restored), so that such a replica must begin with a snapshot. What the leader sends of later entries
 // is refused by Raft, which then sends one: the leader has cut its log (Replica.CutLog).
-func (b *inbox) needless(m raftpb.Message) bool {
+func (b *inbox) bypassesSnapshot(m raftpb.Message) bool {
 	if m.Type != raftpb.Replicate || m.LogIndex > 0 {
 		return false
 	}
@@ -115,8 +115,8 @@ func (b *inbox) needless(m raftpb.Message) bool {
 	return true
 }
 
-// put hands over a message that no host has sent.
-func (b *inbox) put(m raftpb.Message) {
+// inject hands over a message that no host has sent.
+func (b *inbox) inject(m raftpb.Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.handle != nil {

@@ -45,7 +45,7 @@ func (r *Replica) confirmOnce(context.Context, struct{}) (none struct{}, err err
 	term := r.Serving()
 	r.Stall("confirm")
 	if err = r.confirm(term); err == nil {
-		r.vouch(term, since)
+		r.recordConfirmed(term, since)
 	}
 	r.Stall("confirmed")
 	r.observer.Confirmed(time.Since(began), err)
@@ -74,7 +74,7 @@ func (r *Replica) confirm(term uint64) error {
 	var reads reads
 	defer reads.release()
 	for {
-		changed, err := r.during(term)
+		changed, err := r.checkServing(term)
 		if err != nil {
 			return err
 		}
@@ -82,7 +82,7 @@ func (r *Replica) confirm(term uint64) error {
 			r.pause(changed, confirmPause)
 			continue
 		}
-		switch reads.await(changed, r.host.attempt()) {
+		switch reads.await(changed, r.host.attemptTimeout()) {
 		case readFailed:
 			r.pause(changed, confirmPause)
 			continue
@@ -98,9 +98,9 @@ func (r *Replica) confirm(term uint64) error {
 	}
 }
 
-// during returns why this replica does not serve in a term, and else what is closed when that
+// checkServing returns why this replica does not serve in a term, and else what is closed when that
 // may have changed. 0 is no term.
-func (r *Replica) during(term uint64) (changed <-chan struct{}, err error) {
+func (r *Replica) checkServing(term uint64) (changed <-chan struct{}, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -121,7 +121,7 @@ func (s *reads) begin(r *Replica) error {
 	if at < 0 {
 		return nil
 	}
-	rs, err := r.nh.ReadIndex(r.shardID, (maxReads+1)*r.host.attempt())
+	rs, err := r.nh.ReadIndex(r.shardID, (maxReads+1)*r.host.attemptTimeout())
 	s[at] = rs
 	return err
 }

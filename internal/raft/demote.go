@@ -16,7 +16,7 @@ func (r *Replica) Demote(ctx context.Context, replicaID, version uint64) error {
 	if m == nil || m.ConfigChangeID != version {
 		return ErrStepRefused
 	}
-	return r.step(ctx, func(ctx context.Context) error {
+	return r.changeMembership(ctx, func(ctx context.Context) error {
 		id := raftIDIn(m, replicaID)
 		if _, marked := m.Removed[id+generation]; !marked {
 			return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, id+generation, version)
@@ -82,14 +82,14 @@ func (r *Replica) restartAs(raftID uint64) error {
 	if err := r.intake.syncState(); err != nil {
 		return err
 	}
-	held, err := r.host.checkReplica(r)
+	loaded, err := r.host.checkReplica(r)
 	if err != nil {
 		return err
 	}
-	if !held {
+	if !loaded {
 		raftID = r.raftID.Load()
 	}
-	if err := r.load(raftID, nil, held); err != nil {
+	if err := r.load(raftID, nil, loaded); err != nil {
 		return err
 	}
 	return r.dropOldGenerations()

@@ -142,7 +142,7 @@ func TestStandbyForgetsOnlyALostLeader(t *testing.T) {
 		})
 		synctest.Wait()
 		_, same := b.r.LeaderUntil()
-		time.Sleep(10 * b.host.election())
+		time.Sleep(10 * b.host.electionTimeout())
 		if same.Err() != nil {
 			t.Error("the standby has lost a leader that only omits its heartbeats")
 		}
@@ -159,7 +159,7 @@ func TestStandbyForgetsALostLeaderBeforeItAppliesItsDemotion(t *testing.T) {
 		c.net.setDrop(func(_, to string, m *raftpb.Message) bool { return to == c.addr(b.id) && m.Type != raftpb.Heartbeat })
 		c.demote(b.id)
 		await(t, func() bool { return b.r.raftID.Load() != b.id })
-		time.Sleep(b.host.election())
+		time.Sleep(b.host.electionTimeout())
 		if b.r.Leader() != a.r.Leader() || !b.r.votes(b.id) {
 			t.Fatal("the test did not reach its precondition: the standby has no leader, or has applied its demotion")
 		}

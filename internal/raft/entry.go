@@ -17,9 +17,9 @@ import (
 const (
 	entryFormat byte = 1
 
-	entryBegin    byte = 1
-	entryBatch    byte = 2
-	entryNumbered byte = 3
+	entryBegin         byte = 1
+	entryBatch         byte = 2
+	entryRevisionBatch byte = 3
 )
 
 // MaxPayload bounds one command's payload in bytes. It leaves room above the
@@ -60,8 +60,8 @@ type batchHeader struct {
 	term   uint64
 	number uint64
 	count  uint64
-	// numbered says that the commands have numbers.
-	numbered bool
+	// hasRevisions says that the commands have numbers.
+	hasRevisions bool
 	// compacted is the cluster's compaction revision when the numbers were handed
 	// out, -1 before the first compaction; only of a numbered batch.
 	compacted int64
@@ -74,23 +74,23 @@ func appendBegin(dst []byte, term uint64) []byte {
 
 func appendBatchHeader(dst []byte, h batchHeader) []byte {
 	kind := entryBatch
-	if h.numbered {
-		kind = entryNumbered
+	if h.hasRevisions {
+		kind = entryRevisionBatch
 	}
 	dst = append(dst, entryFormat, kind)
 	dst = binary.AppendUvarint(dst, h.term)
 	dst = binary.AppendUvarint(dst, h.number)
 	dst = binary.AppendUvarint(dst, h.count)
-	if h.numbered {
+	if h.hasRevisions {
 		dst = binary.AppendVarint(dst, h.compacted)
 	}
 	return dst
 }
 
-func appendCommand(dst []byte, c Command, numbered bool) []byte {
+func appendCommand(dst []byte, c Command, hasRevisions bool) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, c.ID.Origin)
 	dst = binary.AppendUvarint(dst, c.ID.Sequence)
-	if numbered {
+	if hasRevisions {
 		dst = binary.AppendUvarint(dst, uint64(c.Number))
 	}
 	dst = append(dst, byte(c.Kind))
@@ -132,14 +132,14 @@ func (r *entryReader) uvarint() (uint64, error) {
 	return v, nil
 }
 
-func (r *entryReader) batchHeader(numbered bool) (h batchHeader, err error) {
+func (r *entryReader) batchHeader(hasRevisions bool) (h batchHeader, err error) {
 	for _, p := range []*uint64{&h.term, &h.number, &h.count} {
 		if *p, err = r.uvarint(); err != nil {
 			return batchHeader{}, err
 		}
 	}
-	h.numbered, h.compacted = numbered, -1
-	if numbered {
+	h.hasRevisions, h.compacted = hasRevisions, -1
+	if hasRevisions {
 		v, n := binary.Varint(r.rest)
 		if n <= 0 {
 			return batchHeader{}, errBadEntry
@@ -150,7 +150,7 @@ func (r *entryReader) batchHeader(numbered bool) (h batchHeader, err error) {
 }
 
 // command returns the next command, whose payload aliases the entry.
-func (r *entryReader) command(numbered bool) (c Command, err error) {
+func (r *entryReader) command(hasRevisions bool) (c Command, err error) {
 	if len(r.rest) < 8 {
 		return Command{}, errBadEntry
 	}
@@ -159,7 +159,7 @@ func (r *entryReader) command(numbered bool) (c Command, err error) {
 	if c.ID.Sequence, err = r.uvarint(); err != nil {
 		return Command{}, err
 	}
-	if numbered {
+	if hasRevisions {
 		number, err := r.uvarint()
 		if err != nil || number > math.MaxInt64 {
 			return Command{}, errBadEntry

@@ -20,8 +20,8 @@ func TestEntryRoundTrip(t *testing.T) {
 	testenv.Check(t, func(t *rapid.T) {
 		h := batchHeader{term: rapid.Uint64().Draw(t, "term"), number: rapid.Uint64().Draw(t, "number"), compacted: -1}
 		wantKind := entryBatch
-		if h.numbered = rapid.Bool().Draw(t, "numbered"); h.numbered {
-			wantKind = entryNumbered
+		if h.hasRevisions = rapid.Bool().Draw(t, "numbered"); h.hasRevisions {
+			wantKind = entryRevisionBatch
 			h.compacted = rapid.Int64Min(-1).Draw(t, "compacted")
 		}
 		commands := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Command {
@@ -30,7 +30,7 @@ func TestEntryRoundTrip(t *testing.T) {
 				Kind:    Kind(rapid.Byte().Draw(t, "kind")),
 				Payload: rapid.SliceOf(rapid.Byte()).Draw(t, "payload"),
 			}
-			if h.numbered {
+			if h.hasRevisions {
 				c.Number = rapid.Int64Min(0).Draw(t, "order")
 			}
 			return c
@@ -38,18 +38,18 @@ func TestEntryRoundTrip(t *testing.T) {
 		h.count = uint64(len(commands))
 		entry := appendBatchHeader(nil, h)
 		for _, c := range commands {
-			entry = appendCommand(entry, c, h.numbered)
+			entry = appendCommand(entry, c, h.hasRevisions)
 		}
 		var r entryReader
 		if kind, err := r.open(entry); err != nil || kind != wantKind {
 			t.Fatalf("type %d, %v", kind, err)
 		}
-		got, err := r.batchHeader(h.numbered)
+		got, err := r.batchHeader(h.hasRevisions)
 		if err != nil || got != h {
 			t.Fatalf("header %+v, %v; want %+v", got, err, h)
 		}
 		for _, want := range commands {
-			c, err := r.command(h.numbered)
+			c, err := r.command(h.hasRevisions)
 			if err != nil || c.ID != want.ID || c.Number != want.Number || c.Kind != want.Kind || !bytes.Equal(c.Payload, want.Payload) {
 				t.Fatalf("command %+v, %v; want %+v", c, err, want)
 			}
@@ -65,7 +65,7 @@ func TestEntryRoundTrip(t *testing.T) {
 func FuzzEntry(f *testing.F) {
 	f.Add(appendBegin(nil, 7))
 	for _, numbered := range []bool{false, true} {
-		header := appendBatchHeader(nil, batchHeader{term: 1, number: 2, count: 1, numbered: numbered})
+		header := appendBatchHeader(nil, batchHeader{term: 1, number: 2, count: 1, hasRevisions: numbered})
 		f.Add(appendCommand(header, Command{ID: CommandID{3, 4}, Number: 6, Kind: 5, Payload: []byte("payload")}, numbered))
 	}
 	f.Add([]byte{entryFormat, entryBatch, 0x80})
@@ -73,15 +73,15 @@ func FuzzEntry(f *testing.F) {
 		fuzztest.BoundAllocation(t, len(entry))
 		var r entryReader
 		kind, err := r.open(entry)
-		if err != nil || kind != entryBatch && kind != entryNumbered {
+		if err != nil || kind != entryBatch && kind != entryRevisionBatch {
 			return
 		}
-		h, err := r.batchHeader(kind == entryNumbered)
+		h, err := r.batchHeader(kind == entryRevisionBatch)
 		if err != nil {
 			return
 		}
 		for range min(h.count, 1000) {
-			c, err := r.command(h.numbered)
+			c, err := r.command(h.hasRevisions)
 			if err != nil {
 				if !errors.Is(err, errBadEntry) {
 					t.Fatal(err)

@@ -114,7 +114,7 @@ func (r *Replica) Follows(replicaID uint64) (match uint64, ok bool) {
 // term, for which it waits briefly, and otherwise 0. An index alone does not show that a replica
 // follows the leader: its log may have diverged.
 func (r *Replica) AppliedInTerm(ctx context.Context) uint64 {
-	ctx, cancel := context.WithTimeout(ctx, r.host.election()/2)
+	ctx, cancel := context.WithTimeout(ctx, r.host.electionTimeout()/2)
 	defer cancel()
 	if r.until(ctx, func() bool { return r.applied.term >= r.led }) != nil {
 		return 0
@@ -158,12 +158,14 @@ func (r *Replica) Steady(replicaID uint64) bool {
 		return false
 	}
 	f, ok := r.host.inbox.followers.of(r.shardID, replicaID, r.Serving())
-	return ok && time.Since(f.since) >= steadyElections*r.host.election()
+	return ok && time.Since(f.since) >= steadyElections*r.host.electionTimeout()
 }
 
-// election is Raft's shortest timeout of an election.
-func (h *Host) election() time.Duration { return h.cfg.Tick * time.Duration(h.cfg.ElectionTicks) }
+// electionTimeout is Raft's shortest timeout of an election.
+func (h *Host) electionTimeout() time.Duration {
+	return h.cfg.Tick * time.Duration(h.cfg.ElectionTicks)
+}
 
 // AnswerTimeout is how long a node that works takes to answer a question at the most. A message and
 // its answer take up to an election timeout where Raft still works; the rest is for the node.
-func (r *Replica) AnswerTimeout() time.Duration { return r.host.election() * 5 / 4 }
+func (r *Replica) AnswerTimeout() time.Duration { return r.host.electionTimeout() * 5 / 4 }

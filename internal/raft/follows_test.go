@@ -13,7 +13,7 @@ func TestPlaceBehindANumber(t *testing.T) {
 	numbered := func(size int, numbers ...int64) *group {
 		g := &group{first: numbers[0]}
 		for _, n := range numbers {
-			g.calls = append(g.calls, &call{number: n, Proposal: Proposal{Payload: make([]byte, size)}})
+			g.calls = append(g.calls, &call{rev: n, Proposal: Proposal{Payload: make([]byte, size)}})
 		}
 		return g
 	}
@@ -21,7 +21,7 @@ func TestPlaceBehindANumber(t *testing.T) {
 		queue: []*call{plain(20), plain(7), plain(0), plain(4), plain(10)},
 		ready: []*group{numbered(1, 5, 6), numbered(1, 9), numbered(maxBatchBytes, 15), numbered(1, 25)},
 	}
-	r.used = 25
+	r.usedRev = 25
 	type placed struct{ number, follows int64 }
 	for i, want := range [][]placed{
 		{{0, 0}, {0, 4}, {5, 0}, {6, 0}, {0, 7}, {9, 0}, {0, 10}},
@@ -30,14 +30,14 @@ func TestPlaceBehindANumber(t *testing.T) {
 	} {
 		var got []placed
 		for _, c := range r.takeLocked(1).calls {
-			got = append(got, placed{c.number, c.Follows})
+			got = append(got, placed{c.rev, c.Follows})
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("batch %d is %v, want %v", i+1, got, want)
 		}
 	}
 	r.queue = []*call{plain(30)}
-	if r.takeLocked(1); r.used != 30 || len(r.queue)+len(r.ready) > 0 {
-		t.Errorf("numbers above %d may be used, %d calls and %d groups are left", r.used, len(r.queue), len(r.ready))
+	if r.takeLocked(1); r.usedRev != 30 || len(r.queue)+len(r.ready) > 0 {
+		t.Errorf("numbers above %d may be used, %d calls and %d groups are left", r.usedRev, len(r.queue), len(r.ready))
 	}
 }

@@ -50,18 +50,18 @@ func (r *Replica) HandOver(ctx context.Context, to uint64, applied func(context.
 	if _, err := applied(ctx); err != nil {
 		return err
 	}
-	within := min(max(quietTimeout, 4*time.Since(began)), r.host.attempt())
+	within := min(max(quietTimeout, 4*time.Since(began)), r.host.attemptTimeout())
 	before := r.Leader()
-	r.hold(true)
+	r.setPaused(true)
 	err := r.transferQuietly(ctx, to, within, applied)
-	r.hold(false)
+	r.setPaused(false)
 	if err != nil {
 		return err
 	}
 	// The vote of one that is far away comes later than Raft waits for it.
-	standing, cancel := context.WithTimeoutCause(ctx, r.host.election()/2, ErrNotTaken)
+	campaigning, cancel := context.WithTimeoutCause(ctx, r.host.electionTimeout()/2, ErrNotTaken)
 	defer cancel()
-	if err := r.until(standing, func() bool { return r.known != before }); err != nil {
+	if err := r.until(campaigning, func() bool { return r.known != before }); err != nil {
 		return err
 	}
 	return r.until(ctx, func() bool { return r.ledElsewhereLocked() && r.applied.term >= r.known.Term })
@@ -81,7 +81,7 @@ func (r *Replica) transferQuietly(
 	if err := r.Transfer(to); err != nil {
 		return err
 	}
-	waiting, end := context.WithTimeoutCause(ctx, r.host.election(), ErrNotTaken)
+	waiting, end := context.WithTimeoutCause(ctx, r.host.electionTimeout(), ErrNotTaken)
 	defer end()
 	if err := r.until(waiting, func() bool { return r.known != before }); err != nil && !errors.Is(err, ErrNotTaken) {
 		return err
@@ -103,20 +103,20 @@ func (r *Replica) awaitQuiet(ctx context.Context, to uint64, applied func(contex
 	return nil
 }
 
-// hold has the proposer leave new calls where they are, or take them again.
-func (r *Replica) hold(on bool) {
+// setPaused has the proposer leave new calls where they are, or take them again.
+func (r *Replica) setPaused(on bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.held = on
+	r.paused = on
 	r.wake()
 }
 
 // quiet reports whether nothing is under way and the other replica has applied all.
 func (r *Replica) quiet(ctx context.Context, applied func(context.Context) (uint64, error)) bool {
 	r.mu.Lock()
-	under, mine := len(r.flight) > 0 || r.sending != nil, r.applied.index
+	inFlight, mine := len(r.flight) > 0 || r.sending != nil, r.applied.index
 	r.mu.Unlock()
-	if under {
+	if inFlight {
 		return false
 	}
 	index, err := applied(ctx)

@@ -72,9 +72,9 @@ type HostConfig struct {
 	// Wire carries Raft's messages, nil for a host that reaches no other.
 	Wire Wire
 	// SnapshotEntries is how many entries lie between two cuts of a replica's log, and
-	// KeptEntries how many applied ones stay in it then (cut.go); 0 is the default of both.
+	// KeptEntries how many applied ones stay in it then (compact.go); 0 is the default of both.
 	SnapshotEntries, KeptEntries uint64
-	// KeptBytes is how much is kept of all logs for followers that lag (cut.go); 0 is the default.
+	// KeptBytes is how much is kept of all logs for followers that lag (compact.go); 0 is the default.
 	KeptBytes uint64
 	// DiskBytes is the size of the volume, of which the log takes a bounded share; 0 if unknown.
 	DiskBytes uint64
@@ -109,7 +109,7 @@ type Host struct {
 	// origin and sequence make command ids.
 	origin   uint64
 	sequence atomic.Uint64
-	// since is the last time that the oracle has named (together.go), nil before the first.
+	// since is the last time that the oracle has named (promise_each.go), nil before the first.
 	since atomic.Pointer[Since]
 
 	// turns are those of the batches with numbers.
@@ -207,7 +207,7 @@ func prepareLog(cfg HostConfig) error {
 const applyWorkers = 8
 
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
-	h.inbox = &inbox{TransportFactory: noPeers{}, followers: followers{gap: h.election() / 2}, receive: h.receive}
+	h.inbox = &inbox{TransportFactory: noPeers{}, followers: followers{gap: h.electionTimeout() / 2}, receive: h.receive}
 	if h.cfg.Wire != nil {
 		h.inbox.TransportFactory = wired{
 			wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers, probes: &h.inbox.probes,
@@ -324,8 +324,8 @@ func (h *Host) newReplica(c ReplicaConfig) *Replica {
 	}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.intake = newIntake(r)
-	r.over.renew(r.ctx)
-	r.later.renew(r.ctx)
+	r.leaderCtx.renew(r.ctx)
+	r.termCtx.renew(r.ctx)
 	r.confirmations.Join, r.confirmations.Ask, r.confirmations.Go = share.Same[struct{}], r.confirmOnce, r.Go
 	r.bounds.Join, r.bounds.Ask, r.bounds.Go = share.Same[struct{}], r.commitBoundOnce, r.Go
 	r.resolving.share.Join = func(a, b int64) int64 { return max(a, b) }
@@ -344,12 +344,12 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
 	}
-	held, err := h.checkReplica(r)
+	loaded, err := h.checkReplica(r)
 	if err == nil {
 		err = r.intake.files.removeExcept(r.intake.recorded)
 	}
 	if err == nil {
-		err = r.load(slices.Max(raftIDs), c.Members, held)
+		err = r.load(slices.Max(raftIDs), c.Members, loaded)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
@@ -373,23 +373,23 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 }
 
 // load starts dragonboat's replica. members is ReplicaConfig.Members, and held the result of checkReplica.
-func (r *Replica) load(raftID uint64, members map[uint64]string, held bool) error {
+func (r *Replica) load(raftID uint64, members map[uint64]string, loaded bool) error {
 	h := r.host
-	first, err := h.birthOf(r.shardID, r.replicaID, members)
+	first, err := h.bootstrapOf(r.shardID, r.replicaID, members)
 	if err != nil {
 		return err
 	}
 	if first.joined {
 		h.inbox.joining(r)
 	}
-	birth, err := h.birthOf(r.shardID, raftID, members)
+	bootstrap, err := h.bootstrapOf(r.shardID, raftID, members)
 	if err != nil {
 		return err
 	}
-	h.logs.hold(r.shardID, raftID, held)
-	defer h.logs.hold(r.shardID, raftID, false)
+	h.logs.setLoaded(r.shardID, raftID, loaded)
+	defer h.logs.setLoaded(r.shardID, raftID, false)
 	unloaded := make(chan struct{})
-	err = h.nh.StartOnDiskReplica(birth.members, birth.join, r.newStateMachine(h.cfg.DB, unloaded), config.Config{
+	err = h.nh.StartOnDiskReplica(bootstrap.members, bootstrap.join, r.newStateMachine(h.cfg.DB, unloaded), config.Config{
 		ShardID:             r.shardID,
 		ReplicaID:           raftID,
 		CheckQuorum:         true,
@@ -399,7 +399,7 @@ func (r *Replica) load(raftID uint64, members map[uint64]string, held bool) erro
 		ElectionRTT:         h.cfg.ElectionTicks,
 		MaxInMemLogSize:     maxInMemoryLog,
 		WaitReady:           true,
-		IsNonVoting:         birth.joined,
+		IsNonVoting:         bootstrap.joined,
 	})
 	if err != nil {
 		return err
@@ -410,8 +410,8 @@ func (r *Replica) load(raftID uint64, members map[uint64]string, held bool) erro
 	return nil
 }
 
-// birth is how a replica came to be.
-type birth struct {
+// bootstrap is how a replica came to be.
+type bootstrap struct {
 	// joined says that it was added to a shard that was there. Raft then has to be told at each start that
 	// it was non-voting at first: its log may say so again, and Raft refuses that of a voter. It votes
 	// all the same once it has been promoted.
@@ -421,18 +421,18 @@ type birth struct {
 	members map[uint64]dragonboat.Target
 }
 
-// birthOf returns how a replica came to be. The log tells, unless it is made now.
-func (h *Host) birthOf(shardID, raftID uint64, members map[uint64]string) (birth, error) {
+// bootstrapOf returns how a replica came to be. The log tells, unless it is made now.
+func (h *Host) bootstrapOf(shardID, raftID uint64, members map[uint64]string) (bootstrap, error) {
 	made, err := h.logs.GetBootstrapInfo(shardID, raftID)
 	switch {
 	case err == nil:
-		return birth{joined: made.Join}, nil
+		return bootstrap{joined: made.Join}, nil
 	case !errors.Is(err, raftio.ErrNoBootstrapInfo):
-		return birth{}, fmt.Errorf("read first members: %w", err)
+		return bootstrap{}, fmt.Errorf("read first members: %w", err)
 	case len(members) == 0:
-		return birth{joined: true, join: true}, nil
+		return bootstrap{joined: true, join: true}, nil
 	}
-	return birth{members: maps.Clone(members)}, nil
+	return bootstrap{members: maps.Clone(members)}, nil
 }
 
 // replica returns a replica, or keeps the report for its start. A late report of a shard's former replica
@@ -486,7 +486,7 @@ func (h *Host) tick() {
 		for _, r := range h.running() {
 			r.tick()
 			r.intake.tick()
-			r.keepLogShort(retained)
+			r.maybeCompactLog(retained)
 		}
 	}
 }

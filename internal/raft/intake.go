@@ -35,7 +35,7 @@ type intake struct {
 	// recorded is the index of the receipt that the replica must load at its start, or 0.
 	recorded uint64
 	// busy says that sweep has something to watch, and sweeping that it runs.
-	busy, sweeping atomic.Bool
+	busy, cleaning atomic.Bool
 	// needed is the free space that the last snapshot lacked. It is void after the replica has applied neededFor.
 	needed, neededFor atomic.Uint64
 
@@ -212,16 +212,16 @@ func (in *intake) setDeferred(d *deferral) {
 
 // tick starts a sweep if one is due. It does not wait.
 func (in *intake) tick() {
-	if in.busy.Load() && in.sweeping.CompareAndSwap(false, true) {
+	if in.busy.Load() && in.cleaning.CompareAndSwap(false, true) {
 		_ = in.r.Go(func(context.Context) { // a replica that has stopped needs none
-			defer in.sweeping.Store(false)
-			in.sweep()
+			defer in.cleaning.Store(false)
+			in.cleanUp()
 		})
 	}
 }
 
-// sweep deletes the tables that are no longer needed, and ends a deferral that is over.
-func (in *intake) sweep() {
+// cleanUp deletes the tables that are no longer needed, and ends a deferral that is over.
+func (in *intake) cleanUp() {
 	in.lock()
 	defer in.unlock()
 	// A stalled transfer also gives way to the log.

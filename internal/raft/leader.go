@@ -24,10 +24,10 @@ func (r *Replica) leaderUpdated(l Leader) {
 		r.leaderless = time.Now()
 	}
 	r.known = l
-	r.over.renew(r.ctx)
+	r.leaderCtx.renew(r.ctx)
 	if l.ReplicaID != 0 && l.Term != r.led {
 		r.led = l.Term
-		r.later.renew(r.ctx)
+		r.termCtx.renew(r.ctx)
 	}
 	r.notifyLocked()
 	mine := l.ReplicaID == r.replicaID
@@ -69,7 +69,7 @@ func (r *Replica) begin(term uint64) {
 			r.serve(term)
 			return
 		}
-		rs, err := r.nh.Propose(r.session, appendBegin(nil, term), r.host.attempt())
+		rs, err := r.nh.Propose(r.session, appendBegin(nil, term), r.host.attemptTimeout())
 		if err != nil {
 			r.pause(changed, beginPause)
 			continue
@@ -96,10 +96,10 @@ func (r *Replica) serve(term uint64) {
 	ok := !r.closed && r.known == Leader{r.replicaID, term} && r.applied.term == term
 	if ok {
 		r.serving, r.servingFrom = term, r.applied.index
-		r.number = r.applied.number
+		r.batchNumber = r.applied.number
 		for _, f := range r.flight {
 			if f.term == term {
-				r.number = max(r.number, f.number) // numbers are never used twice
+				r.batchNumber = max(r.batchNumber, f.number) // numbers are never used twice
 			}
 		}
 		r.notifyLocked()
@@ -132,8 +132,8 @@ func (r *Replica) stepDown(err error) {
 // clearLocked takes out of the leader's memory the calls that have not been
 // proposed, and returns them. r.mu must be held.
 func (r *Replica) clearLocked() []*call {
-	calls := append(append(r.queue, r.announcing...), r.waiting...)
-	for _, a := range r.asks {
+	calls := append(append(r.queue, r.announcing...), r.needRevisions...)
+	for _, a := range r.oracleRequests {
 		a.turn.end()
 		calls = append(calls, a.calls...)
 	}
@@ -144,7 +144,7 @@ func (r *Replica) clearLocked() []*call {
 	if r.announced != nil {
 		r.announced.leave()
 	}
-	r.queue, r.announcing, r.announced, r.waiting, r.asks, r.ready = nil, nil, nil, nil, nil, nil
+	r.queue, r.announcing, r.announced, r.needRevisions, r.oracleRequests, r.ready = nil, nil, nil, nil, nil, nil
 	return calls
 }
 

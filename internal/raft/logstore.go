@@ -74,20 +74,20 @@ type logStore struct {
 	root string
 
 	mu sync.Mutex
-	// held are the replicas, while they start, whose state has all that their newest
+	// loaded are the replicas, while they start, whose state has all that their newest
 	// snapshot had; protected by mu.
-	held map[raftio.NodeInfo]bool
+	loaded map[raftio.NodeInfo]bool
 }
 
-// hold says of a replica that starts whether its state has all that its newest snapshot
+// setLoaded says of a replica that starts whether its state has all that its newest snapshot
 // had.
-func (s *logStore) hold(shardID, replicaID uint64, held bool) {
+func (s *logStore) setLoaded(shardID, replicaID uint64, loaded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held == nil {
-		s.held = make(map[raftio.NodeInfo]bool)
+	if s.loaded == nil {
+		s.loaded = make(map[raftio.NodeInfo]bool)
 	}
-	s.held[raftio.GetNodeInfo(shardID, replicaID)] = held
+	s.loaded[raftio.GetNodeInfo(shardID, replicaID)] = loaded
 }
 
 // GetSnapshot returns a replica's newest snapshot. Where the state has all that was in
@@ -96,7 +96,7 @@ func (s *logStore) GetSnapshot(shardID, replicaID uint64) (raftpb.Snapshot, erro
 	ss, err := s.ILogDB.GetSnapshot(shardID, replicaID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ss.Dummy = ss.Dummy || ss.Index > 0 && s.held[raftio.GetNodeInfo(shardID, replicaID)]
+	ss.Dummy = ss.Dummy || ss.Index > 0 && s.loaded[raftio.GetNodeInfo(shardID, replicaID)]
 	return ss, err
 }
 

@@ -12,7 +12,7 @@ type Mark struct{ Term, Number uint64 }
 func (r *Replica) Mark(term uint64) (m Mark, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return Mark{term, r.number}, term != 0 && r.serving == term
+	return Mark{term, r.batchNumber}, term != 0 && r.serving == term
 }
 
 // Passed reports whether this replica has applied something of a mark's term that was proposed after it.

@@ -26,7 +26,7 @@ var ErrStepRefused = errors.New("raft: membership change rejected")
 
 // Members returns the members as of now or later. It waits for the shard's leader, wherever it is.
 func (r *Replica) Members(ctx context.Context) (Members, error) {
-	ctx, cancel := r.stepTime(ctx)
+	ctx, cancel := r.withAttemptTimeout(ctx)
 	defer cancel()
 	m, err := r.nh.SyncGetShardMembership(ctx, r.shardID)
 	if err != nil {
@@ -75,31 +75,31 @@ func (r *Replica) votes(replicaID uint64) bool {
 // version, and returns when it has applied here. An error other than ErrStepRefused leaves open whether
 // it will: the caller looks at the members again.
 func (r *Replica) AddNonVoting(ctx context.Context, replicaID uint64, host string, version uint64) error {
-	return r.step(ctx, func(ctx context.Context) error {
+	return r.changeMembership(ctx, func(ctx context.Context) error {
 		return r.nh.SyncRequestAddNonVoting(ctx, r.shardID, r.raftIDOf(replicaID), host, version)
 	})
 }
 
 // Promote makes a replica that follows a voter.
 func (r *Replica) Promote(ctx context.Context, replicaID uint64, host string, version uint64) error {
-	return r.step(ctx, func(ctx context.Context) error {
+	return r.changeMembership(ctx, func(ctx context.Context) error {
 		return r.nh.SyncRequestAddReplica(ctx, r.shardID, r.raftIDOf(replicaID), host, version)
 	})
 }
 
 // RemoveMember removes a replica for ever. After an unfinished demotion, that takes two calls.
 func (r *Replica) RemoveMember(ctx context.Context, replicaID, version uint64) error {
-	return r.step(ctx, func(ctx context.Context) error {
+	return r.changeMembership(ctx, func(ctx context.Context) error {
 		return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, r.raftIDOf(replicaID), version)
 	})
 }
 
-// step makes one step of membership.
-func (r *Replica) step(ctx context.Context, propose func(context.Context) error) error {
+// changeMembership makes one step of membership.
+func (r *Replica) changeMembership(ctx context.Context, propose func(context.Context) error) error {
 	if r.Serving() == 0 {
 		return ErrNotLeader
 	}
-	ctx, cancel := r.stepTime(ctx)
+	ctx, cancel := r.withAttemptTimeout(ctx)
 	defer cancel()
 	err := propose(ctx)
 	switch {
@@ -111,7 +111,7 @@ func (r *Replica) step(ctx context.Context, propose func(context.Context) error)
 	return nil
 }
 
-// stepTime bounds a question or a step of membership: a round of Raft takes no longer, if it works.
-func (r *Replica) stepTime(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, r.host.attempt(), ErrTimeout)
+// withAttemptTimeout bounds a question or a step of membership: a round of Raft takes no longer, if it works.
+func (r *Replica) withAttemptTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, r.host.attemptTimeout(), ErrTimeout)
 }

@@ -36,8 +36,8 @@ func openPebbleLog(c config.NodeHostConfig, busy config.LogDBCallback, dirs, wal
 // syncs. The original stays usable by the release that wrote it.
 func MigrateHost(from, to string, log *slog.Logger) (err error) {
 	setRaftLogger(log, nil)
-	fsys, home := raftvfs.Default, filepath.Join(to, dragonboatDir)
-	stores, err := copyAllButLog(from, home)
+	fsys, dir := raftvfs.Default, filepath.Join(to, dragonboatDir)
+	stores, err := copyAllButLog(from, dir)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func MigrateHost(from, to string, log *slog.Logger) (err error) {
 		}
 	}
 	owner.LogdbType, owner.BinVer = converted.Name(), converted.BinaryFormat()
-	return writeOwner(fsys, home, owner)
+	return writeOwner(fsys, dir, owner)
 }
 
 // copyAllButLog copies a directory tree except for the log stores, whose paths it returns.

@@ -47,7 +47,7 @@ func (r *Replica) Pending() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := r.queuedLocked()
-	for _, a := range r.asks {
+	for _, a := range r.oracleRequests {
 		n += len(a.calls)
 	}
 	for _, g := range r.ready {

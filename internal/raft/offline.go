@@ -111,8 +111,8 @@ func OpenOffline(state OfflineState, log *StoppedLog, shardID, replicaID uint64)
 	if o.end, err = readLogEnd(log.log, shardID, replicaID); err != nil {
 		return nil, err
 	}
-	held, err := agree(o.end, o.applied)
-	if err == nil && !held {
+	loaded, err := checkConsistent(o.end, o.applied)
+	if err == nil && !loaded {
 		err = errNotLoaded
 	}
 	if err != nil && !log.salvage {

@@ -20,7 +20,7 @@ const (
 // for the end of a random timeout: there is nobody to wait for. A replica that has others to ask
 // is left to Raft's timeouts, and so is one that takes longer to start than those.
 func (r *Replica) leadAlone() {
-	election := r.host.election()
+	election := r.host.electionTimeout()
 	for pause := onlyVoterPause; pause < election; pause = timing.Backoff(pause, onlyVoterPause, election) {
 		r.mu.Lock()
 		led, changed := r.closed || r.known.ReplicaID != 0, r.changed
@@ -31,19 +31,19 @@ func (r *Replica) leadAlone() {
 		if r.onlyVoter() {
 			// No term: it is that of the replica, whatever that is. Raft drops it while committed
 			// entries are to be applied.
-			r.host.inbox.put(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load()})
+			r.host.inbox.inject(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load()})
 		}
 		r.pause(changed, pause)
 	}
 }
 
 // onlyVoter reports whether this replica is its group's only voter.
-func (r *Replica) onlyVoter() bool { return r.only(r.Voters()) }
+func (r *Replica) onlyVoter() bool { return r.isOnlyVoterIn(r.Voters()) }
 
-// only reports whether this replica is the only one of some voters, those of a version by the entries
+// isOnlyVoterIn reports whether this replica is the only one of some voters, those of a version by the entries
 // that it has applied. While it reads a log at the start they are
 // former ones, so nothing further of the log may change them.
-func (r *Replica) only(version uint64, voters map[uint64]string) bool {
+func (r *Replica) isOnlyVoterIn(version uint64, voters map[uint64]string) bool {
 	_, votes := voters[r.replicaID]
 	return votes && len(voters) == 1 && !r.changesMembers(version)
 }

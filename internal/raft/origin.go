@@ -64,7 +64,7 @@ func (e *Expected) ID(i int) CommandID {
 
 // Sent takes the leader's response for command i. That decides the outcome only if it says that the command will never apply.
 func (e *Expected) Sent(i int, err error) {
-	if err != nil && !unknown(err) && e.r.came(e.ID(i)) != nil {
+	if err != nil && !unknown(err) && e.r.takeExpected(e.ID(i)) != nil {
 		e.settle(i, Outcome{Err: err})
 	}
 }
@@ -84,7 +84,7 @@ func (e *Expected) Await(ctx context.Context) []Outcome {
 // Forget ends the expectation.
 func (e *Expected) Forget() {
 	for i := range e.calls {
-		e.r.came(e.ID(i))
+		e.r.takeExpected(e.ID(i))
 	}
 }
 
@@ -116,9 +116,9 @@ func (r *Replica) Expect(n int) (*Expected, error) {
 	return e, nil
 }
 
-// came takes the call that expects a command, or returns nil. The state machine calls
+// takeExpected takes the call that expects a command, or returns nil. The state machine calls
 // it for each command that it accepts and that nobody here proposed.
-func (r *Replica) came(id CommandID) *call {
+func (r *Replica) takeExpected(id CommandID) *call {
 	if id.Origin != r.host.origin {
 		return nil
 	}
@@ -129,9 +129,9 @@ func (r *Replica) came(id CommandID) *call {
 	return c
 }
 
-// overtakenLocked takes the calls whose commands the log has passed: those aimed at
+// failExpectedBeforeLocked takes the calls whose commands the log has passed: those aimed at
 // terms below the one that begins. r.mu must be held.
-func (r *Replica) overtakenLocked(term uint64, done []settlement) []settlement {
+func (r *Replica) failExpectedBeforeLocked(term uint64, done []settlement) []settlement {
 	r.begun = max(r.begun, term)
 	for sequence, c := range r.expected {
 		if c.Term < r.begun {

@@ -49,8 +49,8 @@ func (p *pacing) mute(shardID uint64, on bool) {
 	p.muting.Store(len(p.muted) > 0)
 }
 
-// audible removes the messages of muted shards that would trigger a snapshot.
-func (p *pacing) audible(messages []raftpb.Message) []raftpb.Message {
+// withoutMuted removes the messages of muted shards that would trigger a snapshot.
+func (p *pacing) withoutMuted(messages []raftpb.Message) []raftpb.Message {
 	if !p.muting.Load() {
 		return messages
 	}

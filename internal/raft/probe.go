@@ -128,9 +128,9 @@ func (r *Replica) commitBoundOnce(context.Context, struct{}) (index uint64, err 
 	defer probes.end(p)
 	r.Stall("probe")
 	// This only triggers heartbeats. After a failure the periodic ones carry the probe.
-	_, _ = r.nh.ReadIndex(r.shardID, r.host.attempt())
+	_, _ = r.nh.ReadIndex(r.shardID, r.host.attemptTimeout())
 	for {
-		changed, err := r.during(term)
+		changed, err := r.checkServing(term)
 		if err != nil {
 			return 0, err
 		}

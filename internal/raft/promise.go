@@ -16,7 +16,7 @@ import (
 //  1. rev is in hand.
 //  2. What was asked of the oracle before is waited for, so that reads which come
 //     one after the other don't keep overtaking the same writes.
-//  3. Nothing gets a number up to rev from now on (numbers.go).
+//  3. Nothing gets a number up to rev from now on (revisions.go).
 //  4. A proof of leadership is begun. Whoever led before or leads after cannot have
 //     acknowledged, or acknowledge, a change up to rev that this leader does not
 //     know: earlier leaders' entries are all applied here since Begin, later
@@ -33,19 +33,19 @@ func (r *Replica) Promise(ctx context.Context, rev int64, reads []keys.Span) (in
 // Promised is what steps 1 to 4 of a promise have come to, which is the same for all
 // keys. Whoever came before they began may go on from there.
 type Promised struct {
-	r     *Replica
-	rev   int64
-	jumps uint64
+	r      *Replica
+	rev    int64
+	resets uint64
 }
 
 // BeginPromise takes steps 1 to 4 of a promise up to rev.
 func (r *Replica) BeginPromise(ctx context.Context, rev int64) (*Promised, error) {
-	if err := r.awaitAsks(ctx); err != nil {
+	if err := r.awaitOracleRequests(ctx); err != nil {
 		return nil, err
 	}
 	r.mu.Lock()
-	r.promised = max(r.promised, rev)
-	p := &Promised{r: r, rev: rev, jumps: r.jumps}
+	r.closedRev = max(r.closedRev, rev)
+	p := &Promised{r: r, rev: rev, resets: r.resets}
 	r.mu.Unlock()
 	r.Stall("promise")
 	if err := r.Confirm(ctx); err != nil {
@@ -59,7 +59,7 @@ func (r *Replica) BeginPromise(ctx context.Context, rev int64) (*Promised, error
 // never will.
 func (p *Promised) Of(ctx context.Context, reads []keys.Span) (index uint64, err error) {
 	for {
-		index, gone, err := p.look(reads)
+		index, gone, err := p.check(reads)
 		if gone == nil {
 			return index, err
 		}
@@ -71,26 +71,26 @@ func (p *Promised) Of(ctx context.Context, reads []keys.Span) (index uint64, err
 	}
 }
 
-// look takes step 5 if there is nothing to wait for, and else returns what is closed when it
+// check takes step 5 if there is nothing to wait for, and else returns what is closed when it
 // is worth looking again.
-func (p *Promised) look(reads []keys.Span) (index uint64, gone <-chan struct{}, err error) {
+func (p *Promised) check(reads []keys.Span) (index uint64, gone <-chan struct{}, err error) {
 	r := p.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.jumps != p.jumps {
+	if r.resets != p.resets {
 		return 0, nil, ErrNotLeader
 	}
 	return r.applied.index, r.conflictLocked(p.rev, reads), nil
 }
 
-// awaitAsks waits for the attempts at getting numbers that are under way, as long as the
+// awaitOracleRequests waits for the attempts at getting numbers that are under way, as long as the
 // term lasts, which takes them with it.
-func (r *Replica) awaitAsks(ctx context.Context) error {
+func (r *Replica) awaitOracleRequests(ctx context.Context) error {
 	r.mu.Lock()
 	term := r.serving
-	var attempts [maxAsks]chan struct{}
+	var attempts [maxOracleRequests]chan struct{}
 	n := 0
-	for _, a := range r.asks {
+	for _, a := range r.oracleRequests {
 		if !a.ok {
 			attempts[n] = a.answered
 			n++
@@ -98,7 +98,7 @@ func (r *Replica) awaitAsks(ctx context.Context) error {
 	}
 	r.mu.Unlock()
 	for i := 0; ; {
-		changed, err := r.during(term)
+		changed, err := r.checkServing(term)
 		if err != nil || i == n {
 			return err
 		}

@@ -12,7 +12,7 @@ import (
 // The proposer turns the calls that wait into Raft entries.
 //
 //  1. Take what waits and needs no number of its own, and the groups that have theirs
-//     (numbers.go), up to maxBatchCommands and maxBatchBytes. A command that follows a
+//     (revisions.go), up to maxBatchCommands and maxBatchBytes. A command that follows a
 //     number goes behind the groups of lower ones, and what announces numbers before all (announce.go).
 //  2. Give the batch the term's next number and enter it into flight.
 //  3. Hand it to dragonboat.
@@ -22,7 +22,7 @@ import (
 //  5. A batch in doubt with no successor is followed by an empty batch; again, after
 //     a pause, if that one was dropped.
 //
-// What may wait for others goes with what may not (patient.go).
+// What may wait for others goes with what may not (deferred.go).
 //
 // At most maxFlight batches are under way, and a second one only where it is worth
 // while (roomLocked): the bound is what makes batches, since what arrives meanwhile
@@ -55,8 +55,8 @@ type flight struct {
 	// was never given.
 	applied chan dragonboat.RequestResult
 	state   *dragonboat.RequestState
-	// doubt is set when dragonboat gave up on the entry without knowing.
-	doubt bool
+	// inDoubt is set when dragonboat gave up on the entry without knowing.
+	inDoubt bool
 	// proposed is when it was given to dragonboat.
 	proposed time.Time
 }
@@ -121,7 +121,7 @@ func (r *Replica) SubmitLater(p Proposal, fill func() ([]byte, bool), settled fu
 }
 
 // queuedLocked returns the number of calls that are in no batch and in no request for numbers.
-func (r *Replica) queuedLocked() int { return len(r.queue) + len(r.announcing) + len(r.waiting) }
+func (r *Replica) queuedLocked() int { return len(r.queue) + len(r.announcing) + len(r.needRevisions) }
 
 // fitsQueueLocked reports whether the queue has room for a payload. Small payloads always fit:
 // each maxQueue of them take at most another maxQueueBytes. r.mu must be held.
@@ -129,7 +129,7 @@ func (r *Replica) fitsQueueLocked(bytes int) bool {
 	if bytes <= maxQueueBytes/maxQueue {
 		return true
 	}
-	for _, queue := range [][]*call{r.queue, r.announcing, r.waiting} {
+	for _, queue := range [][]*call{r.queue, r.announcing, r.needRevisions} {
 		for _, c := range queue {
 			bytes += len(c.Payload)
 		}
@@ -152,16 +152,16 @@ func (r *Replica) submitLocked(c *call) error {
 	case r.queuedLocked() >= c.Priority.queueLimit(), !r.fitsQueueLocked(len(c.Payload)):
 		return ErrTooManyRequests
 	}
-	line := &r.queue
+	queue := &r.queue
 	switch {
-	case c.Announces && r.noted == r.serving:
-		line = &r.announcing
-	case c.count() > 0:
-		line = &r.waiting
+	case c.Announces && r.registeredTerm == r.serving:
+		queue = &r.announcing
+	case c.revisionCount() > 0:
+		queue = &r.needRevisions
 	}
-	r.waitsLocked(c)
-	*line = append(*line, c)
-	if !r.proposing || endsEarlier(*line) || len(*line) == manyCommands {
+	r.deferLocked(c)
+	*queue = append(*queue, c)
+	if !r.proposing || advancesDeadline(*queue) || len(*queue) == manyCommands {
 		r.proposeLocked()
 	}
 	return nil
@@ -197,7 +197,7 @@ func (r *Replica) proposer() {
 				r.wg.Go(r.awaitTurn)
 			}
 			r.mu.Unlock()
-		case term != 0 && !r.held && r.roomLocked() && (len(r.ready) > 0 || r.announced != nil || dueIn(r.queue) == 0):
+		case term != 0 && !r.paused && r.roomLocked() && (len(r.ready) > 0 || r.announced != nil || dueIn(r.queue) == 0):
 			f := r.takeLocked(term)
 			r.mu.Unlock()
 			r.send(f, true)
@@ -209,15 +209,15 @@ func (r *Replica) proposer() {
 			}
 			succeeded = doubtful
 			r.send(&flight{term: term}, false)
-		case r.queuedLocked()+len(r.flight)+len(r.asks)+len(r.ready) == 0 && !r.awaitingTurn, r.closed:
+		case r.queuedLocked()+len(r.flight)+len(r.oracleRequests)+len(r.ready) == 0 && !r.awaitingTurn, r.closed:
 			r.proposing = false
 			r.mu.Unlock()
 			return
 		default:
-			waiting := r.waitingLocked()
-			impatient, stop := r.impatientLocked()
+			waiting := r.unreportedLocked()
+			due, stop := r.deferTimerLocked()
 			r.mu.Unlock()
-			r.await(waiting, impatient)
+			r.await(waiting, due)
 			stop()
 		}
 	}
@@ -232,8 +232,8 @@ func (r *Replica) roomLocked() bool {
 	case n >= maxFlight: // the empty successors of batches in doubt can exceed it
 		return false
 	}
-	last, took := r.flight[len(r.flight)-1], r.took
-	if last.doubt || took == 0 || took-time.Since(last.proposed) > soonApplied {
+	last, took := r.flight[len(r.flight)-1], r.batchLatency
+	if last.inDoubt || took == 0 || took-time.Since(last.proposed) > soonApplied {
 		return true
 	}
 	waiting := len(r.queue)
@@ -272,7 +272,7 @@ func (r *Replica) takeLocked(term uint64) *flight {
 		r.ready = r.ready[1:]
 		r.takePlainLocked(f, &room)
 	}
-	r.tookAlongLocked(f.calls)
+	r.recordPiggybackLocked(f.calls)
 	r.sending = f
 	return f
 }
@@ -296,7 +296,7 @@ func (r *Replica) takePlainLocked(f *flight, room *room) {
 			break
 		}
 		f.calls = append(f.calls, c)
-		r.used = max(r.used, c.Follows)
+		r.usedRev = max(r.usedRev, c.Follows)
 	}
 	clear(r.queue[len(kept):])
 	r.queue = kept
@@ -309,13 +309,13 @@ func (r *Replica) needsSuccessorLocked(term uint64) bool {
 		return false
 	}
 	last := r.flight[len(r.flight)-1]
-	return last.term == term && last.doubt
+	return last.term == term && last.inDoubt
 }
 
 // send proposes a batch. Calls that nobody waits for any more, or that withdraw,
 // are left out; a batch of calls of which none is left is not sent.
 func (r *Replica) send(f *flight, wanted bool) {
-	calls, body, numbered := r.encode(f.calls)
+	calls, body, hasRevisions := r.encode(f.calls)
 	r.Stall("batch")
 	r.mu.Lock()
 	f.calls, r.sending = calls, nil
@@ -325,11 +325,11 @@ func (r *Replica) send(f *flight, wanted bool) {
 		settleAll(calls, ErrNotLeader)
 		return
 	}
-	r.number++
-	f.number, f.proposed = r.number, time.Now()
+	r.batchNumber++
+	f.number, f.proposed = r.batchNumber, time.Now()
 	r.flight = append(r.flight, f)
 	r.mu.Unlock()
-	header := batchHeader{term: f.term, number: f.number, count: uint64(len(calls)), numbered: numbered, compacted: -1}
+	header := batchHeader{term: f.term, number: f.number, count: uint64(len(calls)), hasRevisions: hasRevisions, compacted: -1}
 	for _, g := range f.groups {
 		header.compacted = max(header.compacted, g.compacted)
 	}
@@ -352,7 +352,7 @@ func (r *Replica) send(f *flight, wanted bool) {
 
 // proposeEntry hands the entry of calls to dragonboat; with those of other shards, if they announce numbers (gather.go).
 func (r *Replica) proposeEntry(entry []byte, calls []*call) (rs *dragonboat.RequestState, err error) {
-	propose := func() { rs, err = r.nh.Propose(r.session, entry, r.host.attempt()) }
+	propose := func() { rs, err = r.nh.Propose(r.session, entry, r.host.attemptTimeout()) }
 	if len(calls) > 0 && calls[0].Announces {
 		r.host.gatherer.run(propose)
 	} else {
@@ -362,11 +362,11 @@ func (r *Replica) proposeEntry(entry []byte, calls []*call) (rs *dragonboat.Requ
 }
 
 // encode returns the calls that are still wanted and their commands, with numbers if some call has one.
-func (r *Replica) encode(calls []*call) (kept []*call, body []byte, numbered bool) {
+func (r *Replica) encode(calls []*call) (kept []*call, body []byte, hasRevisions bool) {
 	size := 0
 	for _, c := range calls {
 		size += len(c.Payload) + 32
-		numbered = numbered || c.number != 0
+		hasRevisions = hasRevisions || c.rev != 0
 	}
 	body = make([]byte, 0, size)
 	kept = make([]*call, 0, len(calls))
@@ -387,15 +387,15 @@ func (r *Replica) encode(calls []*call) (kept []*call, body []byte, numbered boo
 		if id == (CommandID{}) {
 			id = r.host.nextID()
 		}
-		body = appendCommand(body, Command{ID: id, Number: c.number, Kind: c.Kind, Payload: payload}, numbered)
+		body = appendCommand(body, Command{ID: id, Number: c.rev, Kind: c.Kind, Payload: payload}, hasRevisions)
 		kept = append(kept, c)
 	}
-	return kept, body, numbered
+	return kept, body, hasRevisions
 }
 
-// waitingLocked returns the batches that dragonboat has still to speak of.
+// unreportedLocked returns the batches that dragonboat has still to speak of.
 // r.mu must be held.
-func (r *Replica) waitingLocked() [maxFlight]*flight {
+func (r *Replica) unreportedLocked() [maxFlight]*flight {
 	var w [maxFlight]*flight
 	n := 0
 	for _, f := range r.flight {
@@ -408,7 +408,7 @@ func (r *Replica) waitingLocked() [maxFlight]*flight {
 }
 
 // await waits until the proposer has something to look at.
-func (r *Replica) await(waiting [maxFlight]*flight, impatient <-chan time.Time) {
+func (r *Replica) await(waiting [maxFlight]*flight, due <-chan time.Time) {
 	var applied [maxFlight]chan dragonboat.RequestResult
 	for i, f := range waiting {
 		if f != nil {
@@ -417,7 +417,7 @@ func (r *Replica) await(waiting [maxFlight]*flight, impatient <-chan time.Time) 
 	}
 	select {
 	case <-r.kick:
-	case <-impatient:
+	case <-due:
 	case result := <-applied[0]:
 		r.reported(waiting[0], result)
 	case result := <-applied[1]:
@@ -436,7 +436,7 @@ func (r *Replica) reported(f *flight, result dragonboat.RequestResult) {
 	if never {
 		never = r.dropLocked(f)
 	} else {
-		f.doubt = true
+		f.inDoubt = true
 	}
 	r.mu.Unlock()
 	if never {
@@ -444,12 +444,12 @@ func (r *Replica) reported(f *flight, result dragonboat.RequestResult) {
 	}
 }
 
-// batchTookLocked takes over how long a batch took to apply. r.mu must be held.
-func (r *Replica) batchTookLocked(took time.Duration) {
-	if r.took == 0 {
-		r.took = took
+// recordLatencyLocked takes over how long a batch took to apply. r.mu must be held.
+func (r *Replica) recordLatencyLocked(took time.Duration) {
+	if r.batchLatency == 0 {
+		r.batchLatency = took
 	} else {
-		r.took += (took - r.took) / 4
+		r.batchLatency += (took - r.batchLatency) / 4
 	}
 }
 
@@ -466,16 +466,16 @@ func (r *Replica) dropLocked(f *flight) bool {
 	return false
 }
 
-// arrived takes the batch out of flight and returns its calls, or nil when
+// takeFlight takes the batch out of flight and returns its calls, or nil when
 // nobody on this node waits for it. The state machine calls it when it accepts
 // the batch.
-func (r *Replica) arrived(term, number uint64) []*call {
+func (r *Replica) takeFlight(term, number uint64) []*call {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, f := range r.flight {
 		if f.term == term && f.number == number {
 			r.flight = append(r.flight[:i], r.flight[i+1:]...)
-			r.batchTookLocked(time.Since(f.proposed))
+			r.recordLatencyLocked(time.Since(f.proposed))
 			if r.applyingSince.IsZero() {
 				r.applyingSince = f.proposed
 			}
@@ -489,14 +489,14 @@ func (r *Replica) arrived(term, number uint64) []*call {
 	return nil
 }
 
-// passed settles as never applied what the log has now passed: the batches of earlier
+// failSuperseded settles as never applied what the log has now passed: the batches of earlier
 // terms, those of the term with a lower number, and the commands handed to leaders
 // of earlier terms.
-func (r *Replica) passed(term, number uint64, done []settlement) []settlement {
+func (r *Replica) failSuperseded(term, number uint64, done []settlement) []settlement {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if term > r.begun {
-		done = r.overtakenLocked(term, done)
+		done = r.failExpectedBeforeLocked(term, done)
 	}
 	kept := r.flight[:0]
 	for _, f := range r.flight {
@@ -517,13 +517,13 @@ func (r *Replica) passed(term, number uint64, done []settlement) []settlement {
 	return done
 }
 
-// lost settles everything under way, here or at another leader, as of unknown outcome. Promises that wait for
+// abandonInFlight settles everything under way, here or at another leader, as of unknown outcome. Promises that wait for
 // some of it fail.
-func (r *Replica) lost() {
+func (r *Replica) abandonInFlight() {
 	r.mu.Lock()
 	flights := r.flight
 	r.flight = nil
-	r.jumps++
+	r.resets++
 	for _, f := range flights {
 		f.leave()
 	}
@@ -536,6 +536,6 @@ func (r *Replica) lost() {
 	r.wake()
 }
 
-// attempt is how long dragonboat keeps a proposal or a read before it gives up
+// attemptTimeout is how long dragonboat keeps a proposal or a read before it gives up
 // on it: it drops both silently when the leader changes.
-func (h *Host) attempt() time.Duration { return 2 * h.election() }
+func (h *Host) attemptTimeout() time.Duration { return 2 * h.electionTimeout() }

@@ -48,7 +48,7 @@ func TestSecondBatch(t *testing.T) {
 				a, _ := c.leader(0)
 				c.net.isolate(c.addr(a.id))
 				a.r.mu.Lock()
-				a.r.took = of.took
+				a.r.batchLatency = of.took
 				a.r.mu.Unlock()
 				settled := make(chan error, 1+of.calls)
 				for range cap(settled) {
@@ -239,7 +239,7 @@ func TestQueueIsBoundedByBytes(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
 		a, _ := c.leader(0)
-		a.r.hold(true)
+		a.r.setPaused(true)
 		submit := func(payload []byte) error {
 			return a.r.SubmitLater(Proposal{Kind: kindAdd, Payload: payload}, nil, func(any, error) {})
 		}

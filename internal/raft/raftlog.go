@@ -56,9 +56,9 @@ func (g raftLogger) Errorf(format string, args ...any) {
 	g.log(level, format, args)
 }
 
-// forgotten begins what dragonboat says when a leader counts on entries that the log
+// lostEntriesPanic begins what dragonboat says when a leader counts on entries that the log
 // does not have.
-const forgotten = "invalid commitTo index"
+const lostEntriesPanic = "invalid commitTo index"
 
 // Panicf logs at error level and panics. With an error alone, which is how dragonboat ends
 // where it can't write or apply, the process ends with the error.
@@ -69,7 +69,7 @@ func (g raftLogger) Panicf(format string, args ...any) {
 		}
 	}
 	g.log(slog.LevelError, format, args)
-	if strings.HasPrefix(format, forgotten) {
+	if strings.HasPrefix(format, lostEntriesPanic) {
 		g.log(slog.LevelError, "the log lacks entries that it had acknowledged: the data directory is an older copy; "+remedy, nil)
 	}
 	panic(fmt.Sprintf(format, args...)) //nolint:forbidigo // dragonboat counts on it that Panicf does not return

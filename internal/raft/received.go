@@ -26,7 +26,7 @@ const (
 	receivedSessions = 16
 )
 
-var errNotWhole = errors.New("the file is incomplete")
+var errIncomplete = errors.New("the file is incomplete")
 
 // checkReceived refuses a snapshot that came from another node and is to be loaded, but
 // is not whole, or was loaded before into a state that is gone. root is the directory
@@ -75,10 +75,10 @@ func readReceived(fsys raftvfs.FS, path string) (head []byte, err error) {
 	in := bufio.NewReader(f)
 	header := make([]byte, receivedHeader)
 	if _, err := io.ReadFull(in, header); err != nil {
-		return nil, fmt.Errorf("%w: %w", errNotWhole, err)
+		return nil, fmt.Errorf("%w: %w", errIncomplete, err)
 	}
-	if !wholeHeader(header) {
-		return nil, fmt.Errorf("%w: its header is damaged", errNotWhole)
+	if !validHeader(header) {
+		return nil, fmt.Errorf("%w: its header is damaged", errIncomplete)
 	}
 	left := info.Size() - receivedHeader - receivedTail
 	tail := binary.LittleEndian.AppendUint64(nil, uint64(max(left, 0)))
@@ -86,12 +86,12 @@ func readReceived(fsys raftvfs.FS, path string) (head []byte, err error) {
 	for first := true; left > 0; first = false {
 		block = block[:min(left, int64(cap(block)))]
 		if _, err := io.ReadFull(in, block); err != nil {
-			return nil, fmt.Errorf("%w: %w", errNotWhole, err)
+			return nil, fmt.Errorf("%w: %w", errIncomplete, err)
 		}
 		left -= int64(len(block))
 		payload, ok := blockPayload(block)
 		if !ok {
-			return nil, fmt.Errorf("%w: a block is damaged", errNotWhole)
+			return nil, fmt.Errorf("%w: a block is damaged", errIncomplete)
 		}
 		if first {
 			head = slices.Clone(payload)
@@ -99,7 +99,7 @@ func readReceived(fsys raftvfs.FS, path string) (head []byte, err error) {
 	}
 	end, err := io.ReadAll(in)
 	if err == nil && string(end) != string(tail)+receivedMagic {
-		err = fmt.Errorf("%w: its end is missing", errNotWhole)
+		err = fmt.Errorf("%w: its end is missing", errIncomplete)
 	}
 	return head, err
 }
@@ -113,8 +113,8 @@ func blockPayload(block []byte) ([]byte, bool) {
 	return block[:n], crc32.ChecksumIEEE(block[:n]) == binary.BigEndian.Uint32(block[n:])
 }
 
-// wholeHeader checks a header: its length, itself, and its CRC-32 or 0 for none.
-func wholeHeader(header []byte) bool {
+// validHeader checks a header: its length, itself, and its CRC-32 or 0 for none.
+func validHeader(header []byte) bool {
 	n := binary.LittleEndian.Uint64(header)
 	if n > receivedHeader-8-crc32.Size {
 		return false

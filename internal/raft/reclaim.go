@@ -15,7 +15,7 @@ func (h *Host) LogBytes() uint64 { return h.logs.log.DiskBytes() }
 // ReclaimLog compacts the log of every replica as far as its responsive followers allow, and
 // returns the space to the file system.
 func (h *Host) ReclaimLog(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, cutTimeout, ErrTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, compactTimeout, ErrTimeout)
 	defer cancel()
 	var group errgroup.Group
 	for _, r := range h.running() {
@@ -30,18 +30,18 @@ func (r *Replica) reclaimLog(ctx context.Context) error {
 	defer cancel()
 	unlink := context.AfterFunc(r.ctx, cancel)
 	defer unlink()
-	if err := r.cutApplied(ctx); r.ctx.Err() == nil {
+	if err := r.compactApplied(ctx); r.ctx.Err() == nil {
 		return err
 	}
 	return nil
 }
 
-// cutApplied drops the applied entries that no responsive follower needs.
-func (r *Replica) cutApplied(ctx context.Context) error {
-	if err := poll(ctx, func() bool { return r.cutting.CompareAndSwap(false, true) }); err != nil {
+// compactApplied drops the applied entries that no responsive follower needs.
+func (r *Replica) compactApplied(ctx context.Context) error {
+	if err := poll(ctx, func() bool { return r.compacting.CompareAndSwap(false, true) }); err != nil {
 		return err
 	}
-	defer r.cutting.Store(false)
+	defer r.compacting.Store(false)
 	log, err := r.nh.GetLogReader(r.shardID)
 	if err != nil {
 		return fmt.Errorf("read log of shard %d: %w", r.shardID, err)
@@ -52,15 +52,15 @@ func (r *Replica) cutApplied(ctx context.Context) error {
 	}
 	applied := r.Applied()
 	if index := min(max(applied, 1)-1, r.slowestFollower()); index > dropped() {
-		err := r.cutTo(ctx, index)
+		err := r.compactTo(ctx, index)
 		if errors.Is(err, dragonboat.ErrRejected) {
-			r.lengthen() // dragonboat takes no second snapshot at one index; the next call can
+			r.proposeNoop() // dragonboat takes no second snapshot at one index; the next call can
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		r.cut.Store(applied)
+		r.snapshotIndex.Store(applied)
 		if err := poll(ctx, func() bool { return dropped() >= index }); err != nil {
 			return err
 		}

@@ -85,14 +85,14 @@ func (r *Replica) AwaitRecovered(ctx context.Context) error {
 		case closed:
 			return ErrStopped
 		}
-		patience := r.host.election() * leaderlessElections
+		timeout := r.host.electionTimeout() * leaderlessElections
 		if !since.IsZero() {
-			patience -= time.Since(since)
-			if patience <= 0 {
+			timeout -= time.Since(since)
+			if timeout <= 0 {
 				return nil
 			}
 		}
-		alone := time.NewTimer(patience)
+		alone := time.NewTimer(timeout)
 		select {
 		case <-progressed:
 		case <-changed:

@@ -63,9 +63,9 @@ type Replica struct {
 	ctx    context.Context //nolint:containedctx // lives as long as the replica
 	cancel context.CancelFunc
 
-	// cutting says that the log is being cut, and cut is how far the state had applied when it was last (cut.go).
-	cutting atomic.Bool
-	cut     atomic.Uint64
+	// compacting says that the log is being cut, and cut is how far the state had applied when it was last (compact.go).
+	compacting    atomic.Bool
+	snapshotIndex atomic.Uint64
 	// recovered is set, for good, when the state holds all that it ever showed
 	// (recovered.go).
 	recovered atomic.Bool
@@ -76,11 +76,11 @@ type Replica struct {
 	closed bool
 	// known is the leader that dragonboat reported last; over is canceled with the next
 	// report.
-	known Leader
-	over  replaced
+	known     Leader
+	leaderCtx renewableContext
 	// led is the latest term in which one was known to lead; later is canceled with the next.
-	led   uint64
-	later replaced
+	led     uint64
+	termCtx renewableContext
 	// beginning is the term for which a goroutine is proposing a begin entry.
 	beginning uint64
 	// serving is the term in which this replica serves as leader, or 0.
@@ -93,38 +93,38 @@ type Replica struct {
 	old     oldLog
 	// leaderless is since when no leader is known, zero while one is.
 	leaderless time.Time
-	// number is the last batch number used in the term served.
-	number uint64
+	// batchNumber is the last batch number used in the term served.
+	batchNumber uint64
 	// queue holds the calls without numbers that wait for a place in a batch, oldest
 	// first.
 	queue []*call
-	// took is how long batches of this leader take to apply, about; 0 before there was one.
-	took time.Duration
-	// unawaited is what is known of calls of the queue that nobody waits for.
-	unawaited unawaited
+	// batchLatency is how long batches of this leader take to apply, about; 0 before there was one.
+	batchLatency time.Duration
+	// deferBackoff is what is known of calls of the queue that nobody waits for.
+	deferBackoff deferBackoff
 	// announcing holds the calls that announce numbers and wait for a place in a batch, oldest first,
 	// and announced is the group that they will be, once it has its turn. Invariant: announced is nil
 	// while there are none.
 	announcing []*call
 	announced  *group
-	// waiting holds the calls that wait for a request for numbers, oldest first.
-	waiting []*call
-	// asks are the requests for numbers whose calls have none yet, in the order in
+	// needRevisions holds the calls that wait for a request for numbers, oldest first.
+	needRevisions []*call
+	// oracleRequests are the requests for numbers whose calls have none yet, in the order in
 	// which they were sent.
-	asks []*ask
+	oracleRequests []*oracleRequest
 	// awaitingTurn says that a goroutine waits for the turn of the next request.
 	awaitingTurn bool
 	// ready are the groups that wait for a place in a batch. Their numbers rise.
 	ready []*group
 	// sending is the batch that is being put together, nil if none is.
 	sending *flight
-	// promised is the highest revision that was promised; used is the highest number
+	// closedRev is the highest revision that was promised; used is the highest number
 	// that a call got. Invariant: no call gets a number up to either.
-	promised, used int64
-	// noted is the newest term in which the oracle has answered a request for numbers.
-	noted uint64
-	// vouched is what Raft has proved last that the oracle can go on from (together.go).
-	vouched Claim
+	closedRev, usedRev int64
+	// registeredTerm is the newest term in which the oracle has answered a request for numbers.
+	registeredTerm uint64
+	// confirmed is what Raft has proved last that the oracle can go on from (promise_each.go).
+	confirmed Claim
 	// expected holds, by the sequence of their ids, the calls whose commands this node
 	// has handed to the leader on another (origin.go). Invariant: each is aimed at a term
 	// not below begun.
@@ -139,11 +139,11 @@ type Replica struct {
 	applying []*flight
 	// applyingSince is when this leader proposed the oldest batch that is being applied, or zero.
 	applyingSince time.Time
-	// jumps counts the moments at which what was under way was lost sight of.
-	jumps uint64
+	// resets counts the moments at which what was under way was lost sight of.
+	resets uint64
 	// proposing is true while the proposer's goroutine runs, held while it proposes nothing
 	// new (handover.go).
-	proposing, held bool
+	proposing, paused bool
 	// progressed is closed when applied grows; nil while nobody waits for that.
 	progressed chan struct{}
 	// changed is closed, and replaced, when known, serving, applied.term or
@@ -184,7 +184,7 @@ func (r *Replica) Leader() Leader {
 func (r *Replica) LeaderUntil() (Leader, context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.known, r.over.ctx
+	return r.known, r.leaderCtx.ctx
 }
 
 // LeaderOfTerm returns Leader, and a context that ends when this node knows the leader of a later
@@ -192,17 +192,17 @@ func (r *Replica) LeaderUntil() (Leader, context.Context) {
 func (r *Replica) LeaderOfTerm() (Leader, context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.known, r.later.ctx
+	return r.known, r.termCtx.ctx
 }
 
-// replaced is what ends when something is replaced.
-type replaced struct {
+// renewableContext is what ends when something is replaced.
+type renewableContext struct {
 	ctx context.Context //nolint:containedctx // lives until the replacement
 	end context.CancelFunc
 }
 
 // renew ends what was and begins anew, below parent.
-func (d *replaced) renew(parent context.Context) {
+func (d *renewableContext) renew(parent context.Context) {
 	if d.end != nil {
 		d.end()
 	}
@@ -344,10 +344,10 @@ func (r *Replica) advanced(p progress) {
 	}
 }
 
-// jumped takes over the progress of a state that came as a snapshot. The
+// snapshotLoaded takes over the progress of a state that came as a snapshot. The
 // replica can't lead in the term it led before: it was behind.
-func (r *Replica) jumped(p progress) {
-	r.cut.Store(p.index)
+func (r *Replica) snapshotLoaded(p progress) {
+	r.snapshotIndex.Store(p.index)
 	r.mu.Lock()
 	r.applied = p
 	r.begun = max(r.begun, p.term)
@@ -376,7 +376,7 @@ func (r *Replica) close() {
 	r.mu.Unlock()
 	r.cancel()
 	r.stepDown(ErrStopped)
-	r.lost()
+	r.abandonInFlight()
 	r.wake()
 	r.wg.Wait()
 	r.intake.close()

@@ -15,7 +15,7 @@ func (r *Replica) Resend(replicaID uint64) {
 		return
 	}
 	if f, ok := r.host.inbox.followers.of(r.shardID, raftID, term); ok && f.match >= r.Applied() {
-		r.lengthen()
+		r.proposeNoop()
 	}
-	r.host.inbox.put(raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: r.shardID, To: r.raftID.Load(), From: raftID, Term: term})
+	r.host.inbox.inject(raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: r.shardID, To: r.raftID.Load(), From: raftID, Term: term})
 }

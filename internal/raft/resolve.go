@@ -15,8 +15,8 @@ type resolving struct {
 	share share.Share[int64, uint64]
 
 	mu sync.Mutex
-	// flying are the attempts under way; protected by mu.
-	flying []*resolution
+	// inFlight are the attempts under way; protected by mu.
+	inFlight []*resolution
 	// rev and index are what was promised last: a replica that has applied the entry at
 	// index holds all changes up to rev. Protected by mu.
 	//
@@ -39,18 +39,18 @@ type resolution struct {
 // Who asks meanwhile for no more than is being promised shares the promise, and what has
 // been promised once needs no proof.
 func (r *Replica) PromiseAll(ctx context.Context, rev int64) (index uint64, err error) {
-	index, flying, promised := r.resolving.find(rev)
+	index, inFlight, promised := r.resolving.find(rev)
 	if promised {
 		return index, nil
 	}
-	if flying != nil {
+	if inFlight != nil {
 		select {
-		case <-flying.done:
+		case <-inFlight.done:
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
 		}
-		if flying.err == nil {
-			return flying.index, nil
+		if inFlight.err == nil {
+			return inFlight.index, nil
 		}
 	}
 	return r.resolving.share.Get(ctx, rev)
@@ -58,13 +58,13 @@ func (r *Replica) PromiseAll(ctx context.Context, rev int64) (index uint64, err 
 
 // find returns the index that goes with a promise that does for rev, or an attempt under
 // way that will, or neither.
-func (s *resolving) find(rev int64) (index uint64, flying *resolution, promised bool) {
+func (s *resolving) find(rev int64) (index uint64, inFlight *resolution, promised bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.rev >= rev {
 		return s.index, nil, true
 	}
-	for _, a := range s.flying {
+	for _, a := range s.inFlight {
 		if a.rev >= rev {
 			return 0, a, false
 		}
@@ -88,7 +88,7 @@ func (s *resolving) begin(rev int64) *resolution {
 	a := &resolution{rev: rev, done: make(chan struct{})}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.flying = append(s.flying, a)
+	s.inFlight = append(s.inFlight, a)
 	return a
 }
 
@@ -103,7 +103,7 @@ func (r *Replica) resolve(a *resolution, index uint64, err error) {
 	if err == nil && a.rev > s.rev {
 		s.rev, s.index = a.rev, index
 	}
-	s.flying = slices.DeleteFunc(s.flying, func(b *resolution) bool { return a == b })
+	s.inFlight = slices.DeleteFunc(s.inFlight, func(b *resolution) bool { return a == b })
 	a.index, a.err = index, err
 	close(a.done)
 }

@@ -57,7 +57,7 @@ func (s *standby) note(messages []raftpb.Message) {
 }
 
 func (s *standby) run() {
-	ticker := time.NewTicker(s.r.host.election() / standbyTicksPerElection)
+	ticker := time.NewTicker(s.r.host.electionTimeout() / standbyTicksPerElection)
 	defer ticker.Stop()
 	for {
 		select {
@@ -96,7 +96,7 @@ func (s *standby) watchLeader() {
 	}
 	if s.silent >= pollAfterTicks {
 		// A leader with a pending ReadIndex sends heartbeats only to voters, but responds to this.
-		_, _ = r.nh.ReadIndex(r.shardID, r.host.attempt())
+		_, _ = r.nh.ReadIndex(r.shardID, r.host.attemptTimeout())
 	}
 	if s.silent >= forgetAfterTicks && known.ReplicaID != 0 {
 		if known.ReplicaID != r.replicaID {

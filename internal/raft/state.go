@@ -12,7 +12,7 @@ const stateFormat = pebble.FormatValueSeparation
 // StateOptions are Pebble's options for the state of a node's replicas, on a file system. Pebble logs to log.
 //
 // The state has no write-ahead log: a batch of it is some applied entries and how far they go, and Raft's log, which is fsynced before
-// they apply, keeps the entries until Sync has made the state durable (cut.go). A crash leaves the state of some
+// they apply, keeps the entries until Sync has made the state durable (compact.go). A crash leaves the state of some
 // earlier moment, whole, from which entries are applied again.
 //
 // Whoever writes anything else is done only when Sync, or Pebble's Flush, has returned.

@@ -119,14 +119,14 @@ func (s *stateMachine) applyEntry(p *progress, run Run, e sm.Entry, done []settl
 		}
 		if term > p.term {
 			p.term, p.number = term, 0
-			done = s.r.passed(term, 0, done)
+			done = s.r.failSuperseded(term, 0, done)
 			if err := run.Begin(); err != nil {
 				return done, fmt.Errorf("entry %d: begin term %d: %w", e.Index, term, err)
 			}
 		}
 		return done, nil
-	case entryBatch, entryNumbered:
-		h, err := r.batchHeader(kind == entryNumbered)
+	case entryBatch, entryRevisionBatch:
+		h, err := r.batchHeader(kind == entryRevisionBatch)
 		if err != nil {
 			return done, fmt.Errorf("entry %d: %w", e.Index, err)
 		}
@@ -134,7 +134,7 @@ func (s *stateMachine) applyEntry(p *progress, run Run, e sm.Entry, done []settl
 			return done, nil
 		}
 		p.number = h.number
-		done = s.r.passed(h.term, h.number, done)
+		done = s.r.failSuperseded(h.term, h.number, done)
 		return s.applyBatch(run, h, &r, done)
 	default:
 		return done, fmt.Errorf("entry %d: type %d: %w", e.Index, kind, keys.ErrNewer)
@@ -142,7 +142,7 @@ func (s *stateMachine) applyEntry(p *progress, run Run, e sm.Entry, done []settl
 }
 
 func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done []settlement) ([]settlement, error) {
-	calls := s.r.arrived(h.term, h.number)
+	calls := s.r.takeFlight(h.term, h.number)
 	if calls != nil && uint64(len(calls)) != h.count {
 		return done, fmt.Errorf("batch %d of term %d: %d commands, %d expected", h.number, h.term, h.count, len(calls))
 	}
@@ -152,7 +152,7 @@ func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done [
 	// A command starts when the previous one ends, so it costs one read of the monotonic clock.
 	began, elapsed := time.Now(), time.Duration(0)
 	for i := range h.count {
-		c, err := r.command(h.numbered)
+		c, err := r.command(h.hasRevisions)
 		if err != nil {
 			return done, fmt.Errorf("batch %d of term %d: %w", h.number, h.term, err)
 		}
@@ -161,7 +161,7 @@ func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done [
 		if calls != nil {
 			waits = calls[i]
 		} else {
-			waits = s.r.came(c.ID)
+			waits = s.r.takeExpected(c.ID)
 		}
 		result, rejected, failed := run.Command(c, waits != nil)
 		if failed != nil {
@@ -240,7 +240,7 @@ func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) er
 	defer s.r.observer.SnapshotLoading(false)
 	s.r.machineMu.Lock()
 	defer s.r.machineMu.Unlock()
-	s.r.lost()
+	s.r.abandonInFlight()
 	s.r.machine.BeginReload()
 	defer endOnPanic(s.r.fatal, "write state of a snapshot")
 	if err := s.r.loadSnapshot(s.db, r, stop); err != nil {
@@ -261,7 +261,7 @@ func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) er
 		return s.stop("load state from snapshot", err)
 	}
 	s.progress = p
-	s.r.jumped(p)
+	s.r.snapshotLoaded(p)
 	return nil
 }
 

@@ -76,7 +76,7 @@ func (t *transfer) add(part raftpb.Chunk) error {
 	t.next, t.heard = t.next+1, time.Now()
 	block := part.Data
 	if part.ChunkId == 0 {
-		if len(block) < receivedHeader+receivedSessions+crc32.Size || !wholeHeader(block) {
+		if len(block) < receivedHeader+receivedSessions+crc32.Size || !validHeader(block) {
 			return fmt.Errorf("%w: its header is damaged", errBadSnapshot)
 		}
 		t.preamble, block = slices.Clone(block[:receivedHeader+receivedSessions]), block[receivedHeader:]

@@ -169,7 +169,7 @@ type messageConn struct {
 
 // SendMessageBatch sends one batch. An error makes dragonboat close the connection.
 func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
-	if b.Requests = c.acks.news(c.pacing.audible(b.Requests)); len(b.Requests) == 0 {
+	if b.Requests = c.acks.withoutDuplicates(c.pacing.withoutMuted(b.Requests)); len(b.Requests) == 0 {
 		return nil
 	}
 	if err := c.durable.await(b.Requests); err != nil {

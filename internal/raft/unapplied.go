@@ -47,15 +47,15 @@ func (r *Replica) EachCommand(index uint64, fn func(Command)) error {
 	switch {
 	case err != nil, kind == entryBegin:
 		return err
-	case kind != entryBatch && kind != entryNumbered:
+	case kind != entryBatch && kind != entryRevisionBatch:
 		return errBadEntry
 	}
-	h, err := reader.batchHeader(kind == entryNumbered)
+	h, err := reader.batchHeader(kind == entryRevisionBatch)
 	if err != nil {
 		return err
 	}
 	for range h.count {
-		c, err := reader.command(h.numbered)
+		c, err := reader.command(h.hasRevisions)
 		if err != nil {
 			return err
 		}

@@ -33,16 +33,16 @@ func (r *Replica) Voted() Voted {
 // ConfirmFor is Confirm for a question that came from the node of another replica, of which it says what voted does;
 // nothing if that is zero. What is proved was so when the question began, or later.
 func (r *Replica) ConfirmFor(ctx context.Context, voted Voted) error {
-	if ctx.Err() == nil && r.provedBy(voted) {
+	if ctx.Err() == nil && r.confirmedBy(voted) {
 		return nil
 	}
 	return r.Confirm(ctx)
 }
 
-// provedBy reports whether a question that has come proves that this replica leads in the term that it serves. One
+// confirmedBy reports whether a question that has come proves that this replica leads in the term that it serves. One
 // change of the members may be under way of which this replica has not heard: any majority after it overlaps
 // this one as well.
-func (r *Replica) provedBy(voted Voted) bool {
+func (r *Replica) confirmedBy(voted Voted) bool {
 	term := r.Serving()
 	if term == 0 || voted.Term > term {
 		return false

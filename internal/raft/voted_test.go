@@ -35,11 +35,11 @@ func TestQuestionsProveLeaders(t *testing.T) {
 			{"nobody", Voted{}, false},
 			{"no member", Voted{ReplicaID: 9, Term: term}, false},
 		} {
-			if got := a.r.provedBy(tc.voted); got != tc.want {
+			if got := a.r.confirmedBy(tc.voted); got != tc.want {
 				t.Errorf("asked by %s: proved %t", tc.name, got)
 			}
 		}
-		if b.r.provedBy(a.r.Voted()) {
+		if b.r.confirmedBy(a.r.Voted()) {
 			t.Error("a follower is proved to lead")
 		}
 		c.net.isolate(c.addr(a.id))
@@ -56,10 +56,10 @@ func TestQuestionsProveLeaders(t *testing.T) {
 				continue
 			}
 			await(t, func() bool { return nd.r.Voted().Term >= later })
-			if a.r.provedBy(nd.r.Voted()) {
+			if a.r.confirmedBy(nd.r.Voted()) {
 				t.Errorf("node %d, which has another leader, proves the deposed one", nd.id)
 			}
-			if nd != successor && !successor.r.provedBy(nd.r.Voted()) {
+			if nd != successor && !successor.r.confirmedBy(nd.r.Voted()) {
 				t.Errorf("node %d does not prove its leader", nd.id)
 			}
 		}
@@ -69,7 +69,7 @@ func TestQuestionsProveLeaders(t *testing.T) {
 		// Its Raft hears of the later term, and nobody tells it of that.
 		c.net.heal()
 		await(t, func() bool { return a.r.Voted().Term >= later })
-		if a.r.Serving() != term || a.r.provedBy(before) {
+		if a.r.Serving() != term || a.r.confirmedBy(before) {
 			t.Error("a leader that has voted for another is proved")
 		}
 	})
@@ -81,7 +81,7 @@ func TestQuestionsProveNoLeaderOfFive(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.close()
 		a, _ := c.leader(0)
-		if b := c.other(a); a.r.provedBy(b.r.Voted()) {
+		if b := c.other(a); a.r.confirmedBy(b.r.Voted()) {
 			t.Error("proved by two of five")
 		}
 	})
@@ -109,7 +109,7 @@ func TestWitnessesCompleteAMajority(t *testing.T) {
 			"a witness that is gone":   {Voted{others[0], term, [MaxWitnesses]uint64{9}}, false},
 			"a later term":             {Voted{others[0], term + 1, [MaxWitnesses]uint64{others[1], others[2]}}, false},
 		} {
-			if got := a.r.provedBy(tc.voted); got != tc.want {
+			if got := a.r.confirmedBy(tc.voted); got != tc.want {
 				t.Errorf("%s: proved %t", name, got)
 			}
 		}

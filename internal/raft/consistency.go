@@ -48,9 +48,9 @@ func readLogEnd(logs raftio.ILogDB, shardID, replicaID uint64) (logEnd, error) {
 	return end, nil
 }
 
-// agree refuses a replica whose log and state don't belong together. It returns whether
+// checkConsistent refuses a replica whose log and state don't belong together. It returns whether
 // the state has all that the log's newest snapshot had.
-func agree(end logEnd, p progress) (held bool, err error) {
+func checkConsistent(end logEnd, p progress) (loaded bool, err error) {
 	switch {
 	case p.index > end.last:
 		return false, fmt.Errorf("%w: the state holds entry %d, and the log ends at %d: the log is an older copy, or lost; %s",
@@ -70,7 +70,7 @@ func agree(end logEnd, p progress) (held bool, err error) {
 // checkReplica refuses a replica whose log and state don't belong together, before
 // dragonboat opens it: that would panic, or take what is left for all there was. It
 // returns whether the log's newest snapshot may be taken for one without content.
-func (h *Host) checkReplica(r *Replica) (held bool, err error) {
+func (h *Host) checkReplica(r *Replica) (loaded bool, err error) {
 	p, err := readProgress(h.cfg.DB, r.prefix)
 	if err != nil {
 		return false, err
@@ -80,7 +80,7 @@ func (h *Host) checkReplica(r *Replica) (held bool, err error) {
 		return false, err
 	}
 	h.durable.opened(r.shardID, end)
-	r.cut.Store(end.snapshot.Index)
+	r.snapshotIndex.Store(end.snapshot.Index)
 	// Dragonboat neither reads nor drops the entries before the snapshot that it starts with.
 	if err := h.logs.RemoveEntriesTo(r.shardID, r.replicaID, end.snapshot.Index); err != nil {
 		return false, err
@@ -92,9 +92,9 @@ func (h *Host) checkReplica(r *Replica) (held bool, err error) {
 	r.mu.Lock()
 	r.old = old
 	r.mu.Unlock()
-	held, err = agree(end, p)
-	if held || err != nil {
-		return held, err
+	loaded, err = checkConsistent(end, p)
+	if loaded || err != nil {
+		return loaded, err
 	}
 	return false, r.intake.checkReceived(raftFS(h.cfg), h.logs.root, end.snapshot)
 }

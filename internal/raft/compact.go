@@ -30,45 +30,45 @@ const (
 	maxKeptBytes, keptShare = 2 << 30, 8
 	// segmentsPerLog is the number of files that a log has when compaction is due.
 	segmentsPerLog = 8
-	// cutTimeout bounds a cut, for which the state is fsynced.
-	cutTimeout = time.Minute
-	// cutPause lies between two looks at whether the log has been cut.
-	cutPause = 10 * time.Millisecond
+	// compactTimeout bounds a cut, for which the state is fsynced.
+	compactTimeout = time.Minute
+	// pollInterval lies between two looks at whether the log has been cut.
+	pollInterval = 10 * time.Millisecond
 )
 
-// keepLogShort cuts the log if that is due. It is called every now and then, and does not wait.
+// maybeCompactLog cuts the log if that is due. It is called every now and then, and does not wait.
 // retained is the size of the host's log.
-func (r *Replica) keepLogShort(retained uint64) {
+func (r *Replica) maybeCompactLog(retained uint64) {
 	applied := r.Applied()
-	index := r.dueForCut(applied, retained)
+	index := r.compactionIndex(applied, retained)
 	if index == 0 || r.slowestFollower() < index && retained < r.host.cfg.keptBytes() {
 		return
 	}
-	if applied <= r.cut.Load() {
-		r.lengthen() // the shard is idle, and the entries that its last cut kept have become old
+	if applied <= r.snapshotIndex.Load() {
+		r.proposeNoop() // the shard is idle, and the entries that its last cut kept have become old
 		return
 	}
-	if !r.cutting.CompareAndSwap(false, true) {
+	if !r.compacting.CompareAndSwap(false, true) {
 		return
 	}
 	err := r.Go(func(ctx context.Context) {
-		defer r.cutting.Store(false)
-		ctx, cancel := context.WithTimeoutCause(ctx, cutTimeout, ErrTimeout)
+		defer r.compacting.Store(false)
+		ctx, cancel := context.WithTimeoutCause(ctx, compactTimeout, ErrTimeout)
 		defer cancel()
-		if err := r.cutTo(ctx, index); err == nil {
-			r.cut.Store(applied)
+		if err := r.compactTo(ctx, index); err == nil {
+			r.snapshotIndex.Store(applied)
 		} else if errors.Is(err, dragonboat.ErrRejected) {
-			r.lengthen()
+			r.proposeNoop()
 		}
 	})
 	if err != nil {
-		r.cutting.Store(false)
+		r.compacting.Store(false)
 	}
 }
 
-// dueForCut returns the index up to which the log should be cut now, or 0.
-func (r *Replica) dueForCut(applied, retained uint64) (index uint64) {
-	cfg, last := &r.host.cfg, r.cut.Load()
+// compactionIndex returns the index up to which the log should be cut now, or 0.
+func (r *Replica) compactionIndex(applied, retained uint64) (index uint64) {
+	cfg, last := &r.host.cfg, r.snapshotIndex.Load()
 	if applied == 0 {
 		return 0
 	}
@@ -97,19 +97,19 @@ func (r *Replica) slowestFollower() uint64 {
 	return r.host.inbox.followers.slowest(r.shardID, r.Serving())
 }
 
-// lengthen adds a no-op entry to the log, because dragonboat cuts a log only once per applied index. The entry begins
+// proposeNoop adds a no-op entry to the log, because dragonboat cuts a log only once per applied index. The entry begins
 // a term that has already begun. A follower may propose it too: its host's log may be full while the leader's is not.
-func (r *Replica) lengthen() {
+func (r *Replica) proposeNoop() {
 	r.mu.Lock()
 	term, led := r.applied.term, r.known.ReplicaID != 0
 	r.mu.Unlock()
 	if led && term != 0 {
-		_, _ = r.nh.Propose(r.session, appendBegin(nil, term), r.host.attempt()) // the next attempt tells
+		_, _ = r.nh.Propose(r.session, appendBegin(nil, term), r.host.attemptTimeout()) // the next attempt tells
 	}
 }
 
-// cutTo drops the entries up to an index, which has been applied.
-func (r *Replica) cutTo(ctx context.Context, index uint64) error {
+// compactTo drops the entries up to an index, which has been applied.
+func (r *Replica) compactTo(ctx context.Context, index uint64) error {
 	_, err := r.nh.SyncRequestSnapshot(ctx, r.shardID, dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionIndex: index})
 	if err != nil {
 		return fmt.Errorf("cut log of shard %d: %w", r.shardID, err)
@@ -127,11 +127,11 @@ func (r *Replica) CutLog(ctx context.Context) error {
 	if first, _ := log.GetRange(); first > 1 {
 		return nil
 	}
-	ctx, cancel := r.stepTime(ctx)
+	ctx, cancel := r.withAttemptTimeout(ctx)
 	defer cancel()
-	if err := r.cutTo(ctx, 1); err != nil {
+	if err := r.compactTo(ctx, 1); err != nil {
 		// Dragonboat records no second snapshot of one index, so that a log of which nothing is asked could not be cut any more.
-		r.lengthen()
+		r.proposeNoop()
 		return err
 	}
 	return poll(ctx, func() bool {
@@ -143,7 +143,7 @@ func (r *Replica) CutLog(ctx context.Context) error {
 // poll waits for a condition that nothing signals.
 func poll(ctx context.Context, done func() bool) error {
 	for !done() {
-		if !timing.Sleep(ctx, cutPause) {
+		if !timing.Sleep(ctx, pollInterval) {
 			return context.Cause(ctx)
 		}
 	}

@@ -26,14 +26,14 @@ import (
 // Only numbers asked for in the term served are used: a term that ends takes its
 // requests with it.
 const (
-	// maxAsks bounds the requests under way.
-	maxAsks = 4
-	// askPause lies between a request that failed and the next.
-	askPause = 2 * time.Millisecond
+	// maxOracleRequests bounds the requests under way.
+	maxOracleRequests = 4
+	// oracleRetryPause lies between a request that failed and the next.
+	oracleRetryPause = 2 * time.Millisecond
 )
 
-// ask is a request for numbers.
-type ask struct {
+// oracleRequest is a request for numbers.
+type oracleRequest struct {
 	calls []*call
 	// turn is that of the batch, which ends with the request, or with the group that has
 	// the numbers. Protected by the replica's mu.
@@ -47,10 +47,10 @@ type ask struct {
 }
 
 // count returns how many numbers the calls need.
-func (a *ask) count() int {
+func (a *oracleRequest) count() int {
 	n := 0
 	for _, c := range a.calls {
-		n += c.count()
+		n += c.revisionCount()
 	}
 	return n
 }
@@ -122,9 +122,9 @@ func (g *group) leave() {
 	}
 }
 
-// asksLocked reports whether numbers are to be asked for. r.mu must be held.
-func (r *Replica) asksLocked() bool {
-	return r.serving != 0 && !r.held && len(r.asks) < maxAsks && dueIn(r.waiting) == 0
+// needsRevisionsLocked reports whether numbers are to be asked for. r.mu must be held.
+func (r *Replica) needsRevisionsLocked() bool {
+	return r.serving != 0 && !r.paused && len(r.oracleRequests) < maxOracleRequests && dueIn(r.needRevisions) == 0
 }
 
 // awaitTurn waits for a turn, and uses it if that is still wanted then.
@@ -138,7 +138,7 @@ func (r *Replica) awaitTurn() {
 }
 
 // wantsTurnLocked reports whether there is something to do that takes a turn. r.mu must be held.
-func (r *Replica) wantsTurnLocked() bool { return r.asksLocked() || r.announcesLocked() }
+func (r *Replica) wantsTurnLocked() bool { return r.needsRevisionsLocked() || r.announcesLocked() }
 
 // useTurnLocked gives a turn to what announces numbers, or has numbers be asked for. r.mu
 // must be held.
@@ -146,70 +146,70 @@ func (r *Replica) useTurnLocked(turn turn) {
 	switch {
 	case r.announcesLocked():
 		r.announced = &group{turn: turn}
-	case r.asksLocked():
-		r.askLocked(turn)
+	case r.needsRevisionsLocked():
+		r.requestRevisionsLocked(turn)
 	default:
 		turn.end()
 	}
 }
 
-// askLocked sends the calls that wait for numbers on their way to the oracle, as many
+// requestRevisionsLocked sends the calls that wait for numbers on their way to the oracle, as many
 // as a batch holds. r.mu must be held, and the replica must serve.
-func (r *Replica) askLocked(turn turn) {
+func (r *Replica) requestRevisionsLocked(turn turn) {
 	var room room
 	n := 0
-	for n < len(r.waiting) && room.take(r.waiting[n]) {
+	for n < len(r.needRevisions) && room.take(r.needRevisions[n]) {
 		n++
 	}
-	a := &ask{calls: slices.Clone(r.waiting[:n]), turn: turn}
-	rest := copy(r.waiting, r.waiting[n:])
-	clear(r.waiting[rest:])
-	r.waiting = r.waiting[:rest]
-	r.asks = append(r.asks, a)
+	a := &oracleRequest{calls: slices.Clone(r.needRevisions[:n]), turn: turn}
+	rest := copy(r.needRevisions, r.needRevisions[n:])
+	clear(r.needRevisions[rest:])
+	r.needRevisions = r.needRevisions[:rest]
+	r.oracleRequests = append(r.oracleRequests, a)
 	r.attemptLocked(a, 0)
 }
 
 // attemptLocked asks for the numbers of a once, perhaps after a pause. r.mu must be
 // held, and the replica must serve, which the numbers are for.
-func (r *Replica) attemptLocked(a *ask, pause time.Duration) {
+func (r *Replica) attemptLocked(a *oracleRequest, pause time.Duration) {
 	a.answered = make(chan struct{})
 	crossShard := slices.ContainsFunc(a.calls, func(c *call) bool { return c.CrossShard })
 	by := Leading{ShardID: r.shardID, Term: r.serving, Confined: !crossShard}
 	r.wg.Go(func() { r.attempt(a, by, pause) })
 }
 
-func (r *Replica) attempt(a *ask, by Leading, pause time.Duration) {
+func (r *Replica) attempt(a *oracleRequest, by Leading, pause time.Duration) {
 	if pause > 0 {
 		r.mu.Lock()
 		changed := r.changed
 		r.mu.Unlock()
 		r.pause(changed, pause)
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, r.host.askTimeout())
+	ctx, cancel := context.WithTimeout(r.ctx, r.host.oracleTimeout())
 	defer cancel()
 	block, err := r.oracle.Ask(ctx, a.count(), by)
 	r.Stall("numbers")
 	r.mu.Lock()
 	close(a.answered)
-	used := r.used
+	used := r.usedRev
 	var dropped []*call
 	switch {
-	case !slices.Contains(r.asks, a):
+	case !slices.Contains(r.oracleRequests, a):
 		// The term has ended.
 	case err == nil:
-		a.block, a.ok, r.noted = block, true, by.Term
-		r.admitLocked()
+		a.block, a.ok, r.registeredTerm = block, true, by.Term
+		r.assignRevisionsLocked()
 	default:
 		if dropped = a.dropLocked(); len(a.calls) > 0 {
-			r.attemptLocked(a, askPause)
+			r.attemptLocked(a, oracleRetryPause)
 			break
 		}
-		r.asks = slices.DeleteFunc(r.asks, func(b *ask) bool { return a == b })
+		r.oracleRequests = slices.DeleteFunc(r.oracleRequests, func(b *oracleRequest) bool { return a == b })
 		a.turn.end()
-		r.admitLocked()
+		r.assignRevisionsLocked()
 	}
 	r.wake()
-	rose, used := r.used > used, r.used
+	rose, used := r.usedRev > used, r.usedRev
 	r.mu.Unlock()
 	if rose && r.numbered != nil {
 		r.numbered(used)
@@ -218,7 +218,7 @@ func (r *Replica) attempt(a *ask, by Leading, pause time.Duration) {
 }
 
 // dropLocked takes the calls that nobody waits for out of the request.
-func (a *ask) dropLocked() (dropped []*call) {
+func (a *oracleRequest) dropLocked() (dropped []*call) {
 	a.calls = slices.DeleteFunc(a.calls, func(c *call) bool {
 		gone := c.abandoned.Load()
 		if gone {
@@ -229,32 +229,32 @@ func (a *ask) dropLocked() (dropped []*call) {
 	return dropped
 }
 
-// admitLocked makes groups of the requests that have been answered, as far as it
+// assignRevisionsLocked makes groups of the requests that have been answered, as far as it
 // is their turn. A request whose numbers have been overtaken is sent again. r.mu
 // must be held.
-func (r *Replica) admitLocked() {
-	for len(r.asks) > 0 && r.asks[0].ok {
-		a := r.asks[0]
-		if a.block.First <= max(r.promised, r.used) {
+func (r *Replica) assignRevisionsLocked() {
+	for len(r.oracleRequests) > 0 && r.oracleRequests[0].ok {
+		a := r.oracleRequests[0]
+		if a.block.First <= max(r.closedRev, r.usedRev) {
 			a.ok = false
 			r.attemptLocked(a, 0)
 			return
 		}
-		r.asks = r.asks[1:]
-		number := a.block.First
+		r.oracleRequests = r.oracleRequests[1:]
+		rev := a.block.First
 		for _, c := range a.calls {
-			c.number = number
-			number += int64(c.count())
+			c.rev = rev
+			rev += int64(c.revisionCount())
 		}
-		r.used = number - 1
+		r.usedRev = rev - 1
 		r.ready = append(r.ready, &group{calls: a.calls, first: a.block.First, compacted: a.block.Compacted, turn: a.turn})
 	}
 }
 
-// askTimeout bounds one attempt at getting numbers. An attempt that is given up is made
+// oracleTimeout bounds one attempt at getting numbers. An attempt that is given up is made
 // anew from the start, so that the bound must be longer than the slowest answer over links
 // on which Raft still works: where a message and its answer take an election timeout, the
 // question and the oracle's proof take two, and one more where the limit is raised first.
 // An attempt that can't be answered ends sooner, with the oracle's term or with the stream
 // to its node.
-func (h *Host) askTimeout() time.Duration { return 2 * h.attempt() }
+func (h *Host) oracleTimeout() time.Duration { return 2 * h.attemptTimeout() }

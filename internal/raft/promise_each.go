@@ -33,12 +33,12 @@ func PromiseEach(ctx context.Context, rev int64, replicas []*Replica, answer fun
 	}
 	var begun []*claimed
 	for _, r := range replicas {
-		index, flying, promised := r.resolving.find(rev)
+		index, inFlight, promised := r.resolving.find(rev)
 		if promised {
 			answer(r, index, nil)
 			continue
 		}
-		if flying == nil {
+		if inFlight == nil {
 			if c := r.claim(rev); c != nil {
 				begun = append(begun, c)
 				continue
@@ -75,17 +75,17 @@ type claimed struct {
 func (r *Replica) claim(rev int64) *claimed {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	asks := slices.ContainsFunc(r.asks, func(a *ask) bool { return !a.ok })
-	if r.closed || r.serving == 0 || r.oracle == nil || asks {
+	requesting := slices.ContainsFunc(r.oracleRequests, func(a *oracleRequest) bool { return !a.ok })
+	if r.closed || r.serving == 0 || r.oracle == nil || requesting {
 		return nil
 	}
-	r.promised = max(r.promised, rev)
+	r.closedRev = max(r.closedRev, rev)
 	c := &claimed{
-		Promised: &Promised{r: r, rev: rev, jumps: r.jumps},
+		Promised: &Promised{r: r, rev: rev, resets: r.resets},
 		claim:    Claim{Leading: Leading{ShardID: r.shardID, Term: r.serving}}, attempt: r.resolving.begin(rev),
 	}
-	if r.vouched.Term == r.serving {
-		c.claim.Since = r.vouched.Since
+	if r.confirmed.Term == r.serving {
+		c.claim.Since = r.confirmed.Since
 	}
 	return c
 }
@@ -94,30 +94,30 @@ func (r *Replica) claim(rev int64) *claimed {
 // when their replicas are closed. What it returns is closed when those have ended that wait for
 // no command.
 func finishLater(begun []*claimed) <-chan struct{} {
-	looked := make(chan struct{})
+	done := make(chan struct{})
 	err := begun[0].r.Go(func(ctx context.Context) {
-		defer close(looked)
+		defer close(done)
 		finish(ctx, begun)
 	})
 	if err != nil {
 		for _, c := range begun {
 			c.r.resolve(c.attempt, 0, err)
 		}
-		close(looked)
+		close(done)
 	}
-	return looked
+	return done
 }
 
 // finish has the oracle prove claims, and ends the attempts of them. One that has to wait for
 // commands does so as long as its own replica is there.
 func finish(ctx context.Context, begun []*claimed) {
-	proved := prove(ctx, begun)
+	confirmed := confirmClaims(ctx, begun)
 	for i, c := range begun {
-		if !proved[i] {
+		if !confirmed[i] {
 			c.r.resolve(c.attempt, 0, ErrNotLeader)
 			continue
 		}
-		index, gone, err := c.look(nil)
+		index, gone, err := c.check(nil)
 		if gone == nil {
 			c.r.resolve(c.attempt, index, err)
 			continue
@@ -132,33 +132,33 @@ func finish(ctx context.Context, begun []*claimed) {
 	}
 }
 
-// prove asks the oracle, and reports which claims it has proved. Where it does not answer
+// confirmClaims asks the oracle, and reports which claims it has proved. Where it does not answer
 // that is none.
-func prove(ctx context.Context, begun []*claimed) []bool {
+func confirmClaims(ctx context.Context, begun []*claimed) []bool {
 	r := begun[0].r
-	ctx, cancel := context.WithTimeout(ctx, r.host.askTimeout())
+	ctx, cancel := context.WithTimeout(ctx, r.host.oracleTimeout())
 	defer cancel()
 	claims := make([]Claim, len(begun))
 	for i, c := range begun {
 		claims[i] = c.claim
 	}
 	r.Stall("claim")
-	since, proved, err := r.oracle.Prove(ctx, claims)
+	since, confirmed, err := r.oracle.Prove(ctx, claims)
 	r.Stall("claimed")
-	if err != nil || len(proved) != len(claims) {
+	if err != nil || len(confirmed) != len(claims) {
 		return make([]bool, len(claims))
 	}
 	r.host.since.Store(&since)
-	return proved
+	return confirmed
 }
 
-// vouch notes that Raft proved the leadership of a term in a confirmation that began at or
+// recordConfirmed notes that Raft proved the leadership of a term in a confirmation that began at or
 // after a time of the oracle, nil for none.
-func (r *Replica) vouch(term uint64, since *Since) {
+func (r *Replica) recordConfirmed(term uint64, since *Since) {
 	if since == nil {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.vouched = Claim{Leading{ShardID: r.shardID, Term: term}, *since}
+	r.confirmed = Claim{Leading{ShardID: r.shardID, Term: term}, *since}
 }

@@ -48,10 +48,10 @@ func TestPatientCommandGoesWithTheNext(t *testing.T) {
 					t.Fatalf("%d entries after %v", now-index, time.Since(began))
 				}
 				for batch, want := range map[time.Duration]time.Duration{
-					0: minBehindOthers, time.Millisecond: patientBatches * time.Millisecond, time.Second: maxPatience,
+					0: minBehindOthers, time.Millisecond: deferBatches * time.Millisecond, time.Second: maxDeferDelay,
 				} {
 					nd.r.mu.Lock()
-					nd.r.took = batch
+					nd.r.batchLatency = batch
 					nd.r.mu.Unlock()
 					began := time.Now()
 					if err := <-nd.add(t, Proposal{Numbers: numbers, Patience: BehindOthers}); err != nil {
@@ -121,7 +121,7 @@ func TestUnawaitedCommands(t *testing.T) {
 			index += entries
 		}
 		a.r.mu.Lock()
-		a.r.took = time.Millisecond
+		a.r.batchLatency = time.Millisecond
 		a.r.mu.Unlock()
 		index = a.r.Applied()
 		submit(Unawaited)

@@ -83,8 +83,8 @@ func TestClaimHoldsNumbersBack(t *testing.T) {
 		}
 		nd.r.mu.Lock()
 		defer nd.r.mu.Unlock()
-		if nd.r.used <= rev {
-			t.Errorf("number %d was used after %d was promised", nd.r.used, int64(rev))
+		if nd.r.usedRev <= rev {
+			t.Errorf("number %d was used after %d was promised", nd.r.usedRev, int64(rev))
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestClaimOutlivesItsCaller(t *testing.T) {
 			if err := <-began; err == nil {
 				t.Error("promised to one who has given up")
 			}
-			time.Sleep(nd.host.askTimeout() / 2)
+			time.Sleep(nd.host.oracleTimeout() / 2)
 			select {
 			case err := <-joined:
 				t.Fatalf("another promise was begun: %v", err)

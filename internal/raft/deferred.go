@@ -25,75 +25,75 @@ const (
 )
 
 const (
-	// patientBatches is how many batches would have applied when the patience of a command is over, and maxPatience bounds
+	// deferBatches is how many batches would have applied when the patience of a command is over, and maxPatience bounds
 	// that. A command behind others waits for minBehindOthers at least.
-	patientBatches  = 4
-	maxPatience     = 10 * time.Millisecond
+	deferBatches    = 4
+	maxDeferDelay   = 10 * time.Millisecond
 	minBehindOthers = 2 * time.Millisecond
 	// maxMisses bounds how often in a row waiting for nothing counts: behind the last one
 	// 2^maxMisses unawaited commands don't wait.
 	maxMisses = 6
 )
 
-// unawaited is what a replica knows of waiting without being waited for. It is protected by its replica's mu.
-type unawaited struct {
+// deferBackoff is what a replica knows of waiting without being waited for. It is protected by its replica's mu.
+type deferBackoff struct {
 	// misses is how often in a row commands have waited for nothing, and skip how many of the next do not wait.
 	misses, skip int
 }
 
-// patient reports whether a call waits for others to go with.
-func (c *call) patient() bool { return !c.until.IsZero() }
+// deferred reports whether a call waits for others to go with.
+func (c *call) deferred() bool { return !c.deferredUntil.IsZero() }
 
 // unawaited reports whether a call waits for others and nobody waits for it.
-func (c *call) unawaited() bool { return c.patient() && c.Patience == Unawaited }
+func (c *call) unawaited() bool { return c.deferred() && c.Patience == Unawaited }
 
-// waitsLocked sets up to when a call waits for others. r.mu must be held.
-func (r *Replica) waitsLocked(c *call) {
-	u := &r.unawaited
-	patience := min(patientBatches*r.took, maxPatience)
+// deferLocked sets up to when a call waits for others. r.mu must be held.
+func (r *Replica) deferLocked(c *call) {
+	u := &r.deferBackoff
+	delay := min(deferBatches*r.batchLatency, maxDeferDelay)
 	switch {
 	case c.Patience == BehindOthers:
-		c.until = time.Now().Add(max(patience, minBehindOthers))
-	case c.Patience != Unawaited, r.took == 0:
+		c.deferredUntil = time.Now().Add(max(delay, minBehindOthers))
+	case c.Patience != Unawaited, r.batchLatency == 0:
 	case u.skip > 0:
 		u.skip--
 	default:
-		c.until = time.Now().Add(patience)
+		c.deferredUntil = time.Now().Add(delay)
 	}
 }
 
-// endsEarlier reports whether the last call of a line has to go before the proposer, which has seen
+// advancesDeadline reports whether the last call of a line has to go before the proposer, which has seen
 // the others, would look at the line again.
-func endsEarlier(line []*call) bool {
-	if len(line) < 2 {
+func advancesDeadline(queue []*call) bool {
+	if len(queue) < 2 {
 		return true
 	}
-	last, before := line[len(line)-1], line[len(line)-2]
-	return before.patient() && last.until.Before(before.until)
+	last, before := queue[len(queue)-1], queue[len(queue)-2]
+	return before.deferred() && last.deferredUntil.Before(before.deferredUntil)
 }
 
 // dueIn returns after which time a line is to go: 0 for now, and a negative one where it is empty.
-func dueIn(line []*call) time.Duration {
-	if len(line) == 0 {
+func dueIn(queue []*call) time.Duration {
+	if len(queue) == 0 {
 		return -1
 	}
-	first := line[0].until
-	for _, c := range line {
-		if !c.patient() {
+	first := queue[0].deferredUntil
+	for _, c := range queue {
+		if !c.deferred() {
 			return 0
 		}
-		if c.until.Before(first) {
-			first = c.until
+		if c.deferredUntil.Before(first) {
+			first = c.deferredUntil
 		}
 	}
 	return max(0, time.Until(first))
 }
 
-// impatientLocked returns a channel on which something comes when patience ends in one of the lines,
+// deferTimerLocked returns a channel on which something comes when patience ends in one of the lines,
 // nil if it need not be waited for, and what ends it. r.mu must be held.
-func (r *Replica) impatientLocked() (over <-chan time.Time, stop func() bool) {
+func (r *Replica) deferTimerLocked() (over <-chan time.Time, stop func() bool) {
 	next := dueIn(r.queue)
-	if in := dueIn(r.waiting); next <= 0 || in > 0 && in < next {
+	if in := dueIn(r.needRevisions); next <= 0 || in > 0 && in < next {
 		next = in
 	}
 	if next <= 0 {
@@ -110,31 +110,31 @@ func (r *Replica) Hurry() {
 	waited := false
 	for _, c := range r.queue {
 		if c.unawaited() {
-			c.until, waited = time.Time{}, true
+			c.deferredUntil, waited = time.Time{}, true
 		}
 	}
 	if !waited {
-		r.unawaited.skip = max(r.unawaited.skip, 1)
+		r.deferBackoff.skip = max(r.deferBackoff.skip, 1)
 		return
 	}
-	r.unawaited.miss()
+	r.deferBackoff.miss()
 	r.proposeLocked()
 }
 
 // miss notes that commands have waited for nothing.
-func (u *unawaited) miss() {
+func (u *deferBackoff) miss() {
 	u.misses = min(u.misses+1, maxMisses)
 	u.skip = 1 << u.misses
 }
 
-// tookAlongLocked notes whether unawaited commands of a batch have waited for nothing. r.mu must be held.
-func (r *Replica) tookAlongLocked(batch []*call) {
+// recordPiggybackLocked notes whether unawaited commands of a batch have waited for nothing. r.mu must be held.
+func (r *Replica) recordPiggybackLocked(batch []*call) {
 	waited := func(c *call) bool { return c.unawaited() }
 	switch {
 	case !slices.ContainsFunc(batch, waited):
 	case slices.ContainsFunc(batch, func(c *call) bool { return !waited(c) }):
-		r.unawaited.misses = 0
+		r.deferBackoff.misses = 0
 	default:
-		r.unawaited.miss()
+		r.deferBackoff.miss()
 	}
 }
