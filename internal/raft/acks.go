@@ -7,12 +7,11 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A follower acknowledges every message of its leader, also one that only tells what is committed: with the same index
-// as the message before, which had the entries. The leader learns nothing from that, and with few entries
-// at a time every second acknowledgement is one.
+// A follower acknowledges every Replicate message, even one that only advances the commit index. That acknowledgement repeats
+// the previous one and tells the leader nothing. Under light load, half of all acknowledgements are such duplicates.
 
-// ackDedupWindow bounds how long an acknowledgement that was sent keeps others like it from being sent. It may
-// have been lost; a leader that misses one asks for another with its next heartbeat.
+// ackDedupWindow is how long duplicates of an acknowledgement are suppressed. It is short because the original may have
+// been lost, in which case the leader's next heartbeat triggers another.
 const ackDedupWindow = 20 * time.Millisecond
 
 // ack is an acknowledgement that was sent.
@@ -24,7 +23,7 @@ type ack struct {
 // acks are the last acknowledgements that were sent over a connection, by shard.
 type acks map[uint64]ack
 
-// withoutDuplicates returns messages without acknowledgements that tell nothing new.
+// withoutDuplicates removes the acknowledgements that repeat one sent within ackDedupWindow.
 func (a acks) withoutDuplicates(messages []raftpb.Message) []raftpb.Message {
 	return slices.DeleteFunc(messages, func(m raftpb.Message) bool {
 		if m.Type != raftpb.ReplicateResp || m.Reject {
@@ -40,8 +39,8 @@ func (a acks) withoutDuplicates(messages []raftpb.Message) []raftpb.Message {
 	})
 }
 
-// maxHeartbeatResponses bounds those that a batch delivers for one shard, with and without a read barrier.
-// A follower that keeps up sends fewer.
+// maxHeartbeatResponses bounds the heartbeat responses that one message batch delivers per shard. Those with and
+// without a ReadIndex are counted separately. A follower that keeps up sends fewer.
 const maxHeartbeatResponses = 4
 
 // withoutStaleHeartbeats returns one host's messages with only the newest heartbeat responses of each shard.

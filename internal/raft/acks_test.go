@@ -10,7 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// An acknowledgement is sent once, unless the first may have been lost; all else is sent as it comes.
+// Duplicate acknowledgements are suppressed until the first may have been lost. Other messages pass unchanged.
 func TestAcknowledgementsAreSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resp := func(change func(*raftpb.Message)) raftpb.Message {

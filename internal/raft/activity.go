@@ -2,7 +2,7 @@ package raft
 
 // Activity tells a reader which shards may have changed recently. See docs/design/revisions.md#reads-of-quiet-shards.
 type Activity struct {
-	// Floor is the highest revision that any shard may have used, whichever requested it.
+	// Floor is the highest allocated revision that may change any shard, not only the one that requested it.
 	Floor int64
 	// Last has the highest revision allocated to each shard, at its ID modulo the length. Shards that share a slot
 	// only seem busier than they are.
@@ -11,7 +11,7 @@ type Activity struct {
 	SystemIndex uint64
 }
 
-// Record notes an allocation that ends at rev.
+// Record notes that the oracle has allocated revisions up to rev to a shard's leader.
 func (a *Activity) Record(by Leading, rev int64) {
 	if by.Confined {
 		a.Last[by.ShardID%uint64(len(a.Last))] = rev

@@ -2,20 +2,20 @@ package raft
 
 import "slices"
 
-// A command that announces a number takes none: its sender asks for one when the command has
-// applied, which is above all that was handed out before. It carries the highest that its leader had used
-// or promised, which the announced one is above.
+// An announcing command (Proposal.Announces), such as the Prepare of a cross-shard transaction, normally takes no
+// revision. Its transaction requests one after the command has applied, so that revision exceeds all earlier
+// allocations. The command only carries a lower bound for it: the highest revision that the leader has used or closed.
 //
-//   - It enters the table of what promises wait for with its batch, as if it had the next number: another
-//     node may apply it, and the number be used, before the leader applies it and answers for its state.
-//   - The oracle must have noted the leader's term before, as it does when it hands out numbers: else
-//     a leader of before might still, by the oracle's word (promise_each.go), promise the number
-//     that is announced, which another shard asks for. So what comes before the oracle has answered in the
-//     term asks for a number to carry.
-//   - Such commands take turns as those with numbers do (turns.go), or go with a batch that goes anyhow: of
-//     their shard, or of another in the same step (gather.go).
+//   - Once the command is in a batch, Promise waits for it as if it had the next revision. Another node may apply it,
+//     and the transaction may commit, before the leader has applied it.
+//   - The oracle must already have recorded the leader's term, which it does when it allocates revisions. Otherwise it
+//     could still confirm a deposed leader (promise_each.go), which could close the transaction's revision, because
+//     another shard requests that one. So until the oracle's first response in a term, an announcing command does
+//     request a revision.
+//   - Announcing commands need a turn (turns.go), unless they join a batch that their shard sends anyway, or another
+//     shard's batch in the same Raft step (gather.go).
 
-// revisionCount returns how many numbers of a request a call takes, if it comes to that.
+// revisionCount returns how many revisions the call needs if it is part of an oracle request.
 func (c *call) revisionCount() int {
 	if c.Announces {
 		return 1
@@ -23,14 +23,14 @@ func (c *call) revisionCount() int {
 	return c.Numbers
 }
 
-// announcesLocked reports whether commands that announce numbers wait for a turn. They need none where a batch with numbers
-// is about to go, and lose nothing by it if the oracle is out of reach: their senders need it next. r.mu must be held.
+// announcesLocked reports whether announcing commands need a turn of their own. They do not if they can join a pending batch
+// with revisions. An unreachable oracle delays that batch, but their senders need the oracle next anyway. r.mu must be held.
 func (r *Replica) announcesLocked() bool {
 	return r.serving != 0 && !r.paused && len(r.announcing) > 0 && r.announced == nil &&
 		len(r.oracleRequests)+len(r.ready) == 0 && !r.needsRevisionsLocked()
 }
 
-// takeAnnouncingLocked takes the commands that announce numbers, as far as there is room. r.mu must be held.
+// takeAnnouncingLocked moves as many announcing commands into batch f as fit. r.mu must be held.
 func (r *Replica) takeAnnouncingLocked(f *flight, room *room) {
 	n := 0
 	for n < len(r.announcing) && room.take(r.announcing[n]) {

@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// announceOnce adds to a cell with a command that announces a number.
+// announceOnce adds to a cell with an announcing command.
 func (nd *testNode) announceOnce(cell string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -20,8 +20,8 @@ func (nd *testNode) announceOnce(cell string) error {
 	return err
 }
 
-// The first command of a term that announces a number asks for one, whatever an earlier term had. Those
-// behind it ask for none, and give back the turns that they take, however the term ends.
+// The first announcing command of each term requests a revision. Later ones do not, and they release their turns
+// however the term ends.
 func TestAnnouncedNumbersAreNotAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		oracle := &counter{last: 1}
@@ -59,8 +59,8 @@ func TestAnnouncedNumbersAreNotAskedFor(t *testing.T) {
 	})
 }
 
-// A command that announces a number and comes while another waits for its own goes in one entry with that. If that is
-// given up, it goes alone.
+// An announcing command shares the entry of a command that is waiting for its revision. If that command is abandoned,
+// it is proposed alone.
 func TestAnnouncingGoesWithNumbers(t *testing.T) {
 	for name, answers := range map[string]bool{"the oracle answers": true, "the other is given up": false} {
 		t.Run(name, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 // awaited is a set of calls with one waiter.
 type awaited struct {
 	calls []call
-	// done is closed when all calls are settled.
+	// done is closed when all calls have an outcome.
 	done chan struct{}
 
 	// mu protects the remaining fields. Outcomes that arrive after the waiter has gone are dropped.
@@ -46,7 +46,7 @@ func (a *awaited) settle(i int, o Outcome) {
 	}
 }
 
-// await returns all outcomes. If ctx ends first, it abandons the unsettled calls, gives them its cause and returns their number.
+// await returns all outcomes. If ctx ends first, it abandons the pending calls, fails them with ctx's cause and counts them.
 func (a *awaited) await(ctx context.Context) (outcomes []Outcome, abandoned int) {
 	select {
 	case <-a.done:

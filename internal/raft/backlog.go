@@ -15,7 +15,7 @@ type backlog struct {
 	bytes int
 	// start is the index before the run's first entry.
 	start uint64
-	// rejections is the follower's count when the run began. After another rejection the run may have a gap.
+	// rejections is follower.rejections at the start of the run. After another rejection the run may have a gap.
 	rejections uint64
 }
 

@@ -2,8 +2,7 @@ package raft
 
 import "testing"
 
-// BenchmarkEntry measures an entry of 100 commands of 300 bytes: writing it, and
-// taking it apart.
+// BenchmarkEntry measures encoding and decoding an entry of 100 commands of 300 bytes.
 func BenchmarkEntry(b *testing.B) {
 	const n = 100
 	h := batchHeader{term: 7, number: 12_345, count: n, compacted: -1}

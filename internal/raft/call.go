@@ -9,31 +9,27 @@ import (
 
 // Proposal is a command for a shard's log.
 type Proposal struct {
-	// Kind and Payload are the command's. The payload must not be changed
-	// afterwards.
+	// Kind and Payload make up the command. The caller must not modify the payload after submitting it.
 	Kind    Kind
 	Payload []byte
-	// Numbers is how many of the oracle's numbers the command needs, 0 for one that
-	// has no place in the order of revisions. They follow each other.
+	// Numbers is how many consecutive revisions the command needs from the oracle. It may be 0.
 	Numbers int
 	// CrossShard says that other shards may also apply changes at these revisions.
 	CrossShard bool
-	// Announces says, in place of Numbers, that whoever sent the command asks for a number when it has
-	// applied. The command carries one that this is above: the highest that was used or promised
-	// before. Promises see it as a write with the next.
+	// Announces, set instead of Numbers, says that the sender requests a revision after the command has applied. The
+	// command carries a lower bound for it: the highest revision used or closed so far. Promise treats the command as a
+	// write at the next revision.
 	Announces bool
-	// Follows is the number behind which a command without numbers has its place in the log: of
-	// those that have theirs at this leader lower ones go first. 0 is for any place.
+	// Follows orders a command that takes no revision: it enters the log after all commands to which this leader has
+	// assigned revisions up to Follows. 0 allows any position.
 	Follows int64
-	// Writes are the keys that a command with numbers may write, or one that announces a number.
+	// Writes are the keys that the command may write. It is used only with Numbers or Announces.
 	Writes Writes
-	// ID names the command if it comes from another node; else it is the zero id and
-	// one is drawn.
+	// ID is set for a command that another node has forwarded. If it is zero, the leader generates one.
 	ID CommandID
-	// Term is the only term in which the command may be proposed; 0 leaves that
-	// open.
+	// Term is the only term in which the command may be proposed; 0 allows any.
 	Term uint64
-	// Patience is how long the command may wait for another, to go with it.
+	// Patience says whether the command may be deferred to share an entry with a later one.
 	Patience Patience
 	Priority Priority
 }
@@ -55,8 +51,7 @@ func (p Priority) queueLimit() int { return maxQueue * int(1+Ordinary-p) }
 
 // Writes are the keys that a command may write.
 type Writes struct {
-	// Unknown says that they are known only when the command applies: they may be
-	// any.
+	// Unknown says that the keys are known only at apply, so the command may write any key.
 	Unknown bool
 	Spans   []keys.Span
 }
@@ -76,34 +71,32 @@ func (w *Writes) touches(spans []keys.Span) bool {
 	return false
 }
 
-// Outcome is what becomes of a command.
+// Outcome is the result of a proposed command.
 type Outcome struct {
-	// Result is the machine's, or Err says why there is none.
+	// Result is the state machine's result. It is valid if Err is nil.
 	Result any
 	Err    error
-	// Applied says that the state machine decided.
+	// Applied says that the command reached the state machine, so a non-nil Err is the machine's rejection.
 	Applied bool
 }
 
-// call is one command on its way, and whoever waits for it.
+// call is a pending command together with the callback that receives its outcome.
 //
-// A call is in exactly one place at a time: the leader's queue, a request for
-// numbers, a numbered group, one unsettled batch, or settled. It is settled once.
+// A call is in exactly one stage at a time: in a queue of the leader, in an oracle request, in a ready group, in one
+// in-flight batch, or settled (its outcome has been delivered). It is settled once.
 type call struct {
-	// Proposal.Payload is nil if fill makes it when the command leaves the queue.
+	// Proposal.Payload is nil if fill builds the payload.
 	Proposal
-	// rev is the first of the command's numbers, or what it carries that announces one; else 0.
+	// rev is the command's first revision, or the lower bound that an announcing command carries; otherwise 0.
 	rev int64
-	// fill makes the payload at the moment the command is proposed; false
-	// says that there is nothing left to do. The leader's mutex is not held.
+	// fill builds the payload when the command is proposed, or returns false to withdraw it. Replica.mu is not held.
 	fill func() ([]byte, bool)
-	// settled receives the outcome. It is called once, with no lock of the replica
-	// but leadMu and machineMu held, and must not block.
+	// settled receives the outcome. It is called once and must not block. The replica's leadMu and machineMu may be held,
+	// but not its mu.
 	settled func(Outcome)
-	// deferredUntil is up to when the call waits for others to go with, if it is patient; else the zero time.
+	// deferredUntil is when a deferred call stops waiting to share an entry. It is zero for other calls.
 	deferredUntil time.Time
-	// abandoned is set when nobody waits any more. A command that is still in
-	// the queue is then dropped.
+	// abandoned is set when the caller stops waiting. The command is then dropped unless it has been proposed.
 	abandoned atomic.Bool
 }
 

@@ -12,17 +12,15 @@ import (
 // little latency, and the calls that pile up during an outage take little CPU.
 const minRetryPause, maxRetryPause = 2 * time.Millisecond, 50 * time.Millisecond
 
-// Caller makes the calls that only a shard's leader, an L, can answer. It is for the node that
-// holds the client's call: nobody else may make one again, and each command in a call is a new
-// one.
+// Caller sends requests to a shard's leader, whose interface is L, and retries them. Only the gateway may use it,
+// because no other node may retry a client's request. Each attempt proposes a new command.
 type Caller[L any] struct {
-	// Replica is this node's, and Here the leader that it is while it serves.
+	// Replica is the local replica. Here handles the requests while that replica serves as leader.
 	Replica *Replica
 	Here    L
-	// Elsewhere returns the leader on another node as far as this one knows, false if there is
-	// none; nil where there are no other nodes.
+	// Elsewhere returns the remote leader that this node knows, or false. It is nil if there are no other nodes.
 	Elsewhere func() (L, bool)
-	// Timeout bounds Call and UpTo. What ends by it ends with ErrTimeout.
+	// Timeout bounds Call and UpTo, which return ErrTimeout when it expires.
 	Timeout time.Duration
 }
 
@@ -37,13 +35,12 @@ func (c *Caller[L]) Leader() (l L, ok bool) {
 	return l, false
 }
 
-// Again calls fn with the leader, again for as long as the error says that nothing was applied
-// and nothing will be, until ctx ends. It waits while there is no leader.
+// Again calls fn with the current leader, and retries as Retry does. It waits while there is no leader.
 func (c *Caller[L]) Again(ctx context.Context, fn func(context.Context, L) error) error {
 	return Retry(ctx, func(ctx context.Context) error { return c.once(ctx, fn) })
 }
 
-// Retry calls fn until its error no longer says that nothing was applied, or ctx ends.
+// Retry calls fn, and retries until ctx ends after ErrNotLeader and ErrNotApplied, which guarantee that nothing applied.
 func Retry(ctx context.Context, fn func(context.Context) error) error {
 	for pause := minRetryPause; ; pause = min(pause+pause/8, maxRetryPause) {
 		err := fn(ctx)
@@ -74,15 +71,14 @@ func (c *Caller[L]) once(ctx context.Context, fn func(context.Context, L) error)
 	return fn(ctx, l)
 }
 
-// Call is Again within the timeout.
+// Call is like Again, but gives up after Timeout.
 func (c *Caller[L]) Call(ctx context.Context, fn func(context.Context, L) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.Timeout, ErrTimeout)
 	defer cancel()
 	return c.Again(ctx, fn)
 }
 
-// UpTo is Call, and returns when this node's replica has applied the entry at the index that fn
-// returned.
+// UpTo is like Call, but also waits until the local replica has applied the index that fn returned.
 func (c *Caller[L]) UpTo(ctx context.Context, fn func(context.Context, L) (index uint64, err error)) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.Timeout, ErrTimeout)
 	defer cancel()

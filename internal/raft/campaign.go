@@ -12,19 +12,18 @@ import (
 )
 
 const (
-	// campaignPause lies between two attempts to stand for election, of which there are
-	// campaignAttempts: a replica that has committed entries to apply can't yet.
+	// Campaign makes up to campaignAttempts attempts, campaignPause apart, because dragonboat starts no election while the
+	// replica has committed entries to apply.
 	campaignPause    = 10 * time.Millisecond
 	campaignAttempts = 20
 )
 
-// Campaign has this replica stand for election now, unless it leads or knows another
-// leader than lost, the replica that led and that the caller takes for gone. It does not
-// wait, and nothing may come of it: the others vote for it only if it has all that was
-// acknowledged.
+// Campaign starts an election now. lost is the replica ID of the leader that the caller believes has failed. Campaign
+// does nothing if this replica leads or knows a different leader. It does not wait, and the election fails if this
+// replica's log is behind.
 //
-// It is safe at any time, as it is no more than the end of an election timeout. But it
-// takes the leadership from a leader that lives, so the caller had better be right.
+// It is always safe, because it acts like an election timeout. But it deposes a healthy leader, so the caller needs
+// good evidence of the failure.
 func (r *Replica) Campaign(lost uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -36,7 +35,7 @@ func (r *Replica) Campaign(lost uint64) {
 	go r.campaign(known, lost)
 }
 
-// campaign stands for election until dragonboat reports that something has changed.
+// campaign tries to start an election until dragonboat reports another leader or term.
 func (r *Replica) campaign(known Leader, lost uint64) {
 	defer r.wg.Done()
 	for range campaignAttempts {
@@ -46,7 +45,7 @@ func (r *Replica) campaign(known Leader, lost uint64) {
 		if !same {
 			return
 		}
-		// A leader sends this to the replica that it hands over to.
+		// Imitate the message that a leader sends to the target of a leadership transfer.
 		r.host.inbox.inject(raftpb.Message{
 			Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load(), From: lost, Term: known.Term,
 		})
@@ -54,22 +53,21 @@ func (r *Replica) campaign(known Leader, lost uint64) {
 	}
 }
 
-// inbox is where dragonboat takes the messages of other hosts. It stands before the
-// factory of the transport, which is told where that is.
+// inbox wraps dragonboat's transport factory to inspect and filter incoming messages, and to inject local ones.
 type inbox struct {
 	config.TransportFactory
 
-	// followers are told of what comes.
+	// followers, probes and standby observe the incoming messages.
 	followers followers
 	probes    probes
 	standby   atomic.Pointer[standby]
-	// empty holds by shard the replicas that joined and have nothing yet.
+	// empty maps shard IDs to the replicas that have joined an existing shard and may have no state yet.
 	empty sync.Map
 	// receive takes the chunks of snapshots, and passes their receipts to store.
 	receive func(part raftpb.Chunk, store raftio.ChunkHandler) bool
 
 	mu sync.Mutex
-	// handle and deployment are set while dragonboat takes messages; protected by mu.
+	// handle is dragonboat's message handler, or nil after shut. It and the deployment ID are protected by mu.
 	handle     raftio.MessageHandler
 	deployment uint64
 }
@@ -92,13 +90,13 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 	return b.TransportFactory.Create(c, heard, taken)
 }
 
-// joining is told of a replica that joined.
+// joining registers a replica that has joined an existing shard, and so must start from a snapshot.
 func (b *inbox) joining(r *Replica) { b.empty.Store(r.shardID, r) }
 
-// bypassesSnapshot reports whether a message is to be dropped: the beginning of a log, for a replica that
-// joined and has nothing. What a shard's first replicas began with is not in the log (a backup that was
-// restored), so that such a replica must begin with a snapshot. What the leader sends of later entries
-// is refused by Raft, which then sends one: the leader has cut its log (Replica.CutLog).
+// bypassesSnapshot reports whether m would give the start of the log to a joining replica without state. Such a message
+// is dropped: a shard's initial state, such as a restored backup, is not in the log, so the replica must start from a
+// snapshot. Raft rejects later entries by itself, and the leader sends a snapshot once it has compacted its log
+// (Replica.CutLog).
 func (b *inbox) bypassesSnapshot(m raftpb.Message) bool {
 	if m.Type != raftpb.Replicate || m.LogIndex > 0 {
 		return false
@@ -115,7 +113,7 @@ func (b *inbox) bypassesSnapshot(m raftpb.Message) bool {
 	return true
 }
 
-// inject hands over a message that no host has sent.
+// inject delivers a locally built message to dragonboat as if a peer had sent it.
 func (b *inbox) inject(m raftpb.Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -126,7 +124,7 @@ func (b *inbox) inject(m raftpb.Message) {
 	}
 }
 
-// shut is called before dragonboat is closed.
+// shut disables inject. It must be called before dragonboat is closed.
 func (b *inbox) shut() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// A replica that stands for election leads long before the shortest timeout, whether the
-// leader that it takes for gone is so or not, and nothing is lost.
+// Campaign elects a replica well within the election timeout and loses no write, whether or not the old leader has failed.
 func TestCampaign(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -18,7 +17,7 @@ func TestCampaign(t *testing.T) {
 				t.Fatalf("add: %d, %v", v, err)
 			}
 			b := c.other(a)
-			// One that lacks what was acknowledged is not elected.
+			// A replica that lacks acknowledged writes is not elected.
 			for b.r.Leader().ReplicaID != a.id || b.r.Applied() < a.r.Applied() {
 				time.Sleep(time.Millisecond)
 			}
@@ -38,7 +37,7 @@ func TestCampaign(t *testing.T) {
 	}
 }
 
-// Nobody stands against a leader other than the one that is said to be gone.
+// Campaign does nothing if the current leader is not the one reported as lost.
 func TestCampaignAgainstAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

@@ -142,11 +142,11 @@ type network struct {
 	mu sync.Mutex
 	// ends are the hosts that listen, by address.
 	ends map[string]*wireEnd
-	// drop decides on a message; nil passes all.
+	// drop selects the messages to drop; nil passes all.
 	drop func(from, to string, m *raftpb.Message) bool
-	// repeat decides on a message that is delivered twice.
+	// repeat selects the messages to deliver twice.
 	repeat func(from, to string, m *raftpb.Message) bool
-	// slow is how long a part of a snapshot takes, and streams counts the snapshots that were begun.
+	// slow is the delay of each snapshot chunk, and streams counts the snapshot transfers that have started.
 	slow    time.Duration
 	streams atomic.Int64
 	// throttle, if set, is called with the size of each batch of messages before it arrives.
@@ -167,14 +167,14 @@ func (n *network) setRepeat(f func(from, to string, m *raftpb.Message) bool) {
 	n.repeat = f
 }
 
-// isolate cuts one address off in both directions.
+// isolate partitions one address from the others in both directions.
 func (n *network) isolate(addr string) {
 	n.setDrop(func(from, to string, _ *raftpb.Message) bool { return from == addr || to == addr })
 }
 
 func (n *network) heal() { n.setDrop(nil) }
 
-// pass returns what arrives of a message: nothing, itself, or itself twice.
+// pass returns the copies of a message to deliver: none, one or two.
 func (n *network) pass(from, to string, m *raftpb.Message) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -190,14 +190,14 @@ func (n *network) pass(from, to string, m *raftpb.Message) int {
 // wire returns the end of the network that a host has at an address.
 func (n *network) wire(host, addr string) *wireEnd { return &wireEnd{net: n, host: host, self: addr} }
 
-// wireEnd is one host's end of a network. What is sent arrives before Send returns.
+// wireEnd is one host's end of a network. It delivers a frame before Send returns.
 type wireEnd struct {
 	net *network
 	// host is the host's id, self its address.
 	host, self string
 	message    func(from string, frame []byte)
 	chunk      func(from string, frame []byte) bool
-	// arriving are the frames that are being handed over.
+	// arriving counts the frames that are being delivered.
 	arriving sync.WaitGroup
 }
 
@@ -222,7 +222,7 @@ func (e *wireEnd) StopListening() {
 	e.arriving.Wait()
 }
 
-// to hands something over to the host that listens at an address.
+// to delivers to the host that listens at an address.
 func (n *network) to(addr string, hand func(*wireEnd) error) error {
 	n.mu.Lock()
 	e := n.ends[addr]
@@ -245,7 +245,7 @@ func (e *wireEnd) ConnectSnapshot(_ context.Context, host string) (WireConn, err
 	return chunkStream{e, host}, e.net.to(host, func(*wireEnd) error { return nil })
 }
 
-// messageStream carries batches of messages, but for those that the network drops.
+// messageStream carries batches of messages, except those that the network drops.
 type messageStream struct {
 	from *wireEnd
 	to   string
@@ -311,9 +311,9 @@ type testNode struct {
 	host   *Host
 	r      *Replica
 	m      *register
-	// reloads is the register's.
+	// reloads becomes register.reloads.
 	reloads func()
-	// joins is set for one that is no first member.
+	// joins is set for a node that is not an initial member.
 	joins bool
 	// faults intercepts the file operations of the log; may be nil.
 	faults vfs.Injector
@@ -331,11 +331,11 @@ type cluster struct {
 	name  string
 	net   *network
 	nodes []*testNode
-	// oracle numbers commands; nil where none has a number.
+	// oracle allocates revisions; nil if no command needs one.
 	oracle Oracle
-	// resolved hears of what was promised of all keys; may be nil.
+	// resolved is called when a revision is closed for all keys; may be nil.
 	resolved func(rev int64)
-	// observer hears of the hosts that are started from now on; may be nil.
+	// observer is given to the hosts that start from now on; may be nil.
 	observer Observer
 	// snapshots and kept are the hosts' SnapshotEntries and KeptEntries; 0 is the default.
 	snapshots, kept uint64
@@ -350,7 +350,7 @@ func newCluster(tb testing.TB, n uint64) *cluster {
 	return makeCluster(tb, n, cluster{})
 }
 
-// makeCluster starts n nodes of a cluster, of which kind says what it keeps.
+// makeCluster starts a cluster of n nodes with the settings in kind.
 func makeCluster(tb testing.TB, n uint64, kind cluster) *cluster {
 	tb.Helper()
 	c := &kind

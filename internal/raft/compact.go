@@ -12,32 +12,30 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-// A replica compacts ("cuts") its log after a number of applied entries, or when the log that the
-// host's replicas share exceeds a size. It records a snapshot, which for a state on disk is only an
-// index, and drops older entries. The newest stay for slow followers; a follower that needs a
-// dropped entry receives the whole state instead. That follower then needs every entry written
-// during the transfer, so a leader postpones compaction for a responsive follower, up to a
-// second, larger size.
+// A replica compacts its log after a number of applied entries, or when the log that the host's replicas share exceeds a
+// size. It records a snapshot, which for a state on disk is only an index, and drops older entries. The newest stay for slow
+// followers; a follower that needs a dropped entry receives the whole state instead. That follower then needs every entry
+// written during the transfer, so a leader postpones compaction for a responsive follower, up to a second, larger size.
 
 const (
-	// snapshotEntries is how many entries lie between two cuts, and keptEntries how many applied ones stay.
+	// A replica compacts its log every snapshotEntries entries, and keeps the last keptEntries applied ones.
 	snapshotEntries = 20_000
 	keptEntries     = 5_000
 	// maxLogBytes is the size of a host's log that triggers compaction; a quarter of it stays. On a
 	// small disk the size is one part in logShare.
 	maxLogBytes, logShare = 128 << 20, 16
-	// maxKeptBytes and keptShare are the same for the size up to which a leader waits for followers.
+	// A leader postpones compaction for followers until the log reaches maxKeptBytes, or one part in keptShare of the disk.
 	maxKeptBytes, keptShare = 2 << 30, 8
 	// segmentsPerLog is the number of files that a log has when compaction is due.
 	segmentsPerLog = 8
-	// compactTimeout bounds a cut, for which the state is fsynced.
+	// compactTimeout bounds a log compaction, which includes flushing the state.
 	compactTimeout = time.Minute
-	// pollInterval lies between two looks at whether the log has been cut.
+	// pollInterval is how often poll checks its condition.
 	pollInterval = 10 * time.Millisecond
 )
 
-// maybeCompactLog cuts the log if that is due. It is called every now and then, and does not wait.
-// retained is the size of the host's log.
+// maybeCompactLog starts a log compaction in the background if one is due. The host calls it at each tick. retained is
+// the size of the host's log in bytes.
 func (r *Replica) maybeCompactLog(retained uint64) {
 	applied := r.Applied()
 	index := r.compactionIndex(applied, retained)
@@ -45,7 +43,7 @@ func (r *Replica) maybeCompactLog(retained uint64) {
 		return
 	}
 	if applied <= r.snapshotIndex.Load() {
-		r.proposeNoop() // the shard is idle, and the entries that its last cut kept have become old
+		r.proposeNoop() // nothing has applied since the last compaction, and dragonboat needs a new index for another
 		return
 	}
 	if !r.compacting.CompareAndSwap(false, true) {
@@ -66,7 +64,7 @@ func (r *Replica) maybeCompactLog(retained uint64) {
 	}
 }
 
-// compactionIndex returns the index up to which the log should be cut now, or 0.
+// compactionIndex returns the index up to which the log should be compacted now, or 0.
 func (r *Replica) compactionIndex(applied, retained uint64) (index uint64) {
 	cfg, last := &r.host.cfg, r.snapshotIndex.Load()
 	if applied == 0 {
@@ -97,14 +95,14 @@ func (r *Replica) slowestFollower() uint64 {
 	return r.host.inbox.followers.slowest(r.shardID, r.Serving())
 }
 
-// proposeNoop adds a no-op entry to the log, because dragonboat cuts a log only once per applied index. The entry begins
-// a term that has already begun. A follower may propose it too: its host's log may be full while the leader's is not.
+// proposeNoop advances the log, because dragonboat compacts only once per applied index. The no-op is a duplicate begin
+// entry, which apply ignores. A follower may propose it too: its host's log may be full while the leader's is not.
 func (r *Replica) proposeNoop() {
 	r.mu.Lock()
 	term, led := r.applied.term, r.known.ReplicaID != 0
 	r.mu.Unlock()
 	if led && term != 0 {
-		_, _ = r.nh.Propose(r.session, appendBegin(nil, term), r.host.attemptTimeout()) // the next attempt tells
+		_, _ = r.nh.Propose(r.session, appendBegin(nil, term), r.host.attemptTimeout()) // callers retry
 	}
 }
 
@@ -117,8 +115,8 @@ func (r *Replica) compactTo(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// CutLog drops the first entry of this replica's log, unless that is gone already: a replica that
-// joins and has nothing can then be given a snapshot alone, as it has to (inbox.needless).
+// CutLog compacts away the first entry of the log, if it is still there. That makes Raft send a snapshot to a joining
+// replica, which must start from one (inbox.bypassesSnapshot).
 func (r *Replica) CutLog(ctx context.Context) error {
 	log, err := r.nh.GetLogReader(r.shardID)
 	if err != nil {
@@ -130,7 +128,7 @@ func (r *Replica) CutLog(ctx context.Context) error {
 	ctx, cancel := r.withAttemptTimeout(ctx)
 	defer cancel()
 	if err := r.compactTo(ctx, 1); err != nil {
-		// Dragonboat records no second snapshot of one index, so that a log of which nothing is asked could not be cut any more.
+		// Dragonboat records only one snapshot per index, so on an idle shard a retry needs a new entry.
 		r.proposeNoop()
 		return err
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A replica that joins while much is written is given one snapshot, however long that takes, and goes on from there: the log is not cut
-// behind its back. One that is down holds nothing up.
+// A replica that joins under heavy writes needs only one snapshot, however slow, because the leader postpones log
+// compaction. A replica that is down does not postpone it.
 func TestLogIsKeptForOneThatJoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := makeCluster(t, 3, cluster{snapshots: 100, kept: 10})
@@ -53,7 +53,7 @@ func TestLogIsKeptForOneThatJoins(t *testing.T) {
 		if n := c.net.streams.Load(); d.r.Applied() == 0 || n != 1 {
 			t.Errorf("%d snapshots were begun, and the replica has applied %d of %d entries", n, d.r.Applied(), a.r.Applied())
 		}
-		// Then the log is cut again, though one replica is down.
+		// Compaction resumes although one replica is down.
 		at := a.r.Applied()
 		time.Sleep(5 * time.Second)
 		if now := first(); now < at {

@@ -8,16 +8,14 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// confirmPause is how long a confirmation waits after dragonboat refused a read,
-// as it does until the first entry of a term has committed.
+// confirmPause is the delay before a failed ReadIndex is retried. Dragonboat rejects them until the first entry of a
+// term has committed.
 const confirmPause = time.Millisecond
 
-// Confirm proves that this replica leads its shard in a term that it serves, at
-// some moment between the call and the return: nobody else has acknowledged a
-// write that its state does not hold. ErrNotLeader says that it does not.
+// Confirm is a read barrier. It confirms that this replica was the serving leader at some moment during the call, so
+// its state includes every write acknowledged before the call. Otherwise it returns ErrNotLeader.
 //
-// It uses dragonboat's ReadIndex, which alone proves nothing: a
-// replica that leads no longer has its read answered by the new leader.
+// Dragonboat's ReadIndex alone is not enough: a deposed leader forwards it to its successor, and it succeeds.
 func (r *Replica) Confirm(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -36,9 +34,8 @@ func (r *Replica) Confirm(ctx context.Context) error {
 	return err
 }
 
-// confirmOnce is one confirmation, for all who share it. Two of them may run side by side:
-// calls that come while the first waits for the log's fsync go with the next step of Raft
-// instead of the one after.
+// confirmOnce runs one confirmation round on behalf of concurrent Confirm calls. Two rounds may overlap, so that a call
+// that arrives while the first waits for an fsync joins the next Raft step instead of the one after.
 func (r *Replica) confirmOnce(context.Context, struct{}) (none struct{}, err error) {
 	began := time.Now()
 	since := r.host.since.Load()
@@ -63,13 +60,12 @@ func (r *Replica) Go(fn func(ctx context.Context)) error {
 	return nil
 }
 
-// maxReads bounds the reads of one confirmation that are under way side by side.
+// maxReads bounds the concurrent ReadIndex requests of one confirmation.
 const maxReads = 4
 
-// confirm proves leadership in the term with reads that start after the call. A read that
-// is not answered soon may have been lost, or be slow: another is begun beside it, and the
-// first answer counts. dragonboat leaves reads hanging over a change of leader, which
-// ends the confirmation.
+// confirm confirms leadership in term with a ReadIndex that starts after the call. A slow request may have been lost,
+// so confirm starts another concurrently and uses the first response. It returns as soon as the term ends, because
+// dragonboat leaves requests hanging across a leader change.
 func (r *Replica) confirm(term uint64) error {
 	var reads reads
 	defer reads.release()
@@ -98,8 +94,8 @@ func (r *Replica) confirm(term uint64) error {
 	}
 }
 
-// checkServing returns why this replica does not serve in a term, and else what is closed when that
-// may have changed. 0 is no term.
+// checkServing returns an error unless this replica serves as leader in term, which is never true of term 0. The
+// channel is closed when that may have changed.
 func (r *Replica) checkServing(term uint64) (changed <-chan struct{}, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,10 +108,10 @@ func (r *Replica) checkServing(term uint64) (changed <-chan struct{}, err error)
 	return r.changed, nil
 }
 
-// reads are those of one confirmation that are under way.
+// reads holds the in-flight ReadIndex requests of one confirmation. Free slots are nil.
 type reads [maxReads]*dragonboat.RequestState
 
-// begin starts a read, unless there are enough.
+// begin starts a ReadIndex, unless maxReads are in flight.
 func (s *reads) begin(r *Replica) error {
 	at := slices.Index(s[:], nil)
 	if at < 0 {
@@ -126,14 +122,14 @@ func (s *reads) begin(r *Replica) error {
 	return err
 }
 
-// What comes of waiting for reads.
+// The results of reads.await.
 const (
 	readPending = iota
 	readCompleted
 	readFailed
 )
 
-// await waits until one of the reads has an outcome, or changed is closed, or for a while.
+// await waits until a request finishes, changed is closed, or the timeout expires.
 func (s *reads) await(changed <-chan struct{}, within time.Duration) int {
 	var outcomes [maxReads]chan dragonboat.RequestResult
 	for i, rs := range s {
@@ -166,8 +162,7 @@ func (s *reads) await(changed <-chan struct{}, within time.Duration) int {
 	return readFailed
 }
 
-// release lets go of the reads that have had their outcome. The others are dragonboat's
-// until then.
+// release returns the finished requests to dragonboat's pool. Dragonboat still owns the pending ones.
 func (s *reads) release() {
 	for _, rs := range s {
 		if rs != nil {

@@ -8,22 +8,21 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// ErrDisagree is returned when a replica's log and its state don't belong together: one
-// of them is an older copy, or lost. What is missing may have been acknowledged, or
-// promised to a majority, so that the replica must not run.
+// ErrDisagree is returned if a replica's log and state do not match, because one of them is lost or an older copy. The
+// replica must not run: the missing data may have been acknowledged to a client or counted towards a quorum.
 var ErrDisagree = errors.New("log and state disagree")
 
 // remedy says what to do about ErrDisagree.
 const remedy = "put the node's most recent data directory back, or replace the node: remove the member, add it again, " +
 	"and start it with an empty directory (etcdctl member remove, member add; see docs/membership.md)"
 
-// logEnd is what a replica's log says before it is opened.
+// logEnd describes the end of a replica's stored log before the replica starts.
 type logEnd struct {
 	// last is the index of the last entry or of the snapshot, 0 for an empty log.
 	last uint64
 	// term is the newest Raft term.
 	term uint64
-	// snapshot is the newest one, whose Index is 0 if there is none.
+	// snapshot is the newest snapshot record. Its Index is 0 if there is none.
 	snapshot raftpb.Snapshot
 }
 
@@ -48,8 +47,8 @@ func readLogEnd(logs raftio.ILogDB, shardID, replicaID uint64) (logEnd, error) {
 	return end, nil
 }
 
-// checkConsistent refuses a replica whose log and state don't belong together. It returns whether
-// the state has all that the log's newest snapshot had.
+// checkConsistent returns ErrDisagree if a replica's log and state do not match. loaded reports whether the state
+// already includes the log's newest snapshot.
 func checkConsistent(end logEnd, p progress) (loaded bool, err error) {
 	switch {
 	case p.index > end.last:
@@ -67,9 +66,8 @@ func checkConsistent(end logEnd, p progress) (loaded bool, err error) {
 	return false, nil
 }
 
-// checkReplica refuses a replica whose log and state don't belong together, before
-// dragonboat opens it: that would panic, or take what is left for all there was. It
-// returns whether the log's newest snapshot may be taken for one without content.
+// checkReplica verifies that a replica's log and state match before dragonboat opens them. On a mismatch dragonboat would
+// panic, or run without the lost data. loaded reports whether the state already includes the log's newest snapshot.
 func (h *Host) checkReplica(r *Replica) (loaded bool, err error) {
 	p, err := readProgress(h.cfg.DB, r.prefix)
 	if err != nil {

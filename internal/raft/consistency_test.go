@@ -14,7 +14,7 @@ import (
 	"github.com/lni/vfs"
 )
 
-// disks are those of a node at one moment.
+// disks is a copy of a node's file systems at one moment.
 type disks struct {
 	state pvfs.FS
 	raft  *vfs.MemFS
@@ -83,8 +83,8 @@ func rewrite(tb testing.TB, fs vfs.FS, path string, change func(b []byte) []byte
 	}
 }
 
-// A node whose log and state are of different times has all its state or refuses to
-// start, and the others go on.
+// A node whose log and state are copies from different times either recovers fully or refuses to start. The others keep
+// serving.
 func TestLogAndStateDisagree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newOddCluster(t)
@@ -110,7 +110,7 @@ func TestLogAndStateDisagree(t *testing.T) {
 	})
 }
 
-// The same of a node that was sent a snapshot, before and after it was loaded.
+// Mismatched disks are also handled on a node that has received a snapshot, before and after loading it.
 func TestLogAndStateDisagreeOverReceivedSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newOddCluster(t)
@@ -121,8 +121,7 @@ func TestLogAndStateDisagreeOverReceivedSnapshot(t *testing.T) {
 		c.snapshot(c.n)
 		c.add20()
 
-		// The node is cut off, and its disks are kept, when the snapshot is there and not
-		// loaded, as a kill would leave them.
+		// Partition the node and copy its disks after the snapshot has arrived but before it is loaded, as a kill would leave them.
 		var sent disks
 		c.odd.reloads = func() {
 			c.net.isolate(c.addr(c.odd.id))
@@ -167,10 +166,10 @@ func TestLogAndStateDisagreeOverReceivedSnapshot(t *testing.T) {
 	})
 }
 
-// oddCluster is one of whose nodes the disks are tampered with.
+// oddCluster is a cluster in which the test tampers with one node's disks.
 type oddCluster struct {
 	*cluster
-	// n leads, odd is the node.
+	// n is the leader, and odd the node that is tampered with.
 	n, odd *testNode
 	count  uint64
 }
@@ -231,8 +230,7 @@ func (c *oddCluster) refused(what string, d disks, says string) {
 	}
 }
 
-// starts checks that the odd node starts on disks and catches up, and returns what they
-// are then.
+// starts checks that the odd node starts on disks and catches up, and returns the resulting disks.
 func (c *oddCluster) starts(what string, d disks) disks {
 	c.t.Helper()
 	c.use(d)
@@ -243,8 +241,8 @@ func (c *oddCluster) starts(what string, d disks) disks {
 	return c.stopped()
 }
 
-// An older copy of a whole directory is not known as one, but where a leader still counts
-// on what is missing the log says what it is.
+// An older copy of a whole directory cannot be detected at startup. But if a leader relies on the missing entries, the
+// logged error names the cause.
 func TestForgottenEntriesAreExplained(t *testing.T) {
 	var out bytes.Buffer
 	defer raftLog.Store(raftLog.Load())

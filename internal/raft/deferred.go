@@ -5,49 +5,47 @@ import (
 	"time"
 )
 
-// An entry costs every replica log, messages and applying, however many commands it has. A
-// command that need not go at once stays in its line and goes with the next that must, in one
-// entry, or by itself when its time is over.
+// Each entry has a fixed cost in log writes, messages and apply, however many commands it holds. So a command that is
+// not urgent can be deferred: it stays queued and piggybacks on the next urgent command's entry, or is proposed alone
+// at its deadline.
 
-// Patience says how long a command may wait for another to go with it.
+// Patience says whether a command may be deferred to share an entry with a later one.
 type Patience uint8
 
 const (
-	// NoPatience is of a command that goes at once.
+	// NoPatience proposes the command at once.
 	NoPatience Patience = iota
-	// BehindOthers is of one that changes nothing for anybody before another command does. What lets a client go on
-	// to that is often a batch that was under way: it waits for some batches' time.
+	// BehindOthers defers a command that matters only after a later one, such as joining a lock queue behind the holder.
+	// The later command often follows the result of an in-flight batch, so the delay is a few batch latencies.
 	BehindOthers
-	// Unawaited is of one that nobody waits for: it waits as long, unless somebody
-	// comes to wait (Hurry), and not where that is for nothing: the more often nothing came, or
-	// somebody waited after all, the fewer do.
+	// Unawaited defers a command that no client waits for, by a few batch latencies or until Hurry is called. The replica
+	// defers fewer such commands each time that one finds no entry to share or is hurried.
 	Unawaited
 )
 
 const (
-	// deferBatches is how many batches would have applied when the patience of a command is over, and maxPatience bounds
-	// that. A command behind others waits for minBehindOthers at least.
+	// A command is deferred for deferBatches times the batch latency, up to maxDeferDelay. The delay of a BehindOthers
+	// command is at least minBehindOthers.
 	deferBatches    = 4
 	maxDeferDelay   = 10 * time.Millisecond
 	minBehindOthers = 2 * time.Millisecond
-	// maxMisses bounds how often in a row waiting for nothing counts: behind the last one
-	// 2^maxMisses unawaited commands don't wait.
+	// maxMisses caps the backoff: after a useless deferral, up to 2^maxMisses Unawaited commands are not deferred.
 	maxMisses = 6
 )
 
-// deferBackoff is what a replica knows of waiting without being waited for. It is protected by its replica's mu.
+// deferBackoff suspends the deferral of Unawaited commands while it saves no entries. It is protected by the replica's mu.
 type deferBackoff struct {
-	// misses is how often in a row commands have waited for nothing, and skip how many of the next do not wait.
+	// misses counts consecutive useless deferrals. skip is how many of the next commands are not deferred.
 	misses, skip int
 }
 
-// deferred reports whether a call waits for others to go with.
+// deferred reports whether the call waits to share an entry with a later one.
 func (c *call) deferred() bool { return !c.deferredUntil.IsZero() }
 
-// unawaited reports whether a call waits for others and nobody waits for it.
+// unawaited reports whether the call is a deferred Unawaited command.
 func (c *call) unawaited() bool { return c.deferred() && c.Patience == Unawaited }
 
-// deferLocked sets up to when a call waits for others. r.mu must be held.
+// deferLocked sets the call's deadline if it is to be deferred. r.mu must be held.
 func (r *Replica) deferLocked(c *call) {
 	u := &r.deferBackoff
 	delay := min(deferBatches*r.batchLatency, maxDeferDelay)
@@ -62,8 +60,7 @@ func (r *Replica) deferLocked(c *call) {
 	}
 }
 
-// advancesDeadline reports whether the last call of a line has to go before the proposer, which has seen
-// the others, would look at the line again.
+// advancesDeadline reports whether the call just appended may make the queue due earlier, so the proposer must be woken.
 func advancesDeadline(queue []*call) bool {
 	if len(queue) < 2 {
 		return true
@@ -72,7 +69,7 @@ func advancesDeadline(queue []*call) bool {
 	return before.deferred() && last.deferredUntil.Before(before.deferredUntil)
 }
 
-// dueIn returns after which time a line is to go: 0 for now, and a negative one where it is empty.
+// dueIn returns the time until a queue must be proposed: 0 for now, and a negative value if it is empty.
 func dueIn(queue []*call) time.Duration {
 	if len(queue) == 0 {
 		return -1
@@ -89,8 +86,8 @@ func dueIn(queue []*call) time.Duration {
 	return max(0, time.Until(first))
 }
 
-// deferTimerLocked returns a channel on which something comes when patience ends in one of the lines,
-// nil if it need not be waited for, and what ends it. r.mu must be held.
+// deferTimerLocked starts a timer for the next deadline of a deferred call. It ignores queues that are empty or already
+// due, and returns a nil channel if no other is left. r.mu must be held.
 func (r *Replica) deferTimerLocked() (over <-chan time.Time, stop func() bool) {
 	next := dueIn(r.queue)
 	if in := dueIn(r.needRevisions); next <= 0 || in > 0 && in < next {
@@ -103,7 +100,7 @@ func (r *Replica) deferTimerLocked() (over <-chan time.Time, stop func() bool) {
 	return t.C, t.Stop
 }
 
-// Hurry has unawaited commands go to the log at once, and what comes next not wait.
+// Hurry proposes the deferred Unawaited commands at once, and keeps at least the next one from being deferred.
 func (r *Replica) Hurry() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -121,13 +118,14 @@ func (r *Replica) Hurry() {
 	r.proposeLocked()
 }
 
-// miss notes that commands have waited for nothing.
+// miss records a useless deferral, and doubles the backoff.
 func (u *deferBackoff) miss() {
 	u.misses = min(u.misses+1, maxMisses)
 	u.skip = 1 << u.misses
 }
 
-// recordPiggybackLocked notes whether unawaited commands of a batch have waited for nothing. r.mu must be held.
+// recordPiggybackLocked updates the backoff by whether deferred Unawaited commands share a batch with others.
+// r.mu must be held.
 func (r *Replica) recordPiggybackLocked(batch []*call) {
 	waited := func(c *call) bool { return c.unawaited() }
 	switch {

@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// add submits a command and returns where its outcome comes.
+// add submits a command and returns a channel for its outcome.
 func (nd *testNode) add(t *testing.T, p Proposal) <-chan error {
 	t.Helper()
 	p.Kind, p.Payload, p.Writes = kindAdd, []byte("x"), Writes{Spans: []keys.Span{keys.Point([]byte("x"))}}
@@ -20,8 +20,8 @@ func (nd *testNode) add(t *testing.T, p Proposal) <-chan error {
 	return settled
 }
 
-// A patient command goes with the next that is not, in one entry, or by itself when its
-// patience is over; with numbers and without.
+// A deferred command shares the entry of the next urgent one, or is proposed alone at its deadline, with or without
+// revisions.
 func TestPatientCommandGoesWithTheNext(t *testing.T) {
 	for name, numbers := range map[string]int{"without numbers": 0, "with numbers": 1} {
 		t.Run(name, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestPatientCommandGoesWithTheNext(t *testing.T) {
 	}
 }
 
-// What waits when the leadership ends never applies, and whoever sent it hears so.
+// A command that is still deferred when the term ends never applies, and its caller gets ErrNotLeader.
 func TestPatientCommandOfADeposedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -80,8 +80,8 @@ func TestPatientCommandOfADeposedLeader(t *testing.T) {
 	})
 }
 
-// What nobody waits for goes to the log in the entry of what comes next. Where nothing comes, or somebody waits
-// after all, it goes by itself, and fewer of what comes then wait. One that waits is told of the end of the term.
+// An Unawaited command shares the next command's entry. If none arrives or it is hurried, it is proposed alone, and
+// fewer later ones are deferred. A deferred command fails when the term ends.
 func TestUnawaitedCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

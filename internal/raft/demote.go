@@ -9,7 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Demote makes the next of the two changes that take another replica's vote. After the second, Members lists the
+// Demote makes the next of the two membership changes that demote another voter. After the second, Members lists the
 // replica as Demoted, and the caller must call AddNonVoting. The replica must run with ReplicaConfig.Demotable.
 func (r *Replica) Demote(ctx context.Context, replicaID, version uint64) error {
 	m := r.members.Load()
@@ -78,7 +78,7 @@ func (r *Replica) restartAs(raftID uint64) error {
 	if l := r.Leader(); l.ReplicaID == r.replicaID {
 		r.report(Leader{Term: l.Term})
 	}
-	// The check must still hold after a power cut.
+	// Flush first, so that the result of checkReplica still holds after a power loss.
 	if err := r.intake.syncState(); err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (r *Replica) restartAs(raftID uint64) error {
 	return r.dropOldGenerations()
 }
 
-// dropOldGenerations deletes their snapshot directories and bootstrap records.
+// dropOldGenerations deletes the snapshot directories and bootstrap records of the replica's earlier Raft IDs.
 func (r *Replica) dropOldGenerations() error {
 	ids, err := r.storedRaftIDs()
 	for _, id := range ids[:len(ids)-1] {

@@ -9,11 +9,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A Raft entry is one byte of format, one byte of type and the body. A begin
-// entry's body is the term; a batch entry's is the term, the batch number and
-// the commands, each of them with its number in the order of revisions if the batch
-// is a numbered one. Integers are unsigned varints. Nothing follows: what has to be said
-// beside that takes another type or format, at which earlier versions stop.
+// A Raft entry is a format byte, a type byte and a body. A begin entry's body is the term. A batch entry's body is a
+// batchHeader and the commands, which include their revisions in an entryRevisionBatch. Integers are varints, except for
+// CommandID.Origin. Trailing bytes are an error: an extension needs a new type or format, at which earlier versions stop.
 const (
 	entryFormat byte = 1
 
@@ -29,9 +27,8 @@ const MaxPayload = 64 << 20
 
 var errBadEntry = errors.New("malformed entry")
 
-// CommandID names a command for ever: a random number drawn when the process
-// that holds the client's call started, and a running number there. An id is in
-// at most one batch.
+// CommandID identifies a command uniquely. Origin is a random value that the gateway chose at startup, and Sequence is
+// a counter on that gateway. An ID appears in at most one batch.
 type CommandID struct {
 	Origin   uint64
 	Sequence uint64
@@ -44,26 +41,24 @@ type Kind uint8
 // while it is being applied it is valid only until Apply returns.
 type Command struct {
 	ID CommandID
-	// Number is the first of the command's numbers, 0 if it has none; of one that announces a number
-	// it is lower than that.
+	// Number is the command's first revision, or 0 if it has none. With Proposal.Announces it is an exclusive lower bound
+	// for the revision that the sender requests later.
 	Number int64
-	// Compacted is the compaction revision that the cluster had when the command got
-	// its number, -1 before the first compaction and without a number. The shard's
-	// own may be behind it.
+	// Compacted is the cluster's compaction revision when the batch got its revisions; the shard's own may lag. It is -1
+	// before the first compaction, and in a batch that got no revisions from the oracle.
 	Compacted int64
 	Kind      Kind
 	Payload   []byte
 }
 
-// batchHeader is what a batch entry says before its commands.
+// batchHeader precedes the commands of a batch entry.
 type batchHeader struct {
 	term   uint64
 	number uint64
 	count  uint64
-	// hasRevisions says that the commands have numbers.
+	// hasRevisions says that each command is encoded with a revision.
 	hasRevisions bool
-	// compacted is the cluster's compaction revision when the numbers were handed
-	// out, -1 before the first compaction; only of a numbered batch.
+	// compacted is Command.Compacted for all commands of the batch. It is encoded only if hasRevisions is set.
 	compacted int64
 }
 
@@ -98,7 +93,7 @@ func appendCommand(dst []byte, c Command, hasRevisions bool) []byte {
 	return append(dst, c.Payload...)
 }
 
-// entryReader takes an entry apart without copying it.
+// entryReader decodes an entry without copying it.
 type entryReader struct {
 	rest []byte
 }
@@ -115,7 +110,7 @@ func (r *entryReader) open(entry []byte) (byte, error) {
 	return entry[1], nil
 }
 
-// end returns an error if anything is left.
+// end returns an error if the entry has trailing bytes.
 func (r *entryReader) end() error {
 	if len(r.rest) > 0 {
 		return fmt.Errorf("%d bytes after an entry: %w", len(r.rest), keys.ErrNewer)

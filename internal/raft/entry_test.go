@@ -138,8 +138,7 @@ func openState(t *testing.T, fs pvfs.FS) *pebble.DB {
 	return db
 }
 
-// A snapshot replaces one replica's records and nobody else's; a damaged or cut
-// one replaces nothing.
+// A snapshot replaces only its own replica's records. A damaged or truncated one replaces nothing.
 func TestSnapshotReplacesOneReplica(t *testing.T) {
 	source, fs := openState(t, pvfs.NewMem()), pvfs.NewMem()
 	target := openState(t, fs)
@@ -211,7 +210,7 @@ func TestSnapshotStops(t *testing.T) {
 	}
 }
 
-// What a later version wrote is never skipped.
+// Data written by a later version is never skipped.
 func TestLaterEntriesStopTheReplica(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.close()

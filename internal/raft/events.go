@@ -6,8 +6,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 )
 
-// eventQueue collects dragonboat's reports. Its callback never blocks and never
-// calls dragonboat: a slow one would stall Raft, a calling one can deadlock.
+// eventQueue collects dragonboat's reports of leader changes. Its callback must not block, which would stall Raft, or
+// call dragonboat, which can deadlock.
 type eventQueue struct {
 	ready chan struct{}
 

@@ -9,12 +9,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
-// A process whose log or state can't be written ends at once: nothing that it has not
-// kept may be acknowledged, and after a failed fsync nobody knows what the file holds. The
-// storage engines and dragonboat panic with the error; HostConfig.Fatal makes a line for
-// operators of that.
+// The process exits at once if it cannot write its log or state. It must not acknowledge data that it has not stored,
+// and a file's content is unknown after a failed fsync. The storage engines and dragonboat panic with the error, which
+// HostConfig.Fatal turns into a message for operators.
 
-// errDiskAdvice is what an operator can do about a disk.
+// errDiskAdvice tells an operator how to respond to a disk error.
 const errDiskAdvice = "check the disk that holds the data directory and its free space, then start the node again"
 
 // diskError adds errDiskAdvice to an error.
@@ -26,7 +25,7 @@ func (e *diskError) Error() string { return e.err.Error() + "; " + errDiskAdvice
 // Unwrap returns the failure.
 func (e *diskError) Unwrap() error { return e.err }
 
-// diskFailed says what could not be written.
+// diskFailed wraps a write error with the failed operation and errDiskAdvice.
 func diskFailed(doing string, err error) error {
 	return fmt.Errorf("%s: %w", doing, &diskError{err})
 }
@@ -39,13 +38,13 @@ func withDiskAdvice(err error) error {
 	return &diskError{err}
 }
 
-// endOnPanic is deferred around what writes. It tells fatal of an error that a storage
-// engine panics with, and lets other panics be.
+// endOnPanic must be deferred around storage writes. If a storage engine panics with an error, it passes that error to
+// fatal. Other panics propagate.
 func endOnPanic(fatal func(error), doing string) {
 	endPanic(recover(), fatal, doing)
 }
 
-// endPanic tells fatal of the error in a panic's value, if there is one, and panics on.
+// endPanic passes the storage error in the recovered value v, if any, to fatal, and then resumes the panic.
 func endPanic(v any, fatal func(error), doing string) {
 	if v == nil {
 		return
@@ -56,7 +55,7 @@ func endPanic(v any, fatal func(error), doing string) {
 	panic(v) //nolint:forbidigo // the process must end
 }
 
-// storageError returns the error in a panic's value, nil for a fault of the code.
+// storageError returns the error in a panic's value, or nil if the panic indicates a bug.
 func storageError(v any) error {
 	err, ok := v.(error)
 	var fault runtime.Error

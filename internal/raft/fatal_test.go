@@ -16,7 +16,7 @@ import (
 
 var errNoSpace = errors.New("no space left on device")
 
-// brokenStore is a log store whose writes end as asked for.
+// brokenStore is a log store whose writes fail as the test specifies.
 type brokenStore struct {
 	raftio.ILogDB
 
@@ -25,8 +25,7 @@ type brokenStore struct {
 
 func (b brokenStore) SaveRaftState([]raftpb.Update, uint64) error { return b.save() }
 
-// What a storage engine says when it can't write is told to Fatal, with what to do; a
-// fault of the code goes on as the panic that it is.
+// A storage engine's write error reaches Fatal with advice. A panic caused by a bug propagates unchanged.
 func TestFailedWritesAreFatal(t *testing.T) {
 	var none []int
 	for _, tc := range []struct {
@@ -60,7 +59,7 @@ func TestFailedWritesAreFatal(t *testing.T) {
 	}
 }
 
-// dragonboat ends with an error alone where it can't apply or save.
+// Dragonboat calls Panicf with only an error if it cannot apply or save.
 func TestRaftsErrorIsFatal(t *testing.T) {
 	var told error
 	setRaftLogger(slog.New(slog.DiscardHandler), func(err error) { told = err })

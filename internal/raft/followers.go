@@ -9,10 +9,10 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// followers is what the leaders on a host hear of their followers over Raft itself. A node
-// whose calls pass may be out of Raft's reach, where other links carry its messages.
+// followers tracks the Raft responses that a host's leaders receive. A node that responds to RPCs may still be
+// unreachable for Raft, whose messages can use other connections.
 type followers struct {
-	// gap is how long a follower may be silent and count as one that answers.
+	// gap is how long a follower may be silent and still count as responsive.
 	gap time.Duration
 
 	mu sync.Mutex
@@ -20,21 +20,21 @@ type followers struct {
 	heard map[member]follower
 }
 
-// follower is the last that was heard of one.
+// follower is a follower's progress as of its last response.
 type follower struct {
 	term uint64
 	at   time.Time
 	// match is the highest index that it has acknowledged in the term.
 	match uint64
-	// since is when it began to answer without a gap.
+	// since is when it resumed responding after its last silence of more than followers.gap.
 	since time.Time
 	// rejections counts the Replicate messages that it has rejected, in all terms.
 	rejections uint64
-	// raftID is that of the generation that has responded.
+	// raftID is the Raft ID under which it responded (generation.go).
 	raftID uint64
 }
 
-// note takes note of the answers of followers in a batch of messages.
+// note records the followers' responses in a batch of incoming messages.
 func (f *followers) note(b *raftpb.MessageBatch) {
 	for i := range b.Requests {
 		m := &b.Requests[i]
@@ -68,7 +68,7 @@ func (f *followers) note(b *raftpb.MessageBatch) {
 	}
 }
 
-// of returns what was heard in a term from a Raft ID or a later generation.
+// of returns a follower's progress, and whether its last response was in term and from raftID or a later generation.
 func (f *followers) of(shardID, raftID, term uint64) (follower, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -76,7 +76,7 @@ func (f *followers) of(shardID, raftID, term uint64) (follower, bool) {
 	return h, ok && h.term == term && h.raftID/generation >= raftID/generation
 }
 
-// keptGaps is how many gaps a follower may be silent before the log is compacted without regard to it: five election
+// keptGaps is how long a follower may be silent before log compaction ignores it, in units of followers.gap: five election
 // timeouts. A snapshot that saturates a link delays the follower's responses, and a compaction would then require another.
 const keptGaps = 10
 
@@ -95,7 +95,7 @@ func (f *followers) slowest(shardID, term uint64) uint64 {
 
 // Follows reports whether another replica of the shard, which this one leads, has responded over
 // Raft within half an election timeout, and how far it has acknowledged the log. match is 0 until
-// the replica has acknowledged an entry of the current term. The result is a hint, not a proof.
+// the replica has acknowledged an entry of the current term. The result is only a hint.
 func (r *Replica) Follows(replicaID uint64) (match uint64, ok bool) {
 	r.mu.Lock()
 	term, from := r.serving, r.servingFrom
@@ -122,22 +122,21 @@ func (r *Replica) AppliedInTerm(ctx context.Context) uint64 {
 	return r.Applied()
 }
 
-// maxLag is how many entries a replica may be behind to count as one that has caught up.
+// maxLag is how many entries a replica may lag and still count as caught up.
 const maxLag = 500
 
-// CaughtUp reports whether a replica that has acknowledged or applied the log up to an index, 0 for nothing, follows one that
-// has applied mine without delay. One that has nothing yet does not, however short the log is: it may wait for a
-// snapshot that nobody sends.
+// CaughtUp reports whether a replica's acknowledged or applied index is within maxLag of mine, the leader's applied
+// index. Index 0 never counts, however short the log is: the replica may be waiting for a snapshot that never arrives.
 func CaughtUp(index, mine uint64) bool { return index > 0 && index+maxLag >= mine }
 
-// Followed is what Live needs of a replica that leads.
+// Followed is the part of a leader's Replica that Live uses.
 type Followed interface {
 	Applied() uint64
 	Follows(replicaID uint64) (match uint64, ok bool)
 }
 
-// Live reports whether another replica of the shard of one that leads has caught up, over Raft's own links and by what its node
-// says when it is asked what the replica has applied.
+// Live reports whether a follower of leader r has caught up, according to both its Raft acknowledgements and its
+// applied index, which ask fetches from its node.
 func Live(ctx context.Context, r Followed, replicaID uint64, ask func(context.Context) (index uint64, err error)) bool {
 	mine := r.Applied()
 	if match, ok := r.Follows(replicaID); !ok || !CaughtUp(match, mine) {
@@ -147,12 +146,11 @@ func Live(ctx context.Context, r Followed, replicaID uint64, ask func(context.Co
 	return err == nil && CaughtUp(index, mine)
 }
 
-// steadyElections is how many election timeouts a replica must have answered without a gap
-// to count as steady.
+// steadyElections is for how many election timeouts a follower must respond continuously to count as steady.
 const steadyElections = 10
 
-// Steady reports whether a replica that follows has done so without a gap for a while. One
-// whose links come and go is no better a leader for answering now.
+// Steady reports whether a follower has responded continuously for steadyElections election timeouts. A replica with a
+// flapping link would make a poor leader, even if it responds now.
 func (r *Replica) Steady(replicaID uint64) bool {
 	if _, ok := r.Follows(replicaID); !ok {
 		return false
@@ -161,11 +159,11 @@ func (r *Replica) Steady(replicaID uint64) bool {
 	return ok && time.Since(f.since) >= steadyElections*r.host.electionTimeout()
 }
 
-// electionTimeout is Raft's shortest timeout of an election.
+// electionTimeout returns the lower bound of Raft's randomized election timeout.
 func (h *Host) electionTimeout() time.Duration {
 	return h.cfg.Tick * time.Duration(h.cfg.ElectionTicks)
 }
 
-// AnswerTimeout is how long a node that works takes to answer a question at the most. A message and
-// its answer take up to an election timeout where Raft still works; the rest is for the node.
+// AnswerTimeout is the longest that a healthy node takes to respond to a request. Raft tolerates a round trip of up to
+// one election timeout; the rest is processing time.
 func (r *Replica) AnswerTimeout() time.Duration { return r.host.electionTimeout() * 5 / 4 }

@@ -5,9 +5,8 @@ import (
 	"testing"
 )
 
-// A command that follows a number goes behind the commands of lower ones that are ready, also
-// where these don't fit into its batch, and before those of higher ones; no lower one is used
-// from then on.
+// A command with Follows enters the log after the ready commands with lower revisions, even if they do not fit into its
+// batch, and before those with higher ones. No lower revision is used afterwards.
 func TestPlaceBehindANumber(t *testing.T) {
 	plain := func(follows int64) *call { return &call{Proposal: Proposal{Follows: follows}} }
 	numbered := func(size int, numbers ...int64) *group {

@@ -2,14 +2,14 @@ package raft
 
 import "sync"
 
-// Dragonboat takes what has been proposed for all shards of a host in one step, which costs one fsync on each
-// node and one message to each. But the first proposal begins the step, and the next, microseconds later, waits for the disk.
-// Commands that announce numbers come to several shards at the same moment, and their sender waits for the
-// last. So their batches are gathered, and proposed one right behind the other. No timer is waited for.
+// Dragonboat handles the pending proposals of a host's shards in one step, which costs one fsync and one message per
+// node. But the first proposal starts the step, so one that arrives microseconds later waits for an extra fsync. A
+// transaction's announcing commands (announce.go) reach several shards at once, and their sender waits for the slowest.
+// Their batches are therefore gathered, without a timer, and proposed back to back.
 
-// gatherer runs functions of several goroutines one right behind the other.
+// gatherer collects functions from concurrent goroutines and runs them back to back.
 type gatherer struct {
-	// yield lets the goroutines run that are ready to.
+	// yield lets other runnable goroutines run.
 	yield func()
 
 	mu sync.Mutex
@@ -18,7 +18,7 @@ type gatherer struct {
 	done     chan struct{}
 }
 
-// run returns when fn has run, together with the functions that came while the first of them yielded. fn must not block.
+// run returns after fn has run. The first caller yields, and then runs all functions added meanwhile. fn must not block.
 func (g *gatherer) run(fn func()) {
 	g.mu.Lock()
 	first := len(g.gathered) == 0
@@ -43,7 +43,7 @@ func (g *gatherer) run(fn func()) {
 	}
 }
 
-// gathering reports whether a function that came now would run with others.
+// gathering reports whether a call of run would now join functions that are already waiting.
 func (g *gatherer) gathering() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// What comes while the first yields runs behind it, without a yield of its own, and nobody returns before that. What
-// comes later is gathered anew.
+// Functions that arrive while the first caller yields run right after its function, without another yield, and no
+// caller returns earlier. A later function starts a new round.
 func TestGatherer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resume := make(chan struct{})
@@ -34,7 +34,7 @@ func TestGatherer(t *testing.T) {
 	})
 }
 
-// A command that announces a number joins those of other shards that are being gathered, though all turns are taken.
+// An announcing command joins those of other shards that are being gathered, even if no turn is free.
 func TestGatheredNeedNoTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := makeCluster(t, 3, cluster{oracle: &counter{last: 1}})

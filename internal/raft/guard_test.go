@@ -13,8 +13,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Deafen keeps dragonboat's reports and ticks from a host's replica until the returned
-// function is called: the replica goes on believing what it believed.
+// Deafen withholds leader reports and ticks from a host's replica until the returned function is called, so the replica
+// keeps a stale view of the leader.
 func Deafen(h *Host, r *Replica) (hear func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -59,8 +59,7 @@ func (c *cluster) other(nd *testNode) *testNode {
 	return nil
 }
 
-// A node that was deposed and does not know it has its ReadIndex answered by the
-// new leader. Only confirm's last check tells.
+// The new leader serves the ReadIndex of a node that does not know it was deposed. Only confirm's last check detects that.
 func TestCompletedReadIndexDoesNotProveLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

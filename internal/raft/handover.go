@@ -10,18 +10,17 @@ import (
 )
 
 const (
-	// quietTimeout bounds how long a leader proposes nothing before it hands over; that is
-	// longer where the other node takes longer to answer.
+	// quietTimeout bounds how long a leader pauses proposals to prepare a leadership transfer. HandOver extends it for a
+	// target with high latency.
 	quietTimeout = 200 * time.Millisecond
-	// quietPause lies between two looks at what is under way.
+	// quietPause is the interval at which awaitQuiet polls.
 	quietPause = time.Millisecond
 )
 
-// ErrNotTaken is returned for a leadership that another replica can't take over now.
+// ErrNotTaken is returned if the target of a leadership transfer cannot take over now.
 var ErrNotTaken = errors.New("raft: the target replica did not take over leadership")
 
-// Transfer has this replica, if it leads, hand over to another. It does not wait, and
-// nothing may come of it.
+// Transfer asks Raft to transfer leadership to another replica. It does not wait, and the transfer may fail silently.
 func (r *Replica) Transfer(to uint64) error {
 	_, voters := r.raftVoters()
 	if err := r.nh.RequestLeaderTransfer(r.shardID, max(to, latestIn(voters, to))); err != nil {
@@ -30,18 +29,15 @@ func (r *Replica) Transfer(to uint64) error {
 	return nil
 }
 
-// HandOver is Transfer at a moment when nothing is under way, and waits until another
-// serves, as far as this replica has applied, or ctx ends. applied asks the other replica how
-// far it has applied.
+// HandOver transfers leadership gracefully. It returns after this replica has applied the new leader's begin entry, or
+// when ctx ends. applied fetches the target's applied index.
 //
-// The other does not take over while it has entries to apply, and this one proposes
-// nothing until it has given up on it, for an election timeout. So what is under way is
-// waited for first, for a moment, while new calls wait in the queue; they are told
-// to go to the new leader.
+// A target with entries to apply does not campaign, and dragonboat then drops proposals for an election timeout. So
+// HandOver first pauses proposals briefly and lets the in-flight batches apply. New calls wait in the queue, and fail
+// with ErrNotLeader after the transfer, so that they are retried at the new leader.
 //
-// ErrNotTaken says that nothing has changed: the other does not vote, does not answer over Raft, is not as
-// far in time, or has not stood for election. Nothing is held up for one that can't
-// take over.
+// ErrNotTaken means that the leader is unchanged: the target is not a voter, does not respond over Raft, did not catch
+// up in time, or did not campaign. In the first two cases proposals are not paused.
 func (r *Replica) HandOver(ctx context.Context, to uint64, applied func(context.Context) (uint64, error)) error {
 	if _, ok := r.Follows(to); !ok || !r.votes(to) {
 		return ErrNotTaken
@@ -58,7 +54,7 @@ func (r *Replica) HandOver(ctx context.Context, to uint64, applied func(context.
 	if err != nil {
 		return err
 	}
-	// The vote of one that is far away comes later than Raft waits for it.
+	// Over a high-latency link, the target's vote request can arrive after Raft has given up the transfer.
 	campaigning, cancel := context.WithTimeoutCause(ctx, r.host.electionTimeout()/2, ErrNotTaken)
 	defer cancel()
 	if err := r.until(campaigning, func() bool { return r.known != before }); err != nil {
@@ -67,8 +63,8 @@ func (r *Replica) HandOver(ctx context.Context, to uint64, applied func(context.
 	return r.until(ctx, func() bool { return r.ledElsewhereLocked() && r.applied.term >= r.known.Term })
 }
 
-// transferQuietly waits for a moment when nothing is under way, asks dragonboat, and waits
-// for as long as that waits for the other.
+// transferQuietly waits for in-flight batches to apply, and requests the transfer. It then waits for a leader change
+// for up to one election timeout, as dragonboat does.
 func (r *Replica) transferQuietly(
 	ctx context.Context, to uint64, within time.Duration, applied func(context.Context) (uint64, error),
 ) error {
@@ -89,8 +85,7 @@ func (r *Replica) transferQuietly(
 	return nil
 }
 
-// awaitQuiet waits for a moment when nothing is under way and the other replica has applied
-// all, as long as that may still come.
+// awaitQuiet waits until no batch is in flight and the target has caught up. It fails if the target stops responding.
 func (r *Replica) awaitQuiet(ctx context.Context, to uint64, applied func(context.Context) (uint64, error)) error {
 	for !r.quiet(ctx, applied) {
 		if !timing.Sleep(ctx, quietPause) {
@@ -103,7 +98,7 @@ func (r *Replica) awaitQuiet(ctx context.Context, to uint64, applied func(contex
 	return nil
 }
 
-// setPaused has the proposer leave new calls where they are, or take them again.
+// setPaused pauses or resumes the proposing of queued calls.
 func (r *Replica) setPaused(on bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,7 +106,7 @@ func (r *Replica) setPaused(on bool) {
 	r.wake()
 }
 
-// quiet reports whether nothing is under way and the other replica has applied all.
+// quiet reports whether no batch is in flight and the target has applied as much as this replica.
 func (r *Replica) quiet(ctx context.Context, applied func(context.Context) (uint64, error)) bool {
 	r.mu.Lock()
 	inFlight, mine := len(r.flight) > 0 || r.sending != nil, r.applied.index

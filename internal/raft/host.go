@@ -27,18 +27,18 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/share"
 )
 
-// HostConfig says how a host of replicas runs.
+// HostConfig configures a Host.
 type HostConfig struct {
-	// Dir is the directory of the Raft log and of what dragonboat keeps.
+	// Dir is the directory of the Raft log and of dragonboat's own files.
 	Dir string
-	// Made says that the log was made at an earlier start. It must be there.
+	// Made says that an earlier start created the log, so a missing log is an error.
 	Made bool
 	// Name tells the hosts of a process apart in logs: "data", "system".
 	Name string
 	// NodeHostID is this host's address in the registry, a UUID that never
 	// changes.
 	NodeHostID string
-	// Address is what the transport calls this host.
+	// Address identifies this host to the transport.
 	Address string
 	// Resolve returns the address of the host with a NodeHostID.
 	Resolve func(nodeHostID string) (string, bool)
@@ -47,13 +47,13 @@ type HostConfig struct {
 	// LogShards is the number of workers that write the log. It never changes after the first
 	// start.
 	LogShards uint64
-	// Tick is Raft's unit of time. HeartbeatTicks and ElectionTicks count it.
+	// Tick is Raft's unit of time, in which HeartbeatTicks and ElectionTicks are measured.
 	Tick                          time.Duration
 	HeartbeatTicks, ElectionTicks uint64
 	// DB is the node's Pebble, which keeps the state of all replicas. Its owner
 	// closes it after the host.
 	DB *pebble.DB
-	// Syncer is DB's.
+	// Syncer flushes DB.
 	Syncer *Syncer
 	// StateFS is the file system of DB and TempDir a directory there for files that no restart needs.
 	StateFS vfs.FS
@@ -69,29 +69,28 @@ type HostConfig struct {
 	MarkJournal func() error
 	// RaftFS is the file system of the log; nil is the operating system's.
 	RaftFS config.IFS
-	// Wire carries Raft's messages, nil for a host that reaches no other.
+	// Wire carries Raft's messages. It is nil for a host without peers.
 	Wire Wire
-	// SnapshotEntries is how many entries lie between two cuts of a replica's log, and
-	// KeptEntries how many applied ones stay in it then (compact.go); 0 is the default of both.
+	// A replica compacts its log every SnapshotEntries entries, and keeps the last KeptEntries applied ones (compact.go).
+	// 0 selects the default.
 	SnapshotEntries, KeptEntries uint64
-	// KeptBytes is how much is kept of all logs for followers that lag (compact.go); 0 is the default.
+	// KeptBytes is the log size up to which leaders postpone compaction for lagging followers; 0 selects the default.
 	KeptBytes uint64
 	// DiskBytes is the size of the volume, of which the log takes a bounded share; 0 if unknown.
 	DiskBytes uint64
-	// Observer hears what the replicas do; nil is for nobody.
+	// Observer receives measurements; may be nil.
 	Observer Observer
-	// Stall, if not nil, is called between two steps of a rule, where a goroutine may lose
-	// its processor for any time, with a name of the place and no lock of the replica held.
-	// It is there for tests alone: simulations sleep in it.
+	// Stall is a test hook in which simulations sleep; may be nil. It is called at named points between protocol steps, at
+	// which a goroutine could be descheduled for any length of time. No lock of the replica is held.
 	Stall func(shardID uint64, at string)
 	// BeforeSync, if not nil, is called with no lock held before a step of Raft is fsynced. Simulations sleep in it.
 	BeforeSync func()
-	// LogWrites is told of the writes of the log; may be nil.
+	// LogWrites tracks the duration of log writes; may be nil.
 	LogWrites *LogWrites
-	// Log receives what operators should see.
+	// Log receives messages for operators.
 	Log *slog.Logger
-	// Fatal is told of an error after which the process must end at once, as that of a log
-	// that can't be written; it ends it and does not return. nil panics.
+	// Fatal is called with an unrecoverable error, such as a failed log write. It must exit the process. If it is nil, the host
+	// panics.
 	Fatal func(error)
 }
 
@@ -104,17 +103,17 @@ type Host struct {
 	inbox   *inbox
 	durable *durableLogs
 	pacing  pacing
-	// commitLimits are those of the replicas that this host has demoted.
+	// commitLimits caps the commit index sent to the replicas that this host has demoted.
 	commitLimits commitLimits
 	// origin and sequence make command ids.
 	origin   uint64
 	sequence atomic.Uint64
-	// since is the last time that the oracle has named (promise_each.go), nil before the first.
+	// since is the oracle's epoch as of its last response to Prove (promise_each.go), or nil.
 	since atomic.Pointer[Since]
 
-	// turns are those of the batches with numbers.
+	// turns limits the in-flight batches with revisions, across all shards.
 	turns turns
-	// gatherer proposes the batches that announce numbers.
+	// gatherer proposes several shards' batches of announcing commands in one Raft step.
 	gatherer gatherer
 
 	stop chan struct{}
@@ -132,8 +131,7 @@ type Host struct {
 // saying why.
 var errNoHost = errors.New("raft host did not start")
 
-// OpenHost opens the Raft log and starts the host. A log that can't be opened is
-// reported with what to do.
+// OpenHost opens the Raft log and starts the host. If the log is missing or damaged, the error includes a remedy.
 func OpenHost(cfg HostConfig) (*Host, error) {
 	setRaftLogger(cfg.Log, cfg.Fatal)
 	if cfg.Observer == nil {
@@ -183,7 +181,7 @@ func raftFS(cfg HostConfig) raftvfs.FS {
 	return cfg.RaftFS
 }
 
-// prepareLog gives the log this host's name, and refuses one that is gone.
+// prepareLog rejects a missing log or damaged identity files, and adapts the directory to the current host name.
 func prepareLog(cfg HostConfig) error {
 	fs := raftFS(cfg)
 	dir := fs.PathJoin(cfg.Dir, dragonboatDir)
@@ -240,8 +238,8 @@ func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	}
 }
 
-// logConfig is for dragonboat's own log store, which is not used. Dragonboat writes the number of
-// logs down and refuses another.
+// logConfig configures dragonboat's own log store, which only MigrateHost opens. Dragonboat records the shard count
+// even for a custom store, and rejects a different one later.
 func logConfig(shards uint64) config.LogDBConfig {
 	c := config.GetTinyMemLogDBConfig()
 	c.Shards = shards
@@ -254,11 +252,11 @@ func (h *Host) DB() *pebble.DB { return h.cfg.DB }
 // JournalMarker returns HostConfig.MarkJournal, which may be nil.
 func (h *Host) JournalMarker() func() error { return h.cfg.MarkJournal }
 
-// Log returns the logger for what operators should see.
+// Log returns HostConfig.Log.
 func (h *Host) Log() *slog.Logger { return h.cfg.Log }
 
-// EndOnPanic is deferred around what writes state. It tells HostConfig.Fatal of an error that
-// a storage engine panics with, and lets other panics be.
+// EndOnPanic must be deferred around writes to the state. If a storage engine panics with an error, it passes that
+// error to HostConfig.Fatal. Other panics propagate.
 func (h *Host) EndOnPanic(doing string) { endPanic(recover(), h.cfg.Fatal, doing) }
 
 // nextID returns a command id that was never used.
@@ -266,12 +264,11 @@ func (h *Host) nextID() CommandID {
 	return CommandID{Origin: h.origin, Sequence: h.sequence.Add(1)}
 }
 
-// ReplicaConfig names a replica and the shard's first members.
+// ReplicaConfig configures a replica.
 type ReplicaConfig struct {
 	ShardID, ReplicaID uint64
-	// Members are the first members' NodeHostIDs by replica id; the same map on
-	// every one of them. None stands for a replica that joins: the shard's leader adds it, at first
-	// without a vote (members.go).
+	// Members maps the initial members' replica IDs to NodeHostIDs, and must be the same on all of them. It is empty for a
+	// replica that joins an existing shard, whose leader adds it as a non-voter (members.go).
 	Members map[uint64]string
 	// Demotable lets the replica lose its vote and run on (Replica.Demote). A host has at most one such replica, which is never wiped.
 	Demotable bool
@@ -279,20 +276,19 @@ type ReplicaConfig struct {
 	Machine Machine
 	// StartRun is called in place of Machine.Apply. If it is nil, Machine.Apply is adapted.
 	StartRun StartRun
-	// Leads is told of the terms served; may be nil.
+	// Leads is notified when the replica starts and stops serving as leader; may be nil.
 	Leads Leadership
-	// Oracle numbers the commands that need it; may be nil where none does.
+	// Oracle allocates revisions. It may be nil if no command needs one.
 	Oracle Oracle
-	// Bind, if not nil, is given the replica before anything is applied or led.
+	// Bind, if not nil, receives the replica before it applies an entry or becomes leader.
 	Bind func(*Replica)
 	// Observe, if not nil, is told how long a command took to apply, and why it was
 	// rejected. It must not block and must not keep the payload.
 	Observe func(c Command, rejected error, took time.Duration)
-	// Resolved, if not nil, is told that all keys have been promised up to a revision of the
-	// oracle, before whoever asked is.
+	// Resolved, if not nil, is called when rev has been closed for all keys, before PromiseAll or PromiseEach reports that.
 	Resolved func(rev int64)
-	// Numbered, if not nil, is told that commands have got numbers up to rev, before they
-	// are in the log. It must not block.
+	// Numbered, if not nil, is called after revisions up to rev have been assigned to commands, which may not be in the
+	// log yet. It must not block.
 	Numbered func(rev int64)
 }
 
@@ -354,8 +350,7 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
 	}
-	// The mutex is held so that a report that comes now is not overtaken by the
-	// early one.
+	// Hold the mutex while delivering the early leader report, so that it cannot overwrite a newer one.
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.replicas[c.ShardID] = r
@@ -372,7 +367,7 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	return r, nil
 }
 
-// load starts dragonboat's replica. members is ReplicaConfig.Members, and held the result of checkReplica.
+// load starts dragonboat's replica. members is ReplicaConfig.Members, and loaded is the result of checkReplica.
 func (r *Replica) load(raftID uint64, members map[uint64]string, loaded bool) error {
 	h := r.host
 	first, err := h.bootstrapOf(r.shardID, r.replicaID, members)
@@ -410,18 +405,17 @@ func (r *Replica) load(raftID uint64, members map[uint64]string, loaded bool) er
 	return nil
 }
 
-// bootstrap is how a replica came to be.
+// bootstrap says how a replica was created: as an initial member, or by joining.
 type bootstrap struct {
-	// joined says that it was added to a shard that was there. Raft then has to be told at each start that
-	// it was non-voting at first: its log may say so again, and Raft refuses that of a voter. It votes
-	// all the same once it has been promoted.
+	// joined says that the replica was added to an existing shard. It must then always start as a non-voter: it may replay
+	// the entry that added it as one, which dragonboat rejects on a voter. It still votes once it has been promoted.
 	joined bool
-	// join and members are for its first start: whether it joins, and the first members if it does not.
+	// join and members are set only at the first start: join for a joining replica, members for an initial one.
 	join    bool
 	members map[uint64]dragonboat.Target
 }
 
-// bootstrapOf returns how a replica came to be. The log tells, unless it is made now.
+// bootstrapOf reads a replica's bootstrap record. At the first start it derives the result from members.
 func (h *Host) bootstrapOf(shardID, raftID uint64, members map[uint64]string) (bootstrap, error) {
 	made, err := h.logs.GetBootstrapInfo(shardID, raftID)
 	switch {
@@ -435,8 +429,8 @@ func (h *Host) bootstrapOf(shardID, raftID uint64, members map[uint64]string) (b
 	return bootstrap{members: maps.Clone(members)}, nil
 }
 
-// replica returns a replica, or keeps the report for its start. A late report of a shard's former replica
-// does not reach the next one.
+// replica returns the running replica m. If there is none, it saves the leader report l for m's start and returns nil.
+// A late report for a shard's former replica thus never reaches its replacement.
 func (h *Host) replica(m member, l Leader) *Replica {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -448,7 +442,7 @@ func (h *Host) replica(m member, l Leader) *Replica {
 	return r
 }
 
-// dispatch hands dragonboat's reports to the replicas.
+// dispatch delivers dragonboat's leader reports to the replicas.
 func (h *Host) dispatch() {
 	defer h.wg.Done()
 	for {
@@ -466,12 +460,11 @@ func (h *Host) dispatch() {
 	}
 }
 
-// LeadershipTick is how often the replicas that lead see to what they keep in
-// memory. A process that wakes more than two of them late takes itself for one
-// that was stopped, and ends no lease for a while.
+// LeadershipTick is the interval of Leadership.Tick. If more than two intervals pass between ticks, the lease clock
+// assumes that the process was paused, and expires no lease for a grace period.
 const LeadershipTick = 200 * time.Millisecond
 
-// tick gives every leader's memory its clock.
+// tick drives the replicas' periodic work: Leadership.Tick, snapshot cleanup and log compaction.
 func (h *Host) tick() {
 	defer h.wg.Done()
 	t := time.NewTicker(LeadershipTick)

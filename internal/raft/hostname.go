@@ -14,7 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
-// logOwner is the file in which dragonboat says whose a log is.
+// logOwner is the file in which dragonboat records which host owns a log.
 const logOwner = "dragonboat.ds"
 
 // hostIDFile is the file in which dragonboat keeps the NodeHostID.
@@ -27,12 +27,11 @@ var (
 	ErrBadFile = errors.New("the file is damaged")
 )
 
-// nameHost gives the log in dir the name of this host, host. dragonboat makes the host's name an
-// element of the log's path, and refuses a log that was made under another; but nothing in
-// the log depends on it, and hosts are renamed, as containers are at each start.
+// nameHost adapts dragonboat's directory dir to the host name host. Dragonboat uses that name in a path, and rejects a
+// directory created under another. But no data depends on the name, and containers get a new one at each start.
 //
-// The name that dragonboat wrote down is emptied, which it takes for any name, and then the
-// directory is renamed. Cut in between, the next start goes on.
+// nameHost first clears the recorded name, which makes dragonboat accept any, and then renames the subdirectory. After
+// a crash in between, the next start finishes the job.
 func nameHost(fsys raftvfs.FS, dir, host string) error {
 	names, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -79,7 +78,7 @@ func writeHost(fsys raftvfs.FS, dir, host string) error {
 	return writeOwner(fsys, dir, owner)
 }
 
-// readFlagFile returns the message in one of dragonboat's small files, which hold the last half of its MD5 sum first.
+// readFlagFile verifies and returns the content of a dragonboat flag file, which starts with the last half of an MD5 sum.
 func readFlagFile(fsys raftvfs.FS, path string) ([]byte, error) {
 	f, err := fsys.Open(path)
 	if err != nil {
@@ -131,7 +130,7 @@ func ownerSum(content []byte) []byte {
 	return sum[md5.Size/2:]
 }
 
-// replaceFile replaces a file, durably and as a whole.
+// replaceFile replaces a file atomically and durably.
 func replaceFile(fsys raftvfs.FS, dir, name string, content []byte) error {
 	path := fsys.PathJoin(dir, name)
 	f, err := fsys.Create(path + ".new")

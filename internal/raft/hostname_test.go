@@ -12,14 +12,13 @@ import (
 	"github.com/lni/vfs"
 )
 
-// A node whose host has another name than at its last start has its whole log, and the
-// snapshots that it made, sends and is sent.
+// A node whose host name has changed keeps its log and its snapshots, and can still send and receive snapshots.
 func TestHostNameChanges(t *testing.T) {
 	host, err := os.Hostname()
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Each makes the log one that another host left.
+	// Each case makes the log look as if it was written under another host name.
 	ways := []func(*vfs.MemFS) error{
 		func(fs *vfs.MemFS) error { return errors.Join(writeHost(fs, ownDir, "elsewhere"), leave(fs, host)) },
 		func(fs *vfs.MemFS) error { return errors.Join(writeHost(fs, ownDir, ""), leave(fs, host)) },
@@ -73,7 +72,7 @@ func TestHostNameChanges(t *testing.T) {
 // leave renames a log's directory to that of another host.
 func leave(fs *vfs.MemFS, host string) error { return fs.Rename(ownDir+"/"+host, ownDir+"/elsewhere") }
 
-// ownDir is where dragonboat keeps what is its own.
+// ownDir is the directory of dragonboat's own files.
 const ownDir = "/raft/" + dragonboatDir
 
 func TestHostNameRefusals(t *testing.T) {

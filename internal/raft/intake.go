@@ -34,9 +34,9 @@ type intake struct {
 	log   *slog.Logger
 	// recorded is the index of the receipt that the replica must load at its start, or 0.
 	recorded uint64
-	// busy says that sweep has something to watch, and sweeping that it runs.
+	// busy says that there is a transfer or deferral for cleanUp to check, and cleaning that cleanUp is running.
 	busy, cleaning atomic.Bool
-	// needed is the free space that the last snapshot lacked. It is void after the replica has applied neededFor.
+	// needed is the free space required by the last snapshot that did not fit. It is void once index neededFor has applied.
 	needed, neededFor atomic.Uint64
 
 	// turn protects the fields below. It is a channel because it is held during disk writes, which
@@ -210,10 +210,10 @@ func (in *intake) setDeferred(d *deferral) {
 	in.r.host.pacing.mute(in.r.shardID, d != nil)
 }
 
-// tick starts a sweep if one is due. It does not wait.
+// tick starts cleanUp in the background if it has work.
 func (in *intake) tick() {
 	if in.busy.Load() && in.cleaning.CompareAndSwap(false, true) {
-		_ = in.r.Go(func(context.Context) { // a replica that has stopped needs none
+		_ = in.r.Go(func(context.Context) { // a stopped replica needs no cleanup
 			defer in.cleaning.Store(false)
 			in.cleanUp()
 		})
@@ -224,7 +224,7 @@ func (in *intake) tick() {
 func (in *intake) cleanUp() {
 	in.lock()
 	defer in.unlock()
-	// A stalled transfer also gives way to the log.
+	// A stalled transfer is abandoned early if the disk is filling up, to leave room for the log.
 	if t := in.current; t != nil {
 		if idle := time.Since(t.heard); idle > transferTimeout || idle > LeadershipTick && t.tables.claim.Squeezed() {
 			in.abandon()

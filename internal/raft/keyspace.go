@@ -11,16 +11,16 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Below a replica's prefix every owner has a letter of its own: the machine's
-// (mvcc 'a', 'h', 'k', 'm', 't'; lease 'l'; system 's'; a data shard's shape 'b', stage 'e', fence 'f' and
-// transactions 'c'; delta 'd') and the replica's.
+// After a replica's prefix, a tag byte names the component that owns a key: mvcc 'a', 'h', 'k', 'm', 't'; lease 'l';
+// system 's'; a data shard's descriptor 'b', reshard stage 'e', auth epoch barrier 'f' and transactions 'c'; delta 'd';
+// this package 'x'.
 const (
 	// replicaTag opens the prefix of every replica's keys.
 	replicaTag byte = 'r'
 	// progressTag is the key of a replica's progress below its prefix.
 	progressTag byte = 'x'
 
-	// ownerTags are the letters of all owners, the replica's among them.
+	// ownerTags lists all known tags, including progressTag.
 	ownerTags = "abcdefhklmstx"
 )
 
@@ -29,8 +29,7 @@ func inJournal(key []byte) bool {
 	return bytes.HasPrefix(key, []byte("a")) || bytes.HasPrefix(key, []byte("mjournal"))
 }
 
-// checkTags returns an error if the records of a replica have an owner that this version
-// does not know.
+// checkTags returns an error if a replica has a key whose tag this version does not know.
 func checkTags(r pebble.Reader, prefix []byte) (err error) {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: keys.PrefixEnd(prefix)})
 	if err != nil {
@@ -40,9 +39,8 @@ func checkTags(r pebble.Reader, prefix []byte) (err error) {
 	return keys.CheckTags(it, prefix, ownerTags)
 }
 
-// Prefix returns the Pebble prefix of one replica's keys: a letter, the shard
-// and the replica, each as eight bytes, big-endian. The replica is part of it so
-// that what a former tenant left is invisible.
+// Prefix returns the Pebble prefix of one replica's keys: replicaTag, then the shard ID and the replica ID as eight
+// big-endian bytes each. The replica ID hides any keys that an earlier replica of the shard has left on this node.
 func Prefix(shardID, replicaID uint64) []byte {
 	p := make([]byte, 0, 17)
 	p = append(p, replicaTag)
@@ -63,8 +61,7 @@ func ReplicasIn(db pebble.Reader) (map[uint64]uint64, error) {
 	return replicas, it.Close()
 }
 
-// progress is how far a replica has come. It is written in the same Pebble
-// batch as what it tells of.
+// progress is a replica's applied position. It is written in the same Pebble batch as the entries' changes.
 type progress struct {
 	// index is the Raft index of the last entry that is part of the state.
 	index uint64

@@ -5,12 +5,10 @@ import (
 	"time"
 )
 
-// beginPause is how long a replica that dragonboat calls leader waits after a
-// refused begin entry before it proposes the next.
+// beginPause is how long a new leader waits before it retries a failed begin entry.
 const beginPause = 2 * time.Millisecond
 
-// leaderUpdated takes dragonboat's word of who leads. The host calls it from its
-// queue, one report after the other.
+// leaderUpdated handles dragonboat's report of a new leader or term. The host delivers reports one at a time.
 func (r *Replica) leaderUpdated(l Leader) {
 	r.mu.Lock()
 	if r.closed || l.Term < r.known.Term || l == r.known {
@@ -85,7 +83,7 @@ func (r *Replica) begin(term uint64) {
 	}
 }
 
-// serve starts the term, unless dragonboat has reported another meanwhile.
+// serve starts serving as leader in term, unless dragonboat has reported a change meanwhile.
 func (r *Replica) serve(term uint64) {
 	r.leadMu.Lock()
 	defer r.leadMu.Unlock()
@@ -99,7 +97,7 @@ func (r *Replica) serve(term uint64) {
 		r.batchNumber = r.applied.number
 		for _, f := range r.flight {
 			if f.term == term {
-				r.batchNumber = max(r.batchNumber, f.number) // numbers are never used twice
+				r.batchNumber = max(r.batchNumber, f.number) // never reuse a batch number
 			}
 		}
 		r.notifyLocked()
@@ -110,8 +108,8 @@ func (r *Replica) serve(term uint64) {
 	}
 }
 
-// stepDown ends the term served, if any. What was not yet proposed gets err;
-// what was waits for its outcome.
+// stepDown stops serving as leader. Calls that have not been proposed fail with err; the others keep waiting for their
+// outcome.
 func (r *Replica) stepDown(err error) {
 	r.leadMu.Lock()
 	defer r.leadMu.Unlock()
@@ -129,8 +127,7 @@ func (r *Replica) stepDown(err error) {
 	}
 }
 
-// clearLocked takes out of the leader's memory the calls that have not been
-// proposed, and returns them. r.mu must be held.
+// clearLocked removes and returns all calls that have not been proposed. r.mu must be held.
 func (r *Replica) clearLocked() []*call {
 	calls := append(append(r.queue, r.announcing...), r.needRevisions...)
 	for _, a := range r.oracleRequests {
@@ -148,7 +145,7 @@ func (r *Replica) clearLocked() []*call {
 	return calls
 }
 
-// tick passes the host's tick on to what the leader keeps in memory.
+// tick calls Leadership.Tick if this replica serves as leader.
 func (r *Replica) tick() {
 	if r.leads == nil || r.Serving() == 0 {
 		return

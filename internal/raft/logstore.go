@@ -15,8 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 )
 
-// Below a host's directory are its log, and what dragonboat keeps: whose host it is, and
-// snapshots from other nodes.
+// The subdirectories of a host: the Raft log, and dragonboat's identity files and received snapshots.
 const (
 	logDir        = "log"
 	dragonboatDir = "dragonboat"
@@ -26,7 +25,7 @@ const (
 type logFactory struct {
 	cfg     HostConfig
 	durable *durableLogs
-	// store is what it opened.
+	// store is set by Create.
 	store *logStore
 }
 
@@ -48,7 +47,7 @@ func (l *logFactory) Create(
 	return l.store, nil
 }
 
-// notReused tells operators of a disk that begins to fail.
+// notReused warns that a segment could not be recycled, which can be an early sign of a failing disk.
 func (l *logFactory) notReused(file string, err error) {
 	l.cfg.Log.Warn("cannot recycle a log segment; creating a new one", slog.String("file", file), slog.String("error", err.Error()))
 }
@@ -60,27 +59,25 @@ func (l *logFactory) discarded(file string, at int64, why error) {
 // Name returns the name of the log store.
 func (*logFactory) Name() string { return raftlog.Name }
 
-// logStore is a host's log. It tells how long writes are under way, ends the process when one
-// fails, and hides the content of snapshots that a replica need not load.
+// logStore wraps a host's log. It measures writes, exits the process if one fails, and hides the content of snapshots
+// that a replica has already loaded.
 type logStore struct {
 	raftio.ILogDB
 	log *raftlog.Log
 
 	cfg     HostConfig
 	durable *durableLogs
-	// doing is what failed when a write did.
+	// doing describes a write in error messages.
 	doing string
 	// root is the directory of snapshots.
 	root string
 
 	mu sync.Mutex
-	// loaded are the replicas, while they start, whose state has all that their newest
-	// snapshot had; protected by mu.
+	// loaded marks the starting replicas whose state already includes their newest snapshot; protected by mu.
 	loaded map[raftio.NodeInfo]bool
 }
 
-// setLoaded says of a replica that starts whether its state has all that its newest snapshot
-// had.
+// setLoaded records whether a starting replica's state already includes its newest snapshot.
 func (s *logStore) setLoaded(shardID, replicaID uint64, loaded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,8 +87,8 @@ func (s *logStore) setLoaded(shardID, replicaID uint64, loaded bool) {
 	s.loaded[raftio.GetNodeInfo(shardID, replicaID)] = loaded
 }
 
-// GetSnapshot returns a replica's newest snapshot. Where the state has all that was in
-// it, it is one without content, whose file is not looked at.
+// GetSnapshot returns a replica's newest snapshot record. It marks a loaded snapshot as a dummy, so that dragonboat
+// does not read its file.
 func (s *logStore) GetSnapshot(shardID, replicaID uint64) (raftpb.Snapshot, error) {
 	ss, err := s.ILogDB.GetSnapshot(shardID, replicaID)
 	s.mu.Lock()
@@ -100,8 +97,8 @@ func (s *logStore) GetSnapshot(shardID, replicaID uint64) (raftpb.Snapshot, erro
 	return ss, err
 }
 
-// SaveRaftState writes a step of Raft and makes it durable. What it says to followers was queued before, and is sent
-// first: their disks are to work beside this one, and a disk keeps the processor that would have sent it.
+// SaveRaftState durably writes a Raft step. It first yields to the goroutines that send the step's Replicate messages,
+// so that the followers write in parallel. Otherwise the fsync would block the processor on which they are queued.
 func (s *logStore) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	if slices.ContainsFunc(updates, replicates) {
 		runtime.Gosched()
@@ -142,37 +139,37 @@ func syncs(u raftpb.Update) bool {
 	})
 }
 
-// replicates reports whether a step says something to followers.
+// replicates reports whether a step sends Replicate messages.
 func replicates(u raftpb.Update) bool {
 	return slices.ContainsFunc(u.Messages, func(m raftpb.Message) bool { return m.Type == raftpb.Replicate })
 }
 
-// SaveSnapshots writes where replicas' snapshots are.
+// SaveSnapshots writes snapshot records.
 func (s *logStore) SaveSnapshots(updates []raftpb.Update) error {
 	return s.write(func() error { return s.ILogDB.SaveSnapshots(updates) })
 }
 
-// RemoveEntriesTo drops what a snapshot has made needless.
+// RemoveEntriesTo compacts a replica's log up to index.
 func (s *logStore) RemoveEntriesTo(shardID, replicaID, index uint64) error {
 	return s.write(func() error { return s.ILogDB.RemoveEntriesTo(shardID, replicaID, index) })
 }
 
-// SaveBootstrapInfo writes who a shard's first members are.
+// SaveBootstrapInfo records a shard's initial members.
 func (s *logStore) SaveBootstrapInfo(shardID, replicaID uint64, b raftpb.Bootstrap) error {
 	return s.write(func() error { return s.ILogDB.SaveBootstrapInfo(shardID, replicaID, b) })
 }
 
-// RemoveNodeData drops all that the log has of a replica.
+// RemoveNodeData deletes all of a replica's records from the log.
 func (s *logStore) RemoveNodeData(shardID, replicaID uint64) error {
 	return s.write(func() error { return s.ILogDB.RemoveNodeData(shardID, replicaID) })
 }
 
-// ImportSnapshot writes a snapshot's record in the place of all that the log has of a replica.
+// ImportSnapshot replaces a replica's log by a snapshot record.
 func (s *logStore) ImportSnapshot(ss raftpb.Snapshot, replicaID uint64) error {
 	return s.write(func() error { return s.ILogDB.ImportSnapshot(ss, replicaID) })
 }
 
-// write runs what writes the log. An error ends the process.
+// write runs and measures a write to the log. Dragonboat treats an error as fatal.
 func (s *logStore) write(do func() error) error {
 	defer endOnPanic(s.cfg.Fatal, s.doing)
 	ended := s.cfg.LogWrites.begin()

@@ -5,20 +5,19 @@ import (
 	"time"
 )
 
-// LogWrites knows which writes of a node's Raft logs are under way, of all its hosts. A
-// disk that hangs stops the replicas whose log has something to write, and no other: those
-// would go on to lead without being able to serve, since a data shard takes its numbers
-// from the system shard, and both are on the same disk.
+// LogWrites tracks the log writes of all hosts of a node, to detect a slow or hung disk. A hung disk stalls only the
+// replicas that have something to write. The others would stay leaders without being able to serve, because a data
+// shard gets its revisions from the system shard, which uses the same disk.
 type LogWrites struct {
 	mu sync.Mutex
-	// began is when each write under way began, by a number; protected by mu.
+	// began holds the start time of each in-flight write, by a sequence number; protected by mu.
 	began map[uint64]time.Time
 	next  uint64
 	// sum and squares add up the seconds that fsynced writes have taken since the last Sample; protected by mu.
 	sum, squares float64
 }
 
-// begin notes that a write begins, and returns what ends it. A nil LogWrites notes nothing.
+// begin records the start of a write, and returns a function that records its end. A nil LogWrites records nothing.
 func (w *LogWrites) begin() (end func()) {
 	if w == nil {
 		return func() {}
@@ -38,7 +37,7 @@ func (w *LogWrites) begin() (end func()) {
 	}
 }
 
-// Stuck reports whether a write has been under way for longer than d.
+// Stuck reports whether a write has been in flight for longer than d.
 func (w *LogWrites) Stuck(d time.Duration) bool { return w.Pending() > d }
 
 // Pending returns the age of the oldest write in flight, or 0.

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A write that takes too long shows for as long as it takes, and others don't hide it.
+// A stuck write is reported until it ends, even if other writes finish meanwhile.
 func TestStuckLogWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &LogWrites{}

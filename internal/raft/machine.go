@@ -2,29 +2,26 @@ package raft
 
 import "github.com/cockroachdb/pebble/v2"
 
-// Machine is the state that a replica keeps and applies commands to. It lives
-// in the node's Pebble below the prefix that it was opened with. All methods
-// but those of its read side, which are its own, are called by one goroutine at
-// a time.
+// Machine is a replicated state machine. It stores its state in the node's Pebble, under the replica's Prefix. These
+// methods are called by one goroutine at a time. A machine provides and synchronizes its own read methods.
 //
 // Applying is deterministic: it reads nothing but the state and the command.
 type Machine interface {
 	// Apply starts a run of commands whose changes go into b.
 	Apply(b *pebble.Batch) Run
-	// BeginReload is called before a snapshot takes the place of the state, and
-	// Reload after it: what is in memory is replaced by what Pebble holds.
+	// BeginReload is called before a snapshot replaces the state. Reload is called afterwards, and must rebuild the
+	// in-memory state from Pebble.
 	BeginReload()
 	Reload() error
 }
 
 // Run is the application of the commands that one Pebble batch covers.
 type Run interface {
-	// Command applies one command. The result is built only if want is true:
-	// somebody waits for it. A rejected command returns the reason, changes
-	// nothing and is the same on every replica. failed reports a state that
-	// can't be read or written, which stops the node.
+	// Command applies one command. It builds the result only if want is true, which means that a local caller waits. A
+	// rejected command changes nothing, and every replica must reject it alike. failed is an error reading or writing the
+	// state, and stops the node.
 	Command(c Command, want bool) (result any, rejected, failed error)
-	// Begin says that a term has begun: of earlier terms no command will come any more.
+	// Begin is called when a new term's begin entry applies. No command of an earlier term applies after it.
 	Begin() error
 	// Finish puts the last changes into the batch, before it is committed.
 	Finish() error
@@ -32,8 +29,7 @@ type Run interface {
 	Publish()
 }
 
-// Leadership is told when a replica begins and ceases to serve as leader. The
-// calls for one replica come one after the other.
+// Leadership is notified when a replica starts and stops serving as leader. The calls for one replica are serialized.
 type Leadership interface {
 	// Began is called before the first request of a term is served: the
 	// replica's own state holds everything that earlier leaders committed.

@@ -1,21 +1,20 @@
 package raft
 
-// Mark is a moment at a leader: the batches that it proposes afterwards in the term have higher numbers.
+// Mark is a leader's term and its last batch number at some moment. It is a read barrier that needs no extra messages.
 //
-// Where such a batch has applied, the leader has led after the mark, and what was acknowledged before the mark
-// is applied: no later term had a leader when the batch was proposed, since that leader's log would lack it. So a
-// mark that is taken after a question came, and then passed, proves what Confirm would, at no cost; and the state
-// of any replica shows it. While nothing is proposed it proves nothing.
+// A replica that has applied a later batch of that term has every write acknowledged before the mark was taken. No later
+// leader existed when that batch was proposed, or the batch could not have committed. So a mark that is taken after a request
+// arrives, and then Passed on any replica, guarantees as much as Confirm. An idle shard never passes a mark.
 type Mark struct{ Term, Number uint64 }
 
-// Mark returns the moment of the call, if this replica serves the term.
+// Mark returns the current mark. ok is false unless this replica serves as leader in term.
 func (r *Replica) Mark(term uint64) (m Mark, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return Mark{term, r.batchNumber}, term != 0 && r.serving == term
 }
 
-// Passed reports whether this replica has applied something of a mark's term that was proposed after it.
+// Passed reports whether the last batch that this replica applied has m's term and was proposed after m was taken.
 func (r *Replica) Passed(m Mark) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -7,8 +7,7 @@ import (
 	"testing/synctest"
 )
 
-// A mark is passed where something has applied that was proposed after it, on any replica, and
-// not by what was under way.
+// Any replica passes a mark by applying a batch proposed after it, but not one that was already in flight.
 func TestMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -63,7 +62,7 @@ func TestMarkOfADeposedLeader(t *testing.T) {
 		if !ok {
 			t.Fatal("the old leader has heard of the new one: the run shows nothing")
 		}
-		// What it proposes now is never committed.
+		// The deposed leader's proposals never commit.
 		lost := make(chan error, 1)
 		go func() {
 			_, err := a.r.Propose(context.Background(), kindAdd, []byte("x"))

@@ -8,11 +8,11 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Members are a shard's replicas as its log says, by replica id with the NodeHostIDs of their hosts.
+// Members is a shard's Raft membership. Its maps are keyed by replica ID.
 type Members struct {
-	// Version names this state of the members: a step that is proposed for an older one is refused.
+	// Version identifies this membership. A change that is proposed against an older version is rejected.
 	Version uint64
-	// Voters count for majorities, NonVoting only follow.
+	// Voters and NonVoting (learners) map to the NodeHostIDs of the replicas' hosts.
 	Voters, NonVoting map[uint64]string
 	// Removed can never be members again.
 	Removed map[uint64]struct{}
@@ -20,11 +20,11 @@ type Members struct {
 	Demoted map[uint64]bool
 }
 
-// ErrStepRefused is returned for a step of membership that was not made: the members are other ones
-// by now, or no step of them is possible. Who wants it looks at the members again.
+// ErrStepRefused is returned if a membership change was not made, because its version is outdated or Raft cannot accept
+// it now. The caller should read Members again before it retries.
 var ErrStepRefused = errors.New("raft: membership change rejected")
 
-// Members returns the members as of now or later. It waits for the shard's leader, wherever it is.
+// Members reads the membership linearizably. It works on any replica, but needs the shard to have a leader.
 func (r *Replica) Members(ctx context.Context) (Members, error) {
 	ctx, cancel := r.withAttemptTimeout(ctx)
 	defer cancel()
@@ -42,8 +42,8 @@ func (r *Replica) Members(ctx context.Context) (Members, error) {
 // raftIDOf returns another replica's Raft ID as of the last call of Members.
 func (r *Replica) raftIDOf(replicaID uint64) uint64 { return raftIDIn(r.members.Load(), replicaID) }
 
-// Voters returns the members that vote, by replica id with the NodeHostIDs of their hosts, and the version of the
-// members, by what this replica has applied; none when the host is closed.
+// Voters returns the membership version and the voters' NodeHostIDs by replica ID, as this replica has applied them. It
+// returns no voters after the host is closed.
 func (r *Replica) Voters() (version uint64, voters map[uint64]string) {
 	version, voters = r.raftVoters()
 	return version, byReplica(voters)
@@ -63,24 +63,23 @@ func (r *Replica) raftVoters() (version uint64, voters map[uint64]string) {
 	return 0, nil
 }
 
-// votes reports whether a replica is a voter, by what this one has applied.
+// votes reports whether a replica is a voter in the locally applied membership.
 func (r *Replica) votes(replicaID uint64) bool {
 	_, voters := r.Voters()
 	_, ok := voters[replicaID]
 	return ok
 }
 
-// AddNonVoting has a replica on a host follow, which counts for no majority. Like Promote and
-// RemoveMember it is for the shard's leader, makes the step only if the members are still those of
-// version, and returns when it has applied here. An error other than ErrStepRefused leaves open whether
-// it will: the caller looks at the members again.
+// AddNonVoting adds a replica on host as a non-voter. Like Promote and RemoveMember, it must be called on the leader,
+// takes effect only if the membership still has the given version, and returns after the change has applied locally.
+// After an error other than ErrStepRefused, the caller must read Members to learn the outcome.
 func (r *Replica) AddNonVoting(ctx context.Context, replicaID uint64, host string, version uint64) error {
 	return r.changeMembership(ctx, func(ctx context.Context) error {
 		return r.nh.SyncRequestAddNonVoting(ctx, r.shardID, r.raftIDOf(replicaID), host, version)
 	})
 }
 
-// Promote makes a replica that follows a voter.
+// Promote makes a non-voter a voter.
 func (r *Replica) Promote(ctx context.Context, replicaID uint64, host string, version uint64) error {
 	return r.changeMembership(ctx, func(ctx context.Context) error {
 		return r.nh.SyncRequestAddReplica(ctx, r.shardID, r.raftIDOf(replicaID), host, version)
@@ -94,7 +93,7 @@ func (r *Replica) RemoveMember(ctx context.Context, replicaID, version uint64) e
 	})
 }
 
-// changeMembership makes one step of membership.
+// changeMembership proposes one membership change on the leader, and translates dragonboat's errors.
 func (r *Replica) changeMembership(ctx context.Context, propose func(context.Context) error) error {
 	if r.Serving() == 0 {
 		return ErrNotLeader
@@ -111,7 +110,7 @@ func (r *Replica) changeMembership(ctx context.Context, propose func(context.Con
 	return nil
 }
 
-// withAttemptTimeout bounds a question or a step of membership: a round of Raft takes no longer, if it works.
+// withAttemptTimeout bounds a synchronous dragonboat request. A healthy shard completes a Raft round within that time.
 func (r *Replica) withAttemptTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, r.host.attemptTimeout(), ErrTimeout)
 }

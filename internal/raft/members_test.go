@@ -22,7 +22,7 @@ func (c *cluster) join(id uint64) *testNode {
 	return nd
 }
 
-// step makes a step of membership at the leader, against the members as they are.
+// step makes a membership change on the leader, against the current version.
 func (c *cluster) step(change func(r *Replica, version uint64) error) {
 	c.t.Helper()
 	for range 20 {
@@ -50,7 +50,7 @@ func (c *cluster) members() Members {
 	return m
 }
 
-// addNonVoting has the leader add a node that follows.
+// addNonVoting has the leader add a node as a non-voter.
 func (c *cluster) addNonVoting(id uint64) {
 	c.t.Helper()
 	c.step(func(r *Replica, version uint64) error {
@@ -85,7 +85,7 @@ func TestReplicaJoins(t *testing.T) {
 		c.step(func(r *Replica, version uint64) error {
 			return r.Promote(t.Context(), 4, nodeHostID(4), version)
 		})
-		// The last entry of its log is not for the state.
+		// The last entry of its log is not a state machine entry.
 		c.stop(d)
 		c.start(d)
 		await(t, d.r.Recovered)
@@ -109,7 +109,7 @@ func TestReplicaJoins(t *testing.T) {
 		if m := c.members(); len(m.Voters) != 3 || len(m.NonVoting) != 0 || m.Voters[gone.id] != "" {
 			t.Errorf("members %+v", m)
 		}
-		// Whoever was removed can't come back under its id, and an old view changes nothing.
+		// A removed replica cannot return under its ID, and a change against an old version has no effect.
 		old := c.members().Version - 1
 		if err := d.r.RemoveMember(t.Context(), a.id, old); !errors.Is(err, ErrStepRefused) {
 			t.Errorf("a step from an old view: %v", err)
@@ -117,7 +117,7 @@ func TestReplicaJoins(t *testing.T) {
 		if err := d.r.AddNonVoting(t.Context(), gone.id, nodeHostID(gone.id), c.members().Version); !errors.Is(err, ErrStepRefused) {
 			t.Errorf("a removed replica was added again: %v", err)
 		}
-		// Nor can who was removed before it was added.
+		// A replica that was removed before it was added cannot join either.
 		c.step(func(r *Replica, version uint64) error { return r.RemoveMember(t.Context(), 5, version) })
 		if err := d.r.AddNonVoting(t.Context(), 5, nodeHostID(5), c.members().Version); !errors.Is(err, ErrStepRefused) {
 			t.Errorf("a replica was added that had been removed before: %v", err)
@@ -128,8 +128,8 @@ func TestReplicaJoins(t *testing.T) {
 	})
 }
 
-// What a shard's first replicas began with is not in the log: a replica that joins gets it with a
-// snapshot, never by the log from its beginning.
+// A shard's initial state is not in the log, so a joining replica must get a snapshot instead of replaying the log from its
+// start.
 func TestJoinerBeginsWithASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, name: t.Name(), net: &network{}}
@@ -169,7 +169,7 @@ func TestJoinerBeginsWithASnapshot(t *testing.T) {
 	})
 }
 
-// base gives a node the state that it begins with.
+// base gives a node its initial state.
 func base(tb testing.TB, nd *testNode) {
 	tb.Helper()
 	db, err := pebble.Open("state", StateOptions(nd.state, quietPebble{}))
@@ -182,7 +182,7 @@ func base(tb testing.TB, nd *testNode) {
 	}
 }
 
-// Who does not lead makes no step of membership.
+// Only the leader can change the membership.
 func TestStepsAreTheLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -204,7 +204,7 @@ func (c *cluster) cutPower(nd *testNode) {
 	nd.state = state
 }
 
-// Who is left of two when the other has been removed, and is gone for ever, knows that it is alone after a power cut, too.
+// After one of two voters is removed and gone, the other knows that it is the sole voter, even after a power loss.
 func TestRemovalOutlivesAPowerCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, name: t.Name(), net: &network{}}

@@ -2,23 +2,18 @@ package raft
 
 import "time"
 
-// Observer hears what the replicas of a host do, to measure it. Its methods are
-// called often, by many goroutines and with locks held: they must not block and
-// must not call the host.
+// Observer receives measurements from a host's replicas. Its methods are called often, concurrently and with locks
+// held. They must not block or call the host.
 type Observer interface {
-	// LogSaved is told how many bytes were written to the log, and how long it took to write
-	// them and to make them durable.
+	// LogSaved reports the size of a log write, and its duration including the fsync.
 	LogSaved(bytes int, took time.Duration)
-	// StateCommitted is told how long the commit of a run of applied commands to
-	// Pebble took, which syncs nothing.
+	// StateCommitted reports how long it took to commit a Run to Pebble, normally without an fsync.
 	StateCommitted(took time.Duration)
-	// ProposalFailed is told of a command that nobody will see the result of: it
-	// was not applied, or its caller did not wait that long.
+	// ProposalFailed reports a command that was not applied, has an unknown outcome, or was abandoned by its caller.
 	ProposalFailed()
-	// Confirmed is told how long a proof of leadership took and why it failed.
+	// Confirmed reports the duration and the result of a leadership confirmation.
 	Confirmed(took time.Duration, err error)
-	// SnapshotLoading is told when a replica begins to replace its state by a snapshot
-	// from another node, and when that has ended.
+	// SnapshotLoading is called with true before a replica loads a received snapshot, and with false afterwards.
 	SnapshotLoading(begun bool)
 }
 
@@ -42,7 +37,7 @@ func (unobserved) Confirmed(time.Duration, error) {}
 // SnapshotLoading does nothing.
 func (unobserved) SnapshotLoading(bool) {}
 
-// Pending returns the number of commands that wait for the log or are under way.
+// Pending returns the number of commands that are queued or in flight.
 func (r *Replica) Pending() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

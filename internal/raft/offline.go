@@ -17,16 +17,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 )
 
-// Where the majority of a shard is lost for good, no host can lead it any more. Then its state is put together offline: of
-// the replicas that are left the one with the newest log is taken, by the term and the index of its last entry, as in an
-// election. Whatever a majority had in its log is there if any of those has it. All of its log is applied, by the code of a
-// running replica: entries that were acknowledged are among them, which a replica may have without knowing, and entries
-// that nobody was told the outcome of, which take effect.
+// A shard that has permanently lost its quorum cannot elect a leader, so its state is rebuilt offline. Recovery picks
+// the surviving replica with the newest log, by last term and index as in an election. That log has every committed
+// entry that any survivor has. All of it is applied with the normal apply code, because a replica may hold acknowledged
+// writes without knowing that they are committed. Writes with an unknown outcome therefore take effect too.
 
 // errNotLoaded is returned for a replica whose newest state is a snapshot that it has not loaded.
 var errNotLoaded = errors.New("a received Raft snapshot has not been loaded: start the node, stop it when it waits for a quorum, and retry")
 
-// StoppedLog is the log of a host that does not run. Nothing of it is changed.
+// StoppedLog is a read-only view of a stopped host's log.
 type StoppedLog struct {
 	log     *raftlog.Log
 	salvage bool
@@ -42,10 +41,10 @@ func OpenStoppedLog(fs raftvfs.FS, dir string, salvage bool) (*StoppedLog, error
 	return &StoppedLog{log, salvage}, nil
 }
 
-// Damaged reports whether the log is damaged. Replicas may then lack any replica.
+// Damaged reports whether the log is damaged. The result of Replicas may then be incomplete.
 func (l *StoppedLog) Damaged() bool { return l.log.Damage() != nil }
 
-// Replicas returns the ids of the replicas that the log is of, by shard. A node has one replica of a shard at most.
+// Replicas returns the IDs of the log's replicas by shard ID. A node has at most one replica of a shard.
 func (l *StoppedLog) Replicas() (map[uint64]uint64, error) {
 	infos, err := l.log.ListNodeInfo()
 	if err != nil {
@@ -61,10 +60,10 @@ func (l *StoppedLog) Replicas() (map[uint64]uint64, error) {
 // Close closes the files.
 func (l *StoppedLog) Close() error { return l.log.Close() }
 
-// Position is that of an entry in a shard's log.
+// Position identifies an entry in a shard's log.
 type Position struct{ Term, Index uint64 }
 
-// Before reports whether a log that ends at p lacks what one that ends at q may have.
+// Before reports whether a log that ends at p is less up to date, by Raft's rule, than one that ends at q.
 func (p Position) Before(q Position) bool {
 	return p.Term < q.Term || p.Term == q.Term && p.Index < q.Index
 }
@@ -79,7 +78,7 @@ type Offline struct {
 	// last is the position of the log's last entry, and applied how far the state was when it was opened.
 	last    Position
 	applied progress
-	// begun says that a term of its own has begun.
+	// begun says that Apply has started a new term.
 	begun bool
 	// damage says why the replica was salvaged, or is nil.
 	damage error
@@ -140,7 +139,7 @@ func (o *Offline) salvage() {
 	}
 	o.end.last = o.log.Contiguous(o.replica.shardID, o.replica.replicaID, ss.Index)
 	if o.end.last > ss.Index {
-		// Entries of a term before the state's were replaced by ones that are lost.
+		// Entries with a term below the state's are stale: they were overwritten, and their replacements are lost.
 		if next, err := o.read(ss.Index + 1); err != nil || next[0].Term < ss.Term {
 			o.end.last = ss.Index
 		}
@@ -151,7 +150,7 @@ func (o *Offline) salvage() {
 // that it has acknowledged, and Voters may lack members.
 func (o *Offline) Damage() error { return o.damage }
 
-// Replica returns the Raft side of the shard, which leads nothing and reaches nobody.
+// Replica returns a Replica for the shard's state machine to refer to. It never leads and has no peers.
 func (o *Offline) Replica() *Replica { return o.replica }
 
 // Last returns the position of the log's last entry.
@@ -178,7 +177,7 @@ func (o *Offline) Replay(startRun StartRun) error {
 	if _, err := o.state.Open(nil); err != nil {
 		return err
 	}
-	// A snapshot holds all that is for the state up to its index (agree), and the log may begin behind it.
+	// The state includes every command up to the snapshot's index (checkConsistent), and earlier entries may be gone.
 	start := max(o.applied.index, o.end.snapshot.Index)
 	for index := start + 1; index <= o.end.last; {
 		entries, err := o.read(index)
@@ -188,7 +187,7 @@ func (o *Offline) Replay(startRun StartRun) error {
 		var updates []sm.Entry
 		for _, e := range entries {
 			if !e.IsUpdateEntry() {
-				continue // Raft's own
+				continue // a membership change or Raft's no-op
 			}
 			cmd, err := proposed(e)
 			if err != nil {
@@ -209,11 +208,10 @@ func (o *Offline) Replay(startRun StartRun) error {
 	return nil
 }
 
-// encodedPlain is the byte before what was proposed in an entry that dragonboat has neither compressed nor put anything
-// else into. Hosts have it do neither.
+// encodedPlain is dragonboat's header byte for a proposal without compression or other additions. Hosts enable neither.
 const encodedPlain = 0
 
-// proposed returns what was proposed as an entry.
+// proposed returns an entry's payload without dragonboat's header byte.
 func proposed(e raftpb.Entry) ([]byte, error) {
 	if e.Type != raftpb.EncodedEntry || len(e.Cmd) == 0 || e.Cmd[0] != encodedPlain {
 		return nil, fmt.Errorf("entry %d of type %v: %w", e.Index, e.Type, keys.ErrNewer)
@@ -221,7 +219,7 @@ func proposed(e raftpb.Entry) ([]byte, error) {
 	return e.Cmd[1:], nil
 }
 
-// Apply applies a command behind all that was replayed, as if this replica alone had led the shard in a later term.
+// Apply applies a command after the replayed log, as if this replica had led the shard alone in a later term.
 func (o *Offline) Apply(kind Kind, payload []byte) error {
 	p := o.state.progress
 	next := sm.Entry{Index: max(p.index, o.end.last) + 1}
@@ -239,7 +237,7 @@ func (o *Offline) Apply(kind Kind, payload []byte) error {
 	return err
 }
 
-// Voters returns the replicas that count for the shard's majorities, by all of the log.
+// Voters returns the shard's voters after all membership changes in the log, committed or not.
 func (o *Offline) Voters() (map[uint64]bool, error) {
 	voters, changed := make(map[uint64]bool), o.end.snapshot.Membership.ConfigChangeId
 	for id := range o.end.snapshot.Membership.Addresses {
@@ -258,7 +256,7 @@ func (o *Offline) Voters() (map[uint64]bool, error) {
 			if err := c.Unmarshal(e.Cmd); err != nil {
 				return nil, fmt.Errorf("entry %d: %w", e.Index, err)
 			}
-			// Others were judged by members that had changed, and did nothing.
+			// A change against an outdated membership version has no effect.
 			if c.Initialize || c.ConfigChangeId == changed {
 				voters[c.ReplicaID], changed = c.Type == raftpb.AddNode, e.Index
 			}

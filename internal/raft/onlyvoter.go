@@ -9,16 +9,15 @@ import (
 )
 
 const (
-	// onlyVoterPause lies between a replica's start and its first attempt to lead at once. Each
-	// further pause is twice as long: a log that takes long to apply is not asked of in vain.
+	// onlyVoterPause is the first pause between a sole voter's attempts to campaign. It doubles each time, to limit futile
+	// attempts while a long log is being applied.
 	onlyVoterPause = 5 * time.Millisecond
 	// membershipRead bounds the bytes of a log that are read at a time.
 	membershipRead = 1 << 20
 )
 
-// leadAlone has a replica that is its group's only voter elected at once, which otherwise waits
-// for the end of a random timeout: there is nobody to wait for. A replica that has others to ask
-// is left to Raft's timeouts, and so is one that takes longer to start than those.
+// leadAlone makes a shard's sole voter campaign at startup without waiting for an election timeout. Raft's timeouts
+// still apply if there are other voters, or if startup takes longer than an election timeout.
 func (r *Replica) leadAlone() {
 	election := r.host.electionTimeout()
 	for pause := onlyVoterPause; pause < election; pause = timing.Backoff(pause, onlyVoterPause, election) {
@@ -29,8 +28,7 @@ func (r *Replica) leadAlone() {
 			return
 		}
 		if r.onlyVoter() {
-			// No term: it is that of the replica, whatever that is. Raft drops it while committed
-			// entries are to be applied.
+			// A message without a term is valid in any term. Raft ignores it while committed entries are unapplied.
 			r.host.inbox.inject(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load()})
 		}
 		r.pause(changed, pause)
@@ -40,16 +38,14 @@ func (r *Replica) leadAlone() {
 // onlyVoter reports whether this replica is its group's only voter.
 func (r *Replica) onlyVoter() bool { return r.isOnlyVoterIn(r.Voters()) }
 
-// isOnlyVoterIn reports whether this replica is the only one of some voters, those of a version by the entries
-// that it has applied. While it reads a log at the start they are
-// former ones, so nothing further of the log may change them.
+// isOnlyVoterIn reports whether this replica is the sole voter in an applied membership, and the log has no later
+// membership change. The applied membership can be outdated while the replica replays its log at startup.
 func (r *Replica) isOnlyVoterIn(version uint64, voters map[uint64]string) bool {
 	_, votes := voters[r.replicaID]
 	return votes && len(voters) == 1 && !r.changesMembers(version)
 }
 
-// changesMembers reports whether the log has a change of the group's members behind an index. One that
-// can't be read may have.
+// changesMembers reports whether the log has a membership change after index. It returns true if the log is unreadable.
 func (r *Replica) changesMembers(index uint64) bool {
 	rs, err := r.host.logs.ReadRaftState(r.shardID, r.replicaID, index)
 	if err != nil {

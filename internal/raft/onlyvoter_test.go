@@ -9,8 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// atOnce is longer than a replica takes that is elected at once, and shorter than the shortest
-// timeout of an election, 200 ms.
+// atOnce is longer than an immediate election, and shorter than the minimum election timeout of 200 ms.
 const atOnce = 100 * time.Millisecond
 
 // leadsAtOnce starts a node, and fails if it does not lead at once.
@@ -56,7 +55,7 @@ func TestLeadAlone(t *testing.T) {
 	})
 }
 
-// Who is its group's only voter is what dragonboat has applied: a group that shrank to one has one.
+// The applied membership counts, so a group that has shrunk to one voter also has a sole voter.
 func TestLeadAloneWhenOthersLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -82,8 +81,7 @@ func TestLeadAloneWhenOthersLeft(t *testing.T) {
 	})
 }
 
-// A replica with others in its group does not stand for election when it starts, though it hears
-// of no leader.
+// A replica with other voters in its group does not campaign at startup, even if it knows no leader.
 func TestLeadAloneNotBesideOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -110,15 +108,14 @@ func TestLeadAloneNotBesideOthers(t *testing.T) {
 	})
 }
 
-// While a replica reads its log at the start, dragonboat has it for the only voter where it was
-// the first. What the log goes on with counts.
+// During log replay, dragonboat briefly lists the first member as the sole voter. Later changes in the log must count.
 func TestOnlyVoter(t *testing.T) {
 	for _, size := range []uint64{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, size)
 			defer c.close()
 			a, _ := c.leader(0)
-			// The log begins with a change of members for each of the first.
+			// The log starts with one membership change per initial member.
 			for index := range size + 2 {
 				members := map[uint64]string{a.id: c.addr(a.id)}
 				got := a.r.isOnlyVoterIn(index, members)

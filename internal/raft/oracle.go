@@ -2,50 +2,48 @@ package raft
 
 import "context"
 
-// Oracle hands out the numbers of the cluster's one order of revisions, and notes to whom.
+// Oracle allocates the cluster's revisions, and records the latest term in which each shard has received any.
 type Oracle interface {
-	// Ask returns count numbers that nobody else gets, for the leadership that will use
-	// them. They, and what the block says beside them, are newer than the call: whatever
-	// was acknowledged before has a smaller number than any that it hands out. Errors are
-	// those of Replica.Confirm and the context's.
+	// Ask allocates count consecutive revisions to a shard's leader. The whole response is linearizable: every write
+	// acknowledged before the call has a lower revision than those allocated. Errors are those of Replica.Confirm and the
+	// context's.
 	Ask(ctx context.Context, count int, by Leading) (Block, error)
-	// Prove says of each claim whether it holds, at one moment after the call, that no later
-	// term of its shard has been given numbers; and since when the oracle has noted that.
-	// What it can't know it does not prove. Errors are those of Ask.
+	// Prove confirms the leadership of several shards at once. proved[i] says that, at one moment during the call, no term
+	// later than that of claims[i] had received revisions for its shard. since is the oracle's current epoch; a claim with
+	// another epoch cannot be checked and fails. Errors are those of Ask.
 	Prove(ctx context.Context, claims []Claim) (since Since, proved []bool, err error)
 }
 
-// Block is the oracle's answer.
+// Block is the oracle's response to a request for revisions.
 type Block struct {
-	// First is the lowest of the numbers asked for, which follow each other.
+	// First is the first of the consecutive revisions that were allocated.
 	First int64
-	// Newest is the newest number handed out, these included.
+	// Newest is the highest revision allocated so far, including this block.
 	Newest int64
-	// Compacted is the revision below which history is gone, -1 if there was no
-	// compaction.
+	// Compacted is the cluster's compaction revision, or -1 before the first compaction.
 	Compacted int64
 	// Activity is as of Newest. It is nil if revisions were requested, or if it is unknown.
 	Activity *Activity
 }
 
-// Leading is the leadership of a shard in a term.
+// Leading identifies a shard's leader by its term.
 type Leading struct {
 	ShardID, Term uint64
 	// Confined, in a request, says that its revisions will change no other shard.
 	Confined bool
 }
 
-// Since is a time from which on an oracle has noted which leaderships were given numbers.
-// The zero value is none.
+// Since identifies an epoch of the oracle: a period in which it has recorded the shard and term of every allocation.
+// The zero value matches no epoch.
 type Since struct {
-	// Term is the oracle's own.
+	// Term is the oracle's Raft term.
 	Term uint64
-	// Unnamed counts the requests of the term, before this time, that named no leadership.
+	// Unnamed counts the term's allocations whose request named no shard. Each starts a new epoch.
 	Unnamed uint64
 }
 
-// Claim says of a leadership that Raft proved it in a confirmation that began at or after a
-// time: whatever is elected later asks later.
+// Claim states that a leader passed Confirm in a round that started after the oracle's epoch Since had begun. Any
+// successor was elected later still, so the oracle has recorded all of its requests if that epoch is still current.
 type Claim struct {
 	Leading
 

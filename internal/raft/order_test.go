@@ -28,18 +28,18 @@ func (o *counter) Ask(_ context.Context, count int, _ Leading) (Block, error) {
 	return b, nil
 }
 
-// Prove proves nothing.
+// Prove confirms no claim.
 func (*counter) Prove(_ context.Context, claims []Claim) (Since, []bool, error) {
 	return Since{}, make([]bool, len(claims)), nil
 }
 
-// newOrderedCluster returns a cluster whose commands have numbers.
+// newOrderedCluster returns a cluster whose commands take revisions from an oracle.
 func newOrderedCluster(tb testing.TB, n uint64) *cluster {
 	tb.Helper()
 	return makeCluster(tb, n, cluster{oracle: &counter{last: 1}})
 }
 
-// addOnce adds to a cell with a command that has a number and writes the key of that name.
+// addOnce adds to a cell with a command that takes a revision and writes the key of that name.
 func (nd *testNode) addOnce(cell string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -49,8 +49,8 @@ func (nd *testNode) addOnce(cell string) error {
 	return err
 }
 
-// Between a successor's election and its begin entry the deposed leader's numbered
-// entries still count; one that the network delivers twice must apply once.
+// Between a successor's election and its begin entry, the deposed leader's batches with revisions still apply. One that
+// the network delivers twice must apply once.
 func TestDuplicatedNumberedProposalAppliesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newOrderedCluster(t, 3)
@@ -91,9 +91,8 @@ func TestDuplicatedNumberedProposalAppliesOnce(t *testing.T) {
 	})
 }
 
-// A promise waits for a command when its replica's state is replaced by a snapshot. Whether
-// the command is in there nobody knows here: the promise fails, whatever index the state
-// is at.
+// A snapshot replaces the state while Promise waits for a command. The replica cannot know whether the snapshot
+// includes the command, so Promise fails, whatever the new index.
 func TestPromiseFailsWhenTheStateJumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newOrderedCluster(t, 3)
@@ -148,7 +147,7 @@ func TestPromiseFailsWhenTheStateJumps(t *testing.T) {
 	})
 }
 
-// stuck is an oracle that from some time on does not answer.
+// stuck is an oracle that can be made to stop responding.
 type stuck struct {
 	counter
 
@@ -163,8 +162,7 @@ func (o *stuck) Ask(ctx context.Context, count int, by Leading) (Block, error) {
 	return o.counter.Ask(ctx, count, by)
 }
 
-// A promise that waits for numbers which were asked for before ends with the leadership, and
-// not when the oracle's time is over.
+// A Promise that waits for an earlier oracle request fails when the term ends, without waiting for that request's timeout.
 func TestPromiseEndsWithTheLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		oracle := &stuck{counter: counter{last: 1}}

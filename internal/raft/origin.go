@@ -7,28 +7,24 @@ import (
 	"slices"
 )
 
-// The origin of a command is the node that holds the client's call. Where another
-// node leads, the origin hands the command over under an id of its own, aimed at the
-// term that it knows, and learns from its own replica what became of it:
+// If another node leads, the gateway (a command's origin) forwards the command with its own ID and the leader's term as
+// it knows it. The gateway learns the outcome from its own replica:
 //
-//   - the id applies: the result is built here, as it is at the leader;
-//   - a begin entry above the term applies from the log, and the id has not: it never
-//     will;
-//   - the state jumps: nobody knows.
+//   - The ID applies: the result is built locally, as it would be on the leader.
+//   - The begin entry of a later term applies first: the command will never apply.
+//   - A snapshot replaces the state: the outcome is unknown.
 //
-// What the leader says is needed only where it certainly will not apply the command.
-// So a leader that dies costs the client a pause and not an error, and what a node has
-// answered its own replica has applied.
+// The leader's response matters only if it says that the command will never apply. So a leader crash costs the client a
+// pause instead of an error, and a gateway's replica has applied every write that the gateway has acknowledged.
 
-// Forward has the leader on another node, to which send hands it, carry out a command and
-// returns what became of it. Errors are those of Submit. send need not return before its
-// context ends.
+// Forward calls send to pass a command to the remote leader under a new ID and the current term, and returns the
+// command's result. Errors are those of Submit. send may block until its context ends.
 func (r *Replica) Forward(ctx context.Context, send func(context.Context, CommandID, uint64) error) (any, error) {
 	e, err := r.Expect(1)
 	if err != nil {
 		return nil, err
 	}
-	// The leader's answer may come after the result, and is then not waited for.
+	// Send in the background: the local replica may have the result before the leader responds.
 	sending, cancel := context.WithCancel(r.ctx)
 	if err := r.Go(func(context.Context) {
 		defer cancel()
@@ -46,11 +42,11 @@ func (r *Replica) Forward(ctx context.Context, send func(context.Context, Comman
 	return o.Result, o.Err
 }
 
-// Expected is a list of commands that this node hands to the leader on another.
+// Expected tracks the outcomes of commands that this node forwards to a remote leader.
 type Expected struct {
 	awaited
 
-	// Term is the only one in which the leader may propose them.
+	// Term is the only term in which the leader may propose the commands.
 	Term uint64
 
 	r     *Replica
@@ -81,20 +77,20 @@ func (e *Expected) Await(ctx context.Context) []Outcome {
 	return outcomes
 }
 
-// Forget ends the expectation.
+// Forget stops tracking the commands.
 func (e *Expected) Forget() {
 	for i := range e.calls {
 		e.r.takeExpected(e.ID(i))
 	}
 }
 
-// unknown reports whether an error leaves open whether a command applies.
+// unknown reports whether a command's outcome is unknown after err.
 func unknown(err error) bool {
 	return errors.Is(err, ErrTimeout) || errors.Is(err, ErrStopped) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// Expect names n commands that the caller is about to send. The caller must await or forget them.
+// Expect allocates IDs for n commands that the caller is about to forward. The caller must call Await or Forget.
 func (r *Replica) Expect(n int) (*Expected, error) {
 	e := &Expected{r: r, first: r.host.sequence.Add(uint64(n)) - uint64(n) + 1}
 	e.init(n)
@@ -116,8 +112,8 @@ func (r *Replica) Expect(n int) (*Expected, error) {
 	return e, nil
 }
 
-// takeExpected takes the call that expects a command, or returns nil. The state machine calls
-// it for each command that it accepts and that nobody here proposed.
+// takeExpected removes and returns the call that waits for a forwarded command, or nil. The state machine calls it for
+// each command of a batch that this replica did not propose.
 func (r *Replica) takeExpected(id CommandID) *call {
 	if id.Origin != r.host.origin {
 		return nil
@@ -129,8 +125,8 @@ func (r *Replica) takeExpected(id CommandID) *call {
 	return c
 }
 
-// failExpectedBeforeLocked takes the calls whose commands the log has passed: those aimed at
-// terms below the one that begins. r.mu must be held.
+// failExpectedBeforeLocked handles the begin entry of term. Commands forwarded in earlier terms can no longer apply, so
+// it moves their calls to done with ErrNotApplied. r.mu must be held.
 func (r *Replica) failExpectedBeforeLocked(term uint64, done []settlement) []settlement {
 	r.begun = max(r.begun, term)
 	for sequence, c := range r.expected {
@@ -142,7 +138,7 @@ func (r *Replica) failExpectedBeforeLocked(term uint64, done []settlement) []set
 	return done
 }
 
-// takeExpectedLocked takes all calls that expect a command. r.mu must be held.
+// takeExpectedLocked removes and returns the calls of all forwarded commands. r.mu must be held.
 func (r *Replica) takeExpectedLocked() []*call {
 	calls := slices.Collect(maps.Values(r.expected))
 	clear(r.expected)

@@ -28,13 +28,13 @@ type outbox struct {
 
 	// turn is a FIFO lock that is held while a frame is built and sent. It protects the fields below.
 	turn chan struct{}
-	// backlogs holds a run by shard, from the first message that had to wait. A host has one replica of a shard.
+	// backlogs is keyed by shard, of which a host has one replica. A backlog starts at the first message that had to wait.
 	backlogs map[uint64]*backlog
 	// waiting lists the shards that may have unsent entries, in the order of their next pieces.
 	waiting []uint64
 	// draining says that drain runs.
 	draining bool
-	// err is why nothing more is sent.
+	// err is the first failure, after which nothing is sent.
 	err error
 }
 
@@ -100,7 +100,7 @@ func (o *outbox) admitLocked(m *raftpb.Message, room int) bool {
 	return false
 }
 
-// backlogLocked returns a shard's run after applying the follower's responses to it, or nil.
+// backlogLocked returns a shard's backlog without the acknowledged entries, or nil. A rejection discards the backlog.
 func (o *outbox) backlogLocked(shardID uint64) *backlog {
 	b := o.backlogs[shardID]
 	if b == nil {

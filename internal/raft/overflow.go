@@ -14,8 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// MaxBatchBytes is the size at which an OverflowingRun stops adding the records that a command can multiply.
-// It is above the size of the entries that dragonboat applies at once.
+// MaxBatchBytes is the Pebble batch size at which an OverflowingRun diverts records to its overflow, because a small
+// command can change any number of keys. It exceeds the size of the entries that dragonboat applies at once.
 const MaxBatchBytes = 96 << 20
 
 // overflowTableBytes is the uncompressed size of the tables that take the place of a batch.

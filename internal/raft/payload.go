@@ -10,9 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/fastpb"
 )
 
-// Fields of a message that this version does not know are left out before it is proposed: a
-// newer client sent them, and etcd ignores such fields. So those that are in the log were
-// written by a newer node, which knows them and goes by them.
+// Unknown protobuf fields are stripped before a request is proposed: they come from a newer client, and etcd ignores
+// them too. So an unknown field in the log was written by a newer node that acts on it, and must not be ignored.
 
 // EncodeRequest returns the payload of a command that is one of etcd's messages.
 func EncodeRequest(m proto.Message) ([]byte, error) {
@@ -30,9 +29,8 @@ func EncodeRequest(m proto.Message) ([]byte, error) {
 	return payload, nil
 }
 
-// DecodeRequest reads what EncodeRequest wrote into m. It returns keys.ErrNewer if there are
-// fields that this version does not know. Where what it knows is as long as the payload there are none: to go through all
-// fields takes as long as to read them.
+// DecodeRequest decodes the result of EncodeRequest into m. It returns keys.ErrNewer if there are unknown fields.
+// Searching for them costs as much as decoding, so it is skipped if the known fields account for the payload's length.
 func DecodeRequest(payload []byte, m proto.Message) error {
 	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(payload, m); err != nil {
 		return fmt.Errorf("decode command: %w", err)

@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A field of a newer client is left out; one that is in the log stops who does not know it.
+// An unknown field is stripped from a client's request, but is an error in a log entry.
 func TestUnknownFields(t *testing.T) {
 	news := protowire.AppendVarint(protowire.AppendTag(nil, 99, protowire.VarintType), 7)
 	put := func(unknown []byte) *pb.PutRequest {

@@ -6,22 +6,17 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Promise proves that, once the state of this shard has applied the entry at
-// index, it holds every change to the given keys up to revision rev that there will
-// ever be. rev must come from the oracle. Where reads is nil it is promised of all
-// keys.
+// Promise closes revision rev for the keys in reads, or for all keys if reads is nil. A replica that has applied index
+// has every change to those keys up to rev, and no further one can appear. rev must come from the oracle.
 //
-// Errors are those of Confirm. The order of the steps is forced:
+// Errors are those of Confirm. The steps must run in this order:
 //
-//  1. rev is in hand.
-//  2. What was asked of the oracle before is waited for, so that reads which come
-//     one after the other don't keep overtaking the same writes.
-//  3. Nothing gets a number up to rev from now on (revisions.go).
-//  4. A proof of leadership is begun. Whoever led before or leads after cannot have
-//     acknowledged, or acknowledge, a change up to rev that this leader does not
-//     know: earlier leaders' entries are all applied here since Begin, later
-//     leaders ask for their numbers later.
-//  5. What had its number before step 3 and may write the keys is waited for.
+//  1. The caller obtains rev.
+//  2. Wait for pending oracle requests, so that a stream of reads cannot keep invalidating the same writes' revisions.
+//  3. Raise the closed revision: from now on no command gets a revision up to rev (revisions.go).
+//  4. Confirm leadership. No other leader can then acknowledge a change up to rev that this one lacks: earlier leaders'
+//     entries applied before the begin entry, and later leaders will get higher revisions.
+//  5. Wait for the commands that got a revision up to rev before step 3 and may write the keys.
 func (r *Replica) Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
 	p, err := r.BeginPromise(ctx, rev)
 	if err != nil {
@@ -30,15 +25,15 @@ func (r *Replica) Promise(ctx context.Context, rev int64, reads []keys.Span) (in
 	return p.Of(ctx, reads)
 }
 
-// Promised is what steps 1 to 4 of a promise have come to, which is the same for all
-// keys. Whoever came before they began may go on from there.
+// Promised is the result of steps 1 to 4 of Promise, which do not depend on the keys. Reads that arrived before those
+// steps began may share it.
 type Promised struct {
 	r      *Replica
 	rev    int64
 	resets uint64
 }
 
-// BeginPromise takes steps 1 to 4 of a promise up to rev.
+// BeginPromise runs steps 1 to 4 of Promise: it raises the closed revision to rev and confirms leadership.
 func (r *Replica) BeginPromise(ctx context.Context, rev int64) (*Promised, error) {
 	if err := r.awaitOracleRequests(ctx); err != nil {
 		return nil, err
@@ -54,9 +49,8 @@ func (r *Replica) BeginPromise(ctx context.Context, rev int64) (*Promised, error
 	return p, nil
 }
 
-// Of takes step 5 for the keys in reads, for all where it is nil. It may come as late as
-// it wants: what had its number before step 3 stays in sight until it has applied or
-// never will.
+// Of runs step 5 of Promise: it waits for in-flight writes to the keys in reads, or to any key if reads is nil. It may
+// be called at any later time, because the replica tracks each such write until it has applied or never will.
 func (p *Promised) Of(ctx context.Context, reads []keys.Span) (index uint64, err error) {
 	for {
 		index, gone, err := p.check(reads)
@@ -71,8 +65,8 @@ func (p *Promised) Of(ctx context.Context, reads []keys.Span) (index uint64, err
 	}
 }
 
-// check takes step 5 if there is nothing to wait for, and else returns what is closed when it
-// is worth looking again.
+// check is the non-blocking form of Of. If a conflicting write is in flight, gone is not nil, and the caller must check
+// again after it is closed.
 func (p *Promised) check(reads []keys.Span) (index uint64, gone <-chan struct{}, err error) {
 	r := p.r
 	r.mu.Lock()
@@ -83,8 +77,7 @@ func (p *Promised) check(reads []keys.Span) (index uint64, gone <-chan struct{},
 	return r.applied.index, r.conflictLocked(p.rev, reads), nil
 }
 
-// awaitOracleRequests waits for the attempts at getting numbers that are under way, as long as the
-// term lasts, which takes them with it.
+// awaitOracleRequests waits for the current attempt of each pending oracle request. It fails if the term ends first.
 func (r *Replica) awaitOracleRequests(ctx context.Context) error {
 	r.mu.Lock()
 	term := r.serving
@@ -112,8 +105,8 @@ func (r *Replica) awaitOracleRequests(ctx context.Context) error {
 	}
 }
 
-// conflictLocked returns what is closed when a group with a number up to rev that
-// may write one of the spans has gone, or nil if there is none. r.mu must be held.
+// conflictLocked finds an unapplied group that has a revision up to rev and may write one of the spans. It returns that
+// group's wait channel, or nil if there is none. r.mu must be held.
 func (r *Replica) conflictLocked(rev int64, spans []keys.Span) <-chan struct{} {
 	find := func(groups []*group) <-chan struct{} {
 		for _, g := range groups {
@@ -136,8 +129,7 @@ func (r *Replica) conflictLocked(rev int64, spans []keys.Span) <-chan struct{} {
 	return find(r.ready)
 }
 
-// wait returns what is closed when the group has left the table. The replica's mu
-// must be held.
+// wait returns a channel that is closed when the group has applied or is dropped. The replica's mu must be held.
 func (g *group) wait() <-chan struct{} {
 	if g.gone == nil {
 		g.gone = make(chan struct{})

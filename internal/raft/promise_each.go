@@ -6,22 +6,19 @@ import (
 	"sync"
 )
 
-// PromiseEach promises all keys up to rev of shards whose replicas share a host and an oracle,
-// as PromiseAll does, and tells answer of each once, as soon as it is known. It returns when
-// all have been answered; answer may be called by several goroutines. The shards must be
-// ordered. What is begun goes on when ctx ends: others may have joined it.
+// PromiseEach closes rev for all keys of several ordered shards, as PromiseAll does. The replicas must share a host and
+// an oracle. It calls answer once per replica as soon as its result is known, possibly concurrently, and returns after
+// the last call. Attempts continue after ctx ends, because other callers may have joined them.
 //
-// One question to the oracle proves all leaderships that can be, in place of a read of Raft
-// in each shard. A promise only rests on that nobody but this leader was, or will be, given
-// numbers up to rev. The oracle has noted who was, since some time; what Raft proved to be the
-// newest term after that has no successor that the oracle has not heard of. The order of the
-// steps is that of Promise, with the oracle's answer as its step 4:
+// The steps are those of Promise, but one oracle request (Oracle.Prove) replaces the shards' ReadIndex rounds in step
+// 4. A shard whose claim fails falls back to PromiseAll. Closing rev only requires that no later leader has or will get
+// a revision up to rev. A Claim shows that this leader passed Confirm during the oracle's current epoch (Since), so:
 //
-//   - An earlier term's entries are all applied here.
-//   - A later term was given a number up to rev either before that time, and then it was
-//     elected before Raft's proof, which would have failed; or after it, and then the oracle
-//     noted the term before the number, so before rev was issued, so before the question.
-//   - Or it will be given numbers later: they are above rev.
+//   - The entries of earlier terms have all applied here.
+//   - A later leader that got a revision before the epoch was elected before that Confirm, which would have failed.
+//   - If it got a revision up to rev during the epoch, the oracle recorded its term before allocating rev, and rejects
+//     the claim.
+//   - Any revision that it gets in the future exceeds rev.
 func PromiseEach(ctx context.Context, rev int64, replicas []*Replica, answer func(r *Replica, index uint64, err error)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -62,7 +59,7 @@ func PromiseEach(ctx context.Context, rev int64, replicas []*Replica, answer fun
 	}
 }
 
-// claimed is a promise of all keys that waits for the oracle's proof.
+// claimed is an attempt to close a revision for all keys that waits for the oracle to confirm the leadership.
 type claimed struct {
 	*Promised
 
@@ -70,8 +67,8 @@ type claimed struct {
 	attempt *resolution
 }
 
-// claim begins a promise up to rev. A shard that waits for numbers, which a promise waits for,
-// and one that may not lead, returns nil.
+// claim raises the closed revision to rev and registers an attempt. It returns nil if the replica does not serve as
+// leader, or has pending oracle requests, which step 2 of Promise must wait for.
 func (r *Replica) claim(rev int64) *claimed {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,9 +87,8 @@ func (r *Replica) claim(rev int64) *claimed {
 	return c
 }
 
-// finishLater has the attempts of claims finish, whether or not the caller waits, at the latest
-// when their replicas are closed. What it returns is closed when those have ended that wait for
-// no command.
+// finishLater runs finish in the background, so that the attempts end even if the caller gives up, at the latest when their
+// replicas close. The channel is closed after all attempts have ended, except those that wait for in-flight writes.
 func finishLater(begun []*claimed) <-chan struct{} {
 	done := make(chan struct{})
 	err := begun[0].r.Go(func(ctx context.Context) {
@@ -108,8 +104,8 @@ func finishLater(begun []*claimed) <-chan struct{} {
 	return done
 }
 
-// finish has the oracle prove claims, and ends the attempts of them. One that has to wait for
-// commands does so as long as its own replica is there.
+// finish has the oracle confirm the claims, and completes their attempts. An attempt that must wait for in-flight
+// writes continues in a goroutine of its own replica.
 func finish(ctx context.Context, begun []*claimed) {
 	confirmed := confirmClaims(ctx, begun)
 	for i, c := range begun {
@@ -132,8 +128,7 @@ func finish(ctx context.Context, begun []*claimed) {
 	}
 }
 
-// confirmClaims asks the oracle, and reports which claims it has proved. Where it does not answer
-// that is none.
+// confirmClaims reports which claims the oracle confirms. If the request fails, none is confirmed.
 func confirmClaims(ctx context.Context, begun []*claimed) []bool {
 	r := begun[0].r
 	ctx, cancel := context.WithTimeout(ctx, r.host.oracleTimeout())
@@ -152,8 +147,8 @@ func confirmClaims(ctx context.Context, begun []*claimed) []bool {
 	return confirmed
 }
 
-// recordConfirmed notes that Raft proved the leadership of a term in a confirmation that began at or
-// after a time of the oracle, nil for none.
+// recordConfirmed records a successful Confirm for later claims. since is the oracle's epoch as known before that
+// confirmation started, or nil.
 func (r *Replica) recordConfirmed(term uint64, since *Since) {
 	if since == nil {
 		return

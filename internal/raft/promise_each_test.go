@@ -7,14 +7,13 @@ import (
 	"time"
 )
 
-// witness is an oracle that proves every claim, and may be held up.
+// witness is an oracle that confirms every claim, and that a test can block.
 type witness struct {
 	counter
 
-	// asked hears of each question for numbers that has them, whose answer then waits for
-	// answer to be closed. Both nil where none waits.
+	// asked is signaled after each allocation, whose response then waits until answer is closed. Both may be nil.
 	asked, answer chan struct{}
-	// claimed hears of each claim, which then waits for prove to be closed.
+	// claimed is signaled for each claim, which then waits until prove is closed.
 	claimed, prove chan struct{}
 }
 
@@ -27,7 +26,7 @@ func (o *witness) Ask(ctx context.Context, count int, by Leading) (Block, error)
 	if o.asked != nil {
 		select {
 		case o.asked <- struct{}{}:
-		default: // heard of before
+		default: // already signaled
 		}
 		<-o.answer
 	}
@@ -47,15 +46,14 @@ func (o *witness) Prove(ctx context.Context, claims []Claim) (since Since, prove
 	return since, proved, nil
 }
 
-// promiseTogether promises all keys as PromiseEach does.
+// promiseTogether closes a revision for all keys with PromiseEach.
 func (nd *testNode) promiseTogether(ctx context.Context, rev int64) (index uint64, err error) {
 	PromiseEach(ctx, rev, []*Replica{nd.r}, func(_ *Replica, at uint64, failed error) { index, err = at, failed })
 	return index, err
 }
 
-// A command asks for numbers after a claim, and hears of them when the promise has been made.
-// It uses none up to the revision that was promised, even of an oracle that hands out, against
-// its contract, what is below a revision that is known.
+// A command requests revisions after a claim, and gets the response after the revision is closed. It must use none up
+// to the closed revision, even if the oracle breaks its contract and allocates one.
 func TestClaimHoldsNumbersBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		oracle := newWitness()
@@ -89,8 +87,8 @@ func TestClaimHoldsNumbersBack(t *testing.T) {
 	})
 }
 
-// Who began a promise gives up. Who joined it waits on, and need not begin another; the end
-// of the host ends it.
+// The caller that started closing a revision gives up. A caller that joined keeps waiting for the same attempt, which
+// ends when the host closes.
 func TestClaimOutlivesItsCaller(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -9,74 +9,69 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// The proposer turns the calls that wait into Raft entries.
+// The proposer turns queued calls into Raft entries.
 //
-//  1. Take what waits and needs no number of its own, and the groups that have theirs
-//     (revisions.go), up to maxBatchCommands and maxBatchBytes. A command that follows a
-//     number goes behind the groups of lower ones, and what announces numbers before all (announce.go).
-//  2. Give the batch the term's next number and enter it into flight.
-//  3. Hand it to dragonboat.
-//  4. The state machine settles it when it has applied; a later batch of the
-//     term, or a begin entry above the term, that applies from the log settles
-//     it as never; dragonboat's "dropped" settles it as never.
-//  5. A batch in doubt with no successor is followed by an empty batch; again, after
-//     a pause, if that one was dropped.
+//  1. Take the calls that need no revision and the groups that have theirs (revisions.go), up to maxBatchCommands and
+//     maxBatchBytes. Announcing commands come first (announce.go). A command with Proposal.Follows comes after the
+//     groups with lower revisions.
+//  2. Give the batch the term's next batch number, and record it as in flight.
+//  3. Propose it to dragonboat.
+//  4. The state machine delivers the outcomes when the batch applies. The calls fail with ErrNotApplied if a later
+//     batch of the term or a later begin entry applies first, or if dragonboat reports the entry as dropped.
+//  5. If the newest batch is in doubt (dragonboat has timed out), propose an empty successor to force a decision. Retry
+//     after a pause if the successor is dropped.
 //
-// What may wait for others goes with what may not (deferred.go).
+// Deferred commands piggyback on the others (deferred.go).
 //
-// At most maxFlight batches are under way, and a second one only where it is worth
-// while (roomLocked): the bound is what makes batches, since what arrives meanwhile
-// waits and goes together. A goroutine runs only while there is something to do.
+// At most maxFlight batches are in flight, and a second one only if it pays off (roomLocked). This limit creates the
+// batching: calls that arrive meanwhile share the next entry. The proposer's goroutine runs only while there is work.
 const (
 	maxFlight        = 2
 	maxBatchCommands = 4096
 	maxBatchBytes    = 4 << 20
-	// manyCommands are a large batch, and what has at most soonApplied left, about, is about to apply.
+	// A second in-flight batch needs manyCommands commands, unless the first is expected to take more than another soonApplied.
 	manyCommands = 64
 	soonApplied  = 2 * time.Millisecond
-	// maxQueue bounds the ordinary calls that wait, etcd's bound on requests between
-	// commit and apply.
+	// maxQueue bounds the queued Ordinary calls. It equals etcd's limit on the gap between commit and apply.
 	maxQueue = 5000
-	// maxQueueBytes bounds the payloads that a large call may queue up with.
+	// maxQueueBytes is the total size of queued payloads above which large calls are rejected.
 	maxQueueBytes = 256 << 20
-	// successorPause lies between two empty batches behind the same batch in doubt.
-	// While dragonboat transfers the leadership it drops them at once.
+	// successorPause is the delay between empty batches for the same batch in doubt. Dragonboat drops them immediately
+	// during a leadership transfer.
 	successorPause = 2 * time.Millisecond
 )
 
-// flight is a batch under way.
+// flight is an in-flight batch.
 type flight struct {
 	term   uint64
 	number uint64
-	// calls are in the order of the log: those without numbers, and those of the groups.
+	// calls lists all calls in log order, including those of the groups.
 	calls  []*call
 	groups []*group
-	// applied is dragonboat's word on the entry; nil once it was read, or when it
-	// was never given.
+	// applied delivers dragonboat's result for the entry. It is nil before the proposal and after the result was read.
 	applied chan dragonboat.RequestResult
 	state   *dragonboat.RequestState
-	// inDoubt is set when dragonboat gave up on the entry without knowing.
+	// inDoubt is set if dragonboat has given up on the entry, whose outcome is unknown.
 	inDoubt bool
 	// proposed is when it was given to dragonboat.
 	proposed time.Time
 }
 
-// leave wakes those who wait for the batch's groups. The replica's mu must be held.
+// leave releases the turns and wakes the waiters of the batch's groups. The replica's mu must be held.
 func (f *flight) leave() {
 	for _, g := range f.groups {
 		g.leave()
 	}
 }
 
-// Propose is Submit of a command without numbers.
+// Propose is Submit for a command that needs no revision.
 func (r *Replica) Propose(ctx context.Context, kind Kind, payload []byte) (any, error) {
 	return r.Submit(ctx, Proposal{Kind: kind, Payload: payload})
 }
 
-// Submit puts one command through the log and returns its result. Errors:
-// ErrNotLeader, ErrNotApplied, ErrTooManyRequests and ErrRequestTooLarge say
-// that it never will apply; a context's error and ErrTimeout that it may; any
-// other error is the machine's rejection.
+// Submit replicates one command and returns its result. After ErrNotLeader, ErrNotApplied, ErrTooManyRequests or
+// ErrRequestTooLarge the command will never apply. After a context's error or ErrTimeout its outcome is unknown.
+// ErrStopped means that the replica is closed. Any other error is the machine's rejection.
 func (r *Replica) Submit(ctx context.Context, p Proposal) (any, error) {
 	o, err := r.Decide(ctx, p)
 	if err != nil {
@@ -85,7 +80,7 @@ func (r *Replica) Submit(ctx context.Context, p Proposal) (any, error) {
 	return o.Result, o.Err
 }
 
-// Decide is Submit, with the outcome apart from the errors of the way there.
+// Decide is like Submit, but returns the whole Outcome. Its error means that the command was not queued, or that ctx ended.
 func (r *Replica) Decide(ctx context.Context, p Proposal) (Outcome, error) {
 	if len(p.Payload) > MaxPayload {
 		return Outcome{}, ErrRequestTooLarge
@@ -112,15 +107,14 @@ func (r *Replica) Decide(ctx context.Context, p Proposal) (Outcome, error) {
 	}
 }
 
-// SubmitLater queues a command whose payload fill makes when it is proposed, or
-// withdraws by returning false; nil stands for the payload of p. settled is called
-// exactly once if SubmitLater returns nil. Neither may block or wait for the
-// replica; settled may queue the next command.
+// SubmitLater queues a command without waiting. fill builds the payload at proposal time, or returns false to withdraw
+// the command; if fill is nil, p.Payload is used. settled is called exactly once if SubmitLater returns nil. Neither
+// callback may block or wait for the replica, but settled may queue another command.
 func (r *Replica) SubmitLater(p Proposal, fill func() ([]byte, bool), settled func(result any, err error)) error {
 	return r.submit(&call{Proposal: p, fill: fill, settled: func(o Outcome) { settled(o.Result, o.Err) }})
 }
 
-// queuedLocked returns the number of calls that are in no batch and in no request for numbers.
+// queuedLocked returns the number of calls that have not yet entered a batch or an oracle request.
 func (r *Replica) queuedLocked() int { return len(r.queue) + len(r.announcing) + len(r.needRevisions) }
 
 // fitsQueueLocked reports whether the queue has room for a payload. Small payloads always fit:
@@ -167,7 +161,7 @@ func (r *Replica) submitLocked(c *call) error {
 	return nil
 }
 
-// proposeLocked has the proposer look at what there is to do. r.mu must be held.
+// proposeLocked wakes the proposer, or starts it. r.mu must be held.
 func (r *Replica) proposeLocked() {
 	if r.proposing {
 		r.wake()
@@ -179,7 +173,7 @@ func (r *Replica) proposeLocked() {
 	}
 }
 
-// proposer runs until nothing waits and nothing is under way.
+// proposer runs until no call is queued or in flight.
 func (r *Replica) proposer() {
 	var succeeded *flight // the last batch in doubt that was given a successor
 	for {
@@ -223,8 +217,8 @@ func (r *Replica) proposer() {
 	}
 }
 
-// roomLocked reports whether a batch may go. One beside another costs as much as that, and what is in it could go with
-// what comes meanwhile. So it goes only where it is large, or the other is not about to apply. r.mu must be held.
+// roomLocked reports whether another batch may be sent now. A second in-flight batch costs a full entry that its commands
+// could share with later ones, so it is sent only if it is large or the first is not about to apply. r.mu must be held.
 func (r *Replica) roomLocked() bool {
 	switch n := len(r.flight); {
 	case n == 0:
@@ -243,10 +237,10 @@ func (r *Replica) roomLocked() bool {
 	return waiting >= manyCommands
 }
 
-// room is what is taken of a batch.
+// room counts the used capacity of a batch.
 type room struct{ calls, bytes int }
 
-// take takes room for more calls, all or none. The first always fit.
+// take reserves capacity for all of calls or for none. It always succeeds on an empty batch.
 func (r *room) take(calls ...*call) bool {
 	bytes := 0
 	for _, c := range calls {
@@ -259,8 +253,7 @@ func (r *room) take(calls ...*call) bool {
 	return true
 }
 
-// takeLocked makes the next batch of what waits. Its groups stay in sight of reads.
-// r.mu must be held.
+// takeLocked builds the next batch from the queues. Its groups stay visible to Promise through r.sending. r.mu must be held.
 func (r *Replica) takeLocked(term uint64) *flight {
 	f := &flight{term: term}
 	var room room
@@ -277,9 +270,8 @@ func (r *Replica) takeLocked(term uint64) *flight {
 	return f
 }
 
-// takePlainLocked takes what waits without a number and follows none of the groups that are still
-// ready. What it follows has its place in the log by then: lower numbers are not used any
-// more. r.mu must be held.
+// takePlainLocked moves calls that need no revision into f, unless Proposal.Follows orders them after a group that is
+// still in r.ready. It raises usedRev to Follows, so that no lower revision enters the log later. r.mu must be held.
 func (r *Replica) takePlainLocked(f *flight, room *room) {
 	next := int64(math.MaxInt64)
 	if len(r.ready) > 0 {
@@ -312,8 +304,7 @@ func (r *Replica) needsSuccessorLocked(term uint64) bool {
 	return last.term == term && last.inDoubt
 }
 
-// send proposes a batch. Calls that nobody waits for any more, or that withdraw,
-// are left out; a batch of calls of which none is left is not sent.
+// send proposes a batch without its abandoned and withdrawn calls. If wanted is set and no call is left, it proposes nothing.
 func (r *Replica) send(f *flight, wanted bool) {
 	calls, body, hasRevisions := r.encode(f.calls)
 	r.Stall("batch")
@@ -350,7 +341,7 @@ func (r *Replica) send(f *flight, wanted bool) {
 	r.log.Debug("batch refused", slog.Uint64("shard", r.shardID), slog.Any("error", err))
 }
 
-// proposeEntry hands the entry of calls to dragonboat; with those of other shards, if they announce numbers (gather.go).
+// proposeEntry passes an entry to dragonboat. Announcing commands are proposed together with other shards' (gather.go).
 func (r *Replica) proposeEntry(entry []byte, calls []*call) (rs *dragonboat.RequestState, err error) {
 	propose := func() { rs, err = r.nh.Propose(r.session, entry, r.host.attemptTimeout()) }
 	if len(calls) > 0 && calls[0].Announces {
@@ -361,7 +352,7 @@ func (r *Replica) proposeEntry(entry []byte, calls []*call) (rs *dragonboat.Requ
 	return rs, err
 }
 
-// encode returns the calls that are still wanted and their commands, with numbers if some call has one.
+// encode fails the abandoned and withdrawn calls, and encodes the rest. It includes revisions if any call has one.
 func (r *Replica) encode(calls []*call) (kept []*call, body []byte, hasRevisions bool) {
 	size := 0
 	for _, c := range calls {
@@ -393,8 +384,7 @@ func (r *Replica) encode(calls []*call) (kept []*call, body []byte, hasRevisions
 	return kept, body, hasRevisions
 }
 
-// unreportedLocked returns the batches that dragonboat has still to speak of.
-// r.mu must be held.
+// unreportedLocked returns the in-flight batches for which dragonboat has yet to deliver a result. r.mu must be held.
 func (r *Replica) unreportedLocked() [maxFlight]*flight {
 	var w [maxFlight]*flight
 	n := 0
@@ -407,7 +397,7 @@ func (r *Replica) unreportedLocked() [maxFlight]*flight {
 	return w
 }
 
-// await waits until the proposer has something to look at.
+// await blocks until the proposer is woken, a deferred call is due, or dragonboat delivers a batch's result.
 func (r *Replica) await(waiting [maxFlight]*flight, due <-chan time.Time) {
 	var applied [maxFlight]chan dragonboat.RequestResult
 	for i, f := range waiting {
@@ -425,9 +415,8 @@ func (r *Replica) await(waiting [maxFlight]*flight, due <-chan time.Time) {
 	}
 }
 
-// reported takes dragonboat's word on a batch. What applied has been settled by
-// the state machine before; a batch that completed and is still in flight was
-// turned away there.
+// reported handles dragonboat's result for a batch. The state machine has already removed an accepted batch from
+// r.flight, so a completed batch that is still there was ignored by apply.
 func (r *Replica) reported(f *flight, result dragonboat.RequestResult) {
 	f.state.Release()
 	r.mu.Lock()
@@ -444,7 +433,7 @@ func (r *Replica) reported(f *flight, result dragonboat.RequestResult) {
 	}
 }
 
-// recordLatencyLocked takes over how long a batch took to apply. r.mu must be held.
+// recordLatencyLocked adds a sample to the moving average batchLatency. r.mu must be held.
 func (r *Replica) recordLatencyLocked(took time.Duration) {
 	if r.batchLatency == 0 {
 		r.batchLatency = took
@@ -453,8 +442,7 @@ func (r *Replica) recordLatencyLocked(took time.Duration) {
 	}
 }
 
-// dropLocked takes f out of flight and reports whether it was there. r.mu must
-// be held.
+// dropLocked removes f from r.flight and reports whether it was there. r.mu must be held.
 func (r *Replica) dropLocked(f *flight) bool {
 	for i, g := range r.flight {
 		if g == f {
@@ -466,9 +454,8 @@ func (r *Replica) dropLocked(f *flight) bool {
 	return false
 }
 
-// takeFlight takes the batch out of flight and returns its calls, or nil when
-// nobody on this node waits for it. The state machine calls it when it accepts
-// the batch.
+// takeFlight removes a batch from r.flight and returns its calls, or nil if it is not there. The state machine calls it
+// when it accepts the batch.
 func (r *Replica) takeFlight(term, number uint64) []*call {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -489,9 +476,8 @@ func (r *Replica) takeFlight(term, number uint64) []*call {
 	return nil
 }
 
-// failSuperseded settles as never applied what the log has now passed: the batches of earlier
-// terms, those of the term with a lower number, and the commands handed to leaders
-// of earlier terms.
+// failSuperseded moves the calls that can no longer apply to done, with ErrNotApplied: those in batches before (term,
+// number), and those forwarded to leaders of earlier terms.
 func (r *Replica) failSuperseded(term, number uint64, done []settlement) []settlement {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -517,8 +503,8 @@ func (r *Replica) failSuperseded(term, number uint64, done []settlement) []settl
 	return done
 }
 
-// abandonInFlight settles everything under way, here or at another leader, as of unknown outcome. Promises that wait for
-// some of it fail.
+// abandonInFlight fails all proposed and forwarded commands with ErrTimeout, because this replica will not see their
+// outcomes. Pending calls of Promise fail too.
 func (r *Replica) abandonInFlight() {
 	r.mu.Lock()
 	flights := r.flight
@@ -536,6 +522,6 @@ func (r *Replica) abandonInFlight() {
 	r.wake()
 }
 
-// attemptTimeout is how long dragonboat keeps a proposal or a read before it gives up
-// on it: it drops both silently when the leader changes.
+// attemptTimeout is the timeout of a dragonboat proposal or ReadIndex. Dragonboat loses both silently when the leader
+// changes.
 func (h *Host) attemptTimeout() time.Duration { return 2 * h.electionTimeout() }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// stall cuts the leader off and lets two commands fill what may be under way.
+// stall partitions the leader, and fills its limit of in-flight batches with two commands.
 func stall(t *testing.T, c *cluster, nd *testNode) (settled chan error) {
 	t.Helper()
 	c.net.isolate(c.addr(nd.id))
@@ -29,7 +29,7 @@ func stall(t *testing.T, c *cluster, nd *testNode) (settled chan error) {
 	return settled
 }
 
-// A batch goes beside another one if it is large, or if the other is not about to apply.
+// A second batch is sent concurrently if it is large, or if the first is not about to apply.
 func TestSecondBatch(t *testing.T) {
 	for name, of := range map[string]struct {
 		took  time.Duration
@@ -117,8 +117,7 @@ func TestAbandonedCallsAreNotProposed(t *testing.T) {
 	})
 }
 
-// What waits while two batches are under way goes together; beyond the bound
-// calls are refused, and nothing of them is applied.
+// Calls that queue up behind two in-flight batches are batched. Calls beyond the queue limit are rejected and never apply.
 func TestQueueIsBoundedAndBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -157,8 +156,8 @@ func TestQueueIsBoundedAndBatched(t *testing.T) {
 	})
 }
 
-// Whoever hears that a command has applied finds its entry among those that have: other
-// nodes are told to wait for that index, and must hold the command then.
+// When a caller gets a command's result, Applied already includes its entry. Other nodes wait for that index to see the
+// command.
 func TestOutcomeIsToldBehindItsIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -177,8 +176,7 @@ func TestOutcomeIsToldBehindItsIndex(t *testing.T) {
 	})
 }
 
-// Calls of a replica that does not lead, or no longer does, are refused with
-// certainty.
+// A follower or a deposed leader fails calls with an error that guarantees that they never apply.
 func TestFollowerRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

@@ -11,16 +11,14 @@ import (
 	"github.com/lni/dragonboat/v4/logger"
 )
 
-// dragonboat has one logger a process. It writes to the logger of the host that
-// was opened last.
+// Dragonboat has one logger per process. It writes to the logger of the most recently opened host.
 var (
 	raftLogOnce sync.Once
 	raftLog     atomic.Pointer[slog.Logger]
 	raftFatal   atomic.Pointer[func(error)]
 )
 
-// setRaftLogger routes dragonboat's log to l, and what it can't go on after to fatal,
-// which may be nil.
+// setRaftLogger routes dragonboat's log to l, and its unrecoverable errors to fatal, which may be nil.
 func setRaftLogger(l *slog.Logger, fatal func(error)) {
 	raftLog.Store(l)
 	raftFatal.Store(&fatal)
@@ -29,9 +27,8 @@ func setRaftLogger(l *slog.Logger, fatal func(error)) {
 	})
 }
 
-// raftLogger passes one package's messages on, each one level lower than
-// dragonboat calls it: its warnings are routine in an election. Panicf panics,
-// as dragonboat relies on.
+// raftLogger forwards the messages of one dragonboat package at a lower level, because its warnings are routine during
+// an election. Panicf panics, as dragonboat requires.
 type raftLogger struct{ pkg string }
 
 // SetLevel does nothing: slog's handler decides.
@@ -46,8 +43,8 @@ func (g raftLogger) Infof(format string, args ...any) { g.log(slog.LevelDebug-4,
 // Warningf logs at debug level.
 func (g raftLogger) Warningf(format string, args ...any) { g.log(slog.LevelDebug, format, args) }
 
-// Errorf logs at warning level. Of hosts that can't be reached, which dragonboat tells
-// at each attempt, the owner of the wire tells once.
+// Errorf logs at warning level, but transport errors at debug level. Dragonboat reports an unreachable host at each
+// attempt, and the Wire's owner already reports it once.
 func (g raftLogger) Errorf(format string, args ...any) {
 	level := slog.LevelWarn
 	if g.pkg == "transport" {
@@ -56,12 +53,11 @@ func (g raftLogger) Errorf(format string, args ...any) {
 	g.log(level, format, args)
 }
 
-// lostEntriesPanic begins what dragonboat says when a leader counts on entries that the log
-// does not have.
+// lostEntriesPanic starts dragonboat's panic message for a leader's commit index beyond the end of the local log.
 const lostEntriesPanic = "invalid commitTo index"
 
-// Panicf logs at error level and panics. With an error alone, which is how dragonboat ends
-// where it can't write or apply, the process ends with the error.
+// Panicf logs at error level and panics. If its only argument is a storage error, which is how dragonboat reports a
+// failed write or apply, it first calls HostConfig.Fatal.
 func (g raftLogger) Panicf(format string, args ...any) {
 	if fatal := *raftFatal.Load(); fatal != nil && len(args) == 1 {
 		if err := storageError(args[0]); err != nil {

@@ -79,7 +79,7 @@ func (h *Host) staging(shardID, replicaID uint64) staging {
 	return staging{h.cfg.StateFS, dir, member{shardID, replicaID}}
 }
 
-// stem begins the names of all the replica's tables, and stemOf those of one snapshot.
+// stem returns the file name prefix of all the replica's tables, and stemOf that of one snapshot's tables.
 func (s staging) stem() string { return fmt.Sprintf("received-%d-%d-", s.shardID, s.replicaID) }
 
 func (s staging) stemOf(index uint64) string { return fmt.Sprintf("%s%d-", s.stem(), index) }

@@ -13,26 +13,25 @@ import (
 	raftvfs "github.com/lni/vfs"
 )
 
-// The file of a snapshot that another node sent: a header, the payload in blocks, each
-// with its CRC-32 behind it, then the length of payload and checksums, little-endian,
-// and a magic number.
+// Dragonboat's file format for a received snapshot: a header, the payload in blocks that each end with a CRC-32, the
+// total length of the blocks (little-endian), and a magic number.
 const (
 	receivedHeader = 1024
 	receivedBlock  = 2 << 20
 	receivedTail   = 16
 	receivedMagic  = "\x3f\x5b\xcb\xf1\xfa\xba\x81\x9f"
-	// receivedSessions is the length of dragonboat's empty list of sessions, which begins the
-	// payload: two numbers, the second of them 0. Nothing else is left after the payload was loaded.
+	// receivedSessions is the length of dragonboat's empty session list at the start of the payload: two integers, the
+	// second of them 0. Dragonboat shrinks the payload to this list after it has loaded the snapshot.
 	receivedSessions = 16
 )
 
 var errIncomplete = errors.New("the file is incomplete")
 
-// checkReceived refuses a snapshot that came from another node and is to be loaded, but
-// is not whole, or was loaded before into a state that is gone. root is the directory
-// above those of snapshots. If the snapshot is a receipt, its tables are checked too.
+// checkReceived verifies a received snapshot that the replica must load. It fails if the file is damaged, or was
+// already loaded into a state that has since been lost. root is the parent of the snapshot directories. If the snapshot
+// is a receipt, its tables are checked too.
 func (in *intake) checkReceived(fsys raftvfs.FS, root string, ss raftpb.Snapshot) error {
-	// The path that was written down may be of another directory or host.
+	// The recorded path may contain an earlier data directory or host name.
 	path, rest := "", ss.Filepath
 	for range 4 { // snapshot-part-N, snapshot-shard-replica, snapshot-index and the file
 		path, rest = fsys.PathJoin(fsys.PathBase(rest), path), fsys.PathDir(rest)
@@ -113,7 +112,7 @@ func blockPayload(block []byte) ([]byte, bool) {
 	return block[:n], crc32.ChecksumIEEE(block[:n]) == binary.BigEndian.Uint32(block[n:])
 }
 
-// validHeader checks a header: its length, itself, and its CRC-32 or 0 for none.
+// validHeader verifies a header, which consists of a length, the content, and its CRC-32 or 0 for none.
 func validHeader(header []byte) bool {
 	n := binary.LittleEndian.Uint64(header)
 	if n > receivedHeader-8-crc32.Size {

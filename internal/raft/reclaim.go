@@ -24,7 +24,7 @@ func (h *Host) ReclaimLog(ctx context.Context) error {
 	return errors.Join(group.Wait(), h.logs.write(h.logs.log.Shrink))
 }
 
-// reclaimLog succeeds if the replica stops meanwhile, as one does that a reshard has made obsolete.
+// reclaimLog compacts one replica's log. It succeeds if the replica stops meanwhile, for example after a reshard.
 func (r *Replica) reclaimLog(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -65,6 +65,6 @@ func (r *Replica) compactApplied(ctx context.Context) error {
 			return err
 		}
 	}
-	// Dragonboat tells the store only a moment later.
+	// Dragonboat removes the entries from the store asynchronously, which is too late for the caller.
 	return r.host.logs.RemoveEntriesTo(r.shardID, r.replicaID, dropped())
 }

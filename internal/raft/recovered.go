@@ -9,25 +9,25 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// What a replica has shown before its process ended, its state may lack after that: the
-// state is not fsynced with each write. The log has it: nothing applies before it is in the
-// log. What of the log was committed only a leader can tell, since the index up to which
-// it was known is not in the log at once. So a replica has recovered, which means that it
-// holds all that it ever showed, when it has applied all entries for it that its log had when
-// it was opened, or a begin entry of a term above that of the last of them: terms rise along
-// the log, so that such an entry lies behind all that was committed of the old ones.
+// The state is not fsynced with each write, so after a crash it may lack changes that clients have seen. The log has them,
+// because entries are durable before they apply. But the stored commit index lags, so only a leader can tell which entries
+// are committed. A replica has recovered, meaning that it again has everything that it ever served, after it applies either:
+//
+//   - the last state machine entry that its log had at startup, or
+//   - a begin entry of a later term than that entry's. Terms rise along the log, so this comes after all committed old
+//     entries.
 
 // oldLog is where a replica's log ended when it was opened.
 type oldLog struct {
-	// index and term are those of the last entry for the state; 0 if there was none.
+	// index and term are those of the last state machine entry; 0 if there was none.
 	index, term uint64
 }
 
-// recovered reports whether a state holds all that was committed of the log.
+// recovered reports whether a state at p includes every committed entry of the old log.
 func (o oldLog) recovered(p progress) bool { return p.index >= o.index || p.term > o.term }
 
-// readOldLog reads the last entry that is for the state, of a log that ends at end. Raft keeps others to itself: changes of the
-// members, and what a leader begins its term with.
+// readOldLog finds the last state machine entry of a log. It skips membership changes and new leaders' no-ops, which
+// the state machine never sees.
 func readOldLog(logs raftio.ILogDB, shardID, replicaID uint64, end logEnd) (oldLog, error) {
 	for index := end.last; index > end.snapshot.Index; index-- {
 		entries, _, err := logs.IterateEntries([]raftpb.Entry(nil), 0, shardID, replicaID, index, index+1, 1)
@@ -35,7 +35,7 @@ func readOldLog(logs raftio.ILogDB, shardID, replicaID uint64, end logEnd) (oldL
 			return oldLog{}, fmt.Errorf("read last entry: %w", err)
 		}
 		if len(entries) == 0 || entries[0].Index != index {
-			return oldLog{index: index, term: end.term}, nil // no entry is of a later term than the log has seen
+			return oldLog{index: index, term: end.term}, nil // the stored term bounds every entry's term
 		}
 		if e := entries[0]; e.IsUpdateEntry() {
 			return oldLog{index: index, term: e.Term}, nil
@@ -44,11 +44,11 @@ func readOldLog(logs raftio.ILogDB, shardID, replicaID uint64, end logEnd) (oldL
 	return oldLog{index: end.snapshot.OnDiskIndex, term: end.snapshot.Term}, nil
 }
 
-// leaderlessElections is how many election timeouts a replica that has no leader waits for
-// one before it shows a state of which it can't know whether it showed a later one.
+// leaderlessElections is how many election timeouts a restarted replica waits for a leader before it serves a state
+// that may be older than one that it served before.
 const leaderlessElections = 3
 
-// Recovered reports whether the state holds all that this replica ever showed.
+// Recovered reports whether the state includes everything that this replica served before its restart.
 func (r *Replica) Recovered() bool {
 	if r.recovered.Load() {
 		return true
@@ -66,9 +66,8 @@ func (r *Replica) recoveredLocked() bool {
 	return r.recovered.Load()
 }
 
-// AwaitRecovered waits until the state holds all that this replica ever showed, or there has
-// been no leader for so long that there may be none for ever: then the state is what the
-// log alone knew to be committed, which may lack what was under way when the process ended.
+// AwaitRecovered waits until Recovered is true, or no leader has been known for leaderlessElections election timeouts.
+// In the second case the state only reaches the stored commit index, and may lack the last writes before the crash.
 func (r *Replica) AwaitRecovered(ctx context.Context) error {
 	for {
 		r.mu.Lock()

@@ -29,7 +29,7 @@ func TestOldLog(t *testing.T) {
 	}
 }
 
-// crash ends a node as a power cut does: what of its state was not synced is lost.
+// crash stops a node as a power loss does, dropping its unsynced state.
 func (c *cluster) crash(nd *testNode) {
 	c.t.Helper()
 	mem, ok := nd.state.(*pvfs.MemFS)
@@ -53,8 +53,7 @@ func crashableCluster(t *testing.T) *cluster {
 	return c
 }
 
-// A replica whose state stepped back when its process was killed knows that it did, until a
-// leader has led it on to where it had been.
+// A replica that lost applied state in a crash does not count as recovered until a leader has caught it up.
 func TestReplicaKnowsWhatItShowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := crashableCluster(t)
@@ -85,7 +84,7 @@ func TestReplicaKnowsWhatItShowed(t *testing.T) {
 	})
 }
 
-// A replica that finds no leader shows in the end what its log knew to be committed.
+// A replica that finds no leader eventually serves the state at its stored commit index.
 func TestReplicaWithoutLeaderIsPatient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := crashableCluster(t)
@@ -125,8 +124,7 @@ func TestReplicaWithoutLeaderIsPatient(t *testing.T) {
 	})
 }
 
-// Entries of a leader that was cut off are never committed; a replica that has them has
-// recovered all the same when a later term has begun.
+// A partitioned leader's entries never commit. A replica that has them still recovers once a later term has begun.
 func TestReplicaRecoversWithoutItsTail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := crashableCluster(t)
@@ -142,7 +140,7 @@ func TestReplicaRecoversWithoutItsTail(t *testing.T) {
 		}
 		cancel()
 		c.crash(old)
-		// The others go on with as little as they can.
+		// The others continue with as few entries as possible.
 		if l, _ := c.leader(term); l == old {
 			t.Fatal("the leader that was cut off leads")
 		}

@@ -46,11 +46,11 @@ func (h *Host) Stored() (map[uint64]uint64, error) {
 	return stored, nil
 }
 
-// Wipe deletes the state and the log of a replica that does not run. The caller must have a reason in
-// the same Pebble never to start the replica again: it would vote a second time.
+// Wipe deletes the state and the log of a stopped replica. The same Pebble must already hold a record that keeps the
+// caller from starting the replica again, because it could then vote twice in a term.
 //
-// The reason becomes durable no later than the state goes. The log goes last, so that Stored lists the
-// replica until nothing else is left, and a crash leads to another Wipe.
+// That record becomes durable no later than the deletion of the state. The log is deleted last, so that Stored lists
+// the replica until nothing else is left, and a crash leads to another Wipe.
 func (h *Host) Wipe(ctx context.Context, shardID, replicaID uint64) error {
 	prefix := Prefix(shardID, replicaID)
 	err := h.cfg.DB.DeleteRange(prefix, keys.PrefixEnd(prefix), pebble.NoSync)

@@ -13,9 +13,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/share"
 )
 
-// Replica is this node's member of one shard: the way into its leader's log, the
-// proof that it leads, and what is known of the leader. Methods may be called
-// from any goroutine.
+// Replica is this node's member of one shard. It proposes commands, confirms its leadership and tracks the current
+// leader. It is safe for concurrent use.
 type Replica struct {
 	shardID   uint64
 	replicaID uint64
@@ -32,24 +31,22 @@ type Replica struct {
 	log       *slog.Logger
 	fatal     func(error)
 	observer  Observer
-	// observe is told of the commands that were applied; resolved of what was promised of
-	// all keys; numbered of the numbers that commands get. Each may be nil.
+	// observe, resolved and numbered are the callbacks of the same names in ReplicaConfig. Each may be nil.
 	observe  func(c Command, rejected error, took time.Duration)
 	resolved func(rev int64)
 	numbered func(rev int64)
 
 	// wg counts the goroutines that the replica started.
 	wg sync.WaitGroup
-	// leadMu orders the calls of leads. It is taken before mu.
+	// leadMu serializes the Leadership callbacks. It is taken before mu.
 	leadMu sync.Mutex
-	// machineMu is held while the state changes and while it is replaced, so that
-	// nobody sees a half.
+	// machineMu is held while entries apply or a snapshot loads, so that its other holders see no partial state.
 	machineMu sync.Mutex
-	// confirmations are those of leadership under way.
+	// confirmations coalesces calls of Confirm.
 	confirmations share.Share[struct{}, struct{}]
 	// bounds coalesces calls of CommitBound.
 	bounds share.Share[struct{}, uint64]
-	// resolving is what was promised of all keys.
+	// resolving coalesces and caches calls of PromiseAll.
 	resolving resolving
 	// raftID is the ID under which dragonboat runs the replica (generation.go).
 	raftID atomic.Uint64
@@ -63,22 +60,20 @@ type Replica struct {
 	ctx    context.Context //nolint:containedctx // lives as long as the replica
 	cancel context.CancelFunc
 
-	// compacting says that the log is being cut, and cut is how far the state had applied when it was last (compact.go).
+	// compacting is set during a log compaction. snapshotIndex is the applied index at the last compaction or snapshot load.
 	compacting    atomic.Bool
 	snapshotIndex atomic.Uint64
-	// recovered is set, for good, when the state holds all that it ever showed
-	// (recovered.go).
+	// recovered caches a true result of Recovered, which is permanent.
 	recovered atomic.Bool
 
 	mu sync.Mutex
 	// The fields below are protected by mu.
 
 	closed bool
-	// known is the leader that dragonboat reported last; over is canceled with the next
-	// report.
+	// known is the leader that dragonboat reported last. leaderCtx is canceled when it changes.
 	known     Leader
 	leaderCtx renewableContext
-	// led is the latest term in which one was known to lead; later is canceled with the next.
+	// led is the latest term with a known leader. termCtx is canceled when it changes.
 	led     uint64
 	termCtx renewableContext
 	// beginning is the term for which a goroutine is proposing a begin entry.
@@ -91,58 +86,51 @@ type Replica struct {
 	// applied is the progress of the state, and old where the log ended when it was opened.
 	applied progress
 	old     oldLog
-	// leaderless is since when no leader is known, zero while one is.
+	// leaderless is the time since which no leader has been known. It is zero while there is one.
 	leaderless time.Time
 	// batchNumber is the last batch number used in the term served.
 	batchNumber uint64
-	// queue holds the calls without numbers that wait for a place in a batch, oldest
-	// first.
+	// queue holds the calls that need no revision and wait for a batch, oldest first.
 	queue []*call
-	// batchLatency is how long batches of this leader take to apply, about; 0 before there was one.
+	// batchLatency is a moving average of the time from proposal to apply; 0 before the first batch.
 	batchLatency time.Duration
-	// deferBackoff is what is known of calls of the queue that nobody waits for.
+	// deferBackoff decides whether Unawaited commands are deferred.
 	deferBackoff deferBackoff
-	// announcing holds the calls that announce numbers and wait for a place in a batch, oldest first,
-	// and announced is the group that they will be, once it has its turn. Invariant: announced is nil
-	// while there are none.
+	// announcing holds the announcing commands (announce.go) that wait for a batch, oldest first. announced is their
+	// future group, once it has a turn. Invariant: announced is nil if announcing is empty.
 	announcing []*call
 	announced  *group
-	// needRevisions holds the calls that wait for a request for numbers, oldest first.
+	// needRevisions holds the calls that wait to enter an oracle request, oldest first.
 	needRevisions []*call
-	// oracleRequests are the requests for numbers whose calls have none yet, in the order in
-	// which they were sent.
+	// oracleRequests are the requests whose revisions have not been assigned yet, in the order sent.
 	oracleRequests []*oracleRequest
-	// awaitingTurn says that a goroutine waits for the turn of the next request.
+	// awaitingTurn says that a goroutine is running awaitTurn.
 	awaitingTurn bool
-	// ready are the groups that wait for a place in a batch. Their numbers rise.
+	// ready holds the groups that have their revisions and wait for a batch, in revision order.
 	ready []*group
-	// sending is the batch that is being put together, nil if none is.
+	// sending is the batch that is being encoded, or nil.
 	sending *flight
-	// closedRev is the highest revision that was promised; used is the highest number
-	// that a call got. Invariant: no call gets a number up to either.
+	// closedRev is the highest closed revision, and usedRev the highest that a call got or follows (Proposal.Follows).
+	// Invariant: a newly assigned revision exceeds both.
 	closedRev, usedRev int64
-	// registeredTerm is the newest term in which the oracle has answered a request for numbers.
+	// registeredTerm is this replica's latest term that the oracle has recorded, by allocating revisions to it.
 	registeredTerm uint64
-	// confirmed is what Raft has proved last that the oracle can go on from (promise_each.go).
+	// confirmed is the term and the oracle's epoch of the last successful Confirm, on which claims rest (promise_each.go).
 	confirmed Claim
-	// expected holds, by the sequence of their ids, the calls whose commands this node
-	// has handed to the leader on another (origin.go). Invariant: each is aimed at a term
-	// not below begun.
+	// expected holds the calls of the commands forwarded to a remote leader (origin.go), by CommandID.Sequence.
+	// Invariant: each call's Term is at least begun.
 	expected map[uint64]*call
-	// begun is the highest term whose begin entry the log has shown.
+	// begun is the highest term whose begin entry has reached the state machine.
 	begun uint64
-	// flight holds the batches that were given to dragonboat and are not
-	// settled, in the order of their numbers.
+	// flight holds the proposed batches that have no outcome yet, oldest first.
 	flight []*flight
-	// applying holds the batches with numbers that left flight because they are
-	// being applied, until readers see what they did.
+	// applying holds the batches with revisions that are being applied, until their changes are visible to readers.
 	applying []*flight
 	// applyingSince is when this leader proposed the oldest batch that is being applied, or zero.
 	applyingSince time.Time
-	// resets counts the moments at which what was under way was lost sight of.
+	// resets counts the calls of abandonInFlight. Each invalidates all existing Promised values.
 	resets uint64
-	// proposing is true while the proposer's goroutine runs, held while it proposes nothing
-	// new (handover.go).
+	// proposing is true while the proposer's goroutine runs. paused stops new proposals during a leadership transfer.
 	proposing, paused bool
 	// progressed is closed when applied grows; nil while nobody waits for that.
 	progressed chan struct{}
@@ -159,8 +147,7 @@ type Leader struct {
 	Term uint64
 }
 
-// Stall is a place between two steps of a rule where a simulation may have the goroutine
-// stand still. No lock may be held.
+// Stall marks a point between protocol steps at which a simulation may pause the goroutine. No lock may be held.
 func (r *Replica) Stall(at string) {
 	if stall := r.host.cfg.Stall; stall != nil {
 		stall(r.shardID, at)
@@ -173,7 +160,7 @@ func (r *Replica) ShardID() uint64 { return r.shardID }
 // ReplicaID returns the replica's id in its shard.
 func (r *Replica) ReplicaID() uint64 { return r.replicaID }
 
-// Leader returns the leader that this node knows. It is a belief, no proof.
+// Leader returns the leader that this node knows, which may be stale.
 func (r *Replica) Leader() Leader {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -187,21 +174,21 @@ func (r *Replica) LeaderUntil() (Leader, context.Context) {
 	return r.known, r.leaderCtx.ctx
 }
 
-// LeaderOfTerm returns Leader, and a context that ends when this node knows the leader of a later
-// term. It lasts while none is known: whoever led may lead on, and nobody else can be asked.
+// LeaderOfTerm returns Leader, and a context that ends when this node knows the leader of a later term. The context
+// survives periods without a known leader: the old one may still lead, and there is no other to try.
 func (r *Replica) LeaderOfTerm() (Leader, context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.known, r.termCtx.ctx
 }
 
-// renewableContext is what ends when something is replaced.
+// renewableContext is a context that is canceled and replaced whenever the value that it tracks changes.
 type renewableContext struct {
 	ctx context.Context //nolint:containedctx // lives until the replacement
 	end context.CancelFunc
 }
 
-// renew ends what was and begins anew, below parent.
+// renew cancels the current context and derives a new one from parent.
 func (d *renewableContext) renew(parent context.Context) {
 	if d.end != nil {
 		d.end()
@@ -256,7 +243,7 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 	}
 }
 
-// progressLocked wakes those who wait for entries to be applied. r.mu must be held.
+// progressLocked wakes the goroutines that wait for the applied index to rise. r.mu must be held.
 func (r *Replica) progressLocked() {
 	if r.progressed != nil {
 		close(r.progressed)
@@ -286,7 +273,7 @@ func (r *Replica) ledElsewhereLocked() bool {
 	return r.known.ReplicaID != 0 && r.known.ReplicaID != r.replicaID
 }
 
-// until waits until a condition holds that r.mu protects and notifyLocked tells of.
+// until waits until holds returns true. It calls holds with r.mu held, and again after each notifyLocked.
 func (r *Replica) until(ctx context.Context, holds func() bool) error {
 	for {
 		r.mu.Lock()
@@ -306,13 +293,13 @@ func (r *Replica) until(ctx context.Context, holds func() bool) error {
 	}
 }
 
-// notifyLocked wakes all who wait for a change. r.mu must be held.
+// notifyLocked wakes the goroutines that wait on r.changed. r.mu must be held.
 func (r *Replica) notifyLocked() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
 
-// wake makes the proposer look again.
+// wake makes a running proposer check for work.
 func (r *Replica) wake() {
 	select {
 	case r.kick <- struct{}{}:
@@ -320,14 +307,14 @@ func (r *Replica) wake() {
 	}
 }
 
-// opened takes over the progress that the state was opened with.
+// opened records the state's progress at startup.
 func (r *Replica) opened(p progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.applied, r.begun = p, p.term
 }
 
-// advanced takes over the progress after a run of entries.
+// advanced records the progress after entries have applied, and wakes their waiters.
 func (r *Replica) advanced(p progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -344,8 +331,8 @@ func (r *Replica) advanced(p progress) {
 	}
 }
 
-// snapshotLoaded takes over the progress of a state that came as a snapshot. The
-// replica can't lead in the term it led before: it was behind.
+// snapshotLoaded records the progress of a loaded snapshot, and fails forwarded commands with an unknown outcome. A
+// replica that needed a snapshot cannot still be the leader of its earlier term.
 func (r *Replica) snapshotLoaded(p progress) {
 	r.snapshotIndex.Store(p.index)
 	r.mu.Lock()
@@ -358,9 +345,8 @@ func (r *Replica) snapshotLoaded(p progress) {
 	settleAll(expected, ErrTimeout)
 }
 
-// Between runs fn while no entry is being applied, so that what it reads of the
-// state's parts belongs together. fn must be short and must not call the
-// replica.
+// Between runs fn while no entry is being applied, so that fn sees all parts of the state at one index. fn must be
+// short and must not call the replica.
 func (r *Replica) Between(fn func()) {
 	r.machineMu.Lock()
 	defer r.machineMu.Unlock()

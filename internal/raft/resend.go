@@ -2,13 +2,13 @@ package raft
 
 import "github.com/lni/dragonboat/v4/raftpb"
 
-// Resend has this replica, which leads, send again to one that has no vote and of which it hears nothing (Follows). It does not
-// wait, and is repeated as long as nothing is heard. It does nothing for a while after a snapshot transfer to that replica has failed.
+// Resend makes this leader resume replication to a silent non-voter. It does not wait, and the caller repeats it until
+// Follows succeeds. It does nothing for a while after a snapshot transfer to that replica has failed.
 //
-// Dragonboat sends no heartbeats to replicas without a vote while a proof of leadership is under way, and one that was when the last
-// other voter was removed never ends: what they have missed then is not sent again, and what they hold is not known. So the leader is told that the
-// replica has answered a heartbeat, which says nothing but that it is to be sent what it lacks, and of one without a vote proves
-// nothing. One that lacks nothing answers a further entry.
+// Dragonboat sends no heartbeats to non-voters while a ReadIndex is pending, and one that is pending when the last
+// other voter is removed never completes. The leader then neither resends lost entries nor learns the non-voters'
+// progress. Resend injects a heartbeat response, which makes the leader send the missing entries. That is safe because
+// a non-voter counts for no quorum. A replica that lacks nothing gets a no-op entry to acknowledge.
 func (r *Replica) Resend(replicaID uint64) {
 	term, raftID := r.Serving(), r.raftIDOf(replicaID)
 	if term == 0 || r.votes(replicaID) || r.host.pacing.paused(member{r.shardID, raftID}) {

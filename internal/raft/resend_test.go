@@ -8,8 +8,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A read waits for its proof when the only other voter is removed, and goes on waiting: dragonboat then sends no heartbeats to
-// replicas without a vote. One that was not there when it was added gets all that it lacks nevertheless, and is heard of.
+// A ReadIndex that is pending when the only other voter is removed never completes, so dragonboat sends no heartbeats
+// to non-voters. A non-voter that was down when it was added must still catch up and count as responsive.
 func TestWhoHasNoVoteIsSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -38,7 +38,7 @@ func TestWhoHasNoVoteIsSentAgain(t *testing.T) {
 		if _, err := c.add(a, "x"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second) // what was sent at once has reached nobody
+		time.Sleep(time.Second) // let the first messages get lost
 		d := c.join(3)
 		heard := func() bool {
 			if _, ok := a.r.Follows(3); ok {
@@ -48,7 +48,7 @@ func TestWhoHasNoVoteIsSentAgain(t *testing.T) {
 			return false
 		}
 		await(t, func() bool { return heard() && d.m.get("x") == 2 })
-		// It is heard of again when it has all there is.
+		// It responds again even if it lacks no entry.
 		time.Sleep(10 * time.Second)
 		await(t, heard)
 		if now := a.r.Serving(); now != term {

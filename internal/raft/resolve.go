@@ -8,25 +8,24 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/share"
 )
 
-// resolving is what a leader promises of all its keys. Such a promise is a fact that holds
-// for ever: whoever asks for a revision that was promised, or is being promised, need not
-// have it proved again.
+// resolving tracks the revisions that a leader closes for all keys. A revision stays closed forever, so a request for
+// one that is already closed, or being closed, needs no leadership confirmation of its own.
 type resolving struct {
 	share share.Share[int64, uint64]
 
 	mu sync.Mutex
-	// inFlight are the attempts under way; protected by mu.
+	// inFlight holds the running attempts; protected by mu.
 	inFlight []*resolution
-	// rev and index are what was promised last: a replica that has applied the entry at
-	// index holds all changes up to rev. Protected by mu.
+	// rev is the highest revision closed for all keys: a replica that has applied index has all changes up to rev.
+	// Protected by mu.
 	//
-	// Invariant: both come from one Promise. The revision that the machine was told of does
-	// not go with the index that has been applied: it is published first.
+	// Invariant: both come from one Promise. The machine's resolved revision cannot be paired with the applied index
+	// instead, because the machine publishes its revision before that index advances.
 	rev   int64
 	index uint64
 }
 
-// resolution is one attempt to promise all keys up to a revision.
+// resolution is one attempt to close a revision for all keys.
 type resolution struct {
 	rev  int64
 	done chan struct{}
@@ -35,9 +34,8 @@ type resolution struct {
 	err   error
 }
 
-// PromiseAll promises all keys up to rev, as Promise does, and tells ReplicaConfig.Resolved.
-// Who asks meanwhile for no more than is being promised shares the promise, and what has
-// been promised once needs no proof.
+// PromiseAll closes rev for all keys, as Promise does, and calls ReplicaConfig.Resolved. It returns at once if rev is
+// already closed, and joins a running attempt for rev or a higher revision.
 func (r *Replica) PromiseAll(ctx context.Context, rev int64) (index uint64, err error) {
 	index, inFlight, promised := r.resolving.find(rev)
 	if promised {
@@ -56,8 +54,7 @@ func (r *Replica) PromiseAll(ctx context.Context, rev int64) (index uint64, err 
 	return r.resolving.share.Get(ctx, rev)
 }
 
-// find returns the index that goes with a promise that does for rev, or an attempt under
-// way that will, or neither.
+// find returns the index and true if rev is already closed. Otherwise it returns a running attempt that covers rev, or nil.
 func (s *resolving) find(rev int64) (index uint64, inFlight *resolution, promised bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +69,7 @@ func (s *resolving) find(rev int64) (index uint64, inFlight *resolution, promise
 	return 0, nil, false
 }
 
-// resolveOnce is one attempt, unless it is not needed any more.
+// resolveOnce makes one attempt to close rev for all keys, unless it has been closed meanwhile.
 func (r *Replica) resolveOnce(ctx context.Context, rev int64) (uint64, error) {
 	if index, _, promised := r.resolving.find(rev); promised {
 		return index, nil
@@ -83,7 +80,7 @@ func (r *Replica) resolveOnce(ctx context.Context, rev int64) (uint64, error) {
 	return index, err
 }
 
-// begin begins an attempt up to rev.
+// begin registers an attempt to close rev.
 func (s *resolving) begin(rev int64) *resolution {
 	a := &resolution{rev: rev, done: make(chan struct{})}
 	s.mu.Lock()
@@ -92,7 +89,7 @@ func (s *resolving) begin(rev int64) *resolution {
 	return a
 }
 
-// resolve ends an attempt. A promise that came of it is kept, and told of.
+// resolve finishes an attempt and wakes its waiters. On success it calls ReplicaConfig.Resolved and caches the result.
 func (r *Replica) resolve(a *resolution, index uint64, err error) {
 	if err == nil && r.resolved != nil {
 		r.resolved(a.rev)

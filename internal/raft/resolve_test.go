@@ -6,8 +6,7 @@ import (
 	"testing/synctest"
 )
 
-// What was promised once of all keys is not proved again, and who asks for no more than is
-// being promised shares it.
+// A revision that is closed for all keys needs no second confirmation, and requests share a running attempt that covers them.
 func TestPromisesOfAllKeysAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var resolved int64
@@ -28,7 +27,7 @@ func TestPromisesOfAllKeysAreShared(t *testing.T) {
 		if resolved != 100 {
 			t.Errorf("resolved up to %d", resolved)
 		}
-		// Nobody leads any more who could prove anything.
+		// No leader is left that could pass Confirm.
 		nd.r.stepDown(ErrNotLeader)
 		if index, err := nd.r.PromiseAll(t.Context(), 100); err != nil || index < before {
 			t.Errorf("what was promised: %d, %v", index, err)

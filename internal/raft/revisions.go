@@ -8,45 +8,40 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A command of an ordered shard gets its number before it gets its place in a
-// batch:
+// A command of an ordered shard gets its revisions from the oracle before it enters a batch:
 //
-//		waiting -> ask -> ready group -> batch in flight -> applied
+//	needRevisions -> oracle request -> ready group -> batch in flight -> applied
 //
-//	 1. The calls that a request for numbers serves are fixed when it is sent, which
-//	    is when it is the batch's turn (turns.go).
-//	    Numbers that are left over are thrown away.
-//	 2. Requests are answered in any order and used in the order they were sent.
-//	 3. The calls get their numbers, and become a group that reads can see, in one
-//	    step under the replica's mutex; and only if the first number is above all
-//	    that was promised (promise.go) and all that was used. Else they are asked for
-//	    again.
-//	 4. What is ready goes together with what needs no numbers into the next batch.
+// These rules keep the log in revision order:
 //
-// Only numbers asked for in the term served are used: a term that ends takes its
-// requests with it.
+//  1. A request's calls are fixed when it is sent, which needs a turn (turns.go). Unused revisions are discarded.
+//  2. Responses arrive in any order, and are used in the order of their requests.
+//  3. The calls get their revisions and become a group, which Promise can see, atomically under the replica's mutex.
+//     The first revision must exceed the closed revision (promise.go) and every used one. Otherwise the request is
+//     repeated.
+//  4. Ready groups share the next batch with the commands that need no revision.
+//
+// A leader uses only revisions that it requested in its current term. Stepping down discards all requests.
 const (
-	// maxOracleRequests bounds the requests under way.
+	// maxOracleRequests bounds a shard's in-flight oracle requests.
 	maxOracleRequests = 4
-	// oracleRetryPause lies between a request that failed and the next.
+	// oracleRetryPause is the delay before a failed request is retried.
 	oracleRetryPause = 2 * time.Millisecond
 )
 
-// oracleRequest is a request for numbers.
+// oracleRequest is a request for the revisions of some calls.
 type oracleRequest struct {
 	calls []*call
-	// turn is that of the batch, which ends with the request, or with the group that has
-	// the numbers. Protected by the replica's mu.
+	// turn passes to the resulting group, or is released if the request is dropped. Protected by the replica's mu.
 	turn turn
-	// answered is closed when the attempt under way has an answer or was given up,
-	// and replaced by the next attempt's. Protected by the replica's mu.
+	// answered is closed when the current attempt succeeds or fails. Each attempt replaces it. Protected by the replica's mu.
 	answered chan struct{}
-	// block is the answer; ok says that there is one. Protected by mu.
+	// block is the oracle's response, valid if ok is set. Protected by the replica's mu.
 	block Block
 	ok    bool
 }
 
-// count returns how many numbers the calls need.
+// count returns how many revisions the calls need.
 func (a *oracleRequest) count() int {
 	n := 0
 	for _, c := range a.calls {
@@ -55,20 +50,19 @@ func (a *oracleRequest) count() int {
 	return n
 }
 
-// group is calls with numbers that rise, none of them applied.
+// group is a list of unapplied calls in revision order. Promise waits for the groups that conflict with a read.
 type group struct {
 	calls []*call
-	// first is the lowest number.
+	// first is the lowest revision.
 	first int64
-	// compacted is the cluster's compaction revision when the numbers were handed out.
+	// compacted is the cluster's compaction revision when the revisions were allocated.
 	compacted int64
-	// points and others say what the calls may write; nil until somebody asked.
+	// points (single keys) and others form the calls' write set. They are built on first use.
 	points map[string]struct{}
 	others []*Writes
-	// gone is closed when the group has applied or never will; nil until somebody
-	// waits for it.
+	// gone is closed when the group has applied or is dropped. It is nil without a waiter.
 	gone chan struct{}
-	// turn ends when the group leaves the table.
+	// turn is released when the group has applied or is dropped.
 	turn turn
 }
 
@@ -98,7 +92,7 @@ func (g *group) touches(spans []keys.Span) bool {
 	return false
 }
 
-// index sorts what the calls may write into single keys and the rest.
+// index builds the write set, with single keys in a map and all other writes in a list.
 func (g *group) index() {
 	g.points = make(map[string]struct{}, len(g.calls))
 	for _, c := range g.calls {
@@ -112,8 +106,8 @@ func (g *group) index() {
 	}
 }
 
-// leave wakes those who wait for the group. The replica's mu must be held, and the
-// group must have left the table.
+// leave releases the turn and wakes the waiters of a group that has applied or is dropped. The caller must hold the
+// replica's mu, and remove the group from the replica before it unlocks.
 func (g *group) leave() {
 	g.turn.end()
 	if g.gone != nil {
@@ -122,12 +116,12 @@ func (g *group) leave() {
 	}
 }
 
-// needsRevisionsLocked reports whether numbers are to be asked for. r.mu must be held.
+// needsRevisionsLocked reports whether an oracle request is due and allowed. r.mu must be held.
 func (r *Replica) needsRevisionsLocked() bool {
 	return r.serving != 0 && !r.paused && len(r.oracleRequests) < maxOracleRequests && dueIn(r.needRevisions) == 0
 }
 
-// awaitTurn waits for a turn, and uses it if that is still wanted then.
+// awaitTurn waits for a turn, and uses it if the replica still needs one.
 func (r *Replica) awaitTurn() {
 	turn := r.host.turns.take(r.ctx)
 	r.mu.Lock()
@@ -137,11 +131,10 @@ func (r *Replica) awaitTurn() {
 	r.wake()
 }
 
-// wantsTurnLocked reports whether there is something to do that takes a turn. r.mu must be held.
+// wantsTurnLocked reports whether any queued work needs a turn. r.mu must be held.
 func (r *Replica) wantsTurnLocked() bool { return r.needsRevisionsLocked() || r.announcesLocked() }
 
-// useTurnLocked gives a turn to what announces numbers, or has numbers be asked for. r.mu
-// must be held.
+// useTurnLocked spends a turn on the announcing commands or on an oracle request, or releases it. r.mu must be held.
 func (r *Replica) useTurnLocked(turn turn) {
 	switch {
 	case r.announcesLocked():
@@ -153,8 +146,8 @@ func (r *Replica) useTurnLocked(turn turn) {
 	}
 }
 
-// requestRevisionsLocked sends the calls that wait for numbers on their way to the oracle, as many
-// as a batch holds. r.mu must be held, and the replica must serve.
+// requestRevisionsLocked starts an oracle request for up to one batch of waiting calls. r.mu must be held, and the
+// replica must serve as leader.
 func (r *Replica) requestRevisionsLocked(turn turn) {
 	var room room
 	n := 0
@@ -169,8 +162,8 @@ func (r *Replica) requestRevisionsLocked(turn turn) {
 	r.attemptLocked(a, 0)
 }
 
-// attemptLocked asks for the numbers of a once, perhaps after a pause. r.mu must be
-// held, and the replica must serve, which the numbers are for.
+// attemptLocked sends request a once in the background, after an optional pause. r.mu must be held, and the replica
+// must serve as leader, because the request names its term.
 func (r *Replica) attemptLocked(a *oracleRequest, pause time.Duration) {
 	a.answered = make(chan struct{})
 	crossShard := slices.ContainsFunc(a.calls, func(c *call) bool { return c.CrossShard })
@@ -217,7 +210,7 @@ func (r *Replica) attempt(a *oracleRequest, by Leading, pause time.Duration) {
 	settleAll(dropped, ErrNotApplied)
 }
 
-// dropLocked takes the calls that nobody waits for out of the request.
+// dropLocked removes and returns the request's abandoned calls.
 func (a *oracleRequest) dropLocked() (dropped []*call) {
 	a.calls = slices.DeleteFunc(a.calls, func(c *call) bool {
 		gone := c.abandoned.Load()
@@ -229,9 +222,8 @@ func (a *oracleRequest) dropLocked() (dropped []*call) {
 	return dropped
 }
 
-// assignRevisionsLocked makes groups of the requests that have been answered, as far as it
-// is their turn. A request whose numbers have been overtaken is sent again. r.mu
-// must be held.
+// assignRevisionsLocked turns completed oracle requests into ready groups, in request order. It repeats a request whose
+// first revision is not above closedRev and usedRev. r.mu must be held.
 func (r *Replica) assignRevisionsLocked() {
 	for len(r.oracleRequests) > 0 && r.oracleRequests[0].ok {
 		a := r.oracleRequests[0]
@@ -251,10 +243,8 @@ func (r *Replica) assignRevisionsLocked() {
 	}
 }
 
-// oracleTimeout bounds one attempt at getting numbers. An attempt that is given up is made
-// anew from the start, so that the bound must be longer than the slowest answer over links
-// on which Raft still works: where a message and its answer take an election timeout, the
-// question and the oracle's proof take two, and one more where the limit is raised first.
-// An attempt that can't be answered ends sooner, with the oracle's term or with the stream
-// to its node.
+// oracleTimeout bounds one attempt of an oracle request. A retry starts from scratch, so the timeout must cover the
+// slowest links on which Raft works, with a round trip of one election timeout. The request and the oracle's read
+// barrier take two round trips, and raising the oracle's limit takes a third. An attempt fails sooner if the oracle's
+// term ends or the stream to its node breaks.
 func (h *Host) oracleTimeout() time.Duration { return 2 * h.attemptTimeout() }

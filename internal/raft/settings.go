@@ -2,14 +2,13 @@ package raft
 
 import _ "unsafe" // for go:linkname
 
-// Lengths of what dragonboat keeps in memory for each replica, which its own values make for few replicas that are busy.
-// It reads other values from a file in the working directory only, and so they are set here.
+// Dragonboat's per-replica buffer sizes suit a few busy replicas. It reads overrides only from a file in the working
+// directory, so this file sets its variables directly.
 
-// dragonboat keeps what a replica has not applied yet in a slice, and makes a new one of
-// entrySliceSize entries (80 bytes each) whenever one entry or none is left, or room for less than
-// minEntrySliceSize. With its own 512 and 96 that is 40 KiB to allocate and to clear for nearly each entry of
-// a replica that is not busy: three quarters of all bytes that a node allocates then. A slice
-// that is too small grows.
+// Dragonboat keeps a replica's unapplied entries in a slice. It allocates a new one of entrySliceSize entries (80 bytes
+// each) whenever at most one entry is left, or fewer than minEntrySliceSize are free. With the defaults of 512 and 96,
+// a lightly loaded replica allocates and clears 40 KiB for nearly every entry, which is three quarters of the node's
+// allocations. A slice that is too small grows.
 //
 //go:linkname entrySliceSize github.com/lni/dragonboat/v4/internal/raft.entrySliceSize
 var entrySliceSize uint64
@@ -19,31 +18,29 @@ var entrySliceSize uint64
 //go:linkname minEntrySliceSize github.com/lni/dragonboat/v4/internal/raft.minEntrySliceSize
 var minEntrySliceSize uint64
 
-// A replica has two arrays for each kind of what waits for its next step, of the next three
-// lengths. With dragonboat's own 2,048, 4,096 and 1,024 they take 0.8 MiB more of each replica, full of pointers that
-// each garbage collection follows.
+// The next three variables size a replica's input queues, each of which has two arrays. The defaults of 2,048, 4,096
+// and 1,024 cost an extra 0.8 MiB per replica, full of pointers that every garbage collection scans.
 
-// incomingProposalsMaxLen is for proposals. A leader has maxFlight under way, beside those that it
-// has given up while the step waited for the disk. One too many is refused, and a call made again.
+// incomingProposalsMaxLen bounds queued proposals. A leader has maxFlight of them, plus any that timed out while the
+// Raft step waited for the disk. An excess proposal is rejected, and its callers retry.
 //
 //go:linkname incomingProposalsMaxLen github.com/lni/dragonboat/v4.incomingProposalsMaxLen
 var incomingProposalsMaxLen uint64
 
-// incomingReadIndexMaxLen is for reads of confirmations, maxReads of each. One too many is refused, and the
-// confirmation made again.
+// incomingReadIndexMaxLen bounds queued ReadIndex requests, of which a confirmation has up to maxReads. An excess
+// request is rejected and retried.
 //
 //go:linkname incomingReadIndexMaxLen github.com/lni/dragonboat/v4.incomingReadIndexMaxLen
 var incomingReadIndexMaxLen uint64
 
-// receiveQueueLen is for messages of other replicas: those of a tenth of a second under load. One too many is
-// dropped, as the network may do.
+// receiveQueueLen bounds queued messages from other replicas, at about 100 ms of traffic under load. An excess message
+// is dropped, which Raft tolerates.
 //
 //go:linkname receiveQueueLen github.com/lni/dragonboat/v4.receiveQueueLen
 var receiveQueueLen uint64
 
-// pendingProposalShards is the number of parts that what is known of proposals under way is divided into, so that
-// many goroutines may propose at once. Each part of dragonboat's own 16 takes 5 KiB, and is looked at with
-// each tick.
+// pendingProposalShards is the number of partitions of a replica's table of pending proposals, which only help
+// concurrent proposers. Each of the default 16 takes 5 KiB and is visited at every tick.
 //
 //go:linkname pendingProposalShards github.com/lni/dragonboat/v4.pendingProposalShards
 var pendingProposalShards uint64

@@ -15,8 +15,8 @@ func allocated(do func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// What dragonboat keeps of entries that are not applied yet is small: it has the variables
-// that are set here, and uses them. With its own values an entry takes 40 KiB more.
+// Dragonboat still has and uses the linked variables that size its slice of unapplied entries. With its defaults an
+// entry takes 40 KiB more.
 func TestEntriesInMemoryAreSmall(t *testing.T) {
 	const (
 		entries = 100

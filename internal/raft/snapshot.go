@@ -26,7 +26,7 @@ import (
 // and the CRC-32C of all that came before, big-endian.
 const snapshotMagic = "latchkey replica 1\n"
 
-// Checks for a stop and bounds of what is read come once in so many records.
+// Cancellation is checked every snapshotStopEvery records. maxSnapshotRecord bounds a key or value that is read.
 const (
 	snapshotStopEvery = 1024
 	maxSnapshotRecord = 256 << 20
@@ -85,8 +85,8 @@ func writeRecords(snap *pebble.Snapshot, prefix []byte, out *bufio.Writer, stop 
 	return it.Error()
 }
 
-// readSnapshot replaces everything below prefix by what r holds, at once: the
-// records go into a table file that Pebble takes in as it drops what was there.
+// readSnapshot atomically replaces everything below prefix by the snapshot in r. It writes the records to a table,
+// which Pebble ingests while it excises the old keys.
 func readSnapshot(db *pebble.DB, fs vfs.FS, dir string, prefix []byte, r io.Reader, stop <-chan struct{}) error {
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("create snapshot directory: %w", err)

@@ -69,8 +69,8 @@ func startData(t *testing.T) (*raft.Host, *shard.Data) {
 	return host, d
 }
 
-// A process that stood still for 30 s forgets them: a lease that is renewed every 0.8
-// of its TTL afterwards lives on, whenever its client is heard of first.
+// A process pause of 30 s does not count against leases. A lease that is then renewed every 0.8 of its TTL survives,
+// whenever the first renewal arrives.
 func TestStallThenSlowRenewals(t *testing.T) {
 	for _, silence := range []time.Duration{0, time.Second, 2 * time.Second, 3 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {

@@ -22,7 +22,7 @@ type standby struct {
 	r *Replica
 	// demoted has capacity 1, and signals that addressed has risen.
 	demoted chan struct{}
-	// silent counts the ticks without a message from the leader, and forgotten is the leader that was lost by that.
+	// silent counts the ticks without a message from the leader. forgotten is the leader that was given up for its silence.
 	silent    int
 	forgotten Leader
 

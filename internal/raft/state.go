@@ -9,17 +9,17 @@ import (
 // it opens it, so raising this needs a new data directory format.
 const stateFormat = pebble.FormatValueSeparation
 
-// StateOptions are Pebble's options for the state of a node's replicas, on a file system. Pebble logs to log.
+// StateOptions returns the Pebble options for the state of a node's replicas.
 //
-// The state has no write-ahead log: a batch of it is some applied entries and how far they go, and Raft's log, which is fsynced before
-// they apply, keeps the entries until Sync has made the state durable (compact.go). A crash leaves the state of some
-// earlier moment, whole, from which entries are applied again.
+// Pebble's write-ahead log is disabled. Each batch holds the changes of some entries and their applied index. The Raft
+// log is fsynced before entries apply, and keeps them until the state is flushed (compact.go). A crash leaves a
+// consistent earlier state, on which the log is replayed.
 //
-// Whoever writes anything else is done only when Sync, or Pebble's Flush, has returned.
+// Any other write to this Pebble is durable only after Syncer.Sync or Pebble's Flush has returned.
 func StateOptions(fs vfs.FS, log pebble.Logger) *pebble.Options {
 	o := &pebble.Options{FS: fs, FormatMajorVersion: stateFormat, DisableWAL: true, Logger: log}
-	// A received state is taken in when its table is in the manifest. Pebble would have it wait with
-	// what is to be flushed, which without a log a crash loses.
+	// An ingested snapshot is durable once its tables are in the manifest. By default Pebble may queue them with the
+	// memtables instead, where a crash would lose them without a write-ahead log.
 	o.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	return o
 }

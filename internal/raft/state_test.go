@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// stateDisk is a file system with a state, of which a crash leaves what was synced.
+// stateDisk is a state on a file system that keeps only synced data after a crash.
 type stateDisk struct {
 	t  *testing.T
 	fs *vfs.MemFS
@@ -24,7 +24,7 @@ func (d *stateDisk) open(o *pebble.Options) {
 	}
 }
 
-// crash goes on with what a power cut would leave.
+// crash simulates a power loss.
 func (d *stateDisk) crash() {
 	d.t.Helper()
 	left := d.fs.CrashClone(vfs.CrashCloneCfg{})
@@ -57,7 +57,7 @@ func (d *stateDisk) holds(key string, want []byte) {
 	d.must(closer.Close())
 }
 
-// A crash leaves what was flushed. What a state of an earlier version has in a log of its own is taken over, once.
+// Flushed writes survive a crash. The write-ahead log of an earlier version's state is replayed, once.
 func TestStateHasNoLog(t *testing.T) {
 	d := &stateDisk{t: t, fs: vfs.NewCrashableMem()}
 	d.open(&pebble.Options{FS: d.fs, FormatMajorVersion: pebble.FormatNewest, Logger: quietPebble{}})
@@ -72,7 +72,7 @@ func TestStateHasNoLog(t *testing.T) {
 	d.holds("b", nil)
 }
 
-// A state that was received is there after a crash, whole, and nothing of what it replaced, which was not flushed.
+// A loaded snapshot survives a crash intact, and none of the unflushed state that it replaced returns.
 func TestReceivedStateIsDurable(t *testing.T) {
 	from := &stateDisk{t: t, fs: vfs.NewCrashableMem()}
 	from.open(StateOptions(from.fs, quietPebble{}))

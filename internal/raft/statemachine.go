@@ -14,12 +14,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// errNoLookup is returned for dragonboat's own reads: the machines have read
-// sides of their own.
+// errNoLookup is returned for reads through dragonboat. Each Machine has its own read methods.
 var errNoLookup = errors.New("state is not read through Raft")
 
-// stateMachine is a replica's state as dragonboat drives it: it keeps the rules
-// of terms and batch numbers and leaves the commands to the machine.
+// stateMachine adapts a Machine to dragonboat. It ignores entries with a stale term or batch number, and passes the
+// commands of the others to the machine.
 type stateMachine struct {
 	r  *Replica
 	db *pebble.DB
@@ -32,7 +31,7 @@ type stateMachine struct {
 
 var _ sm.IOnDiskStateMachine = (*stateMachine)(nil)
 
-// settlement is a command's outcome that waits for the commit of its batch.
+// settlement is a command's outcome, to be delivered after its Pebble batch has committed.
 type settlement struct {
 	call    *call
 	outcome Outcome
@@ -54,15 +53,14 @@ func (s *stateMachine) Open(<-chan struct{}) (uint64, error) {
 	return p.index, nil
 }
 
-// Update applies committed entries. Their changes and the new progress are one
-// Pebble batch. An error stops the process, which is right: the state can't be
-// written.
+// Update applies committed entries. It writes their changes and the new progress in one Pebble batch. An error stops
+// the process, as it must if the state cannot be written.
 func (s *stateMachine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	s.r.Stall("apply")
 	s.r.machineMu.Lock()
 	defer s.r.machineMu.Unlock()
 	b := s.db.NewBatch()
-	// Closed, its memory serves the next one. Only a batch that was not committed tells an error.
+	// Close returns the batch's memory to a pool. It cannot fail for a committed batch.
 	defer func() { _ = b.Close() }()
 	run := s.r.startRun(b)
 	p := s.progress
@@ -87,7 +85,7 @@ func (s *stateMachine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	s.r.observer.StateCommitted(time.Since(began))
 	s.progress = p
 	run.Publish()
-	// Progress first: who hears an outcome takes Applied for the index that has it.
+	// Advance first: a caller that receives an outcome relies on Applied to include its entry.
 	s.r.advanced(p)
 	for _, d := range done {
 		d.call.settled(d.outcome)
@@ -103,7 +101,7 @@ func (s *stateMachine) commit(b *pebble.Batch, run OverflowingRun) error {
 	return b.Commit(pebble.NoSync)
 }
 
-// applyEntry applies one entry and adds the outcomes that somebody waits for.
+// applyEntry applies one entry, and appends the outcomes of local calls to done.
 func (s *stateMachine) applyEntry(p *progress, run Run, e sm.Entry, done []settlement) ([]settlement, error) {
 	p.index = e.Index
 	var r entryReader
@@ -179,7 +177,7 @@ func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done [
 	return done, r.end()
 }
 
-// stop says what failed before the error takes the process down.
+// stop logs and wraps an error that is about to stop the process.
 func (s *stateMachine) stop(doing string, err error) error {
 	log := s.r.log.With(slog.String("while", doing), slog.Uint64("shard", s.r.shardID), slog.Any("error", err))
 	if errors.Is(err, keys.ErrNewer) {
@@ -222,8 +220,8 @@ func (s *stateMachine) SaveSnapshot(pinned any, w io.Writer, stop <-chan struct{
 	return stoppedOr(err)
 }
 
-// stoppedOr returns dragonboat's error for a snapshot that was stopped as
-// dragonboat knows it, and any other as it is. On another it panics.
+// stoppedOr unwraps ErrSnapshotStopped, and returns other errors unchanged. Dragonboat compares with ==, and panics on
+// an error that it does not recognize.
 func stoppedOr(err error) error {
 	if errors.Is(err, sm.ErrSnapshotStopped) {
 		return sm.ErrSnapshotStopped
@@ -231,9 +229,8 @@ func stoppedOr(err error) error {
 	return err
 }
 
-// RecoverFromSnapshot replaces the state. Whoever waits for a command gets the
-// unknown outcome before the new state is visible: the log between the old
-// state and the new one was never seen here.
+// RecoverFromSnapshot replaces the state. In-flight commands fail with an unknown outcome before the new state is
+// visible, because this replica never sees the entries that the snapshot covers.
 func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	s.r.Stall("recover")
 	s.r.observer.SnapshotLoading(true)
@@ -244,7 +241,7 @@ func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) er
 	s.r.machine.BeginReload()
 	defer endOnPanic(s.r.fatal, "write state of a snapshot")
 	if err := s.r.loadSnapshot(s.db, r, stop); err != nil {
-		// The old state is still there, whole.
+		// The old state is still intact.
 		if rerr := s.r.machine.Reload(); rerr != nil {
 			return errors.Join(err, rerr)
 		}

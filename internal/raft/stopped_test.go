@@ -8,8 +8,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 )
 
-// A node that stops while it takes in a snapshot keeps its old state, says so in
-// the words that dragonboat knows, and can be closed.
+// A node that stops while loading a snapshot keeps its old state, returns ErrSnapshotStopped unwrapped, and can be closed.
 func TestStoppedSnapshotLeavesTheState(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.close()
@@ -51,7 +50,7 @@ func TestStoppedSnapshotLeavesTheState(t *testing.T) {
 	}
 }
 
-// A replica whose host is closed knows no voters: whoever asks for them may do so while a node stops.
+// Voters returns nothing after the host is closed, because callers can race with shutdown.
 func TestVotersOfAClosedHost(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.close()

@@ -6,15 +6,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Syncer makes everything that was committed to the node's Pebble durable, with
-// one flush for all that wait for it.
+// Syncer makes the writes to the node's Pebble durable. Concurrent callers share a flush.
 type Syncer struct {
 	db *pebble.DB
 
 	mu sync.Mutex
 	// next is the round that has not started yet and that new callers join.
 	next *syncRound
-	// running is true while a round is under way.
+	// running is true while a flush is in progress.
 	running bool
 }
 
@@ -26,8 +25,8 @@ type syncRound struct {
 // NewSyncer returns the syncer of db. All replicas in db share it.
 func NewSyncer(db *pebble.DB) *Syncer { return &Syncer{db: db} }
 
-// Sync returns once all that was committed before the call is durable. While the disk fails it does not return:
-// Pebble tries again, and whoever opened it hears of that.
+// Sync returns after all writes committed before the call are durable. It blocks while the disk fails: Pebble retries
+// the flush, and reports the errors to the database's owner.
 func (s *Syncer) Sync() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

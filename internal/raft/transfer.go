@@ -117,8 +117,8 @@ func (t *transfer) receiptChunks() (first, last raftpb.Chunk) {
 // maxStagedTables is how many tables a receipt of one block can list: more than 600 GiB.
 const maxStagedTables = (receivedBlock - receivedHeader) / receiptEntry
 
-// tableWriter writes records to staged tables within a claim. After a table does not fit, it
-// deletes the tables and only measures the rest.
+// tableWriter writes records to staged tables within a disk space claim. If a table does not fit, it deletes the tables
+// and only measures the rest.
 type tableWriter struct {
 	files  staging
 	format sstable.TableFormat

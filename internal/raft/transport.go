@@ -13,7 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// errNoPeers is what a host without a wire answers when Raft wants to reach another.
+// errNoPeers is returned if Raft tries to reach a peer from a host without a Wire.
 var errNoPeers = errors.New("this Raft host has no peer transport")
 
 // noPeers is the transport of a host without a wire.
@@ -51,23 +51,22 @@ func (noPeers) GetSnapshotConnection(context.Context, string) (raftio.ISnapshotC
 	return nil, errNoPeers
 }
 
-// Wire carries frames between a host and those of its name on other nodes. Hosts are
-// called by their NodeHostIDs.
+// Wire carries frames between a host and its peers: the hosts with the same HostConfig.Name on other nodes. Hosts are
+// addressed by NodeHostID.
 type Wire interface {
-	// Listen hands what comes to message, and parts of snapshots to chunk, which says
-	// whether it took the part. from is who sent it, as proved by a handshake.
+	// Listen passes incoming message batches to message, and snapshot chunks to chunk, which reports whether it accepted
+	// the chunk. from is the sender, as established by the handshake.
 	Listen(message func(from string, frame []byte), chunk func(from string, frame []byte) bool)
-	// StopListening ends that: when it returns nothing is handed over any more.
+	// StopListening undoes Listen. Neither callback is called after it returns.
 	StopListening()
-	// Connect opens a stream of messages to a host and ConnectSnapshot one of a snapshot's
-	// parts, which last as long as ctx at the most.
+	// Connect opens a stream of messages to a host, and ConnectSnapshot a stream of snapshot chunks. A stream ends with
+	// ctx at the latest.
 	Connect(ctx context.Context, host string) (WireConn, error)
 	ConnectSnapshot(ctx context.Context, host string) (WireConn, error)
 }
 
-// WireConn is a stream of frames to one host. What is sent belongs to the stream. Send
-// fails once the stream is broken; that of a part of a snapshot returns when the part
-// was taken.
+// WireConn is a stream of frames to one host. Send takes ownership of the frame, and fails once the stream is broken.
+// On a snapshot stream it returns after the receiver has accepted the chunk.
 type WireConn interface {
 	Send(frame []byte) error
 	Close()
@@ -106,20 +105,20 @@ func (wired) Validate(string) bool { return true }
 // Name names the transport in dragonboat's log.
 func (wired) Name() string { return "wire" }
 
-// Start lets messages in.
+// Start starts receiving messages.
 func (t wired) Start() error {
 	t.wire.Listen(t.receive, t.receiveChunk)
 	return nil
 }
 
-// Close lets no message in any more.
+// Close stops receiving messages.
 func (t wired) Close() error {
 	t.wire.StopListening()
 	return nil
 }
 
-// receive takes a batch of messages. One that says to be of another host than the one
-// that sent it is dropped: dragonboat would believe it.
+// receive handles a batch of messages. It drops a batch whose source address is not the actual sender, because
+// dragonboat trusts that field.
 func (t wired) receive(from string, frame []byte) {
 	var b raftpb.MessageBatch
 	if err := b.Unmarshal(frame); err != nil || b.SourceAddress != from {
@@ -129,7 +128,7 @@ func (t wired) receive(from string, frame []byte) {
 	t.handle(b)
 }
 
-// receiveChunk takes a part of a snapshot.
+// receiveChunk handles a snapshot chunk, and reports whether it was accepted.
 func (t wired) receiveChunk(from string, frame []byte) bool {
 	var c raftpb.Chunk
 	if err := c.Unmarshal(frame); err != nil {
@@ -183,14 +182,14 @@ func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
 // Close drops the unsent entries and ends the stream.
 func (c *messageConn) Close() { c.out.close() }
 
-// chunkConn carries the parts of a snapshot.
+// chunkConn carries the chunks of a snapshot.
 type chunkConn struct {
 	WireConn
 
 	pacing *pacing
 }
 
-// SendChunk returns when the other host has taken the part.
+// SendChunk returns after the other host has accepted the chunk.
 func (c chunkConn) SendChunk(part raftpb.Chunk) error {
 	frame, err := part.Marshal()
 	if err != nil {
@@ -202,16 +201,15 @@ func (c chunkConn) SendChunk(part raftpb.Chunk) error {
 	return err
 }
 
-// registryFactory makes the address book that dragonboat asks. Members are named
-// by NodeHostID, so that addresses may change.
+// registryFactory creates dragonboat's address registry. Members are identified by NodeHostID, so that addresses may change.
 type registryFactory struct {
 	resolve func(nodeHostID string) (string, bool)
-	// streams is how many connections there are to each host, as many as workers that write the log: what one of these
-	// has to say to a host for all its shards at a time goes in one message.
+	// streams is the number of connections to each host, one per log worker. A worker's messages to a host, for all its
+	// shards, can then share a frame.
 	streams uint64
 }
 
-// Create returns an empty address book.
+// Create returns an empty registry.
 func (f registryFactory) Create(string, uint64, config.TargetValidator) (raftio.INodeRegistry, error) {
 	return &registry{resolve: f.resolve, streams: f.streams, targets: make(map[member]string)}, nil
 }

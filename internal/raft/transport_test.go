@@ -9,7 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// loop is a wire from one host to itself, which calls it by another name.
+// loop is a wire from a host to itself that reports another name as the sender.
 type loop struct {
 	name    string
 	message func(string, []byte)
@@ -44,7 +44,7 @@ func (c loopConn) Send(b []byte) error { return c(b) }
 
 func (c loopConn) Close() {}
 
-// Messages that say to be of another host than the one that sent them are dropped.
+// Messages whose source address is not their actual sender are dropped.
 func TestForeignMessagesAreDropped(t *testing.T) {
 	wire := &loop{name: "a"}
 	var batches []raftpb.MessageBatch

@@ -6,30 +6,28 @@ import (
 	"time"
 )
 
-// A batch costs about the same in log, messages and applying, however many commands it
-// has. Where a node leads many shards and is busy, each of them would make small batches all
-// the time. So those with numbers take turns: a few are under way at a time, from the
-// request for their numbers to where they have applied, and what comes for the other shards
-// meanwhile goes together. Where there is little to do nobody waits.
+// A batch has about the same cost in log writes, messages and apply, however many commands it holds. A busy node that
+// leads many shards would send a stream of small batches for each. So a batch with revisions needs a turn: a slot of a
+// host-wide semaphore, held from its oracle request until it applies. Meanwhile the other shards' commands accumulate
+// into larger batches. Under light load a turn is always free.
 
 const (
-	// minTurns is how many batches are under way at a time on a machine with few processors.
+	// minTurns is the minimum number of turns. Above it, a host has one per processor.
 	minTurns = 2
-	// maxTurnWait bounds how long a shard waits for its turn: batches of others may be under
-	// way for long, or their shards may have no majority.
+	// maxTurnWait is how long a shard waits before it proceeds without a turn. The shards that hold the turns may be slow,
+	// or lack a quorum.
 	maxTurnWait = 20 * time.Millisecond
 )
 
-// turns hands out the turns of a host's replicas, in the order in which they were asked
-// for. It is full while all are taken.
+// turns is a FIFO semaphore that a host's replicas share. The channel has one element per turn in use.
 type turns chan struct{}
 
 func newTurns() turns { return make(turns, max(minTurns, runtime.GOMAXPROCS(0))) }
 
-// turn is a batch's; the zero value is that of one which has waited for long enough, or goes with another's.
+// turn is a slot of turns. The zero value holds none: its batch has timed out waiting, or joins another shard's batch.
 type turn struct{ of turns }
 
-// try takes a turn if there is one.
+// try takes a turn if one is free.
 func (t turns) try() (turn, bool) {
 	select {
 	case t <- struct{}{}:
@@ -39,7 +37,7 @@ func (t turns) try() (turn, bool) {
 	}
 }
 
-// take waits for a turn, or until ctx ends.
+// take waits for a turn. It returns the zero turn after maxTurnWait, or if ctx ends.
 func (t turns) take(ctx context.Context) turn {
 	timer := time.NewTimer(maxTurnWait)
 	defer timer.Stop()
@@ -52,7 +50,7 @@ func (t turns) take(ctx context.Context) turn {
 	return turn{}
 }
 
-// end gives the turn back, once.
+// end releases the turn. It is idempotent.
 func (t *turn) end() {
 	if t.of != nil {
 		<-t.of

@@ -29,7 +29,7 @@ func TestTurns(t *testing.T) {
 		if !came.Load() || third.of == nil || time.Since(begun) != 0 {
 			t.Fatal("a turn that is given back was not handed out")
 		}
-		// Nobody waits for ever.
+		// The wait for a turn is bounded.
 		late := free.take(t.Context())
 		if waited := time.Since(begun); waited != maxTurnWait || late.of != nil {
 			t.Fatalf("waited for %v", waited)
@@ -51,8 +51,8 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// Turns come back whatever becomes of the batches: applied, dropped with the leadership
-// before or behind their numbers, or cut off.
+// A batch releases its turn in every case: if it applies, if the term ends before or after it gets revisions, and in a
+// partition.
 func TestTurnsComeBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		oracle := &stuck{counter: counter{last: 1}}

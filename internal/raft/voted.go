@@ -5,16 +5,15 @@ import (
 	"slices"
 )
 
-// Voted comes with a question to a leader: the replica on the node that asks had voted in no term above Term when it
-// began to ask.
+// Voted accompanies a request to a leader. It states that the requester's replica had not voted in a term above Term
+// when the request began.
 //
-// A leader that has voted in no term above its own when the question has come needs no other proof, if the two are a
-// majority of the voters: whoever had been elected in a later term before the question began would have had the
-// vote of one of them. So nobody had led in a later term when the question began. Confirm proves that by a round of
-// messages.
+// The leader can skip Confirm's round trip if neither it nor the requester has voted in a later term than the leader's,
+// and the two are a majority of the voters. A later leader would have needed one of their votes, so none existed when
+// the request began.
 //
-// With more voters, the node that asks can name witnesses: replicas whose terms it reads after the request began, and
-// before it uses the response. Term then bounds all of them, and the same argument holds if together they are a majority.
+// With more voters, the requester can name witnesses: replicas whose terms it reads after the request began, and before
+// it uses the response. Term then bounds all of them, and the same argument holds if together they are a majority.
 type Voted struct {
 	ReplicaID, Term uint64
 	// Witnesses are replica IDs, and 0 in the unused places.
@@ -25,13 +24,13 @@ type Voted struct {
 // only the first eight, and confirms its leadership if they are too few.
 const MaxWitnesses = 16
 
-// Voted returns the newest term in which this replica can have voted. The log has a term before anything is said in it.
+// Voted returns the newest term in which this replica can have voted. Raft stores a term before it sends a vote in it.
 func (r *Replica) Voted() Voted {
 	return Voted{ReplicaID: r.replicaID, Term: r.host.logs.log.Term(r.shardID, r.replicaID)}
 }
 
-// ConfirmFor is Confirm for a question that came from the node of another replica, of which it says what voted does;
-// nothing if that is zero. What is proved was so when the question began, or later.
+// ConfirmFor is Confirm for a request from another replica's node. It skips the round trip if voted, which may be zero,
+// completes a majority. The leadership is confirmed as of the start of that request, or later.
 func (r *Replica) ConfirmFor(ctx context.Context, voted Voted) error {
 	if ctx.Err() == nil && r.confirmedBy(voted) {
 		return nil
@@ -39,9 +38,9 @@ func (r *Replica) ConfirmFor(ctx context.Context, voted Voted) error {
 	return r.Confirm(ctx)
 }
 
-// confirmedBy reports whether a question that has come proves that this replica leads in the term that it serves. One
-// change of the members may be under way of which this replica has not heard: any majority after it overlaps
-// this one as well.
+// confirmedBy reports whether this leader and the replicas in voted are a majority that has not voted in a later term.
+// One membership change may be in flight without this replica's knowledge. That is safe, because any majority after
+// that change overlaps this one.
 func (r *Replica) confirmedBy(voted Voted) bool {
 	term := r.Serving()
 	if term == 0 || voted.Term > term {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A question proves a leader by what its node has voted in, and no leader that has been deposed before it was sent.
+// The requester's term confirms a current leader, but never one that was deposed before the request was sent.
 func TestQuestionsProveLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -66,7 +66,7 @@ func TestQuestionsProveLeaders(t *testing.T) {
 		if a.r.Serving() != term {
 			t.Fatal("the deposed leader knows: the run shows nothing")
 		}
-		// Its Raft hears of the later term, and nobody tells it of that.
+		// Dragonboat learns of the later term, but the Replica gets no leader report.
 		c.net.heal()
 		await(t, func() bool { return a.r.Voted().Term >= later })
 		if a.r.Serving() != term || a.r.confirmedBy(before) {
