@@ -40,7 +40,7 @@ func (w *Writer) DeleteRange(req *pb.DeleteRangeRequest, o Opts) (*pb.DeleteRang
 		return nil, fmt.Errorf("delete %q: %w", req.Key, err)
 	}
 	if resp != nil {
-		resp.Header.Revision = w.reached()
+		resp.Header.Revision = w.headerRev()
 	}
 	return resp, nil
 }
@@ -57,12 +57,12 @@ func (w *Writer) DeleteKeys(victims [][]byte, o Opts) (rev int64, n int, err err
 		if old == nil {
 			continue
 		}
-		if err := w.kill(old); err != nil {
+		if err := w.deleteKey(old); err != nil {
 			return 0, 0, fmt.Errorf("delete %q: %w", key, err)
 		}
 		n++
 	}
-	return w.reached(), n, nil
+	return w.headerRev(), n, nil
 }
 
 // Txn applies a transaction. Everything that could fail on the path it takes is
@@ -87,7 +87,7 @@ func (w *Writer) Txn(req *pb.TxnRequest, o Opts) (*pb.TxnResponse, error) {
 		return nil, fmt.Errorf("run transaction: %w", err)
 	}
 	if resp != nil {
-		resp.Header.Revision = w.reached()
+		resp.Header.Revision = w.headerRev()
 	}
 	return resp, nil
 }
@@ -131,7 +131,7 @@ func (w *Writer) checkBranch(b *branch) error {
 // if it is not nil.
 func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 	nested := b.nested
-	var puts []putAnswer
+	var puts []putResponse
 	for i, op := range b.ops {
 		var out *pb.ResponseOp
 		var err error
@@ -148,7 +148,7 @@ func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 				break
 			}
 			if len(puts) == 0 {
-				puts = make([]putAnswer, min(countPuts(b.ops[i:]), maxPutAnswers))
+				puts = make([]putResponse, min(countPuts(b.ops[i:]), maxPutResponses))
 			}
 			out = puts[0].link()
 			err = w.put(op.RequestPut, &puts[0].put)
@@ -158,7 +158,7 @@ func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 				err = w.deleteRange(op.RequestDeleteRange, nil)
 				break
 			}
-			a := new(deleteAnswer)
+			a := new(deleteResponse)
 			out = a.link()
 			err = w.deleteRange(op.RequestDeleteRange, &a.deleted)
 		case *pb.RequestOp_RequestTxn:
@@ -180,11 +180,11 @@ func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 	return nil
 }
 
-// maxPutAnswers is the number of answers to puts that are made at a time.
-const maxPutAnswers = 64
+// maxPutResponses is the number of answers to puts that are made at a time.
+const maxPutResponses = 64
 
-// putAnswer is the answer to a put within a transaction, in one piece.
-type putAnswer struct {
+// putResponse is the answer to a put within a transaction, in one piece.
+type putResponse struct {
 	op     pb.ResponseOp
 	choice pb.ResponseOp_ResponsePut
 	put    pb.PutResponse
@@ -201,22 +201,22 @@ func countPuts(ops []*pb.RequestOp) (n int) {
 }
 
 // link joins the parts of an answer.
-func (a *putAnswer) link() *pb.ResponseOp {
+func (a *putResponse) link() *pb.ResponseOp {
 	a.put.Header = &a.header
 	a.choice.ResponsePut = &a.put
 	a.op.Response = &a.choice
 	return &a.op
 }
 
-// deleteAnswer is the response to a delete within a transaction, in one allocation.
-type deleteAnswer struct {
+// deleteResponse is the response to a delete within a transaction, in one allocation.
+type deleteResponse struct {
 	op      pb.ResponseOp
 	choice  pb.ResponseOp_ResponseDeleteRange
 	deleted pb.DeleteRangeResponse
 	header  pb.ResponseHeader
 }
 
-func (a *deleteAnswer) link() *pb.ResponseOp {
+func (a *deleteResponse) link() *pb.ResponseOp {
 	a.deleted.Header = &a.header
 	a.choice.ResponseDeleteRange = &a.deleted
 	a.op.Response = &a.choice
@@ -243,11 +243,11 @@ func (w *Writer) put(req *pb.PutRequest, resp *pb.PutResponse) error {
 			resp.PrevKv = kv
 		}
 	}
-	it := &item{lease: req.Lease, create: w.number, version: 1, key: req.Key}
-	var held int64
+	it := &item{lease: req.Lease, create: w.commandRev, version: 1, key: req.Key}
+	var oldLease int64
 	if old != nil {
 		it.key, it.create, it.version = old.key, old.create, old.version+1
-		held = old.lease
+		oldLease = old.lease
 		if req.IgnoreLease {
 			it.lease = old.lease
 		}
@@ -255,9 +255,9 @@ func (w *Writer) put(req *pb.PutRequest, resp *pb.PutResponse) error {
 	if err := w.write(it, old, value); err != nil {
 		return err
 	}
-	if held != it.lease {
-		if held != 0 {
-			w.leases.Detach(held, it.key)
+	if oldLease != it.lease {
+		if oldLease != 0 {
+			w.leases.Detach(oldLease, it.key)
 		}
 		if it.lease != 0 {
 			w.leases.Attach(it.lease, it.key)
@@ -290,7 +290,7 @@ func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, resp *pb.DeleteRangeRes
 		}
 	}
 	for _, old := range victims {
-		if err := w.kill(old); err != nil {
+		if err := w.deleteKey(old); err != nil {
 			return err
 		}
 	}
@@ -300,8 +300,8 @@ func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, resp *pb.DeleteRangeRes
 	return nil
 }
 
-// kill writes the tombstone of a key, whose current version is old.
-func (w *Writer) kill(old *item) error {
+// deleteKey writes the tombstone of a key, whose current version is old.
+func (w *Writer) deleteKey(old *item) error {
 	if err := w.write(&item{key: old.key, dead: true}, old, nil); err != nil {
 		return err
 	}

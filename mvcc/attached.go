@@ -19,7 +19,7 @@ func (v *View) AttachedAt(ctx context.Context, lease int64, now [][]byte) ([][]b
 		return slices.SortedFunc(slices.Values(now), bytes.Compare), nil
 	}
 	attached, err := v.attachedAt(ctx, lease, now)
-	if err := v.settle(err); err != nil {
+	if err := v.checkReplaced(err); err != nil {
 		return nil, err
 	}
 	return attached, nil

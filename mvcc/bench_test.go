@@ -69,7 +69,7 @@ func BenchmarkDirectory(b *testing.B) {
 				b.Fatal(err)
 			}
 			v.Close()
-			for !e.s.creations.whole {
+			for !e.s.creations.complete {
 				e.put("other", "")
 			}
 			return e

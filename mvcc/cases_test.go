@@ -552,7 +552,7 @@ func TestT09Sorting(t *testing.T) {
 	}
 	// The second time there is an index of creations.
 	for _, indexed := range []bool{false, true} {
-		if e.s.creations.whole != indexed {
+		if e.s.creations.complete != indexed {
 			t.Errorf("an index: %v, want %v", !indexed, indexed)
 		}
 		for _, tt := range tests {

@@ -24,15 +24,15 @@ type scanLimits struct {
 	step, quick int
 	// sparse is how many changes of other keys end a scan.
 	sparse int
-	// narrow is the number of keys up to which a range's next change is found by seeking.
-	narrow int
+	// seekKeys is the number of keys up to which a range's next change is found by seeking.
+	seekKeys int
 	// slice is the size of a shared slice.
 	slice int
 	// backlog is the length of a queue above which its batches are merged.
 	backlog int
 }
 
-var defaultScanLimits = scanLimits{step: 10_000, quick: 512, sparse: 128, narrow: 32, slice: 8192, backlog: maxQueuedBatches}
+var defaultScanLimits = scanLimits{step: 10_000, quick: 512, sparse: 128, seekKeys: 32, slice: 8192, backlog: maxQueuedBatches}
 
 // catchUp reads the next batch of a lagging watcher from history.
 type catchUp struct {
@@ -44,8 +44,8 @@ type catchUp struct {
 	// it has read.
 	from, to int64
 	events   []*mvccpb.Event
-	// places are those of the events, if the watcher wants them.
-	places []uint32
+	// subs are those of the events, if the watcher wants them.
+	subs []uint32
 
 	// cache, which may be nil, and slices have the shared scans. No change of any key can appear up to revision final.
 	cache  *HistoryCache
@@ -54,7 +54,7 @@ type catchUp struct {
 	// A small read has a strict limit on bytes, and a quick one also on work. These can cut a revision, which sets discard.
 	small, quick, discard bool
 	// full says that a limit has ended the read, and wide that the range has too many keys for seeking.
-	full, wide bool
+	full, tooManyKeys bool
 	// work counts the changes and keys examined. reading is the revision of the last change.
 	work    int
 	reading int64
@@ -153,11 +153,11 @@ func (c *catchUp) load(l *lookup) error {
 	if err != nil {
 		return err
 	}
-	return c.describe(l, it, func() (*item, error) { return c.before(l.key, l.at.rev) })
+	return c.buildEvent(l, it, func() (*item, error) { return c.before(l.key, l.at.rev) })
 }
 
-// describe completes load, given the change's version and a function that returns the previous one.
-func (c *catchUp) describe(l *lookup, it *item, before func() (*item, error)) error {
+// buildEvent completes load, given the change's version and a function that returns the previous one.
+func (c *catchUp) buildEvent(l *lookup, it *item, before func() (*item, error)) error {
 	key, at := l.key, l.at
 	if l.loaded = true; c.w.drops(it.dead) {
 		return nil
@@ -192,7 +192,7 @@ func (c *catchUp) describe(l *lookup, it *item, before func() (*item, error)) er
 func (c *catchUp) emit(l *lookup) {
 	c.events, c.largest = append(c.events, l.event), max(c.largest, l.size)
 	if c.w.opts.Places {
-		c.places = append(c.places, l.at.sub)
+		c.subs = append(c.subs, l.at.sub)
 	}
 	if c.bytes += l.size; c.small && c.bytes > maxSmallBytes {
 		c.full, c.discard = true, true

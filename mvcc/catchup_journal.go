@@ -20,7 +20,7 @@ func (c *catchUp) run(j *journal) error {
 	err := j.scan(&scan, func(change *journalChange) bool {
 		it := cloned(change.version())
 		l := lookup{key: it.key, at: it.stamp()}
-		_ = c.describe(&l, it, func() (*item, error) { return cloned(change.created()), nil }) // only that function could fail
+		_ = c.buildEvent(&l, it, func() (*item, error) { return cloned(change.created()), nil }) // only that function could fail
 		c.journaled, c.revs, c.bytes = append(c.journaled, l), c.revs+1, c.bytes+l.size
 		return c.revs < maxCatchUpRevs/2 && c.bytes < room/2
 	})
@@ -45,12 +45,12 @@ func (c *catchUp) mergeJournaled() {
 	if len(c.journaled) == 0 {
 		return
 	}
-	events, places, next := c.events, c.places, 0
-	c.events, c.places = nil, nil
+	events, subs, next := c.events, c.subs, 0
+	c.events, c.subs = nil, nil
 	takeBelow := func(rev int64) {
 		for ; next < len(events) && events[next].Kv.ModRevision < rev; next++ {
 			if c.events = append(c.events, events[next]); c.w.opts.Places {
-				c.places = append(c.places, places[next])
+				c.subs = append(c.subs, subs[next])
 			}
 		}
 	}
@@ -61,7 +61,7 @@ func (c *catchUp) mergeJournaled() {
 		}
 		takeBelow(l.at.rev)
 		if c.events = append(c.events, l.event); c.w.opts.Places {
-			c.places = append(c.places, l.at.sub)
+			c.subs = append(c.subs, l.at.sub)
 		}
 	}
 	takeBelow(math.MaxInt64)

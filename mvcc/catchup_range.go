@@ -57,8 +57,8 @@ func (c *catchUp) scan() (err error) {
 
 // skip continues after a scan from revision start that found few changes in the range.
 func (c *catchUp) skip(start int64) error {
-	if !c.wide {
-		if err := c.seek(); err != nil || !c.wide {
+	if !c.tooManyKeys {
+		if err := c.seek(); err != nil || !c.tooManyKeys {
 			return err
 		}
 	}
@@ -95,8 +95,8 @@ func (c *catchUp) seek() (err error) {
 	defer func() { err = closeAfter(iter, err) }()
 	next := c.to + 1
 	for n, ok := 0, iter.First(); ok; n++ {
-		if c.work++; n == c.s.scanLimits.narrow {
-			c.wide = true
+		if c.work++; n == c.s.scanLimits.seekKeys {
+			c.tooManyKeys = true
 			return nil
 		}
 		key, _, newest, err := l.splitVersion(nil, iter.Key())

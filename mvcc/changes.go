@@ -10,7 +10,7 @@ import (
 // newest first and each once, until fn returns false. It returns ErrReplaced, the context's
 // error or a fault of storage.
 func (v *View) ChangesBack(ctx context.Context, fn func(rev int64) bool) error {
-	return v.settle(v.changesBack(ctx, fn))
+	return v.checkReplaced(v.changesBack(ctx, fn))
 }
 
 func (v *View) changesBack(ctx context.Context, fn func(rev int64) bool) (err error) {

@@ -23,11 +23,11 @@ const (
 // waits for a turn, which the caller must release.
 func (r *reader) scanned(ctx context.Context) error {
 	r.visited += ctxInterval
-	return cmp.Or(r.willKeep(ctx, 0), ctx.Err())
+	return cmp.Or(r.admitScan(ctx, 0), ctx.Err())
 }
 
-// willKeep waits for the turn of a scan that will keep n versions, so that it holds none while it waits.
-func (r *reader) willKeep(ctx context.Context, n int) (err error) {
+// admitScan waits for the turn of a scan that will keep n versions, so that it holds none while it waits.
+func (r *reader) admitScan(ctx context.Context, n int) (err error) {
 	if r.visited+n >= heavyScan && r.turn == (budget.Grant{}) {
 		if m := budget.MeterOf(ctx); m != nil {
 			r.turn, err = m.Scan(ctx)

@@ -24,7 +24,7 @@ func (v *View) EstimateWrite(ctx context.Context, req *pb.TxnRequest, most int64
 func (v *View) estimate(ctx context.Context, req *pb.TxnRequest, most int64, writes bool) (size int64, heavy bool, err error) {
 	e := estimator{r: &v.reader, most: most, own: ownPuts{txn: req}, work: work{r: &v.reader, writes: writes}}
 	size, err = e.txn(ctx, req)
-	return size, v.visited >= heavyScan || e.work.done >= heavyScan, v.settle(err)
+	return size, v.visited >= heavyScan || e.work.done >= heavyScan, v.checkReplaced(err)
 }
 
 type estimator struct {

@@ -38,7 +38,7 @@ func (e *Export) Close() { e.v.Close() }
 func (e *Export) Compacted() int64 { return e.compact }
 
 // Err returns ErrReplaced if a snapshot has replaced the store since the export began.
-func (e *Export) Err() error { return e.v.settle(nil) }
+func (e *Export) Err() error { return e.v.checkReplaced(nil) }
 
 // Keys emits the keys that were live at revision Compacted and were last changed before it. History goes
 // on from that revision. Keys returns the latest revision whose changes the copy may lack.
@@ -62,7 +62,7 @@ func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error)
 			return 0, failed
 		}
 		if err != nil {
-			return 0, e.v.settle(err)
+			return 0, e.v.checkReplaced(err)
 		}
 	}
 	return e.v.st.base, e.Err()
@@ -75,7 +75,7 @@ func (e *Export) History(ctx context.Context, emit func(*reshardcmd.Version) err
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if err := e.v.settle(e.step(end, emit)); err != nil {
+		if err := e.v.checkReplaced(e.step(end, emit)); err != nil {
 			return err
 		}
 	}
@@ -185,7 +185,7 @@ func (w *Writer) Import(versions []*reshardcmd.Version) error {
 			it.key = old.key
 		}
 		if !v.GetCompacted() {
-			w.note(it)
+			w.addToHistory(it)
 		}
 		if err := w.storeVersion(it); err != nil {
 			return fmt.Errorf("import %q at %d: %w", it.key, it.mod, err)

@@ -24,7 +24,7 @@ func (g *Group) Frontier() (rev int64, behind map[int64]int64, ok bool) {
 			behind[w.id] = at
 		}
 	}
-	if st.holds.len() > 0 {
+	if st.keyLocks.len() > 0 {
 		for _, w := range g.watchers {
 			note(w)
 		}

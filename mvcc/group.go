@@ -104,7 +104,7 @@ func (g *Group) Add(id int64, o WatchOptions) (rev int64) {
 		}
 		g.future[w] = struct{}{}
 	}
-	w.placeLocked(st)
+	w.syncOrParkLocked(st)
 	return rev
 }
 
@@ -127,7 +127,7 @@ func (g *Group) removeLocked(w *watcher) {
 	if w.set != nil {
 		g.s.hub.removeLocked(w)
 	}
-	w.becomeLocked(watcherRemoved)
+	w.setStateLocked(watcherRemoved)
 	if w.deferred {
 		g.pacer.Recheck()
 	}
@@ -155,7 +155,7 @@ func (g *Group) Close() {
 	g.ready, g.untried, g.backlog = nil, nil, nil
 	delete(h.groups, g)
 	delete(h.awaiting, g)
-	delete(h.held, g)
+	delete(h.awaitingKeyLocks, g)
 }
 
 // Ready returns a channel from which can be received when Poll may have
@@ -169,7 +169,7 @@ func (g *Group) signal() { g.notify() }
 func (g *Group) resolvedLocked() int64 {
 	st := g.s.state.Load()
 	rev := st.resolved
-	if st.holds.len() > 0 {
+	if st.keyLocks.len() > 0 {
 		for _, w := range g.watchers {
 			rev = min(rev, st.resolvedOf(w.span))
 		}
@@ -202,10 +202,10 @@ func (g *Group) Held() bool {
 	h := &g.s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if g.closed || g.s.state.Load().holds.len() == 0 {
+	if g.closed || g.s.state.Load().keyLocks.len() == 0 {
 		return false
 	}
-	h.held[g] = struct{}{}
+	h.awaitingKeyLocks[g] = struct{}{}
 	return true
 }
 
@@ -235,7 +235,7 @@ func (g *Group) Progress() (rev int64, ok bool) {
 // startedLocked reports whether no watcher that is not in future starts behind rev, the revision that is resolved for all: one
 // may have started where only keys of others are held. hub.mu must be held.
 func (g *Group) startedLocked(rev int64) bool {
-	if g.s.state.Load().holds.len() > 0 {
+	if g.s.state.Load().keyLocks.len() > 0 {
 		for _, w := range g.watchers {
 			if w.opts.Start > rev {
 				return false

@@ -54,7 +54,7 @@ func (v *View) hashUpTo(rev int64, hash func(rev int64) (uint32, error)) (sum ui
 		return 0, 0, 0, ErrHeld
 	}
 	sum, err = hash(rev)
-	if err := v.settle(err); err != nil {
+	if err := v.checkReplaced(err); err != nil {
 		return 0, 0, 0, fmt.Errorf("hash versions: %w", err)
 	}
 	return sum, v.floor, rev, nil
@@ -64,7 +64,7 @@ func (v *View) hashUpTo(rev int64, hash func(rev int64) (uint32, error)) (sum ui
 // compaction revision.
 func (v *View) Hash() (uint32, error) {
 	sum, err := v.sumRetained(v.rev)
-	if err := v.settle(err); err != nil {
+	if err := v.checkReplaced(err); err != nil {
 		return 0, fmt.Errorf("hash versions: %w", err)
 	}
 	return crc32.Update(sum, castagnoli, keys.AppendInt64(keys.AppendInt64(nil, v.rev), v.compact)), nil

@@ -46,8 +46,8 @@ func (r *run) appendEntry(l layout, key, value []byte) (k, v []byte) {
 	return keys.AppendUint32(key, uint32(len(r.items))), value
 }
 
-// note adds a change to the history.
-func (w *Writer) note(it *item) {
+// addToHistory adds a change to the history.
+func (w *Writer) addToHistory(it *item) {
 	r := &w.run
 	if n := len(r.items); n > 0 && (it.stamp() != r.items[0].stamp().plus(uint32(n)) || n == maxRun || r.size+len(it.key) > maxRunBytes) {
 		w.endRun()

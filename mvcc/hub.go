@@ -27,10 +27,10 @@ type hub struct {
 	// awaiting are the groups that want to be woken once the store has resolved a
 	// revision.
 	awaiting map[*Group]int64
-	// held are the groups that want to be woken once holds have changed.
-	held map[*Group]struct{}
-	// settled is closed when holds have changed; nil until somebody waits for that.
-	settled chan struct{}
+	// awaitingKeyLocks are the groups that want to be woken once holds have changed.
+	awaitingKeyLocks map[*Group]struct{}
+	// keyLocksChanged is closed when holds have changed; nil until somebody waits for that.
+	keyLocksChanged chan struct{}
 	// overflowed are the watchers whose queues the running publish has found
 	// full. They are still in points and ranges.
 	overflowed []*watcher
@@ -50,7 +50,7 @@ func (h *hub) init() {
 	h.groups = make(map[*Group]struct{})
 	h.points = make(map[string]*watcherSet)
 	h.awaiting = make(map[*Group]int64)
-	h.held = make(map[*Group]struct{})
+	h.awaitingKeyLocks = make(map[*Group]struct{})
 	h.parked = make(map[*watcher]struct{})
 	h.ranges = adt.NewIntervalTree()
 }
@@ -131,8 +131,8 @@ func (h *hub) publish(w *Writer, st *state) {
 	old := w.s.state.Load()
 	st.resolved = max(old.resolved, st.rev)
 	if h.synced > 0 {
-		for _, set := range w.held {
-			h.retireLocked(set, old)
+		for _, set := range w.newlyLocked {
+			h.unsyncLocked(set, old)
 		}
 		for i := range w.pending.changes {
 			h.dispatchLocked(w, &w.pending.changes[i])
@@ -145,24 +145,24 @@ func (h *hub) publish(w *Writer, st *state) {
 	}
 	w.pending.dropValues()
 	if st.epoch != old.epoch {
-		h.compactedLocked()
+		h.expirePinsLocked()
 	}
-	if w.reheld {
-		st.holds.settle(old)
+	if w.keyLocksChanged {
+		st.keyLocks.initResolved(old)
 	}
 	w.s.state.Store(st)
-	if w.reheld {
-		h.reviewLocked(st)
-		h.settledLocked()
+	if w.keyLocksChanged {
+		h.unparkLocked(st)
+		h.wakeKeyLockWaitersLocked()
 	} else {
-		h.changedLocked(old, st)
+		h.unparkIfAdvancedLocked(old, st)
 	}
-	h.awaitedLocked()
+	h.wakeResolvedLocked()
 }
 
-// awaitedLocked wakes the groups for which what they wait for is resolved. h.mu must be
+// wakeResolvedLocked wakes the groups for which what they wait for is resolved. h.mu must be
 // held.
-func (h *hub) awaitedLocked() {
+func (h *hub) wakeResolvedLocked() {
 	for g, want := range h.awaiting {
 		if want <= g.resolvedLocked() {
 			delete(h.awaiting, g)
@@ -207,7 +207,7 @@ func (h *hub) offerLocked(set *watcherSet, e *liveEvent) {
 func (h *hub) rewindLocked(before int64, st *state) {
 	for g := range h.groups {
 		for _, w := range g.watchers {
-			w.releaseLocked()
+			w.unpinHistoryLocked()
 			switch w.state {
 			case watcherSynced:
 				if w.set != nil {
@@ -219,8 +219,8 @@ func (h *hub) rewindLocked(before int64, st *state) {
 			case watcherLagging, watcherEnded, watcherRemoved:
 				continue
 			}
-			w.placeLocked(st)
-			w.settleLocked()
+			w.syncOrParkLocked(st)
+			w.updateGroupLocked()
 		}
 		g.signal()
 	}

@@ -37,7 +37,7 @@ type Placed struct {
 // bound, and up to there nothing is missing. What could have been rejected was checked
 // while the keys were held.
 func (w *Writer) Insert(id string, rev int64, ops []Placed) error {
-	h, ok := w.s.holds.byID.Get(id)
+	h, ok := w.s.keyLocks.byID.Get(id)
 	if !ok || rev <= h.bound {
 		invariant.Violated("insertion at %d of a transaction that does not hold keys below", rev)
 	}
@@ -58,7 +58,7 @@ func (w *Writer) InsertUnheld(rev int64, ops []Placed) error {
 }
 
 func (w *Writer) insert(rev int64, ops []Placed) error {
-	w.number, w.numbered, w.killed, w.shortLived = rev, false, false, false
+	w.commandRev, w.revAssigned, w.hasDeleted, w.shortLived = rev, false, false, false
 	w.pending.base = min(w.pending.base, rev-1)
 	for _, p := range ops {
 		w.sub = p.Place

@@ -102,7 +102,7 @@ func (w *Writer) storeRecordsOf(it, old *item) error {
 	if err := w.storeVersion(it); err != nil {
 		return err
 	}
-	w.note(it)
+	w.addToHistory(it)
 	return nil
 }
 

@@ -17,7 +17,7 @@ const (
 	spaceVersions = 'k'
 	spaceHistory  = 'h'
 	spaceMeta     = 'm'
-	spaceHolds    = 't'
+	spaceKeyLocks = 't'
 )
 
 // stampLen is the length of a revision and a sub in a storage key, and runLen that

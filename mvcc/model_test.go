@@ -182,8 +182,8 @@ func (x *machine) opts(t *rapid.T) Opts {
 	return o
 }
 
-// settle compares the errors of a command and what it has left behind.
-func (x *machine) settle(t *rapid.T, c *modelCmd, got, want error) {
+// checkCommand compares the errors of a command and what it has left behind.
+func (x *machine) checkCommand(t *rapid.T, c *modelCmd, got, want error) {
 	if !errors.Is(got, want) || want == nil && got != nil {
 		t.Fatalf("error %v, want %v", got, want)
 	}
@@ -207,7 +207,7 @@ func (x *machine) put(t *rapid.T) {
 			same(t, "put", got, a)
 		}
 	}
-	x.settle(t, c, err, want)
+	x.checkCommand(t, c, err, want)
 }
 
 func (x *machine) delete(t *rapid.T) {
@@ -222,7 +222,7 @@ func (x *machine) delete(t *rapid.T) {
 	if o.Want {
 		same(t, "delete", got, a)
 	}
-	x.settle(t, c, err, nil)
+	x.checkCommand(t, c, err, nil)
 }
 
 func (x *machine) deleteKeys(t *rapid.T) {
@@ -252,7 +252,7 @@ func (x *machine) deleteKeys(t *rapid.T) {
 	if rev != c.reached() || n != before-len(c.now) {
 		t.Fatalf("deleted %d at %d, want %d at %d", n, rev, before-len(c.now), c.reached())
 	}
-	x.settle(t, c, err, nil)
+	x.checkCommand(t, c, err, nil)
 }
 
 func (x *machine) transact(t *rapid.T) {
@@ -279,7 +279,7 @@ func (x *machine) transact(t *rapid.T) {
 			same(t, "transaction", got, a)
 		}
 	}
-	x.settle(t, c, err, want)
+	x.checkCommand(t, c, err, want)
 }
 
 func (x *machine) compactSome(t *rapid.T) {
@@ -289,7 +289,7 @@ func (x *machine) compactSome(t *rapid.T) {
 	}
 	c := x.m.begin(&x.leases, 0)
 	got, want := w.Compact(rev), x.compactTo(rev)
-	x.settle(t, c, got, want)
+	x.checkCommand(t, c, got, want)
 }
 
 func (x *machine) publish(*rapid.T) {

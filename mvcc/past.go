@@ -18,12 +18,12 @@ import (
 func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *pb.RangeRequest) (found, error) {
 	c := r.newPastCollector(req)
 	if r.pending == nil {
-		changed, ok, err := r.changedSince(ctx, span, rev, fewChanges+r.count(span)/changesPart)
+		changed, ok, err := r.changedSince(ctx, span, rev, fewChanges+r.count(span)/keysPerChange)
 		if err != nil {
 			return found{}, err
 		}
 		if ok {
-			return c.result(r.findBehind(ctx, span, rev, changed, &c))
+			return c.result(r.findRecent(ctx, span, rev, changed, &c))
 		}
 	}
 	var stopped error

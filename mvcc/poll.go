@@ -49,7 +49,7 @@ func (g *Group) Poll() (WatchBatch, bool, error) {
 		}
 		b, ok, err := g.pollLocked(w)
 		if w.state != watcherRemoved {
-			w.settleLocked()
+			w.updateGroupLocked()
 		}
 		if ok || err != nil {
 			return b, ok, err
@@ -97,7 +97,7 @@ func (g *Group) pollLocked(w *watcher) (WatchBatch, bool, error) {
 	b, err := g.readLocked(w, &c)
 	switch {
 	case b.CompactRev != 0:
-		w.becomeLocked(watcherEnded)
+		w.setStateLocked(watcherEnded)
 		return b, true, nil
 	case c.discard && w.state == watcherLagging:
 		w.deferLocked(true)
@@ -111,10 +111,10 @@ func (g *Group) pollLocked(w *watcher) (WatchBatch, bool, error) {
 func (g *Group) readLocked(w *watcher, c *catchUp) (WatchBatch, error) {
 	st := g.s.pin()
 	defer st.unpin()
-	have := keptHistory{epoch: st.epoch, compact: st.compact, base: st.base}
-	kept := w.kept != nil
-	if kept {
-		have = *w.kept
+	have := historyPin{epoch: st.epoch, compact: st.compact, base: st.base}
+	pinned := w.pin != nil
+	if pinned {
+		have = *w.pin
 		have.epoch.pins.Add(1)
 		defer have.epoch.pins.Add(-1)
 	}
@@ -138,11 +138,11 @@ func (g *Group) readLocked(w *watcher, c *catchUp) (WatchBatch, error) {
 		}
 		w.next = c.from
 	}
-	if kept && w.next > c.to {
-		w.keepLocked(g.s.state.Load())
+	if pinned && w.next > c.to {
+		w.pinHistoryLocked(g.s.state.Load())
 	}
-	w.placeLocked(g.s.state.Load())
-	return WatchBatch{ID: w.id, Events: c.events, Places: c.places, Rev: st.resolvedOf(w.span)}, nil
+	w.syncOrParkLocked(g.s.state.Load())
+	return WatchBatch{ID: w.id, Events: c.events, Places: c.subs, Rev: st.resolvedOf(w.span)}, nil
 }
 
 // scheduleLocked asks the pacer for a step if the last one's batches have been polled. So a client that has stopped
@@ -183,7 +183,7 @@ func (g *Group) step(small bool) (bytes int, ok bool) {
 		default:
 			w.deferLocked(false) // Poll reads the rest, or reports the compaction
 		}
-		w.settleLocked()
+		w.updateGroupLocked()
 	}
 	if bytes == 0 && c.discard && g.deferred > 0 {
 		g.unread--

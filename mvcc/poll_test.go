@@ -50,7 +50,7 @@ func (x *watchMachine) drawPacing(t *rapid.T) {
 	draw := func(name string, values ...int) int { return rapid.SampledFrom(values).Draw(t, name) }
 	x.pacer = &manualPacer{limit: draw("limit", 0, 2000, math.MaxInt), small: rapid.Bool().Draw(t, "small")}
 	x.s.scanLimits = scanLimits{
-		step: draw("step", 50, 5, 10_000), quick: draw("quick", 0, 4, 50), sparse: 1, narrow: draw("narrow", 0, 2, 100), slice: draw("slice", 40, 3),
+		step: draw("step", 50, 5, 10_000), quick: draw("quick", 0, 4, 50), sparse: 1, seekKeys: draw("narrow", 0, 2, 100), slice: draw("slice", 40, 3),
 		backlog: draw("backlog", 1, maxQueuedBatches),
 	}
 }
@@ -170,7 +170,7 @@ func TestHistoryCacheIsBounded(t *testing.T) {
 // One watcher caches history while another key is held. The transaction then commits among the cached revisions.
 func TestSharedScansMissNoLateCommit(t *testing.T) {
 	e, p, cache := memEnv(t), new(manualPacer), new(HistoryCache)
-	e.s.scanLimits.narrow = 0
+	e.s.scanLimits.seekKeys = 0
 	e.put("quiet/0", "")
 	e.apply(func(w *Writer) {
 		w.Hold("txn", 2, nil, keys.NewSet(keys.Point([]byte("held/0"))))

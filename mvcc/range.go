@@ -46,7 +46,7 @@ func (r *reader) rangeUncounted(ctx context.Context, req *pb.RangeRequest) (*pb.
 		}
 	}
 	if req.SortTarget == pb.RangeRequest_VALUE && len(f.items) > 1 {
-		if err := r.hold(ctx, f.items); err != nil {
+		if err := r.attachValues(ctx, f.items); err != nil {
 			return nil, err
 		}
 		sortItems(req, f.items)
@@ -93,7 +93,7 @@ func (r *reader) find(ctx context.Context, req *pb.RangeRequest) (found, error) 
 	}
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	if !req.CountOnly && (req.Limit <= 0 || req.Limit >= heavyScan) && len(req.RangeEnd) > 0 && r.cur.Len() >= heavyScan {
-		if err := r.willKeep(ctx, r.count(span)); err != nil {
+		if err := r.admitScan(ctx, r.count(span)); err != nil {
 			return found{}, err
 		}
 	}
@@ -155,17 +155,17 @@ func sortItems(req *pb.RangeRequest, items []*item) {
 	}
 }
 
-// hold puts copies that have their values in place of items.
-func (r *reader) hold(ctx context.Context, items []*item) error {
+// attachValues puts copies that have their values in place of items.
+func (r *reader) attachValues(ctx context.Context, items []*item) error {
 	values, err := r.values(ctx, items)
 	if err != nil {
 		return err
 	}
-	held := make([]item, len(items))
+	copies := make([]item, len(items))
 	for i, it := range items {
-		held[i] = *it
-		held[i].value = values[i]
-		items[i] = &held[i]
+		copies[i] = *it
+		copies[i].value = values[i]
+		items[i] = &copies[i]
 	}
 	return nil
 }

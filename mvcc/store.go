@@ -25,9 +25,9 @@ type Store struct {
 	// goroutine, which publishes copies of them.
 	cur       *tree
 	creations creations
-	holds     *holds
-	// holdRecords are the holds as Pebble has them.
-	holdRecords *delta.Records
+	keyLocks  *keyLocks
+	// keyLockRecords are the holds as Pebble has them.
+	keyLockRecords *delta.Records
 	// tail is the working journal.
 	tail          journalTail
 	journalLimits journalLimits
@@ -57,7 +57,7 @@ type state struct {
 	// any more, but to keys that are held. Other than rev it is not replicated.
 	// Invariant: resolved >= rev.
 	resolved int64
-	holds    *holds
+	keyLocks *keyLocks
 	// base is the revision of the newest change up to compact that there ever
 	// was: whoever has seen it has missed nothing by compaction.
 	base    int64
@@ -89,7 +89,7 @@ func Open(db *pebble.DB, prefix []byte) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	st.holds.settle(&state{holds: newHolds()})
+	st.keyLocks.initResolved(&state{keyLocks: newKeyLocks()})
 	s.install(st)
 	return s, nil
 }
@@ -117,16 +117,16 @@ func (s *Store) Reload() error {
 	before := s.state.Load()
 	// What was promised of the content that this one goes on from still holds.
 	st.resolved = max(st.resolved, before.resolved)
-	st.holds.settle(before)
+	st.keyLocks.initResolved(before)
 	s.install(st)
 	s.hub.rewindLocked(before.resolved, st)
-	s.hub.settledLocked()
+	s.hub.wakeKeyLockWaitersLocked()
 	return nil
 }
 
 // install makes st, which load returned, the store's state.
 func (s *Store) install(st *state) {
-	s.cur, s.creations, s.holds, s.live = st.cur.Copy(), creations{}, st.holds.copy(), st.live
+	s.cur, s.creations, s.keyLocks, s.live = st.cur.Copy(), creations{}, st.keyLocks.copy(), st.live
 	s.tail.cur, s.slices = s.cur, new(sliceList)
 	s.sweep.reset(st.epoch)
 	s.state.Store(st)
@@ -136,7 +136,7 @@ func (s *Store) install(st *state) {
 func (s *Store) load() (*state, error) {
 	st := &state{
 		applied: applied{rev: 1, compact: -1},
-		cur:     newTree(), holds: newHolds(), generation: s.generation.Load(),
+		cur:     newTree(), keyLocks: newKeyLocks(), generation: s.generation.Load(),
 	}
 	if err := readMeta(s.db, s.layout.meta(metaApplied), &st.rev, &st.compact, &st.added); err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (s *Store) load() (*state, error) {
 	if err := readMeta(s.db, s.layout.meta(metaJournalSwept), &s.sweep.journalDone); err != nil {
 		return nil, err
 	}
-	if err := s.loadHolds(st); err != nil {
+	if err := s.loadKeyLocks(st); err != nil {
 		return nil, err
 	}
 	st.epoch = &epoch{compact: st.compact}
@@ -238,7 +238,9 @@ func (s *Store) Resolved() int64 { return s.state.Load().resolved }
 func (s *Store) ResolvedOf(spans ...keys.Span) int64 { return s.state.Load().resolvedOf(spans...) }
 
 // HeldFrom is View.HeldFrom of the newest published state.
-func (s *Store) HeldFrom(spans ...keys.Span) int64 { return s.state.Load().holds.from(spans) }
+func (s *Store) HeldFrom(spans ...keys.Span) int64 {
+	return s.state.Load().keyLocks.lowestResolved(spans)
+}
 
 // Resolve says that no change up to revision rev will come any more, but to keys that are
 // held. The caller has it from the leader, and the store has all changes and holds that
@@ -253,7 +255,7 @@ func (s *Store) Resolve(rev int64) {
 	st := *old
 	st.resolved = rev
 	s.state.Store(&st)
-	s.hub.awaitedLocked()
+	s.hub.wakeResolvedLocked()
 }
 
 // Size returns the logical size in bytes of the retained versions: superseded

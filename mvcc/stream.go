@@ -53,7 +53,7 @@ func (v *View) chunks(
 	c.rest = keys.FromRange(req.Key, req.RangeEnd)
 	for {
 		resp, last, err := c.next(ctx)
-		if err := v.settle(err); err != nil {
+		if err := v.checkReplaced(err); err != nil {
 			return err
 		}
 		if err := emit(resp, c.rev, last); err != nil || last {

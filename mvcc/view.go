@@ -59,7 +59,7 @@ func (v *View) ResolvedOf(spans ...keys.Span) int64 { return v.st.resolvedOf(spa
 // HeldFrom returns the revision up to which the view lacks no change to the keys of spans, or
 // without spans to any key, because of an exclusive hold, or the highest number if none
 // of them is held so.
-func (v *View) HeldFrom(spans ...keys.Span) int64 { return v.st.holds.from(spans) }
+func (v *View) HeldFrom(spans ...keys.Span) int64 { return v.st.keyLocks.lowestResolved(spans) }
 
 // At makes the view one of revision rev: what came later is not seen, and answers
 // say that rev is the newest there is. The caller knows that no change up to rev
@@ -122,7 +122,7 @@ func (v *View) Sample(count int, fn func(key []byte, size int64)) {
 // Peek returns a key's version, or nil if it has none or the read fails. Unlike Range, it does not count in Stats.
 func (v *View) Peek(key []byte) *mvccpb.KeyValue {
 	resp, err := v.rangeUncounted(context.Background(), &pb.RangeRequest{Key: key})
-	if v.settle(err) != nil || len(resp.Kvs) == 0 {
+	if v.checkReplaced(err) != nil || len(resp.Kvs) == 0 {
 		return nil
 	}
 	return resp.Kvs[0]
@@ -135,7 +135,7 @@ func (v *View) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeRespon
 		return nil, err
 	}
 	resp, err := v.rangeKeys(ctx, req)
-	if err := v.settle(err); err != nil {
+	if err := v.checkReplaced(err); err != nil {
 		return nil, err
 	}
 	return resp, nil
@@ -145,15 +145,15 @@ func (v *View) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeRespon
 // caller's fault and answered with ErrEmptyOp.
 func (v *View) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	resp, err := v.txn(ctx, req)
-	if err := v.settle(err); err != nil {
+	if err := v.checkReplaced(err); err != nil {
 		return nil, err
 	}
 	return resp, nil
 }
 
-// settle returns what a read that ended in err amounts to: nothing that was
+// checkReplaced returns what a read that ended in err amounts to: nothing that was
 // read while the content was replaced can be trusted, errors neither.
-func (v *View) settle(err error) error {
+func (v *View) checkReplaced(err error) error {
 	if v.s.generation.Load() != v.st.generation {
 		return ErrReplaced
 	}

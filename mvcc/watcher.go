@@ -115,9 +115,9 @@ type watcher struct {
 	deferred bool
 	// behind says that it is counted in its group's number of those behind.
 	behind bool
-	// kept is the history that is kept for a watcher that reads it because of a hold, nil for
+	// pin is the history that is kept for a watcher that reads it because of a hold, nil for
 	// others.
-	kept *keptHistory
+	pin *historyPin
 
 	// set and slot say where the hub has a synced watcher. set is nil if its
 	// span is empty.
@@ -132,9 +132,9 @@ type queued struct {
 	// shared is nil for events from history.
 	shared *sharedEvents
 	events []*mvccpb.Event
-	// places are those of the events, if the watcher wants them.
-	places []uint32
-	bytes  int
+	// subs are those of the events, if the watcher wants them.
+	subs  []uint32
+	bytes int
 }
 
 // sharedEvents is the memory of one revision's live events. It is charged once, while any paced watcher has a batch of them.
@@ -143,10 +143,10 @@ type sharedEvents struct {
 	batches, bytes int
 }
 
-// place notes the place of an event, if the watcher wants it.
-func (q *queued) place(w *watcher, sub uint32) {
+// addSub notes the place of an event, if the watcher wants it.
+func (q *queued) addSub(w *watcher, sub uint32) {
 	if w.opts.Places {
-		q.places = append(q.places, sub)
+		q.subs = append(q.subs, sub)
 	}
 }
 
@@ -192,7 +192,7 @@ func (w *watcher) enqueueLocked(e *liveEvent) bool {
 		w.queue = append(w.queue, queued{rev: rev, header: rev, events: events, shared: w.group.s.hub.sharedLocked(rev)})
 	}
 	q := &w.queue[len(w.queue)-1]
-	q.place(w, e.c.it.sub)
+	q.addSub(w, e.c.it.sub)
 	q.bytes += size
 	w.bytes += size
 	w.group.s.hub.queued++
@@ -206,13 +206,13 @@ func (w *watcher) enqueueLocked(e *liveEvent) bool {
 		}
 		pacer.Charge(size, memory+referenceBytes)
 	}
-	w.settleLocked()
+	w.updateGroupLocked()
 	return true
 }
 
 // queueHistoryLocked queues a batch that a step has read. hub.mu must be held.
 func (w *watcher) queueHistoryLocked(b WatchBatch, size int) {
-	w.queue = append(w.queue, queued{rev: b.Events[0].Kv.ModRevision, header: b.Rev, events: b.Events, places: b.Places, bytes: size})
+	w.queue = append(w.queue, queued{rev: b.Events[0].Kv.ModRevision, header: b.Rev, events: b.Events, subs: b.Places, bytes: size})
 	w.bytes += size
 	w.group.s.hub.queued += len(b.Events)
 	w.group.unread++
@@ -239,36 +239,36 @@ func (w *watcher) unqueueLocked(q *queued) {
 // once its queue is empty. The caller takes it out of the hub. hub.mu must be
 // held.
 func (w *watcher) lagLocked(next int64) {
-	w.becomeLocked(watcherLagging)
+	w.setStateLocked(watcherLagging)
 	w.next = next
-	w.settleLocked()
+	w.updateGroupLocked()
 }
 
 // syncLocked makes the watcher, which has had everything up to the store's
 // revision, one that is offered changes from next on. hub.mu must be held.
 func (w *watcher) syncLocked() {
-	w.becomeLocked(watcherSynced)
+	w.setStateLocked(watcherSynced)
 	w.min = w.next
 	if !w.span.Empty() {
 		w.group.s.hub.addLocked(w)
 	}
 }
 
-// placeLocked parks or syncs the watcher, which is in no set of the hub, if it has read all
+// syncOrParkLocked parks or syncs the watcher, which is in no set of the hub, if it has read all
 // that can be read in st, the store's state. hub.mu must be held.
-func (w *watcher) placeLocked(st *state) {
+func (w *watcher) syncOrParkLocked(st *state) {
 	switch {
 	case w.next <= st.readable(w.span):
-	case st.holds.exclude(w.span):
-		w.becomeLocked(watcherParked)
-		w.keepLocked(st)
+	case st.keyLocks.anyExclusive(w.span):
+		w.setStateLocked(watcherParked)
+		w.pinHistoryLocked(st)
 	default:
 		w.syncLocked()
 	}
 }
 
-// becomeLocked changes the watcher's state. hub.mu must be held.
-func (w *watcher) becomeLocked(state watcherState) {
+// setStateLocked changes the watcher's state. hub.mu must be held.
+func (w *watcher) setStateLocked(state watcherState) {
 	h := &w.group.s.hub
 	switch w.state {
 	case watcherLagging:
@@ -288,14 +288,14 @@ func (w *watcher) becomeLocked(state watcherState) {
 	case watcherParked:
 		h.parked[w] = struct{}{}
 	case watcherSynced, watcherEnded, watcherRemoved:
-		w.releaseLocked()
+		w.unpinHistoryLocked()
 	}
 	w.state = state
 }
 
-// settleLocked brings the group's accounts in line with the watcher's state.
+// updateGroupLocked brings the group's accounts in line with the watcher's state.
 // hub.mu must be held.
-func (w *watcher) settleLocked() {
+func (w *watcher) updateGroupLocked() {
 	g := w.group
 	served := w.state == watcherSynced || w.state == watcherParked
 	if behind := !served || len(w.queue) > 0; behind != w.behind {
@@ -330,7 +330,7 @@ func (w *watcher) takeLocked() WatchBatch {
 	default:
 		w.queue = w.queue[:0]
 	}
-	return WatchBatch{ID: w.id, Events: q.events, Places: q.places, Rev: q.header}
+	return WatchBatch{ID: w.id, Events: q.events, Places: q.subs, Rev: q.header}
 }
 
 // takeBacklogLocked is takeLocked for a long queue of a paced group. It merges live batches up to the size of one from

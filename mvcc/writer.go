@@ -66,10 +66,10 @@ type Writer struct {
 	added, live int64
 	// base follows state.base.
 	base int64
-	// reheld says that the holds are not those of the state before, and held has the exclusive keys
+	// keyLocksChanged says that the holds are not those of the state before, and held has the exclusive keys
 	// of those that came in the batch.
-	reheld bool
-	held   []keys.Set
+	keyLocksChanged bool
+	newlyLocked     []keys.Set
 	// changed says that Finish has something to write.
 	changed bool
 	// allowDeltas is set by AllowDeltas.
@@ -78,11 +78,11 @@ type Writer struct {
 	// The running command: the revision it will have and its changes so far.
 	// The reader's rev is number as soon as there is one. numbered says that the
 	// number was given.
-	number   int64
-	numbered bool
-	sub      uint32
-	// killed says that a tombstone is among them.
-	killed bool
+	commandRev  int64
+	revAssigned bool
+	sub         uint32
+	// hasDeleted says that a tombstone is among them.
+	hasDeleted bool
 	// shortLived is Opts.ShortLived.
 	shortLived bool
 }
@@ -138,33 +138,33 @@ func (w *Writer) Compacted() int64 { return w.compact }
 
 // begin starts a command. What it sees of the past ends just below its number.
 func (w *Writer) begin(o Opts) {
-	w.sub, w.killed, w.shortLived = 0, false, o.ShortLived
+	w.sub, w.hasDeleted, w.shortLived = 0, false, o.ShortLived
 	w.floor = w.compact
 	if o.Compacted > 0 {
 		w.floor = max(w.floor, o.Compacted)
 	}
-	w.number, w.numbered = w.rev+1, o.Number != 0
-	if w.numbered {
+	w.commandRev, w.revAssigned = w.rev+1, o.Number != 0
+	if w.revAssigned {
 		if o.Number <= w.rev {
 			invariant.Violated("command number %d at revision %d", o.Number, w.rev)
 		}
 		w.Reach(o.Number - 1)
-		w.number = o.Number
+		w.commandRev = o.Number
 	}
 }
 
 // end ends a command. What has a number reaches it even if it changed nothing or
 // was rejected.
 func (w *Writer) end() {
-	if w.numbered {
-		w.Reach(w.number)
+	if w.revAssigned {
+		w.Reach(w.commandRev)
 	}
 }
 
-// reached returns the revision for the header of the running command's answer.
-func (w *Writer) reached() int64 {
-	if w.numbered {
-		return w.number
+// headerRev returns the revision for the header of the running command's answer.
+func (w *Writer) headerRev() int64 {
+	if w.revAssigned {
+		return w.commandRev
 	}
 	return w.rev
 }
@@ -180,17 +180,17 @@ func (w *Writer) Reach(rev int64) {
 // write makes it, whose stamp it sets, the newest version of its key. old is
 // the key's current version, or nil.
 func (w *Writer) write(it, old *item, value []byte) error {
-	it.mod, it.sub = w.number, w.sub
+	it.mod, it.sub = w.commandRev, w.sub
 	w.sub++
-	newest := w.number > w.rev
-	w.rev, w.top = max(w.rev, w.number), max(w.top, w.number)
+	newest := w.commandRev > w.rev
+	w.rev, w.top = max(w.rev, w.commandRev), max(w.top, w.commandRev)
 	w.changed = true
 	it.size, it.value = int32(len(value)), value
 	if err := w.store(it, old, newest); err != nil {
 		return err
 	}
 	w.pending.changes = append(w.pending.changes, change{it: it, prev: w.before(it.key, old)})
-	w.killed = w.killed || it.dead
+	w.hasDeleted = w.hasDeleted || it.dead
 	w.added += it.bytes()
 	w.index(it, old)
 	return nil
@@ -199,12 +199,12 @@ func (w *Writer) write(it, old *item, value []byte) error {
 // before returns what key was before the running command, given its current
 // version old.
 func (w *Writer) before(key []byte, old *item) *item {
-	if w.sub == 1 || old != nil && old.mod != w.number || old == nil && !w.killed {
+	if w.sub == 1 || old != nil && old.mod != w.commandRev || old == nil && !w.hasDeleted {
 		return old
 	}
 	// The command has perhaps changed the key already.
 	for _, c := range slices.Backward(w.pending.changes) {
-		if c.it.mod != w.number {
+		if c.it.mod != w.commandRev {
 			break
 		}
 		if bytes.Equal(c.it.key, key) {
@@ -244,7 +244,7 @@ func (w *Writer) Compact(rev int64) error {
 		return ErrCompacted
 	case rev > w.rev:
 		return ErrFutureRev
-	case rev > w.s.holds.lowestBound():
+	case rev > w.s.keyLocks.lowestBound():
 		return ErrHeld
 	}
 	base, err := w.newestChange(rev)
@@ -294,7 +294,7 @@ func (w *Writer) Finish() error {
 	if err := w.storeRecords(); err != nil {
 		return err
 	}
-	if err := w.s.holdRecords.Finish(w.batch, w.allowDeltas); err != nil {
+	if err := w.s.keyLockRecords.Finish(w.batch, w.allowDeltas); err != nil {
 		return err
 	}
 	a := applied{rev: w.rev, compact: w.compact, added: w.added}
@@ -318,7 +318,7 @@ func (w *Writer) Publish() {
 	old := s.state.Load()
 	st := &state{
 		applied: applied{rev: w.rev, compact: w.compact, added: w.added}, base: w.base,
-		cur: old.cur, creations: old.creations, live: w.live, holds: old.holds,
+		cur: old.cur, creations: old.creations, live: w.live, keyLocks: old.keyLocks,
 		journal: old.journal, generation: old.generation, epoch: old.epoch,
 	}
 	if len(w.pending.changes) > 0 || w.promoted || s.tail.sealed != old.journal.sealed {
@@ -328,8 +328,8 @@ func (w *Writer) Publish() {
 		st.cur, st.creations = s.cur.Copy(), s.creations.published()
 		st.journal = s.tail.published(st.cur)
 	}
-	if w.reheld {
-		st.holds = s.holds.copy()
+	if w.keyLocksChanged {
+		st.keyLocks = s.keyLocks.copy()
 	}
 	if st.compact != old.compact {
 		st.epoch = &epoch{compact: st.compact}

@@ -14,13 +14,13 @@ import (
 // no more changes than fewChanges and one for changesPart keys of the span: to look
 // up what a key was costs about as much as to read on over so many versions.
 const (
-	fewChanges  = 16
-	changesPart = 8
+	fewChanges    = 16
+	keysPerChange = 8
 )
 
 // changedSince returns, in order, the keys in span with changes above revision rev. It
 // returns false if there are more than most changes, wherever they are.
-func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, most int) (changed [][]byte, ok bool, err error) {
+func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, limit int) (changed [][]byte, ok bool, err error) {
 	h, err := openHistory(r.db, r.layout, stamp{rev: rev + 1}, r.top)
 	if err != nil {
 		return nil, false, err
@@ -28,7 +28,7 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, mo
 	defer func() { err = closeAfter(h, err) }()
 	s := slab{rest: math.MaxInt}
 	for n := 1; h.next(); n++ {
-		if n > most {
+		if n > limit {
 			return nil, false, nil
 		}
 		if n%ctxInterval == 0 && ctx.Err() != nil {
@@ -38,7 +38,7 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, mo
 			changed = append(changed, s.clone(h.key))
 		}
 	}
-	scan := journalScan{span: span, from: rev + 1, to: r.top, maxWork: min(most, math.MaxInt/(2*journalPerRecord))*journalPerRecord + 2*indexWork}
+	scan := journalScan{span: span, from: rev + 1, to: r.top, maxWork: min(limit, math.MaxInt/(2*journalPerRecord))*journalPerRecord + 2*indexWork}
 	err = r.scanJournal(ctx, &scan, func(c *journalChange) bool {
 		changed = append(changed, s.clone(c.key))
 		return true
@@ -50,9 +50,9 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, mo
 	return slices.CompactFunc(changed, bytes.Equal), true, h.err
 }
 
-// findBehind gives c the versions in span as of revision rev, since which the keys
+// findRecent gives c the versions in span as of revision rev, since which the keys
 // in changed and no others have changed.
-func (r *reader) findBehind(ctx context.Context, span keys.Span, rev int64, changed [][]byte, c *pastCollector) (err error) {
+func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, changed [][]byte, c *pastCollector) (err error) {
 	f, err := r.openChanged(ctx, span, rev)
 	if err != nil {
 		return fmt.Errorf("read past: %w", err)

@@ -47,16 +47,16 @@ type creations struct {
 	tree *creationTree
 	// next is the least key that may be missing. Invariant: the tree has the creations of
 	// all current keys below next, and no others; of all current keys once whole is set.
-	next  []byte
-	whole bool
-	hint  btree.PathHint
+	next     []byte
+	complete bool
+	hint     btree.PathHint
 }
 
 // creationsStep is the number of keys that a batch takes in: about a millisecond's work.
 const creationsStep = 4096
 
 // covers reports whether a key's creation belongs into the tree.
-func (c *creations) covers(key []byte) bool { return c.whole || bytes.Compare(key, c.next) < 0 }
+func (c *creations) covers(key []byte) bool { return c.complete || bytes.Compare(key, c.next) < 0 }
 
 // created says that a key that did not exist has a first version now, it.
 func (c *creations) created(it *item) {
@@ -74,16 +74,16 @@ func (c *creations) deleted(it *item) {
 
 // grow takes in the next n of the current keys.
 func (c *creations) grow(cur *tree, n int) {
-	if c.whole {
+	if c.complete {
 		return
 	}
 	if c.tree == nil {
 		c.tree = newCreationTree()
 	}
-	c.whole = true
+	c.complete = true
 	cur.Ascend(&item{key: c.next}, func(it *item) bool {
 		if n == 0 {
-			c.next, c.whole = it.key, false
+			c.next, c.complete = it.key, false
 			return false
 		}
 		n--
@@ -94,7 +94,7 @@ func (c *creations) grow(cur *tree, n int) {
 
 // working returns the tree if it answers requests, or nil.
 func (c *creations) working() *creationTree {
-	if !c.whole {
+	if !c.complete {
 		return nil
 	}
 	return c.tree

@@ -173,7 +173,7 @@ func TestCompactionAtTheNextEventOfAWatcher(t *testing.T) {
 	})
 	// What Poll does when it has read up to the hold.
 	e.s.hub.mu.Lock()
-	g.watchers[1].keepLocked(e.s.state.Load())
+	g.watchers[1].pinHistoryLocked(e.s.state.Load())
 	e.s.hub.mu.Unlock()
 	b, ok, err := g.Poll()
 	if err != nil || !ok || len(b.Events) != 1 || described(b.Events[0]) != "b 2 1" {

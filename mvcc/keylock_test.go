@@ -143,9 +143,9 @@ func (x *holdMachine) abort(t *rapid.T) {
 	}
 }
 
-// settleOne inserts the changes of a transaction at a revision that nobody has had, and
+// commitOne inserts the changes of a transaction at a revision that nobody has had, and
 // publishes.
-func (x *holdMachine) settleOne(t *rapid.T) {
+func (x *holdMachine) commitOne(t *rapid.T) {
 	h := x.take(t)
 	if h == nil {
 		return
@@ -290,7 +290,7 @@ func TestHoldModel(t *testing.T) {
 			x := &holdMachine{watchMachine: w}
 			x.inserted = x.shift
 			return map[string]func(*rapid.T){
-				"begin": x.begin, "begin again": x.begin, "abort": x.abort, "settle": x.settleOne, "settle again": x.settleOne,
+				"begin": x.begin, "begin again": x.begin, "abort": x.abort, "settle": x.commitOne, "settle again": x.commitOne,
 				"resolve": x.resolve, "hash held": x.hashHeld, "range": x.rangeNow, "stream": x.stream, "read txn": x.readTxn,
 				"hold": x.hold, "release": x.release, "reload": x.reload,
 			}
@@ -321,12 +321,12 @@ func TestHoldRecord(t *testing.T) {
 	if got := e.s.ResolvedOf(); got != 4 {
 		t.Fatalf("resolved up to %d after a restart, want 4", got)
 	}
-	for _, b := range [][]byte{nil, {2}, {1}, {1, 2}, append((&hold{bound: 2}).append(nil), 0)} {
-		if _, err := decodeHold("x", b); err == nil {
+	for _, b := range [][]byte{nil, {2}, {1}, {1, 2}, append((&keyLock{bound: 2}).append(nil), 0)} {
+		if _, err := decodeKeyLock("x", b); err == nil {
 			t.Fatalf("a hold of %x was read", b)
 		}
 	}
-	if _, err := decodeHold("x", bytes.Clone((&hold{bound: 2}).append(nil))); err != nil {
+	if _, err := decodeKeyLock("x", bytes.Clone((&keyLock{bound: 2}).append(nil))); err != nil {
 		t.Fatal(err)
 	}
 }

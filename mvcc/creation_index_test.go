@@ -41,13 +41,13 @@ func TestCreationsGrow(t *testing.T) {
 		t.Error("an index that nobody asked for")
 	}
 	partly := 0
-	for !e.s.creations.whole || partly == 0 {
+	for !e.s.creations.complete || partly == 0 {
 		checkCreations(t, e)
 		if t.Failed() {
 			return
 		}
 		change(100)
-		if tree := e.s.creations.tree; tree != nil && !e.s.creations.whole {
+		if tree := e.s.creations.tree; tree != nil && !e.s.creations.complete {
 			partly++
 		}
 		if partly > 10 {
@@ -106,7 +106,7 @@ func checkCreations(t *testing.T, e *env) {
 	if c.tree != nil && c.tree.Len() != below {
 		t.Errorf("%d creations of %d keys", c.tree.Len(), below)
 	}
-	if whole := c.whole; whole != (v.creations != nil) {
+	if whole := c.complete; whole != (v.creations != nil) {
 		t.Errorf("whole: %v, published: %v", whole, v.creations != nil)
 	}
 }
