@@ -45,9 +45,8 @@ func (w *Writer) DeleteRange(req *pb.DeleteRangeRequest, o Opts) (*pb.DeleteRang
 	return resp, nil
 }
 
-// DeleteKeys deletes those of the given keys that exist, in key order and at
-// one revision: the end of a lease. It returns the revision that follows and
-// the number of keys deleted.
+// DeleteKeys deletes the keys of an expired or revoked lease, in key order and at one revision. It skips keys that do
+// not exist. It returns the resulting revision and the number of keys deleted.
 func (w *Writer) DeleteKeys(victims [][]byte, o Opts) (rev int64, n int, err error) {
 	w.begin(o)
 	defer w.end()
@@ -65,9 +64,8 @@ func (w *Writer) DeleteKeys(victims [][]byte, o Opts) (rev int64, n int, err err
 	return w.headerRev(), n, nil
 }
 
-// Txn applies a transaction. Everything that could fail on the path it takes is
-// checked before the first operation runs, so that a rejection (ErrCompacted,
-// ErrFutureRev, ErrLeaseNotFound, ErrKeyNotFound, ErrEmptyOp) leaves no trace.
+// Txn applies a transaction. It validates the whole chosen branch before it runs the first operation, so a rejection
+// (ErrCompacted, ErrFutureRev, ErrLeaseNotFound, ErrKeyNotFound, ErrEmptyOp) changes no key.
 func (w *Writer) Txn(req *pb.TxnRequest, o Opts) (*pb.TxnResponse, error) {
 	w.begin(o)
 	defer w.end()
@@ -102,8 +100,7 @@ func (w *Writer) checkPut(req *pb.PutRequest) error {
 	return nil
 }
 
-// checkBranch returns the error for which a transaction on branch b is
-// rejected. Puts are checked against the state before the transaction.
+// checkBranch validates the operations of b. It checks puts against the state before the transaction.
 func (w *Writer) checkBranch(b *branch) error {
 	nested := b.nested
 	for _, op := range b.ops {
@@ -127,8 +124,7 @@ func (w *Writer) checkBranch(b *branch) error {
 	return nil
 }
 
-// runBranch runs the operations of branch b and puts their answers into resp,
-// if it is not nil.
+// runBranch runs the operations of b, and stores their responses in resp unless that is nil.
 func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 	nested := b.nested
 	var puts []putResponse
@@ -180,10 +176,10 @@ func (w *Writer) runBranch(b *branch, resp *pb.TxnResponse) error {
 	return nil
 }
 
-// maxPutResponses is the number of answers to puts that are made at a time.
+// maxPutResponses is the maximum number of putResponses in one allocation.
 const maxPutResponses = 64
 
-// putResponse is the answer to a put within a transaction, in one piece.
+// putResponse is the response to a put within a transaction, in one allocation.
 type putResponse struct {
 	op     pb.ResponseOp
 	choice pb.ResponseOp_ResponsePut
@@ -200,7 +196,7 @@ func countPuts(ops []*pb.RequestOp) (n int) {
 	return n
 }
 
-// link joins the parts of an answer.
+// link sets the pointers between the nested messages, and returns the outermost one.
 func (a *putResponse) link() *pb.ResponseOp {
 	a.put.Header = &a.header
 	a.choice.ResponsePut = &a.put
@@ -223,9 +219,8 @@ func (a *deleteResponse) link() *pb.ResponseOp {
 	return &a.op
 }
 
-// put writes a new version of a key. The request has been checked, but in a
-// transaction the key may have gone since. The answer goes into resp, if it is not
-// nil; its header is there.
+// put writes a new version of a key. The request has been validated, but an earlier operation of the same transaction
+// may have deleted the key since. resp is either nil or has a header, and receives the response.
 func (w *Writer) put(req *pb.PutRequest, resp *pb.PutResponse) error {
 	w.counters.puts.Add(1)
 	w.counters.putBytes.Add(int64(len(req.Key) + len(req.Value)))
@@ -300,7 +295,7 @@ func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, resp *pb.DeleteRangeRes
 	return nil
 }
 
-// deleteKey writes the tombstone of a key, whose current version is old.
+// deleteKey writes a tombstone for the key whose current version is old, and detaches the key from its lease.
 func (w *Writer) deleteKey(old *item) error {
 	if err := w.write(&item{key: old.key, dead: true}, old, nil); err != nil {
 		return err

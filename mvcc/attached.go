@@ -11,9 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// AttachedAt returns, in order, the keys that hung on a lease at the view's
-// revision. now are those that hang on it in the newest state that the view holds.
-// It returns ErrReplaced, the context's error or a fault of storage.
+// AttachedAt returns the sorted keys that were attached to a lease at the view's revision (see At). now lists the keys
+// attached at the view's latest revision. It fails with ErrReplaced, the context's error or a storage error.
 func (v *View) AttachedAt(ctx context.Context, lease int64, now [][]byte) ([][]byte, error) {
 	if v.rev >= v.top {
 		return slices.SortedFunc(slices.Values(now), bytes.Compare), nil

@@ -54,15 +54,15 @@ func firstCreated(dir string) *pb.RangeRequest {
 
 var waiters = []int{10, 100, 1000, 10_000}
 
-// BenchmarkDirectory measures what a lock costs beside how many wait for it:
-// the first owner, the one before a waiter, and entering and leaving the queue.
+// BenchmarkDirectory measures lock operations by queue length: finding the holder, finding a waiter's predecessor, and
+// entering and leaving the queue.
 func BenchmarkDirectory(b *testing.B) {
 	for _, n := range waiters {
 		setup := func(b *testing.B) *env {
 			b.Helper()
 			e := benchEnv(b)
 			bulkPut(b, e, n, func(i int) []byte { return fmt.Appendf(nil, "lock/%016x", i*7919) }, nil)
-			// Others have locks too.
+			// Add the keys of unrelated locks.
 			bulkPut(b, e, 20_000, func(i int) []byte { return fmt.Appendf(nil, "other%d/%016x", i%100, i) }, nil)
 			v := e.s.View()
 			if _, err := v.Range(background, firstCreated("lock/")); err != nil {
@@ -277,8 +277,7 @@ func BenchmarkIdleWatchers(b *testing.B) {
 	}
 }
 
-// BenchmarkHolds measures what a command costs that may meet a hold, and a hold that comes and goes, beside how
-// many there are.
+// BenchmarkHolds measures a conflict check, and taking and releasing a key lock, by the number of existing key locks.
 func BenchmarkHolds(b *testing.B) {
 	for _, n := range []int{10, 100, 1000} {
 		e := benchEnv(b)

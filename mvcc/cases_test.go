@@ -115,8 +115,7 @@ func TestW01DeleteAtCompaction(t *testing.T) {
 	}
 }
 
-// A watcher from now on begins behind what its owner names, and never in the past: it
-// would need history.
+// A watcher without a start revision begins after WatchOptions.After, but never in the past, which would need history.
 func TestWatchAfterARevisionOfItsOwner(t *testing.T) {
 	e := memEnv(t)
 	e.put("k", "1")        // 2
@@ -135,9 +134,7 @@ func TestWatchAfterARevisionOfItsOwner(t *testing.T) {
 	equal(t, "watch", drain(t, g), "1: PUT k@5 header 5\n2: PUT k@7 header 7\n1: PUT k@6 header 6\n1: PUT k@7 header 7\n")
 }
 
-// A slow watcher overtaken by compaction must be told, and what is queued for it
-// is bounded.
-// Whoever waits for a revision is woken, whatever else the group has asked for since.
+// Await wakes the group at an awaited revision, even if another revision has been awaited since.
 func TestAwaitSeveralRevisions(t *testing.T) {
 	for _, other := range []int64{3, 8, 20} {
 		e := memEnv(t)
@@ -167,6 +164,7 @@ func TestAwaitSeveralRevisions(t *testing.T) {
 	}
 }
 
+// A slow watcher has a bounded queue, and is notified if a compaction overtakes it.
 func TestW03SlowWatchers(t *testing.T) {
 	e := memEnv(t)
 	g := e.s.NewGroup()
@@ -311,8 +309,7 @@ func TestW11PrevKVAfterCompaction(t *testing.T) {
 		"1: DELETE x@4 (was 2@3) header 4\n2: DELETE x@4 header 4\n1: PUT x@5 header 5\n2: PUT x@5 header 5\n")
 }
 
-// What the owner of a watcher knows to be compacted is not told of, though the store
-// has not heard of it.
+// Events up to WatchOptions.Compacted have no PrevKv, although the store has not applied that compaction.
 func TestPrevKVBelowTheOwnersCompaction(t *testing.T) {
 	e := memEnv(t)
 	for _, value := range []string{"1", "2", "3"} {
@@ -550,7 +547,7 @@ func TestT09Sorting(t *testing.T) {
 		{pb.RangeRequest_VALUE, desc, 0, `"s/d/e" "s/c" "s/b" "s/a"`},
 		{pb.RangeRequest_KEY, desc, 2, `"s/d/e" "s/c"`},
 	}
-	// The second time there is an index of creations.
+	// The second round uses the creation index.
 	for _, indexed := range []bool{false, true} {
 		if e.s.creations.complete != indexed {
 			t.Errorf("an index: %v, want %v", !indexed, indexed)
@@ -704,7 +701,7 @@ func TestTxnHeaders(t *testing.T) {
 	}
 }
 
-// A stream has as many chunks as its bytes need: more than numbers have bits, whose sizes grow.
+// The key limit doubles with each chunk, and must not overflow in a stream of more than 64 chunks.
 func TestStreamOfManyChunks(t *testing.T) {
 	e := memEnv(t)
 	const n = 200
@@ -753,7 +750,7 @@ func TestStream(t *testing.T) {
 	if err != nil || !slices.Equal(sizes, []int{10, 15}) {
 		t.Errorf("chunks of %v, %v", sizes, err)
 	}
-	// RangeChunks holds what it reads.
+	// RangeChunks keeps its view pinned.
 	v = e.s.View()
 	n := 0
 	err = v.RangeChunks(background, all(), 1<<20, func(r *pb.RangeResponse) error {
@@ -910,7 +907,7 @@ func TestHashes(t *testing.T) {
 	}
 }
 
-// Damage in what is stored is found and named when the store is opened.
+// Open detects and reports corrupt data.
 func TestCorruptData(t *testing.T) {
 	l := layout{prefix: testPrefix}
 	for name, set := range map[string][2][]byte{

@@ -14,21 +14,21 @@ const (
 	// A revision is never split.
 	maxCatchUpRevs  = 1000
 	maxCatchUpBytes = 1 << 20
-	// maxSmallBytes bounds the events of a small read.
+	// maxSmallBytes is the size of a batch that a stream may read without reserving memory (catchUp.small).
 	maxSmallBytes = 16 << 10
 )
 
 // scanLimits bound reads of history, in changes or keys. Tests lower them.
 type scanLimits struct {
-	// step and quick bound the work of a step and of a quick read.
+	// step bounds the work of an ordinary read, and quick that of a read on a paced stream's own goroutine.
 	step, quick int
-	// sparse is how many changes of other keys end a scan.
+	// sparse is the number of changes outside the watched range after which a scan tries to skip ahead.
 	sparse int
-	// seekKeys is the number of keys up to which a range's next change is found by seeking.
+	// seekKeys is the maximum number of keys in a range whose next change is found by seeking each key.
 	seekKeys int
-	// slice is the size of a shared slice.
+	// slice is the number of changes in a historySlice.
 	slice int
-	// backlog is the length of a queue above which its batches are merged.
+	// backlog is the length of a watcher's queue above which Poll merges its batches.
 	backlog int
 }
 
@@ -38,22 +38,23 @@ var defaultScanLimits = scanLimits{step: 10_000, quick: 512, sparse: 128, seekKe
 type catchUp struct {
 	s *Store
 	w *watcher
-	// compact is the revision up to which history may be gone.
+	// compact is the compaction revision that applies to this read.
 	compact int64
-	// from and to are the first and the last revision to read; run moves from behind what
-	// it has read.
+	// from and to are the first and last revisions to read. run advances from to the first unread revision.
 	from, to int64
 	events   []*mvccpb.Event
-	// subs are those of the events, if the watcher wants them.
+	// subs are the events' sub-revisions, if WatchOptions.Places is set.
 	subs []uint32
 
-	// cache, which may be nil, and slices have the shared scans. No change of any key can appear up to revision final.
+	// cache, which may be nil, and slices hold history scans that watchers share. Only revisions up to final may be
+	// cached, because a transaction can still commit above it.
 	cache  *HistoryCache
 	slices *sliceList
 	final  int64
-	// A small read has a strict limit on bytes, and a quick one also on work. These can cut a revision, which sets discard.
+	// small sets a strict limit on bytes, and quick also one on work. If the read hits such a limit, possibly within a
+	// revision, it sets discard and its result must not be used.
 	small, quick, discard bool
-	// full says that a limit has ended the read, and wide that the range has too many keys for seeking.
+	// full is set when a limit ends the read, and tooManyKeys if the range exceeds scanLimits.seekKeys.
 	full, tooManyKeys bool
 	// work counts the changes and keys examined. reading is the revision of the last change.
 	work    int
@@ -64,7 +65,7 @@ type catchUp struct {
 	revs  int
 	last  int64
 	bytes int
-	// group has the changes that follow events and are not loaded yet. largest estimates the size of each.
+	// group lists the next changes, whose events are not loaded yet. largest is the size estimate for each.
 	group   []lookup
 	largest int
 	// cut, if not 0, is the first revision of a group that did not fit into the batch.
@@ -76,7 +77,7 @@ type catchUp struct {
 	buf      []byte
 }
 
-// runRecords is run without the journal.
+// runRecords reads the changes from c.from to c.to that are not in the journal, until the batch is full.
 func (c *catchUp) runRecords() (err error) {
 	c.versions, err = c.s.db.NewIter(c.s.layout.versionBounds())
 	if err != nil {
@@ -96,8 +97,7 @@ func (c *catchUp) runRecords() (err error) {
 	return err
 }
 
-// room reports whether a change at rev still belongs into the batch. If not, the
-// next batch starts with it.
+// room reports whether a change at rev fits into the batch. If not, the next batch starts at rev.
 func (c *catchUp) room(rev int64) bool {
 	switch {
 	case c.full:
@@ -116,12 +116,12 @@ func (c *catchUp) room(rev int64) bool {
 	return true
 }
 
-// spent reports whether a step must not start another revision.
+// spent reports whether the read has used up its work or bytes, and must not start another revision.
 func (c *catchUp) spent() bool {
 	return c.work >= c.s.scanLimits.step || c.bytes >= maxCatchUpBytes || c.small && c.bytes >= maxSmallBytes/2
 }
 
-// runPoint walks the versions of the one key, oldest first.
+// runPoint reads the versions of a single watched key, oldest first.
 func (c *catchUp) runPoint() (err error) {
 	l := c.s.layout
 	key := c.w.span.Start
@@ -156,7 +156,7 @@ func (c *catchUp) load(l *lookup) error {
 	return c.buildEvent(l, it, func() (*item, error) { return c.before(l.key, l.at.rev) })
 }
 
-// buildEvent completes load, given the change's version and a function that returns the previous one.
+// buildEvent sets l's event and size from the changed version. It calls before if it needs the previous version.
 func (c *catchUp) buildEvent(l *lookup, it *item, before func() (*item, error)) error {
 	key, at := l.key, l.at
 	if l.loaded = true; c.w.drops(it.dead) {
@@ -169,7 +169,7 @@ func (c *catchUp) buildEvent(l *lookup, it *item, before func() (*item, error)) 
 		ev.Type = mvccpb.Event_DELETE
 	}
 	size := len(key) + int(it.size) + eventOverhead
-	// The state before a revision is known if that is not compacted.
+	// As in etcd, the event has no PrevKv if the preceding revision is compacted.
 	if c.w.opts.PrevKV && at.rev > max(c.compact, c.w.opts.Compacted) && (it.dead || it.create != it.mod) {
 		prev, err := before()
 		if err != nil {
@@ -203,7 +203,7 @@ func (c *catchUp) emit(l *lookup) {
 	}
 }
 
-// version returns the version of key at at, with its value.
+// version loads the version of key with the given stamp, including its value.
 func (c *catchUp) version(key []byte, at stamp) (*item, error) {
 	c.buf = c.s.layout.appendVersion(c.buf[:0], key, at.rev, at.sub)
 	if !c.versions.SeekGE(c.buf) || !bytes.Equal(c.versions.Key(), c.buf) {
@@ -215,13 +215,13 @@ func (c *catchUp) version(key []byte, at stamp) (*item, error) {
 	return c.read(key, at)
 }
 
-// before returns the version of key that lived before revision rev, with its
-// value, or nil. c.versions must be at a version of key in that revision.
+// before loads the version of key that was live just before rev, or returns nil. c.versions must be positioned at a
+// version of key in rev.
 func (c *catchUp) before(key []byte, rev int64) (*item, error) {
 	c.buf = c.s.layout.appendVersions(c.buf[:0], key)
 	n := len(c.buf)
 	c.buf = keys.AppendUint32Desc(keys.AppendInt64Desc(c.buf, rev-1), maxSub)
-	// It is the next record, unless the revision changed the key more than once.
+	// The previous version is the next record, unless the revision changed the key more than once.
 	if !c.versions.Next() || bytes.Compare(c.versions.Key(), c.buf) < 0 && !c.versions.SeekGE(c.buf) {
 		return nil, c.versions.Error()
 	}
@@ -236,7 +236,7 @@ func (c *catchUp) before(key []byte, rev int64) (*item, error) {
 	return it, nil
 }
 
-// read returns the version that c.versions stands on.
+// read decodes the version at the current position of c.versions.
 func (c *catchUp) read(key []byte, at stamp) (*item, error) {
 	b, err := c.versions.ValueAndErr()
 	if err != nil {

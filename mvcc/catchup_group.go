@@ -17,10 +17,10 @@ type lookup struct {
 	size  int
 }
 
-// add adds a change to the group, and flushes the group if it is likely to fill the batch.
+// add queues a change for loading, and flushes the queued changes if they are likely to fill the batch.
 func (c *catchUp) add(key []byte, at stamp) error {
 	if c.inJournal(at.rev) {
-		return nil // it may have been promoted after c.versions was opened
+		return nil // use the journal's copy: the key may have been promoted after c.versions was opened
 	}
 	c.group, c.largest = append(c.group, lookup{key: key, at: at}), max(c.largest, len(key))
 	n := len(c.group)

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// run reads from c.from on: to c.to, until a batch is full, or for as long as one step may take. It gives
-// the journal half of each limit, and then reads the other changes up to the revision that the journal has reached.
+// run reads from c.from until it reaches c.to, fills the batch or hits the work limit. It reads the journal first, with
+// half of each limit, and then the other changes up to the revision that it reached in the journal.
 func (c *catchUp) run(j *journal) error {
 	work, room := c.s.scanLimits.step, maxCatchUpBytes
 	if c.quick {
@@ -20,7 +20,7 @@ func (c *catchUp) run(j *journal) error {
 	err := j.scan(&scan, func(change *journalChange) bool {
 		it := cloned(change.version())
 		l := lookup{key: it.key, at: it.stamp()}
-		_ = c.buildEvent(&l, it, func() (*item, error) { return cloned(change.created()), nil }) // only that function could fail
+		_ = c.buildEvent(&l, it, func() (*item, error) { return cloned(change.created()), nil }) // only the callback could fail
 		c.journaled, c.revs, c.bytes = append(c.journaled, l), c.revs+1, c.bytes+l.size
 		return c.revs < maxCatchUpRevs/2 && c.bytes < room/2
 	})

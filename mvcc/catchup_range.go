@@ -26,10 +26,10 @@ func (c *catchUp) runRange() (err error) {
 	return err
 }
 
-// matchCredit is how many changes of other keys a scan may pass for each change in its range.
+// matchCredit is how many more non-matching changes a scan tolerates for each change in the watched range.
 const matchCredit = 8
 
-// scan walks history in order until the batch is full, or too many changes were of other keys.
+// scan walks history in order until the batch is full, or too many changes lie outside the watched range.
 func (c *catchUp) scan() (err error) {
 	h, err := openHistory(c.s.db, c.s.layout, stamp{rev: c.from}, c.to)
 	if err != nil {
@@ -55,7 +55,7 @@ func (c *catchUp) scan() (err error) {
 	return h.err
 }
 
-// skip continues after a scan from revision start that found few changes in the range.
+// skip jumps ahead, by seeking or through a historySlice, after a scan from revision start found few matches.
 func (c *catchUp) skip(start int64) error {
 	if !c.tooManyKeys {
 		if err := c.seek(); err != nil || !c.tooManyKeys {
@@ -80,8 +80,8 @@ func (c *catchUp) skip(start int64) error {
 	return c.readSlice(slice)
 }
 
-// seek moves c.from to the next change in the range, which it finds among the versions of the range's keys. If
-// there are too many keys, it sets c.wide instead.
+// seek advances c.from to the next change in the range by seeking in the versions of each key. If the range has too
+// many keys, it sets c.tooManyKeys instead.
 func (c *catchUp) seek() (err error) {
 	l, span := c.s.layout, c.w.span
 	bounds := l.versionBounds()

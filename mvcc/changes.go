@@ -6,9 +6,8 @@ import (
 	"fmt"
 )
 
-// ChangesBack calls fn with the revisions above the compaction that changed something,
-// newest first and each once, until fn returns false. It returns ErrReplaced, the context's
-// error or a fault of storage.
+// ChangesBack calls fn once for each revision above the compaction revision that changed a key, newest first, until fn
+// returns false. It fails with ErrReplaced, the context's error or a storage error.
 func (v *View) ChangesBack(ctx context.Context, fn func(rev int64) bool) error {
 	return v.checkReplaced(v.changesBack(ctx, fn))
 }

@@ -144,7 +144,7 @@ func watchTogether(s *Store, r *rand.Rand, n int, done *atomic.Bool) error {
 	return nil
 }
 
-// What the store has resolved never falls, whatever is published at the same time.
+// The resolved revision never decreases, even if Resolve races with Publish.
 func TestResolvedNeverFalls(t *testing.T) {
 	e := memEnv(t)
 	const rev, rounds = 1_000_000, 3000

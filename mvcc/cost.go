@@ -14,19 +14,20 @@ import (
 const (
 	// heavyScan is the number of versions from which a request's scans are CPU-heavy work.
 	heavyScan = 8 * ctxInterval
-	// kvOverhead is what a key counts in a response besides its name and value: the mean of its overhead in
+	// kvOverhead is the bytes charged per returned key in addition to its key and value: the mean of its overhead in
 	// memory and on the wire.
 	kvOverhead = 96
 )
 
-// scanned counts ctxInterval versions, and returns an error if the caller has gone. Once the scans are heavy it
-// waits for a turn, which the caller must release.
+// scanned records that a scan has visited ctxInterval more versions, and fails if ctx is done. Once the request is
+// heavy, it waits for a slot in the CPU budget (r.turn), which the caller must release.
 func (r *reader) scanned(ctx context.Context) error {
 	r.visited += ctxInterval
 	return cmp.Or(r.admitScan(ctx, 0), ctx.Err())
 }
 
-// admitScan waits for the turn of a scan that will keep n versions, so that it holds none while it waits.
+// admitScan waits for a slot in the CPU budget if n more versions make the request heavy. A scan calls it before it
+// collects them, so that it uses no memory while it waits.
 func (r *reader) admitScan(ctx context.Context, n int) (err error) {
 	if r.visited+n >= heavyScan && r.turn == (budget.Grant{}) {
 		if m := budget.MeterOf(ctx); m != nil {
@@ -36,7 +37,7 @@ func (r *reader) admitScan(ctx context.Context, n int) (err error) {
 	return err
 }
 
-// responseSize returns the bytes that a request needs to answer with items.
+// responseSize estimates the memory, in bytes, needed to respond to req with items.
 func responseSize(req *pb.RangeRequest, items []*item) (size int64) {
 	values := !req.KeysOnly || req.SortTarget == pb.RangeRequest_VALUE
 	if req.Limit > 0 && int64(len(items)) > req.Limit && req.SortTarget != pb.RangeRequest_VALUE {

@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// cpuMeter measures the CPU time of the process, which says more than the clock where
-// others use the machine.
+// cpuMeter measures the process's CPU time, which is more reliable than elapsed time on a shared machine.
 type cpuMeter struct {
 	b     *testing.B
 	began int64

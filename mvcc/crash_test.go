@@ -18,8 +18,7 @@ import (
 type crashMachine struct {
 	*machine
 	mem *vfs.MemFS
-	// past are the model's states after each published batch, with what was
-	// compacted by then.
+	// past are the model's states after each published batch, including their compaction revisions.
 	past []model
 	// synced is the revision that is safely on disk.
 	synced int64
@@ -76,7 +75,7 @@ func (x *crashMachine) crash(t *rapid.T) {
 	sameLeases(t, e.leases.attached, m.attached())
 	v.Close()
 
-	// Life goes on: what was half swept can be swept, and revisions go on.
+	// The recovered store can finish an interrupted sweep and continue its revisions.
 	e.sweepAll()
 	retained, live := m.sizes()
 	v = e.s.View()

@@ -9,10 +9,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// byCreation reports whether the index of creations answers a request for the current
-// revision: the first or last created keys of a directory and what lies below.
-// A limit must keep the answer short, else sorting is cheaper. It asks for the index
-// where there is none.
+// byCreation reports whether the creation index can serve a read of the current revision. The request must ask for the
+// first or last created keys under a directory, with a small limit; otherwise sorting is cheaper. If the request
+// qualifies but the index is missing, byCreation tells the store to build it.
 func (r *reader) byCreation(req *pb.RangeRequest, span keys.Span) bool {
 	if !isByCreation(req, span) {
 		return false
@@ -31,10 +30,9 @@ func isByCreation(req *pb.RangeRequest, span keys.Span) bool {
 
 const maxCreationLimit = 16
 
-// firstCreated returns the first (or last, in descending order) created keys below
-// directory dir that pass the request's filters, one more than its limit if
-// there are as many. It visits dir and each directory below it, and in each
-// only the keys it returns, unless a filter on mod revisions drops them.
+// firstCreated returns up to req.Limit+1 of the first created keys under dir that pass the request's filters, or the
+// last created if the order is descending. It visits dir and each subdirectory. In each it reads only candidates for
+// the result, and keys that a mod revision filter rejects.
 func (r *reader) firstCreated(dir []byte, req *pb.RangeRequest) []*item {
 	c := creationCollector{r: r, req: req, want: int(req.Limit) + 1, desc: req.SortOrder == pb.RangeRequest_DESCEND}
 	for at, ok := r.nextDirectory(dir, dir); ok; at, ok = r.nextDirectory(dir, keys.Next(at)) {
@@ -47,8 +45,7 @@ func (r *reader) firstCreated(dir []byte, req *pb.RangeRequest) []*item {
 	return c.best
 }
 
-// nextDirectory returns the lowest directory that holds a key itself, is not
-// below from, and begins with prefix.
+// nextDirectory returns the first directory at or after from that begins with prefix and directly contains a key.
 func (r *reader) nextDirectory(prefix, from []byte) (dir []byte, ok bool) {
 	r.creation = creation{key: from, dir: len(from), create: math.MinInt64}
 	r.creations.Ascend(&r.creation, func(b *creation) bool {
@@ -58,19 +55,17 @@ func (r *reader) nextDirectory(prefix, from []byte) (dir []byte, ok bool) {
 	return dir, dir != nil && bytes.HasPrefix(dir, prefix)
 }
 
-// creationCollector merges the creations of several directories.
+// creationCollector selects the first or last created keys across several directories.
 type creationCollector struct {
 	r    *reader
 	req  *pb.RangeRequest
 	desc bool
-	// want bounds best. best is in the order of the request, equal create
-	// revisions in key order.
+	// best holds up to want results in the request's order. Equal create revisions are in key order.
 	want int
 	best []*item
 }
 
-// offer adds the key of b where it belongs. It reports whether a later creation of
-// the same directory can still be among the best.
+// offer inserts b's key into best if it qualifies. It reports whether the scan of b's directory should continue.
 func (c *creationCollector) offer(b *creation) bool {
 	if c.req.MinCreateRevision != 0 && b.create < c.req.MinCreateRevision {
 		return !c.desc
@@ -79,8 +74,7 @@ func (c *creationCollector) offer(b *creation) bool {
 		return c.desc
 	}
 	if len(c.best) == c.want && !c.precedes(b, c.best[c.want-1]) {
-		// In descending order creations with one create revision come in
-		// descending key order: one that is too late says nothing of the next.
+		// A descending scan visits equal create revisions in descending key order, so the next may still qualify.
 		return c.desc && b.create == c.best[c.want-1].create
 	}
 	it := c.r.get(b.key)
@@ -118,8 +112,7 @@ func (c *creationCollector) ascend(dir []byte) {
 }
 
 func (c *creationCollector) descend(dir []byte) {
-	// The probe lies above the creations that count: its create revision is one
-	// higher, and no key is shorter than its directory.
+	// Start just above the eligible entries: at the next create revision, with the lowest key of the directory.
 	c.r.creation = creation{key: dir, dir: len(dir), create: math.MaxInt64}
 	if m := c.req.MaxCreateRevision; m != 0 && m != math.MaxInt64 {
 		c.r.creation.create = m + 1

@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// creation is when a current key was created, and where. It is immutable.
+// creation is the entry of one current key in the creation index. It is immutable.
 type creation struct {
 	key    []byte
 	create int64
@@ -38,41 +38,40 @@ func newCreation(it *item) *creation {
 	return &creation{key: it.key, create: it.create, dir: len(keys.Directory(it.key))}
 }
 
-// creations is the index of current keys by creation. Most stores are never asked for it, so that it
-// is begun with the first request that it would answer, and takes in the keys that there are a part at a
-// time: each applied batch takes one, in key order. Until it has all of them such requests are
-// answered without it. It belongs to the goroutine that applies commands.
+// creations is the creation index, which orders the current keys by directory and create revision. Most stores never
+// need it, so the first request that could use it starts the build. Each applied batch then indexes some of the
+// existing keys, in key order. Requests ignore the index until it is complete. Only the apply goroutine uses this type.
 type creations struct {
-	// tree is nil before the index was begun.
+	// tree is nil until the build starts.
 	tree *creationTree
-	// next is the least key that may be missing. Invariant: the tree has the creations of
-	// all current keys below next, and no others; of all current keys once whole is set.
+	// next is the key at which the build continues.
+	// Invariant: tree has exactly the current keys below next, or all current keys once complete is set.
 	next     []byte
 	complete bool
 	hint     btree.PathHint
 }
 
-// creationsStep is the number of keys that a batch takes in: about a millisecond's work.
+// creationsStep is the number of existing keys that each batch indexes: about a millisecond's work.
 const creationsStep = 4096
 
-// covers reports whether a key's creation belongs into the tree.
+// covers reports whether the build has passed key, so that changes to it must update the tree.
 func (c *creations) covers(key []byte) bool { return c.complete || bytes.Compare(key, c.next) < 0 }
 
-// created says that a key that did not exist has a first version now, it.
+// created updates the index for a new key, given its first version.
 func (c *creations) created(it *item) {
 	if c.covers(it.key) {
 		c.tree.SetHint(newCreation(it), &c.hint)
 	}
 }
 
-// deleted says that a key whose last version was it exists no longer.
+// deleted updates the index for a deleted key, given its last live version.
 func (c *creations) deleted(it *item) {
 	if c.covers(it.key) {
 		c.tree.DeleteHint(newCreation(it), &c.hint)
 	}
 }
 
-// grow takes in the next n of the current keys.
+// grow indexes the next n current keys.
 func (c *creations) grow(cur *tree, n int) {
 	if c.complete {
 		return
@@ -92,7 +91,7 @@ func (c *creations) grow(cur *tree, n int) {
 	})
 }
 
-// working returns the tree if it answers requests, or nil.
+// working returns the Writer's mutable tree, or nil if the index is incomplete.
 func (c *creations) working() *creationTree {
 	if !c.complete {
 		return nil
@@ -100,7 +99,7 @@ func (c *creations) working() *creationTree {
 	return c.tree
 }
 
-// published returns a copy of the tree for readers if it answers requests, or nil.
+// published returns a copy of the tree for readers, or nil if the index is incomplete.
 func (c *creations) published() *creationTree {
 	if t := c.working(); t != nil {
 		return t.Copy()

@@ -11,8 +11,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-// TestCreationsGrow asks for first and last created keys before there is an index of creations, while
-// it grows among writes, and when it is whole.
+// TestCreationsGrow reads the first and last created keys before, during and after the build of the creation index.
 func TestCreationsGrow(t *testing.T) {
 	e := newEnv(t, vfs.NewMem())
 	defer e.close()
@@ -64,8 +63,7 @@ func TestCreationsGrow(t *testing.T) {
 	checkCreations(t, e)
 }
 
-// checkCreations compares what requests by creation answer with what they would without an index,
-// and the index with the current keys.
+// checkCreations compares reads by create revision with and without the index, and the index with the current keys.
 func checkCreations(t *testing.T, e *env) {
 	t.Helper()
 	v := e.s.View()

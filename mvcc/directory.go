@@ -14,7 +14,7 @@ import (
 // Reads for lock queues, which consist of leased keys directly under a prefix. Other keys below the
 // prefix are skipped in memory, without loading their values.
 
-// leasedChild reports whether it, whose key begins with dir, has a lease and lies in no subdirectory.
+// leasedChild reports whether the key, which must begin with dir, has a lease and is not in a subdirectory.
 func (it *item) leasedChild(dir []byte) bool {
 	return it.lease != 0 && bytes.IndexByte(it.key[len(dir):], '/') < 0
 }
@@ -88,7 +88,7 @@ func (w *Writer) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccp
 	return err
 }
 
-// longDirectory is the number of keys above which EachLeasedChild finds new keys through the index of creations.
+// longDirectory is the number of keys above which EachLeasedChild finds new keys through the creation index.
 const longDirectory = 128
 
 // createdAfter returns, in key order, the keys directly under dir that were created after a revision.

@@ -17,7 +17,7 @@
 //	g := s.NewGroup(); defer g.Close()      the watchers of one client stream
 //	g.Add, <-g.Ready(), g.Poll, g.Progress
 //
-// A rejected command (see Rejected) changes nothing, and every replica rejects it. Any other
+// A rejected command (see Rejected) changes no key, and every replica rejects it. Any other
 // error is a storage failure that leaves the Store unusable until Reload.
 //
 // # Layout
@@ -30,8 +30,9 @@
 //	a | …                               ->  the journal of short-lived keys (docs/design/journal.md)
 //	m | "applied"                       ->  revision, compaction, bytes added
 //	m | "swept"                         ->  swept up to, bytes removed
+//	m | "base"                          ->  revision of the newest compacted change
 //	t | transaction                     ->  bound, shared key locks, exclusive key locks
-//	d | t | number                      ->  recent changes to those (internal/format/delta)
+//	d | t | sequence                    ->  recent changes to those (internal/format/delta)
 //
 // A key's versions are adjacent, newest first, so reading it at any revision takes one seek.
 // The history index lists changes in order, up to 128 per entry, for watchers and Sweep.
@@ -46,8 +47,8 @@
 //
 // # Invariants
 //
-// Revisions only grow, and each belongs to one command. A command's changes are published
-// together.
+// The store's revision only grows, and only Insert writes at or below it, to locked keys. Each
+// revision belongs to one command, whose changes are published together.
 //
 // Reads at or above the compaction revision behave as if nothing had been removed. Sweep
 // removes only superseded versions and tombstones below that revision, and never a version

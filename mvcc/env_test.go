@@ -50,7 +50,7 @@ type env struct {
 	db     *pebble.DB
 	s      *Store
 	leases fakeLeases
-	// memTable and cache are sizes of Pebble's.
+	// memTable and cache are Pebble's memtable and block cache sizes.
 	memTable uint64
 	cache    int64
 }
@@ -71,7 +71,7 @@ func (e *env) open() {
 	if err != nil {
 		e.t.Fatalf("open Pebble: %v", err)
 	}
-	// What lies beside the store must never matter to it.
+	// The store must ignore neighboring Pebble keys.
 	for _, k := range []string{"shard.", "shard/", "shard/a", "shard/i", "shard/l", "shard/n", "shard/x", "shard0"} {
 		if err := db.Set([]byte(k), []byte("not mine"), pebble.NoSync); err != nil {
 			e.t.Fatalf("set: %v", err)
@@ -185,7 +185,7 @@ func (e *env) sweepAll() {
 	}
 }
 
-// get returns the answer to a range request from the newest state.
+// get serves a range request from the latest state.
 func (e *env) get(req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	v := e.s.View()
 	defer v.Close()

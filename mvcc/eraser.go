@@ -9,7 +9,7 @@ const minRangeDeletion = 16
 // eraser deletes sequences of adjacent records.
 type eraser struct {
 	batch *pebble.Batch
-	// keys[:n] are the storage keys of the current sequence. If there are more, the last place has the latest.
+	// keys[:n] are the storage keys of the current sequence. Once the array is full, add overwrites the last element.
 	keys [minRangeDeletion][]byte
 	n    int
 }

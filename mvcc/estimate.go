@@ -6,11 +6,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// opOverhead is what an operation of a transaction counts in an estimate besides its keys.
+// opOverhead is the estimated size of an operation's response, excluding the keys that it returns.
 const opOverhead = 128
 
-// Estimate returns the size in bytes of a transaction's response without building it, and whether it takes a
-// large scan. It counts the larger branch. It stops counting above most.
+// Estimate returns the size in bytes of a transaction's response without building it, and whether the transaction needs
+// a large scan. It counts the larger branch, and stops once the size exceeds the limit given by most.
 func (v *View) Estimate(ctx context.Context, req *pb.TxnRequest, most int64) (size int64, heavy bool, err error) {
 	return v.estimate(ctx, req, most, false)
 }
@@ -59,7 +59,7 @@ func (e *estimator) op(ctx context.Context, op *pb.RequestOp) (int64, error) {
 	case op.GetRequestRange() != nil:
 		return e.rangeKeys(ctx, op.GetRequestRange())
 	case put.GetPrevKv(), put.GetIgnoreValue():
-		// A path puts a key only once.
+		// A transaction cannot put a key twice, so its own puts do not affect the previous value.
 		req := &pb.RangeRequest{Key: put.Key}
 		items, err := e.stored(ctx, req)
 		if err == nil {
@@ -91,7 +91,7 @@ func (e *estimator) rangeKeys(ctx context.Context, req *pb.RangeRequest) (int64,
 // stored returns the versions in a range's response before the transaction's changes.
 func (e *estimator) stored(ctx context.Context, req *pb.RangeRequest) ([]*item, error) {
 	if req.Revision > 0 && req.Revision < e.r.floor {
-		return nil, nil // the transaction fails if it comes here
+		return nil, nil // the transaction fails with ErrCompacted if it takes this branch
 	}
 	f, err := e.r.choose(ctx, req)
 	return f.items, err

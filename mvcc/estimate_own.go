@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// ownPuts estimates what the ranges of a transaction return of its own puts. It counts every put for every range,
-// whatever their branches and order, so that a range takes logarithmic time.
+// ownPuts estimates how much a transaction's own puts add to the responses of its ranges. It ignores the branches and
+// order of the operations, so that each range takes logarithmic time.
 type ownPuts struct {
 	txn *pb.TxnRequest
 	// puts is in key order. sums[i] is the size of the first i of them, and nil until a range needs it.
@@ -54,7 +54,7 @@ func (o *ownPuts) within(span keys.Span) (from, to int) {
 	return o.rank(span.Start), o.rank(span.End)
 }
 
-// responseSize returns the most that the puts add to the response of a range.
+// responseSize returns an upper bound on the bytes that the puts add to the response of a range.
 func (o *ownPuts) responseSize(req *pb.RangeRequest) int64 {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	if req.CountOnly || span.Empty() {

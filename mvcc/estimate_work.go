@@ -23,8 +23,8 @@ const (
 	bytesPerWork = 128
 )
 
-// work adds up what a transaction reads in all its branches, which also bounds the cost of the estimate. Deletions
-// count nothing: a key can be deleted only once, and a limit would make a large prefix impossible to delete atomically.
+// work adds up the read cost of all branches of a transaction, which also bounds the cost of the estimate. Deletions
+// are free: a key can be deleted only once, and a limit would make a large prefix impossible to delete atomically.
 type work struct {
 	r *reader
 	// writes is set if the transaction goes through the log. Otherwise it has no limit, and only comparisons count.
@@ -47,7 +47,7 @@ func valueWork(it *item) int64 {
 	return storageWork + int64(it.size)/bytesPerWork
 }
 
-// compare counts a comparison as if it held for every key.
+// compare adds the worst-case cost of a comparison, which is that it succeeds for every key.
 func (w *work) compare(ctx context.Context, c *pb.Compare) error {
 	if len(c.GetRangeEnd()) == 0 {
 		if c.GetTarget() != pb.Compare_VALUE {
@@ -65,7 +65,7 @@ func (w *work) compare(ctx context.Context, c *pb.Compare) error {
 	return w.values(ctx, span)
 }
 
-// values counts the current values of a span.
+// values adds the cost of loading the current values in span.
 func (w *work) values(ctx context.Context, span keys.Span) (err error) {
 	defer w.r.turn.Release()
 	n := 0
@@ -77,7 +77,7 @@ func (w *work) values(ctx context.Context, span keys.Span) (err error) {
 	return err
 }
 
-// visit counts the nth version of a scan.
+// visit adds the cost of the nth version of a scan, and periodically checks ctx and the CPU budget.
 func (w *work) visit(ctx context.Context, n int, cost int64) error {
 	if err := w.add(cost); err != nil || n%ctxInterval != 0 {
 		return err
@@ -85,14 +85,14 @@ func (w *work) visit(ctx context.Context, n int, cost int64) error {
 	return w.r.scanned(ctx)
 }
 
-// scan counts the search for a range's keys.
+// scan adds the cost of finding a range's keys.
 func (w *work) scan(ctx context.Context, req *pb.RangeRequest, own *ownPuts) error {
 	if !w.writes {
 		return nil
 	}
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	if req.Revision > 0 {
-		// Apply filters the batch's changes, and then reads every stored key, although the revision may be current now.
+		// The revision may be current now but historical at apply, which then scans the batch's changes and Pebble.
 		_, puts := own.within(keys.Span{})
 		return cmp.Or(w.add(storageWork+int64(puts)), w.past(ctx, span), w.journaled(ctx, span, req.Revision))
 	}
@@ -110,7 +110,7 @@ func (w *work) scan(ctx context.Context, req *pb.RangeRequest, own *ownPuts) err
 	return w.values(ctx, span)
 }
 
-// past counts the keys of a span that have stored versions, including deleted keys.
+// past adds the cost of a historical scan of span, which also visits deleted keys.
 func (w *work) past(ctx context.Context, span keys.Span) error {
 	if span.Empty() {
 		return nil
@@ -126,7 +126,7 @@ func (w *work) past(ctx context.Context, span keys.Span) error {
 	return cmp.Or(err, stopped)
 }
 
-// journaled counts what a read at a past revision examines in the journal.
+// journaled adds the cost of the journal scan for a historical read at rev.
 func (w *work) journaled(ctx context.Context, span keys.Span, rev int64) error {
 	j := w.r.journal
 	if j.last == 0 {
@@ -137,7 +137,7 @@ func (w *work) journaled(ctx context.Context, span keys.Span, rev int64) error {
 	return cmp.Or(err, w.add(int64(scan.work+len(j.youngIn(span)))*storageWork/journalPerRecord))
 }
 
-// results counts the versions that a range returns.
+// results adds the cost of sorting and loading the versions that a range returns.
 func (w *work) results(req *pb.RangeRequest, items []*item) error {
 	if !w.writes {
 		return nil

@@ -106,8 +106,7 @@ func clip(key, end []byte) (k, e []byte) {
 	return s.Start, s.RangeEnd()
 }
 
-// tameRange makes the order of an answer certain: etcd sorts more than twelve
-// keys unstably.
+// tameRange makes the order of a response deterministic: etcd sorts more than twelve keys unstably.
 func tameRange(r *pb.RangeRequest) {
 	if len(r.RangeEnd) > 0 {
 		r.Key, r.RangeEnd = clip(r.Key, r.RangeEnd)

@@ -13,19 +13,19 @@ import (
 // otherwise keep Pebble from freeing old tables.
 const exportStep = 10_000
 
-// Export reads a store for a copy while the store keeps changing: first its keys, then its history in
-// rounds. It is for one goroutine. It keeps Sweep from removing what it has not read yet.
+// Export copies a live store for a split or merge: first its keys, then its history in rounds. It keeps Sweep from
+// removing versions that it has yet to read. It is not safe for concurrent use.
 //
 // Its methods return ErrReplaced if a snapshot has replaced the store; what they emitted is then invalid.
 type Export struct {
 	v *View
 	// compact is the revision from which history is copied, and next the first that is not copied yet.
 	compact, next int64
-	// byKey is the first of the places from PlaceByKey on that this export uses.
+	// byKey starts this export's share of the sub-revisions at or above PlaceByKey.
 	byKey uint32
 }
 
-// Export begins an export. The store is number index of count that are copied together, in key order.
+// Export begins an export. count is the number of source stores, and index this store's position in their key order.
 func (s *Store) Export(index, count int) *Export {
 	v := s.View()
 	return &Export{v: v, compact: v.compact, next: max(v.compact, 0), byKey: PlaceByKey + uint32(index)*(PlaceByKey/uint32(count))}
@@ -68,8 +68,8 @@ func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error)
 	return e.v.st.base, e.Err()
 }
 
-// History emits the changes that no earlier call has emitted, as far as they are final: up to the
-// resolved revision, and below every exclusive hold.
+// History emits the changes that no earlier call has emitted. It stops at the revision that is resolved for all keys,
+// including locked ones (Store.ResolvedOf).
 func (e *Export) History(ctx context.Context, emit func(*reshardcmd.Version) error) error {
 	for end := e.v.s.ResolvedOf(); e.next <= end; {
 		if ctx.Err() != nil {
@@ -79,7 +79,7 @@ func (e *Export) History(ctx context.Context, emit func(*reshardcmd.Version) err
 			return err
 		}
 	}
-	// Compactions up to here need not wait for the export any more.
+	// Switch to a newer view if possible, so that Sweep can remove the history that is already exported.
 	now := e.v.s.View()
 	if now.compact <= e.next && now.st.generation == e.v.st.generation {
 		e.v, now = now, e.v
@@ -107,7 +107,7 @@ func (e *Export) step(end int64, emit func(*reshardcmd.Version) error) (err erro
 	}
 	err = e.stepRecords(scan.from-1, func(it *item) error {
 		if err := emitBelow(it.mod); err != nil || len(journaled) > 0 && journaled[0].mod == it.mod {
-			return err // a promoted creation is in both
+			return err // a promoted creation is in both the journal and the history index; emit it once
 		}
 		return emit(exportedChange(it))
 	})
@@ -117,7 +117,7 @@ func (e *Export) step(end int64, emit func(*reshardcmd.Version) error) (err erro
 	return emitBelow(e.next)
 }
 
-// stepRecords is step without the journal.
+// stepRecords is the part of step that reads the history index. It advances e.next.
 func (e *Export) stepRecords(end int64, emit func(*item) error) (err error) {
 	r := &e.v.reader
 	h, err := openHistory(r.db, r.layout, stamp{rev: e.next}, end)
@@ -144,7 +144,7 @@ func (e *Export) stepRecords(end int64, emit func(*item) error) (err error) {
 		if err != nil {
 			return fmt.Errorf("read %q at %d: %w", h.key, rev, err)
 		}
-		// A lease end uses the same places on every shard. Renumbered, they stay distinct in a merge.
+		// Every shard deletes a lease's keys at the same sub-revisions. Renumber them to keep them unique in a merge.
 		if it.sub >= PlaceByKey {
 			it.sub = byKey
 			byKey++
@@ -164,7 +164,7 @@ func exportedChange(it *item) *reshardcmd.Version {
 	}
 }
 
-// exported returns a live version in memory of its own.
+// exported returns a deep copy of a live version in the export format.
 func exported(v *pastVersion) *reshardcmd.Version {
 	return &reshardcmd.Version{
 		Key: bytes.Clone(v.key), Value: bytes.Clone(v.rec.value), Revision: v.at.rev, SubRevision: v.at.sub,
@@ -172,8 +172,7 @@ func exported(v *pastVersion) *reshardcmd.Version {
 	}
 }
 
-// Import writes versions that an Export has emitted into a store that nobody reads yet. It keeps their keys
-// and values.
+// Import writes exported versions into a store that has no readers yet. It retains their key and value slices.
 func (w *Writer) Import(versions []*reshardcmd.Version) error {
 	for _, v := range versions {
 		it := &item{

@@ -12,8 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A version that is not where it should be is an error of whoever needs it, not
-// an answer.
+// A missing version record fails every read that needs it, instead of producing a wrong result.
 func TestMissingVersion(t *testing.T) {
 	e := memEnv(t)
 	long := strings.Repeat("v", 2*inlineValue)
@@ -73,8 +72,7 @@ func TestMissingVersion(t *testing.T) {
 	}
 }
 
-// FuzzDecodeRecord checks that decoding takes any bytes, and what encoding
-// writes for what it takes.
+// FuzzDecodeRecord checks that decoding never panics, and that decoded records survive a round trip.
 func FuzzDecodeRecord(f *testing.F) {
 	f.Add([]byte{kindTombstone})
 	f.Add([]byte{kindPut, 1, 1, 0, 'v'})

@@ -6,25 +6,22 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// maxSteps is how many entries a forward walks over before it seeks. A step to the
-// next entry costs a tenth of a seek.
+// maxSteps is how often a forward calls Next before it falls back to a seek, which costs ten times as much.
 const maxSteps = 8
 
-// forward moves an iterator through storage keys in ascending order. The next key
-// that is asked for is mostly near, with a few old versions before it: it is
-// walked to, as long as that succeeds.
+// forward moves an iterator to storage keys in ascending order. The next target is usually only a few old versions
+// away, so it tries Next before it seeks.
 type forward struct {
 	*pebble.Iterator
-	// steps is how far to walk before the next seek: less after walks that did not
-	// arrive.
+	// steps is the current limit on calls of Next. It halves whenever they fail to reach the target.
 	steps int
 }
 
-// newForward returns a forward on iter, which stands nowhere.
+// newForward wraps an unpositioned iterator.
 func newForward(iter *pebble.Iterator) forward { return forward{Iterator: iter, steps: maxSteps} }
 
-// to moves to the first entry from target on, which is not below where it stands.
-// It returns false at the end and after an error.
+// to moves to the first entry at or after target, which must not precede the current position. It
+// returns false at the end or on an error.
 func (f *forward) to(target []byte) bool {
 	if !f.Valid() {
 		return f.SeekGE(target)

@@ -1,9 +1,9 @@
 package mvcc
 
-// Frontier returns the revision up to which Poll has handed every watcher of the group all its events, and
-// the watchers for which that is not so, each with its own such revision. Unlike Progress, it is not held
-// back by one watcher that lags or whose keys are locked. It ignores watchers that a compaction has ended.
-// ok is false while the store's content is being replaced. It must not run concurrently with Poll.
+// Frontier returns the revision up to which Poll has delivered all events, except to the watchers in behind, which maps
+// their IDs to their own such revisions. Unlike Progress, it is not held back by a watcher that lags or whose keys are
+// locked. It ignores watchers that a compaction has canceled. ok is false during a reload. Frontier must not run
+// concurrently with Poll.
 func (g *Group) Frontier() (rev int64, behind map[int64]int64, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -32,7 +32,7 @@ func (g *Group) Frontier() (rev int64, behind map[int64]int64, ok bool) {
 		for _, w := range g.ready {
 			note(w)
 		}
-		for _, w := range g.untried { // it may have been synced and have queued events since
+		for _, w := range g.untried { // w may have synced and queued events since it was listed
 			note(w)
 		}
 		for w := range g.lagging {

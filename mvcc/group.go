@@ -5,39 +5,36 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Group is the watchers of one client stream. They share one wake-up: whoever
-// serves the stream waits for Ready, then calls Poll until it has nothing.
-// Ready and Poll are for one goroutine; the rest may be called by anybody.
+// Group holds the watchers of one client stream. The goroutine that serves the stream waits for Ready, and then calls
+// Poll until it returns false. Only that goroutine may use Ready and Poll; other methods are safe for concurrent use.
 type Group struct {
 	s *Store
-	// notify is called when Poll may have something. hub.mu is held.
+	// notify is called, with hub.mu held, when Poll may have a batch.
 	notify func()
-	// wake has room for one signal; nil where somebody else is notified.
+	// wake is Ready's channel, with capacity 1. It is nil if the caller supplied notify.
 	wake chan struct{}
-	// pacer and cache are nil unless the group is paced.
+	// pacer and cache are nil unless Pace was called.
 	pacer Pacer
 	cache *HistoryCache
 
 	// hub.mu guards all below.
 
 	watchers map[int64]*watcher
-	// ready lists the watchers for which Poll has something to do, in turn.
+	// ready is the round-robin queue of watchers with queued events or history to read.
 	ready []*watcher
 	// A paced group lists a lagging watcher in untried instead, for a quick read by Poll. If that does not suffice, the
 	// watcher is deferred, and waits in backlog for the pacer's steps.
 	untried, backlog []*watcher
-	// quickReads counts the recent quick reads, deferred the deferred watchers, and unread the queued batches of steps.
+	// quickReads counts recent quick reads, deferred the deferred watchers, and unread the unpolled batches from step.
 	quickReads, deferred, unread int
-	// scheduled is set while a step waits or runs. err is the failure of a step.
+	// scheduled is set while a call of step is pending or running. err is its storage error, which Poll returns.
 	scheduled bool
 	err       error
 	// lagging has all lagging watchers.
 	lagging map[*watcher]struct{}
-	// behind is the number of watchers that have not been handed everything up
-	// to the store's revision.
+	// behind counts the watchers that may have undelivered events.
 	behind int
-	// future holds the watchers whose start had not been reached when last
-	// looked at.
+	// future holds the watchers whose start revision was still in the future at the last check.
 	future map[*watcher]struct{}
 	closed bool
 }
@@ -65,12 +62,10 @@ func (s *Store) NewNotifyingGroup(notify func()) *Group {
 	return g
 }
 
-// Add starts a watcher, under an id that is free in the group, and returns the
-// revision of its registration: the one that the store has resolved, or without a start
-// o.After if that is higher. The watcher will be handed every event from its start on, or
-// from the revision after the registration if it has none; it needs no history then. A
-// negative start is for the caller to refuse; here it means the beginning of history. In a
-// closed group Add does nothing.
+// Add starts a watcher with an ID that is unused in the group. It returns the registration revision, which is the
+// resolved revision of the watched keys, or o.After if that is higher and o.Start is 0. The watcher receives every
+// event from o.Start on. If o.Start is 0, it starts after the registration revision and needs no history. The caller
+// should reject a negative o.Start, which Add treats as 1. Add does nothing if the group is closed.
 func (g *Group) Add(id int64, o WatchOptions) (rev int64) {
 	h := &g.s.hub
 	w := &watcher{group: g, id: id, opts: o, span: keys.FromRange(o.Key, o.End), point: len(o.End) == 0}
@@ -108,8 +103,7 @@ func (g *Group) Add(id int64, o WatchOptions) (rev int64) {
 	return rev
 }
 
-// Remove ends the watcher with that id and reports whether there was one. Poll
-// may be about to return a batch for it.
+// Remove cancels a watcher and reports whether it existed. A concurrent Poll may still return a batch for it.
 func (g *Group) Remove(id int64) bool {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -122,7 +116,7 @@ func (g *Group) Remove(id int64) bool {
 	return true
 }
 
-// removeLocked takes w out of everything. hub.mu must be held.
+// removeLocked removes w from the hub and the group, and drops its queued events. hub.mu must be held.
 func (g *Group) removeLocked(w *watcher) {
 	if w.set != nil {
 		g.s.hub.removeLocked(w)
@@ -143,7 +137,7 @@ func (g *Group) removeLocked(w *watcher) {
 	delete(g.watchers, w.id)
 }
 
-// Close removes all watchers and forgets the group.
+// Close removes all watchers and unregisters the group from the store.
 func (g *Group) Close() {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -158,14 +152,12 @@ func (g *Group) Close() {
 	delete(h.awaitingKeyLocks, g)
 }
 
-// Ready returns a channel from which can be received when Poll may have
-// something. One receive stands for any number of batches.
+// Ready returns a channel that is signaled when Poll may have a batch. One signal covers any number of batches.
 func (g *Group) Ready() <-chan struct{} { return g.wake }
 
 func (g *Group) signal() { g.notify() }
 
-// resolvedLocked returns the revision that the store has resolved for all that the group
-// watches. hub.mu must be held.
+// resolvedLocked returns the revision that is resolved for all keys that the group watches. hub.mu must be held.
 func (g *Group) resolvedLocked() int64 {
 	st := g.s.state.Load()
 	rev := st.resolved
@@ -177,9 +169,9 @@ func (g *Group) resolvedLocked() int64 {
 	return rev
 }
 
-// Await reports whether the store has resolved rev for all that the group watches. If not, the group is woken when it
-// has, or before: of several revisions that are waited for it is woken at the lowest,
-// and who waits for another asks again. A paced group also waits until its lagging watchers have been polled.
+// Await reports whether rev is resolved for all keys that the group watches. If not, it arranges a wake-up. The group
+// remembers only the lowest awaited revision, so the wake-up can be early and the caller must then call Await again. In
+// a paced group, Await also returns false until the lagging watchers have been polled.
 func (g *Group) Await(rev int64) bool {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -196,8 +188,8 @@ func (g *Group) Await(rev int64) bool {
 	return false
 }
 
-// Held reports whether transactions hold keys of the store: what a watcher lacks, or how far it is, may be settled with them. If so, the
-// group is woken when the holds have changed.
+// Held reports whether the store has any key locks, which may delay events and progress. If so, the group is woken at
+// the next change of the key locks.
 func (g *Group) Held() bool {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -216,9 +208,8 @@ func (g *Group) Empty() bool {
 	return len(g.watchers) == 0
 }
 
-// Progress returns the revision that the store has resolved for all that the group watches, if
-// every watcher of it has been handed everything up to it by Poll and has started by then. It returns false
-// if not, and for a group without watchers.
+// Progress returns the revision for a progress notification: the one that is resolved for all watched keys. ok is true
+// if the group has watchers, none starts after that revision, and Poll has delivered all their events up to it.
 func (g *Group) Progress() (rev int64, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -232,8 +223,8 @@ func (g *Group) Progress() (rev int64, ok bool) {
 	return rev, g.behind == 0 && len(g.future) == 0 && len(g.watchers) > 0 && g.s.loaded() && g.startedLocked(rev)
 }
 
-// startedLocked reports whether no watcher that is not in future starts behind rev, the revision that is resolved for all: one
-// may have started where only keys of others are held. hub.mu must be held.
+// startedLocked reports whether all watchers outside g.future start at or before rev, the group's resolved revision. A
+// lock on one watcher's keys can keep rev below the start of another that is already running. hub.mu must be held.
 func (g *Group) startedLocked(rev int64) bool {
 	if g.s.state.Load().keyLocks.len() > 0 {
 		for _, w := range g.watchers {
@@ -245,7 +236,7 @@ func (g *Group) startedLocked(rev int64) bool {
 	return true
 }
 
-// ProgressOf is Progress of one watcher: those beside it don't count.
+// ProgressOf is Progress for one watcher, regardless of the others in the group.
 func (g *Group) ProgressOf(id int64) (rev int64, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -259,8 +250,8 @@ func (g *Group) ProgressOf(id int64) (rev int64, ok bool) {
 	return rev, !w.behind && w.opts.Start <= rev && g.s.loaded()
 }
 
-// Cursor returns the first revision of which the watcher may not have been handed every event. It returns
-// false if there is no such watcher, or a compaction has ended it.
+// Cursor returns the first revision that may have undelivered events for the watcher. It returns false if the watcher
+// does not exist or a compaction has canceled it.
 func (g *Group) Cursor(id int64) (rev int64, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -284,5 +275,5 @@ func (w *watcher) cursorLocked() int64 {
 	}
 }
 
-// loaded reports whether the state is that of the content in Pebble.
+// loaded reports whether the published state matches Pebble, which is false between BeginReload and Reload.
 func (s *Store) loaded() bool { return s.state.Load().generation == s.generation.Load() }

@@ -13,18 +13,16 @@ import (
 // castagnoli is the polynomial of all hashes.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// HashKV hashes the versions that a compaction at revision rev, or at the newest for 0, must
-// retain: of each key its state at rev, and all changes of rev. Up to a negative revision
-// there are none. Stores with equal content up to rev agree on it, however far they have been
-// compacted up to rev, and swept. It returns the revision it hashed at and the compaction
-// revision. It returns ErrCompacted, ErrFutureRev, ErrHeld, ErrReplaced or a fault of storage.
+// HashKV hashes the versions that a compaction at rev must retain: each key's state at rev, and all changes in rev. A
+// rev of 0 means the view's revision, and a negative one hashes nothing. Stores with equal content up to rev get the
+// same hash, regardless of how far they have compacted and swept. HashKV also returns the compaction revision and the
+// hashed revision. It fails with ErrCompacted, ErrFutureRev, ErrHeld, ErrReplaced or a storage error.
 func (v *View) HashKV(rev int64) (sum uint32, compactRev, hashRev int64, err error) {
 	return v.hashUpTo(rev, v.hashState)
 }
 
-// HashRetained hashes the versions up to revision rev, or up to the newest for 0, that a
-// store compacted where this one is must retain: the history between that compaction and rev
-// as well. It returns what HashKV does, or ErrJournaled.
+// HashRetained is like HashKV, but also covers the history from the compaction revision to rev. Hashes are therefore
+// comparable only at equal compaction revisions. It can also fail with ErrJournaled.
 func (v *View) HashRetained(rev int64) (sum uint32, compactRev, hashRev int64, err error) {
 	return v.hashUpTo(rev, func(rev int64) (sum uint32, err error) {
 		if v.journal.last >= max(v.compact, 1) {
@@ -35,7 +33,7 @@ func (v *View) HashRetained(rev int64) (sum uint32, compactRev, hashRev int64, e
 	})
 }
 
-// SumRetained covers the same versions as HashRetained, with or without a journal. Its result is a different one.
+// SumRetained checksums the same versions as HashRetained, but also works with a journal. The two are not comparable.
 func (v *View) SumRetained(rev int64) (sum uint32, compactRev, hashRev int64, err error) {
 	return v.hashUpTo(rev, v.sumRetained)
 }
@@ -100,7 +98,7 @@ func (v *View) hashState(rev int64) (sum uint32, err error) {
 		for ; len(journaled) > 0 && bytes.Compare(journaled[0].key, key) < 0; journaled = journaled[1:] {
 			sum = v.hashItem(sum, journaled[0])
 		}
-		if len(journaled) == 0 || !bytes.Equal(journaled[0].key, key) { // otherwise it was promoted after the view
+		if len(journaled) == 0 || !bytes.Equal(journaled[0].key, key) { // skip a record promoted after the view was opened
 			sum = hashRecord(sum, k, record)
 		}
 	})
@@ -133,7 +131,7 @@ func (v *View) sumRetained(rev int64) (sum uint32, err error) {
 		return 0, err
 	}
 	err = v.eachRetained(rev, v.floor, func(_ []byte, at stamp, k, record []byte) {
-		if !young[at.rev] { // otherwise it was promoted after the view
+		if !young[at.rev] { // skip a record promoted after the view was opened
 			add(hashRecord(0, k, record))
 		}
 	})
@@ -150,7 +148,7 @@ func (v *View) eachRetained(rev, floor int64, fn func(key []byte, at stamp, k, r
 	}
 	defer func() { err = closeAfter(iter, err) }()
 	var key, head []byte
-	base := false // whether the current key's state at the compaction is known
+	base := false // whether the scan has passed the key's newest version at or below floor
 	for ok := iter.First(); ok; ok = iter.Next() {
 		k := iter.Key()
 		var newHead []byte
@@ -161,8 +159,7 @@ func (v *View) eachRetained(rev, floor int64, fn func(key []byte, at stamp, k, r
 		if !bytes.Equal(head, newHead) {
 			head, base = append(head[:0], newHead...), false
 		}
-		// What is superseded at or below the compaction revision may have been
-		// swept, and so may a tombstone below it.
+		// Skip versions that Sweep may have removed: those below floor that are superseded by then, or tombstones.
 		if at.rev > rev || base && at.rev < floor {
 			continue
 		}

@@ -8,12 +8,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// An entry of history has one change, or a run of changes that a command made one
-// after the other. Its storage key says the stamp of the first and, for a run, how
-// many there are; its value has the key, or each with its length before it.
+// An entry of the history index lists one change, or a run of consecutive changes by one command. Its storage key has
+// the first change's stamp and, for a run, the count. Its value is the changed key, or a run's length-prefixed keys.
 
-// maxRun and maxRunBytes bound the changes of an entry and its value, as far as one
-// key fits.
+// maxRun and maxRunBytes bound an entry's changes and the size of its value. A single key may exceed maxRunBytes.
 const (
 	maxRun      = 128
 	maxRunBytes = 16 << 10
@@ -22,7 +20,7 @@ const (
 // run is the changes of one history entry.
 type run struct {
 	items []*item
-	// size is the length of their keys, each with its length before it.
+	// size is the total length of the length-prefixed keys.
 	size int
 }
 
@@ -46,7 +44,7 @@ func (r *run) appendEntry(l layout, key, value []byte) (k, v []byte) {
 	return keys.AppendUint32(key, uint32(len(r.items))), value
 }
 
-// addToHistory adds a change to the history.
+// addToHistory appends a change to the current history entry, or starts a new entry.
 func (w *Writer) addToHistory(it *item) {
 	r := &w.run
 	if n := len(r.items); n > 0 && (it.stamp() != r.items[0].stamp().plus(uint32(n)) || n == maxRun || r.size+len(it.key) > maxRunBytes) {
@@ -65,23 +63,23 @@ func (w *Writer) endRun() {
 	}
 }
 
-// history reads changes in their order.
+// history iterates over the changes in the history index, oldest first.
 type history struct {
 	iter    *pebble.Iterator
 	l       layout
 	started bool
-	// at and key are the current change. The key is valid until the next.
+	// at and key describe the current change. key is valid until the iterator advances.
 	at  stamp
 	key []byte
 	// left is how many further changes the current entry has, and list their keys.
 	left uint32
 	list []byte
-	// err is what ended the reading early.
+	// err is the error that ended the iteration, if any.
 	err error
 }
 
-// openHistory returns the changes from from on, up to revision rev. It must be
-// closed. from must not lie within an entry.
+// openHistory returns an iterator over the changes between stamp from and revision rev, inclusive. from must not be in
+// the middle of an entry. The caller must close the iterator.
 func openHistory(db *pebble.DB, l layout, from stamp, rev int64) (*history, error) {
 	iter, err := db.NewIter(l.historyBounds(from, rev))
 	if err != nil {
@@ -90,7 +88,7 @@ func openHistory(db *pebble.DB, l layout, from stamp, rev int64) (*history, erro
 	return &history{iter: iter, l: l}, nil
 }
 
-// Close ends the reading.
+// Close releases the Pebble iterator.
 func (h *history) Close() error { return h.iter.Close() }
 
 // next goes to the next change. It returns false at the end and after an error.
@@ -111,7 +109,7 @@ func (h *history) next() bool {
 	return h.entry()
 }
 
-// entry takes the entry on which the iterator stands.
+// entry decodes the entry at the iterator's position, and moves to its first change.
 func (h *history) entry() bool {
 	at, n, err := h.l.splitHistory(h.iter.Key())
 	if err == nil {
@@ -130,7 +128,7 @@ func (h *history) entry() bool {
 	return h.cut()
 }
 
-// cut takes the next key off the list of a run.
+// cut decodes the next key of a run.
 func (h *history) cut() bool {
 	key, rest, err := cutSized(h.list)
 	if err != nil {

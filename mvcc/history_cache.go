@@ -94,8 +94,7 @@ type HistoryCache struct {
 	bytes int
 }
 
-// find returns the slice with a revision. If there is none, it returns the last revision before the next slice.
-// c may be nil.
+// find returns the cached slice that contains rev, or else the last revision before the next slice. c may be nil.
 func (c *HistoryCache) find(l *sliceList, rev int64) (slice *historySlice, gapEnd int64) {
 	if c == nil {
 		return nil, math.MaxInt64

@@ -26,8 +26,8 @@ func (e *env) entries(t *testing.T) (n int) {
 	return n
 }
 
-// TestManyChangesOfOneCommand deletes more keys at once than an entry of the history
-// takes: all of it is watched, read as it was, and swept.
+// TestManyChangesOfOneCommand deletes more keys than fit into one history entry, and checks watches,
+// historical reads and Sweep.
 func TestManyChangesOfOneCommand(t *testing.T) {
 	e := newEnv(t, vfs.NewMem())
 	defer e.close()

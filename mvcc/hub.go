@@ -9,36 +9,31 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// hub matches the changes of each published batch with the watchers that have
-// seen everything before it.
+// hub dispatches the changes of each published batch to the synced watchers.
 type hub struct {
-	// mu guards all below, the groups and watchers of the store, and the moment
-	// at which a state is published.
+	// mu guards the fields below and the store's groups and watchers. It is also held while a state is published.
 	mu     sync.Mutex
 	groups map[*Group]struct{}
-	// points and ranges hold the synced watchers, by what they watch.
+	// points indexes the synced watchers of single keys, and ranges those of key ranges.
 	points map[string]*watcherSet
 	ranges adt.IntervalTree
-	// parked holds the parked watchers.
+	// parked holds the watchers that wait for a key lock to be released.
 	parked map[*watcher]struct{}
-	// synced is the number of watchers in points and ranges, lagging that of the
-	// lagging ones, and queued the number of events in the queues of all.
+	// synced counts the watchers in points and ranges, lagging the lagging watchers, and queued the events in all queues.
 	synced, lagging, queued int
-	// awaiting are the groups that want to be woken once the store has resolved a
-	// revision.
+	// awaiting maps a group to the resolved revision at which to wake it (Group.Await).
 	awaiting map[*Group]int64
-	// awaitingKeyLocks are the groups that want to be woken once holds have changed.
+	// awaitingKeyLocks are the groups to wake when the key locks change (Group.Held).
 	awaitingKeyLocks map[*Group]struct{}
-	// keyLocksChanged is closed when holds have changed; nil until somebody waits for that.
+	// keyLocksChanged is closed when the key locks change. It is nil until there is a waiter.
 	keyLocksChanged chan struct{}
-	// overflowed are the watchers whose queues the running publish has found
-	// full. They are still in points and ranges.
+	// overflowed lists the watchers whose queues filled up during this publish. They are still in points and ranges.
 	overflowed []*watcher
-	// shared belongs to the revision whose events were queued last.
+	// shared tracks the memory of the revision whose events were queued last.
 	shared *sharedEvents
 }
 
-// sharedLocked returns the account of the revision that is being published. h.mu must be held.
+// sharedLocked returns the memory accounting for the events of rev, which is being published. h.mu must be held.
 func (h *hub) sharedLocked(rev int64) *sharedEvents {
 	if h.shared == nil || h.shared.rev != rev {
 		h.shared = &sharedEvents{rev: rev}
@@ -74,8 +69,8 @@ func (s *watcherSet) remove(w *watcher) {
 	w.set = nil
 }
 
-// interval returns s for the interval tree, for which no bytes are the highest
-// bound on either side. No key is lower than a zero byte.
+// interval converts s for the interval tree. The tree treats an empty bound as +infinity even at the start, so an empty
+// start becomes "\x00", the lowest valid key.
 func interval(s keys.Span) adt.Interval {
 	if len(s.Start) == 0 {
 		s.Start = []byte{0}
@@ -83,8 +78,7 @@ func interval(s keys.Span) adt.Interval {
 	return adt.NewStringAffineInterval(string(s.Start), string(s.End))
 }
 
-// addLocked makes w, whose span is not empty, one that publish finds. h.mu must
-// be held.
+// addLocked registers w for live events. Its span must not be empty. h.mu must be held.
 func (h *hub) addLocked(w *watcher) {
 	h.synced++
 	if w.point {
@@ -123,8 +117,7 @@ func (h *hub) removeLocked(w *watcher) {
 	}
 }
 
-// publish makes st the state that readers see, with what has been resolved, and
-// queues the changes of w's batch for the synced watchers.
+// publish sets st's resolved revision, makes st visible to readers, and queues w's changes for the synced watchers.
 func (h *hub) publish(w *Writer, st *state) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -160,8 +153,7 @@ func (h *hub) publish(w *Writer, st *state) {
 	h.wakeResolvedLocked()
 }
 
-// wakeResolvedLocked wakes the groups for which what they wait for is resolved. h.mu must be
-// held.
+// wakeResolvedLocked wakes the groups whose awaited revision is now resolved. h.mu must be held.
 func (h *hub) wakeResolvedLocked() {
 	for g, want := range h.awaiting {
 		if want <= g.resolvedLocked() {
@@ -171,7 +163,7 @@ func (h *hub) wakeResolvedLocked() {
 	}
 }
 
-// dispatchLocked queues change c for those who watch its key. h.mu must be held.
+// dispatchLocked queues change c for the synced watchers of its key. h.mu must be held.
 func (h *hub) dispatchLocked(w *Writer, c *change) {
 	e := liveEvent{w: w, c: c}
 	if set := h.points[string(c.it.key)]; set != nil {
@@ -201,9 +193,8 @@ func (h *hub) offerLocked(set *watcherSet, e *liveEvent) {
 	}
 }
 
-// rewindLocked makes every watcher read history from where it is, after the content of the
-// store has been replaced by st. before is the revision up to which synced watchers
-// had been served. h.mu must be held.
+// rewindLocked makes every watcher catch up from history after a snapshot has replaced the store's content with st.
+// before is the revision up to which synced watchers have received their events. h.mu must be held.
 func (h *hub) rewindLocked(before int64, st *state) {
 	for g := range h.groups {
 		for _, w := range g.watchers {
@@ -226,19 +217,17 @@ func (h *hub) rewindLocked(before int64, st *state) {
 	}
 }
 
-// liveEvent is a change on its way to watchers. It builds what they get once
-// for all of them.
+// liveEvent is a change that is being dispatched. It builds the event on demand, once for all watchers.
 type liveEvent struct {
 	w *Writer
 	c *change
-	// plain and full hold the event without and with the previous version, in
-	// slices that can't grow in place.
+	// plain and full hold the event without and with PrevKv. Watchers share them, so they have no spare capacity.
 	plain, full []*mvccpb.Event
-	// charged is how much of its memory pacers have been charged.
+	// charged is the part of the event's memory, in bytes, that has been charged to a pacer.
 	charged int
 }
 
-// bytes is what the event counts in a queue.
+// bytes returns the size that the event adds to a watcher's queue.
 func (e *liveEvent) bytes(prev bool) int {
 	n := len(e.c.it.key) + int(e.c.it.size) + eventOverhead
 	if prev && e.c.prev != nil {
@@ -266,7 +255,7 @@ func (e *liveEvent) event(prev bool) ([]*mvccpb.Event, error) {
 	return e.full, nil
 }
 
-// created reports whether the event is the beginning of a key.
+// created reports whether the event creates its key.
 func (e *liveEvent) created() bool { return !e.c.it.dead && e.c.it.create == e.c.it.mod }
 
 func (e *liveEvent) build() *mvccpb.Event {

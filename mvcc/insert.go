@@ -9,13 +9,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
-// PlaceByKey is the place of all changes whose order among each other, over whichever stores they
-// are, is that of their keys; those of one store follow each other from there on. It is behind any other
-// place.
+// PlaceByKey is the lowest place (sub-revision) of changes that are ordered by key across shards, such as the deletions
+// of a lease's keys. Each store numbers them consecutively from here. They follow all other changes of their revision.
 const PlaceByKey uint32 = 1 << 31
 
-// Before reports whether the change of a key at one place comes before that of another key at another,
-// of changes at one revision.
+// Before reports whether one change precedes another of the same revision, given their sub-revisions and keys.
 func Before(place uint32, key []byte, other uint32, otherKey []byte) bool {
 	if place >= PlaceByKey && other >= PlaceByKey {
 		return bytes.Compare(key, otherKey) < 0
@@ -23,19 +21,17 @@ func Before(place uint32, key []byte, other uint32, otherKey []byte) bool {
 	return place < other
 }
 
-// Placed is an operation of a transaction that writes, with its place among all changes of
-// the transaction, over whichever stores they are.
+// Placed is a write of a cross-shard transaction, with its position among the transaction's changes on all shards.
 type Placed struct {
-	// Place is that of the operation's first change; the others follow it, in key order.
+	// Place is the sub-revision of the operation's first change. Further changes follow it in key order.
 	Place uint32
 	// Op is a put or a deletion.
 	Op *pb.RequestOp
 }
 
-// Insert settles a transaction: it makes its changes, at revision rev, and ends its hold.
-// rev may be below the store's, which nobody can have seen of the keys held: it is above the hold's
-// bound, and up to there nothing is missing. What could have been rejected was checked
-// while the keys were held.
+// Insert commits a cross-shard transaction: it applies ops at rev and releases the key lock. rev must be above the
+// lock's bound, but may be below the store's revision, because the lock has kept readers from seeing these keys at rev.
+// The caller must have validated ops while the keys were locked.
 func (w *Writer) Insert(id string, rev int64, ops []Placed) error {
 	h, ok := w.s.keyLocks.byID.Get(id)
 	if !ok || rev <= h.bound {
@@ -48,8 +44,8 @@ func (w *Writer) Insert(id string, rev int64, ops []Placed) error {
 	return nil
 }
 
-// InsertUnheld makes the changes of a transaction that holds nothing here, at revision rev, which is above the
-// store's. The caller has found that they meet no hold.
+// InsertUnheld is Insert for a transaction without a key lock in this store. rev must be above the store's revision,
+// and the caller must have checked that ops conflict with no key lock.
 func (w *Writer) InsertUnheld(rev int64, ops []Placed) error {
 	if rev <= w.rev {
 		invariant.Violated("insertion at %d of a transaction that holds nothing, at revision %d", rev, w.rev)

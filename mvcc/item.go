@@ -8,20 +8,20 @@ import (
 )
 
 const (
-	// inlineValue is the length in bytes up to which the values of current keys
-	// stay in memory: holders of locks write an address or nothing at all, services a little more.
+	// inlineValue is the length in bytes up to which the values of current keys stay in memory. It suffices for lock
+	// keys, which hold an address or nothing, and for typical service registrations.
 	inlineValue = 128
-	// versionOverhead is what a version counts beside its key and value, in
-	// bytes. It stands for both storage keys and the record's head.
+	// versionOverhead is the logical size of a version in addition to its key and value, in bytes. It approximates the
+	// two storage keys and the record's header.
 	versionOverhead = 48
 )
 
 // item is one version of a key. It is immutable once it is published.
 type item struct {
-	// key is shared by the versions of one key and by answers.
+	// key is shared with the key's other versions and with responses.
 	key []byte
-	// value is the value where it is kept in memory: up to inlineValue bytes, and any
-	// before it is published. Invariant: it is nil or has size bytes.
+	// value is always set before Publish. Afterwards it stays only if it has at most inlineValue bytes or the item is
+	// young. Invariant: it is nil or has size bytes.
 	value                       []byte
 	create, mod, version, lease int64
 	// size is the length of the value.
@@ -29,7 +29,7 @@ type item struct {
 	sub  uint32
 	// dead marks a tombstone; trees never hold one.
 	dead bool
-	// young marks a creation that only the journal had when the item was current. Its value stays in memory.
+	// young marks a creation that was stored only in the journal while the item was current. Its value stays in memory.
 	young bool
 }
 

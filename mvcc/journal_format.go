@@ -19,7 +19,7 @@ const (
 	journalIndex  = 1
 )
 
-// journalKey returns the storage key of the block that ends at rev, or the prefix of the index of the segment that does.
+// journalKey returns the storage key of the block that ends at rev, or the index prefix of the segment that ends there.
 func (l layout) journalKey(part byte, rev int64) []byte {
 	return keys.AppendInt64(append(l.start(spaceJournal), part), max(rev, 0))
 }
@@ -59,7 +59,7 @@ func (c *journalChange) version() item {
 	return c.created()
 }
 
-// cloned returns a version in memory of its own.
+// cloned returns a deep copy of a version.
 func cloned(it item) *item {
 	it.key, it.value = bytes.Clone(it.key), bytes.Clone(it.value)
 	return &it
@@ -73,7 +73,7 @@ func appendJournalChange(block []byte, previous, rev int64, created *item) []byt
 	return appendSized(appendSized(block, created.key), created.value)
 }
 
-// cut replaces c, which is the block's previous change or zero, by the next one. It returns the rest of the block.
+// cut decodes the next change into c, which must be the block's previous change or zero. It returns the remaining bytes.
 func (c *journalChange) cut(block []byte) (rest []byte, err error) {
 	step, n := binary.Uvarint(block)
 	age, m := binary.Uvarint(block[max(n, 0):])

@@ -71,7 +71,7 @@ func (t *journalTail) replay(from int64) (undeleted map[int64]*item, err error) 
 	return undeleted, iter.Error()
 }
 
-// hasVersion reports whether a version has a record in key order.
+// hasVersion reports whether a version has a record in spaceVersions, outside the journal.
 func (s *Store) hasVersion(it *item) (bool, error) {
 	_, closer, err := s.db.Get(s.layout.appendVersion(nil, it.key, it.mod, it.sub))
 	if errors.Is(err, pebble.ErrNotFound) {

@@ -21,7 +21,7 @@ type journal struct {
 	cur *tree
 	// last is the revision of the newest change, and sealed that of the newest in a sealed segment. 0 means none.
 	last, sealed int64
-	// open has the keys of the changes above sealed. aged includes all young keys up to sealed.
+	// open has the keys that changed in the open segment. aged is a superset of the young keys in sealed segments.
 	open, aged *keySet
 }
 
@@ -60,7 +60,8 @@ func (r *reader) deletedAfter(ctx context.Context, span keys.Span, rev int64) (d
 	return deleted, err
 }
 
-// deletionsAfter returns the scan of deletedAfter. A key is young until the end of the segment after its own.
+// deletionsAfter returns a scan that covers the journaled deletions of the keys that were live at rev. Two segments
+// suffice, because a key is promoted when the segment after its own is sealed.
 func (j *journal) deletionsAfter(span keys.Span, rev int64) *journalScan {
 	return &journalScan{span: span, from: min(rev, j.last) + 1, to: j.last, maxSegments: 2}
 }
@@ -72,7 +73,7 @@ func (r *reader) journaledAt(ctx context.Context, span keys.Span, rev int64) ([]
 }
 
 const (
-	// journalPerRecord is how many changes of the journal cost as much to read as one record in key order.
+	// journalPerRecord is how many journal changes cost as much to read as one version record.
 	journalPerRecord = 4
 	// indexWork is the cost of consulting a segment's index, in changes.
 	indexWork = 64
@@ -115,7 +116,7 @@ func (j *journal) scan(s *journalScan, fn func(*journalChange) bool) error {
 	return nil
 }
 
-// scanJournal is journal.scan for a request. It ends with ctx, and a long scan takes a turn of the CPU budget.
+// scanJournal is journal.scan for a request. It stops if ctx is done, and a long scan takes a slot in the CPU budget.
 func (r *reader) scanJournal(ctx context.Context, s *journalScan, fn func(*journalChange) bool) error {
 	if r.turn == (budget.Grant{}) {
 		defer func() {
@@ -161,7 +162,7 @@ func (j *journal) scanBlocks(s *journalScan, end int64, fn func(*journalChange) 
 // segment returns the last revision of the first segment that ends at rev or later, and whether it has a key in a span.
 func (j *journal) segment(rev int64, span keys.Span) (end int64, matches bool, err error) {
 	if rev <= j.sealed && j.sealed > 0 {
-		// Without an index the sealed segments are swept, and the reader had no change left in them.
+		// If no index is found, Sweep has removed the sealed segments, so the reader needs none of their changes.
 		if end, matches, err = j.sealedSegment(rev, span); err != nil || end != 0 && end <= j.sealed {
 			return end, matches, err
 		}
@@ -173,7 +174,7 @@ func (j *journal) segment(rev int64, span keys.Span) (end int64, matches bool, e
 	return j.last, matches, nil
 }
 
-// sealedSegment is segment by the index. end is 0 if there is none.
+// sealedSegment implements segment for sealed segments, using their stored indexes. end is 0 if it finds no index.
 func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches bool, err error) {
 	iter, err := j.db.NewIter(j.layout.journalBounds(journalIndex, rev))
 	if err != nil {
@@ -190,7 +191,7 @@ func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches b
 	if !iter.SeekGE(slices.Concat(head, span.Start)) || !bytes.HasPrefix(iter.Key(), head) {
 		return end, false, iter.Error()
 	}
-	// The record ends with the key in its storage key, which is not below the span.
+	// The storage key names the record's last key, which is at least span.Start, so the loop finds a key.
 	list, err := iter.ValueAndErr()
 	for err == nil {
 		var key []byte

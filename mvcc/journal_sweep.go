@@ -16,8 +16,8 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	if from >= w.bound || j.last == 0 || j.last < from {
 		return true, nil
 	}
-	// Only pairs count: a creation without a deletion was promoted, and counts with its record. A compaction at
-	// the deletion removes the creation, and a later one the tombstone.
+	// Count sizes only at deletions: a creation without one was promoted, and is counted with its version record. A
+	// compaction at the deletion's revision removes the creation, and a later one removes the tombstone.
 	out, versions, to := swept{rev: w.done.Load(), removed: w.removed.Load()}, int64(0), w.bound
 	budget := stepBudget{limit, maxStepBytes}
 	_, err = j.scanBlocks(&journalScan{from: from}, to, func(c *journalChange) bool {

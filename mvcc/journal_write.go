@@ -32,7 +32,7 @@ func newKeySet() *keySet {
 	return btree.NewBTreeGOptions(func(a, b []byte) bool { return bytes.Compare(a, b) < 0 }, btree.Options{Degree: treeDegree, NoLocks: true})
 }
 
-// journalTail is the journal as the applying goroutine sees it.
+// journalTail is the mutable end of the journal. Only the apply goroutine uses it.
 type journalTail struct {
 	journal
 
@@ -57,7 +57,8 @@ func (t *journalTail) published(cur *tree) *journal {
 	return &j
 }
 
-// store writes version it, which follows old. newest says that no earlier change has reached its revision.
+// store writes a version that supersedes old, or holds it back as a candidate for the journal. newest is true if the
+// change raised the store's revision.
 func (w *Writer) store(it, old *item, newest bool) error {
 	if err := w.storeCandidate(it.mod); err != nil {
 		return err
@@ -70,7 +71,8 @@ func (w *Writer) store(it, old *item, newest bool) error {
 	return w.storeRecordsOf(it, old)
 }
 
-// storeCandidate journals the candidate, unless the next change has the same revision.
+// storeCandidate appends w.candidate to the journal. If next, the revision of the following change, is the same, it
+// writes ordinary records instead: a journaled change must be alone in its revision.
 func (w *Writer) storeCandidate(next int64) error {
 	c, t := w.candidate, &w.s.tail
 	if c.it == nil {
@@ -116,7 +118,7 @@ func (w *Writer) storeBlock() error {
 	return w.batch.Set(w.layout.journalKey(journalBlocks, t.last), block, nil)
 }
 
-// finishJournal writes the batch's last block, and promotes and seals what is due.
+// finishJournal writes the batch's last block, promotes the keys that a compaction has reached, and seals a full segment.
 func (w *Writer) finishJournal() error {
 	if err := cmp.Or(w.storeCandidate(0), w.storeBlock()); err != nil {
 		return err
@@ -132,8 +134,8 @@ func (w *Writer) finishJournal() error {
 	return nil
 }
 
-// promote gives the young keys up to a revision their records, and returns the keys that stay young. No command may
-// follow in the batch, because it could not read the promoted values.
+// promote writes version and history records for the young keys up to a revision, and returns the keys that stay young.
+// No command may follow in the batch, because it could not read the promoted values.
 func (w *Writer) promote(upTo int64) (staying [][]byte, _ error) {
 	for _, it := range w.s.tail.youngIn(keys.Span{}) {
 		if it.mod > upTo {

@@ -11,27 +11,24 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/delta"
 )
 
-// keyLock is what a transaction that is not settled holds of the keys. It is immutable once
-// it is published.
+// keyLock holds the keys that one unresolved cross-shard transaction has locked. It is immutable once published.
 type keyLock struct {
-	// id is the transaction's, for the caller to choose. It is never used again.
+	// id identifies the transaction. The caller chooses it and never reuses it.
 	id string
-	// bound is the store's revision where the hold came in, or a higher one up to which the caller
-	// knows that nothing is missing. Whatever the transaction will insert has a higher one.
+	// bound is a revision that the transaction must commit above: the store's revision when the lock was taken, or a
+	// higher one that the caller passed to Hold.
 	bound int64
-	// shared are the keys that nobody else may change, and exclusive those that nobody
-	// else may read in a command either, and that the transaction may change.
+	// Other commands may read the shared keys but not write them. They may neither read nor write the exclusive keys,
+	// which the transaction may write.
 	shared, exclusive keys.Set
-	// resolved is bound, or what was resolved when the hold became visible if that is higher:
-	// whatever had been promised before has a number that the transaction's is above.
-	// It is not replicated, and 0 until settle.
+	// resolved is the higher of bound and the replica's resolved revision just before it published the lock. The
+	// transaction commits above every revision that was closed by then. It is not replicated, and 0 until initResolved.
 	resolved int64
-	// entries are its spans in the store's index.
+	// entries are the lock's entries in keyLocks.bySpan.
 	entries []*keys.Entry[lockedSpan]
 }
 
-// resolvedOf returns the revision up to which no change to the keys of spans, or without
-// spans to any key, will come any more.
+// resolvedOf returns the revision at or below which no further change to spans can appear. No spans means all keys.
 func (st *state) resolvedOf(spans ...keys.Span) int64 {
 	return min(st.resolved, st.keyLocks.lowestResolved(spans))
 }
@@ -44,29 +41,28 @@ func (st *state) readable(span keys.Span) int64 {
 	return st.rev
 }
 
-// Holds reports whether there is a hold of a transaction.
+// Holds reports whether the transaction with this ID has a key lock.
 func (w *Writer) Holds(id string) bool {
 	_, ok := w.s.keyLocks.byID.Get(id)
 	return ok
 }
 
-// HoldsAny reports whether there is a hold.
+// HoldsAny reports whether any transaction has a key lock.
 func (w *Writer) HoldsAny() bool { return w.s.keyLocks.len() > 0 }
 
-// Meets reports whether a command that reads and writes keys of these spans meets a hold: one
-// may neither write what is held, nor read what is held exclusively.
+// Meets reports whether a command that reads and writes these spans conflicts with a key lock. A write conflicts with
+// any lock, and a read with an exclusive one.
 func (w *Writer) Meets(reads, writes []keys.Span) bool {
 	return w.s.keyLocks.findConflict(reads, writes, func(*keyLock) bool { return true })
 }
 
-// Met returns the ids of the holds that a command meets which reads and writes keys of these
-// spans, as of the newest published state.
+// Met returns the IDs of the transactions whose published key locks conflict with these reads and writes.
 func (s *Store) Met(reads, writes []keys.Span) (ids []string) {
 	return s.state.Load().keyLocks.conflictingIDs(reads, writes)
 }
 
-// AwaitSettled waits until ready, which is asked again whenever holds have gone from the
-// published state and by AskAgain, returns true.
+// AwaitSettled blocks until ready returns true. It calls ready again whenever the published key locks
+// change, and after AskAgain.
 func (s *Store) AwaitSettled(ctx context.Context, ready func() bool) error {
 	for {
 		changed := s.hub.nextKeyLockChange()
@@ -84,7 +80,7 @@ func (s *Store) AwaitSettled(ctx context.Context, ready func() bool) error {
 	}
 }
 
-// Awaited reports whether somebody waits for holds to go: in AwaitSettled, or to watch what is held.
+// Awaited reports whether a caller of AwaitSettled or a parked watcher is waiting for a key lock to be released.
 func (s *Store) Awaited() bool {
 	if s.awaiting.Load() > 0 {
 		return true
@@ -94,16 +90,15 @@ func (s *Store) Awaited() bool {
 	return len(s.hub.parked) > 0
 }
 
-// AskAgain has those who wait in AwaitSettled ask whether they are ready.
+// AskAgain makes the callers of AwaitSettled recheck their conditions.
 func (s *Store) AskAgain() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	s.hub.wakeKeyLockWaitersLocked()
 }
 
-// Hold lets a transaction hold keys, until Insert or Release. The caller has found that they
-// meet no other hold, and never uses the id again. The hold's bound is above, or the store's revision
-// if that is higher: whatever is inserted must have a higher one.
+// Hold takes a key lock for a transaction, until Insert or Release. The caller must have checked for conflicts (Meets),
+// and must never reuse id. The lock's bound is max(above, w.Rev()); the transaction must commit at a higher revision.
 func (w *Writer) Hold(id string, above int64, shared, exclusive keys.Set) {
 	l := &keyLock{id: id, bound: max(above, w.rev), shared: shared, exclusive: exclusive}
 	w.s.keyLockRecords.Set([]byte(id), l.append(make([]byte, 0, usualKeyLockLen)))
@@ -112,7 +107,7 @@ func (w *Writer) Hold(id string, above int64, shared, exclusive keys.Set) {
 	w.keyLocksChanged, w.changed = true, true
 }
 
-// Release ends the hold of a transaction, if there is one.
+// Release releases a transaction's key lock, if it has one.
 func (w *Writer) Release(id string) {
 	l, ok := w.s.keyLocks.byID.Get(id)
 	if !ok {
@@ -123,13 +118,13 @@ func (w *Writer) Release(id string) {
 	w.keyLocksChanged, w.changed = true, true
 }
 
-// AllowDeltas lets Finish leave the records of holds in deltas (internal/format/delta).
+// AllowDeltas lets Finish store the batch's key lock changes under one Pebble key (internal/format/delta).
 func (w *Writer) AllowDeltas() { w.allowDeltas = true }
 
-// keyLockFormat opens the record of a hold. What a later form has stops this version.
+// keyLockFormat is the first byte of a key lock's record. Any other value makes loading fail with keys.ErrNewer.
 const keyLockFormat = 1
 
-// usualKeyLockLen is room for the record of a hold of a few keys.
+// usualKeyLockLen is the buffer size for encoding a lock on a few keys.
 const usualKeyLockLen = 256
 
 func (l *keyLock) append(dst []byte) []byte {
@@ -160,7 +155,7 @@ func decodeKeyLock(id string, b []byte) (*keyLock, error) {
 	return l, nil
 }
 
-// loadKeyLocks reads the holds of st from Pebble.
+// loadKeyLocks reads the key locks from Pebble into st.
 func (s *Store) loadKeyLocks(st *state) error {
 	records, values, err := delta.Load(s.db, s.layout.prefix, spaceKeyLocks)
 	if err != nil {

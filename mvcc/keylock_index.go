@@ -9,20 +9,19 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// keyLocks are the holds of a state, by transaction and by what they hold. A copy shares what neither has
-// changed.
+// keyLocks indexes a state's key locks by transaction ID and by span. It is copy-on-write.
 type keyLocks struct {
 	byID   btree.Map[string, *keyLock]
 	bySpan *keys.Index[lockedSpan]
 }
 
-// lockedSpan says how a span is held.
+// lockedSpan is the value of a span in the index: its lock and the lock mode.
 type lockedSpan struct {
 	*keyLock
 	exclusively bool
 }
 
-// keyLocksDegree is that of byID: small, since each batch copies the nodes that it changes.
+// keyLocksDegree is the B-tree degree of byID. It is small because each batch copies the nodes that it changes.
 const keyLocksDegree = 8
 
 func newKeyLocks() *keyLocks {
@@ -35,7 +34,7 @@ func (ls *keyLocks) copy() *keyLocks {
 
 func (ls *keyLocks) len() int { return ls.byID.Len() }
 
-// add lets in a hold that is in no holds. remove lets it out.
+// add indexes a lock, which must not be in any index yet.
 func (ls *keyLocks) add(l *keyLock) {
 	ls.byID.Set(l.id, l)
 	for _, span := range l.shared {
@@ -53,7 +52,7 @@ func (ls *keyLocks) remove(l *keyLock) {
 	}
 }
 
-// initResolved sets from of the holds that are new since the state before.
+// initResolved sets keyLock.resolved for new locks, given the previous state. A reloaded lock keeps its old value.
 func (ls *keyLocks) initResolved(before *state) {
 	ls.byID.Scan(func(id string, l *keyLock) bool {
 		if l.resolved != 0 {
@@ -67,7 +66,7 @@ func (ls *keyLocks) initResolved(before *state) {
 	})
 }
 
-// anyResolvedAbove reports whether a hold is from a revision above rev on.
+// anyResolvedAbove reports whether keyLock.resolved exceeds rev for any lock.
 func (ls *keyLocks) anyResolvedAbove(rev int64) (found bool) {
 	ls.byID.Scan(func(_ string, l *keyLock) bool {
 		found = l.resolved > rev
@@ -76,12 +75,12 @@ func (ls *keyLocks) anyResolvedAbove(rev int64) (found bool) {
 	return found
 }
 
-// anyExclusive reports whether some key of span is held exclusively.
+// anyExclusive reports whether any key in span is locked exclusively.
 func (ls *keyLocks) anyExclusive(span keys.Span) bool {
 	return ls.bySpan.Find(span, func(l lockedSpan) bool { return l.exclusively })
 }
 
-// lowestBound returns the lowest bound of an exclusive hold, or the highest number.
+// lowestBound returns the lowest bound of any exclusive lock, or math.MaxInt64 if there is none.
 func (ls *keyLocks) lowestBound() int64 {
 	bound := int64(math.MaxInt64)
 	ls.byID.Scan(func(_ string, l *keyLock) bool {
@@ -93,8 +92,8 @@ func (ls *keyLocks) lowestBound() int64 {
 	return bound
 }
 
-// lowestResolved returns the lowest from of an exclusive hold on keys of spans, or on any without spans;
-// the highest number if there is none.
+// lowestResolved returns the lowest keyLock.resolved of the exclusive locks that overlap spans, or math.MaxInt64 if
+// there is none. No spans means all keys.
 func (ls *keyLocks) lowestResolved(spans []keys.Span) int64 {
 	rev := int64(math.MaxInt64)
 	if len(spans) == 0 {
@@ -116,9 +115,8 @@ func (ls *keyLocks) lowestResolved(spans []keys.Span) int64 {
 	return rev
 }
 
-// findConflict calls fn for the holds that a command meets which reads and writes keys of these spans, perhaps more
-// than once for each, until fn returns true, and reports whether it did. A command may neither write what is
-// held, nor read what is held exclusively.
+// findConflict calls fn for each lock that conflicts with the reads and writes, possibly more than once, until fn
+// returns true. It reports whether fn did. A write conflicts with any lock, and a read with an exclusive one.
 func (ls *keyLocks) findConflict(reads, writes []keys.Span, fn func(*keyLock) bool) bool {
 	return slices.ContainsFunc(writes, func(span keys.Span) bool {
 		return ls.bySpan.Find(span, func(l lockedSpan) bool { return fn(l.keyLock) })
@@ -127,7 +125,7 @@ func (ls *keyLocks) findConflict(reads, writes []keys.Span, fn func(*keyLock) bo
 	})
 }
 
-// conflictingIDs returns the ids of the holds that such a command meets.
+// conflictingIDs returns the sorted IDs of the transactions whose locks conflict with the reads and writes.
 func (ls *keyLocks) conflictingIDs(reads, writes []keys.Span) (ids []string) {
 	ls.findConflict(reads, writes, func(l *keyLock) bool {
 		ids = append(ids, l.id)

@@ -17,7 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// heldKeys is a transaction of the model that is not settled.
+// heldKeys models the key lock of an unresolved transaction.
 type heldKeys struct {
 	id                string
 	bound, from       int64
@@ -35,8 +35,7 @@ func touch(a, b []keys.Span) bool {
 	return false
 }
 
-// meets reports whether a command must wait for a transaction, and holds it against the
-// writer's answer.
+// meets reports whether a command conflicts with a key lock in the model, and checks that Writer.Meets agrees.
 func (x *machine) meets(t *rapid.T, reads, writes []keys.Span) bool {
 	want := false
 	for _, h := range x.transactions {
@@ -48,7 +47,7 @@ func (x *machine) meets(t *rapid.T, reads, writes []keys.Span) bool {
 	return want
 }
 
-// bound returns the lowest bound of an exclusive hold.
+// bound returns the lowest bound of an exclusive key lock.
 func (x *machine) bound() int64 {
 	bound := int64(math.MaxInt64)
 	for _, h := range x.transactions {
@@ -70,7 +69,7 @@ func (x *machine) resolved(span keys.Span) int64 {
 	return rev
 }
 
-// heldFrom returns up to which revision the published state lacks nothing because of a hold.
+// heldFrom models Store.HeldFrom.
 func (x *machine) heldFrom() int64 {
 	rev := int64(math.MaxInt64)
 	for _, h := range x.visible {
@@ -97,7 +96,7 @@ func drawSpans(t *rapid.T, label string, least int) []keys.Span {
 	return slices.DeleteFunc(spans, keys.Span.Empty)
 }
 
-// holdMachine has transactions hold keys and settle while a store is watched.
+// holdMachine locks keys and resolves transactions while a store is watched.
 type holdMachine struct {
 	*watchMachine
 	n int
@@ -119,7 +118,7 @@ func (x *holdMachine) begin(t *rapid.T) {
 	x.transactions = append(x.transactions, h)
 }
 
-// take takes a transaction of those that hold keys, nil if there is none.
+// take picks a transaction that has a key lock, or returns nil.
 func (x *holdMachine) take(t *rapid.T) *heldKeys {
 	if len(x.transactions) == 0 {
 		return nil
@@ -143,8 +142,7 @@ func (x *holdMachine) abort(t *rapid.T) {
 	}
 }
 
-// commitOne inserts the changes of a transaction at a revision that nobody has had, and
-// publishes.
+// commitOne inserts a transaction's changes at an unused revision, and publishes them.
 func (x *holdMachine) commitOne(t *rapid.T) {
 	h := x.take(t)
 	if h == nil {
@@ -202,8 +200,7 @@ func (x *holdMachine) commitOne(t *rapid.T) {
 	x.publish(t)
 }
 
-// insert makes the command's changes in all states from its number on, and tells what of the
-// log is new.
+// insert applies the command's changes to all states from its revision on, and reports the new log entries to told.
 func (c *modelCmd) insert(told func(i, n int)) {
 	m := c.m
 	at := slices.IndexFunc(m.states, func(s modelState) bool { return s.rev > c.number })
@@ -242,7 +239,7 @@ func (c *modelCmd) insert(told func(i, n int)) {
 	told(i, len(changes))
 }
 
-// resolve says that no more numbers up to a revision will be given.
+// resolve closes a revision: no later command gets one at or below it.
 func (x *holdMachine) resolve(t *rapid.T) {
 	x.publish(t)
 	x.promised = max(x.promised, x.m.rev+rapid.Int64Range(-1, 3).Draw(t, "more"))
@@ -266,8 +263,8 @@ func (x *holdMachine) hashHeld(t *rapid.T) {
 	})
 }
 
-// shift keeps the places of watchers in the model's log when changes are inserted, which none
-// of them may have gone past if it wants one.
+// shift adjusts the watchers' positions in the model's log after an insertion. No watcher may have passed an inserted
+// change that it watches.
 func (x *holdMachine) shift(t *rapid.T, i, n int) {
 	for _, g := range x.groups {
 		for _, c := range g.checks {
@@ -298,7 +295,7 @@ func TestHoldModel(t *testing.T) {
 	})
 }
 
-// A hold is what it was after a restart, and one of a later form stops the store.
+// A key lock survives a restart, and a record in a newer format keeps the store from opening.
 func TestHoldRecord(t *testing.T) {
 	t.Parallel()
 	e := memEnv(t)
@@ -331,7 +328,7 @@ func TestHoldRecord(t *testing.T) {
 	}
 }
 
-// A store whose content was replaced goes on from the records of holds that are there now.
+// After a reload, the store uses the key lock records of the new content.
 func TestHoldsAfterReload(t *testing.T) {
 	t.Parallel()
 	e := memEnv(t)

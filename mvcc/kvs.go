@@ -9,8 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// RangeOver answers a range request as a store would at revision rev whose current keys in the
-// request's span are kvs. The request's own revision does not count.
+// RangeOver evaluates a range request as if kvs were the current keys of a store at rev. It ignores req.Revision.
 func RangeOver(ctx context.Context, kvs []*mvccpb.KeyValue, rev int64, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	r := reader{cur: newTree(), rev: rev, top: rev, counters: new(counters), journal: new(journal)}
 	span := keys.FromRange(req.Key, req.RangeEnd)

@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// The sub-prefixes below the store's own prefix. Others belong to others.
+// The key spaces under the store's prefix. Other packages use other bytes under the same prefix.
 const (
 	spaceJournal  = 'a'
 	spaceVersions = 'k'
@@ -20,19 +20,18 @@ const (
 	spaceKeyLocks = 't'
 )
 
-// stampLen is the length of a revision and a sub in a storage key, and runLen that
-// of the number of changes behind them.
+// In a storage key, stampLen is the length of the revision and sub-revision, and runLen that of a run's change count.
 const (
 	stampLen = 8 + 4
 	runLen   = 4
 )
 
-// maxSub is the highest sub a version can have.
+// maxSub is the highest sub-revision.
 const maxSub = 1<<32 - 1
 
 // layout composes and splits the store's keys in Pebble. It is immutable.
 type layout struct {
-	// prefix is what all keys of the store begin with.
+	// prefix is the common prefix of the store's Pebble keys.
 	prefix []byte
 }
 
@@ -44,8 +43,7 @@ func (l layout) versionBounds() *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: l.start(spaceVersions), UpperBound: l.start(spaceVersions + 1)}
 }
 
-// historyBounds returns the bounds of the changes from from on, up to revision
-// rev.
+// historyBounds returns the bounds of the history entries between stamp from and revision rev, inclusive.
 func (l layout) historyBounds(from stamp, rev int64) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: l.appendHistory(nil, from), UpperBound: l.appendHistory(nil, stamp{rev: rev + 1})}
 }
@@ -57,7 +55,7 @@ func (l layout) versionLen(key []byte) int {
 	return len(l.prefix) + 1 + keys.EscapedLen(key) + stampLen
 }
 
-// appendVersions appends what the storage keys of all versions of key share.
+// appendVersions appends the common prefix of the storage keys of all versions of key.
 func (l layout) appendVersions(dst, key []byte) []byte {
 	dst = append(dst, l.prefix...)
 	dst = append(dst, spaceVersions)
@@ -118,7 +116,7 @@ func (l layout) splitHistory(k []byte) (first stamp, n uint32, err error) {
 	return stamp{rev, sub}, n, nil
 }
 
-// stamp is the place of one version in the order of all changes.
+// stamp is a revision and a sub-revision. It orders all changes.
 type stamp struct {
 	rev int64
 	sub uint32
@@ -132,7 +130,7 @@ func (a stamp) next() stamp {
 	return stamp{a.rev, a.sub + 1}
 }
 
-// plus returns the stamp n changes behind a in the same revision.
+// plus returns the stamp n changes after a in the same revision.
 func (a stamp) plus(n uint32) stamp { return stamp{a.rev, a.sub + n} }
 
 // Kinds of records.
@@ -141,7 +139,7 @@ const (
 	kindTombstone = 2
 )
 
-// record is what is stored for one version, beside what its key says.
+// record is the decoded Pebble value of one version. The key and the stamp are in the storage key.
 type record struct {
 	dead                   bool
 	create, version, lease int64
@@ -156,7 +154,7 @@ func recordLen(it *item) int {
 	return 1 + uvarintLen(uint64(it.create)) + uvarintLen(uint64(it.version)) + varintLen(it.lease) + int(it.size)
 }
 
-// appendRecord appends the record of version it, whose value is value.
+// appendRecord appends the encoded record of a version with the given value.
 func appendRecord(dst []byte, it *item, value []byte) []byte {
 	if it.dead {
 		return append(dst, kindTombstone)
@@ -203,8 +201,8 @@ func uvarintLen(v uint64) int {
 
 func varintLen(v int64) int { return uvarintLen(uint64(v)<<1 ^ uint64(v>>63)) }
 
-// The names of the meta records. Sweep writes those named swept, applying the others, so
-// that neither ever overwrites what the other has counted.
+// The names of the meta records. Sweep writes the two swept records and the Writer the rest, so neither
+// overwrites the other's counters.
 const (
 	metaApplied      = "applied"
 	metaSwept        = "swept"
@@ -213,10 +211,9 @@ const (
 	metaJournalSwept = "journal-swept"
 )
 
-// applied is what applying commands has brought about.
+// applied is the meta record that the Writer maintains.
 type applied struct {
-	// rev is the newest revision: that of the newest change, or one up to which
-	// it was said that none would come.
+	// rev is the store's revision: that of the newest change, or a higher one set by Writer.Reach.
 	rev int64
 	// compact is the compaction revision, -1 before the first.
 	// Invariant: compact <= rev.
@@ -225,7 +222,7 @@ type applied struct {
 	added int64
 }
 
-// swept is what Sweep has brought about.
+// swept is the meta record of Sweep's progress.
 type swept struct {
 	// rev is the compaction revision up to which Sweep is done.
 	// Invariant: rev <= applied.compact.
@@ -245,8 +242,7 @@ func (s swept) encode() []byte {
 	return keys.AppendInt64(keys.AppendInt64(nil, s.rev), s.removed)
 }
 
-// readMeta reads the integers of a meta record into dst, which stay as they are
-// if there is no such record.
+// readMeta reads the integers of a meta record into dst. It leaves dst unchanged if the record does not exist.
 func readMeta(db *pebble.DB, key []byte, dst ...*int64) (err error) {
 	b, closer, err := db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {

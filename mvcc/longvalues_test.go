@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// longHistory is a store whose keys have long and short values, long and short
-// histories, and end and begin again; and what it held at each revision.
+// longHistory is a store with its expected content at each revision. Its keys have long and short values and histories,
+// and are deleted and recreated.
 type longHistory struct {
 	*env
 	states map[int64]map[string]*mvccpb.KeyValue
@@ -27,7 +27,7 @@ func newLongHistory(t *testing.T, rng *rand.Rand, changes int) *longHistory {
 	t.Cleanup(h.close)
 	now := make(map[string]*mvccpb.KeyValue)
 	for i := range changes {
-		// A few keys have most of the changes. Some hold what keys escape.
+		// A few keys have most of the changes. Some contain bytes that need escaping.
 		n := rng.IntN(200)
 		if rng.IntN(3) == 0 {
 			n %= 5

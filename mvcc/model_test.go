@@ -37,7 +37,7 @@ func drawRange(t *rapid.T) (key, end []byte) {
 	if key = drawKey(t); rapid.IntRange(0, 3).Draw(t, "range") > 0 {
 		end = []byte(rapid.SampledFrom(someEnds).Draw(t, "end"))
 	}
-	return key, end // no end at all rather than one of no bytes, as off the wire
+	return key, end // nil rather than empty, as after protobuf decoding
 }
 
 // drawRev draws a revision around the ones that exist, or none.
@@ -149,14 +149,13 @@ type machine struct {
 	// published is the part of the model that views show.
 	published modelState
 	pubComp   int64
-	// held are views that stay open while things go on.
+	// held are views that stay open across later commands.
 	held []heldView
-	// transactions are those that hold keys, and visible those that published states know
-	// of. Of numbers up to promised no more may be
-	// given to others. resolvedTo is what the store has been told of that.
+	// transactions have key locks, and visible are those whose locks are published. promised is the closed revision, at
+	// or below which no other command may write. resolvedTo is the revision passed to Store.Resolve.
 	transactions, visible []*heldKeys
 	promised, resolvedTo  int64
-	// inserted, if there is one, hears of n changes that come in at i of the model's log.
+	// inserted, unless nil, is called when n changes are inserted at index i of the model's log.
 	inserted func(t *rapid.T, i, n int)
 }
 
@@ -182,7 +181,7 @@ func (x *machine) opts(t *rapid.T) Opts {
 	return o
 }
 
-// checkCommand compares the errors of a command and what it has left behind.
+// checkCommand compares a command's error and effects with the model's.
 func (x *machine) checkCommand(t *rapid.T, c *modelCmd, got, want error) {
 	if !errors.Is(got, want) || want == nil && got != nil {
 		t.Fatalf("error %v, want %v", got, want)
@@ -454,7 +453,7 @@ func (x *machine) reopen(t *rapid.T) {
 	} else {
 		x.close()
 		x.open()
-		// Nobody knows any more what was promised.
+		// A restart forgets the resolved revision.
 		for _, h := range x.transactions {
 			h.from = h.bound
 		}

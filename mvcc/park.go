@@ -6,10 +6,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// unsyncLocked makes the synced watchers of keys in set, which a batch that is being
-// published has held exclusively, read history: a change to them may come in below others
-// that watchers would be offered before it. They have been served up to what st, the state before,
-// has resolved. h.mu must be held.
+// unsyncLocked switches the synced watchers of set, which the batch being published has locked exclusively, to reading
+// history. Live events could be out of order, because the transaction may commit below changes that are applied before
+// it. The watchers resume after the resolved revision of st, the previous state. h.mu must be held.
 func (h *hub) unsyncLocked(set keys.Set, st *state) {
 	for _, watchers := range h.watching(set) {
 		for len(watchers.list) > 0 {
@@ -21,20 +20,19 @@ func (h *hub) unsyncLocked(set keys.Set, st *state) {
 	}
 }
 
-// historyPin is what Sweep leaves of history for a watcher that has had everything when a hold made
-// it read history: a compaction that comes before it has read on must not take what it would have been offered.
-// It is left until the watcher has caught up, or until the second compaction since it could read
-// something: then its client is slow.
+// historyPin keeps Sweep from removing history for a watcher that was up to date until a key lock made it read history.
+// A compaction must not cost it events that it would otherwise have received live. The pin lasts until the watcher has
+// caught up, or until the second compaction since it had history to read, which shows that its client is slow.
 type historyPin struct {
-	// epoch is pinned, and compact and base are those of a state of it.
+	// epoch is the pinned epoch. compact and base are copied from one of its states.
 	epoch         *epoch
 	compact, base int64
-	// compacted says that a compaction has come since the watcher could read something.
+	// compacted is set by the first compaction since the watcher had history to read.
 	compacted bool
 }
 
-// pinHistoryLocked keeps history for the watcher, which has had all that could be read in st, the newest state, or in one
-// before: what has been kept, if it has still to read what may be compacted in st, else from st on. hub.mu must be held.
+// pinHistoryLocked pins the history of st, the newest state, for a watcher that was up to date in st or an earlier
+// state. If the watcher still needs history that st has compacted, it renews its old pin instead. hub.mu must be held.
 func (w *watcher) pinHistoryLocked(st *state) {
 	if w.pin != nil && w.next <= st.base {
 		w.pin.compacted = false
@@ -45,7 +43,7 @@ func (w *watcher) pinHistoryLocked(st *state) {
 	w.pin = &historyPin{epoch: st.epoch, compact: st.compact, base: st.base}
 }
 
-// unpinHistoryLocked ends what keepLocked began. hub.mu must be held.
+// unpinHistoryLocked releases the watcher's historyPin, if it has one. hub.mu must be held.
 func (w *watcher) unpinHistoryLocked() {
 	if w.pin != nil {
 		w.pin.epoch.pins.Add(-1)
@@ -53,8 +51,8 @@ func (w *watcher) unpinHistoryLocked() {
 	}
 }
 
-// expirePinsLocked lets go of the history that is kept for watchers which could have read it before a compaction and
-// before the one that has just come. h.mu must be held.
+// expirePinsLocked runs at each compaction. It releases the history pins of watchers that have now lagged through two
+// compactions. Parked watchers cannot read, so they keep theirs. h.mu must be held.
 func (h *hub) expirePinsLocked() {
 	for g := range h.groups {
 		for _, w := range g.watchers {
@@ -69,8 +67,7 @@ func (h *hub) expirePinsLocked() {
 	}
 }
 
-// watching returns the synced watchers of keys in set. A set of watchers may be there more
-// than once. h.mu must be held.
+// watching returns the synced watchers of keys in set, possibly with duplicates. h.mu must be held.
 func (h *hub) watching(set keys.Set) (watchers []*watcherSet) {
 	for _, span := range set {
 		if span.IsPoint() {
@@ -94,7 +91,7 @@ func (h *hub) watching(set keys.Set) (watchers []*watcherSet) {
 	return watchers
 }
 
-// nextKeyLockChange returns what is closed when holds have changed.
+// nextKeyLockChange returns a channel that is closed at the next change of the key locks.
 func (h *hub) nextKeyLockChange() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -104,7 +101,7 @@ func (h *hub) nextKeyLockChange() <-chan struct{} {
 	return h.keyLocksChanged
 }
 
-// wakeKeyLockWaitersLocked wakes those who wait for holds to change. h.mu must be held.
+// wakeKeyLockWaitersLocked wakes the callers of Group.Held and Store.AwaitSettled. h.mu must be held.
 func (h *hub) wakeKeyLockWaitersLocked() {
 	for g := range h.awaitingKeyLocks {
 		g.signal()
@@ -116,8 +113,8 @@ func (h *hub) wakeKeyLockWaitersLocked() {
 	}
 }
 
-// unparkLocked has parked watchers read history that can read more in st, which has just
-// been published. h.mu must be held.
+// unparkLocked resumes the parked watchers that have more history to read in st, the newly published state, or whose
+// keys are no longer locked. h.mu must be held.
 func (h *hub) unparkLocked(st *state) {
 	for w := range h.parked {
 		if w.next <= st.readable(w.span) || !st.keyLocks.anyExclusive(w.span) {
@@ -126,8 +123,8 @@ func (h *hub) unparkLocked(st *state) {
 	}
 }
 
-// unparkIfAdvancedLocked is reviewLocked for a state with the holds of the one before, which comes with changes: where a hold is from a
-// revision on that was not resolved yet, what others change up to there is for the parked watchers. h.mu must be held.
+// unparkIfAdvancedLocked is unparkLocked for a batch that changed no key lock. A lock's bound can be above the resolved
+// revision, and parked watchers must receive other commands' changes up to that bound. h.mu must be held.
 func (h *hub) unparkIfAdvancedLocked(old, st *state) {
 	if len(h.parked) == 0 || st.resolved == old.resolved {
 		return

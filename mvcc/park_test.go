@@ -10,9 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A watcher has had everything when a transaction holds some of its keys. Before it reads on, the
-// transaction is settled and history compacted. It must not miss what it would have been offered had
-// there been no hold; a second compaction may take it, as from any watcher that doesn't read.
+// A transaction locks keys of a synced watcher. It commits, and history is compacted, before the watcher reads again.
+// The watcher must miss no event. A second compaction may cancel it, like any watcher that does not read.
 func TestCompactionBehindAHold(t *testing.T) {
 	for _, compactions := range []int{1, 2} {
 		for name, span := range map[string]keys.Span{"point": keys.Point([]byte("b")), "range": {Start: []byte("a"), End: []byte("d")}} {
@@ -76,7 +75,7 @@ func TestCompactionBehindAHold(t *testing.T) {
 				if compactions == 1 && fmt.Sprint(got) != fmt.Sprint(want) {
 					t.Errorf("got %q, want %q", got, want)
 				}
-				// Nothing is kept any more.
+				// No history is pinned any more.
 				e.sweepAll()
 				if !e.s.SweepDone(last) {
 					t.Error("history is kept for a watcher that has read it")
@@ -86,8 +85,7 @@ func TestCompactionBehindAHold(t *testing.T) {
 	}
 }
 
-// A watcher reads all that can be read between compactions, and always some key of it is held: it never catches up, and
-// misses nothing.
+// A watcher always has a locked key, so it never syncs. It misses nothing as long as it reads between compactions.
 func TestCompactionsBehindHolds(t *testing.T) {
 	e := memEnv(t)
 	g := e.s.NewGroup()
@@ -155,8 +153,8 @@ func TestCompactionsBehindHolds(t *testing.T) {
 	}
 }
 
-// While a watcher reads history, without the hub's mutex, the transaction that it waits for is settled and history compacted at
-// that very revision. The event is still there then, but what it replaced only in the history that was kept.
+// While a watcher reads history without the hub's mutex, the transaction that it waits for commits and history is
+// compacted at that revision. The event survives the compaction, but its PrevKv exists only in the pinned history.
 func TestCompactionAtTheNextEventOfAWatcher(t *testing.T) {
 	e := memEnv(t)
 	rev := e.put("b", "1") + 1
@@ -171,7 +169,7 @@ func TestCompactionAtTheNextEventOfAWatcher(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	// What Poll does when it has read up to the hold.
+	// Simulate Poll after it has read up to the key lock.
 	e.s.hub.mu.Lock()
 	g.watchers[1].pinHistoryLocked(e.s.state.Load())
 	e.s.hub.mu.Unlock()
@@ -186,8 +184,8 @@ func described(e *mvccpb.Event) string {
 	return fmt.Sprintf("%s %s %s", e.Kv.Key, e.Kv.Value, e.GetPrevKv().GetValue())
 }
 
-// A hold may be from a revision on that is not resolved yet, since other commands up to there are still to come. What they change
-// reaches the watchers of held keys while these are held, and no progress goes ahead of it.
+// A key lock's bound can be above the resolved revision while earlier commands are in flight. Their changes must reach
+// parked watchers before the lock is released, and before any progress notification that covers them.
 func TestWatchersBelowTheBoundOfAHold(t *testing.T) {
 	e := memEnv(t)
 	e.put("a", "1")
@@ -217,8 +215,8 @@ func TestWatchersBelowTheBoundOfAHold(t *testing.T) {
 	}
 }
 
-// A watcher that started behind what is resolved for another, whose key is held, keeps the group from telling how far it is until the hold
-// has gone: it is woken then.
+// A key lock keeps one watcher's resolved revision below another's start. The group reports no progress until the lock
+// is released, and is woken then.
 func TestProgressWaitsForHolds(t *testing.T) {
 	e := memEnv(t)
 	e.put("a", "1")

@@ -13,8 +13,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// findPast looks up the versions in span as of revision rev. Where little has
-// changed since, they are mostly the current ones.
+// findPast looks up the versions in span as of rev. If few keys have changed since, it starts from the current versions
+// instead of scanning Pebble.
 func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *pb.RangeRequest) (found, error) {
 	c := r.newPastCollector(req)
 	if r.pending == nil {
@@ -36,22 +36,21 @@ func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *p
 	return c.result(cmp.Or(err, stopped))
 }
 
-// eagerBytes bounds the values that a scan of the past copies. The others are loaded once they are charged.
+// eagerBytes bounds the values that a historical scan copies. The rest are loaded after the memory budget is charged.
 const eagerBytes = 256 << 10
 
-// pastCollector gathers the versions that answer a request for the past.
+// pastCollector gathers the results of a historical read.
 type pastCollector struct {
 	found
-	// limit is how many are needed, 0 for all; none and bare say that no versions
-	// or no values are.
+	// limit is the number of versions needed, or 0 for all. none omits all versions, and bare omits their values.
 	limit      int
 	none, bare bool
-	// ranking, if not nil, takes the versions instead of items.
+	// ranking, if not nil, collects the versions in place of found.items.
 	ranking *ranking
-	// copied counts the bytes of copied values. Versions above the revision stored cannot be loaded later.
+	// copied counts the bytes of copied values. Values above revision stored may not be in Pebble, so all are copied.
 	copied int
 	stored int64
-	// block and slab are where the next ones are put.
+	// block and slab are preallocated memory for items and for their keys and values.
 	block []item
 	slab  slab
 }
@@ -76,10 +75,10 @@ func (c *pastCollector) result(err error) (found, error) {
 	return c.found, err
 }
 
-// full reports whether further versions only count.
+// full reports whether further versions only need to be counted.
 func (c *pastCollector) full() bool { return c.none || c.limit > 0 && len(c.items) == c.limit }
 
-// past takes v, in memory of its own.
+// past counts v, and collects a copy unless the collector is full.
 func (c *pastCollector) past(v *pastVersion) {
 	c.count++
 	if c.full() {
@@ -98,7 +97,7 @@ func (c *pastCollector) past(v *pastVersion) {
 	c.current(it)
 }
 
-// current takes a version that stays valid.
+// current collects an immutable version without copying or counting it.
 func (c *pastCollector) current(it *item) {
 	switch {
 	case c.full():
@@ -109,32 +108,30 @@ func (c *pastCollector) current(it *item) {
 	}
 }
 
-// pastVersion is the version of a key as of some revision. Its slices are valid
-// only until the next one.
+// pastVersion is the version of a key as of some revision. Its slices are valid only until the scan advances.
 type pastVersion struct {
 	key []byte
 	at  stamp
 	rec record
-	// young says that the version may have no record from which to load its value.
+	// young is set if the version may exist only in the journal, so that loadValue could not find it.
 	young bool
 }
 
-// pastOf returns a version whose value is in memory.
+// pastOf converts an item, whose value must be in memory.
 func pastOf(it *item) *pastVersion {
 	return &pastVersion{key: it.key, at: it.stamp(), young: it.young, rec: record{
 		dead: it.dead, create: it.create, version: it.version, lease: it.lease, value: it.value,
 	}}
 }
 
-// item returns v with its value, in memory of its own.
+// item returns a deep copy of v, including its value.
 func (v *pastVersion) item() *item {
 	it := newItem(bytes.Clone(v.key), v.at, v.rec)
 	it.value = bytes.Clone(v.rec.value)
 	return &it
 }
 
-// eachPast calls fn for each key in span that lived at revision rev, in key
-// order, until fn returns false.
+// eachPast calls fn for each key in span that existed at rev, in key order, until fn returns false.
 func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn func(*pastVersion) bool) error {
 	return r.eachPastOrDead(ctx, span, rev, func(v *pastVersion) bool { return v.rec.dead || fn(v) })
 }
@@ -235,8 +232,7 @@ func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn fun
 		if !fn(&v) {
 			return nil
 		}
-		// The head ends in the terminator of the escaped key. One more sorts above
-		// all versions of the key and below everything that follows them.
+		// head ends in the escaped key's terminator. Incrementing that skips this key's versions and no others.
 		next[len(next)-1]++
 	}
 	return f.Error()

@@ -10,16 +10,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A state is read from the current versions and what has changed since if there were
-// no more changes than fewChanges and one for changesPart keys of the span: to look
-// up what a key was costs about as much as to read on over so many versions.
+// A historical read starts from the current keys and undoes later changes if there are at most fewChanges, plus one per
+// keysPerChange keys in the span. Looking up one old version costs about as much as scanning keysPerChange versions.
 const (
 	fewChanges    = 16
 	keysPerChange = 8
 )
 
-// changedSince returns, in order, the keys in span with changes above revision rev. It
-// returns false if there are more than most changes, wherever they are.
+// changedSince returns the sorted keys in span that changed after rev. It gives up and returns false if it would have
+// to examine more than about limit changes, including those outside span.
 func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, limit int) (changed [][]byte, ok bool, err error) {
 	h, err := openHistory(r.db, r.layout, stamp{rev: rev + 1}, r.top)
 	if err != nil {
@@ -50,15 +49,14 @@ func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, li
 	return slices.CompactFunc(changed, bytes.Equal), true, h.err
 }
 
-// findRecent gives c the versions in span as of revision rev, since which the keys
-// in changed and no others have changed.
+// findRecent passes c the versions in span as of rev. changed must list exactly the keys that have changed since.
 func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, changed [][]byte, c *pastCollector) (err error) {
 	f, err := r.openChanged(ctx, span, rev)
 	if err != nil {
 		return fmt.Errorf("read past: %w", err)
 	}
 	defer func() { err = closeAfter(f, err) }()
-	// then takes the next of the changed keys as it was.
+	// then pops the first changed key and collects its version at rev.
 	then := func() error {
 		v, err := r.versionAt(f, changed[0], rev)
 		if err != nil {
@@ -70,7 +68,7 @@ func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, chan
 		changed = changed[1:]
 		return nil
 	}
-	// What has not changed is counted at once.
+	// Count the unchanged keys up front, so that the walk can stop at the limit.
 	c.count = r.count(span)
 	for _, key := range changed {
 		if r.get(key) != nil {
@@ -100,15 +98,15 @@ func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, chan
 	return err
 }
 
-// changedVersions has the earlier versions of keys that have changed since a revision.
+// changedVersions looks up the earlier versions of keys that have changed since a revision.
 type changedVersions struct {
 	forward
 
-	// journaled has those without a record, in key order.
+	// journaled lists the versions that exist only in the journal, in key order.
 	journaled []*item
 }
 
-// openChanged returns the argument of versionAt for the changed keys in a span. The caller must close it.
+// openChanged prepares for calls of versionAt on the keys in span that changed after rev. The caller closes the result.
 func (r *reader) openChanged(ctx context.Context, span keys.Span, rev int64) (*changedVersions, error) {
 	journaled, err := r.deletedAfter(ctx, span, rev)
 	if err != nil {
@@ -119,8 +117,7 @@ func (r *reader) openChanged(ctx context.Context, span keys.Span, rev int64) (*c
 	return &changedVersions{newForward(iter), journaled}, err
 }
 
-// versionAt returns the newest version of key up to revision rev, a dead one if there
-// is none. It is valid until f moves.
+// versionAt returns the newest version of key up to rev, or a tombstone if there is none. It is valid until f moves.
 func (r *reader) versionAt(f *changedVersions, key []byte, rev int64) (*pastVersion, error) {
 	if i, ok := slices.BinarySearchFunc(f.journaled, key, func(it *item, key []byte) int { return bytes.Compare(it.key, key) }); ok {
 		return pastOf(f.journaled[i]), nil

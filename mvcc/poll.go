@@ -18,9 +18,9 @@ type Pacer interface {
 	// Schedule has another goroutine call step, which returns the size of the batches that it has produced. If small
 	// is set, that is at most 16 KiB. If the next revision is too large for that, ok is false and step must run again.
 	Schedule(step func(small bool) (bytes int, ok bool))
-	// Recheck says that a step that returned false may no longer need to read its large revision.
+	// Recheck tells the pacer that a step that returned false may no longer need to read its large revision.
 	Recheck()
-	// Taken says that the batches of the last step have been polled or discarded. It may precede the step's return.
+	// Taken tells the pacer that the last step's batches were polled or discarded. It may precede the step's return.
 	Taken()
 }
 
@@ -31,9 +31,8 @@ func (g *Group) Pace(p Pacer, cache *HistoryCache) { g.pacer, g.cache = p, cache
 // maxQuickReads is how many quick reads of history may delay a paced group's live events.
 const maxQuickReads = 16
 
-// Poll returns the next batch of one of the watchers, or false if there is none
-// now. Watchers take turns. Poll never waits for anything but the disk. An error
-// is a fault of storage.
+// Poll returns the next batch, or false if none is available. It serves the watchers round-robin, and blocks only for
+// disk reads. Any error is a storage failure.
 func (g *Group) Poll() (WatchBatch, bool, error) {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -69,7 +68,7 @@ func (g *Group) nextLocked() *watcher {
 		g.quickReads = max(g.quickReads-1, 0)
 		return pop(&g.ready)
 	case len(g.untried) > 0:
-		g.signal() // the caller can send what it has, and polls again
+		g.signal() // let the caller send its batches before it polls again
 	}
 	g.quickReads = 0
 	return nil
@@ -177,7 +176,7 @@ func (g *Group) step(small bool) (bytes int, ok bool) {
 		}
 		switch {
 		case c.discard && g.err == nil:
-			g.backlog = slices.Insert(g.backlog, 0, w) // it keeps its turn
+			g.backlog = slices.Insert(g.backlog, 0, w) // retry this watcher first
 		case c.full && w.state == watcherLagging && g.err == nil:
 			g.backlog = append(g.backlog, w)
 		default:
@@ -201,7 +200,7 @@ func (g *Group) step(small bool) (bytes int, ok bool) {
 	return bytes, true
 }
 
-// takenLocked counts down the batches of the last step. hub.mu must be held.
+// takenLocked records that a batch from step has left its queue, and tells the pacer after the last. hub.mu must be held.
 func (g *Group) takenLocked() {
 	if g.unread--; g.unread == 0 {
 		g.pacer.Taken()

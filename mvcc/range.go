@@ -11,16 +11,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// found is the outcome of looking for the versions that a request names.
+// found is the result of looking up a range request's versions.
 type found struct {
-	// items is in key order, but for answers by creation. It may be scratch of the
-	// reader.
+	// items is in key order, unless it comes from the creation index. It may alias the reader's scratch space.
 	items []*item
-	// count is the number of keys in the span, whatever was left out.
+	// count is the number of keys in the span, regardless of limit and filters.
 	count int
 }
 
-// rangeKeys answers a range request whose revision has been checked.
+// rangeKeys serves a range request whose revision has been validated.
 func (r *reader) rangeKeys(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	r.counters.ranges.Add(1)
 	return r.rangeUncounted(ctx, req)
@@ -139,12 +138,10 @@ func (r *reader) findCurrent(ctx context.Context, span keys.Span, limit int) (fo
 	return f, nil
 }
 
-// ctxInterval is the number of versions handled between two looks at whether
-// the caller still waits.
+// ctxInterval is the number of versions that a scan handles between checks for cancellation.
 const ctxInterval = 1024
 
-// sortItems brings items, which are in key order, into the order of req. Equal ones
-// stay in key order.
+// sortItems sorts items, which must be in key order, as req specifies. Ties stay in key order.
 func sortItems(req *pb.RangeRequest, items []*item) {
 	switch {
 	case len(items) < 2:
@@ -155,7 +152,7 @@ func sortItems(req *pb.RangeRequest, items []*item) {
 	}
 }
 
-// attachValues puts copies that have their values in place of items.
+// attachValues replaces each item by a copy with its value loaded.
 func (r *reader) attachValues(ctx context.Context, items []*item) error {
 	values, err := r.values(ctx, items)
 	if err != nil {
@@ -170,13 +167,12 @@ func (r *reader) attachValues(ctx context.Context, items []*item) error {
 	return nil
 }
 
-// kvs turns items into what the request wants to see of them.
+// kvs converts items to the response's KeyValues, and loads their values unless req.KeysOnly is set.
 func (r *reader) kvs(ctx context.Context, req *pb.RangeRequest, items []*item) ([]*mvccpb.KeyValue, error) {
 	if len(items) == 0 {
 		return nil, nil
 	}
-	// keys_only leaves out the lease too, unless the answer was sorted by the
-	// values: etcd then has read whole versions.
+	// As in etcd, keys_only also omits the lease, unless a sort by value has made it read whole versions.
 	bare := req.KeysOnly && req.SortTarget != pb.RangeRequest_VALUE
 	all := make([]mvccpb.KeyValue, len(items))
 	out := make([]*mvccpb.KeyValue, len(items))

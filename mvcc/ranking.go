@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// maxValueRanking is the highest limit for ranking by value, which loads values before they are charged.
+// maxValueRanking is the highest request limit for ranking by value, which loads values before the budget is charged.
 const maxValueRanking = 16
 
 // ranking keeps the first versions in a request's order, so that a sorted or filtered range with a limit needs
@@ -21,7 +21,7 @@ type ranking struct {
 	req *pb.RangeRequest
 	// compare is the request's order, without the tie-break by key.
 	compare func(a, b *item) int
-	// best has up to one more than the limit. Once it is full, it is a heap with the last one on top.
+	// best holds up to req.Limit+1 versions. Once full, it is a heap whose root sorts last.
 	best []*item
 	err  error
 }

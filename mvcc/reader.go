@@ -14,39 +14,37 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// reader answers range requests from a pair of trees: a View's published ones,
-// or the working ones of a Writer. It belongs to one goroutine.
+// reader serves reads from the key tree and the creation index: a View's published copies, or a Writer's mutable ones.
+// It is not safe for concurrent use.
 type reader struct {
 	db     *pebble.DB
 	layout layout
 	cur    *tree
-	// journal is that of the published state, also in a Writer.
+	// journal is the published state's journal. In a Writer it lacks the current batch.
 	journal *journal
-	// creations is nil where there is no index of them, or not all of it.
+	// creations is nil unless the creation index is complete.
 	creations *creationTree
-	// rev is the newest revision to be seen and compact the oldest.
+	// rev is the newest visible revision, and compact the compaction revision.
 	rev, compact int64
-	// floor is the revision below which requests find no history: compact, or what
-	// the caller knows of a compaction that has not come here yet.
+	// floor is the revision below which reads fail with ErrCompacted. It exceeds compact if the caller knows of a
+	// compaction that this store has not applied yet.
 	floor int64
-	// top is the revision of the newest change in the trees, or above. What is
-	// seen at a revision from top on is what they hold.
+	// top is at least the revision of the newest change in the trees, so they can serve reads at or above top.
 	top int64
-	// pending is what the running batch has written, nil in a View.
+	// pending holds the current batch's changes. It is nil in a View.
 	pending *pending
 	// childrenOf is the directory given to View.OnlyLeasedChildren, or nil.
 	childrenOf []byte
 	// valuePrefix is the prefix given to View.OnlyLeasedValues, or nil.
 	valuePrefix []byte
-	// counters are the store's.
+	// counters points to Store.counters.
 	counters *counters
-	// visited counts scanned versions, and turn is the CPU budget of the running scan.
+	// visited counts scanned versions, and turn is the running scan's slot in the CPU budget.
 	visited int
 	turn    budget.Grant
 
-	// Scratch: the outcome of looking for one key, probes for searching the
-	// trees, where the last search in cur ended (the next one is often for the
-	// same key), and a storage key.
+	// Scratch space that saves allocations: the result of a single-key lookup, search keys for the trees, the path of
+	// the last search in cur (the next is often for the same key), and a storage key.
 	one      [1]*item
 	probe    item
 	creation creation
@@ -61,8 +59,7 @@ func (r *reader) get(key []byte) *item {
 	return it
 }
 
-// rank returns the number of current keys below key. It looks at no more than
-// the logarithm of their number.
+// rank returns the number of current keys below key, by binary search. low is a known lower bound of the result.
 func (r *reader) rank(key []byte, low int) int {
 	r.probe.key = key
 	high := r.cur.Len()
@@ -104,7 +101,7 @@ func (r *reader) ascend(span keys.Span, fn func(*item) bool) {
 	})
 }
 
-// kv returns version it with its value.
+// kv converts a version to a KeyValue, loading its value if necessary.
 func (r *reader) kv(it *item) (*mvccpb.KeyValue, error) {
 	kv := &mvccpb.KeyValue{}
 	it.fill(kv)
@@ -113,8 +110,7 @@ func (r *reader) kv(it *item) (*mvccpb.KeyValue, error) {
 	return kv, err
 }
 
-// at returns the revision at which a request wants to see the keys, and whether
-// that is one that the trees have left behind.
+// at returns the revision at which req reads, and whether that is too old for the trees to serve.
 func (r *reader) at(req *pb.RangeRequest) (rev int64, past bool) {
 	rev = req.Revision
 	if rev <= 0 {
@@ -123,7 +119,7 @@ func (r *reader) at(req *pb.RangeRequest) (rev int64, past bool) {
 	return rev, rev < r.top
 }
 
-// checkRev returns the error of reading at the requested revision rev.
+// checkRev returns ErrFutureRev or ErrCompacted if rev cannot be read.
 func (r *reader) checkRev(rev int64) error {
 	switch {
 	case rev > r.rev:
@@ -134,10 +130,8 @@ func (r *reader) checkRev(rev int64) error {
 	return nil
 }
 
-// rangeLimit returns how many versions a request needs in key order before they
-// are sorted: one more than the limit, to know whether there is more, or 0 for
-// all of them. A request without an order is cut here even if its target then
-// asks for a sort, which is etcd's behaviour.
+// rangeLimit returns how many versions to collect in key order before sorting: the limit plus one, to detect More, or 0
+// for all. As in etcd, a request with a sort target but no sort order is truncated before it is sorted.
 func rangeLimit(req *pb.RangeRequest) int {
 	if req.Limit <= 0 || req.Limit >= math.MaxInt32 || !InKeyOrder(req) {
 		return 0
@@ -145,7 +139,7 @@ func rangeLimit(req *pb.RangeRequest) int {
 	return int(req.Limit) + 1
 }
 
-// InKeyOrder reports whether a request's limit cuts the keys in their own order.
+// InKeyOrder reports whether a request's limit selects the first keys of its range in ascending key order.
 func InKeyOrder(req *pb.RangeRequest) bool {
 	return !hasFilters(req) && (req.SortOrder == pb.RangeRequest_NONE ||
 		req.SortTarget == pb.RangeRequest_KEY && req.SortOrder == pb.RangeRequest_ASCEND)
@@ -155,7 +149,7 @@ func hasFilters(req *pb.RangeRequest) bool {
 	return req.MinModRevision != 0 || req.MaxModRevision != 0 || req.MinCreateRevision != 0 || req.MaxCreateRevision != 0
 }
 
-// filtered reports whether a request's filters leave it out.
+// filtered reports whether the request's revision filters exclude a version.
 func filtered(req *pb.RangeRequest, it *item) bool {
 	return req.MinModRevision != 0 && it.mod < req.MinModRevision ||
 		req.MaxModRevision != 0 && it.mod > req.MaxModRevision ||
@@ -163,8 +157,7 @@ func filtered(req *pb.RangeRequest, it *item) bool {
 		req.MaxCreateRevision != 0 && it.create > req.MaxCreateRevision
 }
 
-// keyCompare returns the order of a request's results, nil for key order. VALUE
-// is not among them.
+// keyCompare returns the ascending comparison for a sort target, or nil for KEY and VALUE.
 func keyCompare(target pb.RangeRequest_SortTarget) func(a, b *item) int {
 	switch target {
 	case pb.RangeRequest_VERSION:

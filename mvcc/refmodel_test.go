@@ -143,7 +143,7 @@ type modelCmd struct {
 	before map[string]*mvccpb.KeyValue
 	now    map[string]*mvccpb.KeyValue
 	number int64
-	// numbered says that the number was given.
+	// numbered is set if the revision came from Opts.Number.
 	numbered bool
 	sub      int
 }
@@ -182,7 +182,7 @@ func (m *model) reach(rev int64) {
 	}
 }
 
-// reached is the revision in the header of the command's answer.
+// reached returns the revision in the command's response header.
 func (c *modelCmd) reached() int64 {
 	if c.numbered {
 		return c.number

@@ -7,15 +7,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Restorer writes a store that begins with keys as they were elsewhere, where no store has been
-// opened yet. What happened to them before is not known: it is compacted.
+// Restorer writes the initial content of a store from a backup's keys, before the store is first opened. The keys keep
+// their revisions, and their history counts as compacted.
 type Restorer struct {
 	layout layout
 	// added is the logical size of the keys so far.
 	added int64
 }
 
-// NewRestorer returns a restorer of the store that is to lie below prefix, which it keeps.
+// NewRestorer returns a Restorer for the store under prefix. It retains the slice.
 func NewRestorer(prefix []byte) *Restorer {
 	return &Restorer{layout: layout{prefix: prefix}}
 }
@@ -29,8 +29,8 @@ func (r *Restorer) Put(b *pebble.Batch, kv *mvccpb.KeyValue) error {
 	return b.Set(r.layout.appendVersion(nil, it.key, it.mod, it.sub), appendRecord(nil, &it, kv.Value), nil)
 }
 
-// Finish makes rev the store's revision and compact, which is above all revisions of keys and not
-// above rev, its compaction revision: up to the one before it there may have been any change.
+// Finish sets the store's revision and compaction revision. compact must be above the revisions of all keys, and at
+// most rev. The changes before compact are unknown, so a watch from an earlier revision is canceled.
 func (r *Restorer) Finish(b *pebble.Batch, rev, compact int64) error {
 	for name, v := range map[string][]byte{
 		metaApplied: applied{rev: rev, compact: compact, added: r.added}.encode(),

@@ -3,12 +3,12 @@ package mvcc
 import "github.com/latchkey-db/latchkey/internal/base/keys"
 
 // SizeObserver receives the effect of one change: on the number of current keys, on the total length of the
-// current keys and values, and on the logical size of the history. The applying goroutine calls it before
+// current keys and values, and on the logical size of the history. The apply goroutine calls it before
 // it publishes the change.
 type SizeObserver func(key []byte, count, length, history int64)
 
-// ObserveSizes replaces the store's observer; nil removes it. To get whole batches, call it between two of them.
-// Reload removes the observer, because it replaces the content without changes.
+// ObserveSizes replaces the store's observer; nil removes it. Call it between batches to observe only whole ones.
+// Reload removes the observer, because it replaces the content without reporting individual changes.
 func (s *Store) ObserveSizes(o SizeObserver) {
 	if o == nil {
 		s.sizes.Store(nil)
@@ -20,7 +20,7 @@ func (s *Store) ObserveSizes(o SizeObserver) {
 // SizesObserved reports whether the store has an observer.
 func (s *Store) SizesObserved() bool { return s.sizes.Load() != nil }
 
-// changed reports that version it follows old, which may be nil.
+// changed notifies the observer of a version that supersedes old, which may be nil.
 func (o SizeObserver) changed(it, old *item) {
 	var count, length, history int64
 	if old != nil {

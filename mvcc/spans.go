@@ -6,9 +6,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// EachSpan calls fn for every span of keys that a transaction names, in either
-// branch and in the transactions nested in it, and says whether it may write there.
-// It stops when fn returns false, and reports whether it came to the end.
+// EachSpan calls fn for every key span in a transaction's comparisons, both branches and nested transactions. write is
+// true for puts and deletes. EachSpan stops and returns false as soon as fn does.
 func EachSpan(req *pb.TxnRequest, fn func(s keys.Span, write bool) bool) bool {
 	for _, c := range req.GetCompare() {
 		if !fn(keys.FromRange(c.Key, c.RangeEnd), false) {

@@ -2,35 +2,33 @@ package mvcc
 
 import "sync/atomic"
 
-// Stats is what a Store has done since it was opened, and where its watchers
-// stand.
+// Stats holds a Store's gauges, and its counters since it was opened.
 type Stats struct {
 	// Keys is the number of current keys, and Compacted the compaction revision, -1
 	// if there was none.
 	Keys, Compacted int64
-	// Puts, Deletes and Ranges count the operations, those of transactions among
-	// them, and Txns the transactions of more than one. PutBytes is the size of the
-	// keys and values put.
+	// Puts, Deletes and Ranges count operations, including those in transactions. Txns counts the transactions that ran
+	// more than one operation. PutBytes is the total size of the keys and values put.
 	Puts, Deletes, Ranges, Txns, PutBytes int64
 	// Swept counts the versions that Sweep has removed.
 	Swept int64
 	// Lagging is the number of watchers that read history, and Queued the number of
 	// events that wait to be polled.
 	Lagging, Queued int64
-	// Holds is the number of transactions over several stores that hold keys.
+	// Holds is the number of cross-shard transactions that have key locks.
 	Holds int
 }
 
-// counters are the parts of Stats that only grow, and what else readers tell the store.
+// counters holds the store's atomics that readers and the Writer update, mostly for Stats.
 type counters struct {
 	puts, deletes, ranges, txns, putBytes, swept atomic.Int64
 	// scanned counts the changes and keys that lagging watchers have examined.
 	scanned atomic.Int64
-	// byCreation says that a request would have been answered by the index of creations.
+	// byCreation is set once a request could have used the creation index. Publish then builds the index.
 	byCreation atomic.Bool
 }
 
-// Stats returns the store's numbers.
+// Stats returns the store's current statistics.
 func (s *Store) Stats() Stats {
 	st := s.state.Load()
 	c := &s.counters
@@ -45,15 +43,14 @@ func (s *Store) Stats() Stats {
 	return stats
 }
 
-// countTxn counts a transaction on branch b that is being run.
+// countTxn counts a transaction if its chosen branch has more than one operation.
 func (c *counters) countTxn(b *branch) {
 	if b.operations() > 1 {
 		c.txns.Add(1)
 	}
 }
 
-// operations returns the number of operations on the branch, those of nested
-// transactions in place of these.
+// operations returns the number of operations in the branch, with nested transactions flattened.
 func (b *branch) operations() int {
 	n := len(b.ops) - len(b.nested)
 	for i := range b.nested {

@@ -13,37 +13,34 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/delta"
 )
 
-// Store is the versioned keys of one replica. The side that applies commands
-// belongs to one goroutine (NewWriter and the Writer's methods, BeginReload,
-// Reload); Sweep belongs to one goroutine at a time; everything else may be
-// called by anybody at any moment.
+// Store holds the versioned keys of one replica. Only one goroutine, the apply goroutine, may use NewWriter, the Writer,
+// BeginReload and Reload. One goroutine at a time may call Sweep. All other methods are safe for concurrent use.
 type Store struct {
 	db     *pebble.DB
 	layout layout
 
-	// cur, creations and holds are the working trees. They belong to the applying
-	// goroutine, which publishes copies of them.
+	// cur, creations and keyLocks are the mutable trees. The apply goroutine owns them and publishes copies.
 	cur       *tree
 	creations creations
 	keyLocks  *keyLocks
-	// keyLockRecords are the holds as Pebble has them.
+	// keyLockRecords persists the key locks in Pebble.
 	keyLockRecords *delta.Records
-	// tail is the working journal.
+	// tail is the mutable end of the journal.
 	tail          journalTail
 	journalLimits journalLimits
 	// live is the logical size of the versions in cur.
 	live int64
 
-	// state is what readers see.
+	// state is the latest published state.
 	state atomic.Pointer[state]
-	// generation counts the replacements of the whole content.
+	// generation increases at BeginReload and Reload, which invalidates all earlier states.
 	generation atomic.Uint64
 
 	hub hub
-	// slices are the cached slices of the present content's history. hub.mu guards the pointer.
+	// slices are the store's entries in the HistoryCache. Reload starts a new list. hub.mu guards the pointer.
 	slices     *sliceList
 	scanLimits scanLimits
-	// awaiting counts those who wait in AwaitSettled.
+	// awaiting counts the goroutines blocked in AwaitSettled.
 	awaiting atomic.Int64
 	sweep    sweeper
 	counters counters
@@ -53,26 +50,24 @@ type Store struct {
 // state is one published state. It is immutable.
 type state struct {
 	applied
-	// resolved is the revision up to which it is known that no change will come
-	// any more, but to keys that are held. Other than rev it is not replicated.
-	// Invariant: resolved >= rev.
+	// resolved is the revision at or below which no further change can appear, except to exclusively locked keys.
+	// Unlike rev, it is not replicated. Invariant: resolved >= rev.
 	resolved int64
 	keyLocks *keyLocks
-	// base is the revision of the newest change up to compact that there ever
-	// was: whoever has seen it has missed nothing by compaction.
+	// base is the revision of the newest change at or below compact, even if Sweep has removed it. A watcher that is
+	// past base has lost no event to compaction.
 	base    int64
 	cur     *tree
 	journal *journal
-	// creations is nil unless the index of them has all current keys.
+	// creations is nil unless the creation index is complete.
 	creations *creationTree
 	live      int64
-	// generation is the store's when the state was published.
+	// generation is the value of Store.generation when the state was published.
 	generation uint64
 	epoch      *epoch
 }
 
-// epoch is the time between two compactions. What a reader that began in it may
-// look at must not be removed.
+// epoch is the period between two compactions. While a reader pins it, Sweep stops at its compaction revision.
 type epoch struct {
 	// compact is the compaction revision of all states of the epoch.
 	compact int64
@@ -80,8 +75,7 @@ type epoch struct {
 	pins atomic.Int64
 }
 
-// Open returns the store that lies below prefix in db, an empty one at revision
-// 1 if there is none. It reads all versions once. The store keeps prefix.
+// Open loads the store under prefix in db, which scans all its versions. A new store is empty and at revision 1.
 func Open(db *pebble.DB, prefix []byte) (*Store, error) {
 	s := &Store{db: db, layout: layout{prefix: slices.Clone(prefix)}, scanLimits: defaultScanLimits, journalLimits: defaultJournalLimits}
 	s.hub.init()
@@ -94,17 +88,15 @@ func Open(db *pebble.DB, prefix []byte) (*Store, error) {
 	return s, nil
 }
 
-// BeginReload announces that the caller is about to replace the store's content
-// in Pebble. From now on reads of open Views answer ErrReplaced and watchers
-// are silent, until Reload. The caller keeps Sweep from running meanwhile.
+// BeginReload announces that the caller is about to replace the store's content in Pebble. Reads of open Views then
+// fail with ErrReplaced. Until Reload, watchers receive nothing and the caller must not run Sweep.
 func (s *Store) BeginReload() {
 	s.generation.Add(1)
 	s.sweep.abandon()
 }
 
-// Reload takes over the content that lies in Pebble now. Watchers go on from
-// where they are: what they have missed they read from history, and those whose
-// next revision is compacted are told so.
+// Reload rebuilds the in-memory state from Pebble. Watchers catch up from history, or receive WatchBatch.CompactRev if
+// the history that they need is compacted.
 func (s *Store) Reload() error {
 	s.sizes.Store(nil)
 	s.generation.Add(1)
@@ -115,7 +107,7 @@ func (s *Store) Reload() error {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	before := s.state.Load()
-	// What was promised of the content that this one goes on from still holds.
+	// The snapshot is a later state of the same shard, so resolved revisions stay resolved.
 	st.resolved = max(st.resolved, before.resolved)
 	st.keyLocks.initResolved(before)
 	s.install(st)
@@ -183,7 +175,7 @@ func (s *Store) loadCurrent(st *state) (err error) {
 	for ok := iter.First(); ok; ok = iter.Next() {
 		k := iter.Key()
 		if head != nil && len(k) == len(head)+stampLen && bytes.HasPrefix(k, head) {
-			continue // an older version of the key before
+			continue // an older version of the previous key
 		}
 		key, h, at, err := s.layout.splitVersion(nil, k)
 		if err != nil {
@@ -228,13 +220,12 @@ func (s *Store) Rev() int64 { return s.state.Load().rev }
 // Compacted returns the compaction revision, -1 if there was no compaction.
 func (s *Store) Compacted() int64 { return s.state.Load().compact }
 
-// Resolved returns the revision up to which no change will come any more, but to keys that
-// are held exclusively: Rev, or what Resolve has said.
+// Resolved returns the revision at or below which no further change can appear, except to exclusively locked keys. It
+// is the higher of Rev and the revisions passed to Resolve.
 func (s *Store) Resolved() int64 { return s.state.Load().resolved }
 
-// ResolvedOf returns the revision up to which no change to the keys of spans, or without
-// spans to any key, will come any more: Resolved, and where keys are held exclusively no
-// more than was resolved when that began.
+// ResolvedOf returns the revision at or below which no further change to spans can appear, even from a transaction with
+// a key lock. It is the lower of Resolved and HeldFrom. No spans means all keys.
 func (s *Store) ResolvedOf(spans ...keys.Span) int64 { return s.state.Load().resolvedOf(spans...) }
 
 // HeldFrom is View.HeldFrom of the newest published state.
@@ -242,9 +233,8 @@ func (s *Store) HeldFrom(spans ...keys.Span) int64 {
 	return s.state.Load().keyLocks.lowestResolved(spans)
 }
 
-// Resolve says that no change up to revision rev will come any more, but to keys that are
-// held. The caller has it from the leader, and the store has all changes and holds that
-// came before.
+// Resolve raises the resolved revision to rev. The shard's leader must have closed rev, and the store must have applied
+// all changes and key locks that preceded the closing.
 func (s *Store) Resolve(rev int64) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
@@ -262,15 +252,13 @@ func (s *Store) Resolve(rev int64) {
 // ones count until Sweep has removed them.
 func (s *Store) Size() int64 { return s.state.Load().added - s.sweep.removed.Load() }
 
-// pin returns the newest published state and keeps Sweep from what it may look
-// at, until unpin.
+// pin returns the latest published state, and keeps Sweep from removing its readable versions until unpin.
 func (s *Store) pin() *state {
 	for {
 		st := s.state.Load()
 		st.epoch.pins.Add(1)
-		// Sweep gives up on an epoch when it is no longer the newest and has no
-		// pins. Seeing that it still is the newest after pinning it proves that
-		// Sweep will see the pin.
+		// Sweep drops an epoch that has no pins and is not the newest. If the epoch is still the newest after the
+		// increment, Sweep is certain to see the pin.
 		if s.state.Load().epoch == st.epoch {
 			return st
 		}
@@ -287,8 +275,7 @@ type epochs struct {
 	list []*epoch
 }
 
-// bound returns the revision up to which superseded versions are out of every
-// reader's sight.
+// bound returns the revision up to which Sweep may work: the compaction revision of the oldest epoch still in use.
 func (e *epochs) bound() int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -298,8 +285,7 @@ func (e *epochs) bound() int64 {
 	return e.list[0].compact
 }
 
-// push adds the epoch of a state that has just been published. Not earlier:
-// until then readers may still pin the epoch before.
+// push appends a new epoch. Its state must already be published, because until then readers may pin the previous one.
 func (e *epochs) push(next *epoch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -8,19 +8,16 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// RangeChunks answers a range request in chunks whose keys and values stay
-// below about maxBytes each, so that the whole answer is never in memory. The
-// header, more and count come with the last chunk; count_only and an empty
-// answer make a single one. A request with a sort order or with filters is
-// answered in one chunk. An error of emit ends the stream and is returned.
+// RangeChunks serves a range request in chunks of up to about maxBytes, so that the whole response is never in memory.
+// Only the last chunk has Header, More and Count. An empty result takes one chunk, as does a request with count_only,
+// filters or an order other than ascending keys. If emit fails, RangeChunks returns its error.
 func (v *View) RangeChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	return v.chunks(ctx, req, maxBytes, func(resp *pb.RangeResponse, _ int64, _ bool) error { return emit(resp) })
 }
 
-// RangeStream is RangeChunks for answers that leave at the pace of a client: so
-// that a slow one does not keep Sweep from its work, the view is closed while
-// emit runs and when RangeStream returns. A compaction above the revision that
-// is being read ends the stream with ErrCompacted.
+// RangeStream is RangeChunks for an emit that waits for a client. It unpins the view while emit runs, so that a slow
+// client does not block Sweep, and closes the view when it returns. A compaction above the revision being read ends the
+// stream with ErrCompacted.
 func (v *View) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	defer v.Close()
 	return v.chunks(ctx, req, maxBytes, func(resp *pb.RangeResponse, rev int64, last bool) error {
@@ -32,8 +29,7 @@ func (v *View) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes i
 	})
 }
 
-// chunks calls emit with each chunk of the answer to req, the revision that is
-// being read, and whether the chunk is the last.
+// chunks calls emit with each chunk of the response, the revision being read, and whether the chunk is the last.
 func (v *View) chunks(
 	ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(resp *pb.RangeResponse, rev int64, last bool) error,
 ) error {
@@ -62,21 +58,20 @@ func (v *View) chunks(
 	}
 }
 
-// firstChunkKeys bounds the first chunk, so that it comes soon; each following
-// one may hold twice as many keys, up to maxChunkKeys.
+// The first chunk has at most firstChunkKeys keys, for low latency. The limit then doubles up to maxChunkKeys.
 const (
 	firstChunkKeys = 10
 	maxChunkKeys   = firstChunkKeys << 16
 )
 
-// chunker cuts the answer to a request into chunks.
+// chunker splits a range response into chunks.
 type chunker struct {
 	v   *View
 	req *pb.RangeRequest
-	// rev is the revision that is read, past whether it is not the newest.
+	// rev is the revision being read. past is set if it is historical.
 	rev  int64
 	past bool
-	// rest is what is still to be read and sent the number of keys returned.
+	// rest is the unread part of the span, and sent the number of keys returned so far.
 	rest     keys.Span
 	sent     int64
 	maxKeys  int
@@ -121,7 +116,7 @@ func (c *chunker) items(ctx context.Context) (items []*item, more bool, err erro
 	if c.req.Limit > 0 {
 		room = int(min(int64(room), c.req.Limit-c.sent))
 	}
-	// fits counts a version in, or says that the chunk is full.
+	// fits adds a version's size to the chunk's, and reports whether the version fits.
 	fits := func(key, value int) bool {
 		size += key + versionOverhead
 		if !c.req.KeysOnly {
@@ -150,7 +145,7 @@ func (c *chunker) items(ctx context.Context) (items []*item, more bool, err erro
 	return items, more, ctx.Err()
 }
 
-// remaining counts the keys in what is still to be read.
+// remaining counts the keys in the unread part of the span.
 func (c *chunker) remaining(ctx context.Context) (int, error) {
 	if !c.past {
 		return c.v.count(c.rest), nil

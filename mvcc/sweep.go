@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// sweeper removes what compaction has made superfluous.
+// sweeper holds the progress of physical compaction (Sweep).
 type sweeper struct {
 	epochs epochs
 	// removed is swept.removed as of the last commit.
@@ -16,12 +16,12 @@ type sweeper struct {
 	// done is swept.rev as of the last commit.
 	done atomic.Int64
 
-	// mu makes Sweep exclude itself and Reload. It guards all below.
+	// mu serializes Sweep with other calls of Sweep and with Reload. It guards the fields below.
 	mu sync.Mutex
-	// bound is the revision that the last sweep went for.
+	// bound is the compaction revision that the current or last sweep works toward.
 	bound int64
-	// next is the place in history from which to go on. Invariant: nothing is
-	// left to remove for that bound because of changes before it.
+	// next is the position in history at which the next pass starts.
+	// Invariant: the changes before it leave nothing to remove at the current bound.
 	next stamp
 	// pass is the pass in progress, or nil. Invariant: it started at next, for bound.
 	pass *sweepPass
@@ -33,7 +33,7 @@ type sweeper struct {
 	inJournal bool
 }
 
-// load takes over what Pebble says of earlier sweeps.
+// load sets the progress from a committed meta record.
 func (w *sweeper) load(s swept) {
 	w.removed.Store(s.removed)
 	w.done.Store(s.rev)
@@ -46,7 +46,7 @@ func (w *sweeper) abandon() {
 	w.pass = nil
 }
 
-// reset begins anew with one epoch.
+// reset restarts from the committed progress, with e as the only epoch.
 func (w *sweeper) reset(e *epoch) {
 	w.mu.Lock()
 	w.bound = w.done.Load()
@@ -57,14 +57,12 @@ func (w *sweeper) reset(e *epoch) {
 	w.epochs.mu.Unlock()
 }
 
-// SweepDone reports whether everything that a compaction at rev made
-// superfluous has been removed.
+// SweepDone reports whether the physical compaction up to rev is complete.
 func (s *Store) SweepDone(rev int64) bool { return s.sweep.done.Load() >= rev }
 
-// Sweep takes one step in removing the versions that compaction has made superfluous:
-// those below the compaction revision that a newer one up to it supersedes, and
-// tombstones below it. It reports whether nothing is left to do. Versions that an open
-// View may read stay for now; if only they are left, it removes nothing and reports false.
+// Sweep runs one step of physical compaction, and reports whether no work is left. It removes the versions below the
+// compaction revision that are tombstones, or are superseded at or below that revision. It keeps versions that an open
+// View may read; if only those are left, it removes nothing and returns false.
 //
 // A step reads at most limit changes, plus the rest of a history entry, and the versions of at most
 // limit changes. Several steps make up a pass, whose last step commits all its deletions in
@@ -73,8 +71,7 @@ func (s *Store) SweepDone(rev int64) bool { return s.sweep.done.Load() >= rev }
 // Versions at the compaction revision itself stay, superseded or not: a watch
 // from there sees every change of that revision.
 //
-// Sweep runs beside everything else except BeginReload to Reload. It may be
-// stopped by a crash at any moment.
+// Sweep may run concurrently with all other methods, but not between BeginReload and Reload. It is crash-safe.
 func (s *Store) Sweep(limit int) (done bool, err error) {
 	w := &s.sweep
 	w.mu.Lock()
@@ -82,7 +79,7 @@ func (s *Store) Sweep(limit int) (done bool, err error) {
 	if w.pass == nil {
 		// The bound stays until the journal is swept, so that frequent compactions cannot starve the passes.
 		if bound := w.epochs.bound(); bound != w.bound && !w.inJournal {
-			// What had to stay at the last bound may have to go now.
+			// Revisit the whole revision: versions at the old bound were kept, and may be removable now.
 			w.bound, w.next.sub = bound, 0
 		}
 		if w.bound > w.done.Load() {

@@ -12,7 +12,7 @@ import (
 const (
 	// passSteps is the most steps for which a pass reads history. Longer passes seek each key less often, but free space later.
 	passSteps = 32
-	// maxSweepBytes bounds the deletions that a pass needs: they repeat the keys, which may be long.
+	// maxSweepBytes bounds the size of a pass's deletions, which contain keys that may be long.
 	maxSweepBytes = 4 << 20
 	// maxStepBytes bounds the history that a step reads, and likewise the versions.
 	maxStepBytes = 16 << 20
@@ -29,7 +29,7 @@ type sweepPass struct {
 	batch *pebble.Batch
 	erase eraser
 
-	// next follows the last collected change, and last says that no other follows up to the bound.
+	// next is the stamp after the last collected change. last is set once all changes up to bound are collected.
 	next stamp
 	last bool
 	// steps counts the steps that have read history. size is the length of two storage keys for each collected key.
@@ -55,7 +55,7 @@ type changedKey struct {
 	unseen int
 }
 
-// stepBudget is how much a step may still read.
+// stepBudget is the number of records and bytes that a step may still read.
 type stepBudget struct{ count, bytes int }
 
 func (b *stepBudget) spent() bool { return b.count <= 0 || b.bytes <= 0 }
@@ -165,7 +165,7 @@ func (p *sweepPass) visitKey(versions *forward, c *changedKey, budget *stepBudge
 		if c.unseen > 0 || !bytes.Equal(versions.Key(), p.oldest) {
 			continue
 		}
-		// A creation supersedes at most a tombstone, which goes with its own change.
+		// A creation can only follow a tombstone, which is deleted with its own history entry.
 		if rec.version != 1 && versions.Next() && bytes.HasPrefix(versions.Key(), head) {
 			_, err = p.visitVersion(versions, c, budget)
 		}

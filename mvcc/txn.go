@@ -11,8 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// branch is the path that a transaction takes. All of it is decided before the
-// first operation runs, nested transactions included.
+// branch is the chosen branch of a transaction. All comparisons, even nested ones, run before the first operation.
 type branch struct {
 	succeeded bool
 	ops       []*pb.RequestOp
@@ -20,8 +19,7 @@ type branch struct {
 	nested []branch
 }
 
-// plan evaluates the compares of req and of the transactions nested on the path
-// it takes.
+// plan chooses the branch of req, and of the transactions nested in that branch, by evaluating their comparisons.
 func (r *reader) plan(ctx context.Context, req *pb.TxnRequest) (branch, error) {
 	ok, err := r.compareAll(ctx, req.GetCompare())
 	if err != nil {
@@ -54,9 +52,8 @@ func (r *reader) compareAll(ctx context.Context, compares []*pb.Compare) (bool, 
 	return true, nil
 }
 
-// compare reports whether c holds for every key it names. Keys that don't exist
-// have zero in all their fields and no value that any other could be compared
-// with.
+// compare reports whether c is true for every key in its range. If there is no key, a comparison of the value fails,
+// and all other fields compare as zero.
 func (r *reader) compare(ctx context.Context, c *pb.Compare) (holds bool, err error) {
 	if len(c.RangeEnd) == 0 {
 		it := r.get(c.Key)
@@ -81,8 +78,7 @@ func (r *reader) compare(ctx context.Context, c *pb.Compare) (holds bool, err er
 	return holds && err == nil, err
 }
 
-// Holds reports whether c holds for the keys it names, which are kvs, as a
-// transaction would find.
+// Holds evaluates comparison c as a transaction would, given kvs, the keys in its range.
 func Holds(c *pb.Compare, kvs []*mvccpb.KeyValue) bool {
 	if len(kvs) == 0 {
 		return missingHolds(c)
@@ -111,8 +107,7 @@ func (r *reader) itemHolds(c *pb.Compare, it *item) (bool, error) {
 	return fieldHolds(c, it, value), nil
 }
 
-// fieldHolds reports whether c holds for version it, whose value is given where c
-// compares it.
+// fieldHolds evaluates c for one version. It uses value only if c compares values.
 func fieldHolds(c *pb.Compare, it *item, value []byte) bool {
 	var field int64
 	switch c.Target {
@@ -132,8 +127,7 @@ func fieldHolds(c *pb.Compare, it *item, value []byte) bool {
 	return resultHolds(c, cmp.Compare(field, operand(c)))
 }
 
-// operand returns the number that c compares with. One that was given for
-// another target than c's does not count.
+// operand returns the integer that c compares with, or 0 if c's TargetUnion does not match its Target.
 func operand(c *pb.Compare) int64 {
 	switch c.Target {
 	case pb.Compare_VERSION:
@@ -149,7 +143,7 @@ func operand(c *pb.Compare) int64 {
 	return 0
 }
 
-// resultHolds reports whether the outcome of a comparison is the one c asks for.
+// resultHolds reports whether outcome, the result of a three-way comparison, satisfies c's operator.
 func resultHolds(c *pb.Compare, outcome int) bool {
 	switch c.Result {
 	case pb.Compare_EQUAL:
@@ -164,8 +158,8 @@ func resultHolds(c *pb.Compare, outcome int) bool {
 	return true
 }
 
-// checkTxnRange returns the error of a range inside a transaction. Other than
-// outside of one, a negative revision does not mean the newest.
+// checkTxnRange validates the revision of a range in a transaction. Unlike checkRev, it does not exempt a negative
+// revision from the compaction check.
 func (r *reader) checkTxnRange(req *pb.RangeRequest) error {
 	switch {
 	case req.Revision == 0:
@@ -178,7 +172,7 @@ func (r *reader) checkTxnRange(req *pb.RangeRequest) error {
 	return nil
 }
 
-// txn runs a transaction whose path only reads.
+// txn runs a transaction whose chosen branch is read-only.
 func (r *reader) txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	b, err := r.plan(ctx, req)
 	if err != nil {
@@ -235,8 +229,7 @@ func (r *reader) runReads(ctx context.Context, b *branch, resp *pb.TxnResponse) 
 	return nil
 }
 
-// newTxnResponse returns the answer of a transaction on branch b, with an empty
-// header and room for the answers of its operations.
+// newTxnResponse allocates the response for branch b, with an empty header and a slot for each operation.
 func newTxnResponse(b *branch) *pb.TxnResponse {
 	a := new(struct {
 		txn    pb.TxnResponse

@@ -7,8 +7,7 @@ import (
 	"slices"
 )
 
-// minWalk is the number of values from which on one pass over storage costs less
-// than looking each of them up.
+// minWalk is the number of values at which one iterator pass becomes cheaper than separate Pebble lookups.
 const minWalk = 4
 
 // values returns the values of items, in their order. They must not be changed.
@@ -44,8 +43,8 @@ func (r *reader) values(ctx context.Context, items []*item) ([][]byte, error) {
 	return values, nil
 }
 
-// walkValues reads the values of those of items that missing names, in key order,
-// into values. Together they have size bytes.
+// walkValues loads the value of items[i] into values[i] for each i in missing, which must be in key order. size is the
+// total length of these values.
 func (r *reader) walkValues(ctx context.Context, items []*item, missing []int, values [][]byte, size int) (err error) {
 	opts := r.layout.versionBounds()
 	opts.LowerBound = r.layout.appendVersions(nil, items[missing[0]].key)
@@ -81,7 +80,7 @@ func (r *reader) walkValues(ctx context.Context, items []*item, missing []int, v
 	return nil
 }
 
-// value returns the value of version it. The result must not be changed.
+// value returns a version's value, from memory or Pebble. The result must not be changed.
 func (r *reader) value(it *item) ([]byte, error) {
 	if v, ok := inMemory(it); ok {
 		return v, nil
@@ -89,15 +88,15 @@ func (r *reader) value(it *item) ([]byte, error) {
 	return r.loadValue(it)
 }
 
-// inMemory returns the value of version it if that needs no reading.
+// inMemory returns a version's value if it is available without reading Pebble.
 func inMemory(it *item) (value []byte, ok bool) {
 	return it.value, it.value != nil || it.size == 0
 }
 
-// loadValue looks the value of version it up in Pebble.
+// loadValue reads a version's value from Pebble.
 func (r *reader) loadValue(it *item) ([]byte, error) { return r.loadValueUpTo(it, int(it.size)) }
 
-// valueHasPrefix reports whether the value of version it begins with prefix.
+// valueHasPrefix reports whether a version's value begins with prefix.
 func (r *reader) valueHasPrefix(it *item, prefix []byte) (_ bool, err error) {
 	head, ok := inMemory(it)
 	if !ok {
@@ -118,7 +117,7 @@ func (r *reader) loadValueUpTo(it *item, n int) (value []byte, err error) {
 	return bytes.Clone(v[:min(n, len(v))]), err
 }
 
-// valueOf returns the value in b, the record of version it.
+// valueOf extracts the value from b, a version's encoded record, and checks its length.
 func valueOf(it *item, b []byte) ([]byte, error) {
 	rec, err := decodeRecord(b)
 	if err != nil {
@@ -130,14 +129,13 @@ func valueOf(it *item, b []byte) ([]byte, error) {
 	return rec.value, nil
 }
 
-// slabSize is how much memory a slab takes at a time.
+// slabSize is the maximum size of a slab's buffers.
 const slabSize = 32 << 10
 
-// slab makes copies that lie side by side, so that many small ones take few
-// allocations. What is kept of one keeps those beside it.
+// slab packs small copies into shared buffers to save allocations. Retaining one copy retains its whole buffer.
 type slab struct {
 	free []byte
-	// rest is how many bytes are still to be copied at the most.
+	// rest is an upper bound on the bytes still to be copied.
 	rest int
 }
 

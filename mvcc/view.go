@@ -9,14 +9,13 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// View reads one published state. It is for one goroutine and must be closed,
-// soon: it keeps Sweep from removing what it may read. Keys and values in its
-// answers are shared with the store and must not be changed.
+// View reads one published state. It is not safe for concurrent use. Close it promptly, because it keeps Sweep from
+// removing the versions that it can read. Returned keys and values are shared with the store and must not be changed.
 type View struct {
 	reader
 	s  *Store
 	st *state
-	// pinned is what keeps Sweep away, nil once the view is closed.
+	// pinned is the state whose epoch the view pins, or nil once the view is closed.
 	pinned *state
 }
 
@@ -29,7 +28,7 @@ func (s *Store) View() *View {
 	}}
 }
 
-// Close ends the use of the view. Closing it again does nothing.
+// Close releases the view. It is idempotent.
 func (v *View) Close() {
 	if v.pinned != nil {
 		v.pinned.unpin()
@@ -37,8 +36,7 @@ func (v *View) Close() {
 	}
 }
 
-// reopen undoes Close for reads at revision rev, unless a compaction above it
-// has come meanwhile: then it returns ErrCompacted.
+// reopen undoes Close for reads at rev. It returns ErrCompacted if rev has been compacted since.
 func (v *View) reopen(rev int64) error {
 	st := v.s.pin()
 	if st.compact > rev {
@@ -49,22 +47,19 @@ func (v *View) reopen(rev int64) error {
 	return nil
 }
 
-// Rev returns the revision that the view is of: the newest of the state, or the
-// one that At has named.
+// Rev returns the view's revision: the state's latest, or the one passed to At.
 func (v *View) Rev() int64 { return v.rev }
 
 // ResolvedOf is Store.ResolvedOf as of the view.
 func (v *View) ResolvedOf(spans ...keys.Span) int64 { return v.st.resolvedOf(spans...) }
 
-// HeldFrom returns the revision up to which the view lacks no change to the keys of spans, or
-// without spans to any key, because of an exclusive hold, or the highest number if none
-// of them is held so.
+// HeldFrom returns the revision above which transactions with exclusive key locks in spans may still commit, or
+// math.MaxInt64 if there is no such lock. No spans means all keys.
 func (v *View) HeldFrom(spans ...keys.Span) int64 { return v.st.keyLocks.lowestResolved(spans) }
 
-// At makes the view one of revision rev: what came later is not seen, and answers
-// say that rev is the newest there is. The caller knows that no change up to rev
-// is missing. At returns ErrCompacted if the state of then is gone. Transactions
-// need a rev that is not below that of the state.
+// At moves the view to rev: reads ignore later changes, and response headers carry rev. The caller must know that the
+// view has every change up to rev. At returns ErrCompacted if rev is compacted. Txn must not be used if rev is below
+// the state's revision (see Past).
 func (v *View) At(rev int64) error {
 	if rev < v.top && rev < v.compact {
 		return ErrCompacted
@@ -73,11 +68,10 @@ func (v *View) At(rev int64) error {
 	return nil
 }
 
-// Past reports whether the view is of a revision that the state has left behind.
+// Past reports whether At has moved the view below its state's latest revision.
 func (v *View) Past() bool { return v.rev < v.top }
 
-// Forget makes requests for revisions below rev answer ErrCompacted, though the
-// store may still have them.
+// Forget makes reads below rev fail with ErrCompacted, even if the store still has that history.
 func (v *View) Forget(rev int64) { v.floor = max(v.floor, rev) }
 
 // Compacted returns the compaction revision of the state, -1 if there was none.
@@ -128,8 +122,7 @@ func (v *View) Peek(key []byte) *mvccpb.KeyValue {
 	return resp.Kvs[0]
 }
 
-// Range answers a range request. It returns ErrCompacted, ErrFutureRev,
-// ErrReplaced, the context's error, or a fault of storage.
+// Range serves a range request. It fails with ErrCompacted, ErrFutureRev, ErrReplaced, ctx's error or a storage error.
 func (v *View) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if err := v.checkRev(req.Revision); err != nil {
 		return nil, err
@@ -141,8 +134,7 @@ func (v *View) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeRespon
 	return resp, nil
 }
 
-// Txn answers a transaction whose taken path only reads. A write on it is the
-// caller's fault and answered with ErrEmptyOp.
+// Txn runs a transaction whose chosen branch must be read-only. It returns ErrEmptyOp if the branch has a write.
 func (v *View) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	resp, err := v.txn(ctx, req)
 	if err := v.checkReplaced(err); err != nil {
@@ -151,8 +143,8 @@ func (v *View) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, er
 	return resp, nil
 }
 
-// checkReplaced returns what a read that ended in err amounts to: nothing that was
-// read while the content was replaced can be trusted, errors neither.
+// checkReplaced returns ErrReplaced if a reload has invalidated the view's state, and err otherwise. Neither the
+// result nor the error of a read that overlaps a reload can be trusted.
 func (v *View) checkReplaced(err error) error {
 	if v.s.generation.Load() != v.st.generation {
 		return ErrReplaced

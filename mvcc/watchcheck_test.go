@@ -18,10 +18,9 @@ type watchCheck struct {
 	opts WatchOptions
 	// created is the revision that Add returned.
 	created int64
-	// seen is the number of the changes of the model's log that are accounted
-	// for: those wanted among them have been handed out.
+	// seen is the watcher's position in the model's log. All matching changes before it have been delivered.
 	seen int
-	// last is the revision of the last batch, and progress the one up to which it was told that it has everything.
+	// last is the revision of the last batch, and progress that of the last progress notification.
 	last, progress int64
 
 	ended bool
@@ -98,7 +97,7 @@ func (c *watchCheck) event(t fataler, m *model, ch modelChange, ev *mvccpb.Event
 	same(t, fmt.Sprintf("event for watcher %+v", c.opts), ev, want)
 }
 
-// idle checks that a watcher that has nothing to come is not owed anything.
+// idle checks that a watcher with nothing to poll has missed no event.
 func (c *watchCheck) idle(t fataler, m *model, rev int64) {
 	for _, ch := range m.log[c.seen:] {
 		if !c.ended && ch.rev <= rev && c.wants(ch) {
@@ -122,7 +121,7 @@ type watchedGroup struct {
 	next   int64
 }
 
-// told notes progress, of which all watchers of the group hear, and none that comes later: keys of that one may be held.
+// told records a progress notification for the group's current watchers. A later watcher's keys may still be locked.
 func (g *watchedGroup) told(rev int64) {
 	for _, c := range g.checks {
 		c.progress = rev
@@ -231,7 +230,7 @@ func (x *watchMachine) early(t *rapid.T) {
 	}
 }
 
-// many puts more at once than is queued for a watcher.
+// many puts enough at once to overflow a watcher's queue.
 func (x *watchMachine) many(t *rapid.T) {
 	if rapid.IntRange(0, 3).Draw(t, "really") > 0 {
 		return
@@ -287,7 +286,7 @@ func TestWatchModel(t *testing.T) {
 
 func checkWatchMachine(t *rapid.T) { runWatchMachine(t, nil) }
 
-// runWatchMachine has random commands run on a watched store, and what more returns.
+// runWatchMachine runs random commands on a watched store. more supplies additional actions.
 func runWatchMachine(t *rapid.T, more func(x *watchMachine) map[string]func(*rapid.T)) {
 	x := &watchMachine{machine: &machine{env: newEnv(t, vfs.NewMem()), m: newModel(), published: modelState{rev: 1}, pubComp: -1}}
 	defer func() {

@@ -8,48 +8,41 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// WatchOptions says what a watcher wants to see.
+// WatchOptions selects a watcher's events.
 type WatchOptions struct {
-	// Key and End name the keys by etcd's range_end rules. The watcher keeps
-	// both slices.
+	// Key and End are etcd's key and range_end. The watcher retains both slices.
 	Key, End []byte
-	// Start is the first revision to see, which may be in the future; 0 means
-	// the first after the registration.
+	// Start is the first revision to deliver, and may be in the future. 0 starts after the revision that Add returns.
 	Start int64
-	// After is the lowest revision that counts as that of the registration; without
-	// Start.
+	// After is a lower bound on the revision that Add returns. It applies only if Start is 0.
 	After int64
 	// Resume, unless 0, is the first revision to deliver. It continues a watcher of another store from
 	// its Cursor; the other options stay as they were.
 	Resume int64
-	// Compacted is a revision up to which no version before an event is told of, though
-	// the store may still have it; 0 for none.
+	// Compacted, unless 0, is a compaction revision that the store may not have applied yet. Events read from history
+	// at or below it have no PrevKv.
 	Compacted int64
-	// PrevKV asks for the versions before the events.
+	// PrevKV adds the key's previous version to each event.
 	PrevKV bool
 	// NoPut and NoDelete leave out events of a kind.
 	NoPut, NoDelete bool
-	// Places asks for the places of events.
+	// Places requests the events' sub-revisions in WatchBatch.Places.
 	Places bool
 }
 
-// WatchBatch is what a watcher is handed at one time.
+// WatchBatch is one delivery of events to a watcher.
 type WatchBatch struct {
-	// ID is the watcher's.
+	// ID is the watcher's ID.
 	ID int64
-	// Events are ordered by revision and, within one, by operation. All events
-	// of one revision that the watcher wants come in one batch. Events are
-	// shared: nobody may change them.
+	// Events are ordered by revision and then by operation. A revision is never split across batches. Watchers share
+	// the events, so they must not be changed.
 	Events []*mvccpb.Event
-	// Places are the places of events among all changes of their revision, over whichever
-	// stores those are; nil unless asked for.
+	// Places are the events' sub-revisions, if requested. They order the events of a revision across shards (see Before).
 	Places []uint32
-	// Rev is the revision for the header: that of the last event when they are live,
-	// the store's when they come from history.
+	// Rev is the header's revision: the last event's for live events, or the watched keys' resolved revision for history.
 	Rev int64
-	// CompactRev, if not 0, says that history the watcher needed is compacted up
-	// to there. Nothing more will come, but the watcher keeps its id, and its
-	// group from making progress, until it is removed.
+	// CompactRev, unless 0, is the compaction revision that has canceled the watcher. No batch follows. Until it is
+	// removed, the watcher keeps its ID and makes Group.Progress return false.
 	CompactRev int64
 }
 
@@ -57,70 +50,66 @@ type WatchBatch struct {
 type watcherState uint8
 
 const (
-	// watcherSynced watchers are offered every change as it is published.
+	// watcherSynced watchers receive changes as they are published.
 	watcherSynced watcherState = iota
 	// watcherLagging watchers read history until they have caught up.
 	watcherLagging
-	// watcherParked watchers have had all that is resolved of their keys, of which some
-	// are held exclusively. They read history when more is resolved.
+	// watcherParked watchers wait for an exclusive lock on some of their keys. They have read up to their keys'
+	// resolved revision, and read history again when that advances.
 	watcherParked
-	// watcherEnded watchers have been told that they were overtaken by a
-	// compaction.
+	// watcherEnded watchers were canceled by a compaction, and Poll has reported that.
 	watcherEnded
 	// watcherRemoved watchers are no longer in their group.
 	watcherRemoved
 )
 
 const (
-	// maxQueuedBatches and maxQueuedBytes bound what is queued for one watcher.
-	// One batch is queued however large.
+	// maxQueuedBatches and maxQueuedBytes bound the queue of an unpaced watcher. An empty queue accepts any batch.
 	maxQueuedBatches = 128
 	maxQueuedBytes   = 1 << 20
 	// A pacer bounds the memory of all queues together, so each has room for several applied batches.
 	maxPacedBatches = 4096
 	maxPacedBytes   = 4 << 20
-	// keptQueue is the room, in batches, that an empty queue may hold on to.
+	// keptQueue is the capacity, in batches, that an empty queue may retain.
 	keptQueue = 2
-	// eventOverhead is what a queued event counts beside its key and value.
+	// eventOverhead is the size charged for a queued event in addition to its key and value.
 	eventOverhead = 256
 	// queuedOverhead and referenceBytes are the memory that a watcher needs for a batch and for a shared event.
 	queuedOverhead = 128
 	referenceBytes = 16
 )
 
-// watcher is one watch. hub.mu guards it, except what is immutable.
+// watcher is one watch. hub.mu guards its mutable fields.
 type watcher struct {
 	// Immutable.
 	group *Group
 	id    int64
 	span  keys.Span
 	opts  WatchOptions
-	// point says that span is one key.
+	// point is set if span is a single key.
 	point bool
 
 	state watcherState
-	// min is the revision below which a synced watcher wants no events: it has
-	// had them, or they come before its start.
+	// min is the first revision that a synced watcher accepts. Earlier ones are already read or precede its start.
 	min int64
-	// next is where a lagging or parked watcher goes on to read.
+	// next is the first revision that a lagging or parked watcher has not read.
 	next int64
 	// queue holds the batches to be polled. The first batch is the
 	// oldest. Invariant: all its revisions are below next unless the watcher is synced.
 	queue []queued
-	// bytes is the size of what is in queue.
+	// bytes is the total size of the queued batches.
 	bytes int
-	// listed says that the watcher is in its group's ready or untried list.
+	// listed is set while the watcher is in its group's ready or untried list.
 	listed bool
-	// deferred says that only the pacer's steps read its history. Invariant: it is lagging, and in the backlog or being read.
+	// deferred is set if only Group.step reads its history. Invariant: it is then lagging, and in the
+	// backlog or being read.
 	deferred bool
-	// behind says that it is counted in its group's number of those behind.
+	// behind is set while Group.behind counts the watcher.
 	behind bool
-	// pin is the history that is kept for a watcher that reads it because of a hold, nil for
-	// others.
+	// pin protects the watcher's history from Sweep. It is nil unless a key lock has delayed the watcher.
 	pin *historyPin
 
-	// set and slot say where the hub has a synced watcher. set is nil if its
-	// span is empty.
+	// set and slot locate a synced watcher in the hub. set is nil if its span is empty.
 	set  *watcherSet
 	slot int
 }
@@ -132,7 +121,7 @@ type queued struct {
 	// shared is nil for events from history.
 	shared *sharedEvents
 	events []*mvccpb.Event
-	// subs are those of the events, if the watcher wants them.
+	// subs are the events' sub-revisions, if WatchOptions.Places is set.
 	subs  []uint32
 	bytes int
 }
@@ -143,7 +132,7 @@ type sharedEvents struct {
 	batches, bytes int
 }
 
-// addSub notes the place of an event, if the watcher wants it.
+// addSub records an event's sub-revision, if the watcher requested them.
 func (q *queued) addSub(w *watcher, sub uint32) {
 	if w.opts.Places {
 		q.subs = append(q.subs, sub)
@@ -166,8 +155,8 @@ func (w *watcher) hasRoom(size int) bool {
 	return len(w.queue) < maxQueuedBatches && w.bytes+size <= maxQueuedBytes
 }
 
-// enqueueLocked queues e, or makes the watcher a lagging one and returns false;
-// the hub has it still. hub.mu must be held.
+// enqueueLocked queues e. If it cannot, it marks the watcher as lagging and returns false, and the caller must remove
+// the watcher from the hub. hub.mu must be held.
 func (w *watcher) enqueueLocked(e *liveEvent) bool {
 	rev := e.c.it.mod
 	size := e.bytes(w.opts.PrevKV)
@@ -176,7 +165,7 @@ func (w *watcher) enqueueLocked(e *liveEvent) bool {
 	fits := continues || last < 0 || w.hasRoom(size)
 	var events []*mvccpb.Event
 	if fits && (pacer == nil || pacer.Admit(size)) {
-		events, _ = e.event(w.opts.PrevKV) // the read from history reports a failure
+		events, _ = e.event(w.opts.PrevKV) // on failure the watcher reads history, which reports the error
 	}
 	if events == nil {
 		if continues {
@@ -218,7 +207,7 @@ func (w *watcher) queueHistoryLocked(b WatchBatch, size int) {
 	w.group.unread++
 }
 
-// unqueueLocked settles the accounts for a batch that leaves the queue. hub.mu must be held.
+// unqueueLocked updates the counters and the pacer for a batch that leaves the queue. hub.mu must be held.
 func (w *watcher) unqueueLocked(q *queued) {
 	g := w.group
 	w.bytes -= q.bytes
@@ -235,17 +224,15 @@ func (w *watcher) unqueueLocked(q *queued) {
 	}
 }
 
-// lagLocked makes the watcher one that reads history from revision next on,
-// once its queue is empty. The caller takes it out of the hub. hub.mu must be
-// held.
+// lagLocked marks the watcher as lagging: once its queue is empty, it reads history starting at revision next. The
+// caller removes it from the hub. hub.mu must be held.
 func (w *watcher) lagLocked(next int64) {
 	w.setStateLocked(watcherLagging)
 	w.next = next
 	w.updateGroupLocked()
 }
 
-// syncLocked makes the watcher, which has had everything up to the store's
-// revision, one that is offered changes from next on. hub.mu must be held.
+// syncLocked switches a watcher that has caught up to live events, starting at w.next. hub.mu must be held.
 func (w *watcher) syncLocked() {
 	w.setStateLocked(watcherSynced)
 	w.min = w.next
@@ -254,8 +241,8 @@ func (w *watcher) syncLocked() {
 	}
 }
 
-// syncOrParkLocked parks or syncs the watcher, which is in no set of the hub, if it has read all
-// that can be read in st, the store's state. hub.mu must be held.
+// syncOrParkLocked syncs a watcher that has no history left to read in st, the latest state, or parks it if any of its
+// keys is locked exclusively. The watcher must not be in a watcherSet. hub.mu must be held.
 func (w *watcher) syncOrParkLocked(st *state) {
 	switch {
 	case w.next <= st.readable(w.span):
@@ -293,8 +280,8 @@ func (w *watcher) setStateLocked(state watcherState) {
 	w.state = state
 }
 
-// updateGroupLocked brings the group's accounts in line with the watcher's state.
-// hub.mu must be held.
+// updateGroupLocked updates Group.behind after a change to the watcher's state or queue. If Poll has work for the
+// watcher, it lists the watcher and wakes the group. hub.mu must be held.
 func (w *watcher) updateGroupLocked() {
 	g := w.group
 	served := w.state == watcherSynced || w.state == watcherParked

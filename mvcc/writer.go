@@ -11,37 +11,34 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Leases is what a Writer needs to know of leases and tells about them.
+// Leases is the Writer's interface to the lease table.
 type Leases interface {
-	// Exists reports whether there is a lease id.
+	// Exists reports whether the lease exists.
 	Exists(id int64) bool
-	// Attach and Detach say that key now belongs, or no longer belongs, to
-	// lease id. key must not be changed and may be kept.
+	// Attach and Detach add key to a lease's keys and remove it. They may retain key but must not change it.
 	Attach(id int64, key []byte)
 	Detach(id int64, key []byte)
 }
 
-// Opts is how one command is to be applied.
+// Opts holds the options for applying one command.
 type Opts struct {
-	// Number is the revision the command gets if it changes something, and the
-	// store reaches in any case. 0 means the next one, if it changes something.
+	// Number is the revision that the oracle assigned to the command. The store advances to it even if the command
+	// changes nothing. If it is 0, the command takes the next revision, but only if it changes a key.
 	// Invariant: it is 0 or above the Writer's revision.
 	Number int64
-	// Compacted is a revision below which the command finds no history, if that is
-	// above the store's compaction revision; 0 for none.
+	// Compacted makes the command's reads below this revision fail with ErrCompacted, even if the store has not applied
+	// that compaction yet. 0 has no effect.
 	Compacted int64
-	// Want says that somebody waits for the answer. Without it a command that is
-	// not rejected answers nil.
+	// Want requests a response. Without it, a successful command returns nil.
 	Want bool
 	// ShortLived lets a key that the command creates go into the journal. Releases without a journal cannot open the
 	// store afterwards. Replicas need not agree on it.
 	ShortLived bool
 }
 
-// Writer applies the commands of one batch. Its calls see what earlier ones of
-// the batch have done; readers see nothing before Publish. The order is: any
-// commands, Finish, the commit of the Pebble batch, Publish. A Writer that does
-// not get to Publish leaves the Store unusable until Reload.
+// Writer applies the commands of one batch. Each command sees the effects of earlier ones; readers see none before
+// Publish. The caller applies the commands, calls Finish, commits the Pebble batch and calls Publish. Abandoning a
+// Writer before Publish leaves the Store unusable until Reload.
 //
 // A Writer keeps the keys and values of the requests it is given, in memory and
 // in the events it publishes: the caller must not change them afterwards. It does
@@ -52,53 +49,49 @@ type Writer struct {
 	batch   *pebble.Batch
 	leases  Leases
 	pending pending
-	// run is what is still to be written of the history.
+	// run is the history entry being built.
 	run run
 	// unsorted are the records that have yet to go into the batch.
 	unsorted records
-	// overflow is what the batch has no room for.
+	// overflow holds the records that exceed the limit set by LimitBatch.
 	overflow overflow
-	// candidate is the last change if it can go into the journal. It is stored with the next one.
+	// candidate is the last change, if it qualifies for the journal. It is stored at the next change or by Finish.
 	candidate change
-	// promoted says that the tree has changed by a promotion.
+	// promoted is set if promoting a young key has changed the tree.
 	promoted bool
-	// added and live follow the sizes of applied.added and Store.live.
+	// added and live are the batch's running values of applied.added and Store.live.
 	added, live int64
-	// base follows state.base.
+	// base is the batch's running value of state.base.
 	base int64
-	// keyLocksChanged says that the holds are not those of the state before, and held has the exclusive keys
-	// of those that came in the batch.
+	// keyLocksChanged is set if the batch took or released a key lock. newlyLocked lists the keys it locked exclusively.
 	keyLocksChanged bool
 	newlyLocked     []keys.Set
-	// changed says that Finish has something to write.
+	// changed is set if Finish has anything to write.
 	changed bool
 	// allowDeltas is set by AllowDeltas.
 	allowDeltas bool
 
-	// The running command: the revision it will have and its changes so far.
-	// The reader's rev is number as soon as there is one. numbered says that the
-	// number was given.
+	// commandRev is the current command's revision; reader.rev advances to it at the first change. revAssigned is set
+	// if it came from Opts.Number. sub is the sub-revision of the next change.
 	commandRev  int64
 	revAssigned bool
 	sub         uint32
-	// hasDeleted says that a tombstone is among them.
+	// hasDeleted is set once the current command has deleted a key.
 	hasDeleted bool
 	// shortLived is Opts.ShortLived.
 	shortLived bool
 }
 
-// pending is what a batch has written so far.
+// pending holds a batch's uncommitted changes.
 type pending struct {
-	// base is a revision that Pebble holds everything up to.
+	// base is a revision up to which all changes are already in Pebble.
 	base int64
-	// changes are in the order in which they were made. The stamps of each key rise,
-	// and, but for insertions, all do. Their items have their values, long ones too,
-	// until they are published.
+	// changes are in apply order. Their stamps increase for each key, and also overall except for changes from Insert.
+	// Their items keep even long values until Publish.
 	changes []change
 }
 
-// dropValues takes the values that are too long to be kept in memory from the
-// batch's items, before readers see them.
+// dropValues removes long values from the batch's items to save memory. It must run before readers can see the items.
 func (p *pending) dropValues() {
 	for i := range p.changes {
 		if it := p.changes[i].it; it.size > inlineValue && !it.young {
@@ -107,7 +100,7 @@ func (p *pending) dropValues() {
 	}
 }
 
-// change is one step from a version of a key to the next.
+// change is a put or deletion of one key.
 type change struct {
 	it *item
 	// prev is the key's version before the command that made the change, nil if
@@ -115,8 +108,7 @@ type change struct {
 	prev *item
 }
 
-// NewWriter returns the writer of the next batch. It writes into b, which stays
-// the caller's and may hold other things.
+// NewWriter returns the Writer for the next batch. It writes into b, which the caller owns and may also write to.
 func (s *Store) NewWriter(b *pebble.Batch, leases Leases) *Writer {
 	st := s.state.Load()
 	w := &Writer{s: s, batch: b, leases: leases, added: st.added, live: s.live, base: st.base}
@@ -129,14 +121,13 @@ func (s *Store) NewWriter(b *pebble.Batch, leases Leases) *Writer {
 	return w
 }
 
-// Rev returns the revision that the commands so far have led to.
+// Rev returns the store's revision, including the batch's commands so far.
 func (w *Writer) Rev() int64 { return w.rev }
 
-// Compacted returns the compaction revision that the commands so far have led
-// to, -1 if there was no compaction.
+// Compacted returns the compaction revision, including the batch's commands so far, or -1 if there is none.
 func (w *Writer) Compacted() int64 { return w.compact }
 
-// begin starts a command. What it sees of the past ends just below its number.
+// begin starts a command. Until its first change, the command reads at the revision just before its own.
 func (w *Writer) begin(o Opts) {
 	w.sub, w.hasDeleted, w.shortLived = 0, false, o.ShortLived
 	w.floor = w.compact
@@ -153,15 +144,14 @@ func (w *Writer) begin(o Opts) {
 	}
 }
 
-// end ends a command. What has a number reaches it even if it changed nothing or
-// was rejected.
+// end advances the store to the command's assigned revision, if any, even if it changed nothing or was rejected.
 func (w *Writer) end() {
 	if w.revAssigned {
 		w.Reach(w.commandRev)
 	}
 }
 
-// headerRev returns the revision for the header of the running command's answer.
+// headerRev returns the revision for the current command's response header.
 func (w *Writer) headerRev() int64 {
 	if w.revAssigned {
 		return w.commandRev
@@ -169,7 +159,7 @@ func (w *Writer) headerRev() int64 {
 	return w.rev
 }
 
-// Reach says that no change up to revision rev will come any more.
+// Reach raises the store's revision to rev without changing a key. Afterwards only Insert can write at or below rev.
 func (w *Writer) Reach(rev int64) {
 	if rev > w.rev {
 		w.rev = rev
@@ -177,8 +167,7 @@ func (w *Writer) Reach(rev int64) {
 	}
 }
 
-// write makes it, whose stamp it sets, the newest version of its key. old is
-// the key's current version, or nil.
+// write stamps a version and makes it the newest of its key. old is the key's current version, or nil.
 func (w *Writer) write(it, old *item, value []byte) error {
 	it.mod, it.sub = w.commandRev, w.sub
 	w.sub++
@@ -196,8 +185,7 @@ func (w *Writer) write(it, old *item, value []byte) error {
 	return nil
 }
 
-// before returns what key was before the running command, given its current
-// version old.
+// before returns the version that key had before the current command, given its current version old.
 func (w *Writer) before(key []byte, old *item) *item {
 	if w.sub == 1 || old != nil && old.mod != w.commandRev || old == nil && !w.hasDeleted {
 		return old
@@ -214,7 +202,7 @@ func (w *Writer) before(key []byte, old *item) *item {
 	return old
 }
 
-// index brings the trees up to version it, which follows old.
+// index updates the trees and sizes for a version that supersedes old.
 func (w *Writer) index(it, old *item) {
 	if o := w.s.sizes.Load(); o != nil {
 		o.changed(it, old)
@@ -234,10 +222,9 @@ func (w *Writer) index(it, old *item) {
 	}
 }
 
-// Compact makes rev the compaction revision. It only says so: Sweep removes
-// what is superseded. It returns ErrCompacted for a revision that is not above
-// the last compaction, ErrFutureRev for one above the newest, and ErrHeld for one
-// above the bound of an exclusive hold.
+// Compact records rev as the compaction revision; Sweep removes the obsolete versions later. It returns ErrCompacted if
+// rev is not above the last compaction, ErrFutureRev if it is above the store's revision, and ErrHeld if it is above
+// the bound of an exclusive key lock.
 func (w *Writer) Compact(rev int64) error {
 	switch {
 	case rev <= w.compact:
@@ -281,8 +268,7 @@ func (w *Writer) newestChange(rev int64) (newest int64, err error) {
 	return max(newest, at.rev), err
 }
 
-// Finish writes what is left to write into the batch. It is called once, after
-// the last command and before the commit.
+// Finish writes the buffered records and metadata into the batch. Call it once, between the last command and the commit.
 func (w *Writer) Finish() error {
 	if !w.changed {
 		return nil
@@ -307,8 +293,7 @@ func (w *Writer) Finish() error {
 	return w.batch.Set(w.layout.meta(metaBase), keys.AppendInt64(nil, w.base), nil)
 }
 
-// Publish makes the batch, which has been committed, visible to new Views and
-// hands its events to the watchers, at one moment.
+// Publish atomically makes the committed batch visible to new Views and queues its events for the watchers.
 func (w *Writer) Publish() {
 	if !w.changed {
 		return
