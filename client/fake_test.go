@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
@@ -32,7 +33,12 @@ type fake struct {
 	leaseFrozen   atomic.Bool
 	unaryRenewals atomic.Int64
 	// unaryLosses is the number of further unary calls that get no response.
-	unaryLosses atomic.Int64
+	unaryLosses   atomic.Int64
+	unaryAcquires atomic.Int64
+	// failure, if set, is the result of acquires and removals on a stream.
+	failure atomic.Pointer[error]
+	// A send on hangUp ends a stream.
+	hangUp chan struct{}
 	// onCall, if set, runs before the response to a call on a stream.
 	onCall atomic.Pointer[func(*latchkeyv1.Call)]
 	// monitors receives the monitors, which wait until the test reports a deletion.
@@ -48,7 +54,7 @@ type fakeMonitor struct {
 // newFake must be called in a synctest bubble.
 func newFake(t *testing.T) *fake {
 	t.Helper()
-	f := &fake{clock: testClock{began: time.Now()}, monitors: make(chan fakeMonitor, 1000)}
+	f := &fake{clock: testClock{began: time.Now()}, monitors: make(chan fakeMonitor, 1000), hangUp: make(chan struct{})}
 	etcd, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{"127.0.0.1:1"}, Logger: etcdlog.New(slog.New(slog.DiscardHandler)),
 		DialOptions: []grpc.DialOption{
@@ -109,6 +115,7 @@ func (f *fake) unary(ctx context.Context, _ string, _, resp any, _ *grpc.ClientC
 	case *pb.TxnResponse:
 		resp.Header = new(pb.ResponseHeader)
 	case *latchkeyv1.AcquireResponse:
+		f.unaryAcquires.Add(1)
 		resp.Acquired, resp.Revision, resp.Grants = true, 7, fakeGrant.Acquire.Grants
 	}
 	if f.unaryFrozen.Load() || f.unaryLosses.Add(-1) >= 0 {
@@ -156,6 +163,10 @@ func (s *fakeStream) SendMsg(m any) error {
 		if c.GetAcquire() != nil {
 			result.Results[0].Response = fakeGrant
 		}
+		if err := s.f.failure.Load(); err != nil && c.GetRenewSession() == nil {
+			encoded, _ := proto.Marshal(status.Convert(*err).Proto())
+			result.Results[0].Response = &latchkeyv1.CallResult_Error{Error: encoded}
+		}
 		s.respond(result)
 	}
 	return nil
@@ -168,6 +179,8 @@ func (s *fakeStream) RecvMsg(m any) error {
 			into.Results, into.Waiting, into.Heartbeat = b.Results, b.Waiting, b.Heartbeat
 		}
 		return nil
+	case <-s.f.hangUp:
+		return errUnavailable
 	case <-s.ctx.Done():
 		return s.ctx.Err()
 	}

@@ -75,7 +75,7 @@ func (l line) checkFree(ctx context.Context, value string) error {
 // enter creates the session's entry, or finds the one that another attempt has created.
 func (l line) enter(ctx context.Context, value string) (*mvccpb.KeyValue, error) {
 	kv := l.s.c.kv()
-	resp, err := enqueue(ctx, l.slot, hedge.Jitter(l.s.c.conns.pacer.Patience()), func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	resp, err := enqueue(ctx, l.slot, hedge.Jitter(l.s.c.conns.pacer.Patience()), func(ctx context.Context, _ time.Time) (*clientv3.TxnResponse, error) {
 		return kv.Txn(ctx).
 			If(clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)).
 			Then(clientv3.OpPut(l.key, value, clientv3.WithLease(l.s.id)), clientv3.OpGet(l.key)).

@@ -23,6 +23,7 @@ func (c *Client) removeBy(ctx context.Context, key string, created int64, deadli
 	if !deadline.IsZero() {
 		patience = time.Until(deadline)
 	}
+	var pause time.Duration
 	if !c.wrapped() && ctx.Err() == nil {
 		entry := &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: created}
 		first := r.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Remove{Remove: entry}}, streamUse{key: key})
@@ -30,7 +31,7 @@ func (c *Client) removeBy(ctx context.Context, key string, created int64, deadli
 			if _, err := first.result(); err == nil {
 				return nil
 			} else if hedge.Overloaded(err) {
-				timing.Sleep(ctx, min(new(hedge.Backoff).After(err), patience))
+				pause = new(hedge.Backoff).After(err)
 			}
 		}
 	}
@@ -38,6 +39,9 @@ func (c *Client) removeBy(ctx context.Context, key string, created int64, deadli
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline)
 		defer cancel()
+	}
+	if pause > 0 {
+		timing.Sleep(ctx, pause)
 	}
 	kv := r.kv()
 	_, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (*clientv3.TxnResponse, error) {

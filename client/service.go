@@ -82,7 +82,9 @@ func (a *acquisition) run(sc *scope) (*latchkeyv1.AcquireResponse, error) {
 	a.unary, a.unclaimed, a.checked = newWaiter(a.line), first, first
 	wanted, returned := context.WithCancel(sc.context())
 	defer returned()
-	return enqueue(wanted, a.slot, patience, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return a.send(ctx, wanted) }, a.overdue)
+	return enqueue(wanted, a.slot, patience, func(ctx context.Context, sendBy time.Time) (*latchkeyv1.AcquireResponse, error) {
+		return a.send(ctx, wanted, sendBy)
+	}, a.overdue)
 }
 
 // startStreamed starts an attempt on a stream, unless that stream has been tried. It waits for a stream at most for patience.
@@ -124,20 +126,21 @@ func (a *acquisition) sinceSent() time.Duration {
 	return time.Since(a.sent)
 }
 
-// send makes one attempt, unless wanted ends before there is a way to send it.
-func (a *acquisition) send(ctx, wanted context.Context) (resp *latchkeyv1.AcquireResponse, err error) {
+// send makes one attempt, unless wanted ends before there is a way to send it. It is unary if no stream opens until sendBy.
+func (a *acquisition) send(ctx, wanted context.Context, sendBy time.Time) (resp *latchkeyv1.AcquireResponse, err error) {
 	a.mu.Lock()
 	attempt := a.unclaimed
 	a.unclaimed = nil
 	a.mu.Unlock()
 	if attempt == nil {
-		attempt = a.startStreamed(wanted, maxQueuedPause)
+		attempt = a.startStreamed(wanted, time.Until(sendBy))
 	}
 	if attempt != nil {
 		if resp, err = a.finish(ctx, attempt); !callstream.NeedsLogin(err) {
 			return resp, err
 		}
-		a.c.transport.Await(wanted) // the next stream's login also serves unary calls
+		// The next stream's login also serves unary calls. sendBy does not apply, or each waiter would log in by itself.
+		a.c.transport.Await(wanted)
 	}
 	if wanted.Err() != nil {
 		return nil, errUnwanted
