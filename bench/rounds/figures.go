@@ -24,11 +24,10 @@ var metrics = []string{rate, p50, p99, serverCPU, syncs, clientCPU, memory, ofEa
 
 // group is figures that are measured one after the other on the same processes.
 type group struct {
-	title   string
-	nodes   int
-	figures []figure
-	// secure turns on auth, and TLS for clients and peers.
-	secure bool
+	title    string
+	nodes    int
+	figures  []figure
+	settings settings
 }
 
 // metrics are those that are printed: the memory of each only where something is counted.
@@ -62,6 +61,8 @@ type figure struct {
 	apiOnly bool
 	// baseline is the key of a figure to compare with, on the same servers and in the same rounds.
 	baseline string
+	// checked makes the figure fail unless checkLoad passes. It must be the only one of its group.
+	checked bool
 }
 
 // locks reports whether the work is of locks, as any store has them.
@@ -105,12 +106,18 @@ var figures = []group{
 		{key: "stream-2048", title: "lock cycle, 2,048 goroutines on 4 connections", work: work("lock", 2048, "-conns", "4"), api: "client", shards: sixteen, metric: rate},
 		{key: "stream-routing", title: "lock cycle, 2,048 goroutines of 4 routing clients", work: work("lock", 2048, "-conns", "4"), api: "routing", shards: sixteen, metric: rate},
 	}},
-	{title: "Three nodes with auth and TLS, package client; etcd uses concurrency.Mutex", nodes: 3, secure: true, figures: []figure{
+	{title: "Three nodes with auth and TLS, package client; etcd uses concurrency.Mutex", nodes: 3, settings: settings{tls: true, user: true}, figures: []figure{
 		{key: "stream-secure", title: "lock cycle with auth and TLS, 2,048 goroutines", work: work("lock", 2048, "-conns", "4"), api: "client", shards: one, metric: rate, baseline: "stream-2048"},
 	}},
 	{title: "Three nodes, sustained load of package client; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{
 		{key: "sustained", title: "lock cycle, 2,048 goroutines on 4 connections", work: work("lock", 2048, "-conns", "4"), api: "client", shards: one, metric: rate},
 	}},
+	production("plain", "default settings", settings{}),
+	production("all", "TLS, a user, a quota and 1% tracing", settings{tls: true, user: true, quota: true, tracing: true}),
+	production("tls", "TLS", settings{tls: true}),
+	production("user", "a user other than root", settings{user: true}),
+	production("quota", "a tenant quota", settings{quota: true}),
+	production("tracing", "1% tracing", settings{tracing: true}),
 	openLoop("client"),
 	openLoop("grpc"),
 	{title: "Three nodes, many connections of package client; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{
@@ -149,6 +156,18 @@ var figures = []group{
 			key: "leases", title: "100,000 leases with a key each, 512 clients", work: work("leases", 512, "-keys", "100000"), shards: one, metric: memory, counted: true,
 		},
 	}},
+}
+
+// production is the load of stream-2048 on four shards with some settings, compared with the same cluster without them.
+func production(key, title string, s settings) group {
+	f := figure{
+		key: "production-" + key, title: "lock cycle with " + title, work: work("lock", 2048, "-conns", "4"), api: "client", apiOnly: true,
+		shards: []int{4}, metric: rate, checked: true,
+	}
+	if s != (settings{}) {
+		f.baseline = "production-plain"
+	}
+	return group{title: "Three nodes with " + title + ", 2,048 goroutines of package client", nodes: 3, settings: s, figures: []figure{f}}
 }
 
 // openLoop is the search for the highest rate of 4,000 separate services, by a protocol of the lock API.

@@ -126,6 +126,7 @@ func TestParse(t *testing.T) {
 	}
 	for _, args := range [][]string{
 		{"-rounds", "0"}, {"-for", "0s"}, {"-work", "put", "-shards", "many"}, {"-only", "nothing"}, {"etcd"}, {"etcd="}, {"a=b", "a=c"},
+		{"-only", "production-*", "a=b"},
 	} {
 		if _, err := parse(args, io.Discard); err == nil {
 			t.Errorf("parsed %q", args)

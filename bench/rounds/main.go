@@ -34,6 +34,7 @@ type options struct {
 	rounds           int
 	duration, warmup time.Duration
 	results, jars    string
+	profiles         string
 	groups           []group
 	servers          []server
 	notes            []string
@@ -53,6 +54,7 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.DurationVar(&o.duration, "for", 2*time.Second, "how long each figure is measured")
 	f.DurationVar(&o.warmup, "warmup", 500*time.Millisecond, "how long each work runs before")
 	f.StringVar(&o.results, "results", "", "`folder` to write RESULTS.md, results.json and charts to")
+	f.StringVar(&o.profiles, "profiles", "", "`folder` to write a CPU profile of each node, figure and round to")
 	f.StringVar(&o.jars, "jars", "/usr/share/java", "`folder` with Debian's packages of ZooKeeper")
 	only := f.String("only", "", "comma-separated `patterns` of the keys of figures to measure, such as put-*; an unknown one lists them")
 	works := f.String("work", "", "comma-separated kinds of `work` to measure instead of the figures")
@@ -93,6 +95,9 @@ func parse(args []string, out io.Writer) (options, error) {
 		}
 		o.servers = append(o.servers, server{name: name, command: strings.Fields(command)})
 	}
+	if len(o.servers) > 0 && !slices.ContainsFunc(o.groups, func(g group) bool { return len(g.variants(o.servers)) > 0 }) {
+		return o, errors.New("these figures need a Latchkey command with '--initial-splits {}'")
+	}
 	return o, nil
 }
 
@@ -112,6 +117,11 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	o, err := parse(args, out)
 	if err != nil {
 		return err
+	}
+	if o.profiles != "" {
+		if err := os.MkdirAll(o.profiles, 0o755); err != nil {
+			return err
+		}
 	}
 	dir, err := os.MkdirTemp("", "latchkey-rounds-")
 	if err != nil {

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
@@ -33,7 +35,11 @@ type bench struct {
 
 // round measures all groups once.
 func (b bench) round(ctx context.Context, round int) (samples []sample, err error) {
-	for _, g := range b.groups {
+	groups := slices.Clone(b.groups)
+	if round%2 == 1 {
+		slices.Reverse(groups) // a figure's baseline can be in another group
+	}
+	for _, g := range groups {
 		if _, err := fmt.Fprintf(b.progress, "round %d of %d: %s\n", round+1, b.rounds, g.title); err != nil {
 			return nil, err
 		}
@@ -64,6 +70,7 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 		}
 		samples = append(samples, s)
 	}
+	g.settings.pprof = b.profiles != ""
 	r, err := v.start(ctx, g, dir)
 	if err == nil {
 		nodes = len(r.nodes)
@@ -76,7 +83,10 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 			add(f, sample{}, err)
 			continue
 		}
-		s, failed := b.figure(ctx, r, f)
+		s, failed := b.figure(ctx, r, f, fmt.Sprintf("%s.%s.shards%d.round%d", f.key, v.server.name, v.shards, round+1))
+		if failed == nil && f.checked {
+			failed = r.checkLoad(ctx, g.settings, v.shards)
+		}
 		add(f, s, failed)
 	}
 	if err == nil {
@@ -88,8 +98,8 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 	return samples
 }
 
-// figure measures one figure.
-func (b bench) figure(ctx context.Context, r running, f figure) (s sample, err error) {
+// figure measures one figure. The file names of its CPU profiles begin with name.
+func (b bench) figure(ctx context.Context, r running, f figure, name string) (s sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, b.warmup+b.duration+patience)
 	defer cancel()
 	if f.work == nil {
@@ -104,11 +114,7 @@ func (b bench) figure(ctx context.Context, r running, f figure) (s sample, err e
 		"-store", r.storeFor(f), "-endpoints", strings.Join(r.endpoints, ","), "-conns", strconv.Itoa(connections * len(r.nodes)),
 		"-for", length.String(), "-warmup", warmup.String(),
 	}, r.flags, f.work)
-	drive := r.drive
-	if f.search {
-		drive = r.search
-	}
-	s.Values, err = drive(ctx, b.driver, args, f, func(line string) error {
+	progress := func(line string) error {
 		var p point
 		if _, err := fmt.Sscanf(line+"\n", rig.WindowLine, &p.Second, &p.Rate); err == nil {
 			if err := r.sampleSizes(&p); err != nil {
@@ -121,8 +127,21 @@ func (b bench) figure(ctx context.Context, r running, f figure) (s sample, err e
 		}
 		_, err := fmt.Fprintln(b.progress, line)
 		return err
+	}
+	if f.search {
+		s.Values, err = r.search(ctx, b.driver, args, progress)
+		return s, err
+	}
+	var profiling errgroup.Group
+	s.Values, err = r.drive(ctx, f, func(measuring func() error) (rig.Result, error) {
+		return rig.Drive(ctx, b.driver, args, func() error {
+			if b.profiles != "" {
+				r.profile(ctx, &profiling, filepath.Join(b.profiles, name), b.duration)
+			}
+			return measuring()
+		}, progress)
 	})
-	return s, err
+	return s, errors.Join(err, profiling.Wait())
 }
 
 // storeFor returns the protocol by which a figure takes locks of these servers.
@@ -134,7 +153,7 @@ func (r running) storeFor(f figure) string {
 }
 
 // search is drive for a figure that searches for a rate. Its values are those of the best trial, or a rate of 0.
-func (r running) search(ctx context.Context, driver string, args []string, _ figure, progress func(string) error) (map[string]float64, error) {
+func (r running) search(ctx context.Context, driver string, args []string, progress func(string) error) (map[string]float64, error) {
 	for _, n := range r.nodes {
 		args = append(args, "-pid", strconv.Itoa(n.pid))
 	}
@@ -169,17 +188,17 @@ func (r running) idle(ctx context.Context, d time.Duration) (map[string]float64,
 	return values, nil
 }
 
-// drive has bench do the work of a figure.
-func (r running) drive(ctx context.Context, driver string, args []string, f figure, progress func(string) error) (map[string]float64, error) {
+// drive measures the servers while load runs bench, which calls measuring after the warm-up.
+func (r running) drive(ctx context.Context, f figure, load func(measuring func() error) (rig.Result, error)) (map[string]float64, error) {
 	before, err := r.used(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var began usage
-	result, err := rig.Drive(ctx, driver, args, func() (err error) {
+	result, err := load(func() (err error) {
 		began, err = r.used(ctx)
 		return err
-	}, progress)
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -69,6 +69,7 @@ func (p page) markdown(charts string) string {
 		b.WriteString("\n* " + strings.Join(p.notes, ".\n* ") + ".\n")
 	}
 	p.comparisons(&b)
+	p.grouping(&b)
 	for _, g := range p.groups {
 		fmt.Fprintf(&b, "\n## %s\n\n| work | server | %s |\n|---|---|%s\n", g.title, strings.Join(g.metrics(), " | "), strings.Repeat("--:|", len(g.metrics())))
 		for _, f := range g.figures {

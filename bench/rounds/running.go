@@ -21,6 +21,8 @@ type running struct {
 	// lockAPI says that they serve the lock API, and flags are what bench needs to connect.
 	lockAPI bool
 	flags   []string
+	// traces is nil without tracing.
+	traces *collector
 }
 
 // node is one process.
@@ -29,6 +31,8 @@ type node struct {
 	pid  int
 	// data is its data directory, or empty if that is unknown.
 	data string
+	// url is its client URL without TLS. It is empty for rivals and attached nodes.
+	url string
 	// syncs returns how often the node has made its log durable; nil if it does not tell.
 	syncs func(context.Context) (float64, error)
 }
@@ -49,22 +53,34 @@ func (v variant) start(ctx context.Context, g group, dir string) (r running, err
 	if v.server.rival != nil {
 		return v.server.rival.start(ctx, v.server.command, dir)
 	}
-	command := v.command()
-	if g.secure {
-		command = append(command, "--auto-tls", "--peer-auto-tls")
+	var traces *collector
+	if g.settings.tracing {
+		if traces, err = startCollector(); err != nil {
+			return r, fmt.Errorf("start the trace collector: %w", err)
+		}
+		defer func() {
+			if err != nil {
+				traces.stop()
+			}
+		}()
 	}
-	c, err := faults.New(faults.Options{Binary: command[0], Args: command[1:], Nodes: g.nodes, Dir: dir, PeerTLS: g.secure, ClientTLS: g.secure})
+	command := append(v.command(), g.settings.serverFlags(traces)...)
+	c, err := faults.New(faults.Options{Binary: command[0], Args: command[1:], Nodes: g.nodes, Dir: dir, PeerTLS: g.settings.tls, ClientTLS: g.settings.tls})
 	if err != nil {
 		return r, err
 	}
 	if err := c.Start(ctx); err != nil {
 		return r, errors.Join(fmt.Errorf("start: %w", err), c.Close())
 	}
-	if r, err = setUp(ctx, c, g.secure); err != nil {
+	if r, err = setUp(ctx, c, g.settings); err != nil {
 		return r, errors.Join(fmt.Errorf("set up: %w", err), c.Close())
 	}
+	r.traces, r.close = traces, func() error {
+		defer traces.stop()
+		return c.Close()
+	}
 	for _, n := range c.Nodes {
-		r.nodes = append(r.nodes, node{name: n.Name, pid: n.PID(), data: filepath.Join(dir, n.Name), syncs: func(ctx context.Context) (float64, error) {
+		r.nodes = append(r.nodes, node{name: n.Name, pid: n.PID(), url: "http://" + n.Client, data: filepath.Join(dir, n.Name), syncs: func(ctx context.Context) (float64, error) {
 			return patiently(func() (float64, error) { return n.Metric(ctx, "etcd_disk_wal_fsync_duration_seconds_count") })
 		}})
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
@@ -16,32 +17,94 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
-// setUp prepares a started cluster for bench. If secure is set, bench will use TLS and a user who may only access its keys.
-func setUp(ctx context.Context, c *faults.Cluster, secure bool) (r running, err error) {
-	r = running{store: "etcd", endpoints: c.Endpoints(), close: c.Close}
-	admin, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints()[:1], Logger: etcdlog.New(slog.New(slog.DiscardHandler))})
+const (
+	// keyPrefix is that of all keys of bench.
+	keyPrefix        = "bench/"
+	benchUser        = "bench"
+	tracedPerMillion = 10_000
+)
+
+// settings are the optional features of a cluster.
+type settings struct {
+	// tls is for both clients and peers.
+	tls bool
+	// user turns on auth. bench logs in as a user who may only access keyPrefix.
+	user bool
+	// quota enforces all three limits of a tenant quota on keyPrefix, far above the load.
+	quota bool
+	// tracing exports a sample of the calls to a collector in this process.
+	tracing bool
+	pprof   bool
+}
+
+// serverFlags returns the servers' flags. traces is nil without tracing.
+func (s settings) serverFlags(traces *collector) (flags []string) {
+	if s.tls {
+		flags = append(flags, "--auto-tls", "--peer-auto-tls")
+	}
+	if s.tracing {
+		flags = append(flags, "--enable-distributed-tracing", "--distributed-tracing-address", traces.addr,
+			"--distributed-tracing-sampling-rate", strconv.Itoa(tracedPerMillion))
+	}
+	if s.pprof {
+		flags = append(flags, "--enable-pprof")
+	}
+	return flags
+}
+
+// dial connects to the first node without TLS. The user may be empty.
+func dial(ctx context.Context, c *faults.Cluster, user, password string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{
+		Context: ctx, Endpoints: c.Endpoints()[:1], Username: user, Password: password, Logger: etcdlog.New(slog.New(slog.DiscardHandler)),
+	})
+}
+
+// setUp prepares a started cluster for bench.
+func setUp(ctx context.Context, c *faults.Cluster, s settings) (r running, err error) {
+	r = running{store: "etcd", endpoints: c.Endpoints()}
+	admin, err := dial(ctx, c, "", "")
 	if err != nil {
 		return r, err
 	}
 	defer func() { _ = admin.Close() }()
 	_, err = latchkeyv1.NewLocksClient(admin.ActiveConnection()).RenewSession(ctx, &latchkeyv1.RenewSessionRequest{})
 	r.lockAPI = status.Code(err) != codes.Unimplemented
-	if !secure {
-		return r, nil
-	}
-	for i, n := range c.Nodes {
-		r.endpoints[i] = n.ClientTLS
-	}
-	const user = "bench"
-	password := rand.Text()
-	r.flags = []string{"-insecure-tls", "-user", user + ":" + password}
-	errOf := func(_ any, err error) error { return err }
-	for _, name := range []string{"root", user} {
-		err := errors.Join(errOf(admin.RoleAdd(ctx, name)), errOf(admin.UserAdd(ctx, name, password)), errOf(admin.UserGrantRole(ctx, name, name)))
-		if err != nil {
-			return r, fmt.Errorf("add user %s: %w", name, err)
+	if s.tls {
+		for i, n := range c.Nodes {
+			r.endpoints[i] = n.ClientTLS
+		}
+		r.flags = []string{"-insecure-tls"}
+		if err := checkPeerTLS(ctx, admin); err != nil {
+			return r, err
 		}
 	}
-	_, err = admin.RoleGrantPermission(ctx, user, "bench/", "bench0", clientv3.PermissionType(clientv3.PermReadWrite))
-	return r, errors.Join(err, errOf(admin.AuthEnable(ctx)))
+	if s.quota {
+		_, err := latchkeyv1.NewQuotasClient(admin.ActiveConnection()).SetQuota(ctx, &latchkeyv1.SetQuotaRequest{
+			Prefix: []byte(keyPrefix), MaxBytes: new(int64(1 << 30)), MaxKeys: new(int64(10_000_000)), MaxWritesPerSecond: new(int64(10_000_000)),
+		})
+		if err != nil {
+			return r, fmt.Errorf("set the quota: %w", err)
+		}
+	}
+	if !s.user {
+		return r, nil
+	}
+	password := rand.Text()
+	r.flags = append(r.flags, "-user", benchUser+":"+password)
+	if err := enableAuth(ctx, admin, password); err != nil {
+		return r, err
+	}
+	return r, checkUser(ctx, c, password)
+}
+
+func enableAuth(ctx context.Context, admin *clientv3.Client, password string) error {
+	errOf := func(_ any, err error) error { return err }
+	for _, name := range []string{"root", benchUser} {
+		err := errors.Join(errOf(admin.RoleAdd(ctx, name)), errOf(admin.UserAdd(ctx, name, password)), errOf(admin.UserGrantRole(ctx, name, name)))
+		if err != nil {
+			return fmt.Errorf("add user %s: %w", name, err)
+		}
+	}
+	_, err := admin.RoleGrantPermission(ctx, benchUser, keyPrefix, clientv3.GetPrefixRangeEnd(keyPrefix), clientv3.PermissionType(clientv3.PermReadWrite))
+	return errors.Join(err, errOf(admin.AuthEnable(ctx)))
 }

@@ -13,6 +13,7 @@ type usage struct {
 	// syncs is how often each node has made its logs durable, of nodes that tell, rss what
 	// each holds in memory, in MiB.
 	syncs, rss []float64
+	metrics    series
 }
 
 // used returns what the servers have used.
@@ -39,11 +40,13 @@ func (r running) used(ctx context.Context) (u usage, err error) {
 		}
 		u.syncs = append(u.syncs, synced)
 	}
-	return u, nil
+	u.metrics, err = r.scrape(ctx)
+	return u, err
 }
 
 // add adds what the servers used for some operations to values.
 func (r running) add(values map[string]float64, began, ended usage, ops float64) {
+	addGrouping(values, began.metrics, ended.metrics)
 	count := float64(len(r.nodes))
 	values[serverCPU] = float64((ended.servers - began.servers).Microseconds()) / ops
 	for i, n := range r.nodes {
