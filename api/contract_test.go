@@ -22,14 +22,13 @@ type scopeRecorder struct {
 	queue, entry atomic.Pointer[contract.Scope]
 }
 
-func (s *scopeRecorder) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	s.entry.Store(scope)
-	return s.Store.RangeInShard(ctx, r, scope)
-}
-
-func (s *scopeRecorder) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	s.queue.Store(scope)
-	return s.Store.RangeQueueInShard(ctx, r, scope)
+func (s *scopeRecorder) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Consistency == contract.InShard && q.Filter == contract.Queue {
+		s.queue.Store(q.Scope)
+	} else if q.Consistency == contract.InShard {
+		s.entry.Store(q.Scope)
+	}
+	return s.Store.Read(ctx, q)
 }
 
 var lockRequest = &latchkeyv1.AcquireRequest{LockKey: "l", ClientId: "c", LeaseTimeMs: 60000}
@@ -86,7 +85,7 @@ func (closedRouter) LeaseRenew(ctx context.Context, _ int64) (*pb.LeaseKeepAlive
 }
 
 func TestAdaptersDoNotBypassAWrapperOfTheRouter(t *testing.T) {
-	if _, err := adaptStore(closedRouter{}).RangeInShard(t.Context(), nil, new(contract.Scope)); !errors.Is(err, io.ErrClosedPipe) {
+	if _, err := adaptStore(closedRouter{}).Read(t.Context(), contract.Query{Consistency: contract.InShard}); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("RangeInShard: %v", err)
 	}
 	if _, err := adaptLeases(closedRouter{}).LeaseRenew(t.Context(), 1, func([]uint64) error { return io.ErrClosedPipe }); !errors.Is(err, io.ErrClosedPipe) {
@@ -97,7 +96,10 @@ func TestAdaptersDoNotBypassAWrapperOfTheRouter(t *testing.T) {
 // withoutShardQuorum serves ordinary reads, as a quiet shard can without its quorum.
 type withoutShardQuorum struct{ contract.Store }
 
-func (withoutShardQuorum) RangeInShard(context.Context, *pb.RangeRequest, *contract.Scope) (*pb.RangeResponse, error) {
+func (s withoutShardQuorum) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Consistency != contract.InShard {
+		return s.Store.Read(ctx, q)
+	}
 	return nil, context.DeadlineExceeded
 }
 

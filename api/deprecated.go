@@ -32,10 +32,9 @@ func fill[Full, Released any](full *Full, released *Released, adapt func(Release
 func adaptStore(s Store) contract.Store {
 	return struct {
 		contract.AdaptedReader
-		contract.Peeker
 		unchangedCalls
 		unbatched
-	}{contract.AdaptReader(s), contract.AdaptPeeker(s), s, unbatched{}}
+	}{contract.AdaptReader(s, s), s, unbatched{}}
 }
 
 // unbatched keeps all writes on the released methods.

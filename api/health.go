@@ -180,9 +180,9 @@ func (h *healthChecks) readLocal(ctx context.Context) error {
 // readLinearizable reads one key twice. The first read needs the oracle, and the second a quorum of the key's shard.
 func (h *healthChecks) readLinearizable(ctx context.Context) error {
 	ctx, req := auth.With(ctx, auth.Server), &pb.RangeRequest{Key: h.own.OwnKey(), KeysOnly: true, Limit: 1}
-	_, err := h.store.Range(ctx, req)
+	_, err := h.store.Read(ctx, contract.Query{Range: req})
 	if err == nil {
-		_, err = h.store.RangeInShard(ctx, req, nil)
+		_, err = h.store.Read(ctx, contract.Query{Range: req, Consistency: contract.InShard})
 	}
 	if err != nil {
 		return errors.New(text(toStatus(err)))

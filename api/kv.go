@@ -27,19 +27,12 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 	if err := checkRange(r); err != nil {
 		return nil, err
 	}
-	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.RangeResponse, error) {
-		return s.store.Range(ctx, r)
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.headers.fill(resp.Header)
-	return resp, nil
+	return readAsCaller(ctx, s, s.store.Read, contract.Query{Range: r})
 }
 
-// rangeBy answers a range request by read, or with nothing where that does.
-func (s *kvService) rangeBy(
-	ctx context.Context, r *pb.RangeRequest, read func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error),
+// readAsCaller authenticates the caller, calls read and completes the header of its response, which may be nil.
+func readAsCaller[Request any](
+	ctx context.Context, s *kvService, read func(context.Context, Request) (*pb.RangeResponse, error), r Request,
 ) (*pb.RangeResponse, error) {
 	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.RangeResponse, error) {
 		return read(ctx, r)

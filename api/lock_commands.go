@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -55,33 +54,6 @@ func (a *admission) costLock(c *lockcmd.Command, quota contract.Quota) (cost int
 
 // LeaseNear returns a lease ID on the shard of key.
 func (s lockStore) LeaseNear(key []byte) int64 { return s.kv.store.LeaseNear(key) }
-
-// RangeEntries reads the keys of locks.
-func (s lockStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.rangeBy(ctx, r, s.kv.store.RangeEntries)
-}
-
-// RangeQueue reads a lock's queue.
-func (s lockStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.rangeBy(ctx, r, s.kv.store.RangeQueue)
-}
-
-// RangeQueueInShard reads a lock's queue from its shard alone.
-func (s lockStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	return s.kv.rangeBy(ctx, r, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return s.kv.store.RangeQueueInShard(ctx, r, scope)
-	})
-}
-
-// PeekQueue reads a lock's queue as this node knows it.
-func (s lockStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return s.kv.store.PeekQueue(ctx, r, least)
-}
-
-// RangeLocal reads the local replica.
-func (s lockStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.store.RangeLocal(ctx, r)
-}
 
 // AsServer returns a context that passes authentication.
 func (lockStore) AsServer(ctx context.Context) context.Context {

@@ -26,16 +26,12 @@ func (s lockStore) Txn(ctx context.Context, r *pb.TxnRequest, quota contract.Quo
 	return s.kv.Txn(ctx, r)
 }
 
-// Range reads keys.
-func (s lockStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.Range(ctx, r)
-}
-
-// RangeInShard reads keys of one shard.
-func (s lockStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	return s.kv.rangeBy(ctx, r, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return s.kv.store.RangeInShard(ctx, r, scope)
-	})
+// Read serves a query.
+func (s lockStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Consistency.Internal() {
+		return s.kv.store.Read(ctx, q)
+	}
+	return readAsCaller(ctx, s.kv, s.kv.store.Read, q)
 }
 
 // DeleteRange deletes keys.
@@ -69,7 +65,7 @@ func (s lockStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 		return read, err
 	})
 	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return s.kv.rangeBy(ctx, r, passed)
+		return readAsCaller(ctx, s.kv, passed, r)
 	}, err
 }
 
@@ -81,14 +77,9 @@ func (s lockStore) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReq
 // Divided reports whether keys lie on several shards.
 func (s lockStore) Divided(key, end []byte) bool { return s.kv.store.Divided(key, end) }
 
-// Peek reads keys as this node knows them.
-func (s lockStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return s.kv.store.Peek(ctx, r, least)
-}
-
 // Prove reads keys of one shard, behind a proof of that shard, for the server itself.
 func (s lockStore) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.kv.store.RangeInShard(auth.With(ctx, auth.Server), r, nil)
+	return s.kv.store.Read(auth.With(ctx, auth.Server), contract.Query{Range: r, Consistency: contract.InShard})
 }
 
 // NewWatchGroup returns watchers of this node.

@@ -19,6 +19,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
@@ -46,7 +47,8 @@ func newCallMux(c *Config) *callmux.Server {
 		MemberID: c.Backend.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: errTooManyRequests,
 		MaxGroup: maxGroup(c.Budgets.Limits), Stranded: stranded, KeyOf: keyOfCall,
 		Barrier: func(ctx context.Context, key []byte) error {
-			_, err := c.Backend.Store.RangeInShard(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: key, CountOnly: true}, nil)
+			q := contract.Query{Range: &pb.RangeRequest{Key: key, CountOnly: true}, Consistency: contract.InShard}
+			_, err := c.Backend.Store.Read(auth.With(ctx, auth.Server), q)
 			return err
 		},
 	})

@@ -67,7 +67,7 @@ func (s *batchingStore) apply(ctx context.Context, request proto.Message) any {
 			return resp
 		}
 	case *lockcmd.Command:
-		ahead, _ := s.Range(ctx, &pb.RangeRequest{Key: r.Queue().Start, RangeEnd: r.Queue().End})
+		ahead, _ := s.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: r.Queue().Start, RangeEnd: r.Queue().End}})
 		if resp, err := s.Txn(ctx, r.Txn()); resp.GetSucceeded() {
 			return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: ahead.GetCount() == 0}
 		} else if err == nil {

@@ -79,26 +79,12 @@ func (m measuredStore) WriteBatch(ctx context.Context, shard uint64, writes []*c
 	}
 }
 
-// RangeEntries counts as a range request.
-func (m measuredStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, m.store.RangeEntries)
-}
-
-// RangeQueue counts as a range request.
-func (m measuredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, m.store.RangeQueue)
-}
-
-// RangeQueueInShard counts as a range request.
-func (m measuredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return m.store.RangeQueueInShard(ctx, r, scope)
-	})
-}
-
-// Range is the store's.
-func (m measuredStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return timed(ctx, m.times, "Range", r, m.store.Range)
+// Read measures range requests and the reads of queues, but not the lock service's peeks and checks of single entries.
+func (m measuredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Consistency.Internal() || q.Consistency == contract.InShard && q.Filter == contract.AllKeys {
+		return m.store.Read(ctx, q)
+	}
+	return timed(ctx, m.times, "Range", q, m.store.Read)
 }
 
 // Put is the store's.
@@ -125,16 +111,6 @@ func (m measuredStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*p
 	return timed(ctx, m.times, "Compaction", r, m.store.Compact)
 }
 
-// RangeInShard is not measured.
-func (m measuredStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	return m.store.RangeInShard(ctx, r, scope)
-}
-
-// RangeLocal is not measured.
-func (m measuredStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return m.store.RangeLocal(ctx, r)
-}
-
 // LeaseRenewAhead is not measured.
 func (m measuredStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
 	return m.store.LeaseRenewAhead(ctx, id, key)
@@ -145,16 +121,6 @@ func (m measuredStore) LeaseNear(key []byte) int64 { return m.store.LeaseNear(ke
 
 // Divided is not measured.
 func (m measuredStore) Divided(key, end []byte) bool { return m.store.Divided(key, end) }
-
-// Peek is not measured.
-func (m measuredStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return m.store.Peek(ctx, r, least)
-}
-
-// PeekQueue is not measured.
-func (m measuredStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return m.store.PeekQueue(ctx, r, least)
-}
 
 // RangeStream is not measured.
 func (m measuredStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {

@@ -49,59 +49,16 @@ func metered[Request, Response any](
 	return resp, err
 }
 
-// Range is metered.
-func (m *meteredStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return metered(ctx, m, m.store.Range, r)
-}
-
-// RangeInShard is metered.
-func (m *meteredStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return m.store.RangeInShard(ctx, r, scope)
-	}, r)
-}
-
-// RangeQueue is metered.
-func (m *meteredStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return metered(ctx, m, m.store.RangeQueue, r)
-}
-
-// RangeQueueInShard is metered.
-func (m *meteredStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return m.store.RangeQueueInShard(ctx, r, scope)
-	}, r)
-}
-
-// RangeLocal is metered.
-func (m *meteredStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return metered(ctx, m, m.store.RangeLocal, r)
-}
-
-// RangeEntries is metered. It lowers the limit until the keys fit.
-func (m *meteredStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+// Read is metered. For contract.Entries, it lowers the limit until the keys fit.
+func (m *meteredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
 	for {
-		resp, err := metered(ctx, m, m.store.RangeEntries, r)
-		if !errors.Is(err, budget.ErrTooLarge) || r.GetLimit() <= 1 {
+		resp, err := metered(ctx, m, m.store.Read, q)
+		if q.Filter != contract.Entries || !errors.Is(err, budget.ErrTooLarge) || q.Range.GetLimit() <= 1 {
 			return resp, err
 		}
-		r = proto.CloneOf(r)
-		r.Limit = max(r.Limit/4, 1)
+		q.Range = proto.CloneOf(q.Range)
+		q.Range.Limit = max(q.Range.Limit/4, 1)
 	}
-}
-
-// Peek is metered.
-func (m *meteredStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return m.store.Peek(ctx, r, least)
-	}, r)
-}
-
-// PeekQueue is metered.
-func (m *meteredStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return metered(ctx, m, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		return m.store.PeekQueue(ctx, r, least)
-	}, r)
 }
 
 // LeaseRenewAhead returns a metered read.

@@ -8,6 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -97,7 +98,7 @@ func (s *kvService) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept ma
 	mvcc.EachPut(txn, func(put *pb.PutRequest) {
 		if err == nil && put.GetIgnoreValue() {
 			err = s.admit.withMemory(ctx, func(ctx context.Context) error {
-				resp, err := s.store.Peek(ctx, &pb.RangeRequest{Key: put.GetKey()}, 0)
+				resp, err := s.store.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: put.GetKey()}, Consistency: contract.Peek})
 				for _, kv := range resp.GetKvs() {
 					kept[put] = len(kv.GetValue())
 				}

@@ -47,15 +47,15 @@ type nothing struct {
 	contract.Cluster
 }
 
-// Range finds no leader.
-func (nothing) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+// Read finds no leader.
+func (nothing) Read(context.Context, contract.Query) (*pb.RangeResponse, error) {
 	return nil, errNoLeader
 }
 
 // ReadOwn finds nothing that could be broken.
 func (nothing) ReadOwn(context.Context) error { return nil }
 
-// OwnKey is nil, because Range reads no key.
+// OwnKey is nil, because Read reads no key.
 func (nothing) OwnKey() []byte { return nil }
 
 // Leader is nobody.

@@ -194,7 +194,7 @@ func (c *contender) checkWaiting(ctx context.Context) error {
 	}
 	ctx, done := timing.Outlast(c.s.host.AsServer(ctx), maxDeparture)
 	defer done()
-	resp, err := c.s.store.Range(ctx, c.head())
+	resp, err := c.s.store.Read(ctx, contract.Query{Range: c.head()})
 	if err != nil {
 		return err
 	}

@@ -19,11 +19,11 @@ import (
 func adaptBackend(c *Config) contract.LockBackend {
 	b := c.Backend
 	if b.Store == nil && c.Store != nil {
-		adapted := contract.AdaptReader(c.Store)
+		adapted := contract.AdaptReader(c.Store, c.Node)
 		b.Store = adaptedStore{releasedStore{c.Store}, adapted, adapted.ReleasedCommands}
 	}
 	if b.Node == nil {
-		b.Node = adaptedNode{contract.AdaptPeeker(c.Node), c.Node}
+		b.Node = adaptedNode{c.Node}
 	}
 	if b.Host == nil {
 		b.Host = contract.Optional[contract.LockHost](c.Store, routerHost{})
@@ -56,19 +56,11 @@ func (s adaptedStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, _
 	return s.Store.LeaseGrant(ctx, r)
 }
 
-type adaptedNode struct {
-	contract.Peeker
-	node Node
-}
-
-// Prove is forwarded.
-func (n adaptedNode) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return n.node.Prove(ctx, r)
-}
+type adaptedNode struct{ Node }
 
 // NewWatchGroup adapts the node's Watchers.
 func (n adaptedNode) NewWatchGroup() contract.WatchGroup {
-	return contract.AdaptWatchers(n.node.Watchers())
+	return contract.AdaptWatchers(n.Watchers())
 }
 
 // routerHost is the host for a Store that calls the router directly.

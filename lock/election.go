@@ -64,7 +64,7 @@ func (s *Service) Resign(ctx context.Context, p Place) (*pb.ResponseHeader, erro
 
 // Leader returns the leader's key, and the header of the read.
 func (s *Service) Leader(ctx context.Context, name []byte) (*mvccpb.KeyValue, *pb.ResponseHeader, error) {
-	resp, err := s.store.Range(ctx, oldest(prefixOf(name)))
+	resp, err := s.store.Read(ctx, contract.Query{Range: oldest(prefixOf(name))})
 	switch {
 	case err != nil:
 		return nil, nil, err

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // Queue is who has a lock and who waits for it, at one revision.
@@ -51,7 +53,7 @@ func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 		return nil, err
 	}
 	prefix := prefixOf([]byte(name))
-	resp, err := s.store.RangeQueue(ctx, under(prefix))
+	resp, err := s.store.Read(ctx, contract.Query{Range: under(prefix), Filter: contract.Queue})
 	if err != nil {
 		return nil, err
 	}

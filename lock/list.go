@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
@@ -138,7 +139,7 @@ func (l *listing) byName(ctx context.Context) (*Page, error) {
 		}
 		r := under(dir)
 		r.Revision = l.rev
-		resp, err := l.s.store.RangeQueue(ctx, r)
+		resp, err := l.s.store.Read(ctx, contract.Query{Range: r, Filter: contract.Queue})
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +179,7 @@ func (l *listing) scan(ctx context.Context, want int, visit func(dir string, kv 
 		r.RangeEnd = []byte{0}
 	}
 	for {
-		resp, err := l.s.store.RangeEntries(ctx, r)
+		resp, err := l.s.store.Read(ctx, contract.Query{Range: r, Filter: contract.Entries})
 		if err != nil {
 			return "", err
 		}

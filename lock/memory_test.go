@@ -104,12 +104,11 @@ func TestListIsRefusedWithoutMemory(t *testing.T) {
 // oversized is a store whose queues are too large for one read.
 type oversized struct{ contract.LockStore }
 
-func (oversized) RangeQueue(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return nil, budget.ErrTooLarge
-}
-
-func (oversized) RangeQueueInShard(context.Context, *pb.RangeRequest, *contract.Scope) (*pb.RangeResponse, error) {
-	return nil, budget.ErrTooLarge
+func (s oversized) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Filter == contract.Queue && !q.Consistency.Internal() {
+		return nil, budget.ErrTooLarge
+	}
+	return s.LockStore.Read(ctx, q)
 }
 
 func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
@@ -136,8 +135,8 @@ type measuredEntries struct {
 	largest int
 }
 
-func (m *measuredEntries) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	resp, err := m.LockStore.RangeEntries(ctx, r)
+func (m *measuredEntries) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	resp, err := m.LockStore.Read(ctx, q)
 	m.largest = max(m.largest, proto.Size(resp))
 	return resp, err
 }

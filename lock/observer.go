@@ -19,7 +19,7 @@ func (s *Service) Observe(ctx context.Context, name []byte, tell func(leader *mv
 	defer o.watchers.Close()
 	prefix := prefixOf(name)
 	for {
-		resp, err := s.store.Range(ctx, oldest(prefix))
+		resp, err := s.store.Read(ctx, contract.Query{Range: oldest(prefix)})
 		switch {
 		case err != nil:
 			return ctx.Err()

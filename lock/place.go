@@ -60,7 +60,7 @@ func (p *Place) is(resp *pb.RangeResponse) bool {
 
 // read reads one key linearizably. It returns nil if the key does not exist.
 func (s *Service) read(ctx context.Context, key string) (*mvccpb.KeyValue, *pb.ResponseHeader, error) {
-	resp, err := s.store.RangeInShard(ctx, &pb.RangeRequest{Key: []byte(key)}, nil)
+	resp, err := s.store.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: []byte(key)}, Consistency: contract.InShard})
 	return firstKey(resp), resp.GetHeader(), err
 }
 
@@ -76,7 +76,7 @@ func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue {
 // cannot end a later grant if it applies after its caller's timeout. The local replica saves the first read.
 func (s *Service) remove(ctx context.Context, key []byte, token *int64) (*pb.ResponseHeader, error) {
 	find := &pb.RangeRequest{Key: key, KeysOnly: true}
-	seen, _ := s.store.RangeLocal(ctx, find)
+	seen, _ := s.store.Read(ctx, contract.Query{Range: find, Consistency: contract.Hint})
 	for confirmed := false; ; confirmed = true {
 		kv := firstKey(seen)
 		if token != nil && kv.GetCreateRevision() != *token {
@@ -89,7 +89,7 @@ func (s *Service) remove(ctx context.Context, key []byte, token *int64) (*pb.Res
 		if confirmed {
 			token = &kv.CreateRevision // a key that is created from now on belongs to a later call
 		}
-		if seen, err = s.store.RangeInShard(ctx, find, nil); err != nil {
+		if seen, err = s.store.Read(ctx, contract.Query{Range: find, Consistency: contract.InShard}); err != nil {
 			return nil, err
 		}
 	}

@@ -87,9 +87,9 @@ func (s *Service) queryAtOnce(ctx context.Context, q query) error {
 
 func (s *Service) rangeFor(ctx context.Context, q query, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if q.renewal {
-		return s.store.RangeQueueInShard(ctx, r, q.scope)
+		return s.store.Read(ctx, contract.Query{Range: r, Filter: contract.Queue, Consistency: contract.InShard, Scope: q.scope})
 	}
-	return s.store.RangeQueue(ctx, r)
+	return s.store.Read(ctx, contract.Query{Range: r, Filter: contract.Queue})
 }
 
 // queryStore runs q without a tracker, however long the queue is.

@@ -89,7 +89,9 @@ func (s *Service) renewInScope(ctx context.Context, e *Standing) (l Life, now *S
 	var failed error
 	renewing.Go(func() { l, failed = s.renewLeases(ctx, e) })
 	key := []byte(e.Key)
-	resp, err := s.store.RangeInShard(ctx, &pb.RangeRequest{Key: key}, &contract.Scope{Lease: e.Lease, Key: key})
+	resp, err := s.store.Read(ctx, contract.Query{
+		Range: &pb.RangeRequest{Key: key}, Consistency: contract.InShard, Scope: &contract.Scope{Lease: e.Lease, Key: key},
+	})
 	if kv := firstKey(resp); kv != nil {
 		now = standingOf(kv)
 	}

@@ -234,14 +234,14 @@ func (tr *tracker) trackFrom(ctx context.Context, w contract.WatchGroup) error {
 	// as an event.
 	from := w.Add(only, mvcc.WatchOptions{Key: []byte(tr.prefix), End: end})
 	defer w.Remove(only)
-	peek := tr.s.node.PeekQueue
+	filter := contract.Queue
 	if tr.allKeys {
-		peek = tr.s.node.Peek
+		filter = contract.AllKeys
 	}
-	resp, err := peek(ctx, &pb.RangeRequest{
+	resp, err := tr.s.store.Read(ctx, contract.Query{Filter: filter, Consistency: contract.Peek, MinRevision: from, Range: &pb.RangeRequest{
 		Key: []byte(tr.prefix), RangeEnd: end, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
 		KeysOnly: tr.allKeys,
-	}, from)
+	}})
 	if err != nil {
 		return err
 	}

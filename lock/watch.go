@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -61,7 +62,7 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 	if from > 0 {
 		span.Revision = max(from-1, 1)
 	}
-	resp, err := s.store.RangeQueue(ctx, span)
+	resp, err := s.store.Read(ctx, contract.Query{Range: span, Filter: contract.Queue})
 	if err != nil {
 		return err
 	}

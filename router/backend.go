@@ -14,18 +14,6 @@ func (r *Router) Backend() contract.Router { return backend{r} }
 // backend replaces the methods of Router whose released signatures differ from the contract's.
 type backend struct{ *Router }
 
-// RangeInShard adds the scope.
-func (b backend) RangeInShard(ctx context.Context, req *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	return routed(ctx, b.Router, readRequest{keys: req, scope: scope}, (*routing).tryRangeInShard)
-}
-
-// RangeQueueInShard adds the scope.
-func (b backend) RangeQueueInShard(ctx context.Context, req *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	q := queueRequest(req)
-	q.scope = scope
-	return routed(ctx, b.Router, q, (*routing).tryRangeQueueInShard)
-}
-
 // LeaseRenew adds the scheduler's admission.
 func (b backend) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (resp *pb.LeaseKeepAliveResponse, err error) {
 	err = b.reroute(ctx, func(rt *routing) error {

@@ -194,22 +194,52 @@ func announcerOf(w io.Writer) func(size int64) error {
 	return nil
 }
 
-// RangeInShard answers a range request for keys of one shard, behind a proof of that shard
-// alone: no number of the oracle is asked for. It shows every change of the keys that was
-// acknowledged before the call. Its revision is that of the shard's state, which is one of the
-// whole order, but not always as high as that of the newest change of other shards. The
-// request is about the newest state.
-func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return backend{r}.RangeInShard(ctx, req, contract.Carried[*contract.Scope](ctx, nil))
-}
-
-// RangeQueueInShard is RangeQueue with the consistency of RangeInShard. If the queue is on several shards, it
-// is RangeQueue.
-func (r *Router) RangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return backend{r}.RangeQueueInShard(ctx, req, contract.Carried[*contract.Scope](ctx, nil))
-}
-
 // LeaseRenew renews a lease at the moment of the call.
 func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	return backend{r}.LeaseRenew(ctx, id, contract.Carried[contract.AdmitFunc](ctx, nil))
+}
+
+// Range serves a range request.
+func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req})
+}
+
+// RangeEntries is Range, but may omit the values that the lock API has not written.
+func (r *Router) RangeEntries(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req, Filter: contract.Entries})
+}
+
+// RangeQueue is RangeEntries for the leased keys directly under the prefix req.Key. Other keys count towards a limit.
+func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req, Filter: contract.Queue})
+}
+
+// RangeInShard reads the newest keys of one shard after a read barrier of that shard alone, without the oracle. It shows
+// every change of the keys that was acknowledged before the call, but its revision may be below those of other shards.
+func (r *Router) RangeInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.InShard, Scope: carriedScope(ctx)})
+}
+
+// RangeQueueInShard is RangeQueue with the consistency of RangeInShard, if the queue is on one shard.
+func (r *Router) RangeQueueInShard(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.InShard, Filter: contract.Queue, Scope: carriedScope(ctx)})
+}
+
+func carriedScope(ctx context.Context) *contract.Scope {
+	return contract.Carried[*contract.Scope](ctx, nil)
+}
+
+// RangeLocal reads the nearest replica of one shard, however stale it is. It checks no permissions.
+func (r *Router) RangeLocal(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.Hint})
+}
+
+// Peek is a serializable Range that checks no permissions. It returns raft.ErrTimeout if it cannot reach revision least.
+func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.Peek, MinRevision: least})
+}
+
+// PeekQueue is Peek for the keys that RangeQueue returns.
+func (r *Router) PeekQueue(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
+	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.Peek, Filter: contract.Queue, MinRevision: least})
 }

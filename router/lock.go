@@ -5,8 +5,6 @@ import (
 	"errors"
 	"math"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/shard"
@@ -115,45 +113,4 @@ func (r *Router) LeaseNear(key []byte) int64 {
 		}
 	}
 	return lockcmd.DrawLease(0, math.MaxUint64)
-}
-
-var entryMark = []byte(lockcmd.EntryMark)
-
-func queueRequest(req *pb.RangeRequest) readRequest {
-	return readRequest{keys: req, queue: true, valuePrefix: entryMark}
-}
-
-// RangeEntries is Range, but may omit the values that the lock API has not written.
-func (r *Router) RangeEntries(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return routed(ctx, r, readRequest{keys: req, valuePrefix: entryMark}, (*routing).readRange)
-}
-
-// RangeQueue is RangeEntries for the leased keys directly under the prefix req.Key. Other keys count towards a limit.
-func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return routed(ctx, r, req, (*routing).tryRangeQueue)
-}
-
-func (r *routing) tryRangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.readRange(ctx, queueRequest(req))
-}
-
-func (r *routing) tryRangeQueueInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
-	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) {
-		return r.tryRangeQueue(ctx, q.keys)
-	}
-	return r.rangeInShard(ctx, q, r.confirmScope)
-}
-
-// PeekQueue is Peek for the keys that RangeQueue returns.
-func (r *Router) PeekQueue(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return r.peek(ctx, queueRequest(req), least)
-}
-
-// RangeLocal reads the nearest replica of one shard, however stale it is. It checks no permissions.
-func (r *Router) RangeLocal(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	d, err := r.routes().span(keys.FromRange(req.Key, req.RangeEnd))
-	if err != nil {
-		return nil, err
-	}
-	return d.rangeStale(ctx, req)
 }

@@ -16,8 +16,10 @@ import (
 // What the server itself asks of the keyspace while it carries out calls of clients.
 
 func (r *routing) tryRangeInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
-	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) && r.layout.State.Resharded() {
-		return r.tryRange(ctx, q.keys) // a split has divided the keys since the caller looked
+	// Callers check that keys other than a queue are on one shard, but a split may have divided them since.
+	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) && (q.queue || r.layout.State.Resharded()) {
+		q.scope = nil
+		return r.readRange(ctx, q)
 	}
 	return r.rangeInShard(ctx, q, r.confirmScope)
 }
@@ -79,13 +81,6 @@ func (r *routing) openInShard(ctx context.Context, read reading, scope *contract
 			return l, err
 		}
 	}
-}
-
-// Peek answers a range request from what this node knows, as a serializable read does, at
-// revision least or a later one; raft.ErrTimeout says that it could not come to know that.
-// Nobody's rights are asked: what comes of it reaches only who has them.
-func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return r.peek(ctx, readRequest{keys: req}, least)
 }
 
 func (r *Router) peek(ctx context.Context, q readRequest, least int64) (*pb.RangeResponse, error) {

@@ -50,25 +50,47 @@ type ReleasedCommands interface {
 	RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 
+// ReleasedPeeker is the method that api.Store and lock.Node share.
+type ReleasedPeeker interface {
+	Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
+}
+
+// queuePeeker is the optional extension of ReleasedPeeker.
+type queuePeeker interface {
+	PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
+}
+
 // AdaptedReader is a Reader over a released store.
 type AdaptedReader struct {
 	ReleasedReader
 	ReleasedCommands
+	peeker ReleasedPeeker
 }
 
 // AdaptReader adapts a released store. If that has no lock commands, ApplyLock returns lockcmd.Unsupported.
-func AdaptReader(store ReleasedReader) AdaptedReader {
-	return AdaptedReader{store, Optional[ReleasedCommands](store, noCommands{store.Range})}
+func AdaptReader(store ReleasedReader, peeker ReleasedPeeker) AdaptedReader {
+	return AdaptedReader{store, Optional[ReleasedCommands](store, noCommands{store.Range}), peeker}
 }
 
-// RangeInShard carries the scope.
-func (a AdaptedReader) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *Scope) (*pb.RangeResponse, error) {
-	return a.ReleasedReader.RangeInShard(Carry(ctx, scope), r)
-}
-
-// RangeQueueInShard carries the scope.
-func (a AdaptedReader) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *Scope) (*pb.RangeResponse, error) {
-	return a.ReleasedCommands.RangeQueueInShard(Carry(ctx, scope), r)
+// Read calls the released method that serves the query.
+func (a AdaptedReader) Read(ctx context.Context, q Query) (*pb.RangeResponse, error) {
+	switch p, filters := a.peeker.(queuePeeker); {
+	case q.Consistency == Peek && q.Filter == Queue && filters:
+		return p.PeekQueue(ctx, q.Range, q.MinRevision)
+	case q.Consistency == Peek:
+		return a.peeker.Peek(ctx, q.Range, q.MinRevision)
+	case q.Consistency == Hint:
+		return a.RangeLocal(ctx, q.Range)
+	case q.Consistency == InShard && q.Filter == Queue:
+		return a.RangeQueueInShard(Carry(ctx, q.Scope), q.Range)
+	case q.Consistency == InShard:
+		return a.RangeInShard(Carry(ctx, q.Scope), q.Range)
+	case q.Filter == Queue:
+		return a.RangeQueue(ctx, q.Range)
+	case q.Filter == Entries:
+		return a.RangeEntries(ctx, q.Range)
+	}
+	return a.Range(ctx, q.Range)
 }
 
 type noCommands struct{ read RangeFunc }
@@ -99,21 +121,6 @@ func (s noCommands) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (
 // RangeLocal is Range.
 func (s noCommands) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return s.read(ctx, r)
-}
-
-// ReleasedPeeker is the method that api.Store and lock.Node share.
-type ReleasedPeeker interface {
-	Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
-}
-
-// AdaptPeeker adds PeekQueue if p lacks it.
-func AdaptPeeker(p ReleasedPeeker) Peeker { return Optional[Peeker](p, plainPeeker{p}) }
-
-type plainPeeker struct{ ReleasedPeeker }
-
-// PeekQueue is Peek.
-func (p plainPeeker) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	return p.Peek(ctx, r, least)
 }
 
 // AdaptWatchers adapts an api.WatchGroup or lock.Watchers.

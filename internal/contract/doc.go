@@ -10,7 +10,7 @@
 // A new feature extends these interfaces. Their counterparts in the public packages are released and cannot change;
 // each constructor adapts those once, in its package's deprecated.go.
 //
-// Whatever weakens or skips a check is a parameter: Scope, AuthEpoch and Quota. A context carries only the caller's
+// Whatever weakens or skips a check is a parameter: Query, AuthEpoch and Quota. A context carries only the caller's
 // identity, its connection and the accounts that pay for the call. The exception is Carry, which only the adapters use.
 //
 // A wrapper that guards or meters does not embed what it wraps, so a new method

@@ -42,9 +42,8 @@ type LockStore interface {
 
 // LockNode is the keyspace as the lock service itself reads it. It checks no permissions.
 type LockNode interface {
-	Peeker
 	Watches
-	// Prove is RangeInShard for the whole shard.
+	// Prove reads InShard, without a scope.
 	Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 

@@ -12,7 +12,6 @@ import (
 // a sentinel of a lower package, or the context's.
 type Store interface {
 	Reader
-	Peeker
 	Batcher
 	// RangeStream passes the response to emit in chunks of about maxBytes. The last has the header, more and count.
 	RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
@@ -22,44 +21,6 @@ type Store interface {
 	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)
 	// ApplyLock runs a lock command. A command without a key may only grant leases.
 	ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error)
-}
-
-// RangeFunc serves a range request.
-type RangeFunc = func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
-
-// Reader reads keys with the caller's permissions.
-type Reader interface {
-	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// RangeInShard is Range for the newest keys of one shard, without the system shard. It shows every acknowledged
-	// change within scope, but its revision may be below those of other shards.
-	RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *Scope) (*pb.RangeResponse, error)
-	// RangeEntries is Range in key order, but may omit the values that do not begin with lockcmd.EntryMark or have no lease.
-	// With a limit it may return fewer keys, at least one.
-	RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// RangeQueue is Range for a prefix. It may omit keys that are not queue entries, but counts them, and values as
-	// RangeEntries does. With a limit, the response has all entries if its count is within the limit.
-	RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// RangeQueueInShard is RangeQueue with the consistency of RangeInShard, if the prefix is on one shard.
-	RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *Scope) (*pb.RangeResponse, error)
-	// RangeLocal reads the local replica of a single shard without waiting and without checking
-	// permissions. The response is only a hint.
-	RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// LeaseRenewAhead renews a lease that is on the shard of key, without a read barrier. proved returns nil until
-	// that shard has applied a later proposal, and is then RangeInShard. A ttl of 0 means that nothing was renewed.
-	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved RangeFunc, err error)
-	// LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its
-	// keys.DelayLease.
-	LeaseNear(key []byte) int64
-	// Divided reports whether the keys of a range lie on several shards.
-	Divided(key, end []byte) bool
-}
-
-// Peeker reads keys for the server itself. It checks no permissions.
-type Peeker interface {
-	// Peek is a serializable Range at revision least or later.
-	Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
-	// PeekQueue is to Peek as RangeQueue is to Range.
-	PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
 }
 
 // Leases is the lease table.

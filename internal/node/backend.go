@@ -25,20 +25,12 @@ type guardedStore struct {
 	node  *Node
 }
 
-// Range reads keys, unless what this node holds may be wrong.
-func (s guardedStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, r.GetSerializable()); err != nil {
+// Read serves a query, unless this node's data may be corrupt.
+func (s guardedStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if err := s.node.trusted(ctx, q.Range.GetSerializable() || q.Consistency.Internal()); err != nil {
 		return nil, err
 	}
-	return s.store.Range(ctx, r)
-}
-
-// RangeInShard reads keys of one shard, unless what this node holds may be wrong.
-func (s guardedStore) RangeInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, false); err != nil {
-		return nil, err
-	}
-	return s.store.RangeInShard(ctx, r, scope)
+	return s.store.Read(ctx, q)
 }
 
 // LeaseRenewAhead renews a lease, and reads keys later, unless what this node holds may be wrong.
@@ -52,14 +44,6 @@ func (s guardedStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte)
 		}
 		return passed(ctx, r)
 	}, err
-}
-
-// Peek reads what this node knows, unless that may be wrong.
-func (s guardedStore) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, true); err != nil {
-		return nil, err
-	}
-	return s.store.Peek(ctx, r, least)
 }
 
 // RangeStream is Range in chunks.
@@ -121,51 +105,11 @@ func (s guardedStore) WriteBatch(ctx context.Context, shard uint64, writes []*co
 	}
 }
 
-// RangeEntries reads the keys of locks, unless this node's data may be corrupt.
-func (s guardedStore) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, false); err != nil {
-		return nil, err
-	}
-	return s.store.RangeEntries(ctx, r)
-}
-
-// RangeQueue reads a lock's queue, unless this node's data may be corrupt.
-func (s guardedStore) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, false); err != nil {
-		return nil, err
-	}
-	return s.store.RangeQueue(ctx, r)
-}
-
-// RangeQueueInShard reads a lock's queue from its shard alone, unless this node's data may be corrupt.
-func (s guardedStore) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest, scope *contract.Scope) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, false); err != nil {
-		return nil, err
-	}
-	return s.store.RangeQueueInShard(ctx, r, scope)
-}
-
-// RangeLocal reads the nearest replica, unless this node's data may be corrupt.
-func (s guardedStore) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, true); err != nil {
-		return nil, err
-	}
-	return s.store.RangeLocal(ctx, r)
-}
-
 // LeaseNear reads no keys.
 func (s guardedStore) LeaseNear(key []byte) int64 { return s.store.LeaseNear(key) }
 
 // Divided reads no keys.
 func (s guardedStore) Divided(key, end []byte) bool { return s.store.Divided(key, end) }
-
-// PeekQueue reads a lock's queue as this node knows it, unless this node's data may be corrupt.
-func (s guardedStore) PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, true); err != nil {
-		return nil, err
-	}
-	return s.store.PeekQueue(ctx, r, least)
-}
 
 // Put waits only for the rollback check: package api rejects all writes under a CORRUPT alarm.
 func (s guardedStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {

@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -30,7 +31,7 @@ var servedWhileCorrupt = []string{
 func callRead(ctx context.Context, fn reflect.Value) error {
 	samples := []any{
 		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"), &pb.TxnRequest{}, &lockcmd.Command{}, 1 << 20,
-		discardedBackup{io.Discard},
+		discardedBackup{io.Discard}, contract.Query{Range: &pb.RangeRequest{Key: []byte("k")}},
 		func(*pb.RangeResponse) error { return nil },
 	}
 	var args []reflect.Value

@@ -104,7 +104,7 @@ func TestSideChannelsAreFound(t *testing.T) {
 	declared := declaredInterfaces(sources(t))
 	for _, tc := range []struct{ name, code, want string }{
 		{"lock/a.go", "_ = v.(Store)", optional},
-		{"lock/a.go", "_ = v.(contract.Peeker)", optional},
+		{"lock/a.go", "_ = v.(contract.Reader)", optional},
 		{"lock/a.go", "_ = v.(interface{ Pace() })", optional},
 		{"lock/a.go", "switch v.(type) { case Node: }", optional},
 		{"lock/a.go", "_ = ctx.Value(key{})", "lock/a.go:1 reads a context value"},

@@ -59,7 +59,7 @@ func (r routed) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveRes
 }
 
 func (r routed) Prove(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.RangeInShard(auth.With(ctx, auth.Server), req, nil)
+	return r.Read(auth.With(ctx, auth.Server), contract.Query{Range: req, Consistency: contract.InShard})
 }
 
 // locks returns a service of locks over a node.

@@ -1,0 +1,152 @@
+package router
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+var entryMark = []byte(lockcmd.EntryMark)
+
+// Read serves a query.
+func (b backend) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	req := readRequest{keys: q.Range, queue: q.Filter == contract.Queue, scope: q.Scope}
+	if q.Filter != contract.AllKeys {
+		req.valuePrefix = entryMark
+	}
+	switch q.Consistency {
+	case contract.InShard:
+		return routed(ctx, b.Router, req, (*routing).tryRangeInShard)
+	case contract.Peek:
+		return b.peek(ctx, req, q.MinRevision)
+	case contract.Hint:
+		d, err := b.routes().span(keys.FromRange(q.Range.Key, q.Range.RangeEnd))
+		if err != nil {
+			return nil, err
+		}
+		return d.rangeStale(ctx, q.Range)
+	case contract.AsRequested:
+	}
+	return routed(ctx, b.Router, req, (*routing).readRange)
+}
+
+// readRange answers a range request, if the sender may read its keys.
+func (r *routing) readRange(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
+	check := func(a access) error { return a.users.Read(a.id, q.keys.Key, q.keys.RangeEnd) }
+	return as[*pb.RangeResponse](r.read(ctx, q, fresh{serializable: q.keys.Serializable, rev: q.keys.Revision}, check))
+}
+
+// read answers a request that only reads, if it passes check.
+func (r *routing) read(ctx context.Context, q readRequest, f fresh, check func(access) error) (resp response, err error) {
+	spans := q.spans()
+	if s := r.onlyRemote(spans); s != nil {
+		freshness := holder.Read_FRESHNESS_LINEARIZABLE
+		if f.serializable {
+			freshness = holder.Read_FRESHNESS_SERIALIZABLE
+		}
+		resp, err = s.readChecked(ctx, q, freshness, check)
+	} else {
+		err = r.readAt(ctx, spans, f, check, func(l *view) error {
+			resp, err = q.answer(ctx, l)
+			return err
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.noteShown(resp.GetHeader())
+	return resp, nil
+}
+
+// readAt calls read with the keys in spans at one revision, if the sender may and
+// nothing of that has changed when they were read; again if what was read has been
+// replaced meanwhile.
+func (r *routing) readAt(ctx context.Context, spans []keys.Span, f fresh, check func(access) error, read func(*view) error) error {
+	for {
+		l, err := r.openView(ctx, spans, f)
+		if err != nil {
+			return r.refusal(ctx, check, err)
+		}
+		err = r.readIn(ctx, l, check, read)
+		l.close()
+		if !errors.Is(err, mvcc.ErrReplaced) {
+			return err
+		}
+	}
+}
+
+// refusal returns what becomes of a request that could not be tried: whoever may not
+// ask hears of that, not of which revisions there are or where keys lie.
+func (r *routing) refusal(ctx context.Context, check func(access) error, err error) error {
+	if !errors.Is(err, mvcc.ErrFutureRev) && !errors.Is(err, mvcc.ErrCompacted) && !errors.Is(err, ErrSeveralShards) {
+		return err
+	}
+	a, failed := r.access(ctx)
+	if failed != nil {
+		return failed
+	}
+	if refused := check(a); refused != nil {
+		return refused
+	}
+	if outdated := a.current(); outdated != nil {
+		return outdated
+	}
+	return err
+}
+
+func (r *Router) readIn(ctx context.Context, l *view, check func(access) error, read func(*view) error) error {
+	a, err := r.access(ctx)
+	if err != nil {
+		return err
+	}
+	if err := check(a); err != nil {
+		return err
+	}
+	err = read(l)
+	for _, v := range l.views {
+		if changed := a.holds(v.d); changed != nil {
+			return changed
+		}
+	}
+	return err
+}
+
+// RangeStream answers a range request in chunks of about maxBytes, all of one
+// revision.
+func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	return r.reroute(ctx, func(rt *routing) error {
+		defer rt.retain()()
+		return rt.tryRangeStream(ctx, req, maxBytes, emit)
+	})
+}
+
+func (r *routing) tryRangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
+	span := keys.FromRange(req.Key, req.RangeEnd)
+	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
+	l, err := r.openView(ctx, []keys.Span{span}, fresh{serializable: req.Serializable, rev: req.Revision})
+	if err != nil {
+		return r.refusal(ctx, check, err)
+	}
+	defer l.close()
+	if err := r.readIn(ctx, l, check, func(*view) error { return nil }); err != nil {
+		return err
+	}
+	sent := false
+	err = l.stream(ctx, req, maxBytes, func(chunk *pb.RangeResponse) error {
+		sent = true
+		r.noteShown(chunk.Header)
+		return emit(chunk)
+	})
+	if sent && errors.Is(err, shard.ErrFrozen) {
+		return mvcc.ErrReplaced // a remote shard has been retired, and a retry would repeat keys
+	}
+	return err
+}
