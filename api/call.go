@@ -13,6 +13,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // bytesPerCall is the request size that counts as one more call in the budgets of waiting calls.
@@ -20,7 +21,7 @@ const bytesPerCall = 16 << 10
 
 // limiter applies the node's budgets to calls.
 //
-// A call acquires request memory, a place among the calls, response memory and the CPU, in that order.
+// A call acquires request memory, a slot among the calls, response memory and the CPU, in that order.
 type limiter struct {
 	config  *Config
 	gate    *gate
@@ -42,9 +43,9 @@ type budgetedCall struct {
 	conn     *conn
 	exchange *exchange
 	// size is that of the request, if it is above budget.FreeBytes.
-	size           int64
-	request, place budget.Grant
-	meter          budget.Meter
+	size          int64
+	request, slot budget.Grant
+	meter         budget.Meter
 	// returnsKeys says that the store builds the response, and charges it to meter.
 	returnsKeys bool
 	// pinned says that the call counts in conn.pins, and long that it counts in conn.longCalls.
@@ -85,7 +86,7 @@ func (l *limiter) begin(ctx context.Context) (*budgetedCall, error) {
 
 func (c *budgetedCall) end() {
 	c.meter.Release()
-	c.place.Release()
+	c.slot.Release()
 	c.request.Release()
 	c.conn.end()
 	c.vacate()
@@ -114,7 +115,7 @@ func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHan
 		defer done()
 	}
 	ctx = c.classify(ctx, req)
-	if err := c.takePlace(ctx, req); err != nil {
+	if err := c.takeSlots(ctx, req, contract.Single, 1); err != nil {
 		return nil, toStatus(err)
 	}
 	return c.build(ctx, req, handler)
@@ -132,23 +133,11 @@ func (c *budgetedCall) classify(ctx context.Context, req any) context.Context {
 	return ctx
 }
 
-// tryPlaces is takePlace for n small calls like req, whose shard has a leader. It reports whether all have room at once.
-func (c *budgetedCall) tryPlaces(ctx context.Context, req any, n int) (ok bool) {
-	from := c.l.config.Budgets.Calls
-	if awaitsLock(req) {
-		if from = c.l.config.Budgets.Waiters; c.beginWait() != nil {
-			return false
-		}
-	}
-	c.place, ok = from.TryAcquireEach(ctx, int64(n))
-	return ok
-}
-
-// split returns one of the calls of tryPlaces as a call of its own, which the caller must end. It keeps its place, because
+// split returns one of the calls of a group as a call of its own, which the caller must end. It keeps its slot, because
 // it may have written already and must not be refused.
 func (c *budgetedCall) split(ctx context.Context) *budgetedCall {
 	one := &budgetedCall{
-		Context: budget.WithClient(ctx, budget.ClientOf(c)), l: c.l, conn: c.conn, place: c.place.Split(1), meter: c.l.config.Budgets.Meter(grpcCopies),
+		Context: budget.WithClient(ctx, budget.ClientOf(c)), l: c.l, conn: c.conn, slot: c.slot.Split(1), meter: c.l.config.Budgets.Meter(grpcCopies),
 	}
 	one.conn.begin()
 	if c.pinned {
@@ -160,10 +149,19 @@ func (c *budgetedCall) split(ctx context.Context) *budgetedCall {
 	return one
 }
 
-// takePlace counts a call as in flight. Calls that wait for a leader or a lock have budgets of their own, so
-// that they leave room for calls that can proceed.
-func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
-	c.place.Release() // AcquireStream counts as a stream until its request is known
+// takeSlots counts a call, or the n small calls of a group, as in flight. Calls that wait for a leader or a lock have
+// budgets of their own, so that they leave room for calls that can proceed.
+func (c *budgetedCall) takeSlots(ctx context.Context, req any, mode contract.Mode, n int64) (err error) {
+	take := func(from *budget.Budget, weight int64) (err error) {
+		var ok bool
+		if mode == contract.Single {
+			c.slot, err = from.Acquire(ctx, weight)
+		} else if c.slot, ok = from.TryAcquireEach(ctx, n); !ok {
+			return contract.ForBudget
+		}
+		return err
+	}
+	c.slot.Release() // AcquireStream counts as a stream until its request is known
 	budgets := c.l.config.Budgets
 	apart := budgets.Leaderless
 	switch {
@@ -174,12 +172,12 @@ func (c *budgetedCall) takePlace(ctx context.Context, req any) (err error) {
 			return err
 		}
 	default:
-		if c.place, err = budgets.Calls.Acquire(ctx, 1); err != nil || !c.l.lacksLeader(req) {
+		if err := take(budgets.Calls, 1); err != nil || !c.l.lacksLeader(req) {
 			return err
 		}
-		c.place.Release() // the shard failed while the call was queued
+		c.slot.Release() // the shard failed while the call was queued
 	}
-	c.place, err = apart.Acquire(ctx, 1+c.size/bytesPerCall)
+	err = take(apart, 1+c.size/bytesPerCall)
 	c.request.Release()
 	c.exchange.releaseBody()
 	return err
@@ -192,7 +190,7 @@ func (c *budgetedCall) admitStream(method string) (ctx context.Context, err erro
 	if method == pb.Lease_LeaseKeepAlive_FullMethodName {
 		ctx = c.urgent(ctx)
 	}
-	c.place, err = c.l.config.Budgets.Streams.Acquire(ctx, 1)
+	c.slot, err = c.l.config.Budgets.Streams.Acquire(ctx, 1)
 	c.exchange.releaseBody()
 	return ctx, toStatus(err)
 }

@@ -29,32 +29,30 @@ func fill[Full, Released any](full *Full, released *Released, adapt func(Release
 	*released = none
 }
 
-func adaptStore(s Store) contract.Store {
-	return struct {
-		contract.AdaptedReader
-		unchangedCalls
-		unbatched
-	}{contract.AdaptReader(s, s), s, unbatched{}}
+func adaptStore(s Store) contract.Store { return adaptedStore{contract.AdaptStore(s, s), s} }
+
+type adaptedStore struct {
+	contract.AdaptedStore
+	kvCalls
 }
 
-// unbatched keeps all writes on the released methods.
-type unbatched struct{}
-
-// BatchShard accepts no shard.
-func (unbatched) BatchShard([]byte) (uint64, bool) { return 0, false }
-
-// WriteBatch declines everything.
-func (unbatched) WriteBatch(_ context.Context, _ uint64, writes []*contract.Write, _ func()) {
-	contract.Fail(writes, contract.ErrDeclined)
-}
-
-// unchangedCalls are the methods of Store that need no adapter.
-type unchangedCalls interface {
+// kvCalls are the methods of Store that lock.Store lacks.
+type kvCalls interface {
 	RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
 	Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error)
-	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
-	Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
 	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)
+}
+
+// BatchShard accepts no shard, so all writes are single.
+func (adaptedStore) BatchShard([]byte) (uint64, bool) { return 0, false }
+
+// Write adds puts.
+func (s adaptedStore) Write(ctx context.Context, b contract.Batch) {
+	if r, ok := b.Writes[0].Request.(*pb.PutRequest); ok {
+		b.Writes[0].Finish(s.Put(ctx, r))
+	} else {
+		s.AdaptedStore.Write(ctx, b)
+	}
 }
 
 func adaptLeases(l Leases) contract.Leases {

@@ -72,90 +72,23 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 
 // Put writes one key.
 func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	reviewed := s.admit.needsReview(r)
-	if err := s.admit.reserveUnless(ctx, reviewed, costPut(r)); err != nil {
-		return nil, err
-	}
-	if err := checkPut(r); err != nil {
-		return nil, err
-	}
-	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (_ *pb.PutResponse, err error) {
-		if err := s.mayWrite(ctx, r, true); err != nil {
-			return nil, err
-		}
-		if reviewed {
-			var p permit
-			if p, err = s.review(ctx, txnOfPut(r), 0); err != nil {
-				return nil, err
-			}
-			defer func() { p.done(thenPath, err) }()
-		}
-		return s.store.Put(ctx, r)
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.headers.fill(resp.Header)
-	return resp, nil
+	return contract.WriteOne[*pb.PutResponse](ctx, s, r, contract.WithinQuota)
 }
 
 // DeleteRange deletes the keys of a range at one revision.
 func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	if err := checkDeleteRange(r); err != nil {
-		return nil, err
-	}
-	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.DeleteRangeResponse, error) {
-		if err := s.mayWrite(ctx, r, false); err != nil {
-			return nil, err
-		}
-		return s.store.DeleteRange(ctx, r)
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.headers.fill(resp.Header)
-	return resp, nil
+	return contract.WriteOne[*pb.DeleteRangeResponse](ctx, s, r, contract.WithinQuota)
 }
 
-// Txn runs a transaction. What reads only is served under every alarm.
+// Txn runs a transaction.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return s.txn(ctx, r, costTxn(r), anyPut(r, s.admit.needsReview))
-}
-
-func (s *kvService) txn(ctx context.Context, r *pb.TxnRequest, cost int, reviewed bool) (*pb.TxnResponse, error) {
-	if err := s.admit.reserveUnless(ctx, reviewed, cost); err != nil {
-		return nil, err
-	}
-	if err := s.rules.txn(r); err != nil {
-		return nil, err
-	}
-	readOnly := isReadOnly(r)
-	resp, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (resp *pb.TxnResponse, err error) {
-		if !readOnly {
-			if err := s.mayWrite(ctx, r, cost > 0); err != nil {
-				return nil, err
-			}
-		}
-		if reviewed {
-			var p permit
-			if p, err = s.review(ctx, r, 0); err != nil {
-				return nil, err
-			}
-			defer func() { p.done(resp, err) }()
-		}
-		return s.store.Txn(ctx, r)
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.headers.fill(resp.Header)
-	return resp, nil
+	return contract.WriteOne[*pb.TxnResponse](ctx, s, r, contract.WithinQuota)
 }
 
 // Compact forgets history up to a revision.
 func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	resp, err := checked(ctx, s.gate, needRootToChange, func(ctx context.Context) (*pb.CompactionResponse, error) {
-		if err := s.mayWrite(ctx, r, false); err != nil {
+		if err := s.admit.write(ctx, contract.Single, proto.Size(r), false); err != nil {
 			return nil, err
 		}
 		return s.store.Compact(ctx, r)
@@ -165,12 +98,4 @@ func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.C
 	}
 	resp.Header = s.headers.fill(resp.Header)
 	return resp, nil
-}
-
-// mayWrite refuses a write that is too large for the log, or that an alarm forbids.
-func (s *kvService) mayWrite(ctx context.Context, r proto.Message, grows bool) error {
-	if err := s.rules.size(ctx, r); err != nil {
-		return err
-	}
-	return s.admit.write(ctx, grows)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
@@ -39,14 +40,11 @@ func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) 
 
 // grant makes a lease that counts for cost bytes against the quota.
 func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost int) (*pb.LeaseGrantResponse, error) {
-	if err := s.admit.reserve(ctx, cost); err != nil {
+	if err := s.admit.reserve(ctx, contract.Single, cost); err != nil {
 		return nil, err
 	}
 	resp, err := checked(ctx, s.gate, needUser, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
-		if err := s.rules.size(ctx, r); err != nil {
-			return nil, err
-		}
-		if err := s.admit.write(ctx, cost > 0); err != nil {
+		if err := s.admit.write(ctx, contract.Single, proto.Size(r), cost > 0); err != nil {
 			return nil, err
 		}
 		if r.GetTTL() > maxLeaseTTL {
@@ -67,10 +65,7 @@ func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost 
 // LeaseRevoke ends a lease and deletes its keys.
 func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	resp, err := checked(ctx, s.gate, needUser, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
-		if err := s.rules.size(ctx, r); err != nil {
-			return nil, err
-		}
-		if err := s.admit.write(ctx, false); err != nil {
+		if err := s.admit.write(ctx, contract.Single, proto.Size(r), false); err != nil {
 			return nil, err
 		}
 		return s.leases.LeaseRevoke(ctx, r)

@@ -18,13 +18,11 @@ type lockStore struct {
 	watches contract.Watches
 }
 
-// Txn runs a transaction.
-func (s lockStore) Txn(ctx context.Context, r *pb.TxnRequest, quota contract.Quota) (*pb.TxnResponse, error) {
-	if quota == contract.BeyondQuota || rewritesEntry(r) {
-		return s.kv.txn(ctx, r, charged(costTxn(r), quota), false)
-	}
-	return s.kv.Txn(ctx, r)
-}
+// Write makes writes as the caller.
+func (s lockStore) Write(ctx context.Context, b contract.Batch) { s.kv.Write(ctx, b) }
+
+// LeaseNear returns a lease ID on the shard of key.
+func (s lockStore) LeaseNear(key []byte) int64 { return s.kv.store.LeaseNear(key) }
 
 // Read serves a query.
 func (s lockStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
@@ -32,11 +30,6 @@ func (s lockStore) Read(ctx context.Context, q contract.Query) (*pb.RangeRespons
 		return s.kv.store.Read(ctx, q)
 	}
 	return readAsCaller(ctx, s.kv, s.kv.store.Read, q)
-}
-
-// DeleteRange deletes keys.
-func (s lockStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return s.kv.DeleteRange(ctx, r)
 }
 
 // LeaseGrant grants a lease.

@@ -22,6 +22,9 @@ const (
 	maxPreparing = 100 * time.Millisecond
 )
 
+// unsuitable declines a call that is large, cancelled, malformed or not of a kind that groups serve.
+const unsuitable contract.DeclinedError = "request"
+
 func maxGroup(l budget.Limits) int {
 	if l.Writes == 0 {
 		return maxGroupCalls
@@ -32,7 +35,6 @@ func maxGroup(l budget.Limits) int {
 // groupKind describes calls that the budgets and the quota treat alike.
 type groupKind struct {
 	method string
-	needs  need
 	quota  contract.Quota
 }
 
@@ -46,10 +48,10 @@ const (
 )
 
 var groupKinds = [...]groupKind{
-	blockingAcquires: {latchkeyv1.Locks_Acquire_FullMethodName, needUser, contract.WithinQuota},
-	tryLocks:         {latchkeyv1.Locks_Acquire_FullMethodName, needUser, contract.WithinQuota},
-	releases:         {latchkeyv1.Locks_Release_FullMethodName, needUser, contract.BeyondQuota},
-	removals:         {pb.KV_Txn_FullMethodName, needNothing, contract.BeyondQuota},
+	blockingAcquires: {latchkeyv1.Locks_Acquire_FullMethodName, contract.WithinQuota},
+	tryLocks:         {latchkeyv1.Locks_Acquire_FullMethodName, contract.WithinQuota},
+	releases:         {latchkeyv1.Locks_Release_FullMethodName, contract.BeyondQuota},
+	removals:         {pb.KV_Txn_FullMethodName, contract.BeyondQuota},
 	renewals:         {method: latchkeyv1.Locks_RenewSession_FullMethodName},
 }
 
@@ -89,29 +91,29 @@ func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (key callmux.GroupKey, ok bool)
 type callGroup struct {
 	peer *streamPeer
 	mux  *callmux.Group
-	// places has the budgets of the calls that are still in the group, which are listed in calls.
-	places *budgetedCall
-	calls  []*groupedCall
+	// slots has the budgets of the calls that are still in the group, which are listed in calls.
+	slots *budgetedCall
+	calls []*groupedCall
 }
 
-// Admit takes the places of a group's calls. Without room for all, each call waits or is refused by itself.
+// Admit takes the slots of a group's calls. Without room for all, each call waits or is refused by itself.
 func (p *streamPeer) Admit(mux *callmux.Group) func() {
 	if mux.Key.Kind == renewals && len(mux.Calls) < minRenewalGroup {
 		return nil
 	}
-	places, err := p.steps.limiter.begin(mux)
+	slots, err := p.steps.limiter.begin(mux)
 	if err != nil {
 		return nil
 	}
 	sample := unaryRequest(mux.Calls[0].Request)
-	ctx := places.classify(places, sample)
-	if !places.tryPlaces(ctx, sample, len(mux.Calls)) {
-		places.end()
+	ctx := slots.classify(slots, sample)
+	if slots.takeSlots(ctx, sample, contract.Grouped, int64(len(mux.Calls))) != nil {
+		slots.end()
 		return nil
 	}
 	return func() {
-		defer places.end()
-		(&callGroup{peer: p, mux: mux, places: places}).run(ctx)
+		defer slots.end()
+		(&callGroup{peer: p, mux: mux, slots: slots}).run(ctx)
 	}
 }
 
@@ -132,11 +134,11 @@ func (g *callGroup) run(ctx context.Context) {
 		// The cleanup of a cancelled acquire must not overtake its command.
 		ctx = start.login.in(ctx)
 		writing, done := timing.Outlast(ctx, contract.MaxDeparture)
-		g.write(writing, kind)
+		g.write(writing)
 		done()
 		ctx = context.WithoutCancel(ctx) // a cleanup must not run on this goroutine
 	} else {
-		g.write(ctx, kind)
+		g.write(ctx)
 	}
 	for _, c := range g.calls {
 		if !c.settle() || c.call.Canceled() || g.mux.Err() != nil {
@@ -149,10 +151,10 @@ func (g *callGroup) run(ctx context.Context) {
 }
 
 // write gives each call that stays in the group the outcome of its first write.
-func (g *callGroup) write(ctx context.Context, kind *groupKind) {
+func (g *callGroup) write(ctx context.Context) {
 	defer func() {
 		if p := recover(); p != nil {
-			contract.Fail(g.writes(), g.peer.steps.recovered(ctx, p))
+			g.batch().Fail(g.peer.steps.recovered(ctx, p))
 		}
 	}()
 	if g.mux.Key.Kind == renewals {
@@ -166,28 +168,31 @@ func (g *callGroup) write(ctx context.Context, kind *groupKind) {
 		defer cancel()
 	}
 	for _, c := range g.calls {
-		if c.call.Canceled() || g.mux.Err() != nil || !c.prepare(preparing) {
-			c.write.Err = contract.ErrDeclined
+		if c.call.Canceled() || g.mux.Err() != nil {
+			c.write.Err = unsuitable
+		} else {
+			c.write.Err = c.prepare(preparing)
 		}
 	}
-	if g.detachDeclined(); len(g.calls) > 0 {
-		g.peer.kv.writeBatch(ctx, kind, g.mux.Key.Shard, g.writes(), g.detachDeclined)
+	if g.detachDone(); len(g.calls) > 0 {
+		g.peer.kv.Write(ctx, g.batch())
 	}
 }
 
-func (g *callGroup) writes() []*contract.Write {
+func (g *callGroup) batch() contract.Batch {
 	writes := make([]*contract.Write, len(g.calls))
 	for i, c := range g.calls {
 		writes[i] = &c.write
 	}
-	return writes
+	return contract.Batch{Writes: writes, Quota: groupKinds[g.mux.Key.Kind].quota, Mode: contract.Grouped, Waiting: g.detachDone}
 }
 
-// detachDeclined lets the calls without a write in the batch proceed, so that they do not wait for it.
-func (g *callGroup) detachDeclined() {
+// detachDone lets the calls whose writes were declined or rejected proceed, so that they do not wait for the others.
+func (g *callGroup) detachDone() {
 	staying := g.calls[:0]
 	for _, c := range g.calls {
-		if c.declined() {
+		if c.write.Done() {
+			c.settle()
 			g.detach(c)
 		} else {
 			staying = append(staying, c)
@@ -198,7 +203,7 @@ func (g *callGroup) detachDeclined() {
 
 // detach continues a call on its own goroutine. A waiter can stay for long, so it keeps no reference to the group.
 func (g *callGroup) detach(c *groupedCall) {
-	own := g.places.split(c.call)
+	own := g.slots.split(c.call)
 	c.call.Detach(func() error {
 		defer own.end()
 		ctx := own.classify(own, c.request)

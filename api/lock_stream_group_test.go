@@ -33,14 +33,19 @@ type batchingStore struct {
 
 func (*batchingStore) BatchShard(key []byte) (uint64, bool) { return uint64(key[0]), true }
 
-func (s *batchingStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
-	writes = slices.DeleteFunc(slices.Clone(writes), func(w *contract.Write) bool {
+func (s *batchingStore) Write(ctx context.Context, b contract.Batch) {
+	if b.Mode == contract.Single {
+		s.Store.Write(ctx, b)
+		return
+	}
+	shard := keyOf(b.Writes[0].Request)[0]
+	writes := slices.DeleteFunc(slices.Clone(b.Writes), func(w *contract.Write) bool {
 		if c, ok := w.Request.(*lockcmd.Command); ok && (len(c.GetGrants()) > 0 || c.GetCheck().GetRequired()) {
-			w.Err = contract.ErrDeclined
+			w.Err = contract.ForRetry
 		}
 		return w.Err != nil
 	})
-	waiting()
+	b.Waiting()
 	s.mu.Lock()
 	results, hook := make([]any, len(writes)), s.hook
 	s.sizes = append(s.sizes, len(writes))
@@ -49,26 +54,26 @@ func (s *batchingStore) WriteBatch(ctx context.Context, shard uint64, writes []*
 	}
 	s.mu.Unlock()
 	if hook != nil && shard == 's' && len(writes) > 0 {
-		contract.Fail(writes, hook(ctx))
+		b.Fail(hook(ctx))
 	}
 	for i, w := range writes {
 		if w.Err == nil {
 			w.Result = results[i]
 		}
 	}
-	contract.Fail(writes, contract.ErrDeclined)
+	b.Fail(contract.ForRetry)
 }
 
 // apply returns nil for a rejected write.
 func (s *batchingStore) apply(ctx context.Context, request proto.Message) any {
 	switch r := request.(type) {
 	case *pb.TxnRequest:
-		if resp, err := s.Txn(ctx, r); err == nil {
+		if resp, err := contract.WriteOne[*pb.TxnResponse](ctx, s.Store, r, contract.WithinQuota); err == nil {
 			return resp
 		}
 	case *lockcmd.Command:
 		ahead, _ := s.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: r.Queue().Start, RangeEnd: r.Queue().End}})
-		if resp, err := s.Txn(ctx, r.Txn()); resp.GetSucceeded() {
+		if resp, err := contract.WriteOne[*pb.TxnResponse](ctx, s.Store, r.Txn(), contract.WithinQuota); resp.GetSucceeded() {
 			return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: ahead.GetCount() == 0}
 		} else if err == nil {
 			return &lockcmd.Result{Status: lockcmd.Stale}

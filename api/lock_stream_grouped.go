@@ -2,15 +2,16 @@ package api
 
 import (
 	"context"
-	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -48,8 +49,8 @@ func unaryRequest(c *latchkeyv1.Call) proto.Message {
 	}
 }
 
-// prepare sets the request of the first write. It returns false if the call does not begin with one.
-func (c *groupedCall) prepare(ctx context.Context) bool {
+// prepare sets and encodes the first write. It declines a call that does not begin with a small write.
+func (c *groupedCall) prepare(ctx context.Context) (err error) {
 	var command *lockcmd.Command
 	switch locks := c.peer.locks.locks; r := c.request.(type) {
 	case *latchkeyv1.AcquireRequest:
@@ -61,13 +62,19 @@ func (c *groupedCall) prepare(ctx context.Context) bool {
 		command, c.holds = locks.PrepareRelease(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
 	case *pb.TxnRequest:
 		c.write.Request = r
-		return c.peer.kv.rules.txn(r) == nil
 	}
-	c.write.Request = command
-	return command != nil
+	if command != nil {
+		c.write.Request = command
+	} else if c.write.Request == nil {
+		return contract.ForRead
+	}
+	if c.write.Payload, err = raft.EncodeRequest(c.write.Request); err != nil || len(c.write.Payload) > budget.FreeBytes {
+		return unsuitable
+	}
+	return nil
 }
 
-func (c *groupedCall) declined() bool { return errors.Is(c.write.Err, contract.ErrDeclined) }
+func (c *groupedCall) declined() bool { return declined(c.write.Err) != "" }
 
 // settle takes the outcome of the first write, and reports whether resume has nothing to wait for.
 func (c *groupedCall) settle() bool {
@@ -77,7 +84,7 @@ func (c *groupedCall) settle() bool {
 	case c.acquire != nil:
 		return c.acquire.Settle(result, toStatus(c.write.Err))
 	case result != nil && result.Status != lockcmd.Applied:
-		c.write.Err = contract.ErrDeclined // the release was prepared from a stale entry
+		c.write.Err = contract.ForRead // the release was prepared from a stale entry
 	}
 	return !c.declined()
 }

@@ -32,5 +32,5 @@ func (g *callGroup) renew(ctx context.Context) {
 			g.calls[i].write.Result, _ = sessionMessage(renewed(ids[i], ttl), nil)
 		}
 	}
-	contract.Fail(g.writes(), contract.ErrDeclined)
+	g.batch().Fail(contract.ForRetry)
 }

@@ -91,7 +91,7 @@ func (s *locksService) Acquire(ctx context.Context, r *latchkeyv1.AcquireRequest
 func (s *locksService) AcquireStream(
 	r *latchkeyv1.AcquireRequest, stream grpc.ServerStreamingServer[latchkeyv1.AcquireProgress],
 ) error {
-	if err := callOf(stream.Context()).takePlace(stream.Context(), r); err != nil {
+	if err := callOf(stream.Context()).takeSlots(stream.Context(), r, contract.Single, 1); err != nil {
 		return toStatus(err)
 	}
 	_, err := locking(stream.Context(), s, func(ctx context.Context) (struct{}, error) {

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // requestTimes measure how long the layers below take for a request.
@@ -57,26 +55,37 @@ type measuredStore struct {
 	times requestTimes
 }
 
-// ApplyLock counts as a transaction.
-func (m measuredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	return timed(ctx, m.times, "Txn", c, m.store.ApplyLock)
-}
-
 // BatchShard is not measured.
 func (m measuredStore) BatchShard(key []byte) (uint64, bool) { return m.store.BatchShard(key) }
 
-// WriteBatch counts each write that it has not declined as a transaction.
-func (m measuredStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
+// Write measures the writes that are not declined. Those of a batch have the same type.
+func (m measuredStore) Write(ctx context.Context, b contract.Batch) {
 	began := time.Now()
-	m.store.WriteBatch(ctx, shard, writes, waiting)
-	took, succeeded := time.Since(began).Seconds(), m.times.of("Txn", nil)
-	for _, w := range writes {
+	m.store.Write(ctx, b)
+	took, kind := time.Since(began).Seconds(), typeOfWrite(b.Writes[0])
+	succeeded := m.times.of(kind, nil)
+	for _, w := range b.Writes {
 		if w.Err == nil {
 			succeeded.Observe(took)
-		} else if !errors.Is(w.Err, contract.ErrDeclined) {
-			m.times.of("Txn", w.Err).Observe(took)
+		} else if declined(w.Err) == "" {
+			m.times.of(kind, w.Err).Observe(took)
 		}
 	}
+}
+
+// typeOfWrite returns etcd's label for a write. A lock command counts as a transaction.
+func typeOfWrite(w *contract.Write) string {
+	switch r := w.Request.(type) {
+	case *pb.PutRequest:
+		return "Put"
+	case *pb.DeleteRangeRequest:
+		return "DeleteRange"
+	case *pb.TxnRequest:
+		if isReadOnly(r) {
+			return "ReadonlyTxn"
+		}
+	}
+	return "Txn"
 }
 
 // Read measures range requests and the reads of queues, but not the lock service's peeks and checks of single entries.
@@ -85,25 +94,6 @@ func (m measuredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeRes
 		return m.store.Read(ctx, q)
 	}
 	return timed(ctx, m.times, "Range", q, m.store.Read)
-}
-
-// Put is the store's.
-func (m measuredStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	return timed(ctx, m.times, "Put", r, m.store.Put)
-}
-
-// DeleteRange is the store's.
-func (m measuredStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return timed(ctx, m.times, "DeleteRange", r, m.store.DeleteRange)
-}
-
-// Txn is the store's.
-func (m measuredStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	kind := "Txn"
-	if isReadOnly(r) {
-		kind = "ReadonlyTxn"
-	}
-	return timed(ctx, m.times, kind, r, m.store.Txn)
 }
 
 // Compact is the store's.

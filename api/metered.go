@@ -3,13 +3,13 @@ package api
 import (
 	"context"
 	"errors"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // meteredStore lies between all services and the layers below, and gives every read a budget.Meter. It embeds
@@ -76,28 +76,27 @@ func (m *meteredStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxB
 	return m.store.RangeStream(ctx, r, maxBytes, emit)
 }
 
-// Put is metered if it returns the previous value.
-func (m *meteredStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	if !r.GetPrevKv() {
-		return m.store.Put(ctx, r)
+// Write is metered if a response can contain keys.
+func (m *meteredStore) Write(ctx context.Context, b contract.Batch) {
+	if !slices.ContainsFunc(b.Writes, mayReturnKeys) {
+		m.store.Write(ctx, b)
+		return
 	}
-	return metered(ctx, m, m.store.Put, r)
+	_, err := metered(ctx, m, func(ctx context.Context, b contract.Batch) (*struct{}, error) {
+		m.store.Write(ctx, b)
+		return nil, b.TakeErr()
+	}, b)
+	b.Fail(err)
 }
 
-// DeleteRange is metered if it returns the previous values.
-func (m *meteredStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	if !r.GetPrevKv() {
-		return m.store.DeleteRange(ctx, r)
+func mayReturnKeys(w *contract.Write) bool {
+	switch r := w.Request.(type) {
+	case interface{ GetPrevKv() bool }:
+		return r.GetPrevKv()
+	case *pb.TxnRequest:
+		return !onlyDeletes(r) || w.Size() > budget.FreeBytes
 	}
-	return metered(ctx, m, m.store.DeleteRange, r)
-}
-
-// Txn is metered unless it is a release.
-func (m *meteredStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if isUrgent(r) {
-		return m.store.Txn(ctx, r)
-	}
-	return metered(ctx, m, m.store.Txn, r)
+	return false
 }
 
 // LeaseTimeToLive is metered if it returns keys.
@@ -113,18 +112,8 @@ func (m *meteredStore) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest
 	return metered(ctx, m, m.leases.LeaseLeases, r)
 }
 
-// ApplyLock returns no keys.
-func (m *meteredStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	return m.store.ApplyLock(ctx, c)
-}
-
 // BatchShard reads no keys.
 func (m *meteredStore) BatchShard(key []byte) (uint64, bool) { return m.store.BatchShard(key) }
-
-// WriteBatch returns no keys.
-func (m *meteredStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
-	m.store.WriteBatch(ctx, shard, writes, waiting)
-}
 
 // Compact returns no keys.
 func (m *meteredStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {

@@ -7,9 +7,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // DefaultQuotaBytes is the quota where none is set, etcd's.
@@ -24,6 +26,7 @@ const (
 // admission keeps the store from growing beyond its quota, and refuses what the
 // raised alarms forbid.
 type admission struct {
+	rules   *rules
 	cluster contract.Cluster
 	// size returns the logical size in bytes of all retained versions and of the leases.
 	size func() int64
@@ -42,9 +45,12 @@ func (a *admission) fits(cost int) bool { return a.quota < 0 || a.size()+int64(c
 
 // reserve refuses a request that would add cost bytes where there is no room,
 // after it has raised the NOSPACE alarm. A request that costs nothing passes.
-func (a *admission) reserve(ctx context.Context, cost int) error {
+func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) error {
 	if cost == 0 || a.fits(cost) {
 		return nil
+	}
+	if err := mode.MayWait(contract.ForQuota); err != nil {
+		return err
 	}
 	// Without a quorum, the node can neither raise the alarm nor learn of freed space.
 	if a.cluster.ConfirmAlarms(ctx) != nil || a.raised(pb.AlarmType_NOSPACE) {
@@ -62,14 +68,20 @@ func (a *admission) reserve(ctx context.Context, cost int) error {
 	return errNoSpace
 }
 
-// write refuses a write whose caller has gone, and one that an alarm forbids. The alarm may have been disarmed
-// at another node, so a refusal needs a read barrier. If that fails, its error tells the client to try elsewhere.
-func (a *admission) write(ctx context.Context, grows bool) error {
+// write rejects a write of so many bytes if it is too large, its caller has gone, or an alarm forbids it. The alarm may
+// have been disarmed at another node, so that needs a read barrier. If the barrier fails, its error tells the client to try elsewhere.
+func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, grows bool) error {
+	if err := a.rules.size(auth.From(ctx), bytes); err != nil {
+		return err
+	}
 	if err := ctx.Err(); err != nil {
 		return toStatus(err)
 	}
 	if a.forbidden(grows) == nil {
 		return nil
+	}
+	if err := mode.MayWait(contract.ForAlarm); err != nil {
+		return err
 	}
 	if err := a.cluster.ConfirmAlarms(ctx); err != nil {
 		return toStatus(err)
@@ -115,6 +127,17 @@ func charged(cost int, quota contract.Quota) int {
 // costPut is what etcd reckons that a put adds, in bytes.
 func costPut(r *pb.PutRequest) int {
 	return keyOverhead + len(r.GetKey()) + len(r.GetValue())
+}
+
+// costLock is the cost of a lock command's puts and leases.
+func costLock(c *lockcmd.Command) int {
+	cost := leaseOverhead * len(c.GetGrants())
+	for _, op := range c.GetOps() {
+		if !op.GetDelete() {
+			cost += keyOverhead + len(op.GetKey()) + len(op.GetValue())
+		}
+	}
+	return cost
 }
 
 // costTxn is the cost of a transaction's dearer branch, nested ones included.

@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -22,15 +23,6 @@ func (a *admission) needsReview(put *pb.PutRequest) bool {
 	return put.GetIgnoreValue() && a.quota >= 0 || a.tenants.Covers(put.GetKey())
 }
 
-// reserveUnless is reserve, except for a write that will be reviewed. That must not raise the alarm before its
-// tenant quota has had the chance to reject it.
-func (a *admission) reserveUnless(ctx context.Context, reviewed bool, cost int) error {
-	if reviewed {
-		return nil
-	}
-	return a.reserve(ctx, cost)
-}
-
 // permit holds the reservations of a reviewed write.
 type permit struct {
 	admit  *admission
@@ -38,9 +30,12 @@ type permit struct {
 	copied int64
 }
 
-// review admits a valid write of an identified caller against the tenant quotas and then the store's quota. extra
-// is its cost apart from the puts. Unless review fails, the caller must call done.
-func (s *kvService) review(ctx context.Context, txn *pb.TxnRequest, extra int) (p permit, err error) {
+// review admits a valid write of an identified caller against the tenant quotas and then the store's quota. cost
+// excludes the values that it copies. The caller must call done, also after an error.
+func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnRequest, cost int) (p permit, err error) {
+	if err := mode.MayWait(contract.ForQuota); err != nil {
+		return p, err
+	}
 	// The router checks again. This check keeps a caller from using up or probing the quota of another tenant.
 	users, err := s.gate.users.Users(ctx)
 	if err == nil {
@@ -54,7 +49,8 @@ func (s *kvService) review(ctx context.Context, txn *pb.TxnRequest, extra int) (
 		return p, err
 	}
 	a := s.admit
-	cost := extra + dearestPath(txn, func(put *pb.PutRequest) int { return costPut(put) + kept[put] })
+	copied := dearestPath(txn, func(put *pb.PutRequest) int { return costPut(put) + kept[put] }) - costTxn(txn)
+	cost += copied
 	if a.tenants != nil {
 		w := tenant.Write{Txn: txn, Kept: kept, Read: s.readAsServer}
 		if a.quota > 0 && a.size()+a.tenants.Unreported()+a.copying.Load()+int64(cost) >= a.quota/100*crowdedPercent {
@@ -64,32 +60,41 @@ func (s *kvService) review(ctx context.Context, txn *pb.TxnRequest, extra int) (
 			return p, err
 		}
 	}
-	p.admit, p.copied = a, int64(cost-extra-costTxn(txn))
+	p.admit, p.copied = a, int64(copied)
 	others := a.copying.Add(p.copied) - p.copied
-	if err = a.reserve(ctx, cost); err == nil && p.copied > 0 && !a.fits(cost+int(others)) {
+	if err = a.reserve(ctx, mode, cost); err == nil && p.copied > 0 && !a.fits(cost+int(others)) {
 		err = errTooManyRequests // no alarm: the other writes may fail, or be part of the size already
-	}
-	if err != nil {
-		p.done(nil, err)
 	}
 	return p, err
 }
 
-// done ends the reservations. resp gives the path that the write has taken. The zero permit does nothing.
-func (p permit) done(resp *pb.TxnResponse, err error) {
+// done ends the reservations of a write. The zero permit does nothing.
+func (p *permit) done(w *contract.Write) {
 	if p.copied > 0 {
 		p.admit.copying.Add(-p.copied)
 	}
-	if err != nil {
-		resp = nil
-	}
 	if p.ticket != nil {
-		p.ticket.Done(resp)
+		p.ticket.Done(pathOf(w))
 	}
+	*p = permit{}
 }
 
-// thenPath and elsePath describe the outcome of a write that was reviewed in the form of a transaction.
 var thenPath, elsePath = &pb.TxnResponse{Succeeded: true}, &pb.TxnResponse{}
+
+// pathOf returns the path that a write has taken through the transaction that was reviewed, or nil if it has failed.
+func pathOf(w *contract.Write) *pb.TxnResponse {
+	switch r := w.Result.(type) {
+	case nil:
+		return nil
+	case *pb.TxnResponse:
+		return r
+	case *lockcmd.Result:
+		if r.Status != lockcmd.Applied {
+			return elsePath
+		}
+	}
+	return thenPath
+}
 
 // keptValues returns the lengths of the values that puts with ignore_value would copy. Like the store's size,
 // they may be stale.
@@ -111,7 +116,7 @@ func (s *kvService) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept ma
 
 func (s *kvService) readAsServer(ctx context.Context, txn *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
 	err = s.admit.withMemory(ctx, func(ctx context.Context) error {
-		resp, err = s.store.Txn(auth.With(ctx, auth.Server), txn)
+		resp, err = contract.WriteOne[*pb.TxnResponse](auth.With(ctx, auth.Server), s.store, txn, contract.BeyondQuota)
 		return err
 	})
 	return resp, err
@@ -136,10 +141,4 @@ func anyPut(txn *pb.TxnRequest, match func(*pb.PutRequest) bool) (found bool) {
 
 func txnOfPut(put *pb.PutRequest) *pb.TxnRequest {
 	return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}
-}
-
-// rewritesEntry reports whether a transaction of the lock service is a lock command on an existing queue entry.
-// Tenant quotas admit these: they include retries, releases and renewals.
-func rewritesEntry(txn *pb.TxnRequest) bool {
-	return len(txn.GetCompare()) > 0 && txn.GetCompare()[0].GetModRevision() != 0
 }

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -36,21 +37,21 @@ func TestCost(t *testing.T) {
 func TestReserveBoundary(t *testing.T) {
 	n := newNode(t)
 	a := &admission{cluster: adaptCluster(n), size: func() int64 { return 700 }, quota: 1000, log: slog.New(slog.DiscardHandler)}
-	if err := a.reserve(t.Context(), 299); err != nil {
+	if err := a.reserve(t.Context(), contract.Single, 299); err != nil {
 		t.Errorf("below the quota: %v", err)
 	}
 	if len(n.Alarms()) != 0 {
 		t.Error("an alarm was raised below the quota")
 	}
-	if err := a.reserve(t.Context(), 300); !errors.Is(err, errNoSpace) {
+	if err := a.reserve(t.Context(), contract.Single, 300); !errors.Is(err, errNoSpace) {
 		t.Errorf("at the quota: %v", err)
 	}
 	diff(t, []*pb.AlarmMember{{MemberID: testMember, Alarm: pb.AlarmType_NOSPACE}}, n.Alarms())
-	if err := a.reserve(t.Context(), 0); err != nil {
+	if err := a.reserve(t.Context(), contract.Single, 0); err != nil {
 		t.Errorf("without cost: %v", err)
 	}
 	a.quota = -1
-	if err := a.reserve(t.Context(), 1<<40); err != nil {
+	if err := a.reserve(t.Context(), contract.Single, 1<<40); err != nil {
 		t.Errorf("without a quota: %v", err)
 	}
 }

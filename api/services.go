@@ -41,7 +41,9 @@ func (s *Server) services() *services {
 		envelope:        envelopeOf(b.Cluster.MemberID()),
 		minLeaseTTL:     c.shortestLease(),
 	}
-	admit := &admission{cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log}
+	admit := &admission{
+		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log,
+	}
 	gate := &gate{users: b.Users, tokens: c.Tokens, certificates: c.CertificateUsers, log: s.log}
 	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate}
 	leases := &leaseService{

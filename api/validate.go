@@ -1,8 +1,6 @@
 package api
 
 import (
-	"context"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -44,20 +42,20 @@ func (ru *rules) around(id auth.Identity) int {
 	// The header's field number takes two bytes, and its length one without a
 	// sender.
 	const tag, length = 2, 1
-	header := ru.envelope - tag - length + proto.Size(&pb.RequestHeader{Username: id.User, AuthRevision: id.Revision})
+	header := ru.envelope - tag - length
+	if id.User != "" {
+		header += 1 + protowire.SizeBytes(len(id.User))
+	}
+	if id.Revision != 0 {
+		header += 1 + protowire.SizeVarint(id.Revision)
+	}
 	return tag + protowire.SizeBytes(header)
 }
 
-// size refuses a write that is too large for etcd's log, of the sender that ctx
-// names.
-func (ru *rules) size(ctx context.Context, m proto.Message) error {
-	return ru.encodedSize(ru.around(auth.From(ctx)), proto.Size(m))
-}
-
-// encodedSize is size for a request of so many bytes, with the result of around.
-func (ru *rules) encodedSize(around, bytes int) error {
+// size rejects a request of so many bytes if it is too large for etcd's log.
+func (ru *rules) size(id auth.Identity, bytes int) error {
 	// Each kind of request has a field number below 16, so its tag is one byte.
-	if around+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
+	if ru.around(id)+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
 		return errRequestTooLarge
 	}
 	return nil

@@ -207,14 +207,14 @@ func TestSizeLimit(t *testing.T) {
 			if got := entry(r); got != DefaultMaxRequestBytes {
 				t.Fatalf("member %x: the test's largest request has size %d", member, got)
 			}
-			if err := ru.size(ctx, r); err != nil {
+			if err := ru.size(auth.From(ctx), proto.Size(r)); err != nil {
 				t.Errorf("member %x, sender %+v: at the limit: %v", member, id, err)
 			}
 			if err := ru.entrySize(id, &pb.InternalRaftRequest{Put: r}); err != nil {
 				t.Errorf("member %x, sender %+v: entry at the limit: %v", member, id, err)
 			}
 			r.Value = append(r.Value, 0)
-			if err := ru.size(ctx, r); !errors.Is(err, errRequestTooLarge) {
+			if err := ru.size(auth.From(ctx), proto.Size(r)); !errors.Is(err, errRequestTooLarge) {
 				t.Errorf("member %x, sender %+v: above the limit: %v", member, id, err)
 			}
 			if err := ru.entrySize(id, &pb.InternalRaftRequest{Put: r}); !errors.Is(err, errRequestTooLarge) {

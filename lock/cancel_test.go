@@ -19,15 +19,16 @@ type failingCommands struct {
 	used, repaired atomic.Bool
 }
 
-func (s *failingCommands) ApplyLock(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
-	if s.repaired.Load() {
-		return s.LockStore.ApplyLock(ctx, c, quota)
+func (s *failingCommands) Write(ctx context.Context, b contract.Batch) {
+	w := b.Writes[0]
+	if _, command := w.Request.(*lockcmd.Command); !command || s.repaired.Load() {
+		s.LockStore.Write(ctx, b)
+		return
 	}
-	var err error
 	if !s.used.Swap(true) {
-		_, err = s.LockStore.ApplyLock(ctx, c, quota)
+		s.LockStore.Write(ctx, b)
 	}
-	return nil, errors.Join(raft.ErrTimeout, err)
+	w.Result, w.Err = nil, errors.Join(raft.ErrTimeout, w.Err)
 }
 
 // The background retry of a cancellation must not release a lock that the Lock RPC has granted since.

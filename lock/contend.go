@@ -159,7 +159,7 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 		// This form is exempt from tenant quotas, like any change to an entry of the lock API. A waiter passed them on arrival.
 		compare = []*pb.Compare{modified(key, c.kv.ModRevision)}
 	}
-	resp, err := c.s.store.Txn(ctx, &pb.TxnRequest{
+	resp, err := c.s.txn(ctx, &pb.TxnRequest{
 		Compare: compare,
 		Success: append([]*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})}, head...),
 		Failure: append([]*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: key})}, head...),

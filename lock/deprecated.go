@@ -9,7 +9,6 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
@@ -19,8 +18,8 @@ import (
 func adaptBackend(c *Config) contract.LockBackend {
 	b := c.Backend
 	if b.Store == nil && c.Store != nil {
-		adapted := contract.AdaptReader(c.Store, c.Node)
-		b.Store = adaptedStore{releasedStore{c.Store}, adapted, adapted.ReleasedCommands}
+		adapted := contract.AdaptStore(c.Store, c.Node)
+		b.Store = adaptedStore{releasedStore{c.Store}, adapted, adapted}
 	}
 	if b.Node == nil {
 		b.Node = adaptedNode{c.Node}
@@ -38,17 +37,7 @@ type releasedStore struct{ Store }
 type adaptedStore struct {
 	releasedStore
 	contract.Reader
-	commands contract.ReleasedCommands
-}
-
-// ApplyLock ignores the quota.
-func (s adaptedStore) ApplyLock(ctx context.Context, c *lockcmd.Command, _ contract.Quota) (*lockcmd.Result, error) {
-	return s.commands.ApplyLock(ctx, c)
-}
-
-// Txn ignores the quota.
-func (s adaptedStore) Txn(ctx context.Context, r *pb.TxnRequest, _ contract.Quota) (*pb.TxnResponse, error) {
-	return s.Store.Txn(ctx, r)
+	contract.Writer
 }
 
 // LeaseGrant ignores the quota.

@@ -42,7 +42,7 @@ func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.Resp
 			case kv != nil && written(kv):
 				return nil, ErrOtherMode
 			}
-			resp, err := s.store.Txn(ctx, &pb.TxnRequest{
+			resp, err := s.txn(ctx, &pb.TxnRequest{
 				Compare: unchanged(key, kv),
 				Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})},
 			}, contract.WithinQuota)

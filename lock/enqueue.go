@@ -26,6 +26,8 @@ type ticket struct {
 
 	// first has the outcome of the first command if the caller has run that, until write records it.
 	first *Prepared
+	// fresh is set if Prepared.Settle has just found that the grant needs no renewal, so that Finish must not wait for one.
+	fresh bool
 	// wrote is set once a command of the ticket may have applied.
 	wrote bool
 	// entry is the queue entry as last seen, and nil until the attempt is listed in it. rev is the highest

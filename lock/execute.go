@@ -11,11 +11,24 @@ import (
 
 // execute runs a command: as one Raft entry if possible, and otherwise in steps.
 func (s *Service) execute(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
-	result, err := s.store.ApplyLock(ctx, c, quota)
+	result, err := contract.WriteOne[*lockcmd.Result](ctx, s.store, c, quotaAt(c.GetModRevision(), quota))
 	if err != nil || result.Status != lockcmd.Unsupported {
 		return result, err
 	}
 	return s.executeInSteps(ctx, c, quota)
+}
+
+// txn runs a transaction whose first comparison is about a queue entry.
+func (s *Service) txn(ctx context.Context, r *pb.TxnRequest, quota contract.Quota) (*pb.TxnResponse, error) {
+	return contract.WriteOne[*pb.TxnResponse](ctx, s.store, r, quotaAt(r.GetCompare()[0].GetModRevision(), quota))
+}
+
+// quotaAt returns the quota of a write that expects an entry at a mod revision. Tenant quotas apply only to new entries.
+func quotaAt(modRevision int64, quota contract.Quota) contract.Quota {
+	if modRevision != 0 && quota == contract.WithinQuota {
+		return contract.BeyondTenantQuota
+	}
+	return quota
 }
 
 // executeInSteps runs a command through etcd's calls, during a rolling upgrade or across a split point.
@@ -37,7 +50,7 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota 
 			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: c.GetCheck().GetSince() + 1},
 		})
 	}
-	resp, err := s.store.Txn(ctx, txn, quota)
+	resp, err := s.txn(ctx, txn, quota)
 	switch {
 	case err == nil && resp.Succeeded:
 		return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: required}, nil
@@ -65,7 +78,8 @@ func (s *Service) discardLease(ctx context.Context, key string, id int64) {
 // command if the cluster can, because only that makes them a pair.
 func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd.Lease, quota contract.Quota) error {
 	if len(leases) > 1 {
-		if result, err := s.store.ApplyLock(ctx, &lockcmd.Command{Grants: leases}, quota); err != nil || result.Status == lockcmd.Applied {
+		result, err := contract.WriteOne[*lockcmd.Result](ctx, s.store, &lockcmd.Command{Grants: leases}, quota)
+		if err != nil || result.Status == lockcmd.Applied {
 			return err
 		}
 	}

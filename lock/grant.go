@@ -1,24 +1,34 @@
 package lock
 
-import "context"
+import (
+	"context"
+	"time"
+)
+
+// needsRenewal reports whether a ticket must renew the lease of an entry that holds the lock, before it returns the
+// grant. A lease that it has granted since leased needs none, unless the command was slow or this node was paused.
+func (t *ticket) needsRenewal(e *Standing, leased time.Time) bool {
+	if !e.Own {
+		return !t.r.SkipRenewal
+	}
+	return t.s.now().Sub(leased) >= life(leased, e.TTL).TTL/3
+}
 
 // grantAtOnce returns the grant of a ticket whose entry held the lock when its command applied.
 func (t *ticket) grantAtOnce(ctx context.Context) (*Grant, error) {
-	if !t.entry.Own {
-		if t.r.SkipRenewal {
-			return t.grant(Life{}), nil
-		}
-		l, err := t.s.renewLeases(ctx, t.entry)
-		if err != nil {
-			return nil, err
-		}
-		return t.grant(l), nil
+	switch renew := !t.fresh && t.needsRenewal(t.entry, t.leased); {
+	case t.entry.Own && renew:
+		return t.confirm(ctx)
+	case t.entry.Own:
+		return t.grant(life(t.leased, t.entry.TTL)), nil
+	case !renew:
+		return t.grant(Life{}), nil
 	}
-	// A new lease needs no renewal, unless the command was slow or this node was paused.
-	if l := life(t.leased, t.entry.TTL); t.s.now().Sub(t.leased) < l.TTL/3 {
-		return t.grant(l), nil
+	l, err := t.s.renewLeases(ctx, t.entry)
+	if err != nil {
+		return nil, err
 	}
-	return t.confirm(ctx)
+	return t.grant(l), nil
 }
 
 // confirm returns the grant of a ticket whose entry has been seen to hold the lock. It renews the lease

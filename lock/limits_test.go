@@ -12,7 +12,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
@@ -105,12 +104,11 @@ func TestTimeoutsOutlastSlowWithdrawals(t *testing.T) {
 
 type slowCommands struct{ contract.LockStore }
 
-func (s slowCommands) ApplyLock(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
-	time.Sleep(maxDeparture * 2 / 5)
-	if err := ctx.Err(); err != nil {
-		return nil, err
+func (s slowCommands) Write(ctx context.Context, b contract.Batch) {
+	if time.Sleep(maxDeparture * 2 / 5); ctx.Err() == nil {
+		s.LockStore.Write(ctx, b)
 	}
-	return s.LockStore.ApplyLock(ctx, c, quota)
+	b.Fail(ctx.Err())
 }
 
 func TestSharedTryLocksInFlightAreBounded(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // Held is a lock that its caller has, as a call of etcd's Lock service answers it.
@@ -31,6 +33,6 @@ func (s *Service) Unlock(ctx context.Context, key []byte) (*pb.ResponseHeader, e
 		return header, err
 	}
 	// As in etcd, Unlock needs no permission to read the key, and fails with the errors of a deletion.
-	resp, err := s.store.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
+	resp, err := contract.WriteOne[*pb.DeleteRangeResponse](ctx, s.store, &pb.DeleteRangeRequest{Key: key}, contract.BeyondQuota)
 	return resp.GetHeader(), err
 }

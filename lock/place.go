@@ -97,7 +97,7 @@ func (s *Service) remove(ctx context.Context, key []byte, token *int64) (*pb.Res
 
 // deleteAt deletes a key if it has the given mod revision.
 func (s *Service) deleteAt(ctx context.Context, key []byte, mod int64) (*pb.TxnResponse, error) {
-	return s.store.Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{modified(key, mod)}, Success: []*pb.RequestOp{deleteOp(key)}}, contract.BeyondQuota)
+	return s.txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{modified(key, mod)}, Success: []*pb.RequestOp{deleteOp(key)}}, contract.BeyondQuota)
 }
 
 // unchanged returns the condition that a key is still kv, or absent if that is nil. The create revision comes first,

@@ -43,11 +43,8 @@ func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.
 func (p *Prepared) Settle(result *lockcmd.Result, err error) (granted bool) {
 	t := p.ticket
 	p.result, p.err, t.first = result, err, p
-	if err != nil || result.Status != lockcmd.Applied || !result.Clear {
-		return false
-	}
-	// This is the condition of grantAtOnce, with a margin.
-	return t.r.SkipRenewal || p.entry.Own && t.s.now().Sub(p.began) < life(p.began, p.entry.TTL).TTL/4
+	t.fresh = err == nil && result.Status == lockcmd.Applied && result.Clear && !t.needsRenewal(p.entry, p.began)
+	return t.fresh
 }
 
 // Finish completes the Acquire. It returns what AcquireAll returns.

@@ -22,9 +22,13 @@ type refusingStore struct {
 	hangUp func()
 }
 
-func (s refusingStore) Txn(context.Context, *pb.TxnRequest, contract.Quota) (*pb.TxnResponse, error) {
+func (s refusingStore) Write(ctx context.Context, b contract.Batch) {
+	if _, txn := b.Writes[0].Request.(*pb.TxnRequest); !txn {
+		s.LockStore.Write(ctx, b)
+		return
+	}
 	s.hangUp()
-	return nil, s.err
+	b.Fail(s.err)
 }
 
 func (s refusingStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {

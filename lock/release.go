@@ -122,7 +122,7 @@ func (s *Service) recordReason(ctx context.Context, e *Standing, load func() (*S
 		// into a key that is put and deleted at one revision: no read ever sees it, and it blocks nobody.
 		// etcd's calls cannot express that, so the reason is lost if the command is unsupported.
 		key, value := []byte(e.Key+reasonSuffix), Entry{Reason: reason}
-		_, err := s.store.ApplyLock(ctx, &lockcmd.Command{
+		_, err := contract.WriteOne[*lockcmd.Result](ctx, s.store, &lockcmd.Command{
 			Key: []byte(e.Key), ModRevision: e.mod, Ops: []*lockcmd.Op{{Key: key, Value: value.Value()}, {Key: key, Delete: true}},
 		}, contract.BeyondQuota)
 		return err

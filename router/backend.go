@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
 )
 
 // Backend returns the router as the server's other layers call it.
@@ -37,4 +38,26 @@ type backendGroup struct{ *WatchGroup }
 func (g backendGroup) Delivered(id, rev int64) (ok, later bool) {
 	ok = g.WatchGroup.Delivered(id, rev)
 	return ok, !ok
+}
+
+// LeaseRenewBatch declines everything if auth is enabled, because each lease then needs a check of its keys.
+func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64) {
+	r := b.routes()
+	a, err := r.access(ctx)
+	if err != nil || len(ids) == 0 || a.users.Enabled || r.holdsOnAll(a) != nil {
+		return nil
+	}
+	var home dataShard
+	for _, id := range ids {
+		d, err := r.lease(id)
+		if err != nil || home != nil && d != home {
+			return nil
+		}
+		home = d
+	}
+	_ = r.atLeader(ctx, home, func(ctx context.Context, l leader.Leader) error {
+		ttls, err = l.RenewBatch(ctx, a.epoch(), ids)
+		return err
+	})
+	return ttls
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/shard"
@@ -242,4 +243,24 @@ func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*
 // PeekQueue is Peek for the keys that RangeQueue returns.
 func (r *Router) PeekQueue(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.Peek, Filter: contract.Queue, MinRevision: least})
+}
+
+// Put writes one key.
+func (r *Router) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
+	return contract.WriteOne[*pb.PutResponse](ctx, backend{r}, req, contract.WithinQuota)
+}
+
+// DeleteRange deletes the keys of a range.
+func (r *Router) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+	return contract.WriteOne[*pb.DeleteRangeResponse](ctx, backend{r}, req, contract.WithinQuota)
+}
+
+// Txn runs a transaction.
+func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return contract.WriteOne[*pb.TxnResponse](ctx, backend{r}, req, contract.WithinQuota)
+}
+
+// ApplyLock runs a command of the lock API on the shard of its key.
+func (r *Router) ApplyLock(ctx context.Context, req *lockcmd.Command) (*lockcmd.Result, error) {
+	return contract.WriteOne[*lockcmd.Result](ctx, backend{r}, req, contract.WithinQuota)
 }

@@ -1,110 +1,74 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Put writes one key.
-func (r *Router) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
-	return routed(ctx, r, req, (*routing).tryPut)
-}
+// Each route function checks the permissions for the keys of one type of write, and returns its command. If the write
+// needs no command or several shards, the function completes it instead.
 
-func (r *routing) tryPut(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, error) {
-	d, err := r.span(keys.Point(req.Key))
-	if err != nil {
-		return nil, err
-	}
-	a, err := r.access(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := a.users.Put(a.id, req); err != nil {
-		return nil, err
-	}
-	var leases []int64
+func (r *routing) routePut(a access, req *pb.PutRequest) (c command, err error) {
 	if req.Lease != 0 {
-		leases = []int64{req.Lease}
+		c.leases = []int64{req.Lease}
 	}
-	if err := r.mayUse(ctx, a, d, leases...); err != nil {
-		return nil, err
-	}
-	return write[*pb.PutResponse](ctx, r, d, a.command(shard.KindPut, req, leases...))
+	c = a.command(shard.KindPut, req, c.leases...)
+	c.shard, err = r.span(keys.Point(req.Key))
+	return c, cmp.Or(err, a.users.Put(a.id, req))
 }
 
-// DeleteRange deletes the keys of a range.
-func (r *Router) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return routed(ctx, r, req, (*routing).tryDeleteRange)
-}
-
-func (r *routing) tryDeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+func (r *routing) routeDelete(ctx context.Context, a access, req *pb.DeleteRangeRequest) (c command, resp any, err error) {
 	check := func(a access) error { return a.users.DeleteRange(a.id, req) }
-	d, err := r.span(keys.FromRange(req.Key, req.RangeEnd))
+	c = a.command(shard.KindDeleteRange, req)
+	c.shard, err = r.span(keys.FromRange(req.Key, req.RangeEnd))
 	if errors.Is(err, ErrSeveralShards) && r.writesWide() {
-		return r.wideDelete(ctx, req, check)
+		return completed(r.wideDelete(ctx, req, check))
 	}
 	if err != nil {
-		return nil, r.refusal(ctx, check, err)
+		return c, nil, r.refusal(ctx, check, err)
 	}
 	if resp, done, err := r.unchangedDelete(ctx, req, check); done {
-		return resp, err
+		return completed(resp, err)
 	}
-	a, err := r.access(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := check(a); err != nil {
-		return nil, err
-	}
-	return write[*pb.DeleteRangeResponse](ctx, r, d, a.command(shard.KindDeleteRange, req))
+	return c, nil, check(a)
 }
 
-// Txn runs a transaction.
-func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return routed(ctx, r, req, (*routing).tryTxn)
-}
-
-func (r *routing) tryTxn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
+func (r *routing) routeTxn(ctx context.Context, mode contract.Mode, a access, req *pb.TxnRequest) (c command, resp any, err error) {
 	check := func(a access) error { return a.users.Txn(a.id, req) }
 	if reads, serializable := readOnly(req); reads || !writes(req) {
-		return r.readTxn(ctx, req, fresh{serializable: serializable}, check)
+		return completed(r.readTxn(ctx, req, fresh{serializable: serializable}, check))
 	}
-	d, err := r.txnShard(req)
+	c = a.command(shard.KindTxn, req, auth.Leases(req)...)
+	c.shard, err = r.txnShard(req)
 	if errors.Is(err, ErrSeveralShards) && r.writesWide() {
-		return r.wideTxn(ctx, req, check)
+		return completed(r.wideTxn(ctx, req, check))
 	}
 	if err != nil {
-		return nil, r.refusal(ctx, check, err)
+		return c, nil, r.refusal(ctx, check, err)
 	}
-	leases := auth.Leases(req)
 	checkAll := func(a access) error {
 		if err := check(a); err != nil {
 			return err
 		}
-		return r.mayUse(ctx, a, d, leases...)
+		return r.mayUse(ctx, a, c.shard, c.leases...)
 	}
-	if resp, done, err := r.unchangedTxn(ctx, req, checkAll, comparesIn(d)); done {
-		return resp, err
+	if resp, done, err := r.unchangedTxn(ctx, mode, req, checkAll, comparesIn(c.shard)); done {
+		return completed(resp, err)
 	}
-	a, err := r.access(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := checkAll(a); err != nil {
-		return nil, err
-	}
-	return write[*pb.TxnResponse](ctx, r, d, a.command(shard.KindTxn, req, leases...))
+	return c, nil, check(a)
 }
+
+// completed returns the results of a route function that has completed its write.
+func completed(resp any, err error) (command, any, error) { return command{}, resp, err }
 
 // readTxn answers a transaction that names no key to write.
 func (r *routing) readTxn(ctx context.Context, req *pb.TxnRequest, f fresh, check func(access) error) (*pb.TxnResponse, error) {
@@ -161,43 +125,4 @@ func readOnly(req *pb.TxnRequest) (reads, serializable bool) {
 		}
 	}
 	return true, serializable
-}
-
-// command is a request for a shard's log.
-type command struct {
-	kind    shard.Kind
-	request proto.Message
-	access  access
-	// guard is nil for what may be applied unchecked.
-	guard *shard.Guard
-}
-
-// command returns a user's request that was checked and uses leases.
-func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) command {
-	return command{kind: kind, request: req, access: a, guard: a.guard(leases...)}
-}
-
-// write puts a command through the log of d.
-func write[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *routing, d dataShard, c command) (resp Response, err error) {
-	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
-		return r.inTurn(ctx, d.ShardID(), 1+proto.Size(c.request)/bytesPerWrite, func() error {
-			result, err := writeReserved(ctx, l, d, c)
-			if err != nil {
-				return c.access.refused(err)
-			}
-			resp, err = responseOf[Response](r.Router, result)
-			return err
-		})
-	})
-	return resp, err
-}
-
-// responseOf returns the result of a write as a response for a client.
-func responseOf[Response interface{ GetHeader() *pb.ResponseHeader }](r *Router, result any) (Response, error) {
-	resp, ok := result.(Response)
-	if !ok {
-		return resp, fmt.Errorf("write: unexpected result type %T", result)
-	}
-	r.noteShown(resp.GetHeader())
-	return resp, nil
 }

@@ -1,43 +1,28 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// ApplyLock runs a command of the lock API on the shard of its key.
-func (r *Router) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	return routed(ctx, r, c, (*routing).tryApplyLock)
-}
-
-func (r *routing) tryApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	if len(c.GetKey()) == 0 {
-		return r.grantLockLeases(ctx, c.GetGrants())
+// routeLock is the route function for a lock command. The lock service runs an unsupported one in several steps.
+func (r *routing) routeLock(ctx context.Context, mode contract.Mode, a access, req *lockcmd.Command) (c command, resp any, err error) {
+	if len(req.GetKey()) == 0 {
+		return completed(r.grantLockLeases(ctx, req.GetGrants()))
 	}
-	d, err := r.lockShard(c)
+	c = a.command(shard.KindLock, req, a.leasesOf(req)...)
+	c.shard, err = r.lockShard(req)
 	if errors.Is(err, ErrSeveralShards) || !r.system.State().CommandsLocks() {
-		return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
+		return completed(&lockcmd.Result{Status: lockcmd.Unsupported}, mode.MayWait(contract.ForShard))
 	}
-	if err != nil {
-		return nil, err
-	}
-	a, err := r.access(ctx)
-	if err != nil {
-		return nil, err
-	}
-	leases := a.leasesOf(c)
-	if err := a.mayLock(c); err != nil {
-		return nil, err
-	}
-	if err := r.mayUse(ctx, a, d, leases...); err != nil {
-		return nil, err
-	}
-	return write[*lockcmd.Result](ctx, r, d, a.command(shard.KindLock, c, leases...))
+	return c, nil, cmp.Or(err, a.mayLock(req))
 }
 
 // leasesOf returns the existing leases whose use by a lock command needs a permission.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -125,7 +126,7 @@ func (r *routing) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(ac
 		}
 		return nil
 	}
-	if resp, done, err := r.unchangedTxn(ctx, req, checkAll, t.compares); done {
+	if resp, done, err := r.unchangedTxn(ctx, contract.Single, req, checkAll, t.compares); done {
 		return resp, err
 	}
 	if t.access, err = r.access(ctx); err != nil {

@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // Where several shards share the order of revisions each command takes a number of it,
@@ -18,7 +19,7 @@ import (
 // it compares on what this node has, if that can be read. done is false if it has to go through
 // the log.
 func (r *routing) unchangedTxn(
-	ctx context.Context, req *pb.TxnRequest, check func(access) error,
+	ctx context.Context, mode contract.Mode, req *pb.TxnRequest, check func(access) error,
 	compares func(context.Context, *pb.TxnRequest) (succeeds, known bool),
 ) (resp *pb.TxnResponse, done bool, err error) {
 	succeeds, known := compares(ctx, req)
@@ -33,6 +34,9 @@ func (r *routing) unchangedTxn(
 	}
 	if writes(path) {
 		return nil, false, nil
+	}
+	if err := mode.MayWait(contract.ForRead); err != nil {
+		return nil, true, err
 	}
 	resp, err = r.readTxn(ctx, path, fresh{}, check)
 	if err == nil && resp.Succeeded != succeeds {

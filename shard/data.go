@@ -11,14 +11,12 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -266,98 +264,6 @@ func (d *Data) Replica() *raft.Replica { return d.replica }
 // Store returns the keys. A read of its newest state is linearizable behind a
 // Confirm of the replica.
 func (d *Data) Store() *mvcc.Store { return d.store }
-
-// Write puts one of etcd's requests through the log and returns etcd's answer to
-// it, whose header has the revision alone. g is nil for a request that is not
-// guarded. Errors are those of Replica.Propose, the rejections of mvcc and lease, and
-// for a guarded one ErrOutdated and ErrForbidden.
-func (d *Data) Write(ctx context.Context, g *Guard, kind Kind, request proto.Message) (any, error) {
-	payload, err := raft.EncodeRequest(request)
-	if err != nil {
-		return nil, err
-	}
-	o, err := d.submit(ctx, raft.Proposal{Kind: raft.Kind(kind), Payload: payload}, request, g)
-	if err != nil {
-		return nil, err
-	}
-	return o.Result, o.Err
-}
-
-// Tap has fn called with each write request that this replica is about to propose; nil stops that. fn
-// must not block, and must not keep or change the request.
-func (d *Data) Tap(fn func(request proto.Message)) {
-	if fn == nil {
-		d.tap.Store(nil)
-	} else {
-		d.tap.Store(&fn)
-	}
-}
-
-// submit puts a request through the log, with a number if the shard is ordered and
-// not before it has its first shape.
-// Leases that are kept elsewhere are seen to first. g is nil for a command that is not
-// guarded.
-func (d *Data) submit(ctx context.Context, p raft.Proposal, request proto.Message, g *Guard) (o raft.Outcome, err error) {
-	switch Kind(p.Kind) { //nolint:exhaustive // the others are requests of clients
-	case KindFreeze:
-		return d.freeze(ctx, p)
-	case KindThaw, KindCopy, KindActivate:
-		return d.replica.Decide(ctx, p)
-	}
-	n, err := d.describe(&p, request)
-	if err != nil {
-		return o, err
-	}
-	if n != nil {
-		if err := d.awaitNeed(ctx, n); err != nil {
-			return o, err
-		}
-		if foreign := d.foreignLeases(d.Shape(), request); len(foreign) > 0 {
-			return d.attachAndSubmit(ctx, p, foreign, g)
-		}
-	}
-	kind, payload := guarded(g, Kind(p.Kind), p.Payload)
-	p.Kind, p.Payload = raft.Kind(kind), payload
-	return d.replica.Decide(ctx, p)
-}
-
-// describe admits a client's request and completes its proposal. It returns what the request needs of an ordered shard, or nil.
-func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *need, err error) {
-	if err := d.admit(len(p.Payload)); err != nil {
-		return nil, err
-	}
-	shape := d.Shape()
-	if !shape.HasShape() {
-		return nil, raft.ErrNotLeader
-	}
-	if tap := d.tap.Load(); tap != nil {
-		(*tap)(request)
-	}
-	p.Priority = priorityOf(request)
-	if d.standsBehind(request) {
-		p.Patience = raft.BehindOthers
-	}
-	if !shape.Ordered {
-		return nil, nil //nolint:nilnil // such a shard has no key locks
-	}
-	if p.Numbers, err = numbers(Kind(p.Kind), p.Payload); err != nil {
-		return nil, err
-	}
-	reads, writes, known := touches(request)
-	p.Writes = raft.Writes{Spans: writes, Unknown: !known}
-	n := &need{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
-	switch req := request.(type) {
-	case *pb.LeaseRevokeRequest:
-		n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here
-	case *pb.PutRequest:
-		n.use(req.Lease)
-	case *pb.TxnRequest:
-		mvcc.EachPut(req, func(put *pb.PutRequest) { n.use(put.Lease) })
-	case *lockcmd.Command:
-		n.leases = req.Attaches()
-	}
-	return n, nil
-}
 
 // Promise is Replica.Promise.
 func (d *Data) Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {

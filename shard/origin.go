@@ -88,7 +88,7 @@ func (d *Data) requestOf(ctx context.Context, s *Sent) (raft.Outcome, error) {
 	if err != nil {
 		return raft.Outcome{}, err
 	}
-	return d.submit(ctx, raft.Proposal{Kind: raft.Kind(s.Kind), Payload: s.Request, Term: s.Term, ID: s.ID}, request, s.Guard)
+	return d.submit(ctx, s, request)
 }
 
 // stepOf has the shard take a step of a transaction that another node coordinates.

@@ -32,12 +32,14 @@ func Carried[T *Scope | AuthEpoch | AdmitFunc](ctx context.Context, fallback T) 
 	return Optional(ctx.Value(carriedKey[T]{}), fallback)
 }
 
-// ReleasedReader has the reads that api.Store and lock.Store share.
-type ReleasedReader interface {
+// ReleasedStore has the methods that api.Store and lock.Store share.
+type ReleasedStore interface {
 	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 	RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved RangeFunc, err error)
 	Divided(key, end []byte) bool
+	Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
+	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
 }
 
 // ReleasedCommands is the optional extension of api.Store and lock.Store that router.Router implements.
@@ -60,20 +62,20 @@ type queuePeeker interface {
 	PeekQueue(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
 }
 
-// AdaptedReader is a Reader over a released store.
-type AdaptedReader struct {
-	ReleasedReader
+// AdaptedStore is a Reader and a Writer over a released store.
+type AdaptedStore struct {
+	ReleasedStore
 	ReleasedCommands
 	peeker ReleasedPeeker
 }
 
-// AdaptReader adapts a released store. If that has no lock commands, ApplyLock returns lockcmd.Unsupported.
-func AdaptReader(store ReleasedReader, peeker ReleasedPeeker) AdaptedReader {
-	return AdaptedReader{store, Optional[ReleasedCommands](store, noCommands{store.Range}), peeker}
+// AdaptStore adapts a released store. If that has no lock commands, ApplyLock returns lockcmd.Unsupported.
+func AdaptStore(store ReleasedStore, peeker ReleasedPeeker) AdaptedStore {
+	return AdaptedStore{store, Optional[ReleasedCommands](store, noCommands{store.Range}), peeker}
 }
 
 // Read calls the released method that serves the query.
-func (a AdaptedReader) Read(ctx context.Context, q Query) (*pb.RangeResponse, error) {
+func (a AdaptedStore) Read(ctx context.Context, q Query) (*pb.RangeResponse, error) {
 	switch p, filters := a.peeker.(queuePeeker); {
 	case q.Consistency == Peek && q.Filter == Queue && filters:
 		return p.PeekQueue(ctx, q.Range, q.MinRevision)
@@ -91,6 +93,20 @@ func (a AdaptedReader) Read(ctx context.Context, q Query) (*pb.RangeResponse, er
 		return a.RangeEntries(ctx, q.Range)
 	}
 	return a.Range(ctx, q.Range)
+}
+
+// Write calls the released method of each write. It leaves quotas to the store, and puts to package api.
+func (a AdaptedStore) Write(ctx context.Context, b Batch) {
+	for _, w := range b.Writes {
+		switch r := w.Request.(type) {
+		case *pb.DeleteRangeRequest:
+			w.Finish(a.DeleteRange(ctx, r))
+		case *pb.TxnRequest:
+			w.Finish(a.Txn(ctx, r))
+		case *lockcmd.Command:
+			w.Finish(a.ApplyLock(ctx, r))
+		}
+	}
 }
 
 type noCommands struct{ read RangeFunc }

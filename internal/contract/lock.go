@@ -2,10 +2,9 @@ package contract
 
 import (
 	"context"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // LockBackend is the server around the lock service.
@@ -15,24 +14,14 @@ type LockBackend struct {
 	Host  LockHost
 }
 
-// Quota says whether the store's quota, the NOSPACE alarm and tenant quotas can reject a write.
-type Quota bool
-
-const (
-	// WithinQuota is for ordinary writes.
-	WithinQuota Quota = false
-	// BeyondQuota is for releases, renewals, retries and cancellations. They can rewrite a queue entry, and rejecting
-	// them would strand locks or let them expire.
-	BeyondQuota Quota = true
-)
+// MaxDeparture is how long the lock service waits for a command or a cleanup after its caller has gone.
+const MaxDeparture = 10 * time.Second
 
 // LockStore is the part of Store and Leases that locks use. It validates, admits and authorizes each call like
 // a client's own, and its errors go to the client unchanged.
 type LockStore interface {
 	Reader
-	ApplyLock(ctx context.Context, c *lockcmd.Command, quota Quota) (*lockcmd.Result, error)
-	Txn(ctx context.Context, r *pb.TxnRequest, quota Quota) (*pb.TxnResponse, error)
-	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
+	Writer
 	LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota Quota) (*pb.LeaseGrantResponse, error)
 	LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
 	// LeaseRenew returns a TTL of 0 if there is no such lease, and LeaseTimeToLive a TTL of -1.

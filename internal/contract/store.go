@@ -4,23 +4,18 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // Store is the keyspace. Requests have been validated, and response headers carry only the revision. An error is
 // a sentinel of a lower package, or the context's.
 type Store interface {
 	Reader
-	Batcher
+	Writer
+	// BatchShard returns the shard of a key, or false if Write would decline all grouped writes to it. It never waits.
+	BatchShard(key []byte) (shard uint64, ok bool)
 	// RangeStream passes the response to emit in chunks of about maxBytes. The last has the header, more and count.
 	RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
-	Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error)
-	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
-	Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
 	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)
-	// ApplyLock runs a lock command. A command without a key may only grant leases.
-	ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error)
 }
 
 // Leases is the lease table.

@@ -66,11 +66,14 @@ func (s clusterService) ConfirmSize(ctx context.Context) error { return s.node.r
 
 // trusted returns an error if a CORRUPT alarm says that this node's data may be wrong. The alarm may have been
 // disarmed at another node, so a refusal needs a read barrier, except for a serializable request.
-func (n *Node) trusted(ctx context.Context, serializable bool) error {
+func (n *Node) trusted(ctx context.Context, mode contract.Mode, serializable bool) error {
 	if !n.suspect() {
 		return nil
 	}
 	if !serializable {
+		if err := mode.MayWait(contract.ForAlarm); err != nil {
+			return err
+		}
 		if err := n.alarmBarrier.await(ctx); err != nil || !n.suspect() {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -27,7 +28,7 @@ type guardedStore struct {
 
 // Read serves a query, unless this node's data may be corrupt.
 func (s guardedStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if err := s.node.trusted(ctx, q.Range.GetSerializable() || q.Consistency.Internal()); err != nil {
+	if err := s.node.trusted(ctx, contract.Single, q.Range.GetSerializable() || q.Consistency.Internal()); err != nil {
 		return nil, err
 	}
 	return s.store.Read(ctx, q)
@@ -39,7 +40,7 @@ func (s guardedStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte)
 ) {
 	ttl, passed, err := s.store.LeaseRenewAhead(ctx, id, key)
 	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		if err := s.node.trusted(ctx, false); err != nil {
+		if err := s.node.trusted(ctx, contract.Single, false); err != nil {
 			return nil, err
 		}
 		return passed(ctx, r)
@@ -48,56 +49,24 @@ func (s guardedStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte)
 
 // RangeStream is Range in chunks.
 func (s guardedStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
-	if err := s.node.trusted(ctx, r.GetSerializable()); err != nil {
+	if err := s.node.trusted(ctx, contract.Single, r.GetSerializable()); err != nil {
 		return err
 	}
 	return s.store.RangeStream(ctx, r, maxBytes, emit)
 }
 
-// Txn runs a transaction, unless what this node holds may be wrong.
-func (s guardedStore) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if err := s.node.trusted(ctx, false); err != nil {
-		return nil, err
-	}
-	if !s.node.rollback.open() && mayPut(r) {
-		if err := s.node.rollback.await(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return s.store.Txn(ctx, r)
-}
-
-// ApplyLock runs a lock command, unless this node's data may be corrupt.
-func (s guardedStore) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	if err := s.node.trusted(ctx, false); err != nil {
-		return nil, err
-	}
-	if !s.node.rollback.open() && mayPut(c.Txn()) {
-		if err := s.node.rollback.await(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.node.quota.throttle.wait(ctx, c); err != nil {
-		return nil, err
-	}
-	result, err := s.store.ApplyLock(ctx, c)
-	if err == nil {
-		s.node.quota.lockCommand()
-	}
-	return result, err
-}
-
 // BatchShard reads no keys.
 func (s guardedStore) BatchShard(key []byte) (uint64, bool) { return s.store.BatchShard(key) }
 
-// WriteBatch makes lock writes, unless this node's data may be corrupt or acquires are throttled.
-func (s guardedStore) WriteBatch(ctx context.Context, shard uint64, writes []*contract.Write, waiting func()) {
-	if s.node.suspect() || !s.node.rollback.open() || s.node.quota.throttle.delays(writes) {
-		contract.Fail(writes, contract.ErrDeclined)
-		return
+// Write makes the writes that admit lets pass.
+func (s guardedStore) Write(ctx context.Context, b contract.Batch) {
+	for _, w := range b.Writes {
+		w.Err = s.admit(ctx, b.Mode, w.Request)
 	}
-	s.store.WriteBatch(ctx, shard, writes, waiting)
-	for _, w := range writes {
+	if b = b.Pending(); len(b.Writes) > 0 {
+		s.store.Write(ctx, b)
+	}
+	for _, w := range b.Writes {
 		if _, ok := w.Result.(*lockcmd.Result); ok {
 			s.node.quota.lockCommand()
 			return
@@ -105,24 +74,22 @@ func (s guardedStore) WriteBatch(ctx context.Context, shard uint64, writes []*co
 	}
 }
 
+// admit rejects a write if this node's data may be corrupt. It delays puts until the rollback check, and throttles acquires.
+func (s guardedStore) admit(ctx context.Context, mode contract.Mode, request proto.Message) error {
+	if err := s.node.trusted(ctx, mode, false); err != nil {
+		return err
+	}
+	if err := s.node.rollback.admit(ctx, mode, request); err != nil {
+		return err
+	}
+	return s.node.quota.throttle.admit(ctx, mode, request)
+}
+
 // LeaseNear reads no keys.
 func (s guardedStore) LeaseNear(key []byte) int64 { return s.store.LeaseNear(key) }
 
 // Divided reads no keys.
 func (s guardedStore) Divided(key, end []byte) bool { return s.store.Divided(key, end) }
-
-// Put waits only for the rollback check: package api rejects all writes under a CORRUPT alarm.
-func (s guardedStore) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	if err := s.node.rollback.await(ctx); err != nil {
-		return nil, err
-	}
-	return s.store.Put(ctx, r)
-}
-
-// DeleteRange needs no guard: package api rejects all writes under a CORRUPT alarm.
-func (s guardedStore) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return s.store.DeleteRange(ctx, r)
-}
 
 // Compact needs no guard: package api rejects all writes under a CORRUPT alarm.
 func (s guardedStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {

@@ -11,14 +11,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // servedWhileCorrupt lists the methods that a CORRUPT alarm does not stop in the node. Any other must be rejected.
 var servedWhileCorrupt = []string{
 	// Package api rejects these writes on all nodes.
-	"Put", "DeleteRange", "Compact", "LeaseGrant", "LeaseRevoke", "WriteBatch",
+	"Compact", "LeaseGrant", "LeaseRevoke",
 	// Holders keep their leases and waiters their watches.
 	"LeaseRenew", "LeaseRenewBatch", "LeaseTimeToLive", "LeaseLeases", "NewWatchGroup",
 	// Operators examine and retire the node.
@@ -29,8 +28,9 @@ var servedWhileCorrupt = []string{
 
 // callRead calls a function with a valid argument of each type, and then any function that it returns.
 func callRead(ctx context.Context, fn reflect.Value) error {
+	w := &contract.Write{Request: &pb.TxnRequest{}}
 	samples := []any{
-		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"), &pb.TxnRequest{}, &lockcmd.Command{}, 1 << 20,
+		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"), contract.Batch{Writes: []*contract.Write{w}}, 1 << 20,
 		discardedBackup{io.Discard}, contract.Query{Range: &pb.RangeRequest{Key: []byte("k")}},
 		func(*pb.RangeResponse) error { return nil },
 	}
@@ -50,7 +50,7 @@ func callRead(ctx context.Context, fn reflect.Value) error {
 			return callRead(ctx, result)
 		}
 	}
-	return nil
+	return w.Err
 }
 
 // The methods come from the contract, so a new read fails this test until it is guarded.

@@ -18,7 +18,7 @@ type maintenance struct {
 
 // WriteSnapshot writes a backup, unless what this node holds may be wrong.
 func (m maintenance) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
-	if err := m.node.trusted(ctx, false); err != nil {
+	if err := m.node.trusted(ctx, contract.Single, false); err != nil {
 		return err
 	}
 	return m.storage.WriteSnapshot(ctx, w)
@@ -26,7 +26,7 @@ func (m maintenance) WriteSnapshot(ctx context.Context, w contract.SnapshotWrite
 
 // ReadOwn reads what this node holds, unless that may be wrong.
 func (m maintenance) ReadOwn(ctx context.Context) error {
-	if err := m.node.trusted(ctx, true); err != nil {
+	if err := m.node.trusted(ctx, contract.Single, true); err != nil {
 		return err
 	}
 	return m.storage.ReadOwn(ctx)

@@ -2,14 +2,17 @@ package node
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/member/rollback"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // rollbackGate delays writes until the node has checked for a rollback. Its zero value, for a node without backups, is open.
@@ -30,10 +33,13 @@ func (g rollbackGate) open() bool {
 	}
 }
 
-// await returns nil when the gate is open.
-func (g rollbackGate) await(ctx context.Context) error {
-	if g.open() {
+// admit lets a request that may put a key wait until the gate is open.
+func (g rollbackGate) admit(ctx context.Context, mode contract.Mode, request proto.Message) error {
+	if g.open() || !mayPut(request) {
 		return nil
+	}
+	if err := mode.MayWait(contract.ForAlarm); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, g.timeout, raft.ErrTimeout)
 	defer cancel()
@@ -54,10 +60,16 @@ func (g rollbackGate) check(ctx context.Context) error {
 
 func (g rollbackGate) checked() bool { return g.guard != nil && g.guard.Checked() }
 
-// mayPut reports whether any branch of a transaction has a put.
-func mayPut(r *pb.TxnRequest) bool {
-	puts := func(op *pb.RequestOp) bool { return op.GetRequestPut() != nil || mayPut(op.GetRequestTxn()) }
-	return slices.ContainsFunc(r.GetSuccess(), puts) || slices.ContainsFunc(r.GetFailure(), puts)
+func mayPut(request proto.Message) (puts bool) {
+	switch r := request.(type) {
+	case *pb.PutRequest:
+		return true
+	case *pb.TxnRequest:
+		mvcc.EachPut(r, func(*pb.PutRequest) { puts = true })
+	case *lockcmd.Command:
+		return mayPut(r.Txn())
+	}
+	return puts
 }
 
 // guardRollback starts the check for a rollback, which runs until ctx ends.

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -33,12 +35,17 @@ func (t *throttle) arm() {
 
 func (t *throttle) disarm() { t.from.Store(0) }
 
-// wait sleeps for a command's delay.
-func (t *throttle) wait(ctx context.Context, c *lockcmd.Command) error {
-	if d := t.delay(c); d > 0 && !timing.Sleep(ctx, d) {
-		return context.Cause(ctx)
+// admit sleeps for a request's delay.
+func (t *throttle) admit(ctx context.Context, mode contract.Mode, request proto.Message) error {
+	c, _ := request.(*lockcmd.Command)
+	d := t.delay(c)
+	if d == 0 {
+		return nil
 	}
-	return nil
+	if err := mode.MayWait(contract.ForThrottle); err != nil || timing.Sleep(ctx, d) {
+		return err
+	}
+	return context.Cause(ctx)
 }
 
 // delay is proportional to the excess size for a command that creates a queue entry. Releases and renewals never wait.
@@ -48,16 +55,6 @@ func (t *throttle) delay(c *lockcmd.Command) time.Duration {
 		return 0
 	}
 	return time.Duration(min(max(float64(t.size()-from)/float64(t.quota-from), 0), 1) * float64(maxAcquireDelay))
-}
-
-// delays reports whether any write of a batch has a delay.
-func (t *throttle) delays(writes []*contract.Write) bool {
-	for _, w := range writes {
-		if c, ok := w.Request.(*lockcmd.Command); ok && createsEntry(c) {
-			return t.delay(c) > 0
-		}
-	}
-	return false
 }
 
 func createsEntry(c *lockcmd.Command) bool {

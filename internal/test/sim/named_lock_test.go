@@ -26,24 +26,19 @@ import (
 // routed is a router as locks stand on it.
 type routed struct{ contract.Router }
 
-// ApplyLock offers the commands with an even mod revision, which include all new entries, to a batch first.
-func (r routed) ApplyLock(ctx context.Context, c *lockcmd.Command, _ contract.Quota) (*lockcmd.Result, error) {
-	if id, ok := r.BatchShard(c.GetKey()); ok && len(c.GetKey()) > 0 && c.GetModRevision()%2 == 0 {
-		payload, err := raft.EncodeRequest(c)
-		if err != nil {
-			return nil, err
+// Write offers the commands with an even mod revision, which include all new entries, to a group first.
+func (r routed) Write(ctx context.Context, b contract.Batch) {
+	w := b.Writes[0]
+	if c, _ := w.Request.(*lockcmd.Command); len(c.GetKey()) > 0 && c.GetModRevision()%2 == 0 {
+		if w.Payload, w.Err = raft.EncodeRequest(c); w.Err == nil {
+			r.Router.Write(ctx, contract.Batch{Writes: b.Writes, Mode: contract.Grouped, Waiting: func() {}})
 		}
-		w := &contract.Write{Request: c, Payload: payload}
-		if r.WriteBatch(ctx, id, []*contract.Write{w}, func() {}); !errors.Is(w.Err, contract.ErrDeclined) {
-			result, _ := w.Result.(*lockcmd.Result)
-			return result, w.Err
+		if !errors.As(w.Err, new(contract.DeclinedError)) {
+			return
 		}
+		w.Err = nil
 	}
-	return r.Router.ApplyLock(ctx, c)
-}
-
-func (r routed) Txn(ctx context.Context, req *pb.TxnRequest, _ contract.Quota) (*pb.TxnResponse, error) {
-	return r.Router.Txn(ctx, req)
+	r.Router.Write(ctx, b)
 }
 
 func (r routed) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest, _ contract.Quota) (*pb.LeaseGrantResponse, error) {

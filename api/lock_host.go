@@ -1,0 +1,43 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/auth"
+)
+
+// AsServer returns a context that passes authentication.
+func (lockStore) AsServer(ctx context.Context) context.Context {
+	return auth.With(ctx, auth.Server)
+}
+
+// Rejected reports whether a status means that the request was refused before it could apply.
+func (lockStore) Rejected(err error) bool {
+	switch status.Code(err) {
+	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated,
+		codes.ResourceExhausted, codes.FailedPrecondition, codes.Unimplemented:
+		return true
+	default:
+		return false
+	}
+}
+
+// Overloaded reports whether an error is "too many requests".
+func (lockStore) Overloaded(err error) bool { return errors.Is(toStatus(err), errTooManyRequests) }
+
+// Transient reports whether an error is a timeout, an overload or an expired login.
+func (lockStore) Transient(err error) bool {
+	err = toStatus(err)
+	return timedOut(err) || errors.Is(err, errTooManyRequests) || httpCode(err) == http.StatusUnauthorized
+}
+
+// Stopping reports whether the server's shutdown has ended a call.
+func (lockStore) Stopping(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errStopped) }
+
+// MinTTL returns the shortest TTL of a lease in seconds.
+func (s lockStore) MinTTL() int64 { return s.lease.rules.minLeaseTTL }

@@ -1,0 +1,133 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+)
+
+// clientWrite is a write with its state in the API's checks.
+type clientWrite struct {
+	*contract.Write
+
+	// cost is the bytes that count against the store's quota.
+	cost int
+	// reviewed is the write as a transaction if it needs a review, which returns permit.
+	reviewed *pb.TxnRequest
+	permit   permit
+}
+
+// Write is the path of every put, delete, transaction and lock command. It checks in etcd's order: the store's quota,
+// the request, the caller, the size and the alarms. Tenant quotas come last. The errors of a group have yet to pass toStatus.
+func (s *kvService) Write(ctx context.Context, b contract.Batch) {
+	needs, valid := needNothing, make([]clientWrite, 0, len(b.Writes))
+	for _, w := range b.Writes {
+		if _, ok := w.Request.(*lockcmd.Command); ok {
+			needs = needUser // it can grant leases
+		}
+		c := clientWrite{Write: w}
+		if w.Err = s.validate(ctx, b, &c); w.Err == nil {
+			valid = append(valid, c)
+		}
+	}
+	if len(valid) == 0 {
+		return
+	}
+	_, err := checked(ctx, s.gate, needs, func(ctx context.Context) (struct{}, error) {
+		s.writeAsCaller(ctx, b, valid)
+		return struct{}{}, b.TakeErr()
+	})
+	b.Fail(err)
+}
+
+// validate makes the checks that precede authentication, and sets the cost of a write.
+func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWrite) (invalid error) {
+	switch tenants := b.Quota == contract.WithinQuota; r := w.Request.(type) {
+	case *pb.PutRequest:
+		if w.cost, invalid = costPut(r), checkPut(r); tenants && s.admit.needsReview(r) {
+			w.reviewed = txnOfPut(r)
+		}
+	case *pb.DeleteRangeRequest:
+		invalid = checkDeleteRange(r)
+	case *pb.TxnRequest:
+		if w.cost, invalid = costTxn(r), s.rules.txn(r); tenants && anyPut(r, s.admit.needsReview) {
+			w.reviewed = r
+		}
+	case *lockcmd.Command:
+		if w.cost = costLock(r); tenants && s.admit.tenants.Covers(r.GetKey()) {
+			w.reviewed = r.Txn()
+		}
+	}
+	if w.cost = charged(w.cost, b.Quota); w.reviewed != nil {
+		return invalid // it must not raise NOSPACE before its tenant quota has had the chance to reject it
+	}
+	return cmp.Or(s.admit.reserve(ctx, b.Mode, w.cost), invalid)
+}
+
+// writeAsCaller makes one attempt at the writes of an identified caller.
+func (s *kvService) writeAsCaller(ctx context.Context, b contract.Batch, writes []clientWrite) {
+	id := auth.From(ctx)
+	defer func() {
+		for i := range writes {
+			s.complete(id, b.Mode, &writes[i])
+		}
+	}()
+	if waiting := b.Waiting; waiting != nil {
+		b.Waiting = func() {
+			writes = slices.DeleteFunc(writes, func(w clientWrite) bool {
+				if w.Done() {
+					s.complete(id, b.Mode, &w)
+				}
+				return w.Done()
+			})
+			waiting()
+		}
+	}
+	for i := range writes {
+		writes[i].Err = s.admitWrite(ctx, b.Mode, &writes[i])
+	}
+	if admitted := b.Pending(); len(admitted.Writes) > 0 {
+		s.store.Write(ctx, admitted)
+	}
+}
+
+// admitWrite makes the checks that follow authentication. A read-only transaction may have any size, and passes every alarm.
+func (s *kvService) admitWrite(ctx context.Context, mode contract.Mode, w *clientWrite) error {
+	if r, ok := w.Request.(*pb.TxnRequest); ok && isReadOnly(r) {
+		return nil
+	}
+	err := s.admit.write(ctx, mode, w.Size(), w.cost > 0)
+	if err == nil && w.reviewed != nil {
+		w.permit, err = s.review(ctx, mode, w.reviewed, w.cost)
+	}
+	return err
+}
+
+// complete ends an attempt at a write.
+func (s *kvService) complete(id auth.Identity, mode contract.Mode, w *clientWrite) {
+	if outdated(id, w.Err) {
+		w.Err = cmp.Or(mode.MayWait(contract.ForRetry), w.Err) // checked retries a single write
+	}
+	w.permit.done(w.Write)
+	switch r := w.Result.(type) {
+	case *pb.PutResponse:
+		r.Header = s.headers.fill(r.Header)
+	case *pb.DeleteRangeResponse:
+		r.Header = s.headers.fill(r.Header)
+	case *pb.TxnResponse:
+		r.Header = s.headers.fill(r.Header)
+	}
+}
+
+// declined returns why a group has declined a write or a call with this outcome, or "".
+func declined(err error) contract.DeclinedError {
+	why, _ := errors.AsType[contract.DeclinedError](err)
+	return why
+}

@@ -1,0 +1,168 @@
+package router
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// command is a request for a shard's log.
+type command struct {
+	kind    shard.Kind
+	request proto.Message
+	access  access
+	// guard is the authorization precondition, or nil if there is none. leases are the existing leases that the request uses.
+	guard  *shard.Guard
+	leases []int64
+	// shard is the destination, and write receives the outcome.
+	shard dataShard
+	write *contract.Write
+}
+
+// command returns the command for a request of this caller.
+func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) command {
+	return command{kind: kind, request: req, access: a, guard: a.guard(leases...), leases: leases}
+}
+
+// BatchShard accepts the shards that this node serves from its own replica.
+func (b backend) BatchShard(key []byte) (uint64, bool) {
+	d, err := b.routes().span(keys.Point(key))
+	if err != nil || d.replica() == nil || !b.system.State().CommandsLocks() {
+		return 0, false
+	}
+	return d.ShardID(), true
+}
+
+// Write routes, authorizes and proposes writes.
+func (b backend) Write(ctx context.Context, batch contract.Batch) {
+	batch.Fail(b.reroute(ctx, func(r *routing) error {
+		commands := r.route(ctx, batch)
+		if commands = r.checkLeases(ctx, batch, commands); len(commands) > 0 {
+			r.propose(ctx, batch, commands)
+		}
+		return batch.TakeErr()
+	}))
+}
+
+// route returns the commands to propose, which are all for one shard. It gives the other writes their outcomes.
+func (r *routing) route(ctx context.Context, b contract.Batch) []command {
+	a, err := r.access(ctx)
+	if err != nil {
+		b.Fail(err)
+		return nil
+	}
+	commands := make([]command, 0, len(b.Writes))
+	for _, w := range b.Writes {
+		var c command
+		var resp any
+		switch req := w.Request.(type) {
+		case *pb.PutRequest:
+			c, err = r.routePut(a, req)
+		case *pb.DeleteRangeRequest:
+			c, resp, err = r.routeDelete(ctx, a, req)
+		case *pb.TxnRequest:
+			c, resp, err = r.routeTxn(ctx, b.Mode, a, req)
+		case *lockcmd.Command:
+			c, resp, err = r.routeLock(ctx, b.Mode, a, req)
+		default:
+			err = fmt.Errorf("write: unexpected request type %T", req)
+		}
+		switch w.Finish(resp, err); {
+		case w.Done(), b.Mode == contract.Single:
+		case c.shard.replica() == nil, len(commands) == 0 && !c.shard.led(), len(commands) > 0 && c.shard != commands[0].shard:
+			w.Err = contract.ForShard
+		case !c.shard.replica().Batchable(w.Request):
+			w.Err = contract.ForLease // the leader would decline it too, but only with the outcomes of the others
+		}
+		if c.write = w; !w.Done() {
+			commands = append(commands, c)
+		}
+	}
+	return commands
+}
+
+// checkLeases returns the commands whose caller may use their leases, and fails the others.
+func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []command) []command {
+	return slices.DeleteFunc(commands, func(c command) bool {
+		if c.access.checksElsewhere(c.shard, c.leases) {
+			if c.write.Err = b.Mode.MayWait(contract.ForLease); c.write.Err == nil {
+				c.write.Err = r.mayUse(ctx, c.access, c.shard, c.leases...)
+			}
+		}
+		return c.write.Done()
+	})
+}
+
+// propose sends commands to their shard's leader, with one timeout and one turn in the window of writes.
+func (r *routing) propose(ctx context.Context, b contract.Batch, commands []command) {
+	d, weight := commands[0].shard, 0
+	for i := range commands {
+		weight += 1 + commands[i].write.Size()/bytesPerWrite
+	}
+	if b.Mode == contract.Grouped {
+		b.Waiting()
+	}
+	b.Fail(r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
+		return r.inTurn(ctx, d.ShardID(), weight, func() error {
+			if b.Mode == contract.Single {
+				result, err := writeReserved(ctx, l, d, commands[0])
+				r.finish(b.Mode, &commands[0], result, err)
+				return b.TakeErr()
+			}
+			sent, requests := make([]shard.Sent, len(commands)), make([]proto.Message, len(commands))
+			for i, c := range commands {
+				sent[i], requests[i] = shard.Sent{Guard: c.guard, Kind: c.kind, Request: c.write.Payload}, c.request
+			}
+			for i, o := range l.WriteBatch(ctx, sent, requests) {
+				r.finish(b.Mode, &commands[i], o.Result, o.Err)
+			}
+			return nil
+		})
+	}))
+}
+
+// retried are the errors after which a command has certainly had no effect, and a single write waits or tries again.
+var retried = []error{raft.ErrWouldWait, raft.ErrNotLeader, raft.ErrNotApplied, raft.ErrTooManyRequests, shard.ErrFrozen}
+
+// finish gives a write the outcome of its command.
+func (r *Router) finish(mode contract.Mode, c *command, result any, err error) {
+	switch {
+	case err == nil:
+		c.write.Finish(responseOf[interface{ GetHeader() *pb.ResponseHeader }](r, result))
+	case slices.ContainsFunc(retried, func(e error) bool { return errors.Is(err, e) }):
+		c.write.Err = cmp.Or(mode.MayWait(contract.ForRetry), err)
+	default:
+		c.write.Err = c.access.refused(err)
+	}
+}
+
+// write proposes a lease command to d.
+func write[Response interface{ GetHeader() *pb.ResponseHeader }](ctx context.Context, r *routing, d dataShard, c command) (resp Response, _ error) {
+	c.shard, c.write = d, &contract.Write{Request: c.request}
+	if r.propose(ctx, contract.Batch{Writes: []*contract.Write{c.write}}, []command{c}); c.write.Err != nil {
+		return resp, c.write.Err
+	}
+	return responseOf[Response](r.Router, c.write.Result)
+}
+
+// responseOf returns the result of a write as a response for a client.
+func responseOf[Response interface{ GetHeader() *pb.ResponseHeader }](r *Router, result any) (Response, error) {
+	resp, ok := result.(Response)
+	if !ok {
+		return resp, fmt.Errorf("write: unexpected result type %T", result)
+	}
+	r.noteShown(resp.GetHeader())
+	return resp, nil
+}

@@ -1,0 +1,169 @@
+package shard
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/fastpb"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+// Write puts one of etcd's requests through the log and returns etcd's answer to
+// it, whose header has the revision alone. g is nil for a request that is not
+// guarded. Errors are those of Replica.Propose, the rejections of mvcc and lease, and
+// for a guarded one ErrOutdated and ErrForbidden.
+func (d *Data) Write(ctx context.Context, g *Guard, kind Kind, request proto.Message) (any, error) {
+	payload, err := raft.EncodeRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	o, err := d.submit(ctx, &Sent{Guard: g, Kind: kind, Request: payload}, request)
+	if err != nil {
+		return nil, err
+	}
+	return o.Result, o.Err
+}
+
+// Tap has fn called with each write request that this replica is about to propose; nil stops that. fn
+// must not block, and must not keep or change the request.
+func (d *Data) Tap(fn func(request proto.Message)) {
+	if fn == nil {
+		d.tap.Store(nil)
+	} else {
+		d.tap.Store(&fn)
+	}
+}
+
+// Batchable reports whether a leader with this replica's state could queue a request without asking another shard.
+func (d *Data) Batchable(request proto.Message) bool {
+	shape := d.Shape()
+	return fitsBatch(request) && (!shape.Ordered || len(d.foreignLeases(shape, request)) == 0)
+}
+
+func fitsBatch(request proto.Message) bool {
+	switch request.(type) {
+	case *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *lockcmd.Command, *pb.LeaseGrantRequest:
+		return true
+	}
+	return false
+}
+
+// WriteBatch makes one attempt at Write for several commands without IDs, which encode requests. One that would have to wait
+// for a key lock or another shard is not queued and gets raft.ErrWouldWait, because it would delay the others' outcomes.
+func (d *Data) WriteBatch(ctx context.Context, commands []Sent, requests []proto.Message) []raft.Outcome {
+	return d.replica.SubmitAll(ctx, len(commands), func(i int) (raft.Proposal, error) { return d.batched(ctx, &commands[i], requests[i]) })
+}
+
+// WriteForwardedBatch is WriteBatch for the commands of another node. The errors are those of WriteForwarded.
+func (d *Data) WriteForwardedBatch(ctx context.Context, commands []Sent) []error {
+	var decoder fastpb.Decoder
+	outcomes := d.replica.SubmitAll(ctx, len(commands), func(i int) (raft.Proposal, error) {
+		request, err := commands[i].decode(&decoder)
+		if err != nil {
+			return raft.Proposal{}, err
+		}
+		return d.batched(ctx, &commands[i], request)
+	})
+	errs := make([]error, len(outcomes))
+	for i, o := range outcomes {
+		if !o.Applied {
+			errs[i] = o.Err
+		}
+	}
+	return errs
+}
+
+// batched returns the proposal of a command that can be queued at once.
+func (d *Data) batched(ctx context.Context, s *Sent, request proto.Message) (raft.Proposal, error) {
+	p := s.proposal()
+	foreign, err := d.admitProposal(ctx, contract.Grouped, &p, request, s.Guard)
+	if len(foreign) > 0 || !fitsBatch(request) {
+		err = raft.ErrWouldWait
+	}
+	return p, err
+}
+
+// submit proposes one command and returns its outcome.
+func (d *Data) submit(ctx context.Context, s *Sent, request proto.Message) (raft.Outcome, error) {
+	p := s.proposal()
+	switch s.Kind { //nolint:exhaustive // the others are requests of clients
+	case KindFreeze:
+		return d.freeze(ctx, p)
+	case KindThaw, KindCopy, KindActivate:
+		return d.replica.Decide(ctx, p)
+	}
+	switch foreign, err := d.admitProposal(ctx, contract.Single, &p, request, s.Guard); {
+	case err != nil:
+		return raft.Outcome{}, err
+	case len(foreign) > 0:
+		return d.attachAndSubmit(ctx, p, foreign, s.Guard)
+	}
+	return d.replica.Decide(ctx, p)
+}
+
+func (s *Sent) proposal() raft.Proposal {
+	return raft.Proposal{Kind: raft.Kind(s.Kind), Payload: s.Request, Term: s.Term, ID: s.ID}
+}
+
+// admitProposal has the leader's rules for a client's request. It waits for key locks, and completes p with the guard g,
+// which may be nil. If leases of other shards must be registered first, it returns those and leaves the guard out.
+func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Proposal, request proto.Message, g *Guard) (foreign []int64, _ error) {
+	n, err := d.describe(p, request)
+	if err == nil && n != nil && !d.free(n) {
+		if err = raft.ErrWouldWait; mode == contract.Single {
+			err = d.awaitNeed(ctx, n)
+		}
+	}
+	if err == nil && n != nil {
+		foreign = d.foreignLeases(d.Shape(), request)
+	}
+	if err != nil || len(foreign) > 0 {
+		return foreign, err
+	}
+	kind, payload := guarded(g, Kind(p.Kind), p.Payload)
+	p.Kind, p.Payload = raft.Kind(kind), payload
+	return nil, nil
+}
+
+// describe admits a client's request and completes its proposal. It returns what the request needs of an ordered shard, or nil.
+func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *need, err error) {
+	if err := d.admit(len(p.Payload)); err != nil {
+		return nil, err
+	}
+	shape := d.Shape()
+	if !shape.HasShape() {
+		return nil, raft.ErrNotLeader
+	}
+	if tap := d.tap.Load(); tap != nil {
+		(*tap)(request)
+	}
+	p.Priority = priorityOf(request)
+	if d.standsBehind(request) {
+		p.Patience = raft.BehindOthers
+	}
+	if !shape.Ordered {
+		return nil, nil //nolint:nilnil // such a shard has no key locks
+	}
+	if p.Numbers, err = numbers(Kind(p.Kind), p.Payload); err != nil {
+		return nil, err
+	}
+	reads, writes, known := touches(request)
+	p.Writes = raft.Writes{Spans: writes, Unknown: !known}
+	n := &need{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
+	switch req := request.(type) {
+	case *pb.LeaseRevokeRequest:
+		n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here
+	case *pb.PutRequest:
+		n.use(req.Lease)
+	case *pb.TxnRequest:
+		mvcc.EachPut(req, func(put *pb.PutRequest) { n.use(put.Lease) })
+	case *lockcmd.Command:
+		n.leases = req.Attaches()
+	}
+	return n, nil
+}
