@@ -26,17 +26,14 @@ type hints struct {
 	gate    *gate
 }
 
-// unary adds a hint to the trailer of a successful response if another node leads. A failed request gets
-// none, because its caller may not be authenticated.
-func (h hints) unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	resp, err := handler(ctx, req)
-	if err != nil || h.leaders == nil || !leaderhint.Asked(ctx) {
-		return resp, err
+// addTrailer adds a hint to the trailer of a response if another node leads.
+func (h hints) addTrailer(ctx context.Context, req any) {
+	if h.leaders == nil || !leaderhint.Asked(ctx) {
+		return
 	}
 	if hint := h.of(ctx, req); hint.Leader != 0 {
 		_ = grpc.SetTrailer(ctx, hint.Trailer()) // fails only for a call that is not gRPC
 	}
-	return resp, nil
 }
 
 func (h hints) of(ctx context.Context, req any) leaderhint.Hint {

@@ -15,8 +15,7 @@ import (
 type inProcess struct {
 	grpc.ClientConnInterface
 
-	// steps are those that every call passes before its service, the first first.
-	steps   []grpc.UnaryServerInterceptor
+	steps   *interceptors
 	methods map[string]method
 }
 
@@ -29,7 +28,7 @@ type method struct {
 var _ grpc.ServiceRegistrar = (*inProcess)(nil)
 
 func newInProcess(conn grpc.ClientConnInterface, steps *interceptors) *inProcess {
-	return &inProcess{ClientConnInterface: conn, steps: steps.unary(), methods: make(map[string]method)}
+	return &inProcess{ClientConnInterface: conn, steps: steps, methods: make(map[string]method)}
 }
 
 // RegisterService adds a service.
@@ -49,7 +48,7 @@ func (c *inProcess) Invoke(ctx context.Context, name string, request, answer any
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	resp, err := m.handler(m.service, metadata.NewIncomingContext(ctx, sent), func(into any) error {
 		return copyMessage(into, request)
-	}, c.pass)
+	}, c.steps.unary)
 	if err == nil {
 		err = copyMessage(answer, resp)
 	}
@@ -57,11 +56,6 @@ func (c *inProcess) Invoke(ctx context.Context, name string, request, answer any
 		err = status.FromContextError(err).Err()
 	}
 	return err
-}
-
-// pass has a call pass the steps.
-func (c *inProcess) pass(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	return chained(c.steps, info, handler)(ctx, req)
 }
 
 func copyMessage(into, from any) error {

@@ -3,8 +3,8 @@ package api
 import (
 	"context"
 	"log/slog"
+	"path"
 	"runtime/debug"
-	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -30,34 +30,42 @@ type interceptors struct {
 	hints    hints
 }
 
-// unary returns the steps of a unary call.
-func (i *interceptors) unary() []grpc.UnaryServerInterceptor {
-	return append(i.perCall(), i.hints.unary)
+// unary is the interceptor of unary calls.
+func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	resp, err := i.serve(ctx, info.FullMethod, req, handler)
+	if err == nil { // otherwise the caller may not be authenticated
+		i.hints.addTrailer(ctx, req)
+	}
+	return resp, err
 }
 
-// perCall returns the steps that unary calls share with those of lock streams. Recovery comes after metrics and log,
-// so that these see a panic as an error.
-func (i *interceptors) perCall() []grpc.UnaryServerInterceptor {
-	return []grpc.UnaryServerInterceptor{
-		i.observeUnary,
-		recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(i.recovered)),
-		i.admitUnary,
+// serve admits and runs a unary call or a single call of a lock stream. The metrics and the logs see a panic as an error.
+func (i *interceptors) serve(ctx context.Context, method string, req any, handler grpc.UnaryHandler) (resp any, err error) {
+	run := func() (err error) {
+		defer func() {
+			if p := recover(); p != nil {
+				err = i.recovered(ctx, p)
+			}
+		}()
+		if err = i.admitCalls(ctx, req, 1); err == nil {
+			resp, err = callOf(ctx).serve(ctx, req, handler)
+		}
+		return err
 	}
-}
-
-// chained returns a handler that passes a call through some steps first.
-func chained(steps []grpc.UnaryServerInterceptor, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) grpc.UnaryHandler {
-	for _, step := range slices.Backward(steps) {
-		next := handler
-		handler = func(ctx context.Context, req any) (any, error) { return step(ctx, req, info, next) }
+	o := i.observe(method, 1)
+	if target, details, ok := audited(req); ok {
+		err = i.requests.audit(ctx, path.Base(method), target, details, run)
+	} else {
+		err = run()
 	}
-	return handler
+	o.end(ctx, req, err)
+	return resp, err
 }
 
 // options returns the server options that install the steps.
 func (i *interceptors) options() []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(i.unary()...),
+		grpc.UnaryInterceptor(i.unary),
 		grpc.ChainStreamInterceptor(
 			i.metrics.stream,
 			i.logStream,
@@ -72,14 +80,6 @@ func (i *interceptors) recovered(ctx context.Context, p any) error {
 	i.log.LogAttrs(ctx, slog.LevelError, "a call panicked",
 		slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 	return errPanic
-}
-
-// observeUnary writes the metrics, the audit record and the log records of a unary call.
-func (i *interceptors) observeUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	o := i.observe(info.FullMethod, 1)
-	resp, err := i.requests.unary(ctx, req, info, handler)
-	o.end(ctx, req, err)
-	return resp, err
 }
 
 // observation is the start of some unary calls of one method.
@@ -117,15 +117,6 @@ func (i *interceptors) logFailure(ctx context.Context, method string, err error)
 	if err != nil && i.log.Enabled(ctx, slog.LevelDebug) {
 		i.log.LogAttrs(ctx, slog.LevelDebug, "a call failed", slog.String("method", method), slog.Any("error", err))
 	}
-}
-
-func (i *interceptors) admitUnary(
-	ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
-) (any, error) {
-	if err := i.admitCalls(ctx, req, 1); err != nil {
-		return nil, err
-	}
-	return callOf(ctx).serve(ctx, req, handler)
 }
 
 // admitCalls checks that this node serves n unary calls like req.

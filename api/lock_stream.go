@@ -27,11 +27,10 @@ import (
 type lockStreamService struct {
 	latchkeyv1.UnsafeLockStreamServer
 
-	mux     *callmux.Server
-	steps   *interceptors
-	methods streamMethods
-	kv      *kvService
-	locks   *locksService
+	mux   *callmux.Server
+	steps *interceptors
+	kv    *kvService
+	locks *locksService
 }
 
 func newCallMux(c *Config) *callmux.Server {

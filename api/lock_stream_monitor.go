@@ -44,7 +44,7 @@ func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gon
 	defer watchers.Close()
 	// The watcher starts after an issued revision. A barrier of the shard alone could miss a write at or below that.
 	watchers.Add(1, mvcc.WatchOptions{Key: e.GetKey(), NoPut: true})
-	resp, err := p.methods.read(c, &pb.RangeRequest{Key: e.GetKey(), KeysOnly: true})
+	resp, err := callUnary(c, p, pb.KV_Range_FullMethodName, p.kv.Range, &pb.RangeRequest{Key: e.GetKey(), KeysOnly: true})
 	if err != nil {
 		return false, err
 	}

@@ -131,9 +131,7 @@ func (s *locksService) acquire(
 		// A rejection undoes the earlier locks, so a set larger than a write rate would otherwise never succeed.
 		grants, err = s.locks.AcquireAll(tenant.WithBatch(ctx), r.GetKeys(), asked)
 	} else {
-		var g *lock.Grant
-		g, err = s.locks.Acquire(ctx, asked)
-		grants = []*lock.Grant{g}
+		grants, err = s.locks.AcquireAll(ctx, []string{asked.Name}, asked)
 	}
 	return s.acquired(ctx, r, began, grants, err)
 }

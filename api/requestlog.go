@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"path"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"golang.org/x/time/rate"
-	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/lock"
@@ -35,18 +33,6 @@ type requestLog struct {
 
 func newRequestLog(log *slog.Logger, g *gate, slow time.Duration) *requestLog {
 	return &requestLog{log: log, gate: g, slow: slow, limiter: rate.NewLimiter(slowPerSecond, slowPerSecond)}
-}
-
-func (l *requestLog) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	if target, details, ok := audited(req); ok {
-		var resp any
-		err := l.audit(ctx, path.Base(info.FullMethod), target, details, func() (err error) {
-			resp, err = handler(ctx, req)
-			return err
-		})
-		return resp, err
-	}
-	return handler(ctx, req)
 }
 
 // ended logs a slow request, unless its audit record has the duration.

@@ -137,7 +137,7 @@ func NewServer(c Config) (*Server, error) {
 	register(s.grpc)
 	s.mux = newCallMux(&s.config)
 	latchkeyv1.RegisterLockStreamServer(s.grpc, &lockStreamService{
-		mux: s.mux, steps: steps, methods: newStreamMethods(steps, services), kv: services.kv, locks: services.locks,
+		mux: s.mux, steps: steps, kv: services.kv, locks: services.locks,
 	})
 	metrics.initialize(s.grpc)
 	// All clients of the gateway share one connection, which no client's bound may
