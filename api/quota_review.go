@@ -33,9 +33,6 @@ type permit struct {
 // review admits a valid write of an identified caller against the tenant quotas and then the store's quota. cost
 // excludes the values that it copies. The caller must call done, also after an error.
 func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnRequest, cost int) (p permit, err error) {
-	if err := mode.MayWait(contract.ForQuota); err != nil {
-		return p, err
-	}
 	// The router checks again. This check keeps a caller from using up or probing the quota of another tenant.
 	users, err := s.gate.users.Users(ctx)
 	if err == nil {
@@ -52,7 +49,7 @@ func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnR
 	copied := dearestPath(txn, func(put *pb.PutRequest) int { return costPut(put) + kept[put] }) - costTxn(txn)
 	cost += copied
 	if a.tenants != nil {
-		w := tenant.Write{Txn: txn, Kept: kept, Read: s.readAsServer}
+		w := tenant.Write{Txn: txn, Kept: kept, Mode: mode, Read: s.readAsServer}
 		if a.quota > 0 && a.size()+a.tenants.Unreported()+a.copying.Load()+int64(cost) >= a.quota/100*crowdedPercent {
 			w.HistoryFloor = a.quota / 100 * historyPercent
 		}
@@ -73,7 +70,9 @@ func (p *permit) done(w *contract.Write) {
 	if p.copied > 0 {
 		p.admit.copying.Add(-p.copied)
 	}
-	if p.ticket != nil {
+	if p.ticket != nil && declined(w.Err) != "" {
+		p.ticket.Cancel()
+	} else if p.ticket != nil {
 		p.ticket.Done(pathOf(w))
 	}
 	*p = permit{}

@@ -5,6 +5,8 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // maxRefreshes bounds the measurements that a write waits for while other writes have reserved the room.
@@ -19,6 +21,8 @@ type Write struct {
 	// HistoryFloor is 0 unless the store is nearly full. Then a prefix with a byte limit may have as
 	// many bytes of history as that limit or this floor, whichever is greater.
 	HistoryFloor int64
+	// Mode says whether the write may wait for an evaluation.
+	Mode contract.Mode
 	// Read runs a read-only transaction linearizably, without checking permissions.
 	Read func(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error)
 }
@@ -49,7 +53,7 @@ func (e *Enforcer) Covers(key []byte) bool {
 
 // Admit reserves room for a write, or returns an *ExceededError. The caller must call Done on the ticket.
 // A write far from all limits waits for nothing. Any other is evaluated, and is rejected for lack of space only
-// after a new measurement.
+// after a new measurement. A grouped write is declined instead.
 func (e *Enforcer) Admit(ctx context.Context, w Write) (*Ticket, error) {
 	t := &Ticket{e: e, w: w, index: e.current().index, batch: batchOf(ctx)}
 	t.estimated = t.estimate(w.Txn)
@@ -63,6 +67,9 @@ func (e *Enforcer) Admit(ctx context.Context, w Write) (*Ticket, error) {
 			return nil, v.rejected
 		case len(v.doubtful) == 0:
 			return t, nil
+		case w.Mode == contract.Grouped:
+			t.Cancel()
+			return nil, contract.ForQuota
 		case t.evaluated != nil:
 			t.refreshes++
 			for _, a := range v.doubtful {
@@ -154,6 +161,12 @@ func (t *Ticket) overRate(a *account) *ExceededError {
 		return nil
 	}
 	return over
+}
+
+// Cancel is Done for a write that was not made and will be admitted again. It returns all tokens.
+func (t *Ticket) Cancel() {
+	t.w.Txn = nil
+	t.Done(new(pb.TxnResponse))
 }
 
 // Done replaces the reservations by the cost of the path that the write has taken. resp is nil after an error.
