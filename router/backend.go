@@ -40,11 +40,11 @@ func (g backendGroup) Delivered(id, rev int64) (ok, later bool) {
 	return ok, !ok
 }
 
-// LeaseRenewBatch declines everything if auth is enabled, because each lease then needs a check of its keys.
+// LeaseRenewBatch declines everything unless the caller may renew all the leases.
 func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64) {
 	r := b.routes()
 	a, err := r.access(ctx)
-	if err != nil || len(ids) == 0 || a.users.Enabled || r.holdsOnAll(a) != nil {
+	if err != nil || len(ids) == 0 {
 		return nil
 	}
 	var home dataShard
@@ -54,6 +54,14 @@ func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64
 			return nil
 		}
 		home = d
+	}
+	if a.users.Enabled {
+		if denied, err := r.deniedLeases(ctx, contract.Grouped, a, ids); err != nil || len(denied) > 0 {
+			return nil
+		}
+	}
+	if r.holdsOnAll(a) != nil {
+		return nil
 	}
 	_ = r.atLeader(ctx, home, func(ctx context.Context, l leader.Leader) error {
 		ttls, err = l.RenewBatch(ctx, a.epoch(), ids)

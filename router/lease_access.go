@@ -50,21 +50,26 @@ func (r *routing) everyKey(ctx context.Context, a access, c leaseCheck) error {
 	return r.holdsOnAll(a)
 }
 
-// everyKeyOf is everyKey behind a proof that this node's replica of the home is the newest:
-// so are the shards that it names.
-func (r *routing) everyKeyOf(ctx context.Context, a access, c leaseCheck) error {
+// shardsToCheck returns the shards on which a lease may have keys that the caller has no permission for. It requires a
+// read barrier of the owning shard.
+func (r *routing) shardsToCheck(ctx context.Context, a access, c leaseCheck) ([]dataShard, error) {
 	if c.id == 0 {
-		return nil // no lease has this ID, which would ask for the keys of all
+		return nil, nil // no lease has this ID, which would ask for the keys of all
 	}
 	owned, err := c.home.ownedLease(ctx, c.id, c.scope)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	holders, err := r.withHolders(c.home, owned.registered)
+	return slices.DeleteFunc(holders, func(d dataShard) bool { return a.covers(d, c.right) }), err
+}
+
+// everyKeyOf is everyKey after the read barrier of the owning shard.
+func (r *routing) everyKeyOf(ctx context.Context, a access, c leaseCheck) error {
+	holders, err := r.shardsToCheck(ctx, a, c)
 	if err != nil {
 		return err
 	}
-	holders = slices.DeleteFunc(holders, func(d dataShard) bool { return a.covers(d, c.right) })
 	if err := r.confirmOthers(ctx, c, holders); err != nil {
 		return err
 	}
@@ -97,39 +102,6 @@ func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dat
 		g.Go(func() error { return r.confirmScope(ctx, r.shards[id], c.scope) })
 	}
 	return g.Wait()
-}
-
-// mayUse checks the sender's right to use leases in a command for d: all that hangs on
-// them elsewhere must be the sender's to write. What hangs on them in d, and that users and
-// roles have not changed, is checked where the command applies.
-func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...int64) error {
-	if !a.checksElsewhere(d, leases) {
-		return nil
-	}
-	for _, id := range leases {
-		home, err := r.lease(id)
-		if err != nil {
-			return err
-		}
-		if err := r.confirm(ctx, home); err != nil {
-			return err
-		}
-		err = r.everyKeyOf(ctx, a, leaseCheck{home: home, id: id, right: func(id auth.Identity, key, end []byte) error {
-			if a.users.Write(id, key, end) != nil {
-				return a.users.Refusal(id)
-			}
-			return nil
-		}})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checksElsewhere reports whether the use of leases in a command for d needs a check on other shards.
-func (a access) checksElsewhere(d dataShard, leases []int64) bool {
-	return len(leases) > 0 && d.Shape().Ordered && a.users.Admin(a.id) != nil
 }
 
 // mayHear reports whether the sender may hear of the keys of a lease, which were looked up

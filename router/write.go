@@ -93,18 +93,6 @@ func (r *routing) route(ctx context.Context, b contract.Batch) []command {
 	return commands
 }
 
-// checkLeases returns the commands whose caller may use their leases, and fails the others.
-func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []command) []command {
-	return slices.DeleteFunc(commands, func(c command) bool {
-		if c.access.checksElsewhere(c.shard, c.leases) {
-			if c.write.Err = b.Mode.MayWait(contract.ForLease); c.write.Err == nil {
-				c.write.Err = r.mayUse(ctx, c.access, c.shard, c.leases...)
-			}
-		}
-		return c.write.Done()
-	})
-}
-
 // propose sends commands to their shard's leader, with one timeout and one turn in the window of writes.
 func (r *routing) propose(ctx context.Context, b contract.Batch, commands []command) {
 	d, weight := commands[0].shard, 0
