@@ -142,6 +142,9 @@ type Config struct {
 	SlowRequest time.Duration
 	// Tracing, if set, observes every call, including those of the JSON APIs.
 	Tracing stats.Handler
+	// CallTracing, if set, replaces Tracing for the calls of a lock stream. The server passes a random share of them,
+	// from 0 to 1, to the handler.
+	CallTracing func(stream context.Context) (handler stats.Handler, share float64)
 }
 
 // withDefaults returns the configuration with its zeros filled in, or an error

@@ -57,7 +57,7 @@ func newCallMux(c *Config) *callmux.Server {
 func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error {
 	ctx := stream.Context()
 	callOf(ctx).unpin() // only its calls keep the connection from being evicted
-	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx)}
+	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx), tracer: newCallTracer(ctx, s.steps.limiter.config)}
 	interval := askedHeartbeat(ctx)
 	if conn := callOf(ctx).conn; conn != nil && interval == 0 {
 		conn.polls.Store(true)
@@ -84,6 +84,7 @@ type streamPeer struct {
 
 	stream     latchkeyv1.LockStream_OpenServer
 	wantsHints bool
+	tracer     callTracer
 }
 
 // Receive reads a batch. It refuses an oversized one unread, unless that is compressed.

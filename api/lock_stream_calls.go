@@ -3,11 +3,8 @@ package api
 import (
 	"cmp"
 	"context"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.opentelemetry.io/otel/trace"
-	"google.golang.org/grpc/stats"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
@@ -18,11 +15,9 @@ import (
 func callUnary[Request, Response any](
 	ctx context.Context, p *streamPeer, name string, method func(context.Context, *Request) (*Response, error), req *Request,
 ) (_ *Response, err error) {
-	if tracing := p.steps.limiter.config.Tracing; tracing != nil {
-		// A stream can last for weeks, so its span is not the parent.
-		ctx = tracing.TagRPC(trace.ContextWithSpanContext(ctx, trace.SpanContext{}), &stats.RPCTagInfo{FullMethodName: name})
-		began := time.Now()
-		defer func() { tracing.HandleRPC(ctx, &stats.End{BeginTime: began, EndTime: time.Now(), Error: err}) }()
+	ctx, endSpan := p.tracer.start(ctx, name)
+	if endSpan != nil {
+		defer func() { endSpan(err) }()
 	}
 	c, err := p.steps.limiter.begin(ctx)
 	if err != nil {

@@ -72,9 +72,9 @@ func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (key callmux.GroupKey, ok bool)
 	case *latchkeyv1.Call_RenewSession:
 		req, ok, key.Kind = r.RenewSession, checkSession(r.RenewSession.GetSessionId()) == nil, renewals
 	}
-	// A removal's transaction has its key twice, and must be small enough to be urgent. A traced call needs a context of its own.
+	// A removal's transaction has its key twice, and must be small enough to be urgent.
 	l := p.steps.limiter
-	if !ok || messageSize(req) > budget.FreeBytes/3 || l.config.Tracing != nil || l.lacksLeader(req) {
+	if !ok || messageSize(req) > budget.FreeBytes/3 || l.lacksLeader(req) {
 		return key, false
 	}
 	if key.Kind == renewals {
@@ -123,6 +123,7 @@ func (g *callGroup) run(ctx context.Context) {
 	g.calls = make([]*groupedCall, n)
 	for i, c := range g.mux.Calls {
 		g.calls[i] = &groupedCall{groupStart: start, call: c, request: unaryRequest(c.Request)}
+		_, g.calls[i].endSpan = g.peer.tracer.start(c, kind.method)
 	}
 	if err := steps.admitCalls(ctx, g.calls[0].request, n); err != nil {
 		for _, c := range g.calls {

@@ -33,6 +33,8 @@ type groupedCall struct {
 	// acquire is set for a prepared acquire, and holds for a prepared release.
 	acquire *lock.Prepared
 	holds   int
+	// endSpan is nil unless the call is traced.
+	endSpan func(error)
 }
 
 // unaryRequest returns the request of the unary method behind a call that GroupOf accepts.
@@ -125,6 +127,9 @@ func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 
 // end records the end of the call and fills in its result. It returns err.
 func (c *groupedCall) end(ctx context.Context, resp any, err error) error {
+	if c.endSpan != nil {
+		c.endSpan(err)
+	}
 	if c.observation.end(ctx, c.request, err); err != nil {
 		return err
 	}

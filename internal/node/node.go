@@ -267,7 +267,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 	if err := n.metrics.registry.Register(n.member.Tenants); err != nil {
 		return fmt.Errorf("register quota metrics: %w", err)
 	}
-	n.server, err = api.NewServer(api.Config{
+	n.server, err = api.NewServer(n.withTracing(api.Config{
 		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, ShardOfKey: n.router.ShardOfKey, Leaderless: n.router.Leaderless,
 		Backend: n.backend(c.StrictReconfigCheck), Peers: n.member.LockPeers(), Tokens: n.tokens, BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
@@ -276,8 +276,8 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
-		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Tracing: n.tracingHandler(), TokenFloor: n.tokenFloor(), Stranded: n.router.Stranded,
-	})
+		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, TokenFloor: n.tokenFloor(), Stranded: n.router.Stranded,
+	}))
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)
 		n.vitals.Start(n.metrics.registry)

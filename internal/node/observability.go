@@ -8,8 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/stats"
-
+	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/node/config"
@@ -65,12 +64,12 @@ func (n *Node) openTracing(o *Options) (err error) {
 	return err
 }
 
-// tracingHandler returns nil if tracing is disabled.
-func (n *Node) tracingHandler() stats.Handler {
-	if n.tracer == nil {
-		return nil
+// withTracing adds the tracer, if there is one, to the API's configuration.
+func (n *Node) withTracing(c api.Config) api.Config {
+	if n.tracer != nil {
+		c.Tracing, c.CallTracing = n.tracer.Handler(), n.tracer.Calls
 	}
-	return n.tracer.Handler()
+	return c
 }
 
 func (n *Node) closeTracing() {

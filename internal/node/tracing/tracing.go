@@ -13,6 +13,8 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/resource"
 	"go.opentelemetry.io/otel/sdk/trace"
+	oteltrace "go.opentelemetry.io/otel/trace"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
 )
 
@@ -31,6 +33,9 @@ type Config struct {
 // Tracer exports spans in the background. It drops them if the collector cannot keep up.
 type Tracer struct {
 	provider *trace.TracerProvider
+	// share is the sampling rate, and presampled traces the calls that have been chosen at that rate.
+	share      float64
+	presampled stats.Handler
 }
 
 // Start returns a tracer without waiting for the collector.
@@ -39,21 +44,37 @@ func Start(c Config) (*Tracer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create trace exporter for --distributed-tracing-address %q: %w", c.Address, err)
 	}
-	return &Tracer{trace.NewTracerProvider(
-		trace.WithBatcher(loggingExporter{exporter, c.Log}),
-		trace.WithSampler(trace.ParentBased(trace.TraceIDRatioBased(float64(c.PerMillion)/1e6))),
-		trace.WithResource(resource.NewSchemaless(
-			attribute.String("service.name", c.Service),
-			attribute.String("service.instance.id", c.Instance),
-			attribute.String("service.version", c.Version),
-		)),
-	)}, nil
+	export := trace.WithSpanProcessor(trace.NewBatchSpanProcessor(loggingExporter{exporter, c.Log}))
+	node := trace.WithResource(resource.NewSchemaless(
+		attribute.String("service.name", c.Service),
+		attribute.String("service.instance.id", c.Instance),
+		attribute.String("service.version", c.Version),
+	))
+	share := float64(c.PerMillion) / 1e6
+	return &Tracer{
+		provider: trace.NewTracerProvider(export, node, trace.WithSampler(trace.ParentBased(trace.TraceIDRatioBased(share)))),
+		share:    share, presampled: newHandler(trace.NewTracerProvider(export, node, trace.WithSampler(trace.AlwaysSample()))),
+	}, nil
 }
 
 // Handler returns the handler that traces a gRPC server's calls.
-func (t *Tracer) Handler() stats.Handler {
+func (t *Tracer) Handler() stats.Handler { return newHandler(t.provider) }
+
+// Calls implements api.Config.CallTracing. The calls of a stream with a trace context follow its decision.
+func (t *Tracer) Calls(stream context.Context) (_ stats.Handler, share float64) {
+	header := propagation.HeaderCarrier{"Traceparent": metadata.ValueFromIncomingContext(stream, "traceparent")}
+	switch parent := oteltrace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), header)); {
+	case !parent.IsValid():
+		share = t.share
+	case parent.IsSampled():
+		share = 1
+	}
+	return t.presampled, share
+}
+
+func newHandler(provider *trace.TracerProvider) stats.Handler {
 	return otelgrpc.NewServerHandler(
-		otelgrpc.WithTracerProvider(t.provider),
+		otelgrpc.WithTracerProvider(provider),
 		otelgrpc.WithMeterProvider(noop.NewMeterProvider()),
 		otelgrpc.WithPropagators(propagation.TraceContext{}),
 	)
