@@ -31,6 +31,7 @@ type lockStreamService struct {
 	steps *interceptors
 	kv    *kvService
 	locks *locksService
+	paths callPaths
 }
 
 func newCallMux(c *Config) *callmux.Server {

@@ -56,7 +56,16 @@ var groupKinds = [...]groupKind{
 }
 
 // GroupOf groups small acquires, releases, removals and renewals of sessions by shard.
-func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (key callmux.GroupKey, ok bool) {
+func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (callmux.GroupKey, bool) {
+	key, why := p.groupKey(c)
+	if why != "" && c.GetMonitor() == nil {
+		p.paths.count(why, 1)
+	}
+	return key, why == ""
+}
+
+func (p *streamPeer) groupKey(c *latchkeyv1.Call) (key callmux.GroupKey, _ contract.DeclinedError) {
+	var ok bool
 	var req any
 	var at []byte
 	switch r := c.GetRequest().(type) {
@@ -73,18 +82,19 @@ func (p *streamPeer) GroupOf(c *latchkeyv1.Call) (key callmux.GroupKey, ok bool)
 		req, ok, key.Kind = r.RenewSession, checkSession(r.RenewSession.GetSessionId()) == nil, renewals
 	}
 	// A removal's transaction has its key twice, and must be small enough to be urgent.
+	if !ok || messageSize(req) > budget.FreeBytes/3 {
+		return key, unsuitable
+	}
 	l := p.steps.limiter
-	if !ok || messageSize(req) > budget.FreeBytes/3 || l.lacksLeader(req) {
-		return key, false
+	if key.Kind != renewals {
+		key.Shard, ok = p.kv.store.BatchShard(at)
+	} else if l.config.ShardOfLease != nil {
+		key.Shard = l.config.ShardOfLease(c.GetRenewSession().GetSessionId())
 	}
-	if key.Kind == renewals {
-		if l.config.ShardOfLease != nil {
-			key.Shard = l.config.ShardOfLease(c.GetRenewSession().GetSessionId())
-		}
-		return key, true
+	if !ok || l.lacksLeader(req) {
+		return key, contract.ForShard
 	}
-	key.Shard, ok = p.kv.store.BatchShard(at)
-	return key, ok
+	return key, ""
 }
 
 // callGroup runs the first writes of some calls as one batch. A call that needs more continues on its own goroutine.
@@ -99,16 +109,19 @@ type callGroup struct {
 // Admit takes the slots of a group's calls. Without room for all, each call waits or is refused by itself.
 func (p *streamPeer) Admit(mux *callmux.Group) func() {
 	if mux.Key.Kind == renewals && len(mux.Calls) < minRenewalGroup {
+		p.paths.count(unsuitable, len(mux.Calls))
 		return nil
 	}
 	slots, err := p.steps.limiter.begin(mux)
 	if err != nil {
+		p.paths.count(contract.ForBudget, len(mux.Calls))
 		return nil
 	}
 	sample := unaryRequest(mux.Calls[0].Request)
 	ctx := slots.classify(slots, sample)
 	if slots.takeSlots(ctx, sample, contract.Grouped, int64(len(mux.Calls))) != nil {
 		slots.end()
+		p.paths.count(contract.ForBudget, len(mux.Calls))
 		return nil
 	}
 	return func() {
@@ -129,6 +142,7 @@ func (g *callGroup) run(ctx context.Context) {
 		for _, c := range g.calls {
 			g.mux.Finish(c.call, c.end(ctx, nil, err))
 		}
+		g.peer.paths.count("", n)
 		return
 	}
 	if kind.method == latchkeyv1.Locks_Acquire_FullMethodName {

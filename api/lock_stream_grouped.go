@@ -81,14 +81,11 @@ func (c *groupedCall) declined() bool { return declined(c.write.Err) != "" }
 // settle takes the outcome of the first write, and reports whether resume has nothing to wait for.
 func (c *groupedCall) settle() bool {
 	result, _ := c.write.Result.(*lockcmd.Result)
-	switch {
-	case c.declined():
-	case c.acquire != nil:
-		return c.acquire.Settle(result, toStatus(c.write.Err))
-	case result != nil && result.Status != lockcmd.Applied:
+	if c.acquire == nil && result != nil && result.Status != lockcmd.Applied {
 		c.write.Err = contract.ForRead // the release was prepared from a stale entry
 	}
-	return !c.declined()
+	c.peer.paths.count(declined(c.write.Err), 1)
+	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, toStatus(c.write.Err)))
 }
 
 // resume is the unary handler from the first write on. If that was declined, it is the whole handler.

@@ -166,12 +166,34 @@ func (m *clientMetrics) label(version string) string {
 	return version
 }
 
+// callPaths counts the calls of lock streams by whether a group made their first write.
+type callPaths struct {
+	all     *prometheus.CounterVec
+	grouped prometheus.Counter
+}
+
+func newCallPaths() callPaths {
+	all := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "latchkey_lock_stream_calls_total", Help: "Calls of lock streams, by path (grouped or single) and the reason for a single call.",
+	}, []string{"path", "reason"})
+	return callPaths{all, all.WithLabelValues("grouped", "")}
+}
+
+// count counts n calls that were declined for a reason, or grouped if that is empty.
+func (p callPaths) count(why contract.DeclinedError, n int) {
+	if why == "" {
+		p.grouped.Add(float64(n))
+	} else {
+		p.all.WithLabelValues("single", string(why)).Add(float64(n))
+	}
+}
+
 // registerMetrics registers what is measured here.
 func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,
 		s.upkeep.defragmenting, s.upkeep.defragment, s.upkeep.snapshot,
-		s.clients.requests, s.times.seconds, budgetMetrics{s.config.Budgets},
+		s.clients.requests, s.times.seconds, s.paths.all, budgetMetrics{s.config.Budgets},
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_password_hashes_total", Help: "Passwords hashed with bcrypt."},
 			func() float64 { return float64(s.passwords.hashes.Load()) }))
 	all = append(all, s.config.LockMetrics.Collectors(s.locks.Waiting)...)

@@ -69,6 +69,7 @@ type Server struct {
 	upkeep  *maintenanceMetrics
 	clients *clientMetrics
 	times   requestTimes
+	paths   callPaths
 
 	// background counts the goroutine that watches for the leader, which
 	// stopWatching ends, and the one that serves the pipe.
@@ -103,6 +104,7 @@ func NewServer(c Config) (*Server, error) {
 		upkeep:  newMaintenanceMetrics(),
 		clients: newClientMetrics(),
 		times:   newRequestTimes(),
+		paths:   newCallPaths(),
 		log:     c.Log,
 		conns:   newConnections(c.Budgets),
 		http:    make(map[Traffic]*http.Server),
@@ -137,7 +139,7 @@ func NewServer(c Config) (*Server, error) {
 	register(s.grpc)
 	s.mux = newCallMux(&s.config)
 	latchkeyv1.RegisterLockStreamServer(s.grpc, &lockStreamService{
-		mux: s.mux, steps: steps, kv: services.kv, locks: services.locks,
+		mux: s.mux, steps: steps, kv: services.kv, locks: services.locks, paths: s.paths,
 	})
 	metrics.initialize(s.grpc)
 	// All clients of the gateway share one connection, which no client's bound may
