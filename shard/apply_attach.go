@@ -18,8 +18,8 @@ type verdict struct {
 	incarnation uint64
 }
 
-// errUndecided turns away a command that uses a lease of which it brings no verdict.
-var errUndecided = fmt.Errorf("%w: it uses a lease that the shard does not know", raft.ErrNotApplied)
+// errNoVerdict turns away a command that uses a lease of which it brings no verdict.
+var errNoVerdict = fmt.Errorf("%w: it uses a lease that the shard does not know", raft.ErrNotApplied)
 
 // unknownLeaseError turns away a command that uses, where it goes, a lease that its home
 // did not know when it was asked.
@@ -92,24 +92,24 @@ func (l runLeases) Exists(id int64) bool {
 	r := l.r
 	switch {
 	case r.d.transactions.Ends(id) || r.d.intact(id):
-		r.undecided = errHeld // until it has ended, its keys with it
+		r.leaseErr = errLocked // until it has ended, its keys with it
 		return false
 	case r.d.leases.Exists(id):
 		return true
-	case r.home(id):
+	case r.ownsLease(id):
 		return false
 	}
 	for _, v := range r.verdicts {
 		switch {
 		case v.id != id:
 		case v.incarnation == 0:
-			r.undecided = unknownLeaseError{id}
+			r.leaseErr = unknownLeaseError{id}
 			return false
 		default:
 			return r.d.leases.MayMakeShadow(lease.Ref{ID: id, Incarnation: v.incarnation})
 		}
 	}
-	r.undecided = errUndecided
+	r.leaseErr = errNoVerdict
 	return false
 }
 
@@ -154,10 +154,10 @@ func (r *dataRun) register(payload []byte) (uint64, error) {
 		return 0, fmt.Errorf("registration of %d bytes: %w", len(payload), keys.ErrNewer)
 	}
 	switch {
-	case !r.home(id):
+	case !r.ownsLease(id):
 		return 0, errNotOwned
 	case r.d.transactions.Ends(id) || r.d.intact(id):
-		return 0, errHeld
+		return 0, errLocked
 	}
 	return r.d.leases.Register(r.batch, id, shardID)
 }
@@ -165,8 +165,8 @@ func (r *dataRun) register(payload []byte) (uint64, error) {
 // drop deletes the keys of leases whose end their homes have decided, those of each at
 // a revision of its own. It returns how many it has left, as a transaction holds them.
 func (r *dataRun) drop(c raft.Command) (left int, err error) {
-	return left, eachNumberedRef(c, func(ref leaseRef, number int64) error {
-		if r.leaseHeld(ref.id) {
+	return left, eachRefWithRevision(c, func(ref leaseRef, rev int64) error {
+		if r.leaseLocked(ref.id) {
 			left++
 			return nil
 		}
@@ -174,7 +174,7 @@ func (r *dataRun) drop(c raft.Command) (left int, err error) {
 		if err != nil {
 			return err
 		}
-		return r.deleteKeys(ref.id, number, keys)
+		return r.deleteKeys(ref.id, rev, keys)
 	})
 }
 

@@ -45,9 +45,9 @@ type dataRun struct {
 
 	// verdicts is what the running command brings of leases that are kept elsewhere.
 	verdicts []verdict
-	// undecided says why the running command is turned away if a lease that it uses is
+	// leaseErr says why the running command is turned away if a lease that it uses is
 	// missing; nil where the shard itself knows that it is.
-	undecided error
+	leaseErr error
 	// failed is what a shadow could not be written for.
 	failed error
 	// lockState is that of the running lock command.
@@ -61,10 +61,10 @@ type dataRun struct {
 	ending    []int64
 	forgotten bool
 	expired   int
-	// held and decided are the transactions that the run has had hold keys and committed, and over those
+	// prepared and decided are the transactions that the run has had hold keys and committed, and over those
 	// that it has ended.
-	held      []commit.ID
-	over      []commit.ID
+	prepared  []commit.ID
+	resolved  []commit.ID
 	decided   []commit.ID
 	compacted bool
 }
@@ -75,12 +75,12 @@ func (r *dataRun) Command(c raft.Command, want bool) (result any, rejected, fail
 	if !r.admits(Kind(c.Kind)) {
 		return nil, ErrFrozen, nil
 	}
-	reached, rejected, failed := r.place(c)
+	reached, rejected, failed := r.checkRevision(c)
 	if rejected != nil || failed != nil {
 		return nil, rejected, failed
 	}
 	defer r.w.Reach(reached)
-	r.verdicts, r.undecided = nil, nil
+	r.verdicts, r.leaseErr = nil, nil
 	if r.fence.Closed && fenced(Kind(c.Kind)) {
 		return nil, ErrOutdated, nil
 	}
@@ -94,7 +94,7 @@ func (r *dataRun) command(c raft.Command, want bool) (result any, rejected, fail
 		return r.guarded(c, want)
 	case kindAttached:
 		return r.attached(c, want)
-	case kindPrepare, kindPrepareUnnumbered:
+	case kindPrepare, kindPrepareAnnouncing:
 		return r.checked(c, r.prepare)
 	case kindDecide:
 		return r.checked(c, r.decide)
@@ -110,8 +110,8 @@ func (r *dataRun) outcome(result any, err error) (any, error, error) {
 		return nil, nil, r.failed
 	case err == nil:
 		return result, nil, nil
-	case r.undecided != nil && errors.Is(err, mvcc.ErrLeaseNotFound):
-		return nil, r.undecided, nil
+	case r.leaseErr != nil && errors.Is(err, mvcc.ErrLeaseNotFound):
+		return nil, r.leaseErr, nil
 	case mvcc.Rejected(err), errors.Is(err, lease.ErrExists), errors.Is(err, lease.ErrNotFound),
 		errors.Is(err, lease.ErrEnding), errors.Is(err, raft.ErrNotApplied),
 		errors.Is(err, ErrAborted), errors.Is(err, ErrYounger), errors.Is(err, ErrOutdated):
@@ -135,7 +135,7 @@ func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 		result, err = applyOwned(r, c, want, decoder.Lock, r.lock)
 	case KindCompact:
 		result, err = apply(c, want, new(pb.CompactionRequest), r.compact)
-	case KindLeaseGrant, KindLeaseGrants, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseAging, kindLeaseFresh,
+	case KindLeaseGrant, KindLeaseGrants, KindLeaseRevoke, KindLeaseRevokeHere, kindLeaseExpire, kindLeaseEnd, kindLeaseCheckpoint, kindLeaseClearCheckpoint,
 		kindLeaseRegister, kindLeaseDrop, kindLeaseForget, kindDropTombstones, kindLeaseRelease, kindLeaseUnregister:
 		return r.runLease(c, want)
 	case KindFreeze, KindThaw, KindCopy, KindActivate:
@@ -157,7 +157,7 @@ func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 		result, err = r.abort(c.Payload)
 	case kindForgetCommitted:
 		err = r.forgetCommitted(c.Payload)
-	case kindGuarded, kindAttached, kindPrepare, kindPrepareUnnumbered, kindDecide:
+	case kindGuarded, kindAttached, kindPrepare, kindPrepareAnnouncing, kindDecide:
 		fallthrough
 	default:
 		err = fmt.Errorf("command of kind %d: %w", c.Kind, keys.ErrNewer)
@@ -180,10 +180,10 @@ func (r *dataRun) runLease(c raft.Command, want bool) (result any, err error) {
 		result, err = r.expire(c, true)
 	case KindLeaseRevokeHere:
 		result, err = apply(c, want, new(pb.LeaseRevokeRequest), r.revokeHere)
-	case kindLeaseAging:
-		err = r.aging(c.Payload)
-	case kindLeaseFresh:
-		err = r.fresh(c.Payload)
+	case kindLeaseCheckpoint:
+		err = r.checkpoint(c.Payload)
+	case kindLeaseClearCheckpoint:
+		err = r.clearCheckpoint(c.Payload)
 	case kindLeaseRegister:
 		result, err = r.register(c.Payload)
 	case kindLeaseDrop:
@@ -225,7 +225,7 @@ func applyOwned[Request proto.Message, Response any](
 			return nil, errNotOwned
 		}
 		if r.w.Meets(reads, writes) {
-			return nil, errHeld
+			return nil, errLocked
 		}
 	}
 	return run(request, mvcc.Opts{Number: c.Number, Compacted: c.Compacted, Want: want})
@@ -277,11 +277,11 @@ func (r *dataRun) Publish() {
 		r.d.shape.Store(new(r.shape))
 	}
 	if r.stage != r.d.Stage() {
-		r.d.showStage(r.stage)
+		r.d.publishStage(r.stage)
 	}
 	r.d.keeper.applied(r)
-	r.d.holding.published(r.held, r.over)
-	r.d.settler.decided(r.decided)
+	r.d.lockAges.published(r.prepared, r.resolved)
+	r.d.resolver.decided(r.decided)
 	r.observe()
 	r.d.backlog.trim(r.d.replica)
 	if r.compacted {

@@ -24,7 +24,7 @@ func (r *dataRun) prepareEnd(p *commit.Prepare) error {
 	if p.End.IsZero() {
 		return nil
 	}
-	if r.home(ref.ID) {
+	if r.ownsLease(ref.ID) {
 		switch rec, ok := r.d.leases.OfGrant(ref); {
 		case !ok || rec.Ending && !rec.Intact:
 			return lease.ErrNotFound
@@ -35,7 +35,7 @@ func (r *dataRun) prepareEnd(p *commit.Prepare) error {
 		}
 	}
 	if r.d.transactions.HoldsLease(ref.ID) {
-		return errHeld
+		return errLocked
 	}
 	p.Writes = keys.NewSet(points(r.d.leases.KeysOf(ref))...)
 	return nil
@@ -58,7 +58,7 @@ func deletions(of [][]byte) []mvcc.Placed {
 // endHere ends a lease whose keys are deleted here: its home keeps the record until the other
 // shards have deleted theirs, so that the id is not granted anew before.
 func (r *dataRun) endHere(ref lease.Ref) error {
-	if !r.home(ref.ID) {
+	if !r.ownsLease(ref.ID) {
 		_, err := r.d.leases.Drop(r.batch, ref)
 		return err
 	}
@@ -86,9 +86,9 @@ func (r *dataRun) forgetLease(ref lease.Ref) error {
 	return nil
 }
 
-// leaseHeld reports whether a transaction holds a lease or one of its keys, so that the lease
+// leaseLocked reports whether a transaction holds a lease or one of its keys, so that the lease
 // can't end here now.
-func (r *dataRun) leaseHeld(id int64) bool {
+func (r *dataRun) leaseLocked(id int64) bool {
 	if r.d.transactions.HoldsLease(id) {
 		return true
 	}

@@ -66,7 +66,7 @@ func (r *dataRun) grant(req *pb.LeaseGrantRequest, _ mvcc.Opts) (*pb.LeaseGrantR
 }
 
 func (r *dataRun) createLease(id, ttl int64) (lease.Record, error) {
-	if !r.home(id) {
+	if !r.ownsLease(id) {
 		return lease.Record{}, errNotOwned
 	}
 	rec, err := r.d.leases.Grant(r.batch, id, ttl)
@@ -83,7 +83,7 @@ func (r *dataRun) grantApart(req *lockcmd.Grants, o mvcc.Opts) (*pb.LeaseGrantRe
 	for i, l := range leases {
 		rec, exists := r.d.leases.Get(l.GetId())
 		switch {
-		case !r.home(l.GetId()):
+		case !r.ownsLease(l.GetId()):
 			return nil, errNotOwned
 		case rec.Ending:
 			return nil, lease.ErrEnding
@@ -126,7 +126,7 @@ func (r *dataRun) revokeHere(req *pb.LeaseRevokeRequest, o mvcc.Opts) (resp Revo
 }
 
 func (r *dataRun) revoke(req *pb.LeaseRevokeRequest, o mvcc.Opts) (resp Revoked, err error) {
-	if !r.home(req.ID) {
+	if !r.ownsLease(req.ID) {
 		return resp, errNotOwned
 	}
 	rec, ok := r.d.leases.Get(req.ID)
@@ -135,8 +135,8 @@ func (r *dataRun) revoke(req *pb.LeaseRevokeRequest, o mvcc.Opts) (resp Revoked,
 		return resp, lease.ErrNotFound
 	case rec.Ending:
 		return resp, lease.ErrEnding
-	case r.leaseHeld(req.ID):
-		return resp, errHeld
+	case r.leaseLocked(req.ID):
+		return resp, errLocked
 	}
 	resp.Ending = len(r.d.leases.Registered(req.ID)) > 0
 	if err := r.end(req.ID, o.Number); err != nil {
@@ -151,32 +151,32 @@ func (r *dataRun) revoke(req *pb.LeaseRevokeRequest, o mvcc.Opts) (resp Revoked,
 // end removes a lease and deletes its keys at one revision, which has the number
 // given, if there is one. A lease that may have keys on other shards goes only when
 // those have been deleted: until then it is ending, and the leader sees to it.
-func (r *dataRun) end(id, number int64) error {
+func (r *dataRun) end(id, rev int64) error {
 	if len(r.d.leases.Registered(id)) > 0 {
-		return r.begin(id, number)
+		return r.beginEnd(id, rev)
 	}
 	keys, err := r.d.leases.Revoke(r.batch, id)
 	if err != nil {
 		return err
 	}
 	r.ended = append(r.ended, id)
-	return r.deleteKeys(id, number, keys)
+	return r.deleteKeys(id, rev, keys)
 }
 
-// begin decides the end of a lease and deletes those of its keys that lie here.
-func (r *dataRun) begin(id, number int64) error {
+// beginEnd decides the end of a lease and deletes those of its keys that lie here.
+func (r *dataRun) beginEnd(id, rev int64) error {
 	if err := r.d.leases.SetEnding(r.batch, id, false); err != nil {
 		return err
 	}
 	r.ending = append(r.ending, id)
-	return r.deleteKeys(id, number, r.d.leases.Keys(id))
+	return r.deleteKeys(id, rev, r.d.leases.Keys(id))
 }
 
-func (r *dataRun) deleteKeys(id, number int64, keys [][]byte) error {
+func (r *dataRun) deleteKeys(id, rev int64, keys [][]byte) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	if _, _, err := r.w.DeleteKeys(keys, mvcc.Opts{Number: number}); err != nil {
+	if _, _, err := r.w.DeleteKeys(keys, mvcc.Opts{Number: rev}); err != nil {
 		return fmt.Errorf("delete keys of lease %d: %w", id, err)
 	}
 	return nil
@@ -191,38 +191,38 @@ func (r *dataRun) current(ref leaseRef) bool {
 // expire ends leases whose time has passed, each at a revision of its own, and
 // returns those that it ended. What a transaction holds does not end now. Together says
 // that those with keys on other shards are only marked.
-func (r *dataRun) expire(c raft.Command, together bool) ([]int64, error) {
+func (r *dataRun) expire(c raft.Command, atomic bool) ([]int64, error) {
 	var ended []int64
-	err := eachNumberedRef(c, func(ref leaseRef, number int64) error {
-		if !r.current(ref) || r.leaseHeld(ref.id) {
+	err := eachRefWithRevision(c, func(ref leaseRef, rev int64) error {
+		if !r.current(ref) || r.leaseLocked(ref.id) {
 			return nil
 		}
 		ended = append(ended, ref.id)
 		r.expired++
 		r.observeExpiry(ref.id)
-		if together && len(r.d.leases.Registered(ref.id)) > 0 {
+		if atomic && len(r.d.leases.Registered(ref.id)) > 0 {
 			r.ending = append(r.ending, ref.id)
 			return r.d.leases.SetEnding(r.batch, ref.id, true)
 		}
-		return r.end(ref.id, number)
+		return r.end(ref.id, rev)
 	})
 	return ended, err
 }
 
-// eachNumberedRef calls fn for every reference of a command with the number that is
+// eachRefWithRevision calls fn for every reference of a command with the number that is
 // the reference's own, 0 where the shard counts by itself.
-func eachNumberedRef(c raft.Command, fn func(ref leaseRef, number int64) error) error {
+func eachRefWithRevision(c raft.Command, fn func(ref leaseRef, rev int64) error) error {
 	next := c.Number
 	return eachLeaseRef(c.Payload, func(ref leaseRef) error {
-		number := next
-		if number != 0 {
+		rev := next
+		if rev != 0 {
 			next++
 		}
-		return fn(ref, number)
+		return fn(ref, rev)
 	})
 }
 
-func (r *dataRun) aging(payload []byte) error {
+func (r *dataRun) checkpoint(payload []byte) error {
 	return eachLeaseRef(payload, func(ref leaseRef) error {
 		if !r.current(ref) {
 			return nil
@@ -231,7 +231,7 @@ func (r *dataRun) aging(payload []byte) error {
 	})
 }
 
-func (r *dataRun) fresh(payload []byte) error {
+func (r *dataRun) clearCheckpoint(payload []byte) error {
 	return eachLeaseRef(payload, func(ref leaseRef) error {
 		if !r.current(ref) {
 			return lease.ErrNotFound

@@ -12,11 +12,11 @@ import (
 // lock applies a command of the lock API.
 func (r *dataRun) lock(c *lockcmd.Command, o mvcc.Opts) (*lockcmd.Result, error) {
 	for _, l := range c.GetGrants() {
-		if !r.home(l.GetId()) {
+		if !r.ownsLease(l.GetId()) {
 			return nil, errNotOwned
 		}
 	}
-	r.lockState = lockState{Writer: r.w, run: r, number: o.Number}
+	r.lockState = lockState{Writer: r.w, run: r, rev: o.Number}
 	result, err := r.d.scratch.locks.Apply(&r.lockState, c, o.Want)
 	if err != nil || !o.Want {
 		return nil, err
@@ -63,13 +63,13 @@ type lockState struct {
 	*mvcc.Writer
 
 	run *dataRun
-	// number is the command's revision from the oracle, or 0.
-	number int64
+	// rev is the command's revision from the oracle, or 0.
+	rev int64
 }
 
 // Write runs ops at the command's revision.
 func (s *lockState) Write(ops []*pb.RequestOp) error {
-	_, err := s.Txn(&pb.TxnRequest{Success: ops}, mvcc.Opts{Number: s.number, ShortLived: s.run.journals()})
+	_, err := s.Txn(&pb.TxnRequest{Success: ops}, mvcc.Opts{Number: s.rev, ShortLived: s.run.journals()})
 	return err
 }
 
@@ -80,7 +80,7 @@ func (s *lockState) Lease(id int64) (lockcmd.LeaseInfo, bool) {
 	if !ok {
 		return lockcmd.LeaseInfo{}, false
 	}
-	info := lockcmd.LeaseInfo{TTL: rec.TTL, Pinned: rec.Ending || len(leases.Registered(id)) > 0 || s.run.leaseHeld(id)}
+	info := lockcmd.LeaseInfo{TTL: rec.TTL, Pinned: rec.Ending || len(leases.Registered(id)) > 0 || s.run.leaseLocked(id)}
 	leases.Every(id, func([]byte) bool {
 		info.Keys++
 		return info.Keys < 2

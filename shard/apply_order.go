@@ -14,19 +14,19 @@ import (
 )
 
 var (
-	// errUnnumbered turns away what was proposed without a number to a shard that
+	// errNoRevision turns away what was proposed without a number to a shard that
 	// has become an ordered one, and what it does not take any more.
-	errUnnumbered = fmt.Errorf("%w: the shard takes its revisions from the oracle", raft.ErrNotApplied)
-	// errOvertaken turns away a command whose number the shard has passed.
-	errOvertaken = fmt.Errorf("%w: its revision is too old", raft.ErrNotApplied)
-	// errHeld turns away a command that meets what a transaction over several shards holds.
-	errHeld = fmt.Errorf("%w: its keys are locked by an unresolved transaction", raft.ErrNotApplied)
+	errNoRevision = fmt.Errorf("%w: the shard takes its revisions from the oracle", raft.ErrNotApplied)
+	// errStaleRevision turns away a command whose number the shard has passed.
+	errStaleRevision = fmt.Errorf("%w: its revision is too old", raft.ErrNotApplied)
+	// errLocked turns away a command that meets what a transaction over several shards holds.
+	errLocked = fmt.Errorf("%w: its keys are locked by an unresolved transaction", raft.ErrNotApplied)
 	// errNotOwned turns away a command for keys or a lease of another shard.
 	errNotOwned = fmt.Errorf("%w: the shard does not own its keys or lease", raft.ErrNotApplied)
 )
 
-// numbers returns how many numbers a command of an ordered shard takes.
-func numbers(k Kind, payload []byte) (int, error) {
+// revisionCount returns how many numbers a command of an ordered shard takes.
+func revisionCount(k Kind, payload []byte) (int, error) {
 	if k == kindLeaseExpire || k == kindLeaseEnd || k == kindLeaseDrop {
 		n := 0
 		err := eachLeaseRef(payload, func(leaseRef) error {
@@ -41,24 +41,24 @@ func numbers(k Kind, payload []byte) (int, error) {
 	return 0, nil
 }
 
-// place gives a command its place in the order of revisions, or says why it has
+// checkRevision gives a command its place in the order of revisions, or says why it has
 // none. reached is the revision that the shard has reached behind it.
-func (r *dataRun) place(c raft.Command) (reached int64, rejected, failed error) {
+func (r *dataRun) checkRevision(c raft.Command) (reached int64, rejected, failed error) {
 	if !r.shape.Ordered {
 		return 0, nil, nil
 	}
-	n, err := numbers(Kind(c.Kind), c.Payload)
+	n, err := revisionCount(Kind(c.Kind), c.Payload)
 	switch {
 	case err != nil:
 		return 0, nil, err
 	case Kind(c.Kind) == KindCompact:
-		return 0, errUnnumbered, nil
+		return 0, errNoRevision, nil
 	case n == 0:
 		return 0, nil, nil
 	case c.Number == 0:
-		return 0, errUnnumbered, nil
+		return 0, errNoRevision, nil
 	case c.Number <= r.w.Rev():
-		return 0, errOvertaken, nil
+		return 0, errStaleRevision, nil
 	}
 	return c.Number + int64(n) - 1, nil, nil
 }
@@ -77,8 +77,8 @@ func (r *dataRun) owns(spans []keys.Span) bool {
 	return true
 }
 
-// home reports whether the shard keeps the record of a lease.
-func (r *dataRun) home(id int64) bool {
+// ownsLease reports whether the shard keeps the record of a lease.
+func (r *dataRun) ownsLease(id int64) bool {
 	return r.all || r.shape.Owned.Covers(keys.LeasePositions(id))
 }
 

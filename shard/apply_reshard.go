@@ -28,8 +28,8 @@ func (r *dataRun) admits(k Kind) bool {
 	return true
 }
 
-// errUnsettled rejects a Freeze while cross-shard work is open.
-var errUnsettled = fmt.Errorf("%w: the shard has unresolved cross-shard transactions", raft.ErrNotApplied)
+// errUnresolved rejects a Freeze while cross-shard work is open.
+var errUnresolved = fmt.Errorf("%w: the shard has unresolved cross-shard transactions", raft.ErrNotApplied)
 
 // errChunkGap rejects a chunk that overtook its predecessor.
 var errChunkGap = fmt.Errorf("%w: an earlier chunk is missing", raft.ErrNotApplied)
@@ -50,8 +50,8 @@ func (r *dataRun) runReshard(c raft.Command) error {
 	id, now := step.GetReshard(), r.stage
 	switch k := Kind(c.Kind); {
 	case k == KindFreeze && id > now.GetReshard() && r.shape.HasShape():
-		if r.w.HoldsAny() || !r.d.settled() {
-			return errUnsettled
+		if r.w.HoldsAny() || !r.d.drained() {
+			return errUnresolved
 		}
 		return r.setStage(&reshardcmd.Stage{Phase: reshardcmd.Stage_PHASE_FROZEN, Reshard: id})
 	case k == KindThaw && id == now.GetReshard() && now.GetPhase() == reshardcmd.Stage_PHASE_FROZEN:

@@ -96,21 +96,21 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 	case !r.owns(p.Reads), !r.owns(p.Writes):
 		return nil, errNotOwned
 	case r.w.Meets(p.Reads, p.Writes):
-		return nil, errHeld
+		return nil, errLocked
 	}
 	var out commit.Prepared
 	for _, id := range p.Leases {
 		if !(runLeases{r}).Exists(id) {
-			if r.undecided != nil && !errors.As(r.undecided, new(unknownLeaseError)) {
-				return nil, r.undecided
+			if r.leaseErr != nil && !errors.As(r.leaseErr, new(unknownLeaseError)) {
+				return nil, r.leaseErr
 			}
-			r.undecided = nil
+			r.leaseErr = nil
 			out.Missing = append(out.Missing, id)
 		}
 	}
 	// Nothing turns the command away from here on.
 	for _, v := range r.verdicts {
-		if v.incarnation == 0 || r.d.leases.Holds(v.id) || r.home(v.id) {
+		if v.incarnation == 0 || r.d.leases.Holds(v.id) || r.ownsLease(v.id) {
 			continue
 		}
 		ref := lease.Ref{ID: v.id, Incarnation: v.incarnation}
@@ -123,7 +123,7 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 	}
 	r.w.Hold(p.ID.Key(), c.Number, p.Reads, p.Writes)
 	r.d.transactions.Hold(&p)
-	r.held = append(r.held, p.ID)
+	r.prepared = append(r.prepared, p.ID)
 	return out, nil
 }
 
@@ -145,18 +145,18 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 	}
 	floor := max(r.w.Compacted(), c.Compacted)
 	h, held := r.d.transactions.Held(d.ID)
-	unheld := d.Open != 0
+	unprepared := d.Open != 0
 	switch {
 	case outdated && !h.End.Decided:
 		return nil, ErrOutdated
-	case !held && !unheld:
+	case !held && !unprepared:
 		return nil, ErrAborted
 	case d.Lowest != 0 && d.Lowest < floor:
 		return nil, mvcc.ErrCompacted
 	case d.Highest >= c.Number:
 		return nil, mvcc.ErrFutureRev
 	}
-	if unheld {
+	if unprepared {
 		if err := r.mayPut(d.ID, mine); err != nil {
 			return nil, err
 		}
@@ -164,7 +164,7 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 	}
 	committed := commit.Committed{Rev: c.Number, Shares: others, Ended: h.End.Lease}
 	r.d.transactions.Commit(d.ID, committed)
-	if err := r.settle(d.ID, c.Number, mine); err != nil {
+	if err := r.resolve(d.ID, c.Number, mine); err != nil {
 		return nil, err
 	}
 	r.decided = append(r.decided, d.ID)
@@ -186,8 +186,8 @@ func (r *dataRun) mayPut(id commit.ID, puts []mvcc.Placed) error {
 	return nil
 }
 
-// settle makes the changes of a transaction, at revision rev, and lets the keys go that it holds.
-func (r *dataRun) settle(id commit.ID, rev int64, ops []mvcc.Placed) error {
+// resolve makes the changes of a transaction, at revision rev, and lets the keys go that it holds.
+func (r *dataRun) resolve(id commit.ID, rev int64, ops []mvcc.Placed) error {
 	h, held := r.d.transactions.Held(id)
 	if !h.End.IsZero() {
 		ops = deletions(r.d.leases.KeysOf(h.End.Lease))
@@ -215,7 +215,7 @@ func (r *dataRun) settle(id commit.ID, rev int64, ops []mvcc.Placed) error {
 
 // endTransaction notes that a transaction has ended, at revision rev or aborted if that is 0.
 func (r *dataRun) endTransaction(id commit.ID, rev int64) {
-	r.over = append(r.over, id)
+	r.resolved = append(r.resolved, id)
 	r.d.transactions.End(id, rev)
 }
 
@@ -234,7 +234,7 @@ func (r *dataRun) finish(payload []byte) error {
 		if err != nil {
 			return err
 		}
-		if err := r.settle(f.ID, f.Rev, ops); err != nil {
+		if err := r.resolve(f.ID, f.Rev, ops); err != nil {
 			return err
 		}
 	}

@@ -32,7 +32,7 @@ type OtherShards interface {
 	EndsTogether() bool
 	// End ends a lease with keys on several shards whose end its home has decided, in one
 	// transaction, unless it has ended.
-	End(ctx context.Context, home uint64, ref lease.Ref) error
+	End(ctx context.Context, owner uint64, ref lease.Ref) error
 	// PreparesLess reports whether Prepares take no numbers, as all nodes know.
 	PreparesLess() bool
 	// WritesDeltas reports whether all nodes can read a state with deltas (internal/format/delta).
@@ -40,7 +40,7 @@ type OtherShards interface {
 	// Finish has a shard make the changes of transactions that are committed.
 	Finish(ctx context.Context, shardID uint64, list []commit.Finish) error
 	// Settled asks the home of a transaction that holds keys elsewhere what became of it.
-	Settled(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error)
+	Settled(ctx context.Context, primary uint64, id commit.ID) (commit.Outcome, error)
 	// Open reports whether the node that coordinates a transaction says that it still does.
 	Open(ctx context.Context, id commit.ID) bool
 	// Numbered says that commands of a shard that this node leads have got numbers up to
@@ -99,23 +99,23 @@ func (p *pendingLeases) has(id int64) bool {
 	return p.counts[id] > 0
 }
 
-// turnedAway are the leases that a command was turned away for, since their homes did not
+// missingLeases are the leases that a command was turned away for, since their homes did not
 // know them. They may have been granted meanwhile, and what else decides which leases the
 // command uses may have changed behind that: a lease does not exist if its home does not
 // know it when it is asked after the command was turned away for that very lease.
-type turnedAway []int64
+type missingLeases []int64
 
-// again takes a rejection and reports whether the homes are to be asked again for the
+// retry takes a rejection and reports whether the homes are to be asked again for the
 // command. If not, it returns what the rejection is for the client.
-func (t *turnedAway) again(rejected error) (bool, error) {
+func (m *missingLeases) retry(rejected error) (bool, error) {
 	var unknown unknownLeaseError
 	switch {
 	case !errors.As(rejected, &unknown):
 		return false, rejected
-	case slices.Contains(*t, unknown.id):
+	case slices.Contains(*m, unknown.id):
 		return false, mvcc.ErrLeaseNotFound
 	}
-	*t = append(*t, unknown.id)
+	*m = append(*m, unknown.id)
 	return true, nil
 }
 
@@ -125,7 +125,7 @@ func (t *turnedAway) again(rejected error) (bool, error) {
 // again. For a command of another node that node does so, since its id is used up.
 func (d *Data) attachAndSubmit(ctx context.Context, p raft.Proposal, ids []int64, g *Guard) (raft.Outcome, error) {
 	kind, payload := p.Kind, p.Payload
-	var turned turnedAway
+	var missing missingLeases
 	for {
 		o, err := d.attachOnce(ctx, p, ids, func(v []verdict) (Kind, []byte) {
 			return guarded(g, kindAttached, append(append(appendVerdicts(nil, v), byte(kind)), payload...))
@@ -133,8 +133,8 @@ func (d *Data) attachAndSubmit(ctx context.Context, p raft.Proposal, ids []int64
 		if err != nil || p.ID != (raft.CommandID{}) {
 			return o, err
 		}
-		var again bool
-		if again, o.Err = turned.again(o.Err); !again {
+		var retry bool
+		if retry, o.Err = missing.retry(o.Err); !retry {
 			return o, nil
 		}
 	}
@@ -172,10 +172,10 @@ func (d *Data) attachOnce(ctx context.Context, p raft.Proposal, ids []int64, com
 // returns the lease's incarnation. Errors are those of Replica.Propose,
 // lease.ErrNotFound and lease.ErrEnding. While the lease ends it waits until its keys are gone.
 func (d *Data) Register(ctx context.Context, id int64, shardID uint64) (uint64, error) {
-	if err := d.awaitNeed(ctx, &need{leases: []int64{id}}); err != nil {
+	if err := d.awaitAccess(ctx, &access{leases: []int64{id}}); err != nil {
 		return 0, err
 	}
-	d.ender.unmark(id)
+	d.finalizer.unmark(id)
 	payload := binary.AppendUvarint(binary.AppendVarint(nil, id), shardID)
 	result, err := d.replica.Submit(ctx, raft.Proposal{Kind: raft.Kind(kindLeaseRegister), Payload: payload, Priority: raft.Ordinary})
 	if err != nil {
@@ -212,7 +212,7 @@ func appendRefs(refs []lease.Ref) []byte {
 // AttachedAt returns the keys that hung on a lease at revision rev, which has been
 // promised, in order. Errors are those of mvcc.View.
 func (d *Data) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) {
-	if err := d.AwaitSettled(ctx, func() bool { return d.leaseSettled(id, rev) }); err != nil {
+	if err := d.AwaitSettled(ctx, func() bool { return d.leaseResolved(id, rev) }); err != nil {
 		return nil, err
 	}
 	var v *mvcc.View
@@ -225,16 +225,16 @@ func (d *Data) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) 
 	return v.AttachedAt(ctx, id, now)
 }
 
-// leaseSettled reports whether no prepared transaction can still change the keys that a lease has at rev.
-func (d *Data) leaseSettled(id, rev int64) (settled bool) {
+// leaseResolved reports whether no prepared transaction can still change the keys that a lease has at rev.
+func (d *Data) leaseResolved(id, rev int64) (resolved bool) {
 	if d.store.HeldFrom() >= rev {
 		return true
 	}
 	d.replica.Between(func() {
 		attached := points(d.leases.Keys(id))
-		settled = !d.transactions.HoldsLease(id) && (len(attached) == 0 || d.store.HeldFrom(attached...) >= rev)
+		resolved = !d.transactions.HoldsLease(id) && (len(attached) == 0 || d.store.HeldFrom(attached...) >= rev)
 	})
-	return settled
+	return resolved
 }
 
 // LeaseRef returns the grant of a lease that is kept here, false if there is none, as this replica

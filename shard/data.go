@@ -40,10 +40,10 @@ const (
 	KindLeaseRevoke Kind = 6
 	// kindLeaseExpire ends leases whose time has passed.
 	kindLeaseExpire Kind = 7
-	// kindLeaseAging logs what remains of silent leases.
-	kindLeaseAging Kind = 8
-	// kindLeaseFresh takes the logged remainder of a lease back.
-	kindLeaseFresh Kind = 9
+	// kindLeaseCheckpoint logs what remains of silent leases.
+	kindLeaseCheckpoint Kind = 8
+	// kindLeaseClearCheckpoint takes the logged remainder of a lease back.
+	kindLeaseClearCheckpoint Kind = 9
 	// kindGuarded carries a Guard and the command that it is for.
 	kindGuarded Kind = 10
 	// kindFence carries a Fence.
@@ -78,8 +78,8 @@ const (
 	// decides that they end, and the other changes nothing.
 	kindLeaseEnd        Kind = 25
 	KindLeaseRevokeHere Kind = 26
-	// kindPrepareUnnumbered is kindPrepare that takes no number: it carries one that the transaction's is above.
-	kindPrepareUnnumbered Kind = 27
+	// kindPrepareAnnouncing is kindPrepare that takes no number: it carries one that the transaction's is above.
+	kindPrepareAnnouncing Kind = 27
 	// KindLock carries a lockcmd.Command.
 	KindLock Kind = 28
 	// KindFreeze, KindThaw and KindActivate carry a reshardcmd.Step, and KindCopy a reshardcmd.Chunk.
@@ -107,16 +107,16 @@ type Data struct {
 	// transactions are those over several shards.
 	transactions *commit.Table
 	keeper       *keeper
-	ender        *ender
-	settler      *settler
-	holding      holding
+	finalizer    *finalizer
+	resolver     *resolver
+	lockAges     lockAges
 	backlog      backlog
 	// reloading is held while a snapshot's leases are loaded and their keys attached.
 	reloading sync.RWMutex
-	// line is the Prepares under way here, while this node leads.
-	line *line
-	// heldBack counts the commands that wait for transactions to let keys go, and heldBackBytes is their size.
-	heldBack, heldBackBytes atomic.Int64
+	// prepares is the Prepares under way here, while this node leads.
+	prepares *prepareQueue
+	// blocked counts the commands that wait for transactions to let keys go, and heldBackBytes is their size.
+	blocked, blockedBytes atomic.Int64
 	// pending counts the commands under way that use a lease kept elsewhere.
 	pending pendingLeases
 	// others is how the shard reaches others, nil until Connect.
@@ -173,7 +173,7 @@ func Start(h *raft.Host, c DataConfig) (*Data, error) {
 	_, err = h.Start(raft.ReplicaConfig{
 		ShardID: c.ShardID, ReplicaID: c.ReplicaID, Members: c.Members,
 		Machine: d, StartRun: d.startRun, Leads: d.keeper, Oracle: c.Oracle, Bind: func(r *raft.Replica) { d.replica = r },
-		Observe: d.observe, Resolved: d.Resolve, Numbered: d.numbered,
+		Observe: d.observe, Resolved: d.Resolve, Numbered: d.revisionsAssigned,
 	})
 	if err != nil {
 		d.Close()
@@ -209,21 +209,21 @@ func open(db *pebble.DB, shardID, replicaID uint64) (*Data, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open shard %d: %w", shardID, err)
 	}
-	d := &Data{db: db, prefix: prefix, store: store, leases: leases, transactions: transactions, line: newLine()}
+	d := &Data{db: db, prefix: prefix, store: store, leases: leases, transactions: transactions, prepares: newPrepareQueue()}
 	d.fence.Store(&fence)
 	d.shape.Store(&shape)
 	d.staging.stage.Store(stage)
 	d.staging.changed = func() {}
 	d.keeper = newKeeper(d)
-	d.ender = newEnder(d)
-	d.settler = newSettler(d)
+	d.finalizer = newFinalizer(d)
+	d.resolver = newResolver(d)
 	d.attach(stage)
-	d.holding.loaded(transactions)
+	d.lockAges.loaded(transactions)
 	return d, nil
 }
 
-// numbered tells the other shards of numbers.
-func (d *Data) numbered(rev int64) {
+// revisionsAssigned tells the other shards of numbers.
+func (d *Data) revisionsAssigned(rev int64) {
 	if others := d.others.Load(); others != nil {
 		(*others).Numbered(d.replica.ShardID(), rev)
 	}
@@ -246,8 +246,8 @@ func (d *Data) attach(stage *reshardcmd.Stage) {
 // Close stops what the state does of its own. It is called after the host was
 // closed.
 func (d *Data) Close() {
-	d.ender.close()
-	d.settler.close()
+	d.finalizer.close()
+	d.resolver.close()
 	d.sweeper.close()
 }
 
@@ -320,7 +320,7 @@ const sweepRetry = 100 * time.Millisecond
 // transaction may still change something below. Errors are those of Replica.Propose.
 func (d *Data) SweepTo(ctx context.Context, rev int64) error {
 	for {
-		if err := d.awaitSettled(ctx, func() bool { return d.store.HeldFrom() >= rev }); err != nil {
+		if err := d.awaitAsLeader(ctx, func() bool { return d.store.HeldFrom() >= rev }); err != nil {
 			return err
 		}
 		_, err := d.replica.Propose(ctx, raft.Kind(kindSweep), binary.AppendVarint(nil, rev))
@@ -353,7 +353,7 @@ func (d *Data) startRun(b *pebble.Batch) raft.OverflowingRun {
 
 // BeginReload silences watchers and stops the sweep.
 func (d *Data) BeginReload() {
-	d.sweeper.hold()
+	d.sweeper.pause()
 	d.store.BeginReload()
 }
 
@@ -363,7 +363,7 @@ func (d *Data) Reload() error {
 	d.reloading.Lock()
 	defer d.reloading.Unlock()
 	defer func() {
-		d.sweeper.release()
+		d.sweeper.resume()
 		d.sweeper.start()
 	}()
 	fence, err := readFence(d.db, d.prefix)
@@ -391,9 +391,9 @@ func (d *Data) Reload() error {
 	if err := d.transactions.Reload(); err != nil {
 		return err
 	}
-	d.holding.loaded(d.transactions)
+	d.lockAges.loaded(d.transactions)
 	d.attach(stage)
-	d.showStage(stage)
+	d.publishStage(stage)
 	d.shape.Store(&shape)
 	d.staging.changed()
 	return nil

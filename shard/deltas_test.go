@@ -28,7 +28,7 @@ func TestWhenDeltasAreWritten(t *testing.T) {
 		d := nd.data
 		prepare := func(counter uint64) raft.Command {
 			p := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: counter}, Open: 1, Home: 77, Reads: keys.NewSet(keys.Span{})}
-			return raft.Command{Kind: raft.Kind(kindPrepareUnnumbered), Number: 10, Payload: p.Append(appendChecks(nil, nil, nil))}
+			return raft.Command{Kind: raft.Kind(kindPrepareAnnouncing), Number: 10, Payload: p.Append(appendChecks(nil, nil, nil))}
 		}
 		for _, step := range []struct {
 			name          string

@@ -64,8 +64,8 @@ func fenced(k Kind) bool {
 const (
 	// fenceTag is the key of a data shard's fence below its replica's prefix.
 	fenceTag byte = 'f'
-	// fenceForm opens a fence. What a later form has stops this version.
-	fenceForm byte = 1
+	// fenceVersion opens a fence. What a later form has stops this version.
+	fenceVersion byte = 1
 )
 
 func fenceKey(prefix []byte) []byte {
@@ -80,7 +80,7 @@ func encodeFence(f Fence) []byte {
 	if f.Closed {
 		closed = 1
 	}
-	return append(binary.AppendUvarint([]byte{fenceForm}, f.Epoch), closed)
+	return append(binary.AppendUvarint([]byte{fenceVersion}, f.Epoch), closed)
 }
 
 func decodeFence(v []byte) (Fence, error) {
@@ -89,7 +89,7 @@ func decodeFence(v []byte) (Fence, error) {
 	}
 	// Data directory format 1 stored only the epoch and one byte, without a form.
 	if _, n := binary.Uvarint(v); len(v) != n+1 {
-		if v[0] != fenceForm {
+		if v[0] != fenceVersion {
 			return Fence{}, fmt.Errorf("fence of form %d: %w", v[0], keys.ErrNewer)
 		}
 		v = v[1:]

@@ -81,7 +81,7 @@ func (f *footprint) add(decoder *fastpb.Decoder, kind Kind, payload []byte) (err
 		shardID, _ := binary.Uvarint(payload[max(n, 0):])
 		f.registered[id] = append(f.registered[id], shardID)
 		return nil
-	case kindPrepare, kindPrepareUnnumbered, kindDecide:
+	case kindPrepare, kindPrepareAnnouncing, kindDecide:
 		return f.addStep(kind, payload)
 	case kindFinish:
 		list, err := commit.DecodeFinishes(payload)
@@ -89,7 +89,7 @@ func (f *footprint) add(decoder *fastpb.Decoder, kind Kind, payload []byte) (err
 			err = errors.Join(err, f.addOps(finish.Ops))
 		}
 		return err
-	case KindCompact, kindSweep, kindLeaseAging, kindLeaseFresh, kindDropTombstones, kindLeaseRelease, kindLeaseUnregister,
+	case KindCompact, kindSweep, kindLeaseCheckpoint, kindLeaseClearCheckpoint, kindDropTombstones, kindLeaseRelease, kindLeaseUnregister,
 		kindAbort, kindForgetCommitted:
 		return nil
 	default:

@@ -14,8 +14,8 @@ import (
 
 // Bounds of one command of the keeper.
 const (
-	maxExpirePerCommand = 1000
-	maxAgingPerCommand  = 1000
+	maxExpirePerCommand      = 1000
+	maxCheckpointsPerCommand = 1000
 )
 
 // keeper drives the clock of a shard's leases while this node leads it: it
@@ -36,16 +36,16 @@ type keeper struct {
 	granted uint64
 	// expiring and aging are true while a command of the kind is on its way, so
 	// that there is one at a time; protected by mu.
-	expiring, aging bool
-	// settled is closed, and replaced, when an end on its way was settled or the
+	expiring, checkpointing bool
+	// changed is closed, and replaced, when an end on its way was settled or the
 	// term ended; protected by mu.
-	settled chan struct{}
+	changed chan struct{}
 }
 
 var _ raft.Leadership = (*keeper)(nil)
 
 func newKeeper(d *Data) *keeper {
-	return &keeper{d: d, start: time.Now(), settled: make(chan struct{})}
+	return &keeper{d: d, start: time.Now(), changed: make(chan struct{})}
 }
 
 func (k *keeper) now() time.Duration { return time.Since(k.start) }
@@ -72,9 +72,9 @@ func (k *keeper) restart() {
 func (k *keeper) startLocked() {
 	k.clock = lease.NewClock(raft.LeadershipTick)
 	k.granted = k.d.leases.Granted()
-	k.d.ender.began(k.clock.StartFrom(k.now(), k.d.leases))
-	k.d.settler.began()
-	k.expiring, k.aging = false, false
+	k.d.finalizer.began(k.clock.StartFrom(k.now(), k.d.leases))
+	k.d.resolver.began()
+	k.expiring, k.checkpointing = false, false
 }
 
 // Ended forgets the clock and the ends under way.
@@ -82,8 +82,8 @@ func (k *keeper) Ended() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.clock = nil
-	k.d.ender.ended()
-	k.d.settler.ended()
+	k.d.finalizer.ended()
+	k.d.resolver.ended()
 	k.notifyLocked()
 }
 
@@ -96,8 +96,8 @@ func (k *keeper) notify() {
 
 // notifyLocked wakes the renewals that wait for an end. k.mu must be held.
 func (k *keeper) notifyLocked() {
-	close(k.settled)
-	k.settled = make(chan struct{})
+	close(k.changed)
+	k.changed = make(chan struct{})
 }
 
 // Tick advances the clock and sees to what is due. The clock stands still while the shard is paused,
@@ -106,8 +106,8 @@ func (k *keeper) Tick() {
 	if k.d.paused() {
 		return
 	}
-	k.d.ender.tick()
-	k.d.settler.tick()
+	k.d.finalizer.tick()
+	k.d.resolver.tick()
 	// A checkpoint turns the lease's next renewal into a write, which would wait for a slow apply.
 	prompt := k.d.replica.ApplyDelay() < raft.LeadershipTick
 	k.mu.Lock()
@@ -119,16 +119,16 @@ func (k *keeper) Tick() {
 	c.Advance(k.now())
 	// A starting node may lead before it is connected. It cannot yet delete a lease's keys on all shards at one revision.
 	connected := k.d.others.Load() != nil || !k.d.Shape().Ordered
-	expire, age := connected && !k.expiring && c.MayBeDue(), prompt && !k.aging && c.MayBeAging()
+	expire, checkpoint := connected && !k.expiring && c.MayBeDue(), prompt && !k.checkpointing && c.MayBeAging()
 	k.expiring = k.expiring || expire
-	k.aging = k.aging || age
+	k.checkpointing = k.checkpointing || checkpoint
 	k.mu.Unlock()
 	if expire {
 		yieldToKeepalives()
 		k.expire(c)
 	}
-	if age {
-		k.age(c)
+	if checkpoint {
+		k.checkpoint(c)
 	}
 }
 
@@ -157,7 +157,7 @@ func (k *keeper) expire(c *lease.Clock) {
 		ids = k.postponeLocked(c, c.Due(most))
 		var payload []byte
 		for _, id := range ids {
-			if rec, ok := k.meantLocked(id); ok {
+			if rec, ok := k.recordLocked(id); ok {
 				payload = appendLeaseRef(payload, leaseRef{id: id, incarnation: rec.Incarnation})
 			}
 		}
@@ -190,17 +190,17 @@ func (k *keeper) expire(c *lease.Clock) {
 	}
 }
 
-// meantLocked returns the lease that the clock means by id, if it is still there.
+// recordLocked returns the lease that the clock means by id, if it is still there.
 // The table may be ahead of the clock: a lease may have been revoked and its id
 // granted anew, which is not the lease whose time the clock counts. k.mu must be
 // held.
-func (k *keeper) meantLocked(id int64) (lease.Record, bool) {
+func (k *keeper) recordLocked(id int64) (lease.Record, bool) {
 	rec, ok := k.d.leases.Get(id)
 	return rec, ok && rec.Incarnation <= k.granted
 }
 
-// age queues a command that logs what remains of silent leases.
-func (k *keeper) age(c *lease.Clock) {
+// checkpoint queues a command that logs what remains of silent leases.
+func (k *keeper) checkpoint(c *lease.Clock) {
 	fill := func() ([]byte, bool) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
@@ -208,8 +208,8 @@ func (k *keeper) age(c *lease.Clock) {
 			return nil, false
 		}
 		var payload []byte
-		for _, a := range c.AgingDue(maxAgingPerCommand) {
-			if rec, ok := k.meantLocked(a.ID); ok {
+		for _, a := range c.AgingDue(maxCheckpointsPerCommand) {
+			if rec, ok := k.recordLocked(a.ID); ok {
 				payload = appendLeaseRef(payload, leaseRef{a.ID, rec.Incarnation, a.Remaining})
 			}
 		}
@@ -219,10 +219,10 @@ func (k *keeper) age(c *lease.Clock) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if k.clock == c {
-			k.aging = false
+			k.checkpointing = false
 		}
 	}
-	if err := k.d.replica.SubmitLater(raft.Proposal{Kind: raft.Kind(kindLeaseAging)}, fill, settled); err != nil {
+	if err := k.d.replica.SubmitLater(raft.Proposal{Kind: raft.Kind(kindLeaseCheckpoint)}, fill, settled); err != nil {
 		settled(nil, err)
 	}
 }
@@ -253,7 +253,7 @@ func (k *keeper) applied(r *dataRun) {
 		}
 	}
 	if len(r.ending) > 0 {
-		k.d.ender.add(r.ending)
+		k.d.finalizer.add(r.ending)
 	}
 	if r.forgotten {
 		k.notifyLocked()
@@ -266,8 +266,8 @@ type renewal struct {
 	// clock is the one that was renewed, and term the one that it is of.
 	clock *lease.Clock
 	term  uint64
-	// settled is closed when an end on its way is settled.
-	settled chan struct{}
+	// changed is closed when an end on its way is settled.
+	changed chan struct{}
 }
 
 // renewClock restarts a lease's timer, unless the request's authorization is outdated. It checks that while the
@@ -282,13 +282,13 @@ func (d *Data) renewClock(epoch contract.AuthEpoch, id int64) (renewal, error) {
 	if err := d.checkEpoch(epoch); err != nil {
 		return renewal{}, err
 	}
-	return renewal{k.clock.Renew(k.now(), id), k.clock, k.term, k.settled}, nil
+	return renewal{k.clock.Renew(k.now(), id), k.clock, k.term, k.changed}, nil
 }
 
-// runs reports whether a clock is the one by which leases end. Where it still is after a
+// isCurrent reports whether a clock is the one by which leases end. Where it still is after a
 // proof of leadership, the proof was of the clock's term: each term has a clock of its own,
 // which is there before the term is served.
-func (k *keeper) runs(c *lease.Clock) bool {
+func (k *keeper) isCurrent(c *lease.Clock) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.clock == c
@@ -335,13 +335,13 @@ func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (i
 				return 0, ErrFrozen
 			}
 			select {
-			case <-n.settled:
+			case <-n.changed:
 				continue
 			case <-ctx.Done():
 				return 0, context.Cause(ctx)
 			}
 		case lease.Aged:
-			if err := d.freshen(ctx, id, n); err != nil {
+			if err := d.clearCheckpoint(ctx, id, n); err != nil {
 				return 0, err
 			}
 		case lease.Live, lease.Unknown:
@@ -353,7 +353,7 @@ func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (i
 		if err := d.checkEpoch(epoch); err != nil {
 			return 0, err
 		}
-		if !d.keeper.runs(n.clock) {
+		if !d.keeper.isCurrent(n.clock) {
 			continue // the leases end by another clock, which has not heard of the call
 		}
 		rec, ok := d.leases.Get(id)
@@ -374,15 +374,15 @@ func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (i
 	}
 }
 
-// freshen logs that an aged lease was renewed. The entry applies in the term of the clock
+// clearCheckpoint logs that an aged lease was renewed. The entry applies in the term of the clock
 // that was renewed or not at all, which proves what Confirm would.
-func (d *Data) freshen(ctx context.Context, id int64, n renewal) error {
+func (d *Data) clearCheckpoint(ctx context.Context, id int64, n renewal) error {
 	rec, ok := d.leases.Get(id)
 	if !ok {
 		return d.confirmServing(ctx)
 	}
 	payload := appendLeaseRef(nil, leaseRef{id: id, incarnation: rec.Incarnation})
-	_, err := d.replica.Submit(ctx, raft.Proposal{Kind: raft.Kind(kindLeaseFresh), Payload: payload, Term: n.term})
+	_, err := d.replica.Submit(ctx, raft.Proposal{Kind: raft.Kind(kindLeaseClearCheckpoint), Payload: payload, Term: n.term})
 	switch {
 	case err == nil:
 		k := d.keeper
@@ -417,7 +417,7 @@ func (d *Data) awaitForgotten(ctx context.Context, id int64) error {
 	k := d.keeper
 	for {
 		k.mu.Lock()
-		leads, settled := k.clock != nil, k.settled
+		leads, settled := k.clock != nil, k.changed
 		k.mu.Unlock()
 		if rec, ok := d.leases.Get(id); !ok || !rec.Ending {
 			return nil
@@ -484,7 +484,7 @@ func (d *Data) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id in
 	life := LeaseLife{Record: rec, Remaining: remaining, Holders: d.leases.Registered(id)}
 	// The count is read after the holders, and is comparable only within a term.
 	life.Term, life.Unregistered = term, d.leases.Unregistered(id)
-	if !k.runs(clock) {
+	if !k.isCurrent(clock) {
 		return LeaseLife{}, false, raft.ErrNotLeader
 	}
 	if keys {

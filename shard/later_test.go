@@ -31,8 +31,8 @@ func TestLaterCommandsStopTheReplica(t *testing.T) {
 			"grants":       {Kind: raft.Kind(KindLeaseGrants), Payload: unknown},
 			"revoke":       {Kind: raft.Kind(KindLeaseRevoke), Payload: unknown},
 			"register":     {Kind: raft.Kind(kindLeaseRegister), Payload: []byte{2, 3, 4}},
-			"fence":        {Kind: raft.Kind(kindFence), Payload: []byte{fenceForm + 1, 1, 0}},
-			"shape":        {Kind: raft.Kind(kindFirstShape), Payload: []byte{shapeForm + 1, 1, 0}},
+			"fence":        {Kind: raft.Kind(kindFence), Payload: []byte{fenceVersion + 1, 1, 0}},
+			"shape":        {Kind: raft.Kind(kindFirstShape), Payload: []byte{shapeVersion + 1, 1, 0}},
 			"order":        {Kind: raft.Kind(kindOrder), Payload: []byte{1}},
 			"sweep":        {Kind: raft.Kind(kindSweep), Payload: append(binary.AppendVarint(nil, 7), 1)},
 		} {

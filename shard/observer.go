@@ -57,12 +57,12 @@ func (unobserved) Swept(time.Duration, time.Duration) {}
 var operations = map[Kind]string{
 	KindPut: "Put", KindDeleteRange: "DeleteRange", KindTxn: "Txn", KindCompact: "Compaction",
 	KindLeaseGrant: "LeaseGrant", KindLeaseGrants: "LeaseGrant", KindLeaseRevoke: "LeaseRevoke", kindLeaseExpire: "LeaseRevoke",
-	kindLeaseAging: "LeaseCheckpoint", kindLeaseFresh: "LeaseCheckpoint",
+	kindLeaseCheckpoint: "LeaseCheckpoint", kindLeaseClearCheckpoint: "LeaseCheckpoint",
 	kindLeaseDrop: "LeaseRevoke", kindLeaseEnd: "LeaseRevoke", KindLeaseRevokeHere: "LeaseRevoke", kindDecide: "Txn", KindLock: "Txn",
 	// etcd has none of these.
 	kindGuarded: "", kindFence: "", kindFirstShape: "", kindOrder: "", kindSweep: "", kindAttached: "",
 	kindLeaseRegister: "", kindLeaseRelease: "", kindLeaseUnregister: "", kindLeaseForget: "", kindDropTombstones: "",
-	kindPrepare: "", kindPrepareUnnumbered: "", kindFinish: "", kindAbort: "", kindForgetCommitted: "",
+	kindPrepare: "", kindPrepareAnnouncing: "", kindFinish: "", kindAbort: "", kindForgetCommitted: "",
 	KindFreeze: "", KindThaw: "", KindCopy: "", KindActivate: "",
 }
 

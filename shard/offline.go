@@ -18,8 +18,8 @@ import (
 // shards is brought to an end as their leaders would have done it, by the same commands.
 type Offline struct {
 	shards map[uint64]*offlineShard
-	// home returns the shard that keeps the record of a lease.
-	home func(lease int64) uint64
+	// owner returns the shard that keeps the record of a lease.
+	owner func(lease int64) uint64
 }
 
 type offlineShard struct {
@@ -29,8 +29,8 @@ type offlineShard struct {
 }
 
 // NewOffline returns no shards. home says which of them keeps the record of a lease.
-func NewOffline(home func(lease int64) uint64) *Offline {
-	return &Offline{shards: make(map[uint64]*offlineShard), home: home}
+func NewOffline(owner func(lease int64) uint64) *Offline {
+	return &Offline{shards: make(map[uint64]*offlineShard), owner: owner}
 }
 
 // Add opens the state of a shard's replica, and applies all of its log.
@@ -53,8 +53,8 @@ func (o *Offline) Add(db *pebble.DB, replica *raft.Offline) (*Data, error) {
 // Remove drops a shard that was added and turns out not to be needed.
 func (o *Offline) Remove(shardID uint64) { delete(o.shards, shardID) }
 
-// each returns the shards by id.
-func (o *Offline) each() []*offlineShard {
+// sorted returns the shards by id.
+func (o *Offline) sorted() []*offlineShard {
 	shards := make([]*offlineShard, 0, len(o.shards))
 	for _, id := range slices.Sorted(maps.Keys(o.shards)) {
 		shards = append(shards, o.shards[id])
@@ -87,8 +87,8 @@ func (o *Offline) Settle() (s Settled, err error) {
 	for id, d := range o.shards {
 		revs[id] = d.store.Rev()
 	}
-	for _, home := range o.each() {
-		committed := home.transactions.AllCommitted()
+	for _, primary := range o.sorted() {
+		committed := primary.transactions.AllCommitted()
 		for id, c := range committed {
 			for _, share := range c.Shares {
 				if err := o.finish(id, c, share, revs, &s); err != nil {
@@ -96,12 +96,12 @@ func (o *Offline) Settle() (s Settled, err error) {
 				}
 			}
 		}
-		if err := home.apply(kindForgetCommitted, slices.Collect(maps.Keys(committed))); err != nil {
+		if err := primary.apply(kindForgetCommitted, slices.Collect(maps.Keys(committed))); err != nil {
 			return s, err
 		}
 	}
 	dropped := make(map[commit.ID]bool)
-	for _, d := range o.each() {
+	for _, d := range o.sorted() {
 		held := slices.Collect(maps.Keys(d.transactions.AllHeld()))
 		for _, id := range held {
 			if rev := o.committed(id); rev != 0 {
@@ -193,12 +193,12 @@ func (o *Offline) Leases() *OfflineLeases {
 	records := make(map[int64]lease.Record)
 	for id, d := range o.shards {
 		for _, rec := range d.leases.All() {
-			if !rec.Ending && o.home(rec.ID) == id {
+			if !rec.Ending && o.owner(rec.ID) == id {
 				l.TTLs[rec.ID], records[rec.ID] = rec.TTL, rec
 			}
 		}
 	}
-	for _, d := range o.each() {
+	for _, d := range o.sorted() {
 		ended := make(map[int64]bool)
 		l.ended[d.replica.ShardID()] = ended
 		v := d.store.View()
@@ -221,17 +221,17 @@ func (o *Offline) Leases() *OfflineLeases {
 
 // leaseOf tells of a lease that a shard has keys of whether it has ended, and whether its grant is lost.
 func (o *Offline) leaseOf(d *offlineShard, id int64) (ended, lost bool) {
-	ref, hung := d.leases.RefOf(id)
-	if !hung {
+	ref, known := d.leases.RefOf(id)
+	if !known {
 		return true, false
 	}
-	home := o.shards[o.home(id)]
-	if home == nil {
+	owner := o.shards[o.owner(id)]
+	if owner == nil {
 		return false, true // no replica of the owning shard survives
 	}
-	rec, ok := home.leases.Get(id)
+	rec, ok := owner.leases.Get(id)
 	switch {
-	case ref.Incarnation > home.leases.Granted():
+	case ref.Incarnation > owner.leases.Granted():
 		return false, true
 	case !ok, rec.Incarnation != ref.Incarnation:
 		return true, false

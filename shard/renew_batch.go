@@ -25,7 +25,7 @@ func (d *Data) RenewBatch(ctx context.Context, epoch contract.AuthEpoch, ids []i
 	}
 	ttls = make([]int64, len(ids))
 	for i, id := range ids {
-		if renewals[i].Status != lease.Live || !d.keeper.runs(renewals[i].clock) {
+		if renewals[i].Status != lease.Live || !d.keeper.isCurrent(renewals[i].clock) {
 			continue
 		}
 		rec, ok := d.leases.Get(id)

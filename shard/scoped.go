@@ -92,7 +92,7 @@ func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *contract.Scope) 
 	case d.paused():
 		return ErrFrozen
 	case d.transactions.Ends(s.Lease), len(s.Key) > 0 && d.store.HeldFrom(keys.Point(s.Key)) != math.MaxInt64:
-		return errHeld // the footprint of the transaction's next step may not name the lease
+		return errLocked // the footprint of the transaction's next step may not name the lease
 	}
 	return nil
 }

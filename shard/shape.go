@@ -27,8 +27,8 @@ func (s *Shape) HasShape() bool { return len(s.Owned) > 0 }
 const (
 	// shapeTag is the key of a data shard's shape below its replica's prefix.
 	shapeTag byte = 'b'
-	// shapeForm opens a shape. What a later form has stops this version.
-	shapeForm byte = 1
+	// shapeVersion opens a shape. What a later form has stops this version.
+	shapeVersion byte = 1
 )
 
 func shapeKey(prefix []byte) []byte {
@@ -43,11 +43,11 @@ func appendShape(dst []byte, s Shape) []byte {
 	if s.Ordered {
 		ordered = 1
 	}
-	return keys.AppendSet(append(dst, shapeForm, ordered), s.Owned)
+	return keys.AppendSet(append(dst, shapeVersion, ordered), s.Owned)
 }
 
 func decodeShape(v []byte) (Shape, error) {
-	if len(v) > 0 && v[0] != shapeForm {
+	if len(v) > 0 && v[0] != shapeVersion {
 		return Shape{}, fmt.Errorf("shape of form %d: %w", v[0], keys.ErrNewer)
 	}
 	if len(v) < 2 || v[1] > 1 {

@@ -15,7 +15,7 @@ import (
 
 // Logs of versions that knew no shapes begin with the commands of a shard that owns
 // everything. They apply as they did then; what is new waits for the first shape.
-func TestLogWithoutBirth(t *testing.T) {
+func TestLogWithoutDescriptor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()

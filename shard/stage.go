@@ -72,8 +72,8 @@ func (d *Data) PhaseSince() time.Time {
 	return time.Time{}
 }
 
-// showStage publishes a stage and wakes the calls that wait on the shard, if its phase is new.
-func (d *Data) showStage(s *reshardcmd.Stage) {
+// publishStage publishes a stage and wakes the calls that wait on the shard, if its phase is new.
+func (d *Data) publishStage(s *reshardcmd.Stage) {
 	old := d.Stage()
 	if old.GetPhase() == s.GetPhase() && old.GetReshard() == s.GetReshard() {
 		d.staging.stage.Store(s)
@@ -106,31 +106,31 @@ func (d *Data) confirmServing(ctx context.Context) error {
 	return nil
 }
 
-// settled reports whether no cross-shard transaction or lease revocation depends on the shard's records.
-func (d *Data) settled() bool {
+// drained reports whether no cross-shard transaction or lease revocation depends on the shard's records.
+func (d *Data) drained() bool {
 	return len(d.transactions.AllHeld()) == 0 && len(d.transactions.AllCommitted()) == 0 && !d.leases.HalfEnded()
 }
 
 const (
 	// drainPoll is the interval at which a leader checks whether it can freeze.
 	drainPoll = time.Millisecond
-	// drainAnswers bounds that wait, in units of the time that a node may take to respond.
-	drainAnswers = 2
+	// drainTimeouts bounds that wait, in units of the time that a node may take to respond.
+	drainTimeouts = 2
 )
 
 // freeze proposes a Freeze once the shard is settled. Meanwhile it takes no new cross-shard transaction.
 func (d *Data) freeze(ctx context.Context, p raft.Proposal) (raft.Outcome, error) {
 	d.staging.draining.Add(1)
 	defer d.staging.draining.Add(-1)
-	deadline := time.Now().Add(drainAnswers * d.replica.AnswerTimeout())
-	for !d.settled() {
+	deadline := time.Now().Add(drainTimeouts * d.replica.AnswerTimeout())
+	for !d.drained() {
 		if d.replica.Serving() == 0 {
 			return raft.Outcome{}, raft.ErrNotLeader
 		}
 		if time.Now().After(deadline) {
-			return raft.Outcome{}, errUnsettled
+			return raft.Outcome{}, errUnresolved
 		}
-		d.settler.hurry()
+		d.resolver.hurry()
 		d.replica.Hurry()
 		if !timing.Sleep(ctx, drainPoll) {
 			return raft.Outcome{}, context.Cause(ctx)

@@ -122,9 +122,9 @@ func (s *sweeper) sweep() error {
 	}
 }
 
-// hold keeps steps from running until release.
-func (s *sweeper) hold()    { s.busy.Lock() }
-func (s *sweeper) release() { s.busy.Unlock() }
+// pause keeps steps from running until release.
+func (s *sweeper) pause()  { s.busy.Lock() }
+func (s *sweeper) resume() { s.busy.Unlock() }
 
 // await returns when the store has been swept up to rev, or can't be.
 func (s *sweeper) await(ctx context.Context, rev int64) error {

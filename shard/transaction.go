@@ -19,11 +19,11 @@ var ErrYounger = errors.New("shard: an older transaction holds keys of it")
 
 // maxHeldBack and maxHeldBackBytes bound the commands of a shard that wait for transactions to let keys go.
 const (
-	maxHeldBack      = 5000
-	maxHeldBackBytes = 256 << 20
-	// heldBackReserve and heldBackReserveBytes are additional room for urgent commands.
-	heldBackReserve      = 5000
-	heldBackReserveBytes = 16 << 20
+	maxBlocked      = 5000
+	maxBlockedBytes = 256 << 20
+	// blockedReserve and heldBackReserveBytes are additional room for urgent commands.
+	blockedReserve      = 5000
+	blockedReserveBytes = 16 << 20
 )
 
 // Step is a step of a transaction over several shards that its coordinator has a shard take.
@@ -91,7 +91,7 @@ func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o 
 			}
 			p.Writes = writesOfOps(ops)
 		}
-		if s.Decision.Open != 0 && len(d.met(&need{writes: p.Writes.Spans})) > 0 {
+		if s.Decision.Open != 0 && len(d.blockers(&access{writes: p.Writes.Spans})) > 0 {
 			return o, ErrYounger
 		}
 		if h, ok := d.transactions.Held(s.Decision.ID); ok && !h.End.IsZero() {
@@ -102,11 +102,11 @@ func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o 
 	}
 	prepare := kindPrepare
 	if others := d.others.Load(); others != nil && (*others).PreparesLess() {
-		prepare, p.Numbers, p.Announces = kindPrepareUnnumbered, 0, true
+		prepare, p.Numbers, p.Announces = kindPrepareAnnouncing, 0, true
 	}
-	w := d.line.enter(s.Prepare)
+	w := d.prepares.add(s.Prepare)
 	defer func() {
-		if d.line.leave(w) {
+		if d.prepares.remove(w) {
 			d.store.AskAgain()
 		}
 	}()
@@ -134,8 +134,8 @@ func writesOfOps(ops []mvcc.Placed) (w raft.Writes) {
 	return w
 }
 
-// need is what a command is for.
-type need struct {
+// access is what a command is for.
+type access struct {
 	// reads and writes are the keys that it reads and may write.
 	reads, writes []keys.Span
 	// leases are those that it may attach keys to, and end is the one that it ends, 0 for none.
@@ -148,15 +148,15 @@ type need struct {
 }
 
 // use notes that the command may attach keys to a lease, 0 for none.
-func (n *need) use(id int64) {
+func (n *access) use(id int64) {
 	if id != 0 && !slices.Contains(n.leases, id) {
 		n.leases = append(n.leases, id)
 	}
 }
 
-// met returns the transactions that a command meets which needs n: it waits until they are
+// blockers returns the transactions that a command meets which needs n: it waits until they are
 // settled.
-func (d *Data) met(n *need) (ids []commit.ID) {
+func (d *Data) blockers(n *access) (ids []commit.ID) {
 	for _, key := range d.store.Met(n.reads, n.writes) {
 		if id, err := commit.FromKey(key); err == nil {
 			ids = append(ids, id)
@@ -176,8 +176,8 @@ func (d *Data) met(n *need) (ids []commit.ID) {
 // free reports whether nothing keeps a command from being carried out that needs n. The keys of a
 // lease whose end is decided are there until its transaction is committed, and nothing can be
 // attached to it any more: so what names it waits until they are gone.
-func (d *Data) free(n *need) bool {
-	return len(d.met(n)) == 0 && !slices.ContainsFunc(n.leases, d.intact)
+func (d *Data) free(n *access) bool {
+	return len(d.blockers(n)) == 0 && !slices.ContainsFunc(n.leases, d.intact)
 }
 
 // intact reports whether the end of a lease is decided and its keys are not deleted yet.
@@ -189,16 +189,16 @@ func (d *Data) intact(id int64) bool {
 // awaitTurn waits until nobody holds what a Prepare is for, and until it is the next of those that wait
 // for that. It returns ErrYounger if an older transaction holds that or is before it, for which it
 // would have to wait with keys of its own in hand.
-func (d *Data) awaitTurn(ctx context.Context, s *Step, w *inLine) error {
-	n := &need{reads: s.Prepare.Reads, writes: s.Prepare.Writes, leases: s.Prepare.Leases}
+func (d *Data) awaitTurn(ctx context.Context, s *Step, w *queuedPrepare) error {
+	n := &access{reads: s.Prepare.Reads, writes: s.Prepare.Writes, leases: s.Prepare.Leases}
 	if end := s.Prepare.End; !end.IsZero() {
 		n.end, n.writes = end.Lease.ID, points(d.leases.KeysOf(end.Lease))
 	}
 	n.bytes, n.urgent = spanBytes(s.Prepare.Reads)+spanBytes(s.Prepare.Writes), s.priority() != raft.Ordinary
 	var younger bool
-	next := func() bool { return d.line.next(w, func() bool { return d.free(n) }) }
+	next := func() bool { return d.prepares.tryPropose(w, func() bool { return d.free(n) }) }
 	err := d.awaitFree(ctx, n, next, func() bool {
-		younger = !s.Patient && (d.line.behind(w) || slices.ContainsFunc(d.met(n), func(id commit.ID) bool {
+		younger = !s.Patient && (d.prepares.behindOlder(w) || slices.ContainsFunc(d.blockers(n), func(id commit.ID) bool {
 			h, ok := d.transactions.Held(id)
 			return ok && h.Age.Compare(s.Prepare.Age) < 0
 		}))
@@ -228,31 +228,31 @@ func points(of [][]byte) []keys.Span {
 
 // awaitFree waits until free, which says that nothing keeps a command from being carried out, or
 // enough returns true.
-func (d *Data) awaitFree(ctx context.Context, n *need, free, enough func() bool) error {
+func (d *Data) awaitFree(ctx context.Context, n *access, free, giveUp func() bool) error {
 	if free() {
 		return nil
 	}
-	count, size := d.heldBack.Add(1), d.heldBackBytes.Add(int64(n.bytes))
-	defer d.heldBack.Add(-1)
-	defer d.heldBackBytes.Add(-int64(n.bytes))
-	most, mostBytes := int64(maxHeldBack), int64(maxHeldBackBytes)
+	count, size := d.blocked.Add(1), d.blockedBytes.Add(int64(n.bytes))
+	defer d.blocked.Add(-1)
+	defer d.blockedBytes.Add(-int64(n.bytes))
+	most, mostBytes := int64(maxBlocked), int64(maxBlockedBytes)
 	if n.urgent {
-		most, mostBytes = most+heldBackReserve, mostBytes+heldBackReserveBytes
+		most, mostBytes = most+blockedReserve, mostBytes+blockedReserveBytes
 	}
 	if count > most || size > mostBytes {
 		return raft.ErrTooManyRequests
 	}
-	return d.awaitSettled(ctx, func() bool { return free() || enough() })
+	return d.awaitAsLeader(ctx, func() bool { return free() || giveUp() })
 }
 
-// awaitNeed waits until nothing keeps a command from being carried out that needs n.
-func (d *Data) awaitNeed(ctx context.Context, n *need) error {
+// awaitAccess waits until nothing keeps a command from being carried out that needs n.
+func (d *Data) awaitAccess(ctx context.Context, n *access) error {
 	return d.awaitFree(ctx, n, func() bool { return d.free(n) }, func() bool { return false })
 }
 
-// awaitSettled is Store.AwaitSettled for a leader: it returns raft.ErrNotLeader when this node
+// awaitAsLeader is Store.AwaitSettled for a leader: it returns raft.ErrNotLeader when this node
 // hears of another one, or stops, and ErrFrozen if the shard is paused.
-func (d *Data) awaitSettled(ctx context.Context, ready func() bool) error {
+func (d *Data) awaitAsLeader(ctx context.Context, ready func() bool) error {
 	_, over := d.replica.LeaderUntil()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -67,7 +67,7 @@ func TestDecisionWithoutAPrepare(t *testing.T) {
 			t.Errorf("decided after the abort: %v", err)
 		}
 		p := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: 1}, Open: 1, Home: 77, Reads: keys.NewSet(keys.Point([]byte("c")))}
-		if _, err := step(kindPrepareUnnumbered, slices.Concat(checks, p.Append(nil))); err != nil {
+		if _, err := step(kindPrepareAnnouncing, slices.Concat(checks, p.Append(nil))); err != nil {
 			t.Fatal(err)
 		}
 		if err := decide(3, 3, "c"); !errors.Is(err, ErrYounger) {

@@ -116,7 +116,7 @@ func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Pr
 	n, err := d.describe(p, request)
 	if err == nil && n != nil && !d.free(n) {
 		if err = raft.ErrWouldWait; mode == contract.Single {
-			err = d.awaitNeed(ctx, n)
+			err = d.awaitAccess(ctx, n)
 		}
 	}
 	if err == nil && n != nil {
@@ -131,7 +131,7 @@ func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Pr
 }
 
 // describe admits a client's request and completes its proposal. It returns what the request needs of an ordered shard, or nil.
-func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *need, err error) {
+func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *access, err error) {
 	if err := d.admit(len(p.Payload)); err != nil {
 		return nil, err
 	}
@@ -143,18 +143,18 @@ func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *need, err e
 		(*tap)(request)
 	}
 	p.Priority = priorityOf(request)
-	if d.standsBehind(request) {
+	if d.joinsBehindHolder(request) {
 		p.Patience = raft.BehindOthers
 	}
 	if !shape.Ordered {
 		return nil, nil //nolint:nilnil // such a shard has no key locks
 	}
-	if p.Numbers, err = numbers(Kind(p.Kind), p.Payload); err != nil {
+	if p.Numbers, err = revisionCount(Kind(p.Kind), p.Payload); err != nil {
 		return nil, err
 	}
 	reads, writes, known := touches(request)
 	p.Writes = raft.Writes{Spans: writes, Unknown: !known}
-	n := &need{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
+	n := &access{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
 	switch req := request.(type) {
 	case *pb.LeaseRevokeRequest:
 		n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here

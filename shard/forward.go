@@ -71,9 +71,9 @@ func CutSent(src []byte) (s Sent, err error) {
 // ErrTimeout, ErrStopped and a context's error say that it may apply; any other
 // that it never will.
 func (d *Data) WriteForwarded(ctx context.Context, s Sent) error {
-	put := d.requestOf
+	put := d.submitForwarded
 	if s.Kind == kindPrepare || s.Kind == kindDecide {
-		put = d.stepOf
+		put = d.takeForwarded
 	}
 	o, err := put(ctx, &s)
 	if err == nil && !o.Applied {
@@ -82,8 +82,8 @@ func (d *Data) WriteForwarded(ctx context.Context, s Sent) error {
 	return err
 }
 
-// requestOf puts a request of another node through the log.
-func (d *Data) requestOf(ctx context.Context, s *Sent) (raft.Outcome, error) {
+// submitForwarded puts a request of another node through the log.
+func (d *Data) submitForwarded(ctx context.Context, s *Sent) (raft.Outcome, error) {
 	request, err := s.request()
 	if err != nil {
 		return raft.Outcome{}, err
@@ -91,8 +91,8 @@ func (d *Data) requestOf(ctx context.Context, s *Sent) (raft.Outcome, error) {
 	return d.submit(ctx, s, request)
 }
 
-// stepOf has the shard take a step of a transaction that another node coordinates.
-func (d *Data) stepOf(ctx context.Context, s *Sent) (raft.Outcome, error) {
+// takeForwarded has the shard take a step of a transaction that another node coordinates.
+func (d *Data) takeForwarded(ctx context.Context, s *Sent) (raft.Outcome, error) {
 	step, err := cutStep(s.Kind, s.Request)
 	if err != nil {
 		return raft.Outcome{}, err
@@ -137,11 +137,11 @@ func (s *Sent) Deliver(ctx context.Context, to Writer) (any, error) {
 
 // appendStep writes a step as it is sent.
 func appendStep(dst []byte, s *Step) []byte {
-	patient := byte(0)
+	mayWait := byte(0)
 	if s.Patient {
-		patient = 1
+		mayWait = 1
 	}
-	return s.append(append(dst, patient))
+	return s.append(append(dst, mayWait))
 }
 
 // cutStep reads what appendStep wrote.
@@ -183,10 +183,10 @@ func ForwardBy(request proto.Message, forward func(payload []byte) (any, error))
 	if err != nil {
 		return nil, err
 	}
-	var turned turnedAway
+	var missing missingLeases
 	for {
 		result, err := forward(payload)
-		if again, err := turned.again(err); !again {
+		if retry, err := missing.retry(err); !retry {
 			return result, err
 		}
 	}

@@ -28,19 +28,19 @@ func (s silentShards) Settled(ctx context.Context, _ uint64, _ commit.ID) (commi
 	return commit.Outcome{}, context.Cause(ctx)
 }
 
-// settleWithin is how long a transaction that nobody goes on with may hold keys, once the shards
+// resolveWithin is how long a transaction that nobody goes on with may hold keys, once the shards
 // concerned have leaders.
-const settleWithin = 2 * time.Second
+const resolveWithin = 2 * time.Second
 
 // A node that stands still coordinates nothing: that it does not answer is found out in time, however
 // long its connections last.
-func TestCoordinatorThatStandsStill(t *testing.T) {
+func TestStalledCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()
 		nd, _ := c.leader(0)
 		nd.data.Connect(silentShards{})
-		ctx, cancel := context.WithTimeout(t.Context(), settleWithin-doubtTicks*raft.LeadershipTick)
+		ctx, cancel := context.WithTimeout(t.Context(), resolveWithin-inDoubtTicks*raft.LeadershipTick)
 		defer cancel()
 		if out, err := nd.data.Settled(ctx, commit.ID{Node: 7, Boot: 1, Counter: 1}); err != nil || out.Rev != 0 {
 			t.Errorf("a home that asks a silent coordinator says %+v, %v", out, err)
@@ -60,7 +60,7 @@ func TestNewLeaderAsksAtOnce(t *testing.T) {
 			nd.data.transactions.Hold(&commit.Prepare{ID: commit.ID{Node: 7, Boot: 1, Counter: 1}, Home: testShard + 1})
 		})
 		began := time.Now()
-		nd.data.settler.began()
+		nd.data.resolver.began()
 		if took := (<-asked).Sub(began); took > raft.LeadershipTick {
 			t.Errorf("it asked after %v", took)
 		}

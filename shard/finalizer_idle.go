@@ -19,7 +19,7 @@ const (
 	maxIdleScan = 8192
 )
 
-// idleRounds is a leader's search for idle registrations in one term. The ender's mutex protects it.
+// idleRounds is a leader's search for idle registrations in one term. The finalizer's mutex protects it.
 type idleRounds struct {
 	// marks has an entry for each shard that is being asked: the leases without a Register call since the round began.
 	marks map[uint64]map[int64]bool
@@ -38,16 +38,16 @@ type idleRound struct {
 	refs          []lease.Ref
 }
 
-// tickIdleLocked starts a round if one is due. e.mu must be held.
-func (e *ender) tickIdleLocked() {
-	t, connected := e.ends, e.d.others.Load()
-	if e.sinceIdle++; e.sinceIdle < idleTicks || connected == nil || !e.d.Shape().Ordered {
+// tickIdleLocked starts a round if one is due. f.mu must be held.
+func (f *finalizer) tickIdleLocked() {
+	t, connected := f.term, f.d.others.Load()
+	if f.sinceIdle++; f.sinceIdle < idleTicks || connected == nil || !f.d.Shape().Ordered {
 		return
 	}
-	e.sinceIdle = 0
+	f.sinceIdle = 0
 	var byShard map[uint64][]lease.Ref
-	byShard, e.idleCursor = e.d.leases.ScanRegistered(e.idleCursor, maxIdleScan)
-	others, term := *connected, e.d.replica.Serving()
+	byShard, f.idleCursor = f.d.leases.ScanRegistered(f.idleCursor, maxIdleScan)
+	others, term := *connected, f.d.replica.Serving()
 	if len(byShard) == 0 || term == 0 || !others.Unregisters() {
 		return
 	}
@@ -60,38 +60,38 @@ func (e *ender) tickIdleLocked() {
 			marks[ref.ID] = true
 		}
 		t.idle.marks[shardID] = marks
-		e.wg.Go(func() {
-			e.dropIdle(t, others, idleRound{term, shardID, refs})
-			e.mu.Lock()
-			defer e.mu.Unlock()
+		f.wg.Go(func() {
+			f.dropIdle(t, others, idleRound{term, shardID, refs})
+			f.mu.Lock()
+			defer f.mu.Unlock()
 			delete(t.idle.marks, shardID)
 		})
 	}
 }
 
 // unmark keeps the running rounds from dropping a registration of a lease.
-func (e *ender) unmark(id int64) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.ends == nil {
+func (f *finalizer) unmark(id int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.term == nil {
 		return
 	}
-	for _, marks := range e.ends.idle.marks {
+	for _, marks := range f.term.idle.marks {
 		delete(marks, id)
 	}
 }
 
 // dropIdle carries out a round. After a failure the registrations stay until a later one.
-func (e *ender) dropIdle(t *ends, others contract.IdleLeases, round idleRound) {
+func (f *finalizer) dropIdle(t *finalizerTerm, others contract.IdleLeases, round idleRound) {
 	refs, successors := round.refs, others.Successors(round.shardID)
 	if len(successors) == 0 {
 		var err error
 		if refs, err = others.ReleaseLeases(t.ctx, round.shardID, refs); err != nil || len(refs) == 0 {
 			return
 		}
-		e.d.replica.Stall("released")
+		f.d.replica.Stall("released")
 	}
-	successors = slices.DeleteFunc(successors, func(id uint64) bool { return id == e.d.replica.ShardID() })
+	successors = slices.DeleteFunc(successors, func(id uint64) bool { return id == f.d.replica.ShardID() })
 	select {
 	case t.idle.proposing <- struct{}{}:
 		defer func() { <-t.idle.proposing }()
@@ -99,15 +99,15 @@ func (e *ender) dropIdle(t *ends, others contract.IdleLeases, round idleRound) {
 		return
 	}
 	fill := func() ([]byte, bool) {
-		e.mu.Lock()
-		defer e.mu.Unlock()
+		f.mu.Lock()
+		defer f.mu.Unlock()
 		marks := t.idle.marks[round.shardID]
 		marked := slices.DeleteFunc(slices.Clone(refs), func(r lease.Ref) bool { return !marks[r.ID] })
-		return encodeUnregister(round.shardID, successors, marked), e.ends == t && len(marked) > 0
+		return encodeUnregister(round.shardID, successors, marked), f.term == t && len(marked) > 0
 	}
 	settled := make(chan struct{})
 	p := raft.Proposal{Kind: raft.Kind(kindLeaseUnregister), Term: round.term, Numbers: 1}
-	if e.d.replica.SubmitLater(p, fill, func(any, error) { close(settled) }) != nil {
+	if f.d.replica.SubmitLater(p, fill, func(any, error) { close(settled) }) != nil {
 		return
 	}
 	// No timeout: while the command is queued, a later round must not set the marks that fill reads.

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// place is how package lock and etcd's Mutex ask for the lock "l".
-func place(key string) *pb.TxnRequest {
+// enqueueTxn is how package lock and etcd's Mutex ask for the lock "l".
+func enqueueTxn(key string) *pb.TxnRequest {
 	first := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{
 		Key: []byte("l/"), RangeEnd: []byte("l0"), Limit: 1, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
 	}}}
@@ -21,7 +21,7 @@ func place(key string) *pb.TxnRequest {
 }
 
 // A place in a queue has an entry of its own if it is the first, and else goes with what comes next.
-func TestPlaceGoesWithTheNextEntry(t *testing.T) {
+func TestWaiterSharesTheNextEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()
@@ -29,7 +29,7 @@ func TestPlaceGoesWithTheNextEntry(t *testing.T) {
 		enter := func(key string) <-chan error {
 			entered := make(chan error, 1)
 			go func() {
-				_, err := nd.data.Write(t.Context(), nil, KindTxn, place(key))
+				_, err := nd.data.Write(t.Context(), nil, KindTxn, enqueueTxn(key))
 				entered <- err
 			}()
 			synctest.Wait()
@@ -57,14 +57,14 @@ func TestPlaceGoesWithTheNextEntry(t *testing.T) {
 }
 
 // Other transactions are in a hurry.
-func TestStandsBehind(t *testing.T) {
+func TestJoinsBehindHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()
 		nd, _ := c.leader(0)
 		nd.put(t, "l/1", 0)
 		changed := func(change func(*pb.TxnRequest)) proto.Message {
-			r := place("l/2")
+			r := enqueueTxn("l/2")
 			change(r)
 			return r
 		}
@@ -84,13 +84,13 @@ func TestStandsBehind(t *testing.T) {
 			"all looked for":      changed(func(r *pb.TxnRequest) { look(r).Limit = 0 }),
 			"in order of keys":    changed(func(r *pb.TxnRequest) { look(r).SortTarget = pb.RangeRequest_KEY }),
 			"a look elsewhere":    changed(func(r *pb.TxnRequest) { look(r).Key, look(r).RangeEnd = []byte("m/"), []byte("m0") }),
-			"nobody in the queue": changed(func(r *pb.TxnRequest) { *r = *place("l/2"); look(r).Key = []byte("l/2") }),
+			"nobody in the queue": changed(func(r *pb.TxnRequest) { *r = *enqueueTxn("l/2"); look(r).Key = []byte("l/2") }),
 		} {
-			if nd.data.standsBehind(request) {
+			if nd.data.joinsBehindHolder(request) {
 				t.Errorf("%s: waits", name)
 			}
 		}
-		if !nd.data.standsBehind(place("l/2")) {
+		if !nd.data.joinsBehindHolder(enqueueTxn("l/2")) {
 			t.Error("a second place does not wait")
 		}
 	})

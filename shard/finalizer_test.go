@@ -139,7 +139,7 @@ func TestManyEndsPastADeadShard(t *testing.T) {
 			t.Errorf("%d leases are left, want the %d with keys on the dead shard", n, stuck)
 		}
 		nd.data.Connect(deadShards{})
-		time.Sleep(deadAttempt + endPause + 2*raft.LeadershipTick)
+		time.Sleep(deadAttempt + endRetryPause + 2*raft.LeadershipTick)
 		if n := nd.data.leases.Len(); n != 0 {
 			t.Errorf("%d leases are left once the shard has a leader", n)
 		}

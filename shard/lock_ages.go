@@ -7,45 +7,45 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 )
 
-// holding knows since when transactions over several shards hold keys on this replica, for
+// lockAges knows since when transactions over several shards hold keys on this replica, for
 // operators alone. A replica that is loaded counts from then.
-type holding struct {
+type lockAges struct {
 	mu sync.Mutex
 	// since is protected by mu.
 	since map[commit.ID]time.Time
 }
 
 // loaded begins anew with the transactions of a table.
-func (h *holding) loaded(t *commit.Table) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.since = make(map[commit.ID]time.Time)
+func (a *lockAges) loaded(t *commit.Table) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.since = make(map[commit.ID]time.Time)
 	for id := range t.AllHeld() {
-		h.since[id] = time.Now()
+		a.since[id] = time.Now()
 	}
 }
 
 // published takes over what a run of commands has changed: began are the transactions that have
 // held keys from some command of it on, and over those that hold none any more.
-func (h *holding) published(began, over []commit.ID) {
-	if len(began)+len(over) == 0 {
+func (a *lockAges) published(prepared, resolved []commit.ID) {
+	if len(prepared)+len(resolved) == 0 {
 		return
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, id := range began {
-		h.since[id] = time.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, id := range prepared {
+		a.since[id] = time.Now()
 	}
-	for _, id := range over {
-		delete(h.since, id)
+	for _, id := range resolved {
+		delete(a.since, id)
 	}
 }
 
 // oldest returns for how long a transaction has held keys, 0 if none does.
-func (h *holding) oldest() (age time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, since := range h.since {
+func (a *lockAges) oldest() (age time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, since := range a.since {
 		age = max(age, time.Since(since))
 	}
 	return age
@@ -65,6 +65,6 @@ type Unsettled struct {
 // Unsettled returns what transactions have still to do.
 func (d *Data) Unsettled() Unsettled {
 	return Unsettled{
-		Holds: d.store.Stats().Holds, Oldest: d.holding.oldest(), Unfinished: len(d.transactions.AllCommitted()),
+		Holds: d.store.Stats().Holds, Oldest: d.lockAges.oldest(), Unfinished: len(d.transactions.AllCommitted()),
 	}
 }

@@ -10,11 +10,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
-// standsBehind reports whether a request makes a key in a queue in which another is before it, as far
+// joinsBehindHolder reports whether a request makes a key in a queue in which another is before it, as far
 // as this replica knows: whoever sent it waits for that to go. So its entry may wait for the next, which is
 // at the latest the one that makes it the first. This is how locks are asked for, by package lock and by
 // etcd's Mutex: the key, unless it is there, and a look at who was created first beside it.
-func (d *Data) standsBehind(request proto.Message) bool {
+func (d *Data) joinsBehindHolder(request proto.Message) bool {
 	if c, ok := request.(*lockcmd.Command); ok {
 		check := c.GetCheck()
 		waits := check != nil && !check.GetRequired() && !check.GetShared() && check.GetCapacity() == 0
