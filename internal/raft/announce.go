@@ -1,6 +1,9 @@
 package raft
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // An announcing command (Proposal.Announces), such as the Prepare of a cross-shard transaction, normally takes no
 // revision. Its transaction requests one after the command has applied, so that revision exceeds all earlier
@@ -25,9 +28,9 @@ func (c *call) revisionCount() int {
 
 // announcesLocked reports whether announcing commands need a turn of their own. They do not if they can join a pending batch
 // with revisions. An unreachable oracle delays that batch, but their senders need the oracle next anyway. r.mu must be held.
-func (r *Replica) announcesLocked() bool {
+func (r *Replica) announcesLocked(now time.Time) bool {
 	return r.serving != 0 && !r.paused && len(r.announcing) > 0 && r.announced == nil &&
-		len(r.oracleRequests)+len(r.ready) == 0 && !r.needsRevisionsLocked()
+		len(r.oracleRequests)+len(r.ready) == 0 && !r.needsRevisionsLocked(now)
 }
 
 // takeAnnouncingLocked moves as many announcing commands into batch f as fit. r.mu must be held.

@@ -70,7 +70,7 @@ func advancesDeadline(queue []*call) bool {
 }
 
 // dueIn returns the time until a queue must be proposed: 0 for now, and a negative value if it is empty.
-func dueIn(queue []*call) time.Duration {
+func dueIn(queue []*call, now time.Time) time.Duration {
 	if len(queue) == 0 {
 		return -1
 	}
@@ -83,14 +83,14 @@ func dueIn(queue []*call) time.Duration {
 			first = c.deferredUntil
 		}
 	}
-	return max(0, time.Until(first))
+	return max(0, first.Sub(now))
 }
 
 // deferTimerLocked starts a timer for the next deadline of a deferred call. It ignores queues that are empty or already
 // due, and returns a nil channel if no other is left. r.mu must be held.
-func (r *Replica) deferTimerLocked() (over <-chan time.Time, stop func() bool) {
-	next := dueIn(r.queue)
-	if in := dueIn(r.needRevisions); next <= 0 || in > 0 && in < next {
+func (r *Replica) deferTimerLocked(now time.Time) (over <-chan time.Time, stop func() bool) {
+	next := dueIn(r.queue, now)
+	if in := dueIn(r.needRevisions, now); next <= 0 || in > 0 && in < next {
 		next = in
 	}
 	if next <= 0 {

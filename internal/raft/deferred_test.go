@@ -158,3 +158,35 @@ func TestUnawaitedCommands(t *testing.T) {
 		}
 	})
 }
+
+// A deferred command is proposed even if its deadline passes between any two of the proposer's clock reads.
+func TestDeadlinePassesBetweenClockReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newOrderedCluster(t, 1)
+		defer c.close()
+		nd, _ := c.leader(0)
+		for revisions := range 2 {
+			for before := range 6 {
+				synctest.Wait()
+				reads := 0
+				nd.r.mu.Lock()
+				nd.r.now = func() time.Time {
+					if reads++; reads <= before {
+						return time.Now()
+					}
+					return time.Now().Add(maxDeferDelay)
+				}
+				nd.r.mu.Unlock()
+				select {
+				case err := <-nd.add(t, Proposal{Numbers: revisions, Patience: BehindOthers}):
+					if err != nil {
+						t.Fatal(err)
+					}
+				case <-time.After(2 * maxDeferDelay):
+					t.Errorf("a command with %d revisions stayed queued when its deadline passed after clock read %d", revisions, before)
+					nd.r.wake()
+				}
+			}
+		}
+	})
+}

@@ -300,6 +300,7 @@ func (h *Host) newReplica(c ReplicaConfig) *Replica {
 		replicaID: c.ReplicaID,
 		prefix:    Prefix(c.ShardID, c.ReplicaID),
 		host:      h,
+		now:       time.Now,
 		nh:        h.nh,
 		session:   h.nh.GetNoOPSession(c.ShardID),
 		machine:   c.Machine,

@@ -178,20 +178,21 @@ func (r *Replica) proposer() {
 	var succeeded *flight // the last batch in doubt that was given a successor
 	for {
 		r.mu.Lock()
-		term := r.serving
+		// All cases share one clock read. A deadline that passed between two reads would be neither due nor given a timer.
+		term, now := r.serving, r.now()
 		switch {
-		case r.announcesLocked() && r.host.gatherer.gathering():
-			r.useTurnLocked(turn{})
+		case r.announcesLocked(now) && r.host.gatherer.gathering():
+			r.useTurnLocked(turn{}, now)
 			r.mu.Unlock()
-		case r.wantsTurnLocked() && !r.awaitingTurn:
+		case r.wantsTurnLocked(now) && !r.awaitingTurn:
 			if turn, ok := r.host.turns.try(); ok {
-				r.useTurnLocked(turn)
+				r.useTurnLocked(turn, now)
 			} else {
 				r.awaitingTurn = true
 				r.wg.Go(r.awaitTurn)
 			}
 			r.mu.Unlock()
-		case term != 0 && !r.paused && r.roomLocked() && (len(r.ready) > 0 || r.announced != nil || dueIn(r.queue) == 0):
+		case term != 0 && !r.paused && r.roomLocked(now) && (len(r.ready) > 0 || r.announced != nil || dueIn(r.queue, now) == 0):
 			f := r.takeLocked(term)
 			r.mu.Unlock()
 			r.send(f, true)
@@ -209,7 +210,7 @@ func (r *Replica) proposer() {
 			return
 		default:
 			waiting := r.unreportedLocked()
-			due, stop := r.deferTimerLocked()
+			due, stop := r.deferTimerLocked(now)
 			r.mu.Unlock()
 			r.await(waiting, due)
 			stop()
@@ -219,7 +220,7 @@ func (r *Replica) proposer() {
 
 // roomLocked reports whether another batch may be sent now. A second in-flight batch costs a full entry that its commands
 // could share with later ones, so it is sent only if it is large or the first is not about to apply. r.mu must be held.
-func (r *Replica) roomLocked() bool {
+func (r *Replica) roomLocked(now time.Time) bool {
 	switch n := len(r.flight); {
 	case n == 0:
 		return true
@@ -227,7 +228,7 @@ func (r *Replica) roomLocked() bool {
 		return false
 	}
 	last, took := r.flight[len(r.flight)-1], r.batchLatency
-	if last.inDoubt || took == 0 || took-time.Since(last.proposed) > soonApplied {
+	if last.inDoubt || took == 0 || took-now.Sub(last.proposed) > soonApplied {
 		return true
 	}
 	waiting := len(r.queue)

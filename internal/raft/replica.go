@@ -96,6 +96,8 @@ type Replica struct {
 	batchLatency time.Duration
 	// deferBackoff decides whether Unawaited commands are deferred.
 	deferBackoff deferBackoff
+	// now is the clock by which the proposer decides. Tests replace it.
+	now func() time.Time
 	// announcing holds the announcing commands (announce.go) that wait for a batch, oldest first. announced is their
 	// future group, once it has a turn. Invariant: announced is nil if announcing is empty.
 	announcing []*call

@@ -117,8 +117,8 @@ func (g *group) leave() {
 }
 
 // needsRevisionsLocked reports whether an oracle request is due and allowed. r.mu must be held.
-func (r *Replica) needsRevisionsLocked() bool {
-	return r.serving != 0 && !r.paused && len(r.oracleRequests) < maxOracleRequests && dueIn(r.needRevisions) == 0
+func (r *Replica) needsRevisionsLocked(now time.Time) bool {
+	return r.serving != 0 && !r.paused && len(r.oracleRequests) < maxOracleRequests && dueIn(r.needRevisions, now) == 0
 }
 
 // awaitTurn waits for a turn, and uses it if the replica still needs one.
@@ -127,19 +127,21 @@ func (r *Replica) awaitTurn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.awaitingTurn = false
-	r.useTurnLocked(turn)
+	r.useTurnLocked(turn, r.now())
 	r.wake()
 }
 
 // wantsTurnLocked reports whether any queued work needs a turn. r.mu must be held.
-func (r *Replica) wantsTurnLocked() bool { return r.needsRevisionsLocked() || r.announcesLocked() }
+func (r *Replica) wantsTurnLocked(now time.Time) bool {
+	return r.needsRevisionsLocked(now) || r.announcesLocked(now)
+}
 
 // useTurnLocked spends a turn on the announcing commands or on an oracle request, or releases it. r.mu must be held.
-func (r *Replica) useTurnLocked(turn turn) {
+func (r *Replica) useTurnLocked(turn turn, now time.Time) {
 	switch {
-	case r.announcesLocked():
+	case r.announcesLocked(now):
 		r.announced = &group{turn: turn}
-	case r.needsRevisionsLocked():
+	case r.needsRevisionsLocked(now):
 		r.requestRevisionsLocked(turn)
 	default:
 		turn.end()
