@@ -11,18 +11,17 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// verdict is what the home of a lease has said of it.
+// verdict is the owning shard's response to a lease registration.
 type verdict struct {
 	id int64
-	// incarnation is that of the lease, 0 if the home knows none.
+	// incarnation identifies the lease's grant. It is 0 if the lease was not found.
 	incarnation uint64
 }
 
-// errNoVerdict turns away a command that uses a lease of which it brings no verdict.
+// errNoVerdict rejects a command that uses a foreign lease with neither a shadow nor a verdict.
 var errNoVerdict = fmt.Errorf("%w: it uses a lease that the shard does not know", raft.ErrNotApplied)
 
-// unknownLeaseError turns away a command that uses, where it goes, a lease that its home
-// did not know when it was asked.
+// unknownLeaseError rejects a command whose executed branch uses a lease that the owning shard did not find.
 type unknownLeaseError struct{ id int64 }
 
 func (e unknownLeaseError) Error() string {
@@ -33,7 +32,7 @@ func (unknownLeaseError) Unwrap() error { return raft.ErrNotApplied }
 
 var errBadVerdicts = errors.New("malformed verdicts")
 
-// appendVerdicts writes what goes before an attached command's own kind and payload.
+// appendVerdicts encodes the header of a kindAttached command. The inner command's kind and payload follow it.
 func appendVerdicts(dst []byte, verdicts []verdict) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(verdicts)))
 	for _, v := range verdicts {
@@ -43,7 +42,7 @@ func appendVerdicts(dst []byte, verdicts []verdict) []byte {
 	return dst
 }
 
-// cutVerdicts reads what appendVerdicts wrote and returns what follows.
+// cutVerdicts decodes the output of appendVerdicts, and returns the remaining bytes.
 func cutVerdicts(src []byte) (verdicts []verdict, rest []byte, err error) {
 	count, n := binary.Uvarint(src)
 	if n <= 0 || count > uint64(len(src)) {
@@ -65,7 +64,7 @@ func cutVerdicts(src []byte) (verdicts []verdict, rest []byte, err error) {
 	return verdicts, src, nil
 }
 
-// attached applies a command with what it brings of leases that are kept elsewhere.
+// attached applies a command that carries verdicts for foreign leases.
 func (r *dataRun) attached(c raft.Command, want bool) (result any, rejected, failed error) {
 	verdicts, rest, err := cutVerdicts(c.Payload)
 	if err != nil {
@@ -82,17 +81,15 @@ func (r *dataRun) attached(c raft.Command, want bool) (result any, rejected, fai
 	return r.command(c, want)
 }
 
-// runLeases is the leases as the keys' writer sees them. It asks only for those that
-// the running command uses where it goes.
+// runLeases adapts the lease table for mvcc.Writer, which looks up only the leases of a command's executed branch.
 type runLeases struct{ r *dataRun }
 
-// Exists reports whether keys may hang on lease id, be it because of what the running
-// command brings.
+// Exists reports whether keys may be attached to a lease, according to the lease table or the command's verdicts.
 func (l runLeases) Exists(id int64) bool {
 	r := l.r
 	switch {
 	case r.d.transactions.Ends(id) || r.d.intact(id):
-		r.leaseErr = errLocked // until it has ended, its keys with it
+		r.leaseErr = errLocked // until the lease and its keys are deleted
 		return false
 	case r.d.leases.Exists(id):
 		return true
@@ -113,8 +110,7 @@ func (l runLeases) Exists(id int64) bool {
 	return false
 }
 
-// Attach hangs key on lease id, of which Exists was true, and makes its shadow if
-// there is none.
+// Attach attaches key to a lease for which Exists was true. It creates a foreign lease's shadow if necessary.
 func (l runLeases) Attach(id int64, key []byte) {
 	r := l.r
 	if r.stage.GetPhase() == reshardcmd.Stage_PHASE_FILLING {
@@ -133,14 +129,13 @@ func (l runLeases) Attach(id int64, key []byte) {
 	}
 }
 
-// Detach takes key off lease id.
+// Detach detaches key from a lease.
 func (l runLeases) Detach(id int64, key []byte) {
 	l.r.d.leases.Detach(id, key)
 	l.r.observeDetach(id, key)
 }
 
-// register notes that another shard may have keys of a lease and returns the lease's
-// incarnation.
+// register records that another shard may have keys of a lease, and returns the lease's incarnation.
 func (r *dataRun) register(payload []byte) (uint64, error) {
 	id, n := binary.Varint(payload)
 	if n <= 0 {
@@ -162,8 +157,8 @@ func (r *dataRun) register(payload []byte) (uint64, error) {
 	return r.d.leases.Register(r.batch, id, shardID)
 }
 
-// drop deletes the keys of leases whose end their homes have decided, those of each at
-// a revision of its own. It returns how many it has left, as a transaction holds them.
+// drop deletes the local keys of ending foreign leases, at one revision per lease. It returns how many leases it
+// skipped because a transaction has locked them or their keys.
 func (r *dataRun) drop(c raft.Command) (left int, err error) {
 	return left, eachRefWithRevision(c, func(ref leaseRef, rev int64) error {
 		if r.leaseLocked(ref.id) {
@@ -178,20 +173,19 @@ func (r *dataRun) drop(c raft.Command) (left int, err error) {
 	})
 }
 
-// forget removes the records of leases that have no key left anywhere.
+// forget deletes the records of ending leases whose keys all shards have deleted.
 func (r *dataRun) forget(payload []byte) error {
 	return eachLeaseRef(payload, func(ref leaseRef) error {
 		return r.forgetLease(lease.Ref{ID: ref.id, Incarnation: ref.incarnation})
 	})
 }
 
-// dropTombstones takes tombstones away.
+// dropTombstones deletes the tombstones of the listed leases.
 func (r *dataRun) dropTombstones(payload []byte) error {
 	return eachLeaseRef(payload, func(ref leaseRef) error {
 		return r.d.leases.DropTombstone(r.batch, lease.Ref{ID: ref.id, Incarnation: ref.incarnation})
 	})
 }
 
-// Begin takes all tombstones away: what was registered in earlier terms can't apply
-// any more.
+// Begin deletes all lease tombstones at the start of a term, because verdicts of earlier terms can no longer apply.
 func (r *dataRun) Begin() error { return r.d.leases.DropTombstones(r.batch) }

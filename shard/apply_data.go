@@ -28,49 +28,47 @@ type applyScratch struct {
 	positions keys.Span
 }
 
-// dataRun applies a run of commands to a data shard.
+// dataRun applies consecutive commands of a data shard to one Pebble batch.
 type dataRun struct {
 	d     *Data
 	batch *pebble.Batch
 	w     *mvcc.Writer
-	// fence and shape are those after the commands so far; all says that the shard
-	// owns everything.
+	// fence and shape reflect the commands applied so far. all is set if the shard owns every key and lease.
 	fence    Fence
 	shape    Shape
 	all      bool
 	reshaped bool
-	// stage is that after the commands so far; activated says that one of them was Activate.
+	// stage is the reshard stage after the commands so far. activated is set if one of them activated the shard.
 	stage     *reshardcmd.Stage
 	activated bool
 
-	// verdicts is what the running command brings of leases that are kept elsewhere.
+	// verdicts are the current command's verdicts for foreign leases.
 	verdicts []verdict
-	// leaseErr says why the running command is turned away if a lease that it uses is
-	// missing; nil where the shard itself knows that it is.
+	// leaseErr is a retryable error that replaces the current command's mvcc.ErrLeaseNotFound. It is nil if this shard
+	// knows for certain that the lease does not exist.
 	leaseErr error
-	// failed is what a shadow could not be written for.
+	// failed is the storage error from writing a shadow, which runLeases.Attach cannot return.
 	failed error
-	// lockState is that of the running lock command.
+	// lockState is the current lock command's view of the shard.
 	lockState lockState
 	// journalChecked says that the run has checked whether it may start a journal.
 	journalChecked bool
 
-	// What the leader's clock and the sweeper hear of once the run is committed.
+	// Publish reports the changes below to the background tasks and the observer, after the batch is committed.
 	granted   []lease.Record
 	ended     []int64
 	ending    []int64
 	forgotten bool
 	expired   int
-	// prepared and decided are the transactions that the run has had hold keys and committed, and over those
-	// that it has ended.
+	// These list the transactions that the run has prepared, resolved locally, and committed as their primary shard.
 	prepared  []commit.ID
 	resolved  []commit.ID
 	decided   []commit.ID
 	compacted bool
 }
 
-// Command applies one command. The number of one that is taken counts as reached
-// whatever comes of it.
+// Command applies one command. If it passes the stage and revision checks, the shard advances to its revision even if
+// the command is then rejected.
 func (r *dataRun) Command(c raft.Command, want bool) (result any, rejected, failed error) {
 	if !r.admits(Kind(c.Kind)) {
 		return nil, ErrFrozen, nil
@@ -87,7 +85,7 @@ func (r *dataRun) Command(c raft.Command, want bool) (result any, rejected, fail
 	return r.command(c, want)
 }
 
-// command applies one command that the fence lets pass.
+// command unwraps and applies a command that has passed the checks of Command.
 func (r *dataRun) command(c raft.Command, want bool) (result any, rejected, failed error) {
 	switch Kind(c.Kind) { //nolint:exhaustive // run has the others
 	case kindGuarded:
@@ -103,7 +101,7 @@ func (r *dataRun) command(c raft.Command, want bool) (result any, rejected, fail
 	return r.outcome(result, err)
 }
 
-// outcome tells a rejection from a failure.
+// outcome classifies err as a rejection of the command (second result) or a failure of the replica (third).
 func (r *dataRun) outcome(result any, err error) (any, error, error) {
 	switch {
 	case r.failed != nil:
@@ -121,7 +119,7 @@ func (r *dataRun) outcome(result any, err error) (any, error, error) {
 	}
 }
 
-// run runs one command without anything around it.
+// run applies a command whose Guard and verdicts have been stripped.
 func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 	decoder := &r.d.scratch.decoder
 	switch Kind(c.Kind) {
@@ -165,7 +163,7 @@ func (r *dataRun) run(c raft.Command, want bool) (result any, err error) {
 	return result, err
 }
 
-// runLease is run for a command of leases.
+// runLease is the part of run that applies lease commands.
 func (r *dataRun) runLease(c raft.Command, want bool) (result any, err error) {
 	switch Kind(c.Kind) { //nolint:exhaustive // run has the others
 	case KindLeaseGrant:
@@ -210,8 +208,8 @@ func apply[Request proto.Message, Response any](
 	return run(request, mvcc.Opts{Number: c.Number, Compacted: c.Compacted, Want: want})
 }
 
-// applyOwned is apply of a request for keys, which the shard must own. run may keep the request's keys and values,
-// but not its messages.
+// applyOwned is like apply, but rejects a request whose keys belong to another shard or are locked. run may keep the
+// request's keys and values, but not its messages.
 func applyOwned[Request proto.Message, Response any](
 	r *dataRun, c raft.Command, want bool, decode func([]byte) (Request, bool), run func(Request, mvcc.Opts) (Response, error),
 ) (any, error) {
@@ -243,8 +241,8 @@ func (r *dataRun) compact(req *pb.CompactionRequest, _ mvcc.Opts) (*pb.Compactio
 
 // Finish writes the last records into the batch.
 func (r *dataRun) Finish() error {
-	// Replicas need not agree on deltas: they are where records lie, not what is in them. A compaction leaves none, since
-	// they have keys and values that it removes.
+	// Replicas need not agree on using deltas, which change only how transaction records are stored. A compaction leaves
+	// no deltas, because they contain keys and values that it removes.
 	others := r.d.others.Load()
 	allowDeltas := others != nil && (*others).WritesDeltas() && !r.compacted
 	if allowDeltas {
@@ -258,11 +256,9 @@ var _ raft.OverflowingRun = (*dataRun)(nil)
 // Overflow returns the versions and the history that the batch had no room for.
 func (r *dataRun) Overflow() iter.Seq2[[]byte, []byte] { return r.w.Overflow() }
 
-// Publish shows the changes, then tells the leader's clock, so that a lease is
-// on the clock before its grant is answered.
-//
-// Fence and shape are shown before the keys that came after them. The exception is a target's
-// shape, which makes it serve: its keys and its lease clock must be there first.
+// Publish makes the changes visible and then updates the lease clock, so a lease has a timer before its grant returns.
+// The auth epoch barrier and the descriptor become visible before the keys written under them. The exception is a
+// reshard target's descriptor, which makes it serve: its keys and its lease clock must be ready first.
 func (r *dataRun) Publish() {
 	if r.fence != r.d.Fence() {
 		fence := r.fence
@@ -289,7 +285,7 @@ func (r *dataRun) Publish() {
 	}
 }
 
-// observe tells of the leases that the run granted and ended.
+// observe reports the run's granted and ended leases to the observer.
 func (r *dataRun) observe() {
 	o := r.d.observer
 	for _, rec := range r.granted {

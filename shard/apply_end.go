@@ -11,14 +11,13 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// A lease with keys on several shards ends in one transaction over them. Each holds the keys that
-// hang on the lease there, and lets nothing more be attached to it: so what is deleted when the
-// transaction is settled is what was held. A revocation is that transaction alone. What has expired
-// is first marked as ending, in one entry of the lease's home, which is final: a renewal that was
-// answered before is seen by the home's leader before it proposes that, and none is after.
+// A lease with keys on several shards ends atomically, in one cross-shard transaction. Each participant locks the
+// lease's local keys and blocks new attachments, so the commit deletes exactly the locked keys. A revocation is just
+// that transaction. An expiry first marks the lease as ending in the owning shard's log, which is final: that shard's
+// leader has seen every acknowledged renewal before it proposes the entry, and acknowledges none afterwards.
 
-// prepareEnd adds to a Prepare what it is for if it is the end of a lease, or says why it is turned
-// away: the lease is not there any more, or has keys on shards that the transaction does not know of.
+// prepareEnd sets the write set of a Prepare that ends a lease to the lease's local keys. It rejects the Prepare if the
+// lease is gone, is locked or is being ended otherwise, or if the transaction omits a registered shard.
 func (r *dataRun) prepareEnd(p *commit.Prepare) error {
 	ref := p.End.Lease
 	if p.End.IsZero() {
@@ -55,8 +54,8 @@ func deletions(of [][]byte) []mvcc.Placed {
 	return ops
 }
 
-// endHere ends a lease whose keys are deleted here: its home keeps the record until the other
-// shards have deleted theirs, so that the id is not granted anew before.
+// endHere ends a lease whose local keys have been deleted. The owning shard keeps the record until the other shards
+// have deleted their keys, so that the ID cannot be granted again before then.
 func (r *dataRun) endHere(ref lease.Ref) error {
 	if !r.ownsLease(ref.ID) {
 		_, err := r.d.leases.Drop(r.batch, ref)
@@ -72,7 +71,7 @@ func (r *dataRun) endHere(ref lease.Ref) error {
 	return nil
 }
 
-// forgetLease removes the record of a lease that has no key left anywhere.
+// forgetLease deletes the record of an ending lease whose keys all shards have deleted.
 func (r *dataRun) forgetLease(ref lease.Ref) error {
 	rec, ok := r.d.leases.OfGrant(ref)
 	if !ok || !rec.Ending {
@@ -86,8 +85,7 @@ func (r *dataRun) forgetLease(ref lease.Ref) error {
 	return nil
 }
 
-// leaseLocked reports whether a transaction holds a lease or one of its keys, so that the lease
-// can't end here now.
+// leaseLocked reports whether a transaction has locked a lease or one of its keys, which keeps the lease from ending.
 func (r *dataRun) leaseLocked(id int64) bool {
 	if r.d.transactions.HoldsLease(id) {
 		return true

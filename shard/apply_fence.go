@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// guarded applies a command that a user sent, if the guard lets it pass.
+// guarded applies a user's command if its authorization precondition (Guard) still holds.
 func (r *dataRun) guarded(c raft.Command, want bool) (result any, rejected, failed error) {
 	g, rest, err := r.d.scratch.guards.cut(c.Payload)
 	if err != nil {
@@ -31,7 +31,7 @@ func (r *dataRun) guarded(c raft.Command, want bool) (result any, rejected, fail
 	return r.command(c, want)
 }
 
-// raise takes over a fence that is not older than the present one.
+// raise replaces the auth epoch barrier if the new one has a higher epoch.
 func (r *dataRun) raise(payload []byte) error {
 	f, err := decodeFence(payload)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// release deletes the shadows that nothing uses, and returns the leases of which the shard has nothing left.
+// release deletes unused shadows, and returns the leases that now have neither keys nor a shadow on this shard.
 func (r *dataRun) release(payload []byte) (released []lease.Ref, err error) {
 	err = eachLeaseRef(payload, func(l leaseRef) error {
 		if r.d.transactions.HoldsLease(l.id) {

@@ -15,8 +15,8 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// leaseRef names one grant of a lease, and for aging what remains of it. A
-// command that was made for an earlier grant of the id does nothing.
+// leaseRef identifies one grant of a lease, so that a late command cannot affect a later grant of the same ID. Only
+// checkpoints use remaining.
 type leaseRef struct {
 	id          int64
 	incarnation uint64
@@ -76,8 +76,8 @@ func (r *dataRun) createLease(id, ttl int64) (lease.Record, error) {
 	return rec, err
 }
 
-// grantApart grants all leases or none, and responds for the first. It skips an incarnation before them, so that they
-// can be paired only with each other (Data.delayLease).
+// grantApart grants all leases or none, and returns the first one's response. It skips an incarnation first, so that
+// Data.delayLease cannot pair any of them with an earlier grant.
 func (r *dataRun) grantApart(req *lockcmd.Grants, o mvcc.Opts) (*pb.LeaseGrantResponse, error) {
 	leases := req.GetLeases()
 	for i, l := range leases {
@@ -107,13 +107,13 @@ func (r *dataRun) grantApart(req *lockcmd.Grants, o mvcc.Opts) (*pb.LeaseGrantRe
 	return resp, nil
 }
 
-// Revoked is the answer to a revocation.
+// Revoked is the result of a revocation.
 type Revoked struct {
 	*pb.LeaseRevokeResponse
-	// Ending says that other shards have still to delete keys of the lease. The header has
-	// the revision at which the end was decided.
+	// Ending is set if other shards have yet to delete the lease's keys. The header then has the revision at which the
+	// lease was marked as ending.
 	Ending bool
-	// Elsewhere says that nothing was changed, as other shards may have keys of the lease.
+	// Elsewhere is set if nothing was changed, because other shards may have keys of the lease.
 	Elsewhere bool
 }
 
@@ -143,14 +143,13 @@ func (r *dataRun) revoke(req *pb.LeaseRevokeRequest, o mvcc.Opts) (resp Revoked,
 		return resp, err
 	}
 	resp.LeaseRevokeResponse = &pb.LeaseRevokeResponse{Header: r.header()}
-	// The number is the command's revision where it deleted no key, too.
+	// Report the command's revision even if it deleted no key.
 	resp.Header.Revision = max(resp.Header.Revision, o.Number)
 	return resp, nil
 }
 
-// end removes a lease and deletes its keys at one revision, which has the number
-// given, if there is one. A lease that may have keys on other shards goes only when
-// those have been deleted: until then it is ending, and the leader sees to it.
+// end deletes a lease and its local keys at revision rev, or at the shard's next revision if rev is 0. If other shards
+// are registered, the record stays as ending until the finalizer has deleted their keys too.
 func (r *dataRun) end(id, rev int64) error {
 	if len(r.d.leases.Registered(id)) > 0 {
 		return r.beginEnd(id, rev)
@@ -163,7 +162,7 @@ func (r *dataRun) end(id, rev int64) error {
 	return r.deleteKeys(id, rev, keys)
 }
 
-// beginEnd decides the end of a lease and deletes those of its keys that lie here.
+// beginEnd marks a lease as ending and deletes its local keys.
 func (r *dataRun) beginEnd(id, rev int64) error {
 	if err := r.d.leases.SetEnding(r.batch, id, false); err != nil {
 		return err
@@ -182,15 +181,14 @@ func (r *dataRun) deleteKeys(id, rev int64, keys [][]byte) error {
 	return nil
 }
 
-// current reports whether the lease is still the grant that the command means.
+// current reports whether ref names the lease's current incarnation, and the lease is not ending.
 func (r *dataRun) current(ref leaseRef) bool {
 	rec, ok := r.d.leases.OfGrant(lease.Ref{ID: ref.id, Incarnation: ref.incarnation})
 	return ok && !rec.Ending
 }
 
-// expire ends leases whose time has passed, each at a revision of its own, and
-// returns those that it ended. What a transaction holds does not end now. Together says
-// that those with keys on other shards are only marked.
+// expire ends expired leases, each at its own revision, and returns their IDs. It skips locked leases. If atomic is
+// set, a lease with registered shards is only marked as ending, and a cross-shard transaction deletes its keys later.
 func (r *dataRun) expire(c raft.Command, atomic bool) ([]int64, error) {
 	var ended []int64
 	err := eachRefWithRevision(c, func(ref leaseRef, rev int64) error {
@@ -209,8 +207,8 @@ func (r *dataRun) expire(c raft.Command, atomic bool) ([]int64, error) {
 	return ended, err
 }
 
-// eachRefWithRevision calls fn for every reference of a command with the number that is
-// the reference's own, 0 where the shard counts by itself.
+// eachRefWithRevision calls fn for each lease of a command, with consecutive revisions starting at the command's. All
+// revisions are 0 if the shard is not ordered.
 func eachRefWithRevision(c raft.Command, fn func(ref leaseRef, rev int64) error) error {
 	next := c.Number
 	return eachLeaseRef(c.Payload, func(ref leaseRef) error {

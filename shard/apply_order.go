@@ -14,18 +14,18 @@ import (
 )
 
 var (
-	// errNoRevision turns away what was proposed without a number to a shard that
-	// has become an ordered one, and what it does not take any more.
+	// errNoRevision rejects a command that was built before the shard became ordered: a write without a revision, or a
+	// KindCompact.
 	errNoRevision = fmt.Errorf("%w: the shard takes its revisions from the oracle", raft.ErrNotApplied)
-	// errStaleRevision turns away a command whose number the shard has passed.
+	// errStaleRevision rejects a command whose revision is not above the shard's.
 	errStaleRevision = fmt.Errorf("%w: its revision is too old", raft.ErrNotApplied)
-	// errLocked turns away a command that meets what a transaction over several shards holds.
+	// errLocked rejects a command that conflicts with the locks of a cross-shard transaction.
 	errLocked = fmt.Errorf("%w: its keys are locked by an unresolved transaction", raft.ErrNotApplied)
-	// errNotOwned turns away a command for keys or a lease of another shard.
+	// errNotOwned rejects a command for another shard's keys or lease.
 	errNotOwned = fmt.Errorf("%w: the shard does not own its keys or lease", raft.ErrNotApplied)
 )
 
-// revisionCount returns how many numbers a command of an ordered shard takes.
+// revisionCount returns how many revisions a command needs on an ordered shard.
 func revisionCount(k Kind, payload []byte) (int, error) {
 	if k == kindLeaseExpire || k == kindLeaseEnd || k == kindLeaseDrop {
 		n := 0
@@ -41,8 +41,8 @@ func revisionCount(k Kind, payload []byte) (int, error) {
 	return 0, nil
 }
 
-// checkRevision gives a command its place in the order of revisions, or says why it has
-// none. reached is the revision that the shard has reached behind it.
+// checkRevision rejects a command of an ordered shard whose revision is missing or stale. reached is the command's last
+// revision, or 0 if it needs none.
 func (r *dataRun) checkRevision(c raft.Command) (reached int64, rejected, failed error) {
 	if !r.shape.Ordered {
 		return 0, nil, nil
@@ -77,12 +77,12 @@ func (r *dataRun) owns(spans []keys.Span) bool {
 	return true
 }
 
-// ownsLease reports whether the shard keeps the record of a lease.
+// ownsLease reports whether this is the lease's owning shard.
 func (r *dataRun) ownsLease(id int64) bool {
 	return r.all || r.shape.Owned.Covers(keys.LeasePositions(id))
 }
 
-// takeFirstShape gives the shard its first shape.
+// takeFirstShape sets the shard's descriptor, unless it has one.
 func (r *dataRun) takeFirstShape(payload []byte) error {
 	s, err := decodeShape(payload)
 	if err != nil || r.shape.HasShape() {
@@ -91,7 +91,7 @@ func (r *dataRun) takeFirstShape(payload []byte) error {
 	return r.reshape(s)
 }
 
-// order makes the shard an ordered one.
+// order switches the shard to revisions from the oracle.
 func (r *dataRun) order() (Past, error) {
 	past := Past{Rev: r.w.Rev(), Compacted: r.w.Compacted()}
 	s := r.shape
@@ -111,8 +111,8 @@ func (r *dataRun) reshape(s Shape) error {
 	return nil
 }
 
-// setShape takes over a shape. Commands before the first shape are of a version that knew
-// no shapes, and whose one shard owned everything: leaders of this one wait for it.
+// setShape sets the run's descriptor. A shard without one owns everything: only releases that had a single shard logged
+// writes before a descriptor. Current leaders wait for it.
 func (r *dataRun) setShape(s Shape) {
 	r.shape = s
 	r.all = !s.HasShape() || len(s.Owned) == 1 && s.Owned[0].Equal(keys.Span{})
@@ -120,7 +120,7 @@ func (r *dataRun) setShape(s Shape) {
 
 var errBadSweep = errors.New("malformed sweep")
 
-// sweep takes over the compaction revision of the cluster.
+// sweep compacts the shard to the cluster's compaction revision.
 func (r *dataRun) sweep(payload []byte) error {
 	rev, n := binary.Varint(payload)
 	if n <= 0 {
@@ -143,8 +143,7 @@ func (r *dataRun) sweep(payload []byte) error {
 	return nil
 }
 
-// touches returns the keys that a request names to read, and those that it may write. It reports
-// false for a request whose keys are known only where it applies.
+// touches returns a request's read set and write set. known is false if only apply can determine its keys.
 func touches(request any) (reads, writes []keys.Span, known bool) {
 	return appendTouches(nil, nil, request)
 }

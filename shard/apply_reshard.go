@@ -12,11 +12,9 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// admits reports whether the shard takes a kind of command in its present stage. A command that it does
-// not take leaves no trace, not even its revision.
-//
-// A frozen shard has no key locks, so Abort and Finish change none of its keys. Other shards need them
-// to resolve their own.
+// admits reports whether the shard accepts a kind of command in its current reshard stage. A rejected command does not
+// even advance the revision. A frozen shard accepts Abort and Finish, which other shards need to resolve their
+// transactions. It has no key locks, so these change none of its keys.
 func (r *dataRun) admits(k Kind) bool {
 	switch r.stage.GetPhase() {
 	case reshardcmd.Stage_PHASE_FROZEN:
@@ -28,7 +26,7 @@ func (r *dataRun) admits(k Kind) bool {
 	return true
 }
 
-// errUnresolved rejects a Freeze while cross-shard work is open.
+// errUnresolved rejects a Freeze while a cross-shard transaction or lease revocation is unfinished.
 var errUnresolved = fmt.Errorf("%w: the shard has unresolved cross-shard transactions", raft.ErrNotApplied)
 
 // errChunkGap rejects a chunk that overtook its predecessor.
@@ -62,7 +60,7 @@ func (r *dataRun) runReshard(c raft.Command) error {
 	return nil
 }
 
-// fill applies the next chunk of a target.
+// fill imports the next chunk of copied data into a reshard's target.
 func (r *dataRun) fill(c *reshardcmd.Chunk) error {
 	switch {
 	case r.shape.HasShape(), c.GetSequence() < r.stage.GetChunks():
@@ -99,7 +97,7 @@ func (r *dataRun) seal(s *reshardcmd.Seal) error {
 	)
 }
 
-// activate makes a sealed target serve, by giving it its shape.
+// activate makes a sealed target serve, by setting its descriptor.
 func (r *dataRun) activate() error {
 	owned, _, err := keys.CutSet(r.stage.GetOwned())
 	if err != nil {

@@ -9,24 +9,22 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// ErrAborted is returned for a step of a transaction over several shards that is over.
+// ErrAborted is returned for a step of a cross-shard transaction attempt that has ended or can no longer commit.
 var ErrAborted = errors.New("shard: the transaction is aborted")
 
-// Transactions over several shards (internal/format/commit). Each has a number: that of the entry that
-// commits it, at its home. What holds of the log of each shard:
+// A cross-shard transaction (internal/format/commit) takes the revision of the command that commits it on its primary
+// shard. Each shard's log has these invariants:
 //
-//   - A Prepare applies before the transaction's own number is asked for, and promises see it as a write
-//     of what it holds. So a state at that revision or above, and one behind a promise of it, has
-//     the hold or the changes. It takes no number, but one to carry that the transaction's is above
-//     (raft.Proposal.Announces); until all nodes know that it takes one as a write does.
-//   - Holds are enforced where commands apply. A command that meets one is turned away, also one
-//     that was numbered before.
-//   - The first of a decision and an abort that applies at the home wins: the decision needs the
-//     hold that the abort takes away.
-//   - What ends leaves its outcome behind, until its node says that it goes on with nothing so old:
-//     a Prepare that comes late holds nothing.
+//   - A Prepare applies before the transaction's revision is requested, and Promise treats it as a write of its keys.
+//     So a state that has reached or resolved that revision has either the key locks or the changes. A Prepare carries
+//     only a lower bound for the revision (raft.Proposal.Announces). Until all nodes support that, it takes a revision
+//     like a write.
+//   - Apply enforces key locks. It rejects a conflicting command, even one that got its revision before the Prepare.
+//   - Of a decision and an abort, the first to apply on the primary wins: the decision needs the locks that the abort
+//     releases.
+//   - An attempt's outcome is kept until its coordinator's low-water mark passes it, so a late Prepare locks nothing.
 
-// checked applies a step that carries what its sender has checked.
+// checked applies a Prepare or a decision, after evaluating the Guard and decoding the verdicts in its header.
 func (r *dataRun) checked(
 	c raft.Command, step func(c raft.Command, outdated bool, payload []byte) (any, error),
 ) (result any, rejected, failed error) {
@@ -47,8 +45,7 @@ func (r *dataRun) checked(
 	return r.outcome(result, err)
 }
 
-// appendChecks writes what goes before a step that was checked: the guard, if there is one, and
-// what the homes have said of leases.
+// appendChecks encodes the header of a Prepare or a decision: an optional Guard, and the verdicts for foreign leases.
 func appendChecks(dst []byte, g *Guard, verdicts []verdict) []byte {
 	if g == nil {
 		return appendVerdicts(append(dst, 0), verdicts)
@@ -58,7 +55,7 @@ func appendChecks(dst []byte, g *Guard, verdicts []verdict) []byte {
 
 var errBadChecks = errors.New("malformed transaction step")
 
-// cutChecks reads what appendChecks wrote and returns what follows.
+// cutChecks decodes the output of appendChecks, and returns the remaining bytes.
 func cutChecks(src []byte) (g *Guard, verdicts []verdict, rest []byte, err error) {
 	if len(src) == 0 || src[0] > 1 {
 		return nil, nil, nil, errBadChecks
@@ -75,7 +72,7 @@ func cutChecks(src []byte) (g *Guard, verdicts []verdict, rest []byte, err error
 	return g, verdicts, rest, err
 }
 
-// prepare has a transaction hold keys. outdated says that its sender's rights may have changed.
+// prepare locks a transaction's keys. outdated means that the request does not pass the auth epoch barrier.
 func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, error) {
 	p, err := commit.DecodePrepare(payload)
 	if err != nil {
@@ -108,7 +105,7 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 			out.Missing = append(out.Missing, id)
 		}
 	}
-	// Nothing turns the command away from here on.
+	// The command must not be rejected after this point, because the state changes.
 	for _, v := range r.verdicts {
 		if v.incarnation == 0 || r.d.leases.Holds(v.id) || r.ownsLease(v.id) {
 			continue
@@ -127,8 +124,8 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 	return out, nil
 }
 
-// decide commits a transaction at the command's number. outdated says that its sender's rights may
-// have changed.
+// decide commits a transaction at the command's revision. outdated means that the request does not pass the auth epoch
+// barrier.
 func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, error) {
 	d, err := commit.DecodeDecision(payload)
 	if err != nil {
@@ -171,8 +168,7 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 	return commit.Outcome{Rev: c.Number}, nil
 }
 
-// mayPut returns why the shard, as a transaction's home, does not commit it with puts for which it
-// holds nothing, nil if it does.
+// mayPut checks whether this shard, as the primary, may commit a transaction's puts without having prepared them.
 func (r *dataRun) mayPut(id commit.ID, puts []mvcc.Placed) error {
 	writes := writesOfOps(puts).Spans
 	switch {
@@ -186,7 +182,7 @@ func (r *dataRun) mayPut(id commit.ID, puts []mvcc.Placed) error {
 	return nil
 }
 
-// resolve makes the changes of a transaction, at revision rev, and lets the keys go that it holds.
+// resolve applies a committed transaction's local changes at revision rev, and releases its key locks.
 func (r *dataRun) resolve(id commit.ID, rev int64, ops []mvcc.Placed) error {
 	h, held := r.d.transactions.Held(id)
 	if !h.End.IsZero() {
@@ -213,14 +209,14 @@ func (r *dataRun) resolve(id commit.ID, rev int64, ops []mvcc.Placed) error {
 	return nil
 }
 
-// endTransaction notes that a transaction has ended, at revision rev or aborted if that is 0.
+// endTransaction records a transaction's outcome: committed at rev, or aborted if rev is 0.
 func (r *dataRun) endTransaction(id commit.ID, rev int64) {
 	r.resolved = append(r.resolved, id)
 	r.d.transactions.End(id, rev)
 }
 
-// finish makes the changes of transactions that their homes have committed. Those that hold
-// nothing have been finished before.
+// finish applies the local changes of transactions that their primary shards have committed. It skips those that are no
+// longer prepared, which an earlier command has finished.
 func (r *dataRun) finish(payload []byte) error {
 	list, err := commit.DecodeFinishes(payload)
 	if err != nil {
@@ -241,8 +237,8 @@ func (r *dataRun) finish(payload []byte) error {
 	return nil
 }
 
-// abort lets go what transactions hold that the shard has not committed, and sees that they
-// never hold anything here. It returns what became of the last.
+// abort releases the key locks of transactions that have no outcome here yet, and blocks their future Prepares. It
+// returns the outcome of the last transaction in the list.
 func (r *dataRun) abort(payload []byte) (out commit.Outcome, err error) {
 	ids, err := commit.DecodeIDs(payload)
 	if err != nil {

@@ -19,40 +19,38 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// OtherShards is how a data shard reaches the others. The router implements it. Calls go to
-// the leader of the shard meant, again while they certainly were not applied.
+// OtherShards is how a data shard reaches the others. The router implements it. Calls go to the target shard's leader,
+// and are retried as long as they have certainly not applied.
 type OtherShards interface {
-	// Register has the home of a lease note that a shard may have keys of it, and
-	// returns the lease's incarnation, or lease.ErrNotFound.
+	// Register records on a lease's owning shard that shardID may have keys of the lease. It returns the lease's
+	// incarnation, or lease.ErrNotFound.
 	Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error)
-	// Drop has a shard delete its keys of leases whose end is decided.
+	// Drop deletes the keys that ending leases have on one shard.
 	Drop(ctx context.Context, shardID uint64, ended []lease.Ref) error
-	// EndsTogether reports whether leases with keys on several shards end in transactions, as End does
-	// it.
+	// EndsTogether reports whether leases with keys on several shards end atomically (End), not shard by shard (Drop).
 	EndsTogether() bool
-	// End ends a lease with keys on several shards whose end its home has decided, in one
-	// transaction, unless it has ended.
+	// End deletes an ending lease's keys on all shards in one transaction. It does nothing if the lease has already ended.
 	End(ctx context.Context, owner uint64, ref lease.Ref) error
-	// PreparesLess reports whether Prepares take no numbers, as all nodes know.
+	// PreparesLess reports whether all nodes support Prepares that take no revision.
 	PreparesLess() bool
 	// WritesDeltas reports whether all nodes can read a state with deltas (internal/format/delta).
 	WritesDeltas() bool
-	// Finish has a shard make the changes of transactions that are committed.
+	// Finish applies the changes of committed transactions on one participant.
 	Finish(ctx context.Context, shardID uint64, list []commit.Finish) error
-	// Settled asks the home of a transaction that holds keys elsewhere what became of it.
+	// Settled asks a transaction's primary shard for the outcome. The primary aborts an orphaned transaction.
 	Settled(ctx context.Context, primary uint64, id commit.ID) (commit.Outcome, error)
-	// Open reports whether the node that coordinates a transaction says that it still does.
+	// Open reports whether a transaction's coordinator confirms that the attempt is still running.
 	Open(ctx context.Context, id commit.ID) bool
-	// Numbered says that commands of a shard that this node leads have got numbers up to
-	// rev, and are on their way to the log. It does not block.
+	// Numbered reports that a shard's local leader has assigned revisions up to rev to commands that it is about to
+	// propose. It does not block.
 	Numbered(shardID uint64, rev int64)
 }
 
 // Connect tells the shard how to reach the others.
 func (d *Data) Connect(r OtherShards) { d.others.Store(new(adaptOthers(r))) }
 
-// foreignLeases returns the leases that a request may attach keys to, in either
-// branch, whose home is not here and which have no shadow here.
+// foreignLeases returns the leases that must be registered before a request is proposed: those that either branch may
+// attach keys to, that another shard owns, and that have no shadow here.
 func (d *Data) foreignLeases(shape *Shape, request proto.Message) []int64 {
 	var ids []int64
 	add := func(id int64) {
@@ -73,7 +71,7 @@ func (d *Data) foreignLeases(shape *Shape, request proto.Message) []int64 {
 	return ids
 }
 
-// pendingLeases counts the commands under way that use a lease kept elsewhere.
+// pendingLeases counts, per foreign lease, the commands between the start of their registration and their outcome.
 type pendingLeases struct {
 	mu sync.Mutex
 	// counts is protected by mu.
@@ -99,14 +97,12 @@ func (p *pendingLeases) has(id int64) bool {
 	return p.counts[id] > 0
 }
 
-// missingLeases are the leases that a command was turned away for, since their homes did not
-// know them. They may have been granted meanwhile, and what else decides which leases the
-// command uses may have changed behind that: a lease does not exist if its home does not
-// know it when it is asked after the command was turned away for that very lease.
+// missingLeases lists the leases for which apply has rejected a command because their verdict was "not found". One such
+// rejection is not final: the lease may have been granted after the verdict, and only then may the command's branch
+// have changed to use it. "Not found" is final if it was obtained after a rejection for the same lease.
 type missingLeases []int64
 
-// retry takes a rejection and reports whether the homes are to be asked again for the
-// command. If not, it returns what the rejection is for the client.
+// retry reports whether a rejected command should be retried with new verdicts. If not, it returns the client's error.
 func (m *missingLeases) retry(rejected error) (bool, error) {
 	var unknown unknownLeaseError
 	switch {
@@ -119,10 +115,9 @@ func (m *missingLeases) retry(rejected error) (bool, error) {
 	return true, nil
 }
 
-// attachAndSubmit puts a command through the log with what the homes say of the leases
-// that it may use. What they said is used only in the term in which they were asked.
-// Where the command turns out to use a lease that its home did not know they are asked
-// again. For a command of another node that node does so, since its id is used up.
+// attachAndSubmit registers foreign leases and replicates a command with their verdicts, which are valid only in the
+// current term. It retries as missingLeases describes. A forwarded command is retried by its gateway instead, because
+// each attempt needs a new command ID.
 func (d *Data) attachAndSubmit(ctx context.Context, p raft.Proposal, ids []int64, g *Guard) (raft.Outcome, error) {
 	kind, payload := p.Kind, p.Payload
 	var missing missingLeases
@@ -140,8 +135,7 @@ func (d *Data) attachAndSubmit(ctx context.Context, p raft.Proposal, ids []int64
 	}
 }
 
-// attachOnce asks the homes and proposes the command. A put with a lease that its home
-// does not know need not be proposed.
+// attachOnce registers the leases and proposes the command once. A put whose lease is not found fails without a proposal.
 func (d *Data) attachOnce(ctx context.Context, p raft.Proposal, ids []int64, command func([]verdict) (Kind, []byte)) (o raft.Outcome, err error) {
 	others := d.others.Load()
 	serving := d.replica.Serving()
@@ -168,9 +162,9 @@ func (d *Data) attachOnce(ctx context.Context, p raft.Proposal, ids []int64, com
 	return d.replica.Decide(ctx, p)
 }
 
-// Register notes that another shard may have keys of a lease that is kept here, and
-// returns the lease's incarnation. Errors are those of Replica.Propose,
-// lease.ErrNotFound and lease.ErrEnding. While the lease ends it waits until its keys are gone.
+// Register records that another shard may have keys of a lease that this shard owns, and returns the lease's
+// incarnation. If the lease is ending atomically, it first waits for that transaction. Errors are those of
+// Replica.Propose, lease.ErrNotFound and lease.ErrEnding.
 func (d *Data) Register(ctx context.Context, id int64, shardID uint64) (uint64, error) {
 	if err := d.awaitAccess(ctx, &access{leases: []int64{id}}); err != nil {
 		return 0, err
@@ -188,9 +182,8 @@ func (d *Data) Register(ctx context.Context, id int64, shardID uint64) (uint64, 
 	return incarnation, nil
 }
 
-// Drop deletes the keys of leases whose end their homes have decided. Errors are those
-// of Replica.Submit. Where a transaction holds some of them it is raft.ErrTimeout, after the
-// others have been deleted: all may be asked for again.
+// Drop deletes the local keys of ending foreign leases. It is idempotent. If some of the leases or their keys are
+// locked, it drops the other leases and returns raft.ErrTimeout. Other errors are those of Replica.Submit.
 func (d *Data) Drop(ctx context.Context, ended []lease.Ref) error {
 	left, err := d.replica.Submit(ctx, raft.Proposal{
 		Kind: raft.Kind(kindLeaseDrop), Payload: appendRefs(ended), Numbers: len(ended), Writes: raft.Writes{Unknown: true},
@@ -209,8 +202,8 @@ func appendRefs(refs []lease.Ref) []byte {
 	return payload
 }
 
-// AttachedAt returns the keys that hung on a lease at revision rev, which has been
-// promised, in order. Errors are those of mvcc.View.
+// AttachedAt returns, in order, the keys that were attached to a lease at rev, which must be a closed revision. Errors
+// are those of mvcc.View.
 func (d *Data) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) {
 	if err := d.AwaitSettled(ctx, func() bool { return d.leaseResolved(id, rev) }); err != nil {
 		return nil, err
@@ -237,13 +230,11 @@ func (d *Data) leaseResolved(id, rev int64) (resolved bool) {
 	return resolved
 }
 
-// LeaseRef returns the grant of a lease that is kept here, false if there is none, as this replica
-// has applied it.
+// LeaseRef returns the current grant of a lease that this shard owns, or false if there is none. It may be stale.
 func (d *Data) LeaseRef(id int64) (lease.Ref, bool) {
 	rec, ok := d.leases.Get(id)
 	return rec.Ref(), ok
 }
 
-// Holders returns the shards that may have keys of a lease that is kept here, other
-// than this one.
+// Holders returns the registered shards of a lease that this shard owns: the others that may have keys of it.
 func (d *Data) Holders(id int64) []uint64 { return d.leases.Registered(id) }

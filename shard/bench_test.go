@@ -21,10 +21,8 @@ func encoded(b *testing.B, kind Kind, request proto.Message) raft.Command {
 	return raft.Command{Kind: raft.Kind(kind), Compacted: -1, Payload: payload}
 }
 
-// BenchmarkApply measures what a node does with committed commands, from their
-// encoded form to the state that readers see: puts of 256 bytes to keys among
-// 10,000 in batches of different size, and transactions of 100 such puts. As on
-// the leader, the answers are wanted.
+// BenchmarkApply measures apply, from encoded commands to published state: puts of 256 bytes to 10,000 keys in batches
+// of several sizes, and transactions of 100 such puts. It builds responses, as a gateway does.
 func BenchmarkApply(b *testing.B) {
 	const n = 10_000
 	value := make([]byte, 256)

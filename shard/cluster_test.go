@@ -22,12 +22,12 @@ import (
 // network carries frames between the nodes of a cluster.
 type network struct {
 	mu sync.Mutex
-	// wires by host, and the host that is cut off, if any; protected by mu.
+	// The wires by host, and the partitioned host, if any. Protected by mu.
 	wires map[string]*wire
 	cut   string
 }
 
-// isolate cuts one host off in both directions.
+// isolate partitions one host in both directions.
 func (n *network) isolate(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -82,7 +82,7 @@ type conn struct {
 
 var errUnreachable = errors.New("unreachable")
 
-// Send loses what is sent to or by a host that is cut off.
+// Send drops the frames to and from a partitioned host.
 func (c conn) Send(frame []byte) error {
 	n := c.from.net
 	n.mu.Lock()
@@ -122,11 +122,11 @@ type testNode struct {
 	slowProposals atomic.Int64
 
 	mu sync.Mutex
-	// recoveries counts the states that came by snapshot. Protected by mu.
+	// recoveries counts the loaded snapshots. Protected by mu.
 	recoveries int
 }
 
-// recovered returns how often the node's state came by snapshot.
+// recovered returns how many snapshots the node has loaded.
 func (nd *testNode) recovered() int {
 	nd.mu.Lock()
 	defer nd.mu.Unlock()
@@ -145,7 +145,7 @@ func (nd *testNode) stall(_ uint64, at string) {
 	}
 }
 
-// observer hears of a node's host and of its shard.
+// observer receives the metrics of a node's host and shard.
 type observer interface {
 	raft.Observer
 	Observer
@@ -156,10 +156,9 @@ type cluster struct {
 	t     testing.TB
 	net   *network
 	nodes []*testNode
-	// logged is how many entries lie between two snapshots, of which the log keeps one; 0
-	// leaves both to the host.
+	// logged is the number of entries between snapshots, after which the log keeps one entry. 0 uses the defaults.
 	logged uint64
-	// observer hears of the hosts that are started from now on.
+	// observer is passed to the hosts that start from now on.
 	observer observer
 }
 
@@ -170,7 +169,7 @@ func newDataCluster(tb testing.TB, n uint64) *cluster {
 	return makeCluster(tb, n, &cluster{})
 }
 
-// newForgetfulCluster returns a cluster whose logs don't reach back.
+// newForgetfulCluster returns a cluster that compacts its logs early, so lagging followers need snapshots.
 func newForgetfulCluster(tb testing.TB, n uint64) *cluster {
 	tb.Helper()
 	return makeCluster(tb, n, &cluster{logged: 50})
@@ -255,7 +254,7 @@ func (c *cluster) leader(above uint64) (*testNode, uint64) {
 	return c.leaderAmong(above, c.nodes...)
 }
 
-// leaderAmong is leader of some nodes.
+// leaderAmong is like leader, but considers only the given nodes.
 func (c *cluster) leaderAmong(above uint64, nodes ...*testNode) (*testNode, uint64) {
 	c.t.Helper()
 	for deadline := time.Now().Add(100 * time.Second); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
@@ -283,7 +282,7 @@ func (c *cluster) shape(nd *testNode) {
 	}
 }
 
-// handOver makes leadership move to a node and waits until the node knows.
+// handOver transfers leadership to a node, and waits until that node sees it.
 func (c *cluster) handOver(to *testNode) {
 	c.t.Helper()
 	for range 10_000 {

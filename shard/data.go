@@ -23,13 +23,12 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// Kind says what a command of a data shard is.
+// Kind is the type of a data shard's command.
 type Kind raft.Kind
 
-// The kinds of a data shard's commands. The numbers are in the log for ever. A payload
-// whose last part is not known stops a node, as an unknown kind does: what is more to be
-// said takes a kind of its own, or a field of etcd's request, and is proposed when the cluster version
-// says that all nodes know it.
+// The command kinds. Their values are part of the log format and must never change. An unknown kind, or unknown
+// trailing data in a payload, stops the node. So new information needs a new kind or a new request field, and may be
+// proposed only once the cluster version shows that all nodes support it.
 const (
 	// KindPut to KindLeaseRevoke carry etcd's request of that name.
 	KindPut         Kind = 1
@@ -38,47 +37,43 @@ const (
 	KindCompact     Kind = 4
 	KindLeaseGrant  Kind = 5
 	KindLeaseRevoke Kind = 6
-	// kindLeaseExpire ends leases whose time has passed.
+	// kindLeaseExpire ends expired leases.
 	kindLeaseExpire Kind = 7
-	// kindLeaseCheckpoint logs what remains of silent leases.
+	// kindLeaseCheckpoint records the remaining TTLs of leases that have had no recent keepalive.
 	kindLeaseCheckpoint Kind = 8
-	// kindLeaseClearCheckpoint takes the logged remainder of a lease back.
+	// kindLeaseClearCheckpoint clears the checkpoint of a lease that was renewed.
 	kindLeaseClearCheckpoint Kind = 9
-	// kindGuarded carries a Guard and the command that it is for.
+	// kindGuarded wraps a command with its authorization precondition (Guard).
 	kindGuarded Kind = 10
-	// kindFence carries a Fence.
+	// kindFence raises the auth epoch barrier (Fence).
 	kindFence Kind = 11
-	// kindFirstShape carries a Shape.
+	// kindFirstShape sets the initial shard descriptor (Shape).
 	kindFirstShape Kind = 12
-	// kindOrder makes the shard an ordered one.
+	// kindOrder switches the shard to revisions from the oracle.
 	kindOrder Kind = 13
 	// kindSweep carries the compaction revision of the cluster.
 	kindSweep Kind = 14
-	// kindAttached carries what is known of leases that are kept elsewhere, and the
-	// command that uses them.
+	// kindAttached wraps a command with the verdicts for its foreign leases.
 	kindAttached Kind = 15
-	// kindLeaseRegister and kindLeaseForget go to the home of leases, the one before
-	// another shard has keys of them and the other after all shards have deleted
-	// theirs. kindLeaseDrop has a shard delete them.
+	// kindLeaseRegister applies on a lease's owning shard before another shard attaches keys. kindLeaseDrop deletes the
+	// keys on that other shard. kindLeaseForget deletes the owner's record after all shards have deleted their keys.
 	kindLeaseRegister Kind = 16
 	kindLeaseDrop     Kind = 17
 	kindLeaseForget   Kind = 18
-	// kindDropTombstones takes tombstones of leases away.
+	// kindDropTombstones deletes lease tombstones.
 	kindDropTombstones Kind = 19
-	// kindPrepare to kindFinish are of transactions over several shards: kindPrepare carries
-	// what was checked and a commit.Prepare, kindDecide the same and a commit.Decision,
-	// kindFinish several commit.Finish; kindAbort and kindForgetCommitted carry ids.
+	// These are the steps of cross-shard transactions. kindPrepare and kindDecide carry a header (appendChecks) and a
+	// commit.Prepare or commit.Decision. kindFinish carries a list of commit.Finish, and the other two carry IDs.
 	kindPrepare         Kind = 20
 	kindDecide          Kind = 21
 	kindFinish          Kind = 22
 	kindAbort           Kind = 23
 	kindForgetCommitted Kind = 24
-	// kindLeaseEnd is kindLeaseExpire, and KindLeaseRevokeHere is KindLeaseRevoke, for leases with
-	// keys on other shards: those end in transactions over all shards that have some. The one only
-	// decides that they end, and the other changes nothing.
+	// These variants of kindLeaseExpire and KindLeaseRevoke leave a lease with registered shards to a cross-shard
+	// transaction. kindLeaseEnd only marks such a lease as ending, and KindLeaseRevokeHere does not change it.
 	kindLeaseEnd        Kind = 25
 	KindLeaseRevokeHere Kind = 26
-	// kindPrepareAnnouncing is kindPrepare that takes no number: it carries one that the transaction's is above.
+	// kindPrepareAnnouncing is a kindPrepare that takes no revision, and carries a lower bound for the transaction's.
 	kindPrepareAnnouncing Kind = 27
 	// KindLock carries a lockcmd.Command.
 	KindLock Kind = 28
@@ -100,11 +95,11 @@ type Data struct {
 	observer contract.Observer
 	log      *slog.Logger
 	db       *pebble.DB
-	// prefix opens the keys of the replica's records.
+	// prefix is the prefix of the replica's Pebble keys.
 	prefix []byte
 	store  *mvcc.Store
 	leases *lease.Table
-	// transactions are those over several shards.
+	// transactions holds the records of cross-shard transactions.
 	transactions *commit.Table
 	keeper       *keeper
 	finalizer    *finalizer
@@ -113,18 +108,18 @@ type Data struct {
 	backlog      backlog
 	// reloading is held while a snapshot's leases are loaded and their keys attached.
 	reloading sync.RWMutex
-	// prepares is the Prepares under way here, while this node leads.
+	// prepares orders the leader's pending Prepares.
 	prepares *prepareQueue
-	// blocked counts the commands that wait for transactions to let keys go, and heldBackBytes is their size.
+	// blocked counts the commands that wait for key locks, and blockedBytes is their size.
 	blocked, blockedBytes atomic.Int64
-	// pending counts the commands under way that use a lease kept elsewhere.
+	// pending counts the in-flight commands that register a foreign lease.
 	pending pendingLeases
 	// others is how the shard reaches others, nil until Connect.
 	others  atomic.Pointer[contract.OtherShards]
 	sweeper *sweeper
-	// fence is the fence as of the state that was published last.
+	// fence is the auth epoch barrier of the last published state.
 	fence atomic.Pointer[Fence]
-	// shape is the shape as of that state.
+	// shape is the descriptor of the last published state.
 	shape   atomic.Pointer[Shape]
 	staging staging
 	// retained counts the long reads of the replica.
@@ -140,14 +135,14 @@ type Data struct {
 
 var _ raft.Machine = (*Data)(nil)
 
-// DataConfig names a data shard's replica.
+// DataConfig configures a data shard's replica.
 type DataConfig struct {
 	ShardID, ReplicaID uint64
-	// Members are the first members' NodeHostIDs by replica id.
+	// Members maps the initial members' replica IDs to their NodeHostIDs.
 	Members map[uint64]string
-	// Oracle numbers the commands of an ordered shard.
+	// Oracle allocates the revisions of an ordered shard.
 	Oracle raft.Oracle
-	// Observer hears what the shard does; nil is for nobody.
+	// Observer receives the shard's metrics. It may be nil.
 	Observer Observer
 	// Changed, if not nil, is called when the replica has applied a new phase of a reshard or a snapshot.
 	// It must not block.
@@ -222,14 +217,14 @@ func open(db *pebble.DB, shardID, replicaID uint64) (*Data, error) {
 	return d, nil
 }
 
-// revisionsAssigned tells the other shards of numbers.
+// revisionsAssigned tells the router that this leader has assigned revisions up to rev.
 func (d *Data) revisionsAssigned(rev int64) {
 	if others := d.others.Load(); others != nil {
 		(*others).Numbered(d.replica.ShardID(), rev)
 	}
 }
 
-// attach hangs the current keys on their leases.
+// attach rebuilds the leases' in-memory sets of attached keys from the store.
 func (d *Data) attach(stage *reshardcmd.Stage) {
 	v := d.store.View()
 	defer v.Close()
@@ -243,8 +238,7 @@ func (d *Data) attach(stage *reshardcmd.Stage) {
 	})
 }
 
-// Close stops what the state does of its own. It is called after the host was
-// closed.
+// Close stops the background tasks. Call it after closing the host.
 func (d *Data) Close() {
 	d.finalizer.close()
 	d.resolver.close()
@@ -261,29 +255,27 @@ func (d *Data) Discard() {
 // Replica returns the Raft side of the shard.
 func (d *Data) Replica() *raft.Replica { return d.replica }
 
-// Store returns the keys. A read of its newest state is linearizable behind a
-// Confirm of the replica.
+// Store returns the key-value store. A read of its newest state is linearizable after Confirm.
 func (d *Data) Store() *mvcc.Store { return d.store }
 
-// Promise is Replica.Promise.
+// Promise closes a revision for a read of some spans. See Replica.Promise.
 func (d *Data) Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
 	d.hurryFor(rev, reads...)
 	return d.replica.Promise(ctx, rev, reads)
 }
 
-// BeginPromise is Replica.BeginPromise.
+// BeginPromise starts to close a revision. See Replica.BeginPromise.
 func (d *Data) BeginPromise(ctx context.Context, rev int64) (*raft.Promised, error) {
 	return d.replica.BeginPromise(ctx, rev)
 }
 
-// PromiseAll is Replica.PromiseAll.
+// PromiseAll closes a revision for a read of all keys. See Replica.PromiseAll.
 func (d *Data) PromiseAll(ctx context.Context, rev int64) (index uint64, err error) {
 	d.hurryFor(rev)
 	return d.replica.PromiseAll(ctx, rev)
 }
 
-// PromiseEach is raft.PromiseEach for shards of one node. One that is not ordered promises by
-// itself.
+// PromiseEach closes a revision on several local shards, like raft.PromiseEach. Unordered shards use PromiseAll.
 func PromiseEach(ctx context.Context, rev int64, shards []*Data, answer func(d *Data, index uint64, err error)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -304,8 +296,8 @@ func PromiseEach(ctx context.Context, rev int64, shards []*Data, answer func(d *
 	raft.PromiseEach(ctx, rev, ordered, func(r *raft.Replica, index uint64, err error) { answer(of[r], index, err) })
 }
 
-// Confirm is Replica.Confirm. A replica that has applied the entry at index holds all
-// that was acknowledged before the call.
+// Confirm is a read barrier (Replica.Confirm). A replica that has applied the returned index has every write that was
+// acknowledged before the call.
 func (d *Data) Confirm(ctx context.Context) (index uint64, err error) {
 	if err := d.replica.Confirm(ctx); err != nil {
 		return 0, err
@@ -316,8 +308,8 @@ func (d *Data) Confirm(ctx context.Context) (index uint64, err error) {
 // sweepRetry is the pause after a key lock has blocked a compaction.
 const sweepRetry = 100 * time.Millisecond
 
-// SweepTo makes the shard take over the compaction revision of the cluster, as soon as no
-// transaction may still change something below. Errors are those of Replica.Propose.
+// SweepTo compacts the shard to the cluster's compaction revision, once no prepared transaction can commit at or below
+// it. Errors are those of Replica.Propose.
 func (d *Data) SweepTo(ctx context.Context, rev int64) error {
 	for {
 		if err := d.awaitAsLeader(ctx, func() bool { return d.store.HeldFrom() >= rev }); err != nil {
@@ -327,15 +319,14 @@ func (d *Data) SweepTo(ctx context.Context, rev int64) error {
 		if !errors.Is(err, mvcc.ErrHeld) {
 			return err
 		}
-		// Apply checks a key lock's bound, which can be below what this replica had resolved.
+		// Apply compares rev with each key lock's replicated lower bound, which can be below the one that HeldFrom uses.
 		if !timing.Sleep(ctx, sweepRetry) {
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// AwaitSwept waits until everything that the compaction at rev made superfluous
-// is gone from this replica.
+// AwaitSwept waits until this replica has finished the physical compaction up to rev.
 func (d *Data) AwaitSwept(ctx context.Context, rev int64) error {
 	return d.sweeper.await(ctx, rev)
 }
@@ -351,14 +342,14 @@ func (d *Data) startRun(b *pebble.Batch) raft.OverflowingRun {
 	return r
 }
 
-// BeginReload silences watchers and stops the sweep.
+// BeginReload pauses watch events and physical compaction before a snapshot replaces the state.
 func (d *Data) BeginReload() {
 	d.sweeper.pause()
 	d.store.BeginReload()
 }
 
-// Reload loads keys, leases, fence and shape anew. Readers see fence and shape no
-// later than the keys. A compaction that came with them is swept as any other.
+// Reload reloads the state from Pebble, and resumes physical compaction up to the loaded compaction revision. Readers
+// see the auth epoch barrier and a changed descriptor no later than the keys.
 func (d *Data) Reload() error {
 	d.reloading.Lock()
 	defer d.reloading.Unlock()
@@ -380,7 +371,7 @@ func (d *Data) Reload() error {
 		return err
 	}
 	if d.Shape().HasShape() {
-		d.shape.Store(&shape) // a first shape makes the replica serve, so it comes last
+		d.shape.Store(&shape) // an initial descriptor makes the replica serve, so it is published last
 	}
 	if err := d.store.Reload(); err != nil {
 		return err

@@ -15,8 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// The runs below are in fake time: seconds of waiting cost nothing, and a bound
-// on time is exact.
+// These tests use fake time, so waiting is free and time bounds are exact.
 
 func (nd *testNode) put(tb testing.TB, key string, id int64) int64 {
 	tb.Helper()
@@ -59,8 +58,8 @@ func (nd *testNode) gone(tb testing.TB, key string) time.Duration {
 	return time.Since(start)
 }
 
-// latest is how much later than its TTL a lease may end: a tick to notice, one
-// for what was proposed before, and the election behind a leader's death.
+// latest bounds how long a lease may outlive its TTL: a tick to notice the expiry, one for earlier proposals, and an
+// election after a leader's failure.
 const latest = 2 * raft.LeadershipTick
 
 func TestLeaseEndsAfterItsTTLAndNotBefore(t *testing.T) {
@@ -104,8 +103,7 @@ func TestRenewedLeaseLives(t *testing.T) {
 	})
 }
 
-// A positive answer to a renewal that races with the end of its lease means that
-// the keys are there.
+// If a renewal that races with expiry succeeds, the lease's keys still exist.
 func TestRenewalAgainstExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 3)
@@ -136,9 +134,8 @@ func TestRenewalAgainstExpiry(t *testing.T) {
 	})
 }
 
-// A new leader gives a lease that was being renewed its full TTL, and one that
-// was silent what the old leader had logged: changes of leader don't keep dead
-// leases alive.
+// A new leader gives a renewed lease its full TTL, and an idle one its checkpointed TTL. So leader changes do not keep
+// abandoned leases alive.
 func TestLeasesOverFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 3)
@@ -176,7 +173,7 @@ func TestLeasesOverFailover(t *testing.T) {
 	})
 }
 
-// A lease that nobody renews ends although leaders change, however often.
+// An abandoned lease expires however often the leader changes.
 func TestTransfersDoNotKeepADeadLeaseAlive(t *testing.T) {
 	for _, every := range []time.Duration{10 * time.Second, 35 * time.Second} {
 		t.Run(every.String(), func(t *testing.T) { transfersAndADeadLease(t, every) })
@@ -205,7 +202,7 @@ func transfersAndADeadLease(t *testing.T, every time.Duration) {
 	})
 }
 
-// Leases that end together are a few entries, each at its own revision.
+// Leases that expire together share a few entries, and each gets its own revision.
 func TestManyLeasesEndTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -233,8 +230,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	})
 }
 
-// A follower that missed what the log no longer has is given the state: keys,
-// history, leases and all.
+// A follower that missed compacted log entries gets keys, history and leases from a snapshot.
 func TestDataComesWithASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newForgetfulCluster(t, 3)
@@ -271,8 +267,7 @@ func TestDataComesWithASnapshot(t *testing.T) {
 	})
 }
 
-// What a compaction made superfluous goes also from a replica that heard of the compaction by
-// a snapshot alone.
+// A replica also runs physical compaction if it learns the compaction revision only from a snapshot.
 func TestCompactionComesWithASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newForgetfulCluster(t, 3)
@@ -284,7 +279,7 @@ func TestCompactionComesWithASnapshot(t *testing.T) {
 		for range 200 {
 			rev = a.put(t, "k", 0)
 		}
-		// The leader sweeps nothing itself, so that the snapshot comes unswept.
+		// Pause the leader's physical compaction, so that the snapshot contains compacted versions.
 		a.data.sweeper.mu.Lock()
 		a.data.sweeper.running = true
 		a.data.sweeper.mu.Unlock()
@@ -308,7 +303,7 @@ func TestCompactionComesWithASnapshot(t *testing.T) {
 	})
 }
 
-// A state that a snapshot did not replace is swept as before.
+// Physical compaction resumes after a reload that did not replace the state.
 func TestSweepGoesOnAfterReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

@@ -10,10 +10,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
-// joinsBehindHolder reports whether a request makes a key in a queue in which another is before it, as far
-// as this replica knows: whoever sent it waits for that to go. So its entry may wait for the next, which is
-// at the latest the one that makes it the first. This is how locks are asked for, by package lock and by
-// etcd's Mutex: the key, unless it is there, and a look at who was created first beside it.
+// joinsBehindHolder reports whether a request joins a lock queue that is not empty on this replica. Its client has to
+// wait anyway, so the proposal can be deferred to share a later entry, such as the holder's release. It recognizes lock
+// commands, and the transaction of etcd's Mutex: create the key if it is absent, and read the queue's oldest key.
 func (d *Data) joinsBehindHolder(request proto.Message) bool {
 	if c, ok := request.(*lockcmd.Command); ok {
 		check := c.GetCheck()

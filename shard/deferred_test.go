@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// enqueueTxn is how package lock and etcd's Mutex ask for the lock "l".
+// enqueueTxn returns the transaction with which etcd's Mutex requests the lock "l".
 func enqueueTxn(key string) *pb.TxnRequest {
 	first := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{
 		Key: []byte("l/"), RangeEnd: []byte("l0"), Limit: 1, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
@@ -20,7 +20,7 @@ func enqueueTxn(key string) *pb.TxnRequest {
 	}
 }
 
-// A place in a queue has an entry of its own if it is the first, and else goes with what comes next.
+// An acquire of a free lock is proposed at once. One that must wait shares the next command's Raft entry.
 func TestWaiterSharesTheNextEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -56,7 +56,7 @@ func TestWaiterSharesTheNextEntry(t *testing.T) {
 	})
 }
 
-// Other transactions are in a hurry.
+// Only transactions that join an occupied lock queue are deferred.
 func TestJoinsBehindHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

@@ -13,13 +13,12 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// earlierShards are those of a cluster with a node that can't read deltas.
+// earlierShards simulates a cluster with a node that cannot read deltas.
 type earlierShards struct{ deadShards }
 
 func (earlierShards) WritesDeltas() bool { return false }
 
-// A state has deltas only when all nodes are known to read them, and none behind a compaction. Either way a
-// replica that starts from it has the holds.
+// Deltas are written only if all nodes can read them, and a compaction leaves none. Key locks survive a restart either way.
 func TestWhenDeltasAreWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -59,7 +58,7 @@ func TestWhenDeltasAreWritten(t *testing.T) {
 	})
 }
 
-// applyOrdered applies a batch of one command, which finds the shard ordered.
+// applyOrdered applies a batch of one command as an ordered shard.
 func applyOrdered(t *testing.T, d *Data, c raft.Command) {
 	t.Helper()
 	b := d.db.NewBatch()

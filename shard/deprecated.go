@@ -219,7 +219,7 @@ type keepaliveQueue interface{ KeepalivePending(id int64) bool }
 
 type journalGate interface{ WritesJournal() bool }
 
-// adaptOthers completes a released OtherShards to the contract.
+// adaptOthers extends an OtherShards to contract.OtherShards, with fallbacks for the missing methods.
 func adaptOthers(o OtherShards) contract.OtherShards {
 	if full, ok := o.(contract.OtherShards); ok {
 		return full
@@ -232,7 +232,7 @@ func adaptOthers(o OtherShards) contract.OtherShards {
 	}{o, contract.Optional[IdleShards](o, fallbacks{}), contract.Optional[keepaliveQueue](o, fallbacks{}), fallbacks{}}
 }
 
-// adaptObserver completes a released Observer to the contract.
+// adaptObserver extends an Observer to contract.Observer, with no-ops for the missing methods.
 func adaptObserver(o Observer) contract.Observer {
 	if full, ok := o.(contract.Observer); ok {
 		return full
@@ -249,10 +249,10 @@ type fallbacks struct{}
 // Unregisters keeps all registrations.
 func (fallbacks) Unregisters() bool { return false }
 
-// Successors knows none.
+// Successors reports no shard as retired.
 func (fallbacks) Successors(uint64) []uint64 { return nil }
 
-// ReleaseLeases releases none.
+// ReleaseLeases releases no lease.
 func (fallbacks) ReleaseLeases(context.Context, uint64, []lease.Ref) ([]lease.Ref, error) {
 	return nil, nil
 }

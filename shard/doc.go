@@ -3,8 +3,10 @@
 //
 //	Data      a replica; the Machine that internal/raft drives
 //	Fence     the auth epoch barrier for users' writes
+//	Guard     a write's authorization precondition
 //	Shape     the shard descriptor: owned positions and source of revisions
 //	Sent      a command forwarded to a leader on another node
+//	Step      a Prepare or decision of a cross-shard transaction
 //
 // The apply_*.go files are deterministic. DESIGN.md maps the files to the protocols.
 package shard

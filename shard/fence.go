@@ -15,56 +15,48 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// The users and their rights are the system shard's, and requests are checked
-// against them before they come here. The fence is what keeps a request out whose
-// check is outdated by the time it applies: every data shard knows up to which
-// epoch of the users' state requests must have been checked, and turns away what
-// was checked earlier.
+// Users and permissions live in the system shard, and the gateway authorizes each request against them. The auth epoch
+// barrier (Fence) rejects a request whose authorization is outdated by the time it applies: each data shard stores the
+// lowest auth epoch that it accepts.
 //
-// A node uses a new state of the users only when all data shards are fenced at its
-// epoch. So nobody can learn of a change, be it by a right gained or a refusal, and
-// then see a request pass that the change forbids.
+// A node uses a new auth state only after all data shards have raised their barriers to its epoch. So no client can
+// observe an auth change, through a new permission or a denial, and then see a request succeed that the change forbids.
 
 var (
-	// ErrOutdated is returned for a command that was checked against an older state
-	// of the users than the shard is fenced at. Nothing was applied; the sender may
-	// check again and send a new command.
+	// ErrOutdated is returned for a command that was authorized at an epoch below the shard's auth epoch barrier. Nothing
+	// was applied. The sender may authorize the request again and send a new command.
 	ErrOutdated = errors.New("shard: checked against users that have changed since")
-	// ErrForbidden is returned for a command on a lease with a key that the guard
-	// does not let it write. Nothing was applied.
+	// ErrForbidden is returned for a command on a lease that has a key outside Guard.Writable. Nothing was applied.
 	ErrForbidden = errors.New("shard: lease has keys that must not be written")
 )
 
-// Fence says which commands a data shard takes from users.
+// Fence is the auth epoch barrier: the lowest auth epoch at which a data shard accepts users' writes.
 type Fence struct {
-	// Epoch is that of the users' state. It only grows.
+	// Epoch counts the auth changes after which requests must be authorized again. It never decreases.
 	Epoch uint64
-	// Closed is set while only commands with a guard of this epoch or a later one
-	// are taken; otherwise all are.
+	// Closed enforces the barrier: a write needs a Guard with at least this epoch. Otherwise all writes pass.
 	Closed bool
 }
 
-// Guard is what the sender of a command has checked, and what is left to check
-// where it applies.
+// Guard is a command's authorization precondition, which the gateway builds and apply checks.
 type Guard struct {
-	// Epoch is that of the users' state that the request was checked against.
+	// Epoch is the auth epoch at which the request was authorized.
 	Epoch uint64
-	// Leases are those that the command uses, as far as it matters whose keys hang
-	// on them: each must lie in Writable when the command applies.
+	// Leases lists the command's leases that need a permission check: all their keys must be in Writable at apply.
 	Leases   []int64
 	Writable keys.Set
 }
 
-// fenced lists the kinds of commands that the fence is for. What carries another
-// kind was not sent by a user, or needs no right to any key.
+// fenced reports whether the auth epoch barrier covers a kind of command. Transaction steps have their own check
+// (dataRun.checked). The other kinds are internal or need no key permissions.
 func fenced(k Kind) bool {
 	return k == KindPut || k == KindDeleteRange || k == KindTxn || k == KindLock || k == KindLeaseRevoke || k == KindLeaseRevokeHere || k == kindAttached
 }
 
 const (
-	// fenceTag is the key of a data shard's fence below its replica's prefix.
+	// fenceTag is the Pebble key of the auth epoch barrier, after the replica's prefix.
 	fenceTag byte = 'f'
-	// fenceVersion opens a fence. What a later form has stops this version.
+	// fenceVersion is the first byte of an encoded Fence. An unknown version stops the node.
 	fenceVersion byte = 1
 )
 
@@ -74,7 +66,7 @@ func fenceKey(prefix []byte) []byte {
 
 var errBadFence = errors.New("malformed fence")
 
-// encodeFence encodes a fence, as it is in the record and in the command.
+// encodeFence encodes a Fence for both Pebble and the log.
 func encodeFence(f Fence) []byte {
 	closed := byte(0)
 	if f.Closed {
@@ -87,7 +79,7 @@ func decodeFence(v []byte) (Fence, error) {
 	if len(v) == 0 {
 		return Fence{}, errBadFence
 	}
-	// Data directory format 1 stored only the epoch and one byte, without a form.
+	// Data directory format 1 stored only the epoch and one byte, without a version.
 	if _, n := binary.Uvarint(v); len(v) != n+1 {
 		if v[0] != fenceVersion {
 			return Fence{}, fmt.Errorf("fence of form %d: %w", v[0], keys.ErrNewer)
@@ -101,7 +93,7 @@ func decodeFence(v []byte) (Fence, error) {
 	return Fence{Epoch: epoch, Closed: v[n] == 1}, nil
 }
 
-// readFence returns the zero fence for a shard that never had one.
+// readFence loads the auth epoch barrier, which is zero if it was never raised.
 func readFence(r pebble.Reader, prefix []byte) (f Fence, err error) {
 	v, closer, err := r.Get(fenceKey(prefix))
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -114,7 +106,7 @@ func readFence(r pebble.Reader, prefix []byte) (f Fence, err error) {
 	return f, errors.Join(err, closer.Close())
 }
 
-// appendGuard writes what goes before a guarded command's own kind and payload.
+// appendGuard encodes the header of a kindGuarded command. The inner command's kind and payload follow it.
 func appendGuard(dst []byte, g *Guard) []byte {
 	dst = binary.AppendUvarint(dst, g.Epoch)
 	dst = binary.AppendUvarint(dst, uint64(len(g.Leases)))
@@ -129,7 +121,7 @@ func appendGuard(dst []byte, g *Guard) []byte {
 
 var errBadGuard = errors.New("malformed guarded command")
 
-// cutGuard reads what appendGuard wrote and returns what follows.
+// cutGuard decodes the output of appendGuard, and returns the remaining bytes.
 func cutGuard(src []byte) (g Guard, rest []byte, err error) {
 	if g, rest, err = cutGuardLeases(src, nil); len(g.Leases) > 0 {
 		g.Writable, rest, err = keys.CutSet(rest)
@@ -163,7 +155,7 @@ func (r *guardReader) cut(src []byte) (Guard, []byte, error) {
 	return g, src[len(r.encoded):], nil
 }
 
-// cutGuardLeases reads a guard up to its writable keys, which follow if it has leases. It appends those to leases.
+// cutGuardLeases decodes a Guard's epoch and appends its lease IDs to leases. If it has any, Writable follows in rest.
 func cutGuardLeases(src []byte, leases []int64) (g Guard, rest []byte, err error) {
 	var n int
 	if g.Epoch, n = binary.Uvarint(src); n <= 0 {
@@ -187,11 +179,11 @@ func cutGuardLeases(src []byte, leases []int64) (g Guard, rest []byte, err error
 	return g, src, nil
 }
 
-// Fence returns the fence that this replica has applied. Whoever has read the
-// shard's state before finds here at least the fence that state was under.
+// Fence returns this replica's auth epoch barrier. It is at least as new as any state of the shard that the caller has
+// already read.
 func (d *Data) Fence() Fence { return *d.fence.Load() }
 
-// checkEpoch returns ErrOutdated if the request was authorized before the epoch of a closed barrier. A serving
+// checkEpoch returns ErrOutdated if the request was authorized before the epoch of an enforced barrier. A serving
 // leader has every barrier that was acknowledged, even if the request's gateway lags.
 func (d *Data) checkEpoch(epoch contract.AuthEpoch) error {
 	if f := d.Fence(); f.Closed && uint64(epoch) < f.Epoch {
@@ -200,8 +192,8 @@ func (d *Data) checkEpoch(epoch contract.AuthEpoch) error {
 	return nil
 }
 
-// Raise fences the shard, unless it is fenced at a later epoch already. A replica that
-// has applied the entry at index knows of it. Errors are those of Replica.Propose.
+// Raise raises the auth epoch barrier, unless it is already that high. A replica that has applied the returned index
+// has the barrier. Errors are those of Replica.Propose.
 func (d *Data) Raise(ctx context.Context, f Fence) (index uint64, err error) {
 	if _, err := d.replica.Propose(ctx, raft.Kind(kindFence), encodeFence(f)); err != nil {
 		return 0, err
@@ -209,7 +201,7 @@ func (d *Data) Raise(ctx context.Context, f Fence) (index uint64, err error) {
 	return d.replica.Applied(), nil
 }
 
-// guarded puts a guard, if there is one, before a command.
+// guarded wraps a command with g, unless g is nil.
 func guarded(g *Guard, kind Kind, payload []byte) (Kind, []byte) {
 	if g == nil {
 		return kind, payload
@@ -218,16 +210,15 @@ func guarded(g *Guard, kind Kind, payload []byte) (Kind, []byte) {
 	return kindGuarded, slices.Concat(appendGuard(buf[:0], g), []byte{byte(kind)}, payload)
 }
 
-// EveryKey reports whether ok holds for every key of a lease, as this replica has
-// applied them: behind a Confirm those are all that were attached before. ok must not call
-// the shard.
+// EveryKey reports whether ok is true for every key attached to a lease on this replica. After Confirm, that covers all
+// earlier attachments. ok must not call the shard.
 func (d *Data) EveryKey(id int64, ok func(key []byte) bool) (every bool) {
 	return d.EveryKeyExcept(id, nil, ok)
 }
 
 // EveryKeyExcept is EveryKey for the keys outside a set.
 func (d *Data) EveryKeyExcept(id int64, except keys.Set, ok func(key []byte) bool) (every bool) {
-	// While a snapshot takes the place of the state, the leases are there before their keys.
+	// While a snapshot is being loaded, leases briefly appear to have no keys.
 	d.reloading.RLock()
 	defer d.reloading.RUnlock()
 	return d.leases.EveryExcept(id, except, ok)

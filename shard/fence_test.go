@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// A fence turns away what was checked earlier, and only while it is closed.
+// The auth epoch barrier rejects commands from earlier epochs, but only while it is enforced.
 func TestFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -73,7 +73,7 @@ func TestFence(t *testing.T) {
 	})
 }
 
-// sendAs sends a request, without a guard if that is the zero one.
+// sendAs sends a request with a Guard, or without one if the Guard is zero.
 func (nd *testNode) sendAs(tb testing.TB, g Guard, kind Kind, request proto.Message) error {
 	tb.Helper()
 	var err error
@@ -85,7 +85,7 @@ func (nd *testNode) sendAs(tb testing.TB, g Guard, kind Kind, request proto.Mess
 	return err
 }
 
-// Whose keys hang on a lease is looked at when the command applies.
+// Permissions for a lease's keys are checked at apply.
 func TestGuardOfLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -119,8 +119,7 @@ func TestGuardOfLeases(t *testing.T) {
 	})
 }
 
-// While a snapshot takes the place of the state, the leases are there before their keys:
-// nobody may take them for leases without any.
+// A reload restores leases before their keys. Readers must not see a lease without keys in between.
 func TestKeysOfALeaseAreThereDuringReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -178,7 +177,7 @@ func TestKeysOfALeaseWaitOnlyForReload(t *testing.T) {
 	})
 }
 
-// A replica that gets its state by snapshot gets the fence with it.
+// A snapshot includes the auth epoch barrier.
 func TestFenceSurvivesReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

@@ -13,25 +13,24 @@ import (
 )
 
 const (
-	// maxEndPerCommand bounds the leases that one command drops or forgets, and the tombstones that it takes away.
+	// maxEndPerCommand bounds the leases or tombstones in one of the finalizer's commands.
 	maxEndPerCommand = 1000
-	// endRetryPause lies between an attempt that failed and the next.
+	// endRetryPause is the delay before a failed attempt is retried.
 	endRetryPause = 100 * time.Millisecond
-	// tombstoneTicks is how often a leader looks for tombstones that nothing needs.
+	// tombstoneTicks is the interval between two scans for unused tombstones.
 	tombstoneTicks = 50
 )
 
-// finalizer carries on the ends of leases that have keys on other shards, while this node
-// leads the leases' home: it has a transaction delete all their keys, or each of those shards
-// its own where not all nodes knew such transactions when the end was decided, and then forgets
-// the lease. Every step may be repeated, so that a new leader resumes what it finds.
+// finalizer deletes the keys that ending leases have on other shards. It runs on the owning shard's leader. An intact
+// lease ends in one cross-shard transaction. If atomic ends were not enabled when the lease began to end, each shard
+// drops its keys separately, and the finalizer then deletes the record. Every step is idempotent, so a new leader
+// resumes from the replicated state.
 type finalizer struct {
 	d  *Data
 	wg sync.WaitGroup
 
 	mu sync.Mutex
-	// term is nil while this node does not lead. Protected by mu, with all that is in
-	// it; closed too.
+	// term is nil unless this node leads. mu protects it, its contents and closed.
 	term   *finalizerTerm
 	closed bool
 	// sinceIdle counts the ticks since the last search for idle registrations, which continues at idleCursor. Both outlast
@@ -39,39 +38,37 @@ type finalizer struct {
 	sinceIdle, idleCursor int
 }
 
-// finalizerTerm is what a leader has to do in one term.
+// finalizerTerm is the finalizer's state for one leadership term.
 type finalizerTerm struct {
 	ctx    context.Context //nolint:containedctx // lasts as long as the term
 	cancel context.CancelFunc
-	// lanes lead to the shards that have keys to delete. None waits for another.
+	// lanes has an independent queue for each shard that has keys to drop.
 	lanes map[uint64]*dropLane
-	// atomic are the leases that end in a transaction each, by the shards that have keys of them:
-	// one without a leader holds up those that have keys there, and no others.
+	// atomic queues the intact leases by their set of registered shards, so that a shard without a leader delays only the
+	// leases that have keys there.
 	atomic map[string]*atomicLane
-	// remaining counts the lanes that a lease is in.
+	// remaining counts the lanes that have yet to process each lease.
 	remaining map[lease.Ref]int
-	// finished are the leases that have no key left anywhere; forgetting says that some
-	// are being forgotten.
+	// finished lists the leases whose keys all shards have dropped. forgetting is set while a command to delete their
+	// records is in flight.
 	finished   []lease.Ref
 	forgetting bool
-	// ticks counts up to the next look at the tombstones; droppingTombstones says that some are
-	// being taken away.
+	// ticks counts up to the next tombstone scan. droppingTombstones is set while that scan's command is in flight.
 	ticks              int
 	droppingTombstones bool
 	idle               idleRounds
 }
 
-// dropLane is the leases whose keys one shard has still to delete, in the order in which
-// they ended.
+// dropLane is a FIFO queue of the leases whose keys one shard has yet to delete.
 type dropLane struct {
 	refs []lease.Ref
-	// running says that a goroutine sees to them.
+	// running is set while a goroutine drains the lane.
 	running bool
 }
 
 func newFinalizer(d *Data) *finalizer { return &finalizer{d: d} }
 
-// began starts a term with the leases that are ending.
+// began starts a leadership term, and queues the leases that are already ending.
 func (f *finalizer) began(records []lease.Record) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,14 +84,14 @@ func (f *finalizer) began(records []lease.Record) {
 	}
 }
 
-// ended ends the term.
+// ended cancels the term's work.
 func (f *finalizer) ended() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.endedLocked()
 }
 
-// endedLocked is ended. f.mu must be held.
+// endedLocked cancels the term's work. f.mu must be held.
 func (f *finalizer) endedLocked() {
 	if f.term != nil {
 		f.term.cancel()
@@ -102,7 +99,7 @@ func (f *finalizer) endedLocked() {
 	}
 }
 
-// add takes over leases whose end has been decided.
+// add queues leases that have just been marked as ending.
 func (f *finalizer) add(ids []int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -117,7 +114,7 @@ func (f *finalizer) add(ids []int64) {
 	f.startLocked()
 }
 
-// addLocked takes over a lease, if it is ending and not there yet. f.mu must be held.
+// addLocked queues an ending lease, unless it is queued or its transaction has committed. f.mu must be held.
 func (f *finalizer) addLocked(rec lease.Record) {
 	ref := rec.Ref()
 	if !rec.Ending || f.term.remaining[ref] > 0 || f.d.transactions.HasEnded(ref) {
@@ -138,7 +135,7 @@ func (f *finalizer) addLocked(rec lease.Record) {
 	}
 }
 
-// tick starts what is to be done. The leader calls it.
+// tick starts or retries pending work on each of the leader's ticks.
 func (f *finalizer) tick() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -154,7 +151,7 @@ func (f *finalizer) tick() {
 	}
 }
 
-// startLocked starts the lanes that have something to do. f.mu must be held.
+// startLocked starts workers for the non-empty lanes. f.mu must be held.
 func (f *finalizer) startLocked() {
 	if f.d.others.Load() == nil {
 		return
@@ -169,16 +166,14 @@ func (f *finalizer) startLocked() {
 	f.startAtomicLocked()
 }
 
-// drop has a shard delete the keys of the leases in its lane, until there are none or
-// the term ends.
+// drop sends a lane's leases to its shard for key deletion, until the lane is empty or the term ends.
 func (f *finalizer) drop(t *finalizerTerm, shardID uint64, l *dropLane) {
 	for {
 		refs := f.next(t, l)
 		if len(refs) == 0 {
 			return
 		}
-		// The call is bounded as a client's is. A shorter bound would end it over and over
-		// where the other shard is far away.
+		// The router applies its request timeout. A shorter one could fail every attempt on a high-latency link.
 		err := (*f.d.others.Load()).Drop(t.ctx, shardID, refs)
 		if err == nil {
 			f.dropped(t, l, refs)
@@ -192,8 +187,7 @@ func (f *finalizer) drop(t *finalizerTerm, shardID uint64, l *dropLane) {
 	}
 }
 
-// next returns the first leases of a lane. They stay there until they are dropped.
-// Where there are none the lane is at rest.
+// next returns a lane's next batch without removing it. If the lane is empty, it marks the worker as stopped.
 func (f *finalizer) next(t *finalizerTerm, l *dropLane) []lease.Ref {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -204,8 +198,7 @@ func (f *finalizer) next(t *finalizerTerm, l *dropLane) []lease.Ref {
 	return l.refs[:min(len(l.refs), maxEndPerCommand)]
 }
 
-// dropped takes the first leases of a lane out of it, and forgets those that are in no
-// other.
+// dropped removes a completed batch from a lane, and deletes the records of the leases that are in no other lane.
 func (f *finalizer) dropped(t *finalizerTerm, l *dropLane, refs []lease.Ref) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -224,8 +217,8 @@ func (f *finalizer) dropped(t *finalizerTerm, l *dropLane, refs []lease.Ref) {
 	f.forgetLocked()
 }
 
-// forgetLocked removes the records of leases that have no key left anywhere. What goes
-// meanwhile waits and goes together. f.mu must be held.
+// forgetLocked proposes to delete the records of finished leases. One command is in flight at a time, and leases that
+// finish meanwhile share the next. f.mu must be held.
 func (f *finalizer) forgetLocked() {
 	t := f.term
 	if t.forgetting || len(t.finished) == 0 {
@@ -248,8 +241,7 @@ func (f *finalizer) forgetLocked() {
 	t.forgetting = f.d.replica.SubmitLater(p, nil, settled) == nil
 }
 
-// dropTombstonesLocked takes away the tombstones of leases that no command under way uses. f.mu
-// must be held.
+// dropTombstonesLocked proposes to delete the tombstones of leases that no in-flight command uses. f.mu must be held.
 func (f *finalizer) dropTombstonesLocked() {
 	t := f.term
 	var refs []lease.Ref

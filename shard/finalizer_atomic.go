@@ -10,18 +10,17 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// maxAtomicEnds bounds the transactions of one lane that are under way.
+// maxAtomicEnds bounds the concurrent transactions of one lane.
 const maxAtomicEnds = 256
 
-// atomicLane is the leases that have keys on the same shards and that end in a transaction
-// each, in the order in which their ends were decided.
+// atomicLane is a FIFO queue of intact leases with the same registered shards. Each ends in its own transaction.
 type atomicLane struct {
 	refs []lease.Ref
-	// running counts the goroutines that see to them.
+	// running counts the lane's workers.
 	running int
 }
 
-// addAtomicLocked takes over a lease that ends in a transaction. f.mu must be held.
+// addAtomicLocked queues an intact lease. f.mu must be held.
 func (f *finalizer) addAtomicLocked(ref lease.Ref) {
 	key := fmt.Sprint(f.d.leases.Registered(ref.ID))
 	l := f.term.atomic[key]
@@ -33,7 +32,7 @@ func (f *finalizer) addAtomicLocked(ref lease.Ref) {
 	f.term.remaining[ref]++
 }
 
-// startAtomicLocked starts transactions for the leases that wait for theirs. f.mu must be held.
+// startAtomicLocked starts a worker per queued lease, up to each lane's limit. f.mu must be held.
 func (f *finalizer) startAtomicLocked() {
 	t := f.term
 	for _, l := range t.atomic {
@@ -44,7 +43,7 @@ func (f *finalizer) startAtomicLocked() {
 	}
 }
 
-// runAtomic ends leases of a lane, one after the other, until there are none or the term ends.
+// runAtomic ends a lane's leases one at a time, until the lane is empty or the term ends.
 func (f *finalizer) runAtomic(t *finalizerTerm, l *atomicLane) {
 	for {
 		ref, ok := f.nextAtomic(t, l)
@@ -64,7 +63,7 @@ func (f *finalizer) runAtomic(t *finalizerTerm, l *atomicLane) {
 	}
 }
 
-// nextAtomic takes the first lease out of a lane. Where there is none the calling goroutine ends.
+// nextAtomic dequeues a lane's first lease. If it returns false, the calling worker must exit.
 func (f *finalizer) nextAtomic(t *finalizerTerm, l *atomicLane) (ref lease.Ref, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -79,8 +78,7 @@ func (f *finalizer) nextAtomic(t *finalizerTerm, l *atomicLane) (ref lease.Ref, 
 	return ref, true
 }
 
-// recordAtomic notes what became of the end of a lease: it took place, or is tried again behind the
-// others of its lane.
+// recordAtomic records the result of a lease's transaction. After a failure, the lease returns to the back of its lane.
 func (f *finalizer) recordAtomic(t *finalizerTerm, l *atomicLane, ref lease.Ref, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 // depend on them. docs/design/leases.md explains why the order of the steps is safe.
 
 const (
-	// idleTicks is the interval between two rounds.
+	// idleTicks is the interval between two rounds of the search for idle registrations.
 	idleTicks = 10
 	// maxIdleScan bounds the leases of one round, and thus of one request and one command, at up to 21 bytes each.
 	maxIdleScan = 8192
@@ -21,7 +21,7 @@ const (
 
 // idleRounds is a leader's search for idle registrations in one term. The finalizer's mutex protects it.
 type idleRounds struct {
-	// marks has an entry for each shard that is being asked: the leases without a Register call since the round began.
+	// marks has the candidates of each shard with a round in flight: the leases without a Register call since it began.
 	marks map[uint64]map[int64]bool
 	// proposing admits one Unregister at a time. Without an oracle, more would occupy all of the replica's requests
 	// for revisions, which are what clears abandoned writes from its queue.
@@ -81,7 +81,8 @@ func (f *finalizer) unmark(id int64) {
 	}
 }
 
-// dropIdle carries out a round. After a failure the registrations stay until a later one.
+// dropIdle asks a shard to release its idle leases, and unregisters it for those. A retired shard is replaced by its
+// successors instead. After a failure, the registrations stay until a later round.
 func (f *finalizer) dropIdle(t *finalizerTerm, others contract.IdleLeases, round idleRound) {
 	refs, successors := round.refs, others.Successors(round.shardID)
 	if len(successors) == 0 {
@@ -121,7 +122,7 @@ func (f *finalizer) dropIdle(t *finalizerTerm, others contract.IdleLeases, round
 // them again only through a Register call that starts after this call did. It is idempotent. Errors are those of
 // Replica.Submit and ErrFrozen.
 func (d *Data) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error) {
-	// The pending writes say nothing about a later term.
+	// d.pending covers only this leader's writes, so the command must apply in the current term.
 	term := d.replica.Serving()
 	if term == 0 {
 		return nil, raft.ErrNotLeader

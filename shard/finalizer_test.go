@@ -15,8 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// deadShards are shards of which one has no leader. Calls are given up after a while, as
-// the router's are.
+// deadShards simulates other shards, one of which has no leader. Calls time out, as the router's do.
 type deadShards struct{ dead uint64 }
 
 const deadAttempt = 2 * time.Second
@@ -53,8 +52,7 @@ func (deadShards) PreparesLess() bool { return false }
 
 func (deadShards) End(context.Context, uint64, lease.Ref) error { return raft.ErrNotLeader }
 
-// A shard without a leader holds up the ends of the leases that have keys there, and
-// those of no others.
+// A shard without a leader delays the end of only those leases that have keys there.
 func TestEndsPastADeadShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -146,7 +144,7 @@ func TestManyEndsPastADeadShard(t *testing.T) {
 	})
 }
 
-// Tombstones go as fast as leases end.
+// Tombstones are deleted as fast as leases end.
 func TestManyTombstonesGo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

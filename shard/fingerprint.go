@@ -7,18 +7,16 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// Fingerprint is a hash of a data shard's versions. Replicas that hold the same have the
-// same Sum wherever Rev and Floor are the same, if the same method computed it.
+// Fingerprint is a hash of a data shard's key versions. Consistent replicas have the same Sum for the same Rev, Floor
+// and hash method.
 type Fingerprint struct {
-	// Rev is the newest revision in it, Floor the compaction that was in force, -1 for
-	// none.
+	// Rev is the newest hashed revision. Floor is the compaction revision, or -1 if there is none.
 	Rev, Floor int64
 	Sum        uint32
 }
 
-// Fingerprint hashes what this replica holds up to revision rev, 0 for its newest, as if
-// it had been compacted at floor, if it has not been further. It waits until the replica
-// is as far as rev. It returns mvcc.ErrJournaled if the replica retains changes in a journal.
+// Fingerprint hashes this replica's versions up to rev (0 for the newest), as if it were compacted at least to floor.
+// It waits for the replica to reach rev. It returns mvcc.ErrJournaled if the replica retains changes in a journal.
 func (d *Data) Fingerprint(ctx context.Context, rev, floor int64) (Fingerprint, error) {
 	return d.fingerprint(ctx, rev, floor, (*mvcc.View).HashRetained)
 }

@@ -12,21 +12,20 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Sent is one of etcd's requests on its way from its origin to the leader.
+// Sent is a command that a gateway node forwards to the leader.
 type Sent struct {
-	// ID names the command; it is in at most one batch.
+	// ID identifies the command, which enters at most one batch.
 	ID raft.CommandID
-	// Term is the only one in which the leader may propose it.
+	// Term is the only term in which the leader may propose the command.
 	Term uint64
-	// Guard is what the sender has checked, nil if nothing.
+	// Guard is the authorization precondition, or nil.
 	Guard *Guard
-	// Kind and Request are the request's. Those of a step of a transaction are its kind,
-	// and a byte that says whether its Prepare is patient before the step's message.
+	// Kind and Request are the command's type and encoded request. appendStep encodes the request of a transaction step.
 	Kind    Kind
 	Request []byte
 }
 
-// Append writes the command behind dst.
+// Append appends the command's encoding to dst.
 func (s *Sent) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, s.ID.Origin)
 	dst = binary.AppendUvarint(dst, s.ID.Sequence)
@@ -39,7 +38,7 @@ func (s *Sent) Append(dst []byte) []byte {
 
 var errBadSent = errors.New("malformed forwarded command")
 
-// CutSent reads what Append wrote; the request aliases src.
+// CutSent decodes the output of Append. The request aliases src.
 func CutSent(src []byte) (s Sent, err error) {
 	if len(src) < 8 {
 		return s, errBadSent
@@ -66,10 +65,9 @@ func CutSent(src []byte) (s Sent, err error) {
 	return s, nil
 }
 
-// WriteForwarded puts a command of another node through the log. It returns nil when the command
-// has applied here, whatever came of it: its origin hears that from its own replica.
-// ErrTimeout, ErrStopped and a context's error say that it may apply; any other
-// that it never will.
+// WriteForwarded replicates another node's command. It returns nil once the command has applied here, even if apply
+// rejected it: the gateway takes the result from its own replica. After ErrTimeout, ErrStopped or a context's error,
+// the outcome is unknown. After any other error, the command will never apply.
 func (d *Data) WriteForwarded(ctx context.Context, s Sent) error {
 	put := d.submitForwarded
 	if s.Kind == kindPrepare || s.Kind == kindDecide {
@@ -82,7 +80,7 @@ func (d *Data) WriteForwarded(ctx context.Context, s Sent) error {
 	return err
 }
 
-// submitForwarded puts a request of another node through the log.
+// submitForwarded decodes and replicates another node's request.
 func (d *Data) submitForwarded(ctx context.Context, s *Sent) (raft.Outcome, error) {
 	request, err := s.request()
 	if err != nil {
@@ -91,7 +89,7 @@ func (d *Data) submitForwarded(ctx context.Context, s *Sent) (raft.Outcome, erro
 	return d.submit(ctx, s, request)
 }
 
-// takeForwarded has the shard take a step of a transaction that another node coordinates.
+// takeForwarded decodes and replicates a step of a transaction that another node coordinates.
 func (d *Data) takeForwarded(ctx context.Context, s *Sent) (raft.Outcome, error) {
 	step, err := cutStep(s.Kind, s.Request)
 	if err != nil {
@@ -100,7 +98,7 @@ func (d *Data) takeForwarded(ctx context.Context, s *Sent) (raft.Outcome, error)
 	return d.take(ctx, raft.Proposal{Term: s.Term, ID: s.ID}, s.Guard, &step)
 }
 
-// ForwardStep is Take for a shard that another node leads, to which send hands the step.
+// ForwardStep is Take for a shard that another node leads. send delivers the step to that node.
 func (d *Data) ForwardStep(ctx context.Context, send func(context.Context, Sent) error, g *Guard, s *Step) (any, error) {
 	request := appendStep(nil, s)
 	return d.replica.Forward(ctx, func(ctx context.Context, id raft.CommandID, term uint64) error {
@@ -113,13 +111,13 @@ func (s *Step) Sent(g *Guard) Sent {
 	return Sent{Guard: g, Kind: s.kind(), Request: appendStep(nil, s)}
 }
 
-// Writer takes commands, as the leader of a data shard does.
+// Writer is the write interface of a data shard's leader.
 type Writer interface {
 	Write(ctx context.Context, g *Guard, kind Kind, request proto.Message) (result any, err error)
 	Take(ctx context.Context, g *Guard, s *Step) (result any, err error)
 }
 
-// Deliver hands a command without an ID to a leader as a new one, and returns its result.
+// Deliver decodes a command without an ID, submits it to a leader as a new command, and returns its result.
 func (s *Sent) Deliver(ctx context.Context, to Writer) (any, error) {
 	if s.Kind == kindPrepare || s.Kind == kindDecide {
 		step, err := cutStep(s.Kind, s.Request)
@@ -135,7 +133,7 @@ func (s *Sent) Deliver(ctx context.Context, to Writer) (any, error) {
 	return to.Write(ctx, s.Guard, s.Kind, request)
 }
 
-// appendStep writes a step as it is sent.
+// appendStep encodes a step for forwarding: one byte for Step.Patient, and then the message.
 func appendStep(dst []byte, s *Step) []byte {
 	mayWait := byte(0)
 	if s.Patient {
@@ -144,7 +142,7 @@ func appendStep(dst []byte, s *Step) []byte {
 	return s.append(append(dst, mayWait))
 }
 
-// cutStep reads what appendStep wrote.
+// cutStep decodes the output of appendStep.
 func cutStep(kind Kind, src []byte) (s Step, err error) {
 	if len(src) == 0 || src[0] > 1 {
 		return s, errBadSent
@@ -165,8 +163,8 @@ func cutStep(kind Kind, src []byte) (s Step, err error) {
 	return s, nil
 }
 
-// Forward is Write for a shard that another node leads, to which send hands the command. send
-// returns what WriteForwarded returns there, or says that the command was lost on the way.
+// Forward is Write for a shard that another node leads. send delivers the command to that node, and returns the result
+// of its WriteForwarded or a transport error.
 func (d *Data) Forward(
 	ctx context.Context, send func(context.Context, Sent) error, g *Guard, kind Kind, request proto.Message,
 ) (any, error) {
@@ -177,7 +175,7 @@ func (d *Data) Forward(
 	})
 }
 
-// ForwardBy encodes a request, and has forward send it as a new command until the shard has evaluated it.
+// ForwardBy encodes a request and sends it with forward. It retries if a foreign lease's "not found" may be stale.
 func ForwardBy(request proto.Message, forward func(payload []byte) (any, error)) (any, error) {
 	payload, err := raft.EncodeRequest(request)
 	if err != nil {

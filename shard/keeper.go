@@ -12,33 +12,29 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// Bounds of one command of the keeper.
+// Limits on the leases in one expiry or checkpoint command.
 const (
 	maxExpirePerCommand      = 1000
 	maxCheckpointsPerCommand = 1000
 )
 
-// keeper drives the clock of a shard's leases while this node leads it: it
-// proposes the ends of leases whose time has passed, logs the silent ones, and
-// renews. Only monotonic time is read, and only here.
+// keeper runs a shard's lease clock while this node leads: it renews leases, and proposes expiries and checkpoints. It
+// is the only source of time for leases, and reads only the monotonic clock.
 type keeper struct {
 	d *Data
-	// start is what monotonic readings count from.
+	// start is the origin of the monotonic time.
 	start time.Time
 
 	mu sync.Mutex
-	// clock is that of the term, nil while this node does not lead; protected by mu, with
-	// the term.
+	// clock is the lease clock of term, or nil unless this node leads. Both are protected by mu.
 	clock *lease.Clock
 	term  uint64
-	// granted is the incarnation of the newest grant that the clock knows of;
-	// protected by mu.
+	// granted is the newest lease incarnation that the clock has seen. Protected by mu.
 	granted uint64
-	// expiring and aging are true while a command of the kind is on its way, so
-	// that there is one at a time; protected by mu.
+	// expiring and checkpointing limit each kind of command to one in flight. Protected by mu.
 	expiring, checkpointing bool
-	// changed is closed, and replaced, when an end on its way was settled or the
-	// term ended; protected by mu.
+	// changed is closed and replaced when an expiry command completes, an ending lease is deleted, the reshard phase
+	// changes or the term ends. Protected by mu.
 	changed chan struct{}
 }
 
@@ -50,8 +46,7 @@ func newKeeper(d *Data) *keeper {
 
 func (k *keeper) now() time.Duration { return time.Since(k.start) }
 
-// Began starts the clock of a term: full TTLs, or what an earlier leader logged. Ends
-// under way go on.
+// Began starts a term's lease clock, from full TTLs or logged checkpoints. It also starts the finalizer and the resolver.
 func (k *keeper) Began(term uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -77,7 +72,7 @@ func (k *keeper) startLocked() {
 	k.expiring, k.checkpointing = false, false
 }
 
-// Ended forgets the clock and the ends under way.
+// Ended discards the lease clock, and cancels the work of the finalizer and the resolver.
 func (k *keeper) Ended() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -94,14 +89,14 @@ func (k *keeper) notify() {
 	k.notifyLocked()
 }
 
-// notifyLocked wakes the renewals that wait for an end. k.mu must be held.
+// notifyLocked wakes the calls that wait for an ending lease. k.mu must be held.
 func (k *keeper) notifyLocked() {
 	close(k.changed)
 	k.changed = make(chan struct{})
 }
 
-// Tick advances the clock and sees to what is due. The clock stands still while the shard is paused,
-// because keepalives are refused then.
+// Tick advances the lease clock and starts the work that is due. The clock stops while the shard is paused, because
+// keepalives are rejected then.
 func (k *keeper) Tick() {
 	if k.d.paused() {
 		return
@@ -132,9 +127,7 @@ func (k *keeper) Tick() {
 	}
 }
 
-// expire queues a command that ends what is due. Which leases that are is
-// decided when it leaves the queue: a renewal read before then takes its lease
-// out.
+// expire queues an expiry command. Its leases are chosen when it leaves the queue, so a renewal can save one until then.
 func (k *keeper) expire(c *lease.Clock) {
 	p := raft.Proposal{Kind: raft.Kind(kindLeaseExpire)}
 	most := maxExpirePerCommand
@@ -175,8 +168,7 @@ func (k *keeper) expire(c *lease.Clock) {
 			}
 		}
 		k.notifyLocked()
-		// What ends together with many others does not wait for the next tick, unless none of
-		// those that were due could end.
+		// A mass expiry continues without waiting for the next tick, as long as it makes progress.
 		ended, _ := result.([]int64)
 		k.expiring = err == nil && len(ended) > 0 && c.MayBeDue()
 		again := k.expiring
@@ -190,16 +182,14 @@ func (k *keeper) expire(c *lease.Clock) {
 	}
 }
 
-// recordLocked returns the lease that the clock means by id, if it is still there.
-// The table may be ahead of the clock: a lease may have been revoked and its id
-// granted anew, which is not the lease whose time the clock counts. k.mu must be
-// held.
+// recordLocked returns the record of the grant that the clock tracks under id, if it still exists. The table can be
+// ahead of the clock, and may already hold a new grant of the same ID. k.mu must be held.
 func (k *keeper) recordLocked(id int64) (lease.Record, bool) {
 	rec, ok := k.d.leases.Get(id)
 	return rec, ok && rec.Incarnation <= k.granted
 }
 
-// checkpoint queues a command that logs what remains of silent leases.
+// checkpoint queues a command that records the remaining TTLs of leases without a recent keepalive.
 func (k *keeper) checkpoint(c *lease.Clock) {
 	fill := func() ([]byte, bool) {
 		k.mu.Lock()
@@ -227,7 +217,7 @@ func (k *keeper) checkpoint(c *lease.Clock) {
 	}
 }
 
-// applied tells the clock what a committed run granted and ended.
+// applied passes a committed run's granted and ended leases to the clock and the finalizer.
 func (k *keeper) applied(r *dataRun) {
 	if len(r.granted) == 0 && len(r.ended) == 0 && len(r.ending) == 0 {
 		return
@@ -260,18 +250,18 @@ func (k *keeper) applied(r *dataRun) {
 	}
 }
 
-// renewal is what the clock says at the moment a renewal is read.
+// renewal is the result of restarting a lease's timer, before leadership is confirmed.
 type renewal struct {
 	lease.Renewal
-	// clock is the one that was renewed, and term the one that it is of.
+	// clock and term identify the lease clock that took the renewal.
 	clock *lease.Clock
 	term  uint64
-	// changed is closed when an end on its way is settled.
+	// changed is closed when a renewal that found its lease ending should retry.
 	changed chan struct{}
 }
 
-// renewClock restarts a lease's timer, unless the request's authorization is outdated. It checks that while the
-// clock runs, so the barrier is at least that of the clock's term.
+// renewClock restarts a lease's timer, unless the request's authorization is outdated. It checks that while the clock
+// exists, so the replica has applied the auth epoch barriers of all earlier terms.
 func (d *Data) renewClock(epoch contract.AuthEpoch, id int64) (renewal, error) {
 	k := d.keeper
 	k.mu.Lock()
@@ -285,22 +275,20 @@ func (d *Data) renewClock(epoch contract.AuthEpoch, id int64) (renewal, error) {
 	return renewal{k.clock.Renew(k.now(), id), k.clock, k.term, k.changed}, nil
 }
 
-// isCurrent reports whether a clock is the one by which leases end. Where it still is after a
-// proof of leadership, the proof was of the clock's term: each term has a clock of its own,
-// which is there before the term is served.
+// isCurrent reports whether c is still the active lease clock. If that is true after a read barrier, the barrier
+// confirmed c's term, because each term gets a new clock before its leader serves.
 func (k *keeper) isCurrent(c *lease.Clock) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.clock == c
 }
 
-// RenewAt gives a lease its full TTL from the moment of the call, proves that this
-// node leads in the term whose clock was renewed, and returns the TTL in seconds, 0 if
-// there is no such lease. While the lease's end is on its way it waits for the outcome.
-// It returns ErrOutdated if epoch is below the shard's auth epoch barrier.
+// RenewAt restarts a lease's TTL, and then confirms that this node still leads in the same term. It returns the TTL in
+// seconds, or 0 if the lease does not exist. If the lease is ending, it waits for the outcome. It returns ErrOutdated
+// if epoch is below the shard's auth epoch barrier.
 //
-// If the lease has a lock-delay lease (keys.DelayLease), that is renewed afterwards. So the delay holds
-// whichever API renews the lock.
+// If the lease has a lock-delay lease (keys.DelayLease), that is renewed afterwards. So the delay holds whichever API
+// renews the lock.
 func (d *Data) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
 	ttl, err := d.renew(ctx, epoch, id)
 	if err != nil || ttl == 0 {
@@ -354,7 +342,7 @@ func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (i
 			return 0, err
 		}
 		if !d.keeper.isCurrent(n.clock) {
-			continue // the leases end by another clock, which has not heard of the call
+			continue // a new clock has started, which has not seen this renewal
 		}
 		rec, ok := d.leases.Get(id)
 		if ok && rec.Ending {
@@ -367,15 +355,15 @@ func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (i
 			return 0, nil
 		}
 		if n.Status == lease.Unknown {
-			continue // granted between the clock's answer and the proof
+			continue // granted between renewClock and the read barrier
 		}
 		d.observer.LeaseRenewed()
 		return rec.TTL, nil
 	}
 }
 
-// clearCheckpoint logs that an aged lease was renewed. The entry applies in the term of the clock
-// that was renewed or not at all, which proves what Confirm would.
+// clearCheckpoint logs the renewal of a checkpointed lease. The entry can apply only in the renewal's term, so it also
+// confirms leadership.
 func (d *Data) clearCheckpoint(ctx context.Context, id int64, n renewal) error {
 	rec, ok := d.leases.Get(id)
 	if !ok {
@@ -399,10 +387,9 @@ func (d *Data) clearCheckpoint(ctx context.Context, id int64, n renewal) error {
 	}
 }
 
-// AwaitEnded waits until lease id is not ending any more: all its keys are gone. It sees
-// every end that had been decided before the call, be it that the caller's replica has
-// applied the decision and this one has not yet. Errors are those of Confirm and the
-// context's.
+// AwaitEnded waits until an ending lease and all its keys are deleted. It starts with a read barrier, because the
+// caller's replica may have applied the start of the end before this one. Errors are those of Confirm, ErrFrozen and
+// the context's.
 func (d *Data) AwaitEnded(ctx context.Context, id int64) error {
 	if err := d.confirmServing(ctx); err != nil {
 		return err
@@ -410,9 +397,8 @@ func (d *Data) AwaitEnded(ctx context.Context, id int64) error {
 	return d.awaitForgotten(ctx, id)
 }
 
-// awaitForgotten is AwaitEnded for a caller who has proved that the decision has applied
-// here. That a lease is forgotten needs no proof: it is in the log, behind all that was
-// to be done before.
+// awaitForgotten is AwaitEnded for a caller that has passed a read barrier. A missing record needs no further barrier,
+// because its deletion is logged only after all keys are deleted.
 func (d *Data) awaitForgotten(ctx context.Context, id int64) error {
 	k := d.keeper
 	for {
@@ -436,28 +422,26 @@ func (d *Data) awaitForgotten(ctx context.Context, id int64) error {
 	}
 }
 
-// Leases returns the records of all leases by id. Behind a Confirm it is
-// linearizable.
+// Leases returns all lease records, sorted by ID. It is linearizable after Confirm.
 func (d *Data) Leases() []lease.Record { return d.leases.All() }
 
-// LeaseSize returns what the leases count for, in bytes, beside their keys.
+// LeaseSize returns the accounted size of the leases in bytes, without their keys.
 func (d *Data) LeaseSize() int64 { return d.leases.Size() }
 
-// LeaseLife is what TimeToLiveAt tells of a lease.
+// LeaseLife is the result of TimeToLiveAt.
 type LeaseLife struct {
 	lease.Record
-	// Remaining is how long it still has.
+	// Remaining is the time until the lease expires.
 	Remaining time.Duration
 	// Keys are the keys attached, in order; nil unless asked for.
 	Keys [][]byte
-	// Holders are the shards that may have keys of the lease, other than its home.
+	// Holders are the registered shards: those other than the owner that may have keys of the lease.
 	Holders []uint64
 	// If Term and Unregistered are the same in two responses, no shard has left Holders between them.
 	Term, Unregistered uint64
 }
 
-// TimeToLiveAt returns a lease's life, or false if there is none. ErrNotLeader
-// says that this node does not keep the clock.
+// TimeToLiveAt describes a lease, or returns false if it does not exist. A follower returns ErrNotLeader.
 func (d *Data) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (LeaseLife, bool, error) {
 	if err := d.confirmServing(ctx); err != nil {
 		return LeaseLife{}, false, err

@@ -9,9 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// While a run of commands is being applied, the table of leases is ahead of the
-// clock. A lease that was revoked and granted anew there must not end because the
-// clock still counts the time of the one before.
+// During apply, the lease table is ahead of the clock. The timer of a revoked lease must not expire a new grant of its ID.
 func TestExpiryMeansTheGrantOnTheClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// What a later version wrote is never skipped: the replicas of this one would become others.
+// A command from a later version stops the replica. Skipping it would make replicas diverge.
 func TestLaterCommandsStopTheReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

@@ -7,15 +7,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 )
 
-// lockAges knows since when transactions over several shards hold keys on this replica, for
-// operators alone. A replica that is loaded counts from then.
+// lockAges tracks when each prepared transaction took its key locks on this replica. It is only for monitoring. Ages
+// restart when the state is loaded.
 type lockAges struct {
 	mu sync.Mutex
 	// since is protected by mu.
 	since map[commit.ID]time.Time
 }
 
-// loaded begins anew with the transactions of a table.
+// loaded restarts the tracking with a table's prepared transactions.
 func (a *lockAges) loaded(t *commit.Table) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -25,8 +25,7 @@ func (a *lockAges) loaded(t *commit.Table) {
 	}
 }
 
-// published takes over what a run of commands has changed: began are the transactions that have
-// held keys from some command of it on, and over those that hold none any more.
+// published records the transactions that a run has prepared and resolved.
 func (a *lockAges) published(prepared, resolved []commit.ID) {
 	if len(prepared)+len(resolved) == 0 {
 		return
@@ -41,7 +40,7 @@ func (a *lockAges) published(prepared, resolved []commit.ID) {
 	}
 }
 
-// oldest returns for how long a transaction has held keys, 0 if none does.
+// oldest returns the age of the oldest key lock, or 0 if there is none.
 func (a *lockAges) oldest() (age time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -51,18 +50,17 @@ func (a *lockAges) oldest() (age time.Duration) {
 	return age
 }
 
-// Unsettled is what transactions over several shards have still to do on a replica.
+// Unsettled describes a replica's unresolved cross-shard transactions.
 type Unsettled struct {
-	// Holds is the number of transactions that hold keys, and Oldest for how long this replica
-	// has known of the oldest.
+	// Holds counts the transactions with key locks. Oldest is how long this replica has known the oldest of them.
 	Holds  int
 	Oldest time.Duration
-	// Unfinished is the number of those that the shard has committed, as their home, and that
-	// another one has perhaps still to finish.
+	// Unfinished counts the transactions that this shard has committed as their primary, and that another participant may
+	// have yet to apply.
 	Unfinished int
 }
 
-// Unsettled returns what transactions have still to do.
+// Unsettled returns statistics on the unresolved cross-shard transactions.
 func (d *Data) Unsettled() Unsettled {
 	return Unsettled{
 		Holds: d.store.Stats().Holds, Oldest: d.lockAges.oldest(), Unfinished: len(d.transactions.AllCommitted()),

@@ -7,26 +7,22 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Observer hears what a data shard's replica does, to measure it. Its methods are
-// called often, by many goroutines and with locks held: they must not block and
-// must not call the host.
+// Observer receives the metrics of a data shard's replica. Its methods are called often, concurrently and with locks
+// held. They must not block or call the host.
 type Observer interface {
-	// Applied is told how long a data shard's command took to apply, and whether it
-	// was rejected. The operation has etcd's name.
+	// Applied reports how long a command took to apply, and whether it was rejected. operation is etcd's name for it.
 	Applied(operation string, rejected bool, took time.Duration)
-	// LeaseGranted is told of a grant that was applied, with its TTL in seconds.
+	// LeaseGranted reports an applied grant, with its TTL in seconds.
 	LeaseGranted(ttl int64)
-	// LeasesEnded is told how many leases the applied commands have ended, and how
-	// many of them because their time had passed.
+	// LeasesEnded reports how many leases the applied commands ended, and how many expired.
 	LeasesEnded(all, expired int)
-	// LeaseRenewed is told of a renewal.
+	// LeaseRenewed reports a renewal.
 	LeaseRenewed()
-	// Swept is told how long it took to free the space of what a compaction made
-	// superfluous, and of that the longest step.
+	// Swept reports the duration of a physical compaction, and that of its longest step.
 	Swept(took, longest time.Duration)
 }
 
-// unobserved is the observer of a host that has none.
+// unobserved is the no-op Observer.
 type unobserved struct{}
 
 var _ contract.Observer = unobserved{}
@@ -52,8 +48,7 @@ func (unobserved) KeyDetached(int64, []byte, int64) {}
 // Swept does nothing.
 func (unobserved) Swept(time.Duration, time.Duration) {}
 
-// operations are etcd's names of a data shard's commands. Ends of leases are
-// revocations and what is logged of their age checkpoints, as in etcd's log.
+// operations maps command kinds to etcd's operation names. As in etcd, an expiry counts as a revocation.
 var operations = map[Kind]string{
 	KindPut: "Put", KindDeleteRange: "DeleteRange", KindTxn: "Txn", KindCompact: "Compaction",
 	KindLeaseGrant: "LeaseGrant", KindLeaseGrants: "LeaseGrant", KindLeaseRevoke: "LeaseRevoke", kindLeaseExpire: "LeaseRevoke",
@@ -66,7 +61,7 @@ var operations = map[Kind]string{
 	KindFreeze: "", KindThaw: "", KindCopy: "", KindActivate: "",
 }
 
-// observe tells of a command that was applied. It runs on the goroutine that applies commands.
+// observe reports an applied command to the observer. It runs on the goroutine that applies commands.
 func (d *Data) observe(c raft.Command, rejected error, took time.Duration) {
 	d.applyTime.Add(int64(took))
 	if name := d.operation(c); name != "" {
@@ -77,7 +72,7 @@ func (d *Data) observe(c raft.Command, rejected error, took time.Duration) {
 // ApplyTime returns how long this replica has spent applying commands since it started.
 func (d *Data) ApplyTime() time.Duration { return time.Duration(d.applyTime.Load()) }
 
-// operation returns the name of a command, or nothing for one that etcd has not.
+// operation returns etcd's name for a command, or "" if etcd has no equivalent.
 func (d *Data) operation(c raft.Command) string {
 	for Kind(c.Kind) == kindGuarded || Kind(c.Kind) == kindAttached {
 		var rest []byte

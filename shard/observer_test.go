@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// tally counts what an observer hears.
+// tally is an observer that counts events.
 type tally struct {
 	mu     sync.Mutex
 	counts map[string]int
@@ -67,7 +67,7 @@ func (o *tally) LeasesEnded(all, expired int) {
 	o.count("expired", expired)
 }
 
-// observed starts a data shard of one node whose deeds are counted.
+// observed starts a single-node data shard with a tally.
 func observed(t *testing.T) (*cluster, *testNode, *tally) {
 	t.Helper()
 	c := newDataCluster(t, 1)

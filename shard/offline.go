@@ -14,11 +14,11 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// Offline is the data shards of a cluster, each by one replica that no host runs. What is between
-// shards is brought to an end as their leaders would have done it, by the same commands.
+// Offline holds one stopped replica of each data shard, for recovery from quorum loss. It resolves cross-shard work
+// with the same commands that the leaders would have used.
 type Offline struct {
 	shards map[uint64]*offlineShard
-	// owner returns the shard that keeps the record of a lease.
+	// owner returns a lease's owning shard.
 	owner func(lease int64) uint64
 }
 
@@ -28,7 +28,7 @@ type offlineShard struct {
 	raft *raft.Offline
 }
 
-// NewOffline returns no shards. home says which of them keeps the record of a lease.
+// NewOffline returns an empty Offline. owner returns a lease's owning shard.
 func NewOffline(owner func(lease int64) uint64) *Offline {
 	return &Offline{shards: make(map[uint64]*offlineShard), owner: owner}
 }
@@ -42,7 +42,7 @@ func (o *Offline) Add(db *pebble.DB, replica *raft.Offline) (*Data, error) {
 	}
 	d.replica, d.observer, d.log = r, unobserved{}, slog.New(slog.DiscardHandler)
 	d.sweeper = newSweeper(d.store, nil, d.observer, d.log)
-	d.sweeper.close() // what is compacted may stay
+	d.sweeper.close() // recovery needs no physical compaction
 	if err := replica.Replay(d.startRun); err != nil {
 		return nil, fmt.Errorf("apply log of shard %d: %w", r.ShardID(), err)
 	}
@@ -53,7 +53,7 @@ func (o *Offline) Add(db *pebble.DB, replica *raft.Offline) (*Data, error) {
 // Remove drops a shard that was added and turns out not to be needed.
 func (o *Offline) Remove(shardID uint64) { delete(o.shards, shardID) }
 
-// sorted returns the shards by id.
+// sorted returns the shards in ID order.
 func (o *Offline) sorted() []*offlineShard {
 	shards := make([]*offlineShard, 0, len(o.shards))
 	for _, id := range slices.Sorted(maps.Keys(o.shards)) {
@@ -62,27 +62,25 @@ func (o *Offline) sorted() []*offlineShard {
 	return shards
 }
 
-// Torn is a transaction over several shards that was committed, and of whose changes those on one
-// shard are lost.
+// Torn is a committed cross-shard transaction whose changes on one shard are lost.
 type Torn struct {
 	// Rev is the transaction's revision.
 	Rev     int64
 	ShardID uint64
 }
 
-// Settled says what Settle did.
+// Settled is the result of Settle.
 type Settled struct {
-	// Finished counts the changes of transactions that shards have made now, and Dropped the
-	// transactions that were committed nowhere.
+	// Finished counts the participants' shares of committed transactions that Settle applied. Dropped counts the
+	// transactions that it aborted because no shard had committed them.
 	Finished, Dropped int
 	Torn              []Torn
 }
 
-// Settle brings all transactions over several shards to an end. Where the home has committed one, the other
-// participants that hold keys for it make their changes. All else lets its keys go: nobody was told that it
-// took place, unless that is lost.
+// Settle resolves all cross-shard transactions. If the primary shard has committed one, the prepared participants apply
+// their changes. All others are aborted: no client saw them succeed, unless the commit record is lost.
 func (o *Offline) Settle() (s Settled, err error) {
-	// Before any of them makes changes that were lost on their way.
+	// Record the revisions first, because finishing a transaction can raise them.
 	revs := make(map[uint64]int64)
 	for id, d := range o.shards {
 		revs[id] = d.store.Rev()
@@ -127,12 +125,11 @@ func (o *Offline) Settle() (s Settled, err error) {
 	return s, nil
 }
 
-// finish has a participant make the changes of a transaction that its home has committed. revs are what the
-// shards had reached by their logs.
+// finish applies a committed transaction on one participant. revs are the shards' revisions after log replay.
 func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, revs map[uint64]int64, s *Settled) error {
 	d := o.shards[share.ShardID]
 	if d == nil {
-		return nil // it was retired, which it is only without key locks, or all its keys are lost
+		return nil // the shard was retired, which requires that it had no key locks, or it is lost entirely
 	}
 	_, held := d.transactions.Held(id)
 	_, ended := d.transactions.Outcome(id)
@@ -142,13 +139,13 @@ func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, r
 		payload := commit.AppendFinishes(nil, []commit.Finish{{ID: id, Rev: c.Rev, Ops: share.Ops}})
 		return d.raft.Apply(raft.Kind(kindFinish), payload)
 	case !ended && revs[share.ShardID] < c.Rev:
-		// It has never held the keys: what is left of its log ends before the transaction began there.
+		// The participant's surviving log ends before the Prepare.
 		s.Torn = append(s.Torn, Torn{c.Rev, share.ShardID})
 	}
 	return nil
 }
 
-// committed returns the revision of a transaction that some shard knows to be committed, 0 where none does.
+// committed returns a transaction's revision if any shard has recorded its commit, and otherwise 0.
 func (o *Offline) committed(id commit.ID) int64 {
 	for _, d := range o.shards {
 		if rev, _ := d.transactions.Outcome(id); rev != 0 {
@@ -158,7 +155,7 @@ func (o *Offline) committed(id commit.ID) int64 {
 	return 0
 }
 
-// apply applies a command that names transactions.
+// apply applies a command whose payload is a list of transaction IDs.
 func (d *offlineShard) apply(kind Kind, ids []commit.ID) error {
 	if len(ids) == 0 {
 		return nil
@@ -166,28 +163,28 @@ func (d *offlineShard) apply(kind Kind, ids []commit.ID) error {
 	return d.raft.Apply(raft.Kind(kind), commit.AppendIDs(nil, ids...))
 }
 
-// LostTTL is the time to live, in seconds, of a lease of which there are keys, and whose grant is lost: long
-// enough for who has it to renew it, short enough to end where nobody does.
+// LostTTL is the TTL, in seconds, of a recovered lease whose keys survive but whose grant is lost. It gives a live
+// client time to renew, and lets an abandoned lease expire soon.
 const LostTTL = 60
 
 // OfflineLeases are the leases of all shards.
 type OfflineLeases struct {
-	// TTLs are the times to live, in seconds, of those that have not ended, by id.
+	// TTLs maps the IDs of live leases to their TTLs in seconds.
 	TTLs map[int64]int64
-	// Lost counts those of them whose grant is lost, so that their time to live is not known.
+	// Lost counts the live leases whose grant is lost. They get LostTTL.
 	Lost int
 	// Order has the keys of TTLs in the order for a backup (lease.GrantOrder).
 	Order []int64
 
-	// ended are those of which a shard still has keys, by shard.
+	// ended records, per shard, whether each lease with keys there has ended.
 	ended map[uint64]map[int64]bool
 }
 
-// Ended reports whether a lease that a key of a shard hangs on has ended, and the key with it.
+// Ended reports whether a lease with keys on a shard has ended, so that those keys count as deleted.
 func (l *OfflineLeases) Ended(shardID uint64, id int64) bool { return l.ended[shardID][id] }
 
-// Leases returns the leases. One whose end is decided has ended, on all shards; and so has one of which a shard
-// has keys and that its home once granted and does not have any more.
+// Leases returns the recovered leases. A lease counts as ended on all shards if it is marked as ending, or if its
+// owning shard once granted it and no longer has it.
 func (o *Offline) Leases() *OfflineLeases {
 	l := &OfflineLeases{TTLs: make(map[int64]int64), ended: make(map[uint64]map[int64]bool)}
 	records := make(map[int64]lease.Record)
@@ -219,7 +216,7 @@ func (o *Offline) Leases() *OfflineLeases {
 	return l
 }
 
-// leaseOf tells of a lease that a shard has keys of whether it has ended, and whether its grant is lost.
+// leaseOf reports whether a lease with keys on d has ended, and whether its grant is lost.
 func (o *Offline) leaseOf(d *offlineShard, id int64) (ended, lost bool) {
 	ref, known := d.leases.RefOf(id)
 	if !known {

@@ -12,7 +12,7 @@ import (
 // maxPostponement bounds how long a pending keepalive delays an expiry. The keepalive is not authorized yet.
 const maxPostponement = 5 * time.Second
 
-// postponeLocked returns to the clock those due leases that have a keepalive pending on this node, and returns the
+// postponeLocked withdraws the expiry of the due leases that have a keepalive pending on this node, and returns the
 // others. k.mu must be held.
 func (k *keeper) postponeLocked(c *lease.Clock, due []int64) []int64 {
 	others := k.d.others.Load()

@@ -8,27 +8,26 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 )
 
-// prepareQueue is the Prepares that a leader has been given and that have neither applied nor failed. Of those for
-// the same keys one at a time is proposed, and of those that wait the oldest is
-// next: else young ones that come from near would always be there before an old one that comes
-// from far, as nobody has a place behind what a transaction holds.
+// prepareQueue holds a leader's Prepares that have neither applied nor failed. Conflicting Prepares are proposed one at
+// a time, oldest transaction first. Key locks have no wait queue of their own, so young transactions from nearby nodes
+// could otherwise starve an old one on a high-latency link.
 type prepareQueue struct {
 	mu sync.Mutex
-	// spans has those that are in it, by what they may write and what they read, and n is how many they are.
-	// Protected by mu, with proposed of all.
+	// spans indexes the Prepares by their read and write sets, and n counts them. mu protects both, and each Prepare's
+	// proposed flag.
 	spans *keys.Index[queuedSpan]
 	n     int
 }
 
-// queuedPrepare is one Prepare.
+// queuedPrepare is an entry of a prepareQueue.
 type queuedPrepare struct {
 	prepare *commit.Prepare
 	entries []*keys.Entry[queuedSpan]
-	// proposed is set when it is on its way to the log.
+	// proposed is set once the Prepare is cleared to be proposed.
 	proposed bool
 }
 
-// queuedSpan says what a Prepare is for in the line.
+// queuedSpan links an indexed span to the Prepare that reads or writes it.
 type queuedSpan struct {
 	*queuedPrepare
 	writes bool
@@ -36,7 +35,7 @@ type queuedSpan struct {
 
 func newPrepareQueue() *prepareQueue { return &prepareQueue{spans: keys.NewIndex[queuedSpan]()} }
 
-// add lets a Prepare in. It must leave.
+// add queues a Prepare. The caller must remove it later.
 func (q *prepareQueue) add(p *commit.Prepare) *queuedPrepare {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -51,7 +50,7 @@ func (q *prepareQueue) add(p *commit.Prepare) *queuedPrepare {
 	return w
 }
 
-// remove lets a Prepare out, and reports whether others are in the line, who may be next now.
+// remove dequeues a Prepare, and reports whether others remain that the caller should wake.
 func (q *prepareQueue) remove(w *queuedPrepare) (others bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -62,8 +61,8 @@ func (q *prepareQueue) remove(w *queuedPrepare) (others bool) {
 	return q.n > 0
 }
 
-// tryPropose reports whether a Prepare is to be proposed now, and marks it so: nothing else in the line is that
-// it would have to wait for, and free holds. What has left the line since is seen by free.
+// tryPropose marks w as proposed and returns true if no conflicting Prepare is older or proposed, and free returns
+// true. free runs last, so that it sees the key locks of Prepares that have left the queue.
 func (q *prepareQueue) tryPropose(w *queuedPrepare, free func() bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -71,15 +70,14 @@ func (q *prepareQueue) tryPropose(w *queuedPrepare, free func() bool) bool {
 	return w.proposed
 }
 
-// behindOlder reports whether a Prepare waits for an older one.
+// behindOlder reports whether w conflicts with an older transaction's queued Prepare.
 func (q *prepareQueue) behindOlder(w *queuedPrepare) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.conflictsLocked(w, func(o *queuedPrepare) bool { return o.older(w) })
 }
 
-// conflictsLocked reports whether which is true of another Prepare that can't hold what it is for while w does. l.mu
-// must be held.
+// conflictsLocked reports whether w conflicts with another Prepare that satisfies which. q.mu must be held.
 func (q *prepareQueue) conflictsLocked(w *queuedPrepare, which func(*queuedPrepare) bool) bool {
 	return slices.ContainsFunc(w.prepare.Writes, func(span keys.Span) bool {
 		return q.spans.Find(span, func(o queuedSpan) bool { return o.queuedPrepare != w && which(o.queuedPrepare) })

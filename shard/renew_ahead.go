@@ -8,15 +8,15 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// Ahead is a renewal that nothing proves yet: it counts if the mark is passed.
+// Ahead is a renewal whose leader has not confirmed its leadership. It is valid once a replica has passed Mark.
 type Ahead struct {
-	// TTL is the lease's, in seconds; 0 says that nothing was renewed.
+	// TTL is the lease's TTL in seconds, or 0 if the caller must use RenewAt instead.
 	TTL int64
 	raft.Mark
 }
 
-// RenewAheadAt gives a lease its full TTL from the moment of the call, if nothing has to be logged for that or
-// waited for, and this node leads the shard when the mark is passed. Errors are those of RenewAt.
+// RenewAheadAt is RenewAt without the read barrier, which the caller completes with Replica.Passed. It declines a
+// renewal that needs a log entry, would have to wait, or has a lock delay. Errors are those of RenewAt.
 func (d *Data) RenewAheadAt(_ context.Context, epoch contract.AuthEpoch, id int64) (a Ahead, err error) {
 	if _, ok := d.delayLease(id); ok || d.paused() {
 		return a, nil
@@ -29,7 +29,7 @@ func (d *Data) RenewAheadAt(_ context.Context, epoch contract.AuthEpoch, id int6
 	if !ok || rec.Ending || n.Status != lease.Live {
 		return a, nil
 	}
-	// The mark is behind the renewal: whoever leads next had not begun then.
+	// The mark is taken after the renewal, so passing it shows that no later leader existed during the renewal.
 	if a.Mark, ok = d.replica.Mark(n.term); !ok {
 		return a, raft.ErrNotLeader
 	}

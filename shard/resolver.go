@@ -14,63 +14,60 @@ import (
 )
 
 const (
-	// maxFinishes and maxFinishOps bound what one command finishes: transactions, and
-	// operations as far as one transaction fits.
+	// maxFinishes and maxFinishOps bound the transactions and operations of one Finish. One transaction always fits.
 	maxFinishes  = 256
 	maxFinishOps = 4096
 	// maxFinishBytes bounds the encoded operations in the same way, far below raft.MaxPayload.
 	maxFinishBytes = 4 << 20
-	// finishRetryPause lies between an attempt that failed and the next.
+	// finishRetryPause is the delay before a failed Finish is retried.
 	finishRetryPause = 20 * time.Millisecond
-	// inDoubtTicks is after how many ticks of holding keys a transaction's home is asked what
-	// became of it, and again.
+	// inDoubtTicks is how long a transaction stays prepared before each query to its primary shard.
 	inDoubtTicks = 3
 )
 
-// resolver sees, while this node leads a shard, that transactions over several shards come to
-// an end: it has the other participants of those that the shard has committed make their
-// changes, then forgets them; and it asks the homes of those that hold keys here for long.
-// Every step may be repeated, so that a new leader resumes what it finds.
+// resolver completes cross-shard transactions while this node leads the shard. On a primary shard, it sends Finish to
+// the other participants of committed transactions, and then deletes their records. On a participant, it asks the
+// primary about transactions that stay prepared too long. Every step is idempotent, so a new leader resumes from the
+// replicated state.
 type resolver struct {
 	d  *Data
 	wg sync.WaitGroup
 
 	mu sync.Mutex
-	// term is nil while this node does not lead. Protected by mu, with all that is in it;
-	// closed too.
+	// term is nil unless this node leads. mu protects it, its contents and closed.
 	term   *resolverTerm
 	closed bool
 }
 
-// resolverTerm is what a leader has to do in one term.
+// resolverTerm is the resolver's state for one leadership term.
 type resolverTerm struct {
 	ctx    context.Context //nolint:containedctx // lasts as long as the term
 	cancel context.CancelFunc
-	// lanes lead to the participants. None waits for another.
+	// lanes has an independent queue for each participant.
 	lanes map[uint64]*finishLane
-	// remaining counts the lanes that a transaction is in.
+	// remaining counts the participants that have yet to finish each transaction.
 	remaining map[commit.ID]int
-	// finished are the transactions that all have finished; forgetting says that some are being
-	// forgotten. awaited counts them from the first up to the last that is the end of a lease.
+	// finished lists the transactions that all participants have applied. forgetting is set while a command to delete
+	// their records is in flight. awaited is the length of the prefix that a lease end or a Freeze waits for.
 	finished   []commit.ID
 	forgetting bool
 	awaited    int
-	// lockedTicks count the ticks for which transactions have held keys; asking are those that
-	// are being asked about.
+	// lockedTicks counts each prepared transaction's ticks since its Prepare or the last query to its primary. querying
+	// has the transactions with a query in flight.
 	lockedTicks map[commit.ID]int
 	querying    map[commit.ID]struct{}
 }
 
-// finishLane is what one participant has still to finish, in the order of the commits.
+// finishLane is a FIFO queue of the committed transactions that one participant has yet to apply.
 type finishLane struct {
 	list []commit.Finish
-	// running says that a goroutine sees to them.
+	// running is set while a goroutine drains the lane.
 	running bool
 }
 
 func newResolver(d *Data) *resolver { return &resolver{d: d} }
 
-// began starts a term with the transactions that are committed.
+// began starts a leadership term, and queues the transactions that are already committed.
 func (r *resolver) began() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,19 +85,19 @@ func (r *resolver) began() {
 		r.addLocked(id, c)
 	}
 	for id := range r.d.transactions.AllHeld() {
-		t.lockedTicks[id] = inDoubtTicks // they have held keys since an earlier term
+		t.lockedTicks[id] = inDoubtTicks // prepared in an earlier term, so query at the first tick
 	}
 	r.startLocked()
 }
 
-// ended ends the term.
+// ended cancels the term's work.
 func (r *resolver) ended() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.endedLocked()
 }
 
-// endedLocked is ended. r.mu must be held.
+// endedLocked cancels the term's work. r.mu must be held.
 func (r *resolver) endedLocked() {
 	if r.term != nil {
 		r.term.cancel()
@@ -117,7 +114,7 @@ func (r *resolver) close() {
 	r.wg.Wait()
 }
 
-// decided takes over transactions that have just been committed.
+// decided queues transactions that have just committed.
 func (r *resolver) decided(ids []commit.ID) {
 	if len(ids) == 0 {
 		return
@@ -135,7 +132,7 @@ func (r *resolver) decided(ids []commit.ID) {
 	r.startLocked()
 }
 
-// addLocked takes over a transaction, unless it is there. r.mu must be held.
+// addLocked queues a committed transaction for its participants, unless it is queued. r.mu must be held.
 func (r *resolver) addLocked(id commit.ID, c commit.Committed) {
 	t := r.term
 	if t.remaining[id] > 0 {
@@ -155,7 +152,7 @@ func (r *resolver) addLocked(id commit.ID, c commit.Committed) {
 	}
 }
 
-// tick starts what is to be done. The leader calls it.
+// tick starts or retries pending work on each of the leader's ticks.
 func (r *resolver) tick() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -167,7 +164,7 @@ func (r *resolver) tick() {
 	r.checkInDoubtLocked()
 }
 
-// hurry forgets finished transactions without waiting for the next tick.
+// hurry deletes the records of finished transactions without waiting for the next tick.
 func (r *resolver) hurry() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -177,7 +174,7 @@ func (r *resolver) hurry() {
 	}
 }
 
-// startLocked starts the lanes that have something to do. r.mu must be held.
+// startLocked starts workers for the non-empty lanes. r.mu must be held.
 func (r *resolver) startLocked() {
 	if r.d.others.Load() == nil {
 		return
@@ -191,8 +188,7 @@ func (r *resolver) startLocked() {
 	}
 }
 
-// finish has a participant finish what is in its lane, until there is nothing or the term
-// ends.
+// finish sends a lane's transactions to its participant, until the lane is empty or the term ends.
 func (r *resolver) finish(t *resolverTerm, shardID uint64, l *finishLane) {
 	for {
 		list := r.next(t, l)
@@ -212,8 +208,7 @@ func (r *resolver) finish(t *resolverTerm, shardID uint64, l *finishLane) {
 	}
 }
 
-// next returns the first of a lane, which stay there until they are finished. Where there are
-// none the lane is at rest.
+// next returns a lane's next batch without removing it. If the lane is empty, it marks the worker as stopped.
 func (r *resolver) next(t *resolverTerm, l *finishLane) []commit.Finish {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,7 +226,7 @@ func (r *resolver) next(t *resolverTerm, l *finishLane) []commit.Finish {
 	return l.list
 }
 
-// finished takes the first n of a lane out of it, and forgets those that are in no other.
+// finished removes a lane's first n transactions. Those that are in no other lane are queued for deletion.
 func (r *resolver) finished(t *resolverTerm, l *finishLane, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -255,12 +250,12 @@ func (r *resolver) finished(t *resolverTerm, l *finishLane, n int) {
 	}
 }
 
-// forgetsNow reports whether what all have finished can't wait for the next tick: it is much, or has the end of
-// a lease, for which grants and renewals wait.
+// forgetsNow reports whether finished records must be deleted before the next tick: they fill a command, or a caller
+// waits for one. Grants and renewals wait for a transaction that ends their lease.
 func (t *resolverTerm) forgetsNow() bool { return t.awaited > 0 || len(t.finished) >= maxFinishes }
 
-// forgetLocked removes the records of transactions that all have finished. A command for each would cost as much as
-// what it is for: so ticks call it, and others only if forgetsNow. r.mu must be held.
+// forgetLocked proposes to delete the records of finished transactions. A command for each would cost as much as its
+// commit, so deletions are batched per tick unless forgetsNow is true. r.mu must be held.
 func (r *resolver) forgetLocked() {
 	t := r.term
 	if t.forgetting || len(t.finished) == 0 {
@@ -289,8 +284,7 @@ func (r *resolver) forgetLocked() {
 	t.forgetting = r.d.replica.SubmitLater(p, nil, settled) == nil
 }
 
-// checkInDoubtLocked counts how long transactions have held keys, and asks about those that have for
-// long. r.mu must be held.
+// checkInDoubtLocked queries the primaries of transactions that have been prepared for inDoubtTicks. r.mu must be held.
 func (r *resolver) checkInDoubtLocked() {
 	t := r.term
 	held := r.d.transactions.AllHeld()
@@ -320,8 +314,8 @@ func (r *resolver) checkInDoubtLocked() {
 	}
 }
 
-// queryPrimary asks a transaction's home what became of it, and lets its keys go if it is aborted. If it
-// is committed the home sees to the rest.
+// queryPrimary asks a transaction's primary shard for the outcome, and releases the local key locks after an abort.
+// After a commit, the primary sends Finish itself.
 func (r *resolver) queryPrimary(t *resolverTerm, id commit.ID, primary uint64) {
 	out, err := (*r.d.others.Load()).Settled(t.ctx, primary, id)
 	if err != nil || out.Rev != 0 || primary == r.d.replica.ShardID() {

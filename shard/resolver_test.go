@@ -10,10 +10,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// silentShards are shards on nodes that stand still: no question is answered.
+// silentShards simulates shards on stalled nodes, which never respond.
 type silentShards struct {
 	deadShards
-	// asked is told of each question to the home of a transaction.
+	// asked receives each query to a transaction's primary shard.
 	asked chan time.Time
 }
 
@@ -28,12 +28,10 @@ func (s silentShards) Settled(ctx context.Context, _ uint64, _ commit.ID) (commi
 	return commit.Outcome{}, context.Cause(ctx)
 }
 
-// resolveWithin is how long a transaction that nobody goes on with may hold keys, once the shards
-// concerned have leaders.
+// resolveWithin bounds how long an orphaned transaction keeps its key locks once its shards have leaders.
 const resolveWithin = 2 * time.Second
 
-// A node that stands still coordinates nothing: that it does not answer is found out in time, however
-// long its connections last.
+// A stalled coordinator's transaction is aborted in time, even if its connections stay open.
 func TestStalledCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -48,7 +46,7 @@ func TestStalledCoordinator(t *testing.T) {
 	})
 }
 
-// A new leader asks at once about transactions that have held keys since an earlier term.
+// A new leader immediately queries the transactions that were prepared in an earlier term.
 func TestNewLeaderAsksAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

@@ -11,23 +11,22 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Shape says what a data shard owns and how its revisions are counted.
+// Shape is the shard descriptor: the positions that a data shard owns, and the source of its revisions.
 type Shape struct {
-	// Ordered says that revisions are the oracle's numbers. Without it the shard is
-	// alone and counts by itself. It never goes back.
+	// Ordered is set, permanently, once revisions come from the oracle. Until then the shard is the only data shard and
+	// counts its own.
 	Ordered bool
-	// Owned are the positions of the keys and leases that the shard owns; none until
-	// it has its first shape.
+	// Owned has the shard map positions of the shard's keys and leases. It is empty before the initial descriptor.
 	Owned keys.Set
 }
 
-// HasShape reports whether the shard has got its first shape.
+// HasShape reports whether the shard has received its initial descriptor.
 func (s *Shape) HasShape() bool { return len(s.Owned) > 0 }
 
 const (
-	// shapeTag is the key of a data shard's shape below its replica's prefix.
+	// shapeTag is the Pebble key of the descriptor, after the replica's prefix.
 	shapeTag byte = 'b'
-	// shapeVersion opens a shape. What a later form has stops this version.
+	// shapeVersion is the first byte of an encoded Shape. An unknown version stops the node.
 	shapeVersion byte = 1
 )
 
@@ -37,7 +36,7 @@ func shapeKey(prefix []byte) []byte {
 
 var errBadShape = errors.New("malformed shape")
 
-// appendShape writes a shape, as it is in the record and in the command.
+// appendShape encodes a descriptor for both Pebble and the log.
 func appendShape(dst []byte, s Shape) []byte {
 	ordered := byte(0)
 	if s.Ordered {
@@ -60,7 +59,7 @@ func decodeShape(v []byte) (Shape, error) {
 	return Shape{Ordered: v[1] == 1, Owned: owned}, nil
 }
 
-// readShape returns the zero shape for a shard without one.
+// readShape loads the descriptor, which is zero if the shard has none.
 func readShape(r pebble.Reader, prefix []byte) (s Shape, err error) {
 	v, closer, err := r.Get(shapeKey(prefix))
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -73,25 +72,23 @@ func readShape(r pebble.Reader, prefix []byte) (s Shape, err error) {
 	return s, errors.Join(err, closer.Close())
 }
 
-// Shape returns the shape that this replica has applied. It must not be changed.
+// Shape returns the descriptor that this replica has applied. The caller must not modify it.
 func (d *Data) Shape() *Shape { return d.shape.Load() }
 
-// GiveShape gives the shard its first shape, unless it has one. Errors are those of
-// Replica.Propose.
+// GiveShape sets the shard's initial descriptor, unless it has one. Errors are those of Replica.Propose.
 func (d *Data) GiveShape(ctx context.Context, s Shape) error {
 	_, err := d.replica.Propose(ctx, raft.Kind(kindFirstShape), appendShape(nil, s))
 	return err
 }
 
-// Past is what a shard has behind it when it becomes an ordered one.
+// Past holds a shard's revisions at the moment it becomes ordered.
 type Past struct {
-	// Rev is its revision and Compacted its compaction revision, -1 before the
-	// first.
+	// Rev is the current revision. Compacted is the compaction revision, or -1 if there is none.
 	Rev, Compacted int64
 }
 
-// Order makes the shard an ordered one and returns what came before. Repeated, it
-// returns the same or more. Errors are those of Replica.Propose.
+// Order switches the shard to revisions from the oracle, and returns its revisions so far. A repeated call may return
+// higher ones. Errors are those of Replica.Propose.
 func (d *Data) Order(ctx context.Context) (Past, error) {
 	result, err := d.replica.Propose(ctx, raft.Kind(kindOrder), nil)
 	past, _ := result.(Past)

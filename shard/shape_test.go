@@ -13,8 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Logs of versions that knew no shapes begin with the commands of a shard that owns
-// everything. They apply as they did then; what is new waits for the first shape.
+// Logs from releases without descriptors apply as if the shard owned everything. New writes wait for the descriptor.
 func TestLogWithoutDescriptor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -23,7 +22,7 @@ func TestLogWithoutDescriptor(t *testing.T) {
 		if err := nd.r.AwaitServing(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		// Straight into the log, as what an earlier version has put there.
+		// Bypass the leader's checks, to simulate an earlier release's entry.
 		replay := func(kind Kind, request proto.Message) any {
 			t.Helper()
 			payload, err := proto.Marshal(request)

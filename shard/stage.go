@@ -20,7 +20,7 @@ import (
 // active yet. Nothing was applied. The caller should wait briefly and route the request again.
 var ErrFrozen = errors.New("shard: paused for resharding")
 
-// stageTag is the key of a shard's stage below its replica's prefix.
+// stageTag is the Pebble key of the reshard stage, after the replica's prefix.
 const stageTag byte = 'e'
 
 func stageKey(prefix []byte) []byte { return append(append([]byte(nil), prefix...), stageTag) }
@@ -39,9 +39,9 @@ func readStage(r pebble.Reader, prefix []byte) (*reshardcmd.Stage, error) {
 	return s, errors.Join(err, closer.Close())
 }
 
-// staging is what a replica keeps in memory about reshards.
+// staging is a replica's in-memory reshard state.
 type staging struct {
-	// stage is that of the state that was published last.
+	// stage is the reshard stage of the last published state.
 	stage atomic.Pointer[reshardcmd.Stage]
 	// since is when this replica saw the phase change last; nil if it has not since it was opened.
 	since atomic.Pointer[time.Time]
@@ -114,11 +114,11 @@ func (d *Data) drained() bool {
 const (
 	// drainPoll is the interval at which a leader checks whether it can freeze.
 	drainPoll = time.Millisecond
-	// drainTimeouts bounds that wait, in units of the time that a node may take to respond.
+	// drainTimeouts bounds the wait before a Freeze, in multiples of Replica.AnswerTimeout.
 	drainTimeouts = 2
 )
 
-// freeze proposes a Freeze once the shard is settled. Meanwhile it takes no new cross-shard transaction.
+// freeze proposes a Freeze once the shard has drained. Meanwhile the leader rejects new cross-shard transactions.
 func (d *Data) freeze(ctx context.Context, p raft.Proposal) (raft.Outcome, error) {
 	d.staging.draining.Add(1)
 	defer d.staging.draining.Add(-1)
@@ -137,13 +137,13 @@ func (d *Data) freeze(ctx context.Context, p raft.Proposal) (raft.Outcome, error
 		}
 	}
 	if d.Shape().Ordered {
-		// Its revision makes the oracle note this term, and makes every later read barrier wait for it.
+		// Taking a revision makes the oracle record this term, and makes every later read barrier wait for the Freeze.
 		p.Numbers, p.Writes = 1, raft.Writes{Unknown: true}
 	}
 	return d.replica.Decide(ctx, p)
 }
 
-// writeOverhead is what a write counts for in the throttle beside its payload, in bytes.
+// writeOverhead is how many bytes the throttle charges for a write in addition to its payload.
 const writeOverhead = 64
 
 // Throttle limits the rate of client writes while this node leads, so that a copy can catch up. 0 lifts

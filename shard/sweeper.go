@@ -20,16 +20,16 @@ const (
 	// Concurrent sweeps share sharedSweepStep, down to minSweepStep each, which bounds their memory.
 	sharedSweepStep = 4 * sweepStep
 	minSweepStep    = sweepStep / 8
-	// sweepPause lies between two steps, so that requests are served between
-	// them, and before another look at versions that readers hold.
+	// sweepPause is the delay between steps, which leaves time for requests. It is also the polling interval while readers
+	// pin compacted versions.
 	sweepPause = 5 * time.Millisecond
 )
 
 // runningSweeps counts the sweeps of this process.
 var runningSweeps atomic.Int32
 
-// sweeper removes from the disk what compaction made superfluous, a step at a
-// time. Its goroutine runs only while there is something to remove.
+// sweeper runs physical compaction: a sweep deletes compacted versions from disk in steps. Its goroutine runs only
+// while there is work.
 type sweeper struct {
 	store    *mvcc.Store
 	observer Observer
@@ -44,9 +44,9 @@ type sweeper struct {
 	// The fields below are protected by mu.
 
 	running, closed bool
-	// again says that a compaction came while the sweep ran.
+	// again is set if a compaction was applied since the last sweep began.
 	again bool
-	// failure is what stopped the last sweep, nil while one runs.
+	// failure is the last sweep's error. It is nil while a sweep runs.
 	failure error
 	// done is closed, and replaced, when a sweep has ended.
 	done chan struct{}
@@ -122,11 +122,11 @@ func (s *sweeper) sweep() error {
 	}
 }
 
-// pause keeps steps from running until release.
+// pause waits for the current step, and blocks further steps until resume.
 func (s *sweeper) pause()  { s.busy.Lock() }
 func (s *sweeper) resume() { s.busy.Unlock() }
 
-// await returns when the store has been swept up to rev, or can't be.
+// await waits until physical compaction has reached rev, or has failed.
 func (s *sweeper) await(ctx context.Context, rev int64) error {
 	for {
 		s.mu.Lock()

@@ -12,31 +12,31 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// ErrYounger is returned for a Prepare that meets keys held for an older transaction, while
-// its own holds others perhaps, and for a decision of a home that holds nothing for it which meets keys
-// held for any: it gives them back and begins again.
+// ErrYounger tells a coordinator to release its key locks and retry (wait-die). It is returned for a Prepare that
+// conflicts with an older transaction, unless Step.Patient is set, and for a decision on an unprepared primary shard
+// that conflicts with any key lock.
 var ErrYounger = errors.New("shard: an older transaction holds keys of it")
 
-// maxHeldBack and maxHeldBackBytes bound the commands of a shard that wait for transactions to let keys go.
+// maxBlocked and maxBlockedBytes bound a shard's commands that wait for key locks.
 const (
 	maxBlocked      = 5000
 	maxBlockedBytes = 256 << 20
-	// blockedReserve and heldBackReserveBytes are additional room for urgent commands.
+	// blockedReserve and blockedReserveBytes are additional room for urgent commands.
 	blockedReserve      = 5000
 	blockedReserveBytes = 16 << 20
 )
 
-// Step is a step of a transaction over several shards that its coordinator has a shard take.
+// Step is a coordinator's request to one participant of a cross-shard transaction.
 type Step struct {
-	// Prepare or Decision is the step.
+	// Exactly one of Prepare and Decision is set.
 	Prepare  *commit.Prepare
 	Decision *commit.Decision
-	// Patient says that the transaction holds nothing elsewhere: its Prepare waits for
-	// whoever holds keys of it, and else only for younger ones.
+	// Patient is set if the transaction has no locks on other shards, so its Prepare can wait for any transaction without
+	// deadlock. Otherwise it waits only for younger ones.
 	Patient bool
 }
 
-// kind is that of the step's command.
+// kind returns the step's command kind.
 func (s *Step) kind() Kind {
 	if s.Prepare != nil {
 		return kindPrepare
@@ -44,7 +44,7 @@ func (s *Step) kind() Kind {
 	return kindDecide
 }
 
-// append writes the step's message behind dst.
+// append appends the step's encoded message to dst.
 func (s *Step) append(dst []byte) []byte {
 	if s.Prepare != nil {
 		return s.Prepare.Append(dst)
@@ -52,10 +52,9 @@ func (s *Step) append(dst []byte) []byte {
 	return s.Decision.Append(dst)
 }
 
-// Take has the shard take a step of a transaction. It returns a commit.Prepared or a
-// commit.Outcome. Errors are those of Write, ErrAborted and ErrYounger. After any
-// error a Prepare may hold keys, unless it is raft.ErrNotApplied, raft.ErrNotLeader, ErrYounger
-// or a rejection.
+// Take replicates a transaction step, and returns a commit.Prepared or a commit.Outcome. Errors are those of Write,
+// ErrAborted and ErrYounger. A failed Prepare may still lock its keys, unless the error is raft.ErrNotApplied,
+// raft.ErrNotLeader, ErrYounger or a rejection by apply.
 func (d *Data) Take(ctx context.Context, g *Guard, s *Step) (any, error) {
 	o, err := d.take(ctx, raft.Proposal{}, g, s)
 	if err != nil {
@@ -64,9 +63,9 @@ func (d *Data) Take(ctx context.Context, g *Guard, s *Step) (any, error) {
 	return o.Result, o.Err
 }
 
-// take is Take with what p says of the command's id and term.
+// take implements Take. p has the ID and term of a forwarded command, and is otherwise zero.
 func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o raft.Outcome, err error) {
-	// A transaction that already holds keys here may finish while the shard waits to freeze.
+	// A transaction that is already prepared here may commit while the shard waits to freeze.
 	if s.Prepare != nil || s.Decision.Open != 0 {
 		if d.staging.draining.Load() > 0 {
 			return o, ErrFrozen
@@ -134,11 +133,11 @@ func writesOfOps(ops []mvcc.Placed) (w raft.Writes) {
 	return w
 }
 
-// access is what a command is for.
+// access describes the keys and leases that a command uses, for conflict checks against key locks.
 type access struct {
-	// reads and writes are the keys that it reads and may write.
+	// reads and writes are the command's read set and write set.
 	reads, writes []keys.Span
-	// leases are those that it may attach keys to, and end is the one that it ends, 0 for none.
+	// leases lists the leases that the command may attach keys to. end is the lease that it ends, or 0.
 	leases []int64
 	end    int64
 	// bytes is the size of the command.
@@ -147,15 +146,14 @@ type access struct {
 	urgent bool
 }
 
-// use notes that the command may attach keys to a lease, 0 for none.
+// use records that the command may attach keys to a lease. It ignores the ID 0.
 func (n *access) use(id int64) {
 	if id != 0 && !slices.Contains(n.leases, id) {
 		n.leases = append(n.leases, id)
 	}
 }
 
-// blockers returns the transactions that a command meets which needs n: it waits until they are
-// settled.
+// blockers returns the prepared transactions whose locks conflict with n.
 func (d *Data) blockers(n *access) (ids []commit.ID) {
 	for _, key := range d.store.Met(n.reads, n.writes) {
 		if id, err := commit.FromKey(key); err == nil {
@@ -173,22 +171,20 @@ func (d *Data) blockers(n *access) (ids []commit.ID) {
 	return ids
 }
 
-// free reports whether nothing keeps a command from being carried out that needs n. The keys of a
-// lease whose end is decided are there until its transaction is committed, and nothing can be
-// attached to it any more: so what names it waits until they are gone.
+// free reports whether a command can proceed: it conflicts with no lock and uses no intact lease. Such a lease accepts
+// no attachments, but cannot be reported as missing while its keys are still visible.
 func (d *Data) free(n *access) bool {
 	return len(d.blockers(n)) == 0 && !slices.ContainsFunc(n.leases, d.intact)
 }
 
-// intact reports whether the end of a lease is decided and its keys are not deleted yet.
+// intact reports whether a lease is ending, and the transaction that deletes its keys has yet to apply here.
 func (d *Data) intact(id int64) bool {
 	rec, ok := d.leases.Get(id)
 	return ok && rec.Intact
 }
 
-// awaitTurn waits until nobody holds what a Prepare is for, and until it is the next of those that wait
-// for that. It returns ErrYounger if an older transaction holds that or is before it, for which it
-// would have to wait with keys of its own in hand.
+// awaitTurn waits until a Prepare conflicts with no lock and is first among the queued Prepares for its keys. Unless
+// Step.Patient is set, it returns ErrYounger instead of waiting for an older transaction.
 func (d *Data) awaitTurn(ctx context.Context, s *Step, w *queuedPrepare) error {
 	n := &access{reads: s.Prepare.Reads, writes: s.Prepare.Writes, leases: s.Prepare.Leases}
 	if end := s.Prepare.End; !end.IsZero() {
@@ -226,8 +222,7 @@ func points(of [][]byte) []keys.Span {
 	return spans
 }
 
-// awaitFree waits until free, which says that nothing keeps a command from being carried out, or
-// enough returns true.
+// awaitFree blocks a command until free or giveUp returns true. It fails if too many commands are already blocked.
 func (d *Data) awaitFree(ctx context.Context, n *access, free, giveUp func() bool) error {
 	if free() {
 		return nil
@@ -245,13 +240,13 @@ func (d *Data) awaitFree(ctx context.Context, n *access, free, giveUp func() boo
 	return d.awaitAsLeader(ctx, func() bool { return free() || giveUp() })
 }
 
-// awaitAccess waits until nothing keeps a command from being carried out that needs n.
+// awaitAccess waits until no lock or intact lease blocks n.
 func (d *Data) awaitAccess(ctx context.Context, n *access) error {
 	return d.awaitFree(ctx, n, func() bool { return d.free(n) }, func() bool { return false })
 }
 
-// awaitAsLeader is Store.AwaitSettled for a leader: it returns raft.ErrNotLeader when this node
-// hears of another one, or stops, and ErrFrozen if the shard is paused.
+// awaitAsLeader is like AwaitSettled, but returns raft.ErrNotLeader if the leader changes or the replica stops, and
+// ErrFrozen if the shard is paused.
 func (d *Data) awaitAsLeader(ctx context.Context, ready func() bool) error {
 	_, over := d.replica.LeaderUntil()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -269,7 +264,8 @@ func (d *Data) awaitAsLeader(ctx context.Context, ready func() bool) error {
 	return ErrFrozen
 }
 
-// AwaitSettled is Store.AwaitSettled, for which the leader, if this node is it, has transactions settled at once.
+// AwaitSettled waits until ready returns true, and rechecks it whenever key locks change. A leader first proposes its
+// deferred Finish commands.
 func (d *Data) AwaitSettled(ctx context.Context, ready func() bool) error {
 	if ready() {
 		return nil
@@ -278,16 +274,16 @@ func (d *Data) AwaitSettled(ctx context.Context, ready func() bool) error {
 	return d.store.AwaitSettled(ctx, ready)
 }
 
-// hurryFor has transactions settled at once that a reader of some keys up to rev waits for, here or on another node; of all keys
-// where there are none.
+// hurryFor proposes the deferred Finish commands at once if key locks would block a read at rev, on any node. Without
+// spans, the read covers all keys.
 func (d *Data) hurryFor(rev int64, reads ...keys.Span) {
 	if d.store.HeldFrom(reads...) < rev {
 		d.replica.Hurry()
 	}
 }
 
-// Finish makes the changes of transactions that are committed. It may be repeated. Where nobody is known to wait for that it may take a
-// moment. Errors are those of Replica.Propose.
+// Finish applies the local changes of committed transactions. It is idempotent. The proposal is deferred unless a
+// caller is known to wait for it. Errors are those of Replica.Propose.
 func (d *Data) Finish(ctx context.Context, list []commit.Finish) error {
 	p := raft.Proposal{Kind: raft.Kind(kindFinish), Payload: commit.AppendFinishes(nil, list)}
 	awaited := d.store.Awaited() || d.staging.draining.Load() > 0
@@ -303,9 +299,8 @@ func (d *Data) Finish(ctx context.Context, list []commit.Finish) error {
 	return err
 }
 
-// Abort lets go what a transaction holds that this shard has not committed as its home, and sees
-// that it never holds or commits anything here. It returns what became of it. Errors are those of
-// Replica.Propose.
+// Abort releases a transaction's key locks and keeps it from preparing or committing on this shard, unless it has
+// already committed here. It returns the outcome. Errors are those of Replica.Propose.
 func (d *Data) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	result, err := d.replica.Propose(ctx, raft.Kind(kindAbort), commit.AppendIDs(nil, id))
 	if err != nil {
@@ -318,14 +313,13 @@ func (d *Data) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) 
 	return out, nil
 }
 
-// errOpen says that a transaction's coordinator has still to decide.
+// errOpen means that a transaction's coordinator has yet to decide.
 var errOpen = errors.New("the transaction is being decided")
 
-// Settled asks the transaction's home what became of it, for a participant that holds keys of
-// it. Only that it is committed is taken from what this node has applied. Unless its
-// coordinator goes on with it, and says so within the time that a node takes to answer, it is
-// aborted. Errors are those of Replica.Propose, and
-// raft.ErrTimeout while it is open.
+// Settled returns a transaction's outcome. A prepared participant calls it on the primary shard. Only a commit is
+// reported from local state, which may be stale. Otherwise it aborts the transaction through the log, unless the
+// coordinator confirms within Replica.AnswerTimeout that the attempt is running; then it returns raft.ErrTimeout. Other
+// errors are those of Replica.Propose.
 func (d *Data) Settled(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	if rev, ended := d.transactions.Outcome(id); ended && rev != 0 {
 		return commit.Outcome{Rev: rev}, nil

@@ -14,8 +14,8 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// A home that holds nothing for a transaction commits it once, if nobody holds what it puts and it was
-// not aborted. It forgets with it what is over, as with a Prepare.
+// An unprepared primary commits a transaction once, if its keys are unlocked and it was not aborted. Like a Prepare,
+// the decision advances the low-water mark.
 func TestDecisionWithoutAPrepare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)

@@ -13,10 +13,9 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// Write puts one of etcd's requests through the log and returns etcd's answer to
-// it, whose header has the revision alone. g is nil for a request that is not
-// guarded. Errors are those of Replica.Propose, the rejections of mvcc and lease, and
-// for a guarded one ErrOutdated and ErrForbidden.
+// Write replicates a request and returns its response, whose header has only the revision. g is the authorization
+// precondition, or nil. Errors are those of Replica.Propose, the rejections of mvcc and lease, ErrFrozen, ErrOutdated
+// and ErrForbidden.
 func (d *Data) Write(ctx context.Context, g *Guard, kind Kind, request proto.Message) (any, error) {
 	payload, err := raft.EncodeRequest(request)
 	if err != nil {
@@ -110,8 +109,8 @@ func (s *Sent) proposal() raft.Proposal {
 	return raft.Proposal{Kind: raft.Kind(s.Kind), Payload: s.Request, Term: s.Term, ID: s.ID}
 }
 
-// admitProposal has the leader's rules for a client's request. It waits for key locks, and completes p with the guard g,
-// which may be nil. If leases of other shards must be registered first, it returns those and leaves the guard out.
+// admitProposal applies the leader's checks to a client's request. It waits for key locks, and wraps p's command with
+// g, which may be nil. If foreign leases must be registered first, it returns those and does not wrap the command.
 func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Proposal, request proto.Message, g *Guard) (foreign []int64, _ error) {
 	n, err := d.describe(p, request)
 	if err == nil && n != nil && !d.free(n) {
@@ -130,7 +129,7 @@ func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Pr
 	return nil, nil
 }
 
-// describe admits a client's request and completes its proposal. It returns what the request needs of an ordered shard, or nil.
+// describe admits a client's request and completes its proposal. On an ordered shard, it returns the keys and leases used.
 func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *access, err error) {
 	if err := d.admit(len(p.Payload)); err != nil {
 		return nil, err
@@ -157,7 +156,7 @@ func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *access, err
 	n := &access{reads: reads, writes: writes, bytes: len(p.Payload), urgent: p.Priority != raft.Ordinary}
 	switch req := request.(type) {
 	case *pb.LeaseRevokeRequest:
-		n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // as far as it can be known here
+		n.end, n.writes = req.ID, points(d.leases.Keys(req.ID)) // more keys may be attached before apply
 	case *pb.PutRequest:
 		n.use(req.Lease)
 	case *pb.TxnRequest:
