@@ -47,23 +47,23 @@ func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64
 	if err != nil || len(ids) == 0 {
 		return nil
 	}
-	var home dataShard
+	var owner dataShard
 	for _, id := range ids {
 		d, err := r.lease(id)
-		if err != nil || home != nil && d != home {
+		if err != nil || owner != nil && d != owner {
 			return nil
 		}
-		home = d
+		owner = d
 	}
 	if a.users.Enabled {
 		if denied, err := r.deniedLeases(ctx, contract.Grouped, a, ids); err != nil || len(denied) > 0 {
 			return nil
 		}
 	}
-	if r.holdsOnAll(a) != nil {
+	if r.stillValidOnAll(a) != nil {
 		return nil
 	}
-	_ = r.atLeader(ctx, home, func(ctx context.Context, l leader.Leader) error {
+	_ = r.atLeader(ctx, owner, func(ctx context.Context, l leader.Leader) error {
 		ttls, err = l.RenewBatch(ctx, a.epoch(), ids)
 		return err
 	})

@@ -91,7 +91,7 @@ func (r *routing) backupState(ctx context.Context, allowStale bool) (*backupStat
 	case r.partial():
 		return nil, ErrIncompleteBackup
 	}
-	return r.heldBackup(), nil
+	return r.localBackup(), nil
 }
 
 // leaderless reports whether a shard has no leader that this node knows.
@@ -104,8 +104,8 @@ func (r *routing) leaderless() bool {
 	return false
 }
 
-// heldBackup is all that this node holds of each shard, which need not be of one revision.
-func (r *routing) heldBackup() *backupState {
+// localBackup is all that this node holds of each shard, which need not be of one revision.
+func (r *routing) localBackup() *backupState {
 	s := &backupState{leases: make(map[int64]lease.Record), view: &view{r: r, compacted: -1}, users: r.knownUsers()}
 	for _, d := range r.local {
 		d.Between(func() {
@@ -173,7 +173,7 @@ func (r *routing) openBackup(ctx context.Context) (*backupState, error) {
 
 // openPinned opens a view of all keys that stays readable until it is closed.
 func (r *routing) openPinned(ctx context.Context) (*view, error) {
-	l, err := r.openView(ctx, []keys.Span{{}}, fresh{})
+	l, err := r.openView(ctx, []keys.Span{{}}, freshness{})
 	if err != nil {
 		return nil, err
 	}

@@ -26,7 +26,7 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	}
 	return resp, r.reroute(ctx, func(rt *routing) error {
 		for _, d := range rt.shards {
-			if err := rt.awaitSweptOf(ctx, d, req.Revision); err != nil {
+			if err := rt.awaitPhysicalCompaction(ctx, d, req.Revision); err != nil {
 				return err
 			}
 		}
@@ -37,7 +37,7 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
 		// After errMoved it goes through the order, which is about to begin.
-		if resp, err := r.compactAlone(ctx, d, req); !errors.Is(err, errMoved) {
+		if resp, err := r.compactSolo(ctx, d, req); !errors.Is(err, errMoved) {
 			return resp, err
 		}
 	}
@@ -55,13 +55,13 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 		return 0, nil
 	}
 	// A transaction whose primary shard is down keeps its key locks, which hold back the compaction of a healthy shard.
-	overdue := time.Now().Add(r.election + reports.Interval)
+	deadline := time.Now().Add(r.election + reports.Interval)
 	follows := func(d dataShard) bool {
-		return hasLeader(d) && (d.Compacted() >= rev || time.Now().Before(overdue) || len(r.Leaderless()) == 0)
+		return hasLeader(d) && (d.Compacted() >= rev || time.Now().Before(deadline) || len(r.Leaderless()) == 0)
 	}
 	return rev, r.reroute(ctx, func(rt *routing) error {
 		for _, d := range rt.shards {
-			if err := whileLed(ctx, d, follows, func(ctx context.Context) error { return rt.awaitSweptOf(ctx, d, rev) }); err != nil {
+			if err := whileLed(ctx, d, follows, func(ctx context.Context) error { return rt.awaitPhysicalCompaction(ctx, d, rev) }); err != nil {
 				return err
 			}
 		}
@@ -100,9 +100,9 @@ func (r *Router) Reclaimable() (bytes int64) {
 	return bytes
 }
 
-// awaitSweptOf gives up with shard.ErrFrozen under a newer routing: a shard that is retired or moved may
+// awaitPhysicalCompaction gives up with shard.ErrFrozen under a newer routing: a shard that is retired or moved may
 // never reach the compaction here.
-func (r *routing) awaitSweptOf(ctx context.Context, d dataShard, rev int64) error {
+func (r *routing) awaitPhysicalCompaction(ctx context.Context, d dataShard, rev int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stop := context.AfterFunc(r.layout.Current, cancel)
@@ -114,9 +114,9 @@ func (r *routing) awaitSweptOf(ctx context.Context, d dataShard, rev int64) erro
 	return err
 }
 
-// compactAlone compacts the one shard of a cluster that counts by itself. The shard may
+// compactSolo compacts the one shard of a cluster that counts by itself. The shard may
 // become an ordered one meanwhile, which takes no such command.
-func (r *Router) compactAlone(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
+func (r *Router) compactSolo(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		if d.Shape().Ordered {
 			return errMoved
@@ -134,7 +134,7 @@ func (r *Router) compactAlone(ctx context.Context, d dataShard, req *pb.Compacti
 func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionResponse, error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
-	now, err := r.newestNumber(ctx)
+	now, err := r.newestRevision(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -78,7 +78,7 @@ func (r *routing) grant(ctx context.Context, id int64, c command) (*pb.LeaseGran
 		return nil, err
 	}
 	for {
-		issued, err := r.issued(ctx, d)
+		issued, err := r.headerRevision(ctx, d)
 		if err != nil {
 			return nil, err
 		}
@@ -98,18 +98,18 @@ func (r *routing) grant(ctx context.Context, id int64, c command) (*pb.LeaseGran
 	}
 }
 
-// issued returns a revision for the header of a call that has no number of its own, if
+// headerRevision returns a revision for the header of a call that has no number of its own, if
 // several shards share the order of revisions; 0 where the shard of the call counts by
 // itself, and its answer has the revision. It is not below that of any change that was
 // acknowledged before, and below that of every change that begins later: asked for before
 // the call takes effect, it is of that moment.
-func (r *Router) issued(ctx context.Context, d dataShard) (int64, error) {
+func (r *Router) headerRevision(ctx context.Context, d dataShard) (int64, error) {
 	if !d.Shape().Ordered {
 		return 0, nil
 	}
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
-	now, err := r.newestNumber(ctx)
+	now, err := r.newestRevision(ctx)
 	return now.Newest, err
 }
 
@@ -139,7 +139,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 		return nil, err
 	}
 	if d.Shape().Ordered && r.EndsTogether() {
-		resp, err := r.revokeTogether(ctx, a, d, req.ID)
+		resp, err := r.revokeAtomically(ctx, a, d, req.ID)
 		if errors.Is(err, lease.ErrEnding) {
 			// It has expired, and was there first.
 			if err := r.awaitEnded(ctx, req.ID); err != nil {
@@ -169,7 +169,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 		return nil, err
 	}
 	// Each shard has deleted its keys at a revision of its own, all up to this one.
-	if resp.Header.Revision, err = r.issued(ctx, d); err != nil {
+	if resp.Header.Revision, err = r.headerRevision(ctx, d); err != nil {
 		return nil, err
 	}
 	r.noteShown(resp.Header)
@@ -267,12 +267,12 @@ func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiv
 		return nil, err
 	}
 	header := r.header()
-	life, rev, err := r.life(ctx, a, d, req)
+	life, rev, err := r.timeToLive(ctx, a, d, req)
 	if err != nil {
 		return nil, a.refused(err)
 	}
 	if req.Keys {
-		if err := r.mayHear(ctx, a, d, life.Keys); err != nil {
+		if err := r.mayListKeys(ctx, a, d, life.Keys); err != nil {
 			return nil, err
 		}
 	}
@@ -287,11 +287,11 @@ func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiv
 	}, nil
 }
 
-// life asks a lease's home for what the lease has left, and all shards that may have
+// timeToLive asks a lease's home for what the lease has left, and all shards that may have
 // keys of it for those. The keys are those of one revision; which shards may have some
 // is asked once that is in hand, so that none is missed. rev is the revision, 0 where only
 // the home was asked.
-func (r *routing) life(ctx context.Context, a access, d dataShard, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
+func (r *routing) timeToLive(ctx context.Context, a access, d dataShard, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	ordered := d.Shape().Ordered
@@ -301,15 +301,15 @@ func (r *routing) life(ctx context.Context, a access, d dataShard, req *pb.Lease
 		}
 	}
 	for {
-		before, err := r.lifeAtHome(ctx, a, d, req.ID, req.Keys && !ordered)
+		before, err := r.timeToLiveAtOwner(ctx, a, d, req.ID, req.Keys && !ordered)
 		if err != nil || !req.Keys || !ordered {
 			return before, 0, err
 		}
-		now, err := r.newestNumber(ctx)
+		now, err := r.newestRevision(ctx)
 		if err != nil {
 			return before, 0, err
 		}
-		life, err := r.lifeAtHome(ctx, a, d, req.ID, false)
+		life, err := r.timeToLiveAtOwner(ctx, a, d, req.ID, false)
 		if err != nil {
 			return life, 0, err
 		}
@@ -324,8 +324,8 @@ func (r *routing) life(ctx context.Context, a access, d dataShard, req *pb.Lease
 	}
 }
 
-// lifeAtHome asks a lease's home alone.
-func (r *Router) lifeAtHome(ctx context.Context, a access, d dataShard, id int64, keys bool) (life shard.LeaseLife, err error) {
+// timeToLiveAtOwner asks a lease's home alone.
+func (r *Router) timeToLiveAtOwner(ctx context.Context, a access, d dataShard, id int64, keys bool) (life shard.LeaseLife, err error) {
 	for {
 		found := false
 		err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
@@ -347,7 +347,7 @@ func (r *Router) lifeAtHome(ctx context.Context, a access, d dataShard, id int64
 
 // attachedKeys returns the keys that hang on a lease at revision rev, in order.
 func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.LeaseLife, rev int64) ([][]byte, error) {
-	shards, err := r.withHolders(d, life.Holders)
+	shards, err := r.leaseShards(d, life.Holders)
 	if err != nil {
 		return nil, err
 	}
@@ -355,7 +355,7 @@ func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.Leas
 	for i, h := range shards {
 		holders[i].d = h
 	}
-	if err := r.promise(ctx, holders, rev); err != nil {
+	if err := r.closeAll(ctx, holders, rev); err != nil {
 		return nil, err
 	}
 	var all [][]byte
@@ -373,11 +373,11 @@ func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.Leas
 	return all, nil
 }
 
-// withHolders returns the home of a lease, followed by the other shards that may have keys of it.
+// leaseShards returns the home of a lease, followed by the other shards that may have keys of it.
 // registered are the shard IDs in its record.
-func (r *routing) withHolders(home dataShard, registered []uint64) ([]dataShard, error) {
+func (r *routing) leaseShards(owner dataShard, registered []uint64) ([]dataShard, error) {
 	others, err := r.descendants(registered)
-	return append([]dataShard{home}, slices.DeleteFunc(others, func(d dataShard) bool { return d == home })...), err
+	return append([]dataShard{owner}, slices.DeleteFunc(others, func(d dataShard) bool { return d == owner })...), err
 }
 
 var _ contract.OtherShards = (*Router)(nil)
@@ -387,11 +387,11 @@ var _ contract.OtherShards = (*Router)(nil)
 func (r *Router) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
 	retired := false
 	err = r.reroute(ctx, func(rt *routing) error {
-		home, err := rt.lease(id)
+		owner, err := rt.lease(id)
 		if retired = rt.retired(shardID); retired || err != nil {
 			return err
 		}
-		return r.atLeader(ctx, home, func(ctx context.Context, l leader.Leader) error {
+		return r.atLeader(ctx, owner, func(ctx context.Context, l leader.Leader) error {
 			incarnation, err = l.Register(ctx, id, shardID)
 			return err
 		})
@@ -446,7 +446,7 @@ func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) 
 			}
 		}
 	}
-	if err := r.holdsOnAll(a); err != nil {
+	if err := r.stillValidOnAll(a); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(resp.Leases, func(a, b *pb.LeaseStatus) int { return cmp.Compare(a.ID, b.ID) })

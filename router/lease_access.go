@@ -13,8 +13,8 @@ import (
 
 // leaseCheck is a check of the caller's permission for every key of a lease.
 type leaseCheck struct {
-	// home is the shard that owns the lease id.
-	home  dataShard
+	// owner is the shard that owns the lease id.
+	owner dataShard
 	id    int64
 	right func(id auth.Identity, key, end []byte) error
 	// scope limits the read barriers. It and admit may be nil.
@@ -23,12 +23,12 @@ type leaseCheck struct {
 }
 
 // mayRenew checks the caller's permission to write every key of a lease.
-func (r *routing) mayRenew(ctx context.Context, a access, home dataShard, id int64, admit contract.AdmitFunc) error {
+func (r *routing) mayRenew(ctx context.Context, a access, owner dataShard, id int64, admit contract.AdmitFunc) error {
 	if !a.users.Enabled {
-		return r.holdsOnAll(a)
+		return r.stillValidOnAll(a)
 	}
 	writable, all := a.users.Writable(a.id)
-	c := leaseCheck{home: home, id: id, right: a.users.Write, admit: admit, scope: &contract.Scope{Lease: id, Restricted: !all, Writable: writable}}
+	c := leaseCheck{owner: owner, id: id, right: a.users.Write, admit: admit, scope: &contract.Scope{Lease: id, Restricted: !all, Writable: writable}}
 	if err := r.everyKey(ctx, a, c); !errors.Is(err, auth.ErrPermissionDenied) {
 		return err
 	}
@@ -39,7 +39,7 @@ func (r *routing) mayRenew(ctx context.Context, a access, home dataShard, id int
 // everyKey checks the sender's right to every key of a lease that was attached before the
 // call, wherever it lies. It also confirms that the users and roles are current.
 func (r *routing) everyKey(ctx context.Context, a access, c leaseCheck) error {
-	if err := r.confirmScope(ctx, c.home, c.scope); err != nil {
+	if err := r.confirmScope(ctx, c.owner, c.scope); err != nil {
 		return err
 	}
 	if a.users.Admin(a.id) != nil {
@@ -47,7 +47,7 @@ func (r *routing) everyKey(ctx context.Context, a access, c leaseCheck) error {
 			return err
 		}
 	}
-	return r.holdsOnAll(a)
+	return r.stillValidOnAll(a)
 }
 
 // shardsToCheck returns the shards on which a lease may have keys that the caller has no permission for. It requires a
@@ -56,11 +56,11 @@ func (r *routing) shardsToCheck(ctx context.Context, a access, c leaseCheck) ([]
 	if c.id == 0 {
 		return nil, nil // no lease has this ID, which would ask for the keys of all
 	}
-	owned, err := c.home.ownedLease(ctx, c.id, c.scope)
+	owned, err := c.owner.ownedLease(ctx, c.id, c.scope)
 	if err != nil {
 		return nil, err
 	}
-	holders, err := r.withHolders(c.home, owned.registered)
+	holders, err := r.leaseShards(c.owner, owned.registered)
 	return slices.DeleteFunc(holders, func(d dataShard) bool { return a.covers(d, c.right) }), err
 }
 
@@ -83,9 +83,9 @@ func (r *routing) everyKeyOf(ctx context.Context, a access, c leaseCheck) error 
 
 // confirmOthers confirms the shards that may have keys of a lease, except its owner.
 func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dataShard) error {
-	needed := []uint64{c.home.ShardID()}
+	needed := []uint64{c.owner.ShardID()}
 	for _, d := range holders {
-		if d != c.home {
+		if d != c.owner {
 			needed = append(needed, d.ShardID())
 		}
 	}
@@ -104,12 +104,12 @@ func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dat
 	return g.Wait()
 }
 
-// mayHear reports whether the sender may hear of the keys of a lease, which were looked up
+// mayListKeys reports whether the sender may hear of the keys of a lease, which were looked up
 // before the call.
-func (r *routing) mayHear(ctx context.Context, a access, home dataShard, keys [][]byte) error {
+func (r *routing) mayListKeys(ctx context.Context, a access, owner dataShard, keys [][]byte) error {
 	if a.users.Enabled {
 		// A promise proves which keys there are, not which fences.
-		if err := r.confirm(ctx, home); err != nil {
+		if err := r.confirm(ctx, owner); err != nil {
 			return err
 		}
 	}
@@ -120,5 +120,5 @@ func (r *routing) mayHear(ctx context.Context, a access, home dataShard, keys []
 			}
 		}
 	}
-	return r.holdsOnAll(a)
+	return r.stillValidOnAll(a)
 }

@@ -14,8 +14,8 @@ import (
 // A lease with keys on several shards ends in one transaction over its home and those shards: all
 // its keys are deleted at the transaction's revision.
 
-// revokeTogether revokes a lease that may have keys on several shards.
-func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id int64) (*pb.LeaseRevokeResponse, error) {
+// revokeAtomically revokes a lease that may have keys on several shards.
+func (r *routing) revokeAtomically(ctx context.Context, a access, d dataShard, id int64) (*pb.LeaseRevokeResponse, error) {
 	for {
 		if local := d.replica(); local == nil || len(local.Holders(id)) == 0 {
 			resp, err := write[shard.Revoked](ctx, r, d, a.command(shard.KindLeaseRevokeHere, &pb.LeaseRevokeRequest{ID: id}, id))
@@ -30,7 +30,7 @@ func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id 
 		if !owned.exists {
 			continue // this replica has just heard of its end
 		}
-		rev, err := r.endTogether(ctx, a, d, commit.End{Lease: owned.ref})
+		rev, err := r.endAtomically(ctx, a, d, commit.End{Lease: owned.ref})
 		if errors.Is(err, lease.ErrNotFound) {
 			now, failed := d.ownedLease(ctx, id, nil)
 			if failed != nil {
@@ -51,9 +51,9 @@ func (r *routing) revokeTogether(ctx context.Context, a access, d dataShard, id 
 
 // End ends a lease whose end its home has decided, unless it has ended. If the home has been retired,
 // its successor does that.
-func (r *Router) End(ctx context.Context, home uint64, ref lease.Ref) error {
-	err := r.unlessRetired(ctx, home, func(rt *routing, d dataShard) error {
-		_, err := rt.endTogether(ctx, access{}, d, commit.End{Lease: ref, Decided: true})
+func (r *Router) End(ctx context.Context, owner uint64, ref lease.Ref) error {
+	err := r.unlessRetired(ctx, owner, func(rt *routing, d dataShard) error {
+		_, err := rt.endAtomically(ctx, access{}, d, commit.End{Lease: ref, Decided: true})
 		return err
 	})
 	if errors.Is(err, lease.ErrNotFound) {
@@ -64,22 +64,24 @@ func (r *Router) End(ctx context.Context, home uint64, ref lease.Ref) error {
 
 // EndsTogether reports whether leases with keys on several shards end in transactions: all nodes must
 // know how.
-func (r *Router) EndsTogether() bool { return r.allowsWide() && r.system.State().EndsTogether() }
+func (r *Router) EndsTogether() bool {
+	return r.crossShardConfigured() && r.system.State().EndsTogether()
+}
 
-// endTogether ends a lease in a transaction and returns its revision.
-func (r *routing) endTogether(ctx context.Context, a access, home dataShard, end commit.End) (int64, error) {
-	t := &coordinated{r: r, access: a, home: home, end: end}
-	return carryOut(ctx, t, t.endLease)
+// endAtomically ends a lease in a transaction and returns its revision.
+func (r *routing) endAtomically(ctx context.Context, a access, owner dataShard, end commit.End) (int64, error) {
+	t := &coordinator{r: r, access: a, primary: owner, end: end}
+	return runAttempts(ctx, t, t.endLease)
 }
 
 // endLease makes one attempt at the end of a lease.
-func (t *coordinated) endLease(ctx context.Context, id commit.ID, open uint64) (int64, error) {
-	owned, err := t.home.ownedLease(ctx, t.end.Lease.ID, nil)
+func (t *coordinator) endLease(ctx context.Context, id commit.ID, lowWater uint64) (int64, error) {
+	owned, err := t.primary.ownedLease(ctx, t.end.Lease.ID, nil)
 	if err != nil {
 		return 0, err
 	}
 	t.end.Shards = owned.registered
-	shards, err := t.r.withHolders(t.home, t.end.Shards)
+	shards, err := t.r.leaseShards(t.primary, t.end.Shards)
 	if err != nil {
 		return 0, err
 	}
@@ -87,7 +89,7 @@ func (t *coordinated) endLease(ctx context.Context, id commit.ID, open uint64) (
 	for _, d := range shards {
 		t.participants = append(t.participants, participant{d: d})
 	}
-	if _, err := t.prepare(ctx, id, open); err != nil {
+	if _, err := t.prepare(ctx, id, lowWater); err != nil {
 		return 0, err
 	}
 	decision := &commit.Decision{ID: id}

@@ -85,7 +85,7 @@ func (r *routing) deniedLeases(ctx context.Context, mode contract.Mode, a access
 		return nil, err
 	}
 	for i, id := range ids {
-		if holders[i], err = r.shardsToCheck(ctx, a, leaseCheck{home: owners[i], id: id, right: right}); err != nil {
+		if holders[i], err = r.shardsToCheck(ctx, a, leaseCheck{owner: owners[i], id: id, right: right}); err != nil {
 			return nil, err
 		}
 	}

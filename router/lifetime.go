@@ -14,8 +14,8 @@ type lifetime struct {
 	wg     sync.WaitGroup
 
 	mu sync.Mutex
-	// over is protected by mu.
-	over bool
+	// stopped is protected by mu.
+	stopped bool
 }
 
 func newLifetime() *lifetime {
@@ -28,7 +28,7 @@ func newLifetime() *lifetime {
 func (l *lifetime) run(fn func(ctx context.Context)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.over {
+	if l.stopped {
 		return raft.ErrStopped
 	}
 	l.wg.Go(func() { fn(l.ctx) })
@@ -38,7 +38,7 @@ func (l *lifetime) run(fn func(ctx context.Context)) error {
 // end ends what runs and waits for it.
 func (l *lifetime) end() {
 	l.mu.Lock()
-	l.over = true
+	l.stopped = true
 	l.mu.Unlock()
 	l.cancel(raft.ErrStopped)
 	l.wg.Wait()

@@ -77,7 +77,7 @@ func (r *routing) lockShard(c *lockcmd.Command) (dataShard, error) {
 		}
 	}
 	for _, l := range c.GetGrants() {
-		if home, _ := r.lease(l.GetId()); home != d {
+		if owner, _ := r.lease(l.GetId()); owner != d {
 			return nil, ErrSeveralShards
 		}
 	}

@@ -42,7 +42,7 @@ func (r *Router) ClusterRevision(ctx context.Context) (rev int64, err error) {
 			rev = d.Rev()
 			return err
 		}
-		now, err := r.newestNumber(ctx)
+		now, err := r.newestRevision(ctx)
 		rev = now.Newest
 		return err
 	})
@@ -150,7 +150,7 @@ func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 // at as it is here.
 func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) error {
 	for {
-		l, err := r.direct.openView(ctx, []keys.Span{{}}, fresh{serializable: len(r.shards) == 1 && !r.layout.State.Resharded(), rev: rev})
+		l, err := r.direct.openView(ctx, []keys.Span{{}}, freshness{serializable: len(r.shards) == 1 && !r.layout.State.Resharded(), rev: rev})
 		if err != nil {
 			return err
 		}

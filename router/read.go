@@ -41,18 +41,18 @@ func (b backend) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse,
 // readRange answers a range request, if the sender may read its keys.
 func (r *routing) readRange(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
 	check := func(a access) error { return a.users.Read(a.id, q.keys.Key, q.keys.RangeEnd) }
-	return as[*pb.RangeResponse](r.read(ctx, q, fresh{serializable: q.keys.Serializable, rev: q.keys.Revision}, check))
+	return as[*pb.RangeResponse](r.read(ctx, q, freshness{serializable: q.keys.Serializable, rev: q.keys.Revision}, check))
 }
 
 // read answers a request that only reads, if it passes check.
-func (r *routing) read(ctx context.Context, q readRequest, f fresh, check func(access) error) (resp response, err error) {
+func (r *routing) read(ctx context.Context, q readRequest, f freshness, check func(access) error) (resp response, err error) {
 	spans := q.spans()
 	if s := r.onlyRemote(spans); s != nil {
-		freshness := holder.Read_FRESHNESS_LINEARIZABLE
+		level := holder.Read_FRESHNESS_LINEARIZABLE
 		if f.serializable {
-			freshness = holder.Read_FRESHNESS_SERIALIZABLE
+			level = holder.Read_FRESHNESS_SERIALIZABLE
 		}
-		resp, err = s.readChecked(ctx, q, freshness, check)
+		resp, err = s.readChecked(ctx, q, level, check)
 	} else {
 		err = r.readAt(ctx, spans, f, check, func(l *view) error {
 			resp, err = q.answer(ctx, l)
@@ -69,7 +69,7 @@ func (r *routing) read(ctx context.Context, q readRequest, f fresh, check func(a
 // readAt calls read with the keys in spans at one revision, if the sender may and
 // nothing of that has changed when they were read; again if what was read has been
 // replaced meanwhile.
-func (r *routing) readAt(ctx context.Context, spans []keys.Span, f fresh, check func(access) error, read func(*view) error) error {
+func (r *routing) readAt(ctx context.Context, spans []keys.Span, f freshness, check func(access) error, read func(*view) error) error {
 	for {
 		l, err := r.openView(ctx, spans, f)
 		if err != nil {
@@ -112,7 +112,7 @@ func (r *Router) readIn(ctx context.Context, l *view, check func(access) error, 
 	}
 	err = read(l)
 	for _, v := range l.views {
-		if changed := a.holds(v.d); changed != nil {
+		if changed := a.stillValid(v.d); changed != nil {
 			return changed
 		}
 	}
@@ -131,7 +131,7 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes
 func (r *routing) tryRangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
-	l, err := r.openView(ctx, []keys.Span{span}, fresh{serializable: req.Serializable, rev: req.Revision})
+	l, err := r.openView(ctx, []keys.Span{span}, freshness{serializable: req.Serializable, rev: req.Revision})
 	if err != nil {
 		return r.refusal(ctx, check, err)
 	}

@@ -47,7 +47,7 @@ func (s *remoteShard) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, 
 }
 
 // lease is the holder's side of ownedLease.
-func (h held) lease(ctx context.Context, id int64, scope *contract.Scope) (*holder.Answer, error) {
+func (h servingReplica) lease(ctx context.Context, id int64, scope *contract.Scope) (*holder.Answer, error) {
 	l, err := h.d.ownedLease(ctx, id, scope)
 	if !l.exists {
 		return &holder.Answer{}, err
@@ -56,7 +56,7 @@ func (h held) lease(ctx context.Context, id int64, scope *contract.Scope) (*hold
 }
 
 // allLeases is the holder's side of remoteShard.allLeases.
-func (h held) allLeases(ctx context.Context) (*holder.Answer, error) {
+func (h servingReplica) allLeases(ctx context.Context) (*holder.Answer, error) {
 	if err := h.d.chargeLeases(ctx); err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (h held) allLeases(ctx context.Context) (*holder.Answer, error) {
 }
 
 // leaseKeys is the holder's side of AttachedAt.
-func (h held) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
+func (h servingReplica) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
 	a = new(holder.Answer)
 	if q.GetRevision() == 0 {
 		except, _, _ := keys.CutSet(q.GetExcept()) // an older gateway sends no set, and gets all keys
@@ -79,7 +79,7 @@ func (h held) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Ans
 		})
 		return a, cmp.Or(err, budget.MeterOf(ctx).Charge(ctx, size))
 	}
-	if err := h.promised(ctx, h.d, q.GetRevision(), nil); err != nil {
+	if err := h.closeRevision(ctx, h.d, q.GetRevision(), nil); err != nil {
 		return nil, err
 	}
 	a.Keys, err = h.d.AttachedAt(ctx, q.GetLease(), q.GetRevision())

@@ -66,7 +66,7 @@ func (q readRequest) answer(ctx context.Context, l *view) (response, error) {
 		}
 	}
 	if reads, _ := readOnly(q.txn); !reads {
-		return l.lookOnly(ctx, q.txn)
+		return l.evaluateReadOnly(ctx, q.txn)
 	}
 	return l.txn(ctx, q.txn)
 }
@@ -177,7 +177,7 @@ func decodeRead(read *holder.Read) (q readRequest, err error) {
 }
 
 // read is the holder's side of remoteShard.read.
-func (h held) read(ctx context.Context, read *holder.Read, scope *contract.Scope) (*holder.Answer, error) {
+func (h servingReplica) read(ctx context.Context, read *holder.Read, scope *contract.Scope) (*holder.Answer, error) {
 	q, err := decodeRead(read)
 	if err != nil {
 		return nil, err
@@ -196,10 +196,10 @@ func (h held) read(ctx context.Context, read *holder.Read, scope *contract.Scope
 	return a, addResponse(a, resp)
 }
 
-func (h held) openFresh(ctx context.Context, q readRequest, f holder.Read_Freshness) (*view, error) {
+func (h servingReplica) openFresh(ctx context.Context, q readRequest, f holder.Read_Freshness) (*view, error) {
 	switch f {
 	case holder.Read_FRESHNESS_LINEARIZABLE, holder.Read_FRESHNESS_SERIALIZABLE:
-		return h.openView(ctx, q.spans(), fresh{serializable: f == holder.Read_FRESHNESS_SERIALIZABLE, rev: q.keys.GetRevision()})
+		return h.openView(ctx, q.spans(), freshness{serializable: f == holder.Read_FRESHNESS_SERIALIZABLE, rev: q.keys.GetRevision()})
 	case holder.Read_FRESHNESS_CONFIRMED:
 		return h.openInShard(ctx, reading{h.d, q.spans()}, q.scope, h.confirmScope)
 	case holder.Read_FRESHNESS_STALE:

@@ -105,19 +105,19 @@ type Router struct {
 	holding  Holding
 	// recording is set while this node records that all shards have an auth epoch barrier.
 	recording atomic.Bool
-	// wideWrites is Config.WideWrites.
-	wideWrites bool
-	userStore  contract.UserStore
-	// nobody is what there is of users where the system shard's state has none.
-	nobody   *auth.State
+	// crossShardWrites is Config.WideWrites.
+	crossShardWrites bool
+	userStore        contract.UserStore
+	// noUsers is what there is of users where the system shard's state has none.
+	noUsers  *auth.State
 	replicas Replicas
 	// current caches the routing of the latest layout; rerouting orders its replacements.
 	current   atomic.Pointer[routing]
 	rerouting sync.Mutex
 	timeout   time.Duration
 	compact   func(ctx context.Context) error
-	// promiser asks for what watches wait for.
-	promiser *promiser
+	// revisionCloser asks for what watches wait for.
+	revisionCloser *revisionCloser
 	// newest is what calls on this node ask the oracle together.
 	newest share.Share[struct{}, raft.Block]
 	// attempts are the transactions over several shards that this node coordinates.
@@ -135,8 +135,8 @@ type Router struct {
 // New returns a router.
 func New(c Config) *Router {
 	r := &Router{
-		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: cmp.Or(c.PeerLeaders, adaptLeaders(c.Leaders)), self: c.Self, wideWrites: c.WideWrites,
-		userStore: adaptUserStore(cmp.Or(c.UserStore, c.Directory)), nobody: auth.New(), replicas: c.Replicas, timeout: c.Timeout, compact: c.Compactor,
+		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: cmp.Or(c.PeerLeaders, adaptLeaders(c.Leaders)), self: c.Self, crossShardWrites: c.WideWrites,
+		userStore: adaptUserStore(cmp.Or(c.UserStore, c.Directory)), noUsers: auth.New(), replicas: c.Replicas, timeout: c.Timeout, compact: c.Compactor,
 	}
 	r.holders, r.reports, r.election, r.suspect = cmp.Or(c.PeerHolders, adaptHolders(c.Holders)), cmp.Or(c.Reports, new(reports.Board)), c.Election, c.Suspect
 	if r.holding.r = r; r.suspect == nil {
@@ -146,7 +146,7 @@ func New(c Config) *Router {
 	if r.delivery = c.Delivery; r.delivery == nil {
 		r.delivery = delivery.NewNode(budget.NewSet(budget.Limits{}))
 	}
-	r.promiser, r.running, r.started = newPromiser(r), newLifetime(), time.Now()
+	r.revisionCloser, r.running, r.started = newRevisionCloser(r), newLifetime(), time.Now()
 	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]
 	r.newest.Ask = func(ctx context.Context, _ struct{}) (raft.Block, error) {
 		ctx, cancel := r.bounded(ctx)
@@ -172,7 +172,7 @@ func (r *Router) Resume(ctx context.Context) error {
 		r.Revision()
 		return err
 	}
-	now, err := r.newestNumber(ctx)
+	now, err := r.newestRevision(ctx)
 	if err != nil {
 		return err
 	}

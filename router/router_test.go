@@ -217,7 +217,7 @@ func TestKeysOnSeveralShardsAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
 		defer s.close(t)
-		s.wideWrites = false
+		s.crossShardWrites = false
 		for _, key := range []string{"a", "z"} {
 			if _, err := s.Put(t.Context(), put(key)); err != nil {
 				t.Fatal(err)
@@ -276,7 +276,7 @@ func TestWideWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
 		defer s.close(t)
-		s.wideWrites = false
+		s.crossShardWrites = false
 		long := strings.Repeat("z", 1000)
 		for _, tc := range []struct {
 			req  *pb.TxnRequest

@@ -120,7 +120,7 @@ func (r *routing) span(s keys.Span) (dataShard, error) {
 	at := keys.Positions(s)
 	d, err := r.only(r.pieces.Locate(at.Start, at.End))
 	if errors.Is(err, ErrSeveralShards) {
-		err = r.wide(s, s)
+		err = r.crossShardError(s, s)
 	}
 	return d, err
 }

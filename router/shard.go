@@ -73,8 +73,8 @@ type shardWriter interface {
 	upTo(ctx context.Context, fn func(context.Context, leader.Leader) (index uint64, err error)) error
 	// scopedBarrier is a read barrier for a scope. After an error the caller needs an ordinary one.
 	scopedBarrier(ctx context.Context, scope *contract.Scope) error
-	// proofs returns the read barriers that concurrent requests share.
-	proofs() *proofs
+	// barriers returns the read barriers that concurrent requests share.
+	barriers() *barriers
 	// Resolve takes a revision that the leader has closed.
 	Resolve(rev int64)
 }

@@ -24,7 +24,7 @@ type localShard struct {
 	*raft.Replica
 	r      *Router
 	calls  raft.Caller[leader.Leader]
-	shared *proofs
+	shared *barriers
 	gap    gap
 	// scans limits the writes with large scans.
 	scans *budget.Budget
@@ -46,7 +46,7 @@ func (r *Router) newLocalShard(d *shard.Data) *localShard {
 		}
 	}
 	s.scans = budget.New(budget.Config{Limit: scanningWrites, Queue: math.MaxInt}) // the budget of calls bounds the queue
-	s.shared = newProofs(r, s)
+	s.shared = newBarriers(r, s)
 	return s
 }
 
@@ -94,7 +94,7 @@ func (s *localShard) upTo(ctx context.Context, fn func(context.Context, leader.L
 	return nil
 }
 
-func (s *localShard) proofs() *proofs { return s.shared }
+func (s *localShard) barriers() *barriers { return s.shared }
 
 // Resolve takes a revision that the leader has closed.
 func (s *localShard) Resolve(rev int64) { s.Data.Resolve(rev) }
@@ -198,4 +198,4 @@ func (s *localShard) newWatchers(notify func()) shardWatchers { return s.NewNoti
 
 func (s *localShard) present() int64 { return s.Resolved() }
 
-func (s *localShard) want(rev int64) { s.r.promiser.want(s, rev) }
+func (s *localShard) want(rev int64) { s.r.revisionCloser.want(s, rev) }

@@ -27,7 +27,7 @@ type remoteShard struct {
 	shape   shard.Shape
 	locator *holder.Locator
 	feed    *watchfeed.Feed
-	shared  *proofs
+	shared  *barriers
 	// bypassed is the local replica in whose place s serves, or nil.
 	bypassed *localShard
 	// rev, resolved, applied and authEpoch are the highest that holders have reported.
@@ -59,7 +59,7 @@ func (r *Router) newRemoteShard(state *system.State, id uint64) *remoteShard {
 		Go: r.running.run, Election: r.election,
 	})
 	s.feed = watchfeed.New(watchfeed.Config{Connect: s.connectFeed, Go: r.running.run, Heartbeat: r.election})
-	s.shared = newProofs(r, s)
+	s.shared = newBarriers(r, s)
 	return s
 }
 
@@ -254,7 +254,7 @@ func (s *remoteShard) AwaitLeader(ctx context.Context) error {
 // AnswerTimeout is how long a working node may take to respond.
 func (s *remoteShard) AnswerTimeout() time.Duration { return s.locator.AnswerTimeout() }
 
-func (s *remoteShard) proofs() *proofs { return s.shared }
+func (s *remoteShard) barriers() *barriers { return s.shared }
 
 // recovered waits for any holder, whose status says how far the shard has come.
 func (s *remoteShard) recovered(ctx context.Context) error {

@@ -43,7 +43,7 @@ type attempts struct {
 }
 
 // begin returns a new id, and the lowest that is open.
-func (a *attempts) begin(node, boot uint64) (id commit.ID, open uint64) {
+func (a *attempts) begin(node, boot uint64) (id commit.ID, lowWater uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.open == nil {
@@ -51,11 +51,11 @@ func (a *attempts) begin(node, boot uint64) (id commit.ID, open uint64) {
 	}
 	a.last++
 	a.open[a.last] = struct{}{}
-	open = a.last
+	lowWater = a.last
 	for c := range a.open {
-		open = min(open, c)
+		lowWater = min(lowWater, c)
 	}
-	return commit.ID{Node: node, Boot: boot, Counter: a.last}, open
+	return commit.ID{Node: node, Boot: boot, Counter: a.last}, lowWater
 }
 
 // end says that nothing more is done under an id.
@@ -84,20 +84,24 @@ func (r *Router) bootNumber(ctx context.Context) (uint64, error) {
 			break
 		}
 		// It is asked again when there is somebody who answers.
-		if _, err := r.newestNumber(ctx); err != nil {
+		if _, err := r.newestRevision(ctx); err != nil {
 			return 0, err
 		}
 	}
 	return boot.Load(), nil
 }
 
-// writesWide reports whether writes over several shards are carried out: all nodes must know
+// crossShardEnabled reports whether writes over several shards are carried out: all nodes must know
 // how.
-func (r *Router) writesWide() bool { return r.allowsWide() && r.system.State().CommitsWide() }
+func (r *Router) crossShardEnabled() bool {
+	return r.crossShardConfigured() && r.system.State().CommitsWide()
+}
 
-// allowsWide reports whether the node is configured for writes over several shards. A resharded cluster always is,
+// crossShardConfigured reports whether the node is configured for writes over several shards. A resharded cluster always is,
 // because a split must not make a write fail that worked before.
-func (r *Router) allowsWide() bool { return r.wideWrites || r.system.State().Resharded() }
+func (r *Router) crossShardConfigured() bool {
+	return r.crossShardWrites || r.system.State().Resharded()
+}
 
 // PreparesLess reports whether Prepares take no numbers, and homes that are only put to are not prepared: all
 // nodes must know that.
@@ -109,9 +113,9 @@ func (r *Router) WritesDeltas() bool { return r.system.State().WritesDeltas() }
 // WritesJournal reports whether all nodes can read a state with a journal.
 func (r *Router) WritesJournal() bool { return r.system.State().WritesJournal() }
 
-// wideTxn runs a transaction over several shards, which names keys to write.
-func (r *routing) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(access) error) (*pb.TxnResponse, error) {
-	t, err := r.newWide(req)
+// crossShardTxn runs a transaction over several shards, which names keys to write.
+func (r *routing) crossShardTxn(ctx context.Context, req *pb.TxnRequest, check func(access) error) (*pb.TxnResponse, error) {
+	t, err := r.newClientTxn(req)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +139,7 @@ func (r *routing) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(ac
 	if err := checkAll(t.access); err != nil {
 		return nil, err
 	}
-	resp, err := carryOut(ctx, &t.coordinated, t.attempt)
+	resp, err := runAttempts(ctx, &t.coordinator, t.attempt)
 	if err != nil {
 		return nil, err
 	}
@@ -143,14 +147,14 @@ func (r *routing) wideTxn(ctx context.Context, req *pb.TxnRequest, check func(ac
 	return resp, nil
 }
 
-// wideDelete deletes the keys of a range over several shards.
-func (r *routing) wideDelete(
+// crossShardDelete deletes the keys of a range over several shards.
+func (r *routing) crossShardDelete(
 	ctx context.Context, req *pb.DeleteRangeRequest, check func(access) error,
 ) (*pb.DeleteRangeResponse, error) {
 	if resp, done, err := r.unchangedDelete(ctx, req, check); done {
 		return resp, err
 	}
-	resp, err := r.wideTxn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
+	resp, err := r.crossShardTxn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}},
 	}}, check)
 	if err != nil {
@@ -161,16 +165,16 @@ func (r *routing) wideDelete(
 	return deleted, nil
 }
 
-// coordinated is what this node goes through with for a transaction over several shards, whatever
+// coordinator is what this node goes through with for a transaction over several shards, whatever
 // that does.
-type coordinated struct {
+type coordinator struct {
 	r      *routing
 	access access
 	// participants are the shards of its keys, by id.
 	participants []participant
-	// home is the one that decides. unprepared says that it has puts alone, which take place whatever
+	// primary is the one that decides. unprepared says that it has puts alone, which take place whatever
 	// is there, so that it need not be prepared.
-	home       dataShard
+	primary    dataShard
 	unprepared bool
 	// end is the end of a lease that the transaction is, zero for any other.
 	end commit.End
@@ -182,9 +186,9 @@ type coordinated struct {
 	stepTimeout time.Duration
 }
 
-// wide is a client's transaction over several shards.
-type wide struct {
-	coordinated
+// clientTxn is a client's transaction over several shards.
+type clientTxn struct {
+	coordinator
 
 	req *pb.TxnRequest
 	// missed are leases that did not exist when an attempt asked for them.
@@ -196,13 +200,13 @@ type participant struct {
 	d             dataShard
 	reads, writes []keys.Span
 	leases        []int64
-	// puts counts those of the writes that take place, and are answered, whatever is there.
-	puts int
+	// blindPuts counts those of the writes that take place, and are answered, whatever is there.
+	blindPuts int
 }
 
-// newWide sorts what a transaction names by shards.
-func (r *routing) newWide(req *pb.TxnRequest) (*wide, error) {
-	t := &wide{coordinated: coordinated{r: r}, req: req}
+// newClientTxn sorts what a transaction names by shards.
+func (r *routing) newClientTxn(req *pb.TxnRequest) (*clientTxn, error) {
+	t := &clientTxn{coordinator: coordinator{r: r}, req: req}
 	var failed error
 	mvcc.EachSpan(req, func(s keys.Span, write bool) bool {
 		if s.Empty() {
@@ -238,7 +242,7 @@ func (r *routing) newWide(req *pb.TxnRequest) (*wide, error) {
 			at.leases = append(at.leases, put.Lease)
 		}
 		if put.Lease == 0 && !put.IgnoreLease && !put.IgnoreValue && !put.PrevKv {
-			at.puts++
+			at.blindPuts++
 		}
 	})
 	if failed != nil {
@@ -247,12 +251,12 @@ func (r *routing) newWide(req *pb.TxnRequest) (*wide, error) {
 	slices.SortFunc(t.participants, func(a, b participant) int {
 		return cmp.Compare(a.d.ShardID(), b.d.ShardID())
 	})
-	t.chooseHome()
+	t.choosePrimary()
 	return t, nil
 }
 
 // participant returns that of a shard, a new one if there is none.
-func (t *coordinated) participant(d dataShard) *participant {
+func (t *coordinator) participant(d dataShard) *participant {
 	at := slices.IndexFunc(t.participants, func(p participant) bool { return p.d == d })
 	if at < 0 {
 		at = len(t.participants)
@@ -263,11 +267,11 @@ func (t *coordinated) participant(d dataShard) *participant {
 
 // attempt makes one attempt at a transaction, of which open is the lowest that this node has under
 // way.
-type attempt[T any] func(ctx context.Context, id commit.ID, open uint64) (T, error)
+type attempt[T any] func(ctx context.Context, id commit.ID, lowWater uint64) (T, error)
 
-// carryOut runs a transaction, in as many attempts as it takes within the time of two calls: each of
+// runAttempts runs a transaction, in as many attempts as it takes within the time of two calls: each of
 // its two steps in the log takes as long as a write of one shard.
-func carryOut[T any](ctx context.Context, t *coordinated, try attempt[T]) (done T, err error) {
+func runAttempts[T any](ctx context.Context, t *coordinator, try attempt[T]) (done T, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*t.r.timeout, raft.ErrTimeout)
 	defer cancel()
 	boot, err := t.r.bootNumber(ctx)
@@ -276,19 +280,19 @@ func carryOut[T any](ctx context.Context, t *coordinated, try attempt[T]) (done 
 	}
 	t.age.Rev, t.stepTimeout = t.r.shown.Load(), firstStepTimeout
 	once := func() (T, error) {
-		id, open := t.r.attempts.begin(t.r.self, boot)
+		id, lowWater := t.r.attempts.begin(t.r.self, boot)
 		defer t.r.attempts.end(id)
 		if t.age.First == (commit.ID{}) {
 			t.age.First = id
 		}
-		return try(ctx, id, open)
+		return try(ctx, id, lowWater)
 	}
 	for {
 		done, err = once()
 		switch {
 		case err == nil:
 			return done, nil
-		case !errors.Is(err, errAgain):
+		case !errors.Is(err, errRetryAttempt):
 			return done, t.access.refused(err)
 		case ctx.Err() != nil:
 			return done, context.Cause(ctx)
@@ -296,12 +300,12 @@ func carryOut[T any](ctx context.Context, t *coordinated, try attempt[T]) (done 
 	}
 }
 
-// errAgain says that an attempt has certainly changed nothing and that another may.
-var errAgain = errors.New("the transaction attempt was aborted")
+// errRetryAttempt says that an attempt has certainly changed nothing and that another may.
+var errRetryAttempt = errors.New("the transaction attempt was aborted")
 
 // attempt makes one attempt.
-func (t *wide) attempt(ctx context.Context, id commit.ID, open uint64) (*pb.TxnResponse, error) {
-	missing, err := t.prepare(ctx, id, open)
+func (t *clientTxn) attempt(ctx context.Context, id commit.ID, lowWater uint64) (*pb.TxnResponse, error) {
+	missing, err := t.prepare(ctx, id, lowWater)
 	if err != nil {
 		return nil, err
 	}
@@ -309,22 +313,22 @@ func (t *wide) attempt(ctx context.Context, id commit.ID, open uint64) (*pb.TxnR
 	defer l.close()
 	o, err := t.evaluate(ctx, l, missing)
 	if errors.Is(err, mvcc.ErrLeaseNotFound) && t.missesMore(missing) || errors.Is(err, mvcc.ErrReplaced) {
-		err = errAgain // homes of leases are to be asked after this attempt was turned away for them
+		err = errRetryAttempt // homes of leases are to be asked after this attempt was turned away for them
 	}
 	if err != nil {
-		t.giveUp(id, false)
+		t.abortInBackground(id, false)
 		return nil, err
 	}
 	o.decision.ID = id
 	if t.unprepared {
-		o.decision.Open = open
+		o.decision.Open = lowWater
 	}
 	rev, err := t.decide(ctx, &o.decision)
 	if err != nil {
 		return nil, err
 	}
 	budget.MeterOf(ctx).Commit()
-	resp, err := o.answer(rev)
+	resp, err := o.respond(rev)
 	if err != nil {
 		// It has taken place, but what it has seen is gone.
 		return nil, fmt.Errorf("%w (%v)", raft.ErrTimeout, err) //nolint:errorlint // the client hears of an unknown outcome
@@ -333,22 +337,22 @@ func (t *wide) attempt(ctx context.Context, id commit.ID, open uint64) (*pb.TxnR
 }
 
 // evaluate finds out what the transaction does, and reserves its response.
-func (t *wide) evaluate(ctx context.Context, l *view, missing map[int64]bool) (o outcome, err error) {
+func (t *clientTxn) evaluate(ctx context.Context, l *view, missing map[int64]bool) (o evaluation, err error) {
 	ctx = budget.WithUrgent(ctx) // others wait for its key locks, so its scans must not queue with ordinary ones
 	m := budget.MeterOf(ctx)
 	m.Restart()
 	if err := l.expect(ctx, t.req, (*mvcc.View).EstimateWrite); err != nil {
 		return o, err
 	}
-	if o, err = l.look(ctx, t.req, missing); err != nil || !t.remote() {
+	if o, err = l.evaluate(ctx, t.req, missing); err != nil || !t.remote() {
 		return o, err
 	}
 	m.Restart()
-	return o, l.fetchAnswer(o)
+	return o, l.prefetchResponse(o)
 }
 
 // missesMore notes leases that don't exist, and reports whether one is new.
-func (t *wide) missesMore(missing map[int64]bool) (more bool) {
+func (t *clientTxn) missesMore(missing map[int64]bool) (more bool) {
 	if t.missed == nil {
 		t.missed = make(map[int64]bool)
 	}
@@ -360,7 +364,7 @@ func (t *wide) missesMore(missing map[int64]bool) (more bool) {
 }
 
 // guard returns what goes with a step that uses leases, nil where nobody's rights matter.
-func (t *coordinated) guard(leases ...int64) *shard.Guard {
+func (t *coordinator) guard(leases ...int64) *shard.Guard {
 	if t.end.Decided {
 		return nil
 	}
@@ -370,8 +374,8 @@ func (t *coordinated) guard(leases ...int64) *shard.Guard {
 	return t.access.guard(leases...)
 }
 
-// take has a participant take a step.
-func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *shard.Guard) (result any, err error) {
+// sendStep has a participant take a step.
+func (t *coordinator) sendStep(ctx context.Context, d dataShard, s *shard.Step, g *shard.Guard) (result any, err error) {
 	err = t.r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		take := func() error {
 			result, err = l.Take(ctx, g, s)
@@ -386,13 +390,13 @@ func (t *coordinated) take(ctx context.Context, d dataShard, s *shard.Step, g *s
 }
 
 // remote reports whether a participant has no replica on this node.
-func (t *coordinated) remote() bool {
+func (t *coordinator) remote() bool {
 	return slices.ContainsFunc(t.participants, func(p participant) bool { return p.d.remote() != nil })
 }
 
-// fetchAnswer reads what the response will need from remote participants, while their keys are still locked.
-func (l *view) fetchAnswer(o outcome) error {
-	if _, err := o.answer(unknownRev - 1); err != nil {
+// prefetchResponse reads what the response will need from remote participants, while their keys are still locked.
+func (l *view) prefetchResponse(o evaluation) error {
+	if _, err := o.respond(unknownRev - 1); err != nil {
 		return err
 	}
 	for _, v := range l.views {
@@ -404,7 +408,7 @@ func (l *view) fetchAnswer(o outcome) error {
 }
 
 // open returns a view of the state that is held.
-func (t *coordinated) open() *view {
+func (t *coordinator) open() *view {
 	l := &view{r: t.r, compacted: t.r.system.State().Order.Compacted, views: make([]opened, 0, len(t.participants))}
 	for _, p := range t.participants {
 		v := p.d.newestView()
@@ -417,36 +421,36 @@ func (t *coordinated) open() *view {
 // decide has the home commit the transaction, and returns its revision. Unless the error is of
 // an unknown outcome the transaction certainly does not take place. After an error the keys are given
 // back, where it does not.
-func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64, err error) {
-	if !t.homeIsLed(ctx) {
-		t.giveUp(d.ID, false)
-		t.first = t.home
-		return 0, errAgain
+func (t *coordinator) decide(ctx context.Context, d *commit.Decision) (rev int64, err error) {
+	if !t.awaitPrimaryLeader(ctx) {
+		t.abortInBackground(d.ID, false)
+		t.first = t.primary
+		return 0, errRetryAttempt
 	}
 	defer func() {
 		if err != nil {
-			t.giveUp(d.ID, true)
+			t.abortInBackground(d.ID, true)
 		}
 	}()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := t.whenOverdue(ctx, t.home, func() {
+	stop := t.onStepTimeout(ctx, t.primary, func() {
 		// The home keeps the outcome while the attempt is open, and only so long does the answer count here.
-		if out, err := t.r.abort(ctx, t.home, d.ID); err == nil && out.Rev == 0 {
-			cancel(errOverdue)
+		if out, err := t.r.abort(ctx, t.primary, d.ID); err == nil && out.Rev == 0 {
+			cancel(errStepTimeout)
 		}
 	})
 	defer stop()
-	result, err := t.take(ctx, t.home, &shard.Step{Decision: d}, t.guard())
+	result, err := t.sendStep(ctx, t.primary, &shard.Step{Decision: d}, t.guard())
 	switch {
-	case errors.Is(err, errOverdue):
-		t.allowFor(t.stepTimeout)
+	case errors.Is(err, errStepTimeout):
+		t.extendStepTimeout(t.stepTimeout)
 		fallthrough
 	case errors.Is(err, shard.ErrYounger):
-		t.first = t.home
-		return 0, errAgain
+		t.first = t.primary
+		return 0, errRetryAttempt
 	case errors.Is(err, shard.ErrAborted):
-		return 0, errAgain
+		return 0, errRetryAttempt
 	case err != nil:
 		return 0, err
 	}
@@ -457,23 +461,23 @@ func (t *coordinated) decide(ctx context.Context, d *commit.Decision) (rev int64
 	return o.Rev, nil
 }
 
-// giveUp has the participants let the keys go, in the background: what it does not reach asks
+// abortInBackground has the participants let the keys go, in the background: what it does not reach asks
 // the home in time. Where the home may have decided it is asked first.
-func (t *coordinated) giveUp(id commit.ID, perhapsDecided bool) {
+func (t *coordinator) abortInBackground(id commit.ID, perhapsDecided bool) {
 	participants := slices.Clone(t.participants)
-	home := t.home
+	primary := t.primary
 	_ = t.r.running.run(func(ctx context.Context) {
 		ctx, cancel := t.r.bounded(ctx)
 		defer cancel()
 		if perhapsDecided {
-			if out, err := t.r.abort(ctx, home, id); err != nil || out.Rev != 0 {
+			if out, err := t.r.abort(ctx, primary, id); err != nil || out.Rev != 0 {
 				return
 			}
 		}
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		for _, p := range participants {
-			if p.d != home || !perhapsDecided {
+			if p.d != primary || !perhapsDecided {
 				wg.Go(func() { _, _ = t.r.abort(ctx, p.d, id) })
 			}
 		}
@@ -500,8 +504,8 @@ func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finis
 // Settled asks a transaction's home what became of it, for a participant that still holds its keys. If the
 // home has been retired, the transaction is aborted: a home freezes only after all participants have
 // finished what it committed. A coordinator must not reason that way.
-func (r *Router) Settled(ctx context.Context, home uint64, id commit.ID) (out commit.Outcome, err error) {
-	err = r.unlessRetired(ctx, home, func(_ *routing, d dataShard) error {
+func (r *Router) Settled(ctx context.Context, primary uint64, id commit.ID) (out commit.Outcome, err error) {
+	err = r.unlessRetired(ctx, primary, func(_ *routing, d dataShard) error {
 		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) (err error) {
 			out, err = l.Settled(ctx, id)
 			return err

@@ -40,23 +40,23 @@ var _ contract.UserStore = (*system.Cluster)(nil)
 // checked against older ones passes any more: all data shards are fenced first.
 func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 	s := r.knownUsers()
-	if err := r.reroute(ctx, func(rt *routing) error { return rt.fence(ctx, s) }); err != nil {
+	if err := r.reroute(ctx, func(rt *routing) error { return rt.raiseEpochBarriers(ctx, s) }); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-// fence raises the auth epoch barrier of every shard. A frozen shard refuses, so the caller goes on to its
+// raiseEpochBarriers raises the auth epoch barrier of every shard. A frozen shard refuses, so the caller goes on to its
 // successors. They inherit a barrier that was raised before the freeze.
 //
 // Under partial replication the completed epoch is recorded, so that a node that restarts, or that has not
 // used a shard since, need not reach them all.
-func (r *routing) fence(ctx context.Context, s *auth.State) error {
+func (r *routing) raiseEpochBarriers(ctx context.Context, s *auth.State) error {
 	if s.Epoch <= r.system.State().Fenced {
 		return nil
 	}
 	for _, d := range r.shards {
-		if err := raise(ctx, d, shard.Fence{Epoch: s.Epoch, Closed: s.Enabled}); err != nil {
+		if err := raiseEpochBarrier(ctx, d, shard.Fence{Epoch: s.Epoch, Closed: s.Enabled}); err != nil {
 			return err
 		}
 	}
@@ -69,8 +69,8 @@ func (r *routing) fence(ctx context.Context, s *auth.State) error {
 	return nil
 }
 
-// raise returns when a shard has an auth epoch barrier of at least f's.
-func raise(ctx context.Context, d dataShard, f shard.Fence) error {
+// raiseEpochBarrier returns when a shard has an auth epoch barrier of at least f's.
+func raiseEpochBarrier(ctx context.Context, d dataShard, f shard.Fence) error {
 	if d.Fence().Epoch >= f.Epoch {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (r *Router) knownUsers() *auth.State {
 	if s := r.system.State().Auth; s != nil {
 		return s
 	}
-	return r.nobody
+	return r.noUsers
 }
 
 // ProveUsers proves that no change was acknowledged before the call which users, that this
@@ -92,14 +92,14 @@ func (r *Router) knownUsers() *auth.State {
 // proved, and only what this node knows is looked at; so it is where nothing can be proved,
 // before that is said.
 func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
-	var unproved error
+	var confirmErr error
 	if users.Enabled {
-		unproved = r.reroute(ctx, func(rt *routing) error { return rt.confirmEpoch(ctx, users) })
+		confirmErr = r.reroute(ctx, func(rt *routing) error { return rt.confirmEpoch(ctx, users) })
 	}
-	if err := r.routes().holdsOnAll(access{users: users}); err != nil {
+	if err := r.routes().stillValidOnAll(access{users: users}); err != nil {
 		return err
 	}
-	return unproved
+	return confirmErr
 }
 
 // ProveAuthDisabled confirms with a leader that a state with auth disabled is current, and returns ErrOutdated if it is not.
@@ -112,7 +112,7 @@ func (r *Router) ProveAuthDisabled(ctx context.Context, users *auth.State) (prov
 	if errors.Is(err, ErrOutdated) {
 		return false, err
 	}
-	return err == nil, r.routes().holdsOnAll(access{users: users})
+	return err == nil, r.routes().stillValidOnAll(access{users: users})
 }
 
 // confirmEpoch confirms a local shard, preferably one with a leader. Under partial replication the others
@@ -215,19 +215,19 @@ func (a access) refused(err error) error {
 	}
 }
 
-// holds reports whether the check still held when the state of d was read, which
+// stillValid reports whether the check still held when the state of d was read, which
 // must have been before this call. As in etcd, nothing is read with a token of
 // another revision, be it a later one.
-func (a access) holds(d dataShard) error {
+func (a access) stillValid(d dataShard) error {
 	if d.Fence().Epoch > a.users.Epoch {
 		return ErrOutdated
 	}
 	return a.current()
 }
 
-// holdsOnAll is access.holds for all shards. It is for what was read of several of them,
+// stillValidOnAll is access.holds for all shards. It is for what was read of several of them,
 // or of another node's replica.
-func (r *routing) holdsOnAll(a access) error {
+func (r *routing) stillValidOnAll(a access) error {
 	if uint64(r.authEpoch.Load()) > a.users.Epoch {
 		return ErrOutdated
 	}

@@ -58,8 +58,8 @@ type reading struct {
 	spans []keys.Span
 }
 
-// fresh says how new a view has to be.
-type fresh struct {
+// freshness says how new a view has to be.
+type freshness struct {
 	// serializable views need no proof: they show what this node knows, and never
 	// less than it has shown.
 	serializable bool
@@ -98,7 +98,7 @@ func (r *routing) parts(s keys.Span) ([]part, error) {
 
 // openView opens the keys in spans at one revision. What it shows is every change that
 // was acknowledged before the call, unless f wants less.
-func (r *routing) openView(ctx context.Context, spans []keys.Span, f fresh) (*view, error) {
+func (r *routing) openView(ctx context.Context, spans []keys.Span, f freshness) (*view, error) {
 	reads, err := r.readings(spans)
 	if err != nil {
 		return nil, err
@@ -143,9 +143,9 @@ func (r *routing) readings(spans []keys.Span) ([]reading, error) {
 // errMoved says that the shards have moved on under a view.
 var errMoved = errors.New("the shards advanced past the read revision")
 
-func (r *routing) openViewOnce(ctx context.Context, reads []reading, f fresh) (*view, error) {
+func (r *routing) openViewOnce(ctx context.Context, reads []reading, f freshness) (*view, error) {
 	if len(reads) == 1 && !reads[0].d.Shape().Ordered {
-		return r.openAlone(ctx, reads[0].d, f)
+		return r.openSolo(ctx, reads[0].d, f)
 	}
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -156,13 +156,13 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f fresh) (*
 		}
 	}
 	if len(reads) == 1 && f.rev == 0 {
-		now, err := r.newestOf(ctx, reads[0])
+		now, err := r.closeNewest(ctx, reads[0])
 		if err != nil {
 			return nil, err
 		}
 		return r.open(ctx, reads, now.Newest, now.Compacted)
 	}
-	now, err := r.newestNumber(ctx)
+	now, err := r.newestRevision(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -176,15 +176,15 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f fresh) (*
 		target = f.rev
 	}
 	busy := slices.DeleteFunc(slices.Clone(reads), func(read reading) bool { return r.resolveQuiet(read.d, now) })
-	if err := r.promise(ctx, busy, target); err != nil {
+	if err := r.closeAll(ctx, busy, target); err != nil {
 		return nil, err
 	}
 	return r.open(ctx, reads, now.Newest, now.Compacted)
 }
 
-// openAlone opens the one shard of a cluster that counts by itself. A replica that is
+// openSolo opens the one shard of a cluster that counts by itself. A replica that is
 // behind what clients have seen from this node is no help to serializable views either.
-func (r *routing) openAlone(ctx context.Context, d dataShard, f fresh) (*view, error) {
+func (r *routing) openSolo(ctx context.Context, d dataShard, f freshness) (*view, error) {
 	if f.serializable {
 		if err := d.recovered(ctx); err != nil {
 			return nil, err
@@ -236,7 +236,7 @@ func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) 
 		}
 	}
 	if resolved < known {
-		switch err := r.promiseLed(ctx, reads, known); {
+		switch err := r.closeUnresolved(ctx, reads, known); {
 		case err == nil:
 			resolved = known
 		case !errors.Is(err, errNoLeader):
@@ -273,9 +273,9 @@ func (r *Router) awaitLed(ctx context.Context, reads []reading) error {
 	return nil
 }
 
-// promiseLed is promise for what is not known to be resolved anyhow, if there is anybody to
+// closeUnresolved is promise for what is not known to be resolved anyhow, if there is anybody to
 // promise.
-func (r *Router) promiseLed(ctx context.Context, reads []reading, rev int64) error {
+func (r *Router) closeUnresolved(ctx context.Context, reads []reading, rev int64) error {
 	var behind []reading
 	for _, read := range reads {
 		if read.d.Resolved() < rev {
@@ -285,17 +285,17 @@ func (r *Router) promiseLed(ctx context.Context, reads []reading, rev int64) err
 	if err := r.awaitLed(ctx, behind); err != nil {
 		return err
 	}
-	return r.promise(ctx, behind, rev)
+	return r.closeAll(ctx, behind, rev)
 }
 
-// promise has the leaders promise that nothing more comes up to rev in what is read.
-func (r *Router) promise(ctx context.Context, reads []reading, rev int64) error {
+// closeAll has the leaders promise that nothing more comes up to rev in what is read.
+func (r *Router) closeAll(ctx context.Context, reads []reading, rev int64) error {
 	if len(reads) == 1 {
-		return r.promised(ctx, reads[0].d, rev, reads[0].spans)
+		return r.closeRevision(ctx, reads[0].d, rev, reads[0].spans)
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, read := range reads {
-		g.Go(func() error { return r.promised(ctx, read.d, rev, read.spans) })
+		g.Go(func() error { return r.closeRevision(ctx, read.d, rev, read.spans) })
 	}
 	return g.Wait()
 }

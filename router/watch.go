@@ -29,7 +29,7 @@ type WatchGroup struct {
 	wake chan struct{}
 	// shared has the watchers of one shard each, by shard.
 	shared  map[dataShard]*feed
-	watches map[int64]watching
+	watches map[int64]watcher
 	// ended are the watchers that a compaction ended before they began, which have not
 	// been told.
 	ended []mvcc.WatchBatch
@@ -39,13 +39,13 @@ type WatchGroup struct {
 	ready []*feed
 }
 
-// watching is a watcher: where its events come from.
-type watching struct {
+// watcher is a watcher: where its events come from.
+type watcher struct {
 	// feed is where a watcher of one shard has them from, nil for others.
 	feed *feed
 	// merged is what a watcher of several shards is made of, nil for others. One that a
 	// compaction ended before it began has neither.
-	merged *merged
+	merged *mergedWatcher
 	// options are what the watcher was created with.
 	options mvcc.WatchOptions
 }
@@ -56,7 +56,7 @@ type feed struct {
 	d     dataShard
 	group shardWatchers
 	// merged is the watcher that the feed is a piece of, nil for a shared one.
-	merged *merged
+	merged *mergedWatcher
 	// listed says that the feed is in the group's ready list; protected by the group's
 	// mu.
 	listed bool
@@ -66,11 +66,11 @@ type feed struct {
 func (r *Router) NewWatchGroup() *WatchGroup {
 	return &WatchGroup{
 		r: r, wake: make(chan struct{}, 1), unfollow: func() bool { return false },
-		shared: make(map[dataShard]*feed), watches: make(map[int64]watching),
+		shared: make(map[dataShard]*feed), watches: make(map[int64]watcher),
 	}
 }
 
-func (g *WatchGroup) newFeed(d dataShard, m *merged) *feed {
+func (g *WatchGroup) newFeed(d dataShard, m *mergedWatcher) *feed {
 	f := &feed{g: g, d: d, merged: m}
 	if f.group = d.newWatchers(f.notify); g.stream != nil {
 		f.group.Pace(g.stream, &g.r.history)
@@ -136,7 +136,7 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 
 // end reports a compaction to a watcher that has no feed.
 func (g *WatchGroup) end(id, compacted int64) {
-	g.watches[id] = watching{}
+	g.watches[id] = watcher{}
 	g.ended = append(g.ended, mvcc.WatchBatch{ID: id, CompactRev: compacted})
 	g.signal()
 }
@@ -183,7 +183,7 @@ func (g *WatchGroup) partsOf(o mvcc.WatchOptions) []part {
 func (g *WatchGroup) open(id int64, parts []part, o mvcc.WatchOptions, from cursors) int64 {
 	if len(parts) > 1 {
 		m, rev := g.newMerged(id, parts, o, from)
-		g.watches[id] = watching{merged: m, options: o}
+		g.watches[id] = watcher{merged: m, options: o}
 		return rev
 	}
 	f := g.shared[parts[0].d]
@@ -191,7 +191,7 @@ func (g *WatchGroup) open(id int64, parts []part, o mvcc.WatchOptions, from curs
 		f = g.newFeed(parts[0].d, nil)
 		g.shared[parts[0].d] = f
 	}
-	g.watches[id] = watching{feed: f, options: o}
+	g.watches[id] = watcher{feed: f, options: o}
 	o.Resume = from.of(parts[0].span)
 	return f.group.Add(id, o)
 }
@@ -277,12 +277,12 @@ func (g *WatchGroup) Progress() (rev int64, ok, later bool) {
 			p.shared(f, f.group.Progress)
 		}
 	}
-	return g.told(p.result(len(g.watches) > 0))
+	return g.noteProgress(p.result(len(g.watches) > 0))
 }
 
 // ProgressOf is Progress of the watcher id alone.
 func (g *WatchGroup) ProgressOf(id int64) (rev int64, ok, later bool) {
-	return g.told(g.progressOf(id, g.progress()))
+	return g.noteProgress(g.progressOf(id, g.progress()))
 }
 
 // Delivered reports whether Poll has returned all of a watcher's events up to an issued revision. If not, Ready tells
@@ -305,8 +305,8 @@ func (g *WatchGroup) progressOf(id int64, p *progress) (rev int64, ok, later boo
 	return p.result(true)
 }
 
-// told takes note of progress that clients are told.
-func (g *WatchGroup) told(rev int64, ok, later bool) (int64, bool, bool) {
+// noteProgress takes note of progress that clients are told.
+func (g *WatchGroup) noteProgress(rev int64, ok, later bool) (int64, bool, bool) {
 	if ok {
 		raiseTo(&g.r.shown, rev)
 	}
@@ -353,14 +353,14 @@ func (p *progress) shared(f *feed, of func() (rev int64, ok bool)) {
 
 // merged adds a watcher of several shards. Events that it holds, or has still to take,
 // come before.
-func (p *progress) merged(m *merged) {
+func (p *progress) merged(m *mergedWatcher) {
 	if m.ended || m.future(p.target) {
 		p.never = true
 		return
 	}
-	for _, piece := range m.pieces {
-		of := func() (int64, bool) { return piece.feed.group.ProgressOf(pieceID) }
-		if len(piece.held) > 0 || !p.add(piece.feed, of) {
+	for _, sub := range m.subWatchers {
+		of := func() (int64, bool) { return sub.feed.group.ProgressOf(subWatcherID) }
+		if len(sub.buffered) > 0 || !p.add(sub.feed, of) {
 			p.later = true
 		}
 	}

@@ -18,20 +18,20 @@ func (g *WatchGroup) settle() {
 	}
 }
 
-// heldOverhead is the memory of a held event without its key and values.
-const heldOverhead = 256
+// eventOverhead is the memory of a held event without its key and values.
+const eventOverhead = 256
 
 func eventBytes(e *mvccpb.Event) int {
 	return len(e.Kv.Key) + len(e.Kv.Value) + len(e.GetPrevKv().GetValue())
 }
 
-// hold replaces the piece's held events, and charges the stream for them.
-func (p *piece) hold(events []*mvccpb.Event) {
-	p.held = events
+// buffer replaces the piece's held events, and charges the stream for them.
+func (p *subWatcher) buffer(events []*mvccpb.Event) {
+	p.buffered = events
 	if s := p.feed.g.stream; s != nil {
 		size := 0
 		for _, e := range events {
-			size += eventBytes(e) + heldOverhead
+			size += eventBytes(e) + eventOverhead
 		}
 		s.Charge(size-p.charged, size-p.charged)
 		p.charged = size
@@ -41,16 +41,16 @@ func (p *piece) hold(events []*mvccpb.Event) {
 // shed discards large held batches while the stream is above its share, by reopening their pieces. It runs only after
 // a delivery, so the watcher always advances. Other pieces stay open, because their queued events and kept history may
 // lie below a compaction.
-func (m *merged) shed() {
+func (m *mergedWatcher) shed() {
 	g := m.g
-	for _, p := range m.pieces {
+	for _, p := range m.subWatchers {
 		if p.charged <= delivery.SmallBytes || g.stream.Admit(0) {
 			continue
 		}
 		// History has no previous values for the events at the compaction revision itself.
-		if from := p.held[0].Kv.ModRevision; from > max(p.feed.d.Compacted(), g.r.system.State().Order.Compacted) {
+		if from := p.buffered[0].Kv.ModRevision; from > max(p.feed.d.Compacted(), g.r.system.State().Order.Compacted) {
 			p.feed.group.Close()
-			p.hold(nil)
+			p.buffer(nil)
 			p.open(g.newFeed(p.feed.d, m), g.watches[m.id].options, from)
 		}
 	}

@@ -55,14 +55,14 @@ func (g *WatchGroup) follow() {
 			if rev, ok := w.feed.group.Cursor(id); ok {
 				from = cursors{{rev: rev}}
 			}
-		case w.merged != nil && slices.ContainsFunc(w.merged.pieces, func(p *piece) bool { return retired(p.feed) }):
+		case w.merged != nil && slices.ContainsFunc(w.merged.subWatchers, func(p *subWatcher) bool { return retired(p.feed) }):
 			from = w.merged.cursors()
 			w.merged.close()
 		default:
 			continue
 		}
 		if from == nil {
-			g.watches[id] = watching{} // a compaction has ended it
+			g.watches[id] = watcher{} // a compaction has ended it
 			continue
 		}
 		g.open(id, g.partsOf(w.options), w.options, from)
@@ -76,14 +76,14 @@ func (g *WatchGroup) follow() {
 }
 
 // cursors returns those of the watcher's pieces, or nil if a compaction has ended it.
-func (m *merged) cursors() (from cursors) {
-	for _, p := range m.pieces {
-		rev, ok := p.feed.group.Cursor(pieceID)
+func (m *mergedWatcher) cursors() (from cursors) {
+	for _, p := range m.subWatchers {
+		rev, ok := p.feed.group.Cursor(subWatcherID)
 		if !ok {
 			return nil
 		}
-		if len(p.held) > 0 {
-			rev = p.held[0].Kv.ModRevision
+		if len(p.buffered) > 0 {
+			rev = p.buffered[0].Kv.ModRevision
 		}
 		from = append(from, cursor{p.span, max(rev, m.after+1)})
 	}

@@ -15,12 +15,12 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// look runs a transaction over several shards on the state that it holds, and changes nothing:
+// evaluator runs a transaction over several shards on the state that it holds, and changes nothing:
 // it finds which path the transaction takes, what that changes, and, once the revision of the
 // whole is known, what it answers.
-type look struct {
-	ctx context.Context //nolint:containedctx // lives for one call
-	l   *view
+type evaluator struct {
+	ctx  context.Context //nolint:containedctx // lives for one call
+	view *view
 	// missing are leases that don't exist.
 	missing map[int64]bool
 	// rev is the transaction's revision, or one above all that exist while it is not known.
@@ -29,15 +29,15 @@ type look struct {
 	newest int64
 	// lowest and highest are those that the transaction reads at, 0 if it names none.
 	lowest, highest int64
-	// own are the keys that the transaction has changed so far.
-	own btree.Map[string, *own]
-	// place counts the changes, and shares are what they are by shard; nil where nobody asks for them.
-	place  uint32
+	// writeSet are the keys that the transaction has changed so far.
+	writeSet btree.Map[string, *pendingWrite]
+	// sub counts the changes, and shares are what they are by shard; nil where nobody asks for them.
+	sub    uint32
 	shares map[dataShard][]mvcc.Placed
 }
 
-// own is what a transaction has made of a key.
-type own struct {
+// pendingWrite is what a transaction has made of a key.
+type pendingWrite struct {
 	// kv is nil for a key that it deleted, and while put is set: a put of a key that it had not changed before, of which nobody
 	// has asked yet what was there.
 	kv  *mvccpb.KeyValue
@@ -56,11 +56,11 @@ type plan struct {
 
 // plan evaluates the compares of a transaction and of those nested on its path, all on the
 // state before it.
-func (k *look) plan(req *pb.TxnRequest) (p plan, err error) {
+func (e *evaluator) plan(req *pb.TxnRequest) (p plan, err error) {
 	p.succeeded, p.ops = true, req.Success
 	for _, c := range req.Compare {
 		var found []*mvccpb.KeyValue
-		if found, err = k.before(keys.FromRange(c.Key, c.RangeEnd), comparedAs(c)); err != nil {
+		if found, err = e.before(keys.FromRange(c.Key, c.RangeEnd), comparedAs(c)); err != nil {
 			return p, err
 		}
 		if !mvcc.Holds(c, found) {
@@ -70,7 +70,7 @@ func (k *look) plan(req *pb.TxnRequest) (p plan, err error) {
 	}
 	for _, op := range p.ops {
 		if t := op.GetRequestTxn(); t != nil {
-			n, err := k.plan(t)
+			n, err := e.plan(t)
 			if err != nil {
 				return p, err
 			}
@@ -82,18 +82,18 @@ func (k *look) plan(req *pb.TxnRequest) (p plan, err error) {
 
 // check returns the error for which a transaction on path p is rejected, that of the first
 // operation that has one, and takes note of the revisions that it reads at.
-func (k *look) check(p *plan) error {
+func (e *evaluator) check(p *plan) error {
 	nested := p.nested
 	for _, op := range p.ops {
 		var err error
 		switch o := op.Request.(type) {
 		case *pb.RequestOp_RequestRange:
-			err = k.checkRange(o.RequestRange)
+			err = e.checkRange(o.RequestRange)
 		case *pb.RequestOp_RequestPut:
-			err = k.checkPut(o.RequestPut)
+			err = e.checkPut(o.RequestPut)
 		case *pb.RequestOp_RequestDeleteRange:
 		case *pb.RequestOp_RequestTxn:
-			err = k.check(&nested[0])
+			err = e.check(&nested[0])
 			nested = nested[1:]
 		default:
 			err = mvcc.ErrEmptyOp
@@ -105,44 +105,44 @@ func (k *look) check(p *plan) error {
 	return nil
 }
 
-func (k *look) checkRange(req *pb.RangeRequest) error {
+func (e *evaluator) checkRange(req *pb.RangeRequest) error {
 	if req.Revision == 0 {
 		return nil
 	}
-	if err := k.learnNewest(); err != nil {
+	if err := e.learnNewest(); err != nil {
 		return err
 	}
 	switch {
-	case req.Revision > k.newest:
+	case req.Revision > e.newest:
 		return mvcc.ErrFutureRev
-	case req.Revision < k.l.compacted:
+	case req.Revision < e.view.compacted:
 		return mvcc.ErrCompacted // a negative one does not mean the newest here
-	case k.lowest == 0 || req.Revision < k.lowest:
-		k.lowest = req.Revision
+	case e.lowest == 0 || req.Revision < e.lowest:
+		e.lowest = req.Revision
 	}
-	k.highest = max(k.highest, req.Revision)
+	e.highest = max(e.highest, req.Revision)
 	return nil
 }
 
 // learnNewest asks which revisions there are to read at. What is held does not change before the
 // transaction is decided, so that it is rejected as of the moment of the answer.
-func (k *look) learnNewest() error {
-	if k.newest != 0 {
+func (e *evaluator) learnNewest() error {
+	if e.newest != 0 {
 		return nil
 	}
-	now, err := k.l.r.newestNumber(k.ctx)
+	now, err := e.view.r.newestRevision(e.ctx)
 	if err == nil {
-		k.newest, k.l.compacted = now.Newest, max(k.l.compacted, now.Compacted)
+		e.newest, e.view.compacted = now.Newest, max(e.view.compacted, now.Compacted)
 	}
 	return err
 }
 
-func (k *look) checkPut(req *pb.PutRequest) error {
-	if req.Lease != 0 && k.missing[req.Lease] {
+func (e *evaluator) checkPut(req *pb.PutRequest) error {
+	if req.Lease != 0 && e.missing[req.Lease] {
 		return mvcc.ErrLeaseNotFound
 	}
 	if req.IgnoreValue || req.IgnoreLease {
-		found, err := k.before(keys.Point(req.Key), keysOnly)
+		found, err := e.before(keys.Point(req.Key), keysOnly)
 		if err == nil && len(found) == 0 {
 			err = mvcc.ErrKeyNotFound
 		}
@@ -152,32 +152,32 @@ func (k *look) checkPut(req *pb.PutRequest) error {
 }
 
 // run runs the operations of a path in their order.
-func (k *look) run(p *plan) (*pb.TxnResponse, error) {
+func (e *evaluator) run(p *plan) (*pb.TxnResponse, error) {
 	resp := &pb.TxnResponse{Header: &pb.ResponseHeader{}, Succeeded: p.succeeded}
 	nested := p.nested
 	for _, op := range p.ops {
 		out := &pb.ResponseOp{}
 		switch o := op.Request.(type) {
 		case *pb.RequestOp_RequestRange:
-			a, err := k.rangeKeys(o.RequestRange)
+			a, err := e.rangeKeys(o.RequestRange)
 			if err != nil {
 				return nil, err
 			}
 			out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: a}
 		case *pb.RequestOp_RequestPut:
-			a, err := k.put(op, o.RequestPut)
+			a, err := e.put(op, o.RequestPut)
 			if err != nil {
 				return nil, err
 			}
 			out.Response = &pb.ResponseOp_ResponsePut{ResponsePut: a}
 		case *pb.RequestOp_RequestDeleteRange:
-			a, err := k.deleteRange(o.RequestDeleteRange)
+			a, err := e.deleteRange(o.RequestDeleteRange)
 			if err != nil {
 				return nil, err
 			}
 			out.Response = &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: a}
 		case *pb.RequestOp_RequestTxn:
-			a, err := k.run(&nested[0])
+			a, err := e.run(&nested[0])
 			if err != nil {
 				return nil, err
 			}
@@ -189,12 +189,12 @@ func (k *look) run(p *plan) (*pb.TxnResponse, error) {
 	return resp, nil
 }
 
-// reached is the revision that the transaction has come to: its own from its first change on.
-func (k *look) reached() int64 {
-	if k.place > 0 {
-		return k.rev
+// headerRev is the revision that the transaction has come to: its own from its first change on.
+func (e *evaluator) headerRev() int64 {
+	if e.sub > 0 {
+		return e.rev
 	}
-	return k.rev - 1
+	return e.rev - 1
 }
 
 // readAs says whether keys are read with their values, which may be on disk.
@@ -211,28 +211,28 @@ func comparedAs(c *pb.Compare) readAs {
 }
 
 // before returns the keys in span as they are before the transaction.
-func (k *look) before(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error) {
+func (e *evaluator) before(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error) {
 	if span.Empty() {
 		return nil, nil
 	}
-	resp, err := k.l.rangeKeys(k.ctx, &pb.RangeRequest{
+	resp, err := e.view.rangeKeys(e.ctx, &pb.RangeRequest{
 		Key: span.Start, RangeEnd: span.RangeEnd(), KeysOnly: bool(as),
 	})
 	return resp.GetKvs(), err
 }
 
-// now returns the keys in span, in order, as the transaction has left them so far.
-func (k *look) now(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error) {
-	kvs, err := k.before(span, as)
-	if err != nil || !k.changed(span) {
+// current returns the keys in span, in order, as the transaction has left them so far.
+func (e *evaluator) current(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error) {
+	kvs, err := e.before(span, as)
+	if err != nil || !e.changed(span) {
 		return kvs, err
 	}
 	kvs = slices.DeleteFunc(slices.Clone(kvs), func(kv *mvccpb.KeyValue) bool {
-		_, own := k.own.Get(string(kv.Key))
-		return own
+		_, changed := e.writeSet.Get(string(kv.Key))
+		return changed
 	})
-	k.eachOwn(span, func(o *own) bool {
-		if err = k.complete(o); err == nil && o.kv != nil {
+	e.eachPending(span, func(o *pendingWrite) bool {
+		if err = e.materialize(o); err == nil && o.kv != nil {
 			kvs = append(kvs, o.kv)
 		}
 		return err == nil
@@ -245,38 +245,38 @@ func (k *look) now(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error) {
 }
 
 // changed reports whether the transaction has changed a key in span.
-func (k *look) changed(span keys.Span) (changed bool) {
-	k.eachOwn(span, func(*own) bool {
+func (e *evaluator) changed(span keys.Span) (changed bool) {
+	e.eachPending(span, func(*pendingWrite) bool {
 		changed = true
 		return false
 	})
 	return changed
 }
 
-// eachOwn calls fn for what the transaction has made of each key in span that it has changed,
+// eachPending calls fn for what the transaction has made of each key in span that it has changed,
 // until fn returns false.
-func (k *look) eachOwn(span keys.Span, fn func(*own) bool) {
-	k.own.Ascend(string(span.Start), func(key string, o *own) bool {
+func (e *evaluator) eachPending(span keys.Span, fn func(*pendingWrite) bool) {
+	e.writeSet.Ascend(string(span.Start), func(key string, o *pendingWrite) bool {
 		return span.Contains([]byte(key)) && fn(o)
 	})
 }
 
-// complete finds out what the put of a key has made of it.
-func (k *look) complete(o *own) error {
+// materialize finds out what the put of a key has made of it.
+func (e *evaluator) materialize(o *pendingWrite) error {
 	if o.put == nil {
 		return nil
 	}
-	old, err := k.before(keys.Point(o.put.Key), withValues)
+	old, err := e.before(keys.Point(o.put.Key), withValues)
 	if err == nil {
-		o.kv, o.put = k.written(o.put, old), nil
+		o.kv, o.put = e.written(o.put, old), nil
 	}
 	return err
 }
 
 // written returns what a put makes of a key that was old, which has one version or none.
-func (k *look) written(req *pb.PutRequest, old []*mvccpb.KeyValue) *mvccpb.KeyValue {
+func (e *evaluator) written(req *pb.PutRequest, old []*mvccpb.KeyValue) *mvccpb.KeyValue {
 	kv := &mvccpb.KeyValue{
-		Key: req.Key, Value: req.Value, Lease: req.Lease, CreateRevision: k.rev, ModRevision: k.rev, Version: 1,
+		Key: req.Key, Value: req.Value, Lease: req.Lease, CreateRevision: e.rev, ModRevision: e.rev, Version: 1,
 	}
 	if len(old) == 0 {
 		return kv
@@ -291,75 +291,75 @@ func (k *look) written(req *pb.PutRequest, old []*mvccpb.KeyValue) *mvccpb.KeyVa
 	return kv
 }
 
-func (k *look) rangeKeys(req *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (e *evaluator) rangeKeys(req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	switch {
 	case span.Empty():
-		return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: k.reached()}}, nil
-	case req.Revision <= 0 && k.changed(span):
-		kvs, err := k.now(span, withValues)
+		return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: e.headerRev()}}, nil
+	case req.Revision <= 0 && e.changed(span):
+		kvs, err := e.current(span, withValues)
 		if err != nil {
 			return nil, err
 		}
-		return mvcc.RangeOver(k.ctx, kvs, k.reached(), req)
+		return mvcc.RangeOver(e.ctx, kvs, e.headerRev(), req)
 	}
-	resp, err := k.l.rangeKeys(k.ctx, req)
+	resp, err := e.view.rangeKeys(e.ctx, req)
 	if err == nil {
-		resp.Header.Revision = k.reached()
+		resp.Header.Revision = e.headerRev()
 	}
 	return resp, err
 }
 
-func (k *look) put(op *pb.RequestOp, req *pb.PutRequest) (*pb.PutResponse, error) {
-	resp := &pb.PutResponse{Header: &pb.ResponseHeader{Revision: k.rev}}
-	made := &own{put: req}
-	if point := keys.Point(req.Key); req.PrevKv || k.changed(point) {
-		old, err := k.now(point, withValues)
+func (e *evaluator) put(op *pb.RequestOp, req *pb.PutRequest) (*pb.PutResponse, error) {
+	resp := &pb.PutResponse{Header: &pb.ResponseHeader{Revision: e.rev}}
+	made := &pendingWrite{put: req}
+	if point := keys.Point(req.Key); req.PrevKv || e.changed(point) {
+		old, err := e.current(point, withValues)
 		if err != nil {
 			return nil, err
 		}
-		made.kv, made.put = k.written(req, old), nil
+		made.kv, made.put = e.written(req, old), nil
 		if req.PrevKv && len(old) > 0 {
 			resp.PrevKv = old[0]
 		}
 	}
 	var d dataShard
-	if k.shares != nil {
+	if e.shares != nil {
 		var err error
-		if d, err = k.l.r.span(keys.Point(req.Key)); err != nil {
+		if d, err = e.view.r.span(keys.Point(req.Key)); err != nil {
 			return nil, err
 		}
 	}
-	k.change(d, op, 1)
-	k.own.Set(string(req.Key), made)
+	e.change(d, op, 1)
+	e.writeSet.Set(string(req.Key), made)
 	return resp, nil
 }
 
-func (k *look) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+func (e *evaluator) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	resp := &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}}
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	victimsAs := withValues
-	if !req.PrevKv || k.rev == unknownRev {
+	if !req.PrevKv || e.rev == unknownRev {
 		victimsAs = keysOnly // nobody is told of them, or not yet
 	}
 	if !span.Empty() {
-		parts, err := k.l.r.parts(span)
+		parts, err := e.view.r.parts(span)
 		if err != nil {
 			return nil, err
 		}
 		for _, p := range parts {
-			victims, err := k.now(p.span, victimsAs)
+			victims, err := e.current(p.span, victimsAs)
 			if err != nil {
 				return nil, err
 			}
 			if len(victims) == 0 {
 				continue
 			}
-			k.change(p.d, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{
+			e.change(p.d, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{
 				RequestDeleteRange: &pb.DeleteRangeRequest{Key: p.span.Start, RangeEnd: p.span.RangeEnd()},
 			}}, len(victims))
 			for _, kv := range victims {
-				k.own.Set(string(kv.Key), &own{})
+				e.writeSet.Set(string(kv.Key), &pendingWrite{})
 			}
 			resp.Deleted += int64(len(victims))
 			if req.PrevKv {
@@ -367,56 +367,56 @@ func (k *look) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse,
 			}
 		}
 	}
-	resp.Header.Revision = k.reached()
+	resp.Header.Revision = e.headerRev()
 	return resp, nil
 }
 
 // change notes n changes that an operation makes on a shard.
-func (k *look) change(d dataShard, op *pb.RequestOp, n int) {
-	if k.shares != nil {
-		k.shares[d] = append(k.shares[d], mvcc.Placed{Place: k.place, Op: op})
+func (e *evaluator) change(d dataShard, op *pb.RequestOp, n int) {
+	if e.shares != nil {
+		e.shares[d] = append(e.shares[d], mvcc.Placed{Place: e.sub, Op: op})
 	}
-	k.place += uint32(n)
+	e.sub += uint32(n)
 }
 
-// outcome is what a look has found.
-type outcome struct {
+// evaluation is what a look has found.
+type evaluation struct {
 	decision commit.Decision
-	// answer runs the transaction once more, at the revision that it got.
-	answer func(rev int64) (*pb.TxnResponse, error)
+	// respond runs the transaction once more, at the revision that it got.
+	respond func(rev int64) (*pb.TxnResponse, error)
 }
 
-// startLook begins a look of a transaction with a revision, below which nothing of the view
+// newEvaluator begins a look of a transaction with a revision, below which nothing of the view
 // changes any more.
-func (l *view) startLook(ctx context.Context, rev int64) *look {
+func (l *view) newEvaluator(ctx context.Context, rev int64) *evaluator {
 	l.rev = rev - 1
 	for _, v := range l.views {
 		_ = v.At(l.rev) // it is not below what the view holds
 	}
-	return &look{ctx: ctx, l: l, rev: rev}
+	return &evaluator{ctx: ctx, view: l, rev: rev}
 }
 
-// look finds out what a transaction does whose keys are held on all its shards. The view is of
+// evaluate finds out what a transaction does whose keys are held on all its shards. The view is of
 // those, and must stay open for the answer.
-func (l *view) look(ctx context.Context, req *pb.TxnRequest, missing map[int64]bool) (o outcome, err error) {
-	k := l.startLook(ctx, unknownRev)
-	k.missing, k.shares = missing, make(map[dataShard][]mvcc.Placed)
-	p, err := k.plan(req)
+func (l *view) evaluate(ctx context.Context, req *pb.TxnRequest, missing map[int64]bool) (o evaluation, err error) {
+	e := l.newEvaluator(ctx, unknownRev)
+	e.missing, e.shares = missing, make(map[dataShard][]mvcc.Placed)
+	p, err := e.plan(req)
 	if err != nil {
 		return o, err
 	}
-	if err := k.check(&p); err != nil {
+	if err := e.check(&p); err != nil {
 		return o, err
 	}
-	if _, err := k.run(&p); err != nil {
+	if _, err := e.run(&p); err != nil {
 		return o, err
 	}
-	o.decision.Lowest, o.decision.Highest = k.lowest, k.highest
+	o.decision.Lowest, o.decision.Highest = e.lowest, e.highest
 	for _, v := range l.views {
-		o.decision.Shares = append(o.decision.Shares, commit.Share{ShardID: v.d.ShardID(), Ops: commit.EncodeOps(k.shares[v.d])})
+		o.decision.Shares = append(o.decision.Shares, commit.Share{ShardID: v.d.ShardID(), Ops: commit.EncodeOps(e.shares[v.d])})
 	}
-	o.answer = func(rev int64) (*pb.TxnResponse, error) {
-		resp, err := l.startLook(ctx, rev).run(&p)
+	o.respond = func(rev int64) (*pb.TxnResponse, error) {
+		resp, err := l.newEvaluator(ctx, rev).run(&p)
 		if err == nil {
 			resp.Header.Revision = rev
 		}
@@ -425,20 +425,20 @@ func (l *view) look(ctx context.Context, req *pb.TxnRequest, missing map[int64]b
 	return o, nil
 }
 
-// lookOnly answers a transaction that names no key to write, though it has operations that
+// evaluateReadOnly answers a transaction that names no key to write, though it has operations that
 // would. The view is as new as a read's.
-func (l *view) lookOnly(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
+func (l *view) evaluateReadOnly(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	rev := l.rev
-	k := l.startLook(ctx, rev+1)
-	k.newest = rev
-	p, err := k.plan(req)
+	e := l.newEvaluator(ctx, rev+1)
+	e.newest = rev
+	p, err := e.plan(req)
 	if err != nil {
 		return nil, err
 	}
-	if err := k.check(&p); err != nil {
+	if err := e.check(&p); err != nil {
 		return nil, err
 	}
-	resp, err := k.run(&p)
+	resp, err := e.run(&p)
 	if err == nil {
 		resp.Header.Revision = rev
 	}

@@ -14,20 +14,20 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// proofs are what calls on this node ask the leader of a shard together. Confirmations and
+// barriers are what calls on this node ask the leader of a shard together. Confirmations and
 // promises are shared where another node leads; else the shard itself sees to that.
-type proofs struct {
+type barriers struct {
 	confirm share.Share[struct{}, struct{}]
-	promise share.Share[promise, struct{}]
+	closing share.Share[closeRequest, struct{}]
 	// newest is shared wherever the leader is.
-	newest share.Share[spans, newest]
+	newest share.Share[spans, closedNewest]
 	// bound serves the scoped barriers of a local replica.
 	bound share.Share[struct{}, uint64]
 }
 
-// promise is what is asked of a leader: that nothing more comes up to a revision in some
+// closeRequest is what is asked of a leader: that nothing more comes up to a revision in some
 // spans.
-type promise struct {
+type closeRequest struct {
 	rev   int64
 	reads spans
 }
@@ -51,41 +51,41 @@ func (s spans) with(other spans) spans {
 	return s
 }
 
-// newest is that a replica of this node lacks nothing of some keys up to the oracle's
+// closedNewest is that a replica of this node lacks nothing of some keys up to the oracle's
 // newest number.
-type newest struct {
+type closedNewest struct {
 	now raft.Block
 	// begun is what remains for each call to wait for, nil where that was done for all.
 	begun *raft.Promised
 }
 
-func newProofs(r *Router, d dataShard) *proofs {
-	p := &proofs{}
-	p.confirm.Go, p.promise.Go, p.newest.Go = r.running.run, r.running.run, r.running.run
+func newBarriers(r *Router, d dataShard) *barriers {
+	p := &barriers{}
+	p.confirm.Go, p.closing.Go, p.newest.Go = r.running.run, r.running.run, r.running.run
 	p.confirm.Join = share.Same[struct{}]
 	p.confirm.Ask = func(ctx context.Context, _ struct{}) (none struct{}, err error) { return none, r.confirmOnce(ctx, d) }
-	p.promise.Join = func(a, b promise) promise { return promise{max(a.rev, b.rev), a.reads.with(b.reads)} }
-	p.promise.Ask = func(ctx context.Context, q promise) (none struct{}, err error) {
-		return none, r.promisedOnce(ctx, d, q)
+	p.closing.Join = func(a, b closeRequest) closeRequest { return closeRequest{max(a.rev, b.rev), a.reads.with(b.reads)} }
+	p.closing.Ask = func(ctx context.Context, q closeRequest) (none struct{}, err error) {
+		return none, r.closeOnce(ctx, d, q)
 	}
 	p.newest.Join = spans.with
-	p.newest.Ask = func(ctx context.Context, q spans) (newest, error) { return r.newestOnce(ctx, d, q.of) }
+	p.newest.Ask = func(ctx context.Context, q spans) (closedNewest, error) { return r.closeNewestOnce(ctx, d, q.of) }
 	p.bound.Go, p.bound.Join = r.running.run, share.Same[struct{}]
 	p.bound.Ask = func(ctx context.Context, _ struct{}) (uint64, error) { return commitBound(ctx, d) }
 	return p
 }
 
-// elsewhere returns what calls share to ask the leader of d, nil if this node may be that.
-func (r *Router) elsewhere(d dataShard) *proofs {
+// sharedBarriers returns what calls share to ask the leader of d, nil if this node may be that.
+func (r *Router) sharedBarriers(d dataShard) *barriers {
 	if r.leaders == nil || d.Serving() != 0 {
 		return nil
 	}
-	return d.proofs()
+	return d.barriers()
 }
 
 // confirm proves that what this node has applied of d is the newest.
 func (r *Router) confirm(ctx context.Context, d dataShard) error {
-	p := r.elsewhere(d)
+	p := r.sharedBarriers(d)
 	if p == nil {
 		return r.confirmOnce(ctx, d)
 	}
@@ -119,25 +119,25 @@ func (r *Router) confirmOnce(ctx context.Context, d dataShard) error {
 	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Confirm(ctx) })
 }
 
-// promised returns when this node's replica of d holds every change to the given keys
+// closeRevision returns when this node's replica of d holds every change to the given keys
 // up to revision rev, an issued one, that there will ever be; of all keys where reads
 // is nil, which the store hears of.
-func (r *Router) promised(ctx context.Context, d dataShard, rev int64, reads []keys.Span) error {
+func (r *Router) closeRevision(ctx context.Context, d dataShard, rev int64, reads []keys.Span) error {
 	if reads == nil && d.Resolved() >= rev {
 		return nil
 	}
-	return r.confirmPromise(ctx, d, rev, reads)
+	return r.closeAtLeader(ctx, d, rev, reads)
 }
 
-// confirmPromise is promised, and asks the leader even if the revision is known to be closed.
-func (r *Router) confirmPromise(ctx context.Context, d dataShard, rev int64, reads []keys.Span) (err error) {
-	q := promise{rev, spans{of: reads}}
-	if p := r.elsewhere(d); p == nil {
-		err = r.promisedOnce(ctx, d, q)
+// closeAtLeader is promised, and asks the leader even if the revision is known to be closed.
+func (r *Router) closeAtLeader(ctx context.Context, d dataShard, rev int64, reads []keys.Span) (err error) {
+	q := closeRequest{rev, spans{of: reads}}
+	if p := r.sharedBarriers(d); p == nil {
+		err = r.closeOnce(ctx, d, q)
 	} else {
 		ctx, cancel := r.bounded(ctx)
 		defer cancel()
-		_, err = p.promise.Get(ctx, q)
+		_, err = p.closing.Get(ctx, q)
 	}
 	if err == nil && reads == nil {
 		d.Resolve(rev)
@@ -145,23 +145,23 @@ func (r *Router) confirmPromise(ctx context.Context, d dataShard, rev int64, rea
 	return err
 }
 
-func (r *Router) promisedOnce(ctx context.Context, d dataShard, q promise) error {
+func (r *Router) closeOnce(ctx context.Context, d dataShard, q closeRequest) error {
 	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
 }
 
-// newestNumber asks the oracle for the newest number, together with other calls where it
+// newestRevision asks the oracle for the newest number, together with other calls where it
 // is on another node.
-func (r *Router) newestNumber(ctx context.Context) (raft.Block, error) {
+func (r *Router) newestRevision(ctx context.Context) (raft.Block, error) {
 	if r.order.IsOracle() {
 		return r.order.Newest(ctx)
 	}
 	return r.newest.Get(ctx, struct{}{})
 }
 
-// newestOf returns the oracle's newest number when this node's replica holds every change
+// closeNewest returns the oracle's newest number when this node's replica holds every change
 // up to it of what is read that there will ever be. Calls share the number and the proof.
-func (r *Router) newestOf(ctx context.Context, read reading) (raft.Block, error) {
-	n, err := read.d.proofs().newest.Get(ctx, spans{of: read.spans})
+func (r *Router) closeNewest(ctx context.Context, read reading) (raft.Block, error) {
+	n, err := read.d.barriers().newest.Get(ctx, spans{of: read.spans})
 	if err != nil || n.begun == nil {
 		return n.now, err
 	}
@@ -172,10 +172,10 @@ func (r *Router) newestOf(ctx context.Context, read reading) (raft.Block, error)
 	return n.now, err
 }
 
-func (r *Router) newestOnce(ctx context.Context, d dataShard, reads []keys.Span) (n newest, err error) {
+func (r *Router) closeNewestOnce(ctx context.Context, d dataShard, reads []keys.Span) (n closedNewest, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
-	if n.now, err = r.newestNumber(ctx); err != nil || r.resolveQuiet(d, n.now) {
+	if n.now, err = r.newestRevision(ctx); err != nil || r.resolveQuiet(d, n.now) {
 		return n, err
 	}
 	err = d.upTo(ctx, func(ctx context.Context, l leader.Leader) (index uint64, err error) {

@@ -20,7 +20,7 @@ func (r *Router) resolveQuiet(d dataShard, now raft.Block) bool {
 		return false
 	}
 	if last := now.Activity.Of(s.ShardID()); s.Resolved() < last {
-		if s.gap.overdue(last) {
+		if s.gap.timedOut(last) {
 			s.want(now.Newest)
 		}
 		return false
@@ -45,7 +45,7 @@ type gap struct {
 	since time.Time
 }
 
-func (g *gap) overdue(rev int64) bool {
+func (g *gap) timedOut(rev int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if rev > g.rev {

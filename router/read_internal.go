@@ -29,7 +29,7 @@ type shardBarrier func(context.Context, dataShard, *contract.Scope) error
 
 // rangeInShard is RangeInShard behind a proof.
 func (r *routing) rangeInShard(
-	ctx context.Context, q readRequest, prove shardBarrier,
+	ctx context.Context, q readRequest, barrier shardBarrier,
 ) (resp *pb.RangeResponse, err error) {
 	req := q.keys
 	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
@@ -41,7 +41,7 @@ func (r *routing) rangeInShard(
 	if s := d.remote(); s != nil {
 		resp, err = as[*pb.RangeResponse](s.readChecked(ctx, q, holder.Read_FRESHNESS_CONFIRMED, check))
 	} else {
-		resp, err = r.rangeInReplica(ctx, reading{d, []keys.Span{span}}, q, prove, check)
+		resp, err = r.rangeInReplica(ctx, reading{d, []keys.Span{span}}, q, barrier, check)
 	}
 	if err != nil {
 		return nil, err
@@ -51,10 +51,10 @@ func (r *routing) rangeInShard(
 }
 
 func (r *routing) rangeInReplica(
-	ctx context.Context, read reading, q readRequest, prove shardBarrier, check func(access) error,
+	ctx context.Context, read reading, q readRequest, barrier shardBarrier, check func(access) error,
 ) (resp *pb.RangeResponse, err error) {
 	for {
-		l, err := r.openInShard(ctx, read, q.scope, prove)
+		l, err := r.openInShard(ctx, read, q.scope, barrier)
 		if err != nil {
 			return nil, err
 		}
@@ -70,9 +70,9 @@ func (r *routing) rangeInReplica(
 }
 
 // openInShard opens a local replica at its own revision, after a read barrier.
-func (r *routing) openInShard(ctx context.Context, read reading, scope *contract.Scope, prove shardBarrier) (*view, error) {
+func (r *routing) openInShard(ctx context.Context, read reading, scope *contract.Scope, barrier shardBarrier) (*view, error) {
 	for {
-		if err := prove(ctx, read.d, scope); err != nil {
+		if err := barrier(ctx, read.d, scope); err != nil {
 			return nil, err
 		}
 		// A transaction that holds keys by now may have been acknowledged.
@@ -103,7 +103,7 @@ func (r *routing) peekOnce(ctx context.Context, q readRequest, least int64) (*pb
 		}
 		return resp, err
 	}
-	l, err := r.openView(ctx, []keys.Span{span}, fresh{serializable: true})
+	l, err := r.openView(ctx, []keys.Span{span}, freshness{serializable: true})
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func TestRightsOverShards(t *testing.T) {
 		s, c := newRights(t)
 		defer s.close(t)
 		user := by(t, c, "u")
-		before, err := s.newestNumber(t.Context())
+		before, err := s.newestRevision(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +142,7 @@ func TestRightsOverShards(t *testing.T) {
 				t.Errorf("%v: %v", req, err)
 			}
 		}
-		after, err := s.newestNumber(t.Context())
+		after, err := s.newestRevision(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -178,7 +178,7 @@ func TestRightLostBetweenPrepareAndDecide(t *testing.T) {
 				if !ok {
 					t.Fatal("another order")
 				}
-				before, err := s.newestNumber(t.Context())
+				before, err := s.newestRevision(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}

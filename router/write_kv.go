@@ -30,8 +30,8 @@ func (r *routing) routeDelete(ctx context.Context, a access, req *pb.DeleteRange
 	check := func(a access) error { return a.users.DeleteRange(a.id, req) }
 	c = a.command(shard.KindDeleteRange, req)
 	c.shard, err = r.span(keys.FromRange(req.Key, req.RangeEnd))
-	if errors.Is(err, ErrSeveralShards) && r.writesWide() {
-		return completed(r.wideDelete(ctx, req, check))
+	if errors.Is(err, ErrSeveralShards) && r.crossShardEnabled() {
+		return completed(r.crossShardDelete(ctx, req, check))
 	}
 	if err != nil {
 		return c, nil, r.refusal(ctx, check, err)
@@ -45,12 +45,12 @@ func (r *routing) routeDelete(ctx context.Context, a access, req *pb.DeleteRange
 func (r *routing) routeTxn(ctx context.Context, mode contract.Mode, a access, req *pb.TxnRequest) (c command, resp any, err error) {
 	check := func(a access) error { return a.users.Txn(a.id, req) }
 	if reads, serializable := readOnly(req); reads || !writes(req) {
-		return completed(r.readTxn(ctx, req, fresh{serializable: serializable}, check))
+		return completed(r.readTxn(ctx, req, freshness{serializable: serializable}, check))
 	}
 	c = a.command(shard.KindTxn, req, auth.Leases(req)...)
 	c.shard, err = r.txnShard(req)
-	if errors.Is(err, ErrSeveralShards) && r.writesWide() {
-		return completed(r.wideTxn(ctx, req, check))
+	if errors.Is(err, ErrSeveralShards) && r.crossShardEnabled() {
+		return completed(r.crossShardTxn(ctx, req, check))
 	}
 	if err != nil {
 		return c, nil, r.refusal(ctx, check, err)
@@ -71,7 +71,7 @@ func (r *routing) routeTxn(ctx context.Context, mode contract.Mode, a access, re
 func completed(resp any, err error) (command, any, error) { return command{}, resp, err }
 
 // readTxn answers a transaction that names no key to write.
-func (r *routing) readTxn(ctx context.Context, req *pb.TxnRequest, f fresh, check func(access) error) (*pb.TxnResponse, error) {
+func (r *routing) readTxn(ctx context.Context, req *pb.TxnRequest, f freshness, check func(access) error) (*pb.TxnResponse, error) {
 	return as[*pb.TxnResponse](r.read(ctx, readRequest{txn: req}, f, check))
 }
 
@@ -89,7 +89,7 @@ func (r *routing) txnShard(req *pb.TxnRequest) (d dataShard, err error) {
 		case d == nil:
 			d, first = owner, s
 		case d != owner:
-			err = r.wide(first, s)
+			err = r.crossShardError(first, s)
 		}
 		return err == nil
 	})

@@ -83,7 +83,7 @@ func TestWideErrorsComeInOrder(t *testing.T) {
 				if _, err := s.order.Compact(t.Context(), 4); err != nil {
 					t.Fatal(err)
 				}
-				before, err := s.newestNumber(t.Context())
+				before, err := s.newestRevision(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -113,7 +113,7 @@ func TestNothingToWriteTakesNoRevision(t *testing.T) {
 		}
 		revisions := func(name string, want int64, call func() (*pb.ResponseHeader, error)) {
 			t.Helper()
-			before, err := s.newestNumber(t.Context())
+			before, err := s.newestRevision(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,7 +121,7 @@ func TestNothingToWriteTakesNoRevision(t *testing.T) {
 			if err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
-			after, err := s.newestNumber(t.Context())
+			after, err := s.newestRevision(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

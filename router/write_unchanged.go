@@ -38,7 +38,7 @@ func (r *routing) unchangedTxn(
 	if err := mode.MayWait(contract.ForRead); err != nil {
 		return nil, true, err
 	}
-	resp, err = r.readTxn(ctx, path, fresh{}, check)
+	resp, err = r.readTxn(ctx, path, freshness{}, check)
 	if err == nil && resp.Succeeded != succeeds {
 		return nil, false, nil
 	}
@@ -61,7 +61,7 @@ func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, kn
 
 // compares evaluates what the transaction compares on what this node has of its shards, each as
 // it is.
-func (t *wide) compares(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
+func (t *clientTxn) compares(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
 	if len(req.Compare) == 0 {
 		return true, true
 	}
@@ -70,7 +70,7 @@ func (t *wide) compares(ctx context.Context, req *pb.TxnRequest) (succeeds, know
 	}
 	l := t.open()
 	defer l.close()
-	p, err := l.startLook(ctx, unknownRev).plan(&pb.TxnRequest{Compare: req.Compare})
+	p, err := l.newEvaluator(ctx, unknownRev).plan(&pb.TxnRequest{Compare: req.Compare})
 	return p.succeeded, err == nil
 }
 
@@ -85,7 +85,7 @@ func (r *routing) unchangedDelete(
 	}
 	count := &pb.RangeRequest{Key: req.Key, RangeEnd: req.RangeEnd, CountOnly: true}
 	var found *pb.RangeResponse
-	err = r.readAt(ctx, []keys.Span{span}, fresh{}, check, func(l *view) error {
+	err = r.readAt(ctx, []keys.Span{span}, freshness{}, check, func(l *view) error {
 		found, err = l.rangeKeys(ctx, count)
 		return err
 	})

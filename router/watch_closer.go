@@ -14,11 +14,11 @@ import (
 // between share the next.
 const closeInterval = 2 * time.Millisecond
 
-// promiser has the leaders of shards promise revisions that somebody waits for in the
+// revisionCloser has the leaders of shards promise revisions that somebody waits for in the
 // shards' stores: those of watches over several shards, of which one is idle. What is
 // wanted of all the shards that another node leads goes there in one call. A goroutine runs
 // only while there is something to ask.
-type promiser struct {
+type revisionCloser struct {
 	r *Router
 	// work has room for one signal that there is more to ask.
 	work chan struct{}
@@ -26,40 +26,40 @@ type promiser struct {
 	mu sync.Mutex
 	// wants are what is asked for by shard, and running says that a goroutine sees to them;
 	// protected by mu.
-	wants   map[*localShard]*want
+	wants   map[*localShard]*closeTarget
 	running bool
 	// merged counts the pieces that watchers of several shards have in each; protected by mu.
 	merged map[*localShard]int
 }
 
-// want is what is asked of one shard. It is protected by the promiser's mu.
-type want struct {
+// closeTarget is what is asked of one shard. It is protected by the promiser's mu.
+type closeTarget struct {
 	rev int64
-	// asked is when it was asked for last, and asking says that the answer is not there yet.
-	asked  time.Time
-	asking bool
+	// lastSent is when it was asked for last, and asking says that the answer is not there yet.
+	lastSent time.Time
+	inFlight bool
 }
 
-// asked is one call: the shards that one node leads and the revision that they are to
+// closeBatch is one call: the shards that one node leads and the revision that they are to
 // promise.
-type asked struct {
+type closeBatch struct {
 	rev    int64
 	shards []*localShard
 }
 
-func newPromiser(r *Router) *promiser {
-	return &promiser{r: r, work: make(chan struct{}, 1), wants: make(map[*localShard]*want), merged: make(map[*localShard]int)}
+func newRevisionCloser(r *Router) *revisionCloser {
+	return &revisionCloser{r: r, work: make(chan struct{}, 1), wants: make(map[*localShard]*closeTarget), merged: make(map[*localShard]int)}
 }
 
 // watch adds to the pieces in a shard, or takes from them.
-func (c *promiser) watch(s dataShard, pieces int) {
+func (c *revisionCloser) watch(s dataShard, delta int) {
 	d := s.replica()
 	if d == nil {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.merged[d] += pieces; c.merged[d] == 0 {
+	if c.merged[d] += delta; c.merged[d] == 0 {
 		delete(c.merged, d)
 	}
 }
@@ -68,11 +68,11 @@ func (c *promiser) watch(s dataShard, pieces int) {
 // pieces is about to write, so that they do so while it is being written.
 func (r *Router) Numbered(shardID uint64, rev int64) {
 	if d := r.routes().replicaOf(shardID); d != nil {
-		r.promiser.ahead(d, rev)
+		r.revisionCloser.closeAhead(d, rev)
 	}
 }
 
-func (c *promiser) ahead(writes *localShard, rev int64) {
+func (c *revisionCloser) closeAhead(writes *localShard, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.merged[writes] == 0 {
@@ -87,28 +87,28 @@ func (c *promiser) ahead(writes *localShard, rev int64) {
 
 // want asks for a promise of all keys of d up to rev, a revision that was issued. The
 // store of d tells when it has it.
-func (c *promiser) want(d *localShard, rev int64) {
+func (c *revisionCloser) want(d *localShard, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wantLocked(d, rev)
 }
 
 // wantLocked is want; c.mu must be held.
-func (c *promiser) wantLocked(d *localShard, rev int64) {
+func (c *revisionCloser) wantLocked(d *localShard, rev int64) {
 	if !c.running && c.r.running.run(c.run) != nil {
 		return // nobody waits any more
 	}
 	c.running = true
 	w := c.wants[d]
 	if w == nil {
-		w = &want{}
+		w = &closeTarget{}
 		c.wants[d] = w
 		c.wake()
 	}
 	w.rev = max(w.rev, rev)
 }
 
-func (c *promiser) wake() {
+func (c *revisionCloser) wake() {
 	select {
 	case c.work <- struct{}{}:
 	default:
@@ -116,7 +116,7 @@ func (c *promiser) wake() {
 }
 
 // run asks until the stores have what is wanted. What can't be had is asked for again.
-func (c *promiser) run(ctx context.Context) {
+func (c *revisionCloser) run(ctx context.Context) {
 	pause := time.NewTimer(closeInterval)
 	defer pause.Stop()
 	for {
@@ -130,7 +130,7 @@ func (c *promiser) run(ctx context.Context) {
 			return
 		}
 		for node, a := range calls {
-			if c.r.running.run(func(ctx context.Context) { c.ask(ctx, node, a) }) != nil {
+			if c.r.running.run(func(ctx context.Context) { c.send(ctx, node, a) }) != nil {
 				return
 			}
 		}
@@ -140,25 +140,25 @@ func (c *promiser) run(ctx context.Context) {
 
 // due returns what is to be asked of each node now; 0 stands for this one and for those
 // that are not known. done says that nothing is wanted any more.
-func (c *promiser) due(ctx context.Context) (calls map[uint64]*asked, done bool) {
+func (c *revisionCloser) due(ctx context.Context) (calls map[uint64]*closeBatch, done bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if ctx.Err() != nil {
 		clear(c.wants)
 	}
 	now, rt := time.Now(), c.r.routes()
-	calls = make(map[uint64]*asked)
+	calls = make(map[uint64]*closeBatch)
 	for d, w := range c.wants {
 		switch {
-		case w.asking:
+		case w.inFlight:
 		case d.Resolved() >= w.rev, rt.shards[d.ShardID()] != d:
 			delete(c.wants, d)
-		case now.Sub(w.asked) >= closeInterval:
-			w.asking, w.asked = true, now
-			node := c.r.at(d)
+		case now.Sub(w.lastSent) >= closeInterval:
+			w.inFlight, w.lastSent = true, now
+			node := c.r.remoteLeaderNode(d)
 			a := calls[node]
 			if a == nil {
-				a = &asked{}
+				a = &closeBatch{}
 				calls[node] = a
 			}
 			a.rev = max(a.rev, w.rev)
@@ -171,31 +171,31 @@ func (c *promiser) due(ctx context.Context) (calls map[uint64]*asked, done bool)
 	return calls, !c.running
 }
 
-// at returns the other node that leads a shard, 0 where there is none.
-func (r *Router) at(d *localShard) uint64 {
-	if r.elsewhere(d) == nil {
+// remoteLeaderNode returns the other node that leads a shard, 0 where there is none.
+func (r *Router) remoteLeaderNode(d *localShard) uint64 {
+	if r.sharedBarriers(d) == nil {
 		return 0
 	}
 	return r.leaders.At(d.ShardID())
 }
 
-// ask asks one node once, and each shard by itself that it did not promise in time.
-func (c *promiser) ask(ctx context.Context, node uint64, a *asked) {
+// send asks one node once, and each shard by itself that it did not promise in time.
+func (c *revisionCloser) send(ctx context.Context, node uint64, a *closeBatch) {
 	if node == 0 {
-		c.here(ctx, a)
+		c.closeLocal(ctx, a)
 		return
 	}
-	promised := c.call(ctx, node, a)
+	indexes := c.closeRemote(ctx, node, a)
 	for _, d := range a.shards {
-		index, ok := promised[d.ShardID()]
+		index, ok := indexes[d.ShardID()]
 		if ok && d.Applied() >= index {
 			d.Resolve(a.rev)
-			c.answered(d, nil)
+			c.finish(d, nil)
 			continue
 		}
 		finish := func(ctx context.Context) {
 			if !ok {
-				c.answered(d, c.r.promised(ctx, d, a.rev, nil))
+				c.finish(d, c.r.closeRevision(ctx, d, a.rev, nil))
 				return
 			}
 			ctx, cancel := c.r.bounded(ctx)
@@ -204,7 +204,7 @@ func (c *promiser) ask(ctx context.Context, node uint64, a *asked) {
 			if err == nil {
 				d.Resolve(a.rev)
 			}
-			c.answered(d, err)
+			c.finish(d, err)
 		}
 		if c.r.running.run(finish) != nil {
 			return
@@ -212,9 +212,9 @@ func (c *promiser) ask(ctx context.Context, node uint64, a *asked) {
 	}
 }
 
-// here has the shards promise that this node leads, which tell their stores. Where it leads
+// closeLocal has the shards promise that this node leads, which tell their stores. Where it leads
 // no more, or there is no leader, the shard is asked by itself.
-func (c *promiser) here(ctx context.Context, a *asked) {
+func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 	ctx, cancel := c.r.bounded(ctx)
 	defer cancel()
 	of := make(map[*shard.Data]*localShard, len(a.shards))
@@ -226,19 +226,19 @@ func (c *promiser) here(ctx context.Context, a *asked) {
 		d := of[replica]
 		if err == nil {
 			d.Resolve(a.rev) // the store was not told if the shard was frozen when it first closed the revision
-			c.answered(d, nil)
+			c.finish(d, nil)
 			return
 		}
-		alone := func(ctx context.Context) { c.answered(d, c.r.promised(ctx, d, a.rev, nil)) }
+		alone := func(ctx context.Context) { c.finish(d, c.r.closeRevision(ctx, d, a.rev, nil)) }
 		if errors.Is(err, raft.ErrStopped) || c.r.running.run(alone) != nil {
-			c.answered(d, err)
+			c.finish(d, err)
 		}
 	})
 }
 
-// call makes one call for several shards. It is given up when one of them has a later
+// closeRemote makes one call for several shards. It is given up when one of them has a later
 // leader, since a node that stands still answers nothing.
-func (c *promiser) call(ctx context.Context, node uint64, a *asked) map[uint64]uint64 {
+func (c *revisionCloser) closeRemote(ctx context.Context, node uint64, a *closeBatch) map[uint64]uint64 {
 	ctx, cancel := c.r.bounded(ctx)
 	defer cancel()
 	ids := make([]uint64, 0, len(a.shards))
@@ -253,19 +253,19 @@ func (c *promiser) call(ctx context.Context, node uint64, a *asked) map[uint64]u
 		_, over := d.LeaderOfTerm()
 		unhook = append(unhook, context.AfterFunc(over, cancel))
 	}
-	promised, err := c.r.leaders.Promise(ctx, node, a.rev, ids)
+	indexes, err := c.r.leaders.Promise(ctx, node, a.rev, ids)
 	if err != nil {
 		return nil // each is asked by itself
 	}
-	return promised
+	return indexes
 }
 
-// answered notes that a shard may be asked again, unless it has stopped.
-func (c *promiser) answered(d *localShard, err error) {
+// finish notes that a shard may be asked again, unless it has stopped.
+func (c *revisionCloser) finish(d *localShard, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w := c.wants[d]; w != nil {
-		w.asking = false
+		w.inFlight = false
 		if errors.Is(err, raft.ErrStopped) || d.Resolved() >= w.rev {
 			delete(c.wants, d)
 		}

@@ -49,7 +49,7 @@ func (s *remoteShard) scopedBarrier(ctx context.Context, scope *contract.Scope) 
 
 // scopedBarrier is the holder's side of remoteShard.scopedBarrier. The gateway's next query may go to another holder,
 // which knows nothing of pending registrations, so those must have been applied. They are acknowledged only by the leader.
-func (h held) scopedBarrier(ctx context.Context, scope *contract.Scope) (*holder.Answer, error) {
+func (h servingReplica) scopedBarrier(ctx context.Context, scope *contract.Scope) (*holder.Answer, error) {
 	if scope == nil {
 		return nil, errBadQuery
 	}

@@ -29,14 +29,14 @@ func (l *view) rangeKeys(ctx context.Context, req *pb.RangeRequest) (*pb.RangeRe
 	if len(parts) == 1 {
 		return l.ofShard(parts[0].d).Range(ctx, req)
 	}
-	m := merger{ctx: ctx, l: l, req: req, parts: parts}
+	m := merger{ctx: ctx, view: l, req: req, parts: parts}
 	return m.run()
 }
 
 // merger puts the answer to a range request together from those of several shards.
 type merger struct {
 	ctx   context.Context //nolint:containedctx // lives for one call
-	l     *view
+	view  *view
 	req   *pb.RangeRequest
 	parts []part
 
@@ -54,7 +54,7 @@ func (m *merger) run() (*pb.RangeResponse, error) {
 			return nil, err
 		}
 	}
-	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.l.rev}, Count: m.count}
+	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.view.rev}, Count: m.count}
 	if m.req.CountOnly {
 		return resp, nil
 	}
@@ -85,7 +85,7 @@ func (m *merger) add(p part) error {
 		}
 		sub.CountOnly = m.req.CountOnly || sub.Limit <= 0
 	}
-	resp, err := m.l.ofShard(p.d).Range(m.ctx, sub)
+	resp, err := m.view.ofShard(p.d).Range(m.ctx, sub)
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (l *view) stream(ctx context.Context, req *pb.RangeRequest, maxBytes int, e
 	if v := l.only(); v != nil {
 		return v.RangeStream(ctx, req, maxBytes, emit)
 	}
-	m := merger{ctx: ctx, l: l, req: req}
+	m := merger{ctx: ctx, view: l, req: req}
 	var err error
 	if m.parts, err = l.r.parts(keys.FromRange(req.Key, req.RangeEnd)); err != nil {
 		return err
@@ -224,11 +224,11 @@ func (l *view) stream(ctx context.Context, req *pb.RangeRequest, maxBytes int, e
 // stream hands on the chunks of one shard after the other. So that a slow client
 // does not keep anybody from freeing space, a shard is looked at only in its turn.
 func (m *merger) stream(maxBytes int, emit func(*pb.RangeResponse) error) error {
-	m.l.close()
+	m.view.close()
 	sent := int64(0)
 	// A shard's final chunk is held back until a later shard yields a key. As in etcd, header, count
 	// and more must come with the last key: Kubernetes stops reading there.
-	last := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.l.rev}}
+	last := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.view.rev}}
 	for _, p := range m.parts {
 		sub := proto.CloneOf(m.req)
 		sub.Key, sub.RangeEnd = p.span.Start, p.span.RangeEnd()
@@ -236,7 +236,7 @@ func (m *merger) stream(maxBytes int, emit func(*pb.RangeResponse) error) error 
 			sub.Limit = m.req.Limit - sent
 			sub.CountOnly = sub.Limit == 0
 		}
-		v, err := p.d.viewAt(m.ctx, []keys.Span{p.span}, m.l.rev, false)
+		v, err := p.d.viewAt(m.ctx, []keys.Span{p.span}, m.view.rev, false)
 		if errors.Is(err, errMoved) {
 			err = mvcc.ErrCompacted
 		}

@@ -45,9 +45,9 @@ func quoted(key []byte) string {
 	return fmt.Sprintf("%q…", key[:maxShown])
 }
 
-// wide returns the error of a write that touches two spans on different shards, or one that
+// crossShardError returns the error of a write that touches two spans on different shards, or one that
 // lies on several.
-func (r *routing) wide(a, b keys.Span) error {
+func (r *routing) crossShardError(a, b keys.Span) error {
 	if bytes.Compare(a.Start, b.Start) > 0 {
 		a, b = b, a
 	}

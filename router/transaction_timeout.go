@@ -19,28 +19,28 @@ const (
 	maxLeaderless = 500 * time.Millisecond
 )
 
-// errOverdue ends the context of a step that is given up.
-var errOverdue = errors.New("transaction step timed out")
+// errStepTimeout ends the context of a step that is given up.
+var errStepTimeout = errors.New("transaction step timed out")
 
-// whenOverdue calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
+// onStepTimeout calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
 // ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.
-func (t *coordinated) whenOverdue(ctx context.Context, d dataShard, fn func()) (stop func() bool) {
+func (t *coordinator) onStepTimeout(ctx context.Context, d dataShard, fn func()) (stop func() bool) {
 	return time.AfterFunc(t.stepTimeout, func() {
-		if timing.Sleep(ctx, 2*t.r.answerTime(ctx, d)) && ctx.Err() == nil {
+		if timing.Sleep(ctx, 2*t.r.barrierLatency(ctx, d)) && ctx.Err() == nil {
 			fn()
 		}
 	}).Stop
 }
 
-// allowFor gives the steps to come twice the time that one has taken, up to that of a call, so that a transaction whose
+// extendStepTimeout gives the steps to come twice the time that one has taken, up to that of a call, so that a transaction whose
 // steps are slow ends, too.
-func (t *coordinated) allowFor(took time.Duration) {
+func (t *coordinator) extendStepTimeout(took time.Duration) {
 	t.stepTimeout = max(t.stepTimeout, min(2*took, t.r.timeout))
 }
 
-// answerTime has the leader of d prove that it leads, and returns how long that took: a way there and back, and
+// barrierLatency has the leader of d prove that it leads, and returns how long that took: a way there and back, and
 // one to its followers. It returns 0 if there is no leader, or none that does so in the time that two answers may take.
-func (r *Router) answerTime(ctx context.Context, d dataShard) time.Duration {
+func (r *Router) barrierLatency(ctx context.Context, d dataShard) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, 2*d.AnswerTimeout())
 	defer cancel()
 	l, over, ok := d.knownLeader()
@@ -59,7 +59,7 @@ func (r *Router) answerTime(ctx context.Context, d dataShard) time.Duration {
 // takeFirst returns the participant that this attempt prepares before the others, nil if all go side by
 // side: one without a leader, or else the one at which the attempt before gave up. That one is prepared
 // also if it is the home.
-func (t *coordinated) takeFirst() (first dataShard) {
+func (t *coordinator) takeFirst() (first dataShard) {
 	first, t.first = t.first, nil
 	for _, p := range t.participants {
 		if !p.d.led() {
@@ -67,17 +67,17 @@ func (t *coordinated) takeFirst() (first dataShard) {
 			break
 		}
 	}
-	t.unprepared = t.unprepared && first != t.home
+	t.unprepared = t.unprepared && first != t.primary
 	return first
 }
 
-// homeIsLed waits until this node knows a leader of the home, to send the decision to. It returns false
+// awaitPrimaryLeader waits until this node knows a leader of the home, to send the decision to. It returns false
 // where that takes too long for the keys that are held, or ctx ends.
-func (t *coordinated) homeIsLed(ctx context.Context) bool {
-	if t.home.led() {
+func (t *coordinator) awaitPrimaryLeader(ctx context.Context) bool {
+	if t.primary.led() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxLeaderless)
 	defer cancel()
-	return t.home.AwaitLeader(ctx) == nil
+	return t.primary.AwaitLeader(ctx) == nil
 }

@@ -27,35 +27,35 @@ func (h *Holding) close() {
 	h.pins.Close()
 }
 
-// held is a serving replica under the routing of one call.
-type held struct {
+// servingReplica is a serving replica under the routing of one call.
+type servingReplica struct {
 	*routing
 	d *localShard
 }
 
-// held returns the replica of a shard. Its errors are definite refusals.
-func (h *Holding) held(shardID uint64) (held, error) {
+// replica returns the replica of a shard. Its errors are definite refusals.
+func (h *Holding) replica(shardID uint64) (servingReplica, error) {
 	rt := h.r.routes().direct
 	d := rt.replicaOf(shardID)
 	switch {
 	case rt.retired(shardID):
-		return held{}, shard.ErrFrozen
+		return servingReplica{}, shard.ErrFrozen
 	case d == nil || !d.Shape().HasShape() || h.r.suspect():
-		return held{}, raft.ErrNotLeader
+		return servingReplica{}, raft.ErrNotLeader
 	}
-	return held{rt, d}, nil
+	return servingReplica{rt, d}, nil
 }
 
 // Status describes the replica of a shard. It must be taken after the call that it is sent with.
 func (h *Holding) Status(shardID uint64) holder.Status {
-	at, err := h.held(shardID)
+	at, err := h.replica(shardID)
 	if err != nil {
 		return holder.Status{}
 	}
 	return at.status()
 }
 
-func (h held) status() holder.Status {
+func (h servingReplica) status() holder.Status {
 	known := h.d.Leader()
 	s := holder.Status{
 		Serves: true, Leader: h.d.leaderNode(), Term: known.Term, Slow: h.layout.Bypassed[h.d.ShardID()],
@@ -70,7 +70,7 @@ func (h held) status() holder.Status {
 // CallLeader calls fn once with the leader of a shard. It refuses at once if the replica knows none, so that
 // the gateway can try another holder. The status is that of the replica that served the call.
 func (h *Holding) CallLeader(ctx context.Context, shardID uint64, fn func(context.Context, leader.Leader) error) (holder.Status, error) {
-	at, err := h.held(shardID)
+	at, err := h.replica(shardID)
 	if err != nil {
 		return holder.Status{}, err
 	}
@@ -79,7 +79,7 @@ func (h *Holding) CallLeader(ctx context.Context, shardID uint64, fn func(contex
 	err = raft.ErrNotLeader
 	if at.d.AwaitBegun(ctx) == nil {
 		if l, ok := at.d.calls.Leader(); ok {
-			err = fn(ctx, heldLeader{to: l, at: at})
+			err = fn(ctx, holderLeader{to: l, at: at})
 		}
 	}
 	return at.status(), err
@@ -93,7 +93,7 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 		a, err := h.readPinned(ctx, v)
 		return a, h.Status(shardID), err
 	}
-	at, err := h.held(shardID)
+	at, err := h.replica(shardID)
 	if err != nil {
 		return nil, holder.Status{}, err
 	}
@@ -114,7 +114,7 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 }
 
 // reach waits until the replica has applied an index.
-func (h held) reach(ctx context.Context, index uint64) error {
+func (h servingReplica) reach(ctx context.Context, index uint64) error {
 	if h.d.Applied() >= index {
 		return nil
 	}
@@ -123,7 +123,7 @@ func (h held) reach(ctx context.Context, index uint64) error {
 	return h.d.AwaitApplied(ctx, index)
 }
 
-func (h held) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, err error) {
+func (h servingReplica) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, err error) {
 	a = new(holder.Answer)
 	scope := decodeScope(q.GetScope())
 	switch q := q.GetQuery().(type) {
@@ -142,7 +142,7 @@ func (h held) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, er
 	case *holder.Query_Changes:
 		a.Revisions, err = h.d.changesAbove(ctx, q.Changes.GetAbove(), int(q.Changes.GetLimit()))
 	case *holder.Query_Swept:
-		err = h.awaitSweptOf(ctx, h.d, q.Swept)
+		err = h.awaitPhysicalCompaction(ctx, h.d, q.Swept)
 		a.RetainedBytes, a.CurrentBytes = h.d.sizes()
 	case *holder.Query_FeedChange:
 		a.Session, err = h.changeFeed(q.FeedChange)
@@ -163,7 +163,7 @@ type source struct {
 	d *localShard
 }
 
-func (h held) changeFeed(c *holder.FeedChange) (id uint64, err error) {
+func (h servingReplica) changeFeed(c *holder.FeedChange) (id uint64, err error) {
 	if id = c.GetFeed(); id == 0 {
 		id = h.holding.feeds.Add(source{watchfeed.NewSource(h.d.Store, h.delivery, &h.history, h.d.want), h.d}, h.timeout)
 	}
@@ -173,7 +173,7 @@ func (h held) changeFeed(c *holder.FeedChange) (id uint64, err error) {
 	})
 }
 
-func (h held) pollFeed(ctx context.Context, id uint64) (frame *holder.Frame, err error) {
+func (h servingReplica) pollFeed(ctx context.Context, id uint64) (frame *holder.Frame, err error) {
 	err = h.useFeed(id, func(s source) error {
 		frame, err = s.Next(ctx, h.election)
 		return err
@@ -181,7 +181,7 @@ func (h held) pollFeed(ctx context.Context, id uint64) (frame *holder.Frame, err
 	return frame, err
 }
 
-func (h held) useFeed(id uint64, use func(source) error) error {
+func (h servingReplica) useFeed(id uint64, use func(source) error) error {
 	s, release, ok := h.holding.feeds.Use(id)
 	if !ok {
 		return errNoSession

@@ -13,7 +13,7 @@ import (
 )
 
 // view is the holder's side of remoteView.query.
-func (h held) view(ctx context.Context, q *holder.View) (*holder.Answer, error) {
+func (h servingReplica) view(ctx context.Context, q *holder.View) (*holder.Answer, error) {
 	req, err := rangeOf(q)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func rangeOf(q *holder.View) (*pb.RangeRequest, error) {
 
 // openAt opens the replica at the query's revision. Another holder may have closed that revision, so this one
 // makes sure that it has everything up to it.
-func (h held) openAt(ctx context.Context, q *holder.View, spans []keys.Span) (shardView, error) {
+func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys.Span) (shardView, error) {
 	rev := q.GetRevision()
 	if q.GetLocked() {
 		v := h.d.View()
@@ -66,7 +66,7 @@ func (h held) openAt(ctx context.Context, q *holder.View, spans []keys.Span) (sh
 	ctx, cancel := h.bounded(ctx)
 	defer cancel()
 	if h.d.Shape().Ordered {
-		if err := h.promised(ctx, h.d, rev, nil); err != nil {
+		if err := h.closeRevision(ctx, h.d, rev, nil); err != nil {
 			return nil, err
 		}
 	} else if h.d.Rev() < rev {

@@ -15,11 +15,11 @@ import (
 
 // preparation is the Prepares of one attempt.
 type preparation struct {
-	*coordinated
+	*coordinator
 
 	id commit.ID
-	// lowest is the lowest attempt that this node has under way.
-	lowest uint64
+	// lowWater is the lowest attempt that this node has under way.
+	lowWater uint64
 
 	mu sync.Mutex
 	// missing are the leases that don't exist; protected by mu.
@@ -28,8 +28,8 @@ type preparation struct {
 
 // prepare has all participants hold the transaction's keys, and returns the leases that don't
 // exist. After an error the keys are given back.
-func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (missing map[int64]bool, err error) {
-	p := &preparation{coordinated: t, id: id, lowest: open, missing: make(map[int64]bool)}
+func (t *coordinator) prepare(ctx context.Context, id commit.ID, lowWater uint64) (missing map[int64]bool, err error) {
+	p := &preparation{coordinator: t, id: id, lowWater: lowWater, missing: make(map[int64]bool)}
 	first := t.takeFirst()
 	if first != nil {
 		err = p.prepareFirst(ctx, first)
@@ -38,7 +38,7 @@ func (t *coordinated) prepare(ctx context.Context, id commit.ID, open uint64) (m
 		err = p.prepareRest(ctx, first)
 	}
 	if err != nil {
-		t.giveUp(id, false)
+		t.abortInBackground(id, false)
 	}
 	return p.missing, err
 }
@@ -56,9 +56,9 @@ func (p *preparation) prepareFirst(ctx context.Context, d dataShard) error {
 	}
 	if errors.Is(err, raft.ErrTimeout) {
 		p.first = d
-		return errAgain
+		return errRetryAttempt
 	}
-	p.allowFor(time.Since(began))
+	p.extendStepTimeout(time.Since(began))
 	return err
 }
 
@@ -69,14 +69,14 @@ func (p *preparation) prepareRest(ctx context.Context, first dataShard) error {
 	var wg sync.WaitGroup
 	for i := range p.participants {
 		at := &p.participants[i]
-		if at.d == first || at.d == p.home && p.unprepared {
+		if at.d == first || at.d == p.primary && p.unprepared {
 			continue
 		}
 		wg.Go(func() {
 			step, done := context.WithCancel(steps)
 			defer done()
 			d := at.d
-			stop := p.whenOverdue(step, d, func() { cancel(prepareError{d, errOverdue}) })
+			stop := p.onStepTimeout(step, d, func() { cancel(prepareError{d, errStepTimeout}) })
 			defer stop()
 			if err := p.prepareOne(step, at, false); err != nil {
 				cancel(prepareError{d, err})
@@ -89,13 +89,13 @@ func (p *preparation) prepareRest(ctx context.Context, first dataShard) error {
 		return err
 	}
 	switch {
-	case errors.Is(failed.err, errOverdue), errors.Is(failed.err, raft.ErrTimeout):
-		p.allowFor(p.stepTimeout)
+	case errors.Is(failed.err, errStepTimeout), errors.Is(failed.err, raft.ErrTimeout):
+		p.extendStepTimeout(p.stepTimeout)
 	case !errors.Is(failed.err, shard.ErrYounger):
 		return failed.err
 	}
 	p.first = failed.at
-	return errAgain
+	return errRetryAttempt
 }
 
 // prepareError says at which participant a Prepare has failed.
@@ -108,15 +108,15 @@ type prepareError struct {
 func (e prepareError) Error() string { return e.err.Error() }
 
 // prepareOne prepares a participant. patient is shard.Step's.
-func (p *preparation) prepareOne(ctx context.Context, at *participant, patient bool) error {
-	step := &shard.Step{Patient: patient, Prepare: &commit.Prepare{
-		ID: p.id, Age: p.age, Open: p.lowest, Home: p.home.ShardID(),
+func (p *preparation) prepareOne(ctx context.Context, at *participant, alwaysWait bool) error {
+	step := &shard.Step{Patient: alwaysWait, Prepare: &commit.Prepare{
+		ID: p.id, Age: p.age, Open: p.lowWater, Home: p.primary.ShardID(),
 		Reads: keys.NewSet(at.reads...), Writes: keys.NewSet(at.writes...), Leases: at.leases, End: p.end,
 	}}
-	result, err := p.take(ctx, at.d, step, p.guard(at.leases...))
+	result, err := p.sendStep(ctx, at.d, step, p.guard(at.leases...))
 	switch {
 	case errors.Is(err, shard.ErrAborted):
-		return errAgain
+		return errRetryAttempt
 	case err != nil:
 		return err
 	}

@@ -21,7 +21,7 @@ func TestPromisesPastADeadShard(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer dead.Close()
-		s.promiser.want(s.newLocalShard(dead), 100)
+		s.revisionCloser.want(s.newLocalShard(dead), 100)
 		time.Sleep(time.Second)
 		g := s.NewWatchGroup()
 		defer g.Close()

@@ -1,0 +1,111 @@
+package router
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
+	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// holderLeader completes read barriers on the holder's replica, which is what the gateway will read.
+type holderLeader struct {
+	leader.Unbatched
+
+	to leader.Leader
+	at servingReplica
+}
+
+// Write bounds the write's work and reserves its response on the holder's replica.
+func (l holderLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+	return writeReserved(ctx, l.to, l.at.d, command{guard: g, kind: kind, request: request})
+}
+
+// Confirm returns when the replica has every acknowledged write.
+func (l holderLeader) Confirm(ctx context.Context) (index uint64, err error) {
+	err = l.at.confirm(ctx, l.at.d)
+	return l.at.d.Applied(), err
+}
+
+// Promise closes rev for all keys, which spares the gateway's reads another round. It always confirms the
+// leadership, so that the status has the current auth epoch barrier.
+func (l holderLeader) Promise(ctx context.Context, rev int64, _ []keys.Span) (index uint64, err error) {
+	err = l.at.closeAtLeader(ctx, l.at.d, rev, nil)
+	return l.at.d.Applied(), err
+}
+
+// Raise returns when the replica has an auth epoch barrier of at least f's.
+func (l holderLeader) Raise(ctx context.Context, f shard.Fence) (index uint64, err error) {
+	err = raiseEpochBarrier(ctx, l.at.d, f)
+	return l.at.d.Applied(), err
+}
+
+// CommitBound is forwarded.
+func (l holderLeader) CommitBound(ctx context.Context) (index uint64, err error) {
+	return l.to.CommitBound(ctx)
+}
+
+// RenewAt is forwarded.
+func (l holderLeader) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error) {
+	return l.to.RenewAt(ctx, epoch, id)
+}
+
+// RenewAheadAt is forwarded.
+func (l holderLeader) RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error) {
+	return l.to.RenewAheadAt(ctx, epoch, id)
+}
+
+// TimeToLiveAt is forwarded.
+func (l holderLeader) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error) {
+	return l.to.TimeToLiveAt(ctx, epoch, id, keys)
+}
+
+// ReleaseLeases is forwarded.
+func (l holderLeader) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error) {
+	return l.to.ReleaseLeases(ctx, refs)
+}
+
+// SweepTo is forwarded.
+func (l holderLeader) SweepTo(ctx context.Context, rev int64) error {
+	return l.to.SweepTo(ctx, rev)
+}
+
+// AwaitEnded is forwarded.
+func (l holderLeader) AwaitEnded(ctx context.Context, id int64) error {
+	return l.to.AwaitEnded(ctx, id)
+}
+
+// Register is forwarded.
+func (l holderLeader) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
+	return l.to.Register(ctx, id, shardID)
+}
+
+// Drop is forwarded.
+func (l holderLeader) Drop(ctx context.Context, ended []lease.Ref) error {
+	return l.to.Drop(ctx, ended)
+}
+
+// Take is forwarded.
+func (l holderLeader) Take(ctx context.Context, g *shard.Guard, s *shard.Step) (result any, err error) {
+	return l.to.Take(ctx, g, s)
+}
+
+// Finish is forwarded.
+func (l holderLeader) Finish(ctx context.Context, list []commit.Finish) error {
+	return l.to.Finish(ctx, list)
+}
+
+// Abort is forwarded.
+func (l holderLeader) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {
+	return l.to.Abort(ctx, id)
+}
+
+// Settled is forwarded.
+func (l holderLeader) Settled(ctx context.Context, id commit.ID) (commit.Outcome, error) {
+	return l.to.Settled(ctx, id)
+}
