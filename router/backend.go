@@ -15,7 +15,7 @@ func (r *Router) Backend() contract.Router { return backend{r} }
 // backend replaces the methods of Router whose released signatures differ from the contract's.
 type backend struct{ *Router }
 
-// LeaseRenew adds the scheduler's admission.
+// LeaseRenew renews a lease. It calls admit, if set, before it waits for shards other than the owning one.
 func (b backend) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (resp *pb.LeaseKeepAliveResponse, err error) {
 	err = b.reroute(ctx, func(rt *routing) error {
 		resp, err = rt.tryLeaseRenew(ctx, id, admit)
@@ -24,7 +24,7 @@ func (b backend) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitF
 	return resp, err
 }
 
-// WriteSnapshot announces the size first.
+// WriteSnapshot writes a backup, and announces its size to w first.
 func (b backend) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
 	return b.writeSnapshot(ctx, w, w.Announce, true)
 }
@@ -34,13 +34,13 @@ func (b backend) NewWatchGroup() contract.WatchGroup { return backendGroup{b.Rou
 
 type backendGroup struct{ *WatchGroup }
 
-// Delivered always gets a result, now or later.
+// Delivered is WatchGroup.Delivered. A negative result is never final, so it comes with later set.
 func (g backendGroup) Delivered(id, rev int64) (ok, later bool) {
 	ok = g.WatchGroup.Delivered(id, rev)
 	return ok, !ok
 }
 
-// LeaseRenewBatch declines everything unless the caller may renew all the leases.
+// LeaseRenewBatch renews leases of one shard together. It renews none unless the caller may renew all.
 func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64) {
 	r := b.routes()
 	a, err := r.access(ctx)

@@ -22,8 +22,7 @@ const backupChunk = 1 << 20
 // ErrIncompleteBackup is returned for a backup while a shard has no leader, on a node that lacks a shard.
 var ErrIncompleteBackup = errors.New("router: cannot take a backup: a shard has no leader, and this node does not store every shard")
 
-// WriteSnapshot writes a backup: all leases, users and roles and all current keys of one
-// revision.
+// WriteSnapshot writes a backup: the leases, users and roles, and all keys at one revision.
 func (r *Router) WriteSnapshot(ctx context.Context, w io.Writer) error {
 	return r.writeSnapshot(ctx, w, announcerOf(w), true)
 }
@@ -73,7 +72,7 @@ type backupState struct {
 	users  *auth.State
 }
 
-// backupState is the newest state, or with allowStale the local state if a shard has no quorum.
+// backupState opens the newest state, or with allowStale the local state if a shard has no quorum.
 func (r *routing) backupState(ctx context.Context, allowStale bool) (*backupState, error) {
 	s := &backupState{}
 	var all []reading
@@ -84,7 +83,7 @@ func (r *routing) backupState(ctx context.Context, allowStale bool) (*backupStat
 	if err == nil {
 		s, err = r.newestBackup(ctx)
 	}
-	// Where each shard has a leader, or seems to, it is no backup that could not be proved.
+	// Only a missing leader justifies a stale backup. If every shard seems to have one, a failed barrier is an error.
 	switch {
 	case !allowStale, !errors.Is(err, errNoLeader) && (!errors.Is(err, raft.ErrTimeout) || !r.leaderless()):
 		return s, err
@@ -94,7 +93,7 @@ func (r *routing) backupState(ctx context.Context, allowStale bool) (*backupStat
 	return r.localBackup(), nil
 }
 
-// leaderless reports whether a shard has no leader that this node knows.
+// leaderless reports whether this node knows no leader for some shard.
 func (r *routing) leaderless() bool {
 	for _, d := range r.shards {
 		if !d.led() {
@@ -104,7 +103,7 @@ func (r *routing) leaderless() bool {
 	return false
 }
 
-// localBackup is all that this node holds of each shard, which need not be of one revision.
+// localBackup opens the local replicas without read barriers. Their revisions may differ.
 func (r *routing) localBackup() *backupState {
 	s := &backupState{leases: make(map[int64]lease.Record), view: &view{r: r, compacted: -1}, users: r.knownUsers()}
 	for _, d := range r.local {
@@ -120,8 +119,8 @@ func (r *routing) localBackup() *backupState {
 	return s
 }
 
-// newestBackup is the newest state. Users and roles have no revision: they were those of the
-// moment at which the keys were, if they were the same before and after.
+// newestBackup opens a linearizable state. Users and roles have no place in the revision order, so it reads them before
+// and after opening the keys, and retries if they changed.
 func (r *routing) newestBackup(ctx context.Context) (*backupState, error) {
 	users, err := r.ConfirmUsers(ctx)
 	for err == nil {
@@ -138,8 +137,8 @@ func (r *routing) newestBackup(ctx context.Context) (*backupState, error) {
 	return nil, err
 }
 
-// openBackup takes the leases before the view and with it, so that those are there which
-// end meanwhile.
+// openBackup opens the keys and leases. Unless it can do so atomically, it lists the leases both before and after
+// opening the view, to include those that end or are granted meanwhile.
 func (r *routing) openBackup(ctx context.Context) (*backupState, error) {
 	s := &backupState{leases: make(map[int64]lease.Record)}
 	if len(r.local) == 1 && !r.partial() && !r.local[0].Shape().Ordered {
@@ -202,8 +201,8 @@ func (s *backupState) takeLeases(ctx context.Context, r *routing) error {
 	return nil
 }
 
-// writeKeys writes the keys. A lease that came and went while the view was opened is
-// written with the shortest life, before the first of its keys.
+// writeKeys writes the keys. A lease that was granted and ended between the two listings is written with a TTL of one
+// second, before its first key.
 func (s *backupState) writeKeys(ctx context.Context, b *backup.Writer) error {
 	parts, err := s.r.parts(keys.Span{})
 	if err != nil {

@@ -14,32 +14,31 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// barriers are what calls on this node ask the leader of a shard together. Confirmations and
-// promises are shared where another node leads; else the shard itself sees to that.
+// barriers coalesces this node's concurrent read barriers for one shard. confirm and closing are used only for a remote
+// leader, because a local one coalesces requests itself.
 type barriers struct {
 	confirm share.Share[struct{}, struct{}]
 	closing share.Share[closeRequest, struct{}]
-	// newest is shared wherever the leader is.
+	// newest coalesces calls of closeNewest, for both local and remote leaders.
 	newest share.Share[spans, closedNewest]
-	// bound serves the scoped barriers of a local replica.
+	// bound coalesces requests for the leader's CommitBound, which scoped barriers of a local replica need.
 	bound share.Share[struct{}, uint64]
 }
 
-// closeRequest is what is asked of a leader: that nothing more comes up to a revision in some
-// spans.
+// closeRequest asks a leader to close a revision for some keys.
 type closeRequest struct {
 	rev   int64
 	reads spans
 }
 
-// spans are keys that calls read, all where of is nil.
+// spans are the keys that some requests read. If of is nil, they are all keys.
 type spans struct {
 	of []keys.Span
-	// joined says that no caller has them.
+	// joined means that of is a private copy, which is safe to append to.
 	joined bool
 }
 
-// with returns the keys of both.
+// with returns the union of s and other.
 func (s spans) with(other spans) spans {
 	if s.of == nil || other.of == nil {
 		return spans{}
@@ -51,11 +50,10 @@ func (s spans) with(other spans) spans {
 	return s
 }
 
-// closedNewest is that a replica of this node lacks nothing of some keys up to the oracle's
-// newest number.
+// closedNewest is the shared result of closing the oracle's newest revision on a shard.
 type closedNewest struct {
 	now raft.Block
-	// begun is what remains for each call to wait for, nil where that was done for all.
+	// begun is set if the leader is local. Each caller must then still wait for the in-flight writes to its own keys.
 	begun *raft.Promised
 }
 
@@ -75,7 +73,7 @@ func newBarriers(r *Router, d dataShard) *barriers {
 	return p
 }
 
-// sharedBarriers returns what calls share to ask the leader of d, nil if this node may be that.
+// sharedBarriers returns the coalesced barriers of d, or nil if this node leads d or has no peers.
 func (r *Router) sharedBarriers(d dataShard) *barriers {
 	if r.leaders == nil || d.Serving() != 0 {
 		return nil
@@ -83,7 +81,7 @@ func (r *Router) sharedBarriers(d dataShard) *barriers {
 	return d.barriers()
 }
 
-// confirm proves that what this node has applied of d is the newest.
+// confirm passes a read barrier: afterwards, this node's state of d has every write acknowledged before the call.
 func (r *Router) confirm(ctx context.Context, d dataShard) error {
 	p := r.sharedBarriers(d)
 	if p == nil {
@@ -119,9 +117,8 @@ func (r *Router) confirmOnce(ctx context.Context, d dataShard) error {
 	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Confirm(ctx) })
 }
 
-// closeRevision returns when this node's replica of d holds every change to the given keys
-// up to revision rev, an issued one, that there will ever be; of all keys where reads
-// is nil, which the store hears of.
+// closeRevision closes an allocated revision for the keys in reads, and waits until this node's state of d has all
+// their changes up to it. Nil reads mean all keys, and then d's resolved revision rises too.
 func (r *Router) closeRevision(ctx context.Context, d dataShard, rev int64, reads []keys.Span) error {
 	if reads == nil && d.Resolved() >= rev {
 		return nil
@@ -129,7 +126,7 @@ func (r *Router) closeRevision(ctx context.Context, d dataShard, rev int64, read
 	return r.closeAtLeader(ctx, d, rev, reads)
 }
 
-// closeAtLeader is promised, and asks the leader even if the revision is known to be closed.
+// closeAtLeader is closeRevision, but asks the leader even if the revision is known to be closed.
 func (r *Router) closeAtLeader(ctx context.Context, d dataShard, rev int64, reads []keys.Span) (err error) {
 	q := closeRequest{rev, spans{of: reads}}
 	if p := r.sharedBarriers(d); p == nil {
@@ -149,8 +146,7 @@ func (r *Router) closeOnce(ctx context.Context, d dataShard, q closeRequest) err
 	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
 }
 
-// newestRevision asks the oracle for the newest number, together with other calls where it
-// is on another node.
+// newestRevision gets the newest allocated revision from the oracle. Concurrent calls to a remote oracle are coalesced.
 func (r *Router) newestRevision(ctx context.Context) (raft.Block, error) {
 	if r.order.IsOracle() {
 		return r.order.Newest(ctx)
@@ -158,14 +154,13 @@ func (r *Router) newestRevision(ctx context.Context) (raft.Block, error) {
 	return r.newest.Get(ctx, struct{}{})
 }
 
-// closeNewest returns the oracle's newest number when this node's replica holds every change
-// up to it of what is read that there will ever be. Calls share the number and the proof.
+// closeNewest gets the oracle's newest revision and closes it for the keys of a read. Concurrent calls share both steps.
 func (r *Router) closeNewest(ctx context.Context, read reading) (raft.Block, error) {
 	n, err := read.d.barriers().newest.Get(ctx, spans{of: read.spans})
 	if err != nil || n.begun == nil {
 		return n.now, err
 	}
-	// Nobody waits for what only others read.
+	// Wait only for writes to this caller's keys.
 	if _, err = n.begun.Of(ctx, read.spans); errors.Is(err, raft.ErrNotLeader) {
 		err = errMoved
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// gapTimeout is how long a replica may stay below the same allocation before its leader is asked to close it.
-// A write in flight arrives sooner, but a revision that was discarded or used elsewhere never does.
+// gapTimeout is how long a replica may lag behind its shard's last allocated revision before the leader is asked to
+// close that. A write in flight arrives sooner, but a revision that was discarded or used elsewhere never does.
 const gapTimeout = 50 * time.Millisecond
 
 // resolveQuiet resolves the oracle's newest revision on a local replica that already has every change up to it, and
@@ -31,14 +31,14 @@ func (r *Router) resolveQuiet(d dataShard, now raft.Block) bool {
 		return false
 	case s.Fence().Epoch < r.knownUsers().Epoch:
 		return false
-	case s.HeldFrom() < now.Newest: // asking the leader also hurries the end of a transaction
+	case s.HeldFrom() < now.Newest: // asking the leader also expedites the transaction's deferred Finish
 		return false
 	}
 	s.Resolve(now.Newest)
 	return true
 }
 
-// gap times how long a replica has been below the same allocation.
+// gap times how long a replica has lagged behind the same allocated revision.
 type gap struct {
 	mu    sync.Mutex
 	rev   int64

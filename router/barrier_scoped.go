@@ -22,7 +22,7 @@ func (r *Router) confirmScope(ctx context.Context, d dataShard, scope *contract.
 		func(ctx context.Context) error { return d.scopedBarrier(ctx, scope) })
 }
 
-// commitBound asks the leader of a local replica.
+// commitBound gets from d's leader an upper bound of the index that any replica had applied before the call.
 func commitBound(ctx context.Context, d dataShard) (index uint64, err error) {
 	err = d.call(ctx, func(ctx context.Context, l leader.Leader) error {
 		index, err = l.CommitBound(ctx)
@@ -48,7 +48,8 @@ func (s *remoteShard) scopedBarrier(ctx context.Context, scope *contract.Scope) 
 }
 
 // scopedBarrier is the holder's side of remoteShard.scopedBarrier. The gateway's next query may go to another holder,
-// which knows nothing of pending registrations, so those must have been applied. They are acknowledged only by the leader.
+// which does not know the lease's unapplied registrations. So the barrier counts only if there are none, or if this
+// replica leads: a registration that the leader has not applied cannot have been acknowledged.
 func (h servingReplica) scopedBarrier(ctx context.Context, scope *contract.Scope) (*holder.Answer, error) {
 	if scope == nil {
 		return nil, errBadQuery

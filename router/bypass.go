@@ -38,7 +38,8 @@ func (s *localShard) floor() uint64 {
 	return 0
 }
 
-// awaitFloor precedes each read without a read barrier. One check at the end of a bypass would miss late responses.
+// awaitFloor waits until the replica has applied floor, so that reads stay monotonic. It precedes each read without a
+// read barrier: one check at the end of a bypass would miss late responses.
 func (s *localShard) awaitFloor(ctx context.Context) error {
 	floor := s.floor()
 	if floor == 0 || s.Applied() >= floor {

@@ -14,8 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Compact drops history below a revision. A physical compaction is answered once
-// the space of what is gone could be freed.
+// Compact drops history below a revision. With req.Physical it also waits for the physical compaction.
 func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	resp, err := routed(ctx, r, req, (*routing).tryCompact)
 	if err != nil || !req.Physical {
@@ -36,7 +35,7 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 
 func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
-		// After errMoved it goes through the order, which is about to begin.
+		// errMoved means that the shard has just become ordered, so the system shard must record the compaction.
 		if resp, err := r.compactSolo(ctx, d, req); !errors.Is(err, errMoved) {
 			return resp, err
 		}
@@ -100,8 +99,8 @@ func (r *Router) Reclaimable() (bytes int64) {
 	return bytes
 }
 
-// awaitPhysicalCompaction gives up with shard.ErrFrozen under a newer routing: a shard that is retired or moved may
-// never reach the compaction here.
+// awaitPhysicalCompaction waits until d has removed the history below rev from disk. It returns shard.ErrFrozen if the
+// routing changes, because the replica of a retired or moved shard may never compact.
 func (r *routing) awaitPhysicalCompaction(ctx context.Context, d dataShard, rev int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -114,8 +113,8 @@ func (r *routing) awaitPhysicalCompaction(ctx context.Context, d dataShard, rev 
 	return err
 }
 
-// compactSolo compacts the one shard of a cluster that counts by itself. The shard may
-// become an ordered one meanwhile, which takes no such command.
+// compactSolo compacts a shard that counts its own revisions. It returns errMoved if the shard has become ordered,
+// because an ordered shard rejects the command.
 func (r *Router) compactSolo(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		if d.Shape().Ordered {
@@ -130,7 +129,7 @@ func (r *Router) compactSolo(ctx context.Context, d dataShard, req *pb.Compactio
 	return resp, err
 }
 
-// compactAll makes rev the compaction revision of an ordered cluster.
+// compactAll records rev in the system shard as the compaction revision of all ordered shards.
 func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionResponse, error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -153,8 +152,8 @@ func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionRespo
 	return resp, nil
 }
 
-// SweepTo makes this node's shards take over the compaction revision of the cluster, whichever
-// nodes lead them. The other shards' holders do that for them.
+// SweepTo asks the leader of each shard with a local replica to adopt the cluster's compaction revision rev, which
+// starts the physical compaction. For the other shards, their holders do this.
 func (r *Router) SweepTo(ctx context.Context, rev int64) error {
 	return r.reroute(ctx, func(rt *routing) error { return rt.trySweepTo(ctx, rev) })
 }

@@ -9,10 +9,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Retaining returns the highest revision at which a compaction keeps the last n revisions
-// that changed something, as far as this node has applied them; 0 where there are not more.
-// In the one shard that counts by itself each revision is such a one. Several share an order
-// in which many are not: they changed nothing, or nobody used them.
+// Retaining returns the highest compaction revision that keeps the last n revisions that changed a key, as far as this
+// node has applied them, or 0 if there are at most n. On a solo shard every revision is a change. The oracle's
+// revisions have gaps, because some are discarded or change nothing.
 func (r *Router) Retaining(ctx context.Context, n int64) (int64, error) {
 	return routed(ctx, r, n, (*routing).tryRetaining)
 }
@@ -21,7 +20,7 @@ func (r *routing) tryRetaining(ctx context.Context, n int64) (int64, error) {
 	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
 		return max(d.Rev()-n, 0), nil
 	}
-	// One more than is kept: that is where to compact.
+	// Collect n+1 revisions. The oldest is the one to compact at.
 	newest := make([]int64, 0, 64)
 	for _, d := range r.shards {
 		var err error
@@ -35,8 +34,7 @@ func (r *routing) tryRetaining(ctx context.Context, n int64) (int64, error) {
 	return newest[n], nil
 }
 
-// newestChanges adds the revisions that changed something in d to those of other shards,
-// which fall, and returns the newest of all, n at the most.
+// newestChanges merges the revisions that changed d into the descending list newest, and returns at most the first n.
 func newestChanges(ctx context.Context, d dataShard, newest []int64, n int) ([]int64, error) {
 	lowest := int64(0)
 	if len(newest) == n {

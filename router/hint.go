@@ -48,7 +48,7 @@ func (r *Router) ShardOfKey(key []byte) uint64 {
 	return d.ShardID()
 }
 
-// leaderAt returns the remote leader of a position's shard, and the positions of its piece of the map.
+// leaderAt returns the remote leader of a position's shard, and the span of the shard map that contains the position.
 func (r *Router) leaderAt(position []byte) (node uint64, piece keys.Span) {
 	rt := r.routes()
 	from := rt.pieces.Locate(position, nil)

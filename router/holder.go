@@ -27,13 +27,13 @@ func (h *Holding) close() {
 	h.pins.Close()
 }
 
-// servingReplica is a serving replica under the routing of one call.
+// servingReplica is a local replica that serves one call of a gateway, with the routing for that call.
 type servingReplica struct {
 	*routing
 	d *localShard
 }
 
-// replica returns the replica of a shard. Its errors are definite refusals.
+// replica returns the serving replica of a shard. After an error the call has certainly had no effect.
 func (h *Holding) replica(shardID uint64) (servingReplica, error) {
 	rt := h.r.routes().direct
 	d := rt.replicaOf(shardID)
@@ -87,7 +87,7 @@ func (h *Holding) CallLeader(ctx context.Context, shardID uint64, fn func(contex
 
 var errBadQuery = errors.New("unsupported query; the gateway may run a newer version")
 
-// Query answers a query about a shard. The status is that of the replica that served it.
+// Query serves a query about a shard. The status is that of the replica that served it.
 func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*holder.Answer, holder.Status, error) {
 	if v := q.GetView(); v.GetPin() != 0 {
 		a, err := h.readPinned(ctx, v)
@@ -154,7 +154,7 @@ func (h servingReplica) answer(ctx context.Context, q *holder.Query) (a *holder.
 	return a, err
 }
 
-// errNoSession is returned for a feed or a pin that has timed out, or that an earlier process had.
+// errNoSession is returned for a feed or a pinned view that has timed out or was lost in a restart.
 var errNoSession = errors.New("the holder of the shard has restarted or closed the session")
 
 // source ties a feed's source to the replica that it watches. A shard can leave a node and return.

@@ -13,7 +13,8 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// holderLeader completes read barriers on the holder's replica, which is what the gateway will read.
+// holderLeader forwards a gateway's calls to the shard's leader. It completes read barriers on the holder's replica,
+// because the gateway will read that one.
 type holderLeader struct {
 	leader.Unbatched
 

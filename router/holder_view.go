@@ -83,7 +83,7 @@ func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys
 // errEnough ends a stream after its first chunks.
 var errEnough = errors.New("the answer is full")
 
-// answerRange answers a range request as a whole, or unless chunkBytes is 0 with its first chunks.
+// answerRange returns the whole response to a range request if chunkBytes is 0, and otherwise its first chunks.
 func answerRange(ctx context.Context, v shardView, req *pb.RangeRequest, chunkBytes int) (*holder.Answer, error) {
 	a := new(holder.Answer)
 	switch {
@@ -116,11 +116,11 @@ func answerRange(ctx context.Context, v shardView, req *pb.RangeRequest, chunkBy
 type pinnedView struct {
 	view    shardView
 	release func()
-	// reading has room for the one query that uses the view.
+	// reading is a semaphore that admits one query at a time.
 	reading chan struct{}
 }
 
-// Close lets compactions and wipes go on.
+// Close releases the view, so that the replica can be compacted or deleted.
 func (p *pinnedView) Close() {
 	p.view.Close()
 	p.release()

@@ -7,13 +7,12 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// atLeader calls fn with the leader of d, again while it certainly did nothing, within
-// the time that a call may take.
+// atLeader calls fn with the leader of d. Within the request timeout, it retries attempts that certainly had no effect.
 func (r *Router) atLeader(ctx context.Context, d dataShard, fn func(context.Context, leader.Leader) error) error {
 	first := true
 	return d.call(ctx, func(ctx context.Context, l leader.Leader) error {
 		if !first && r.replaced(d) {
-			return shard.ErrFrozen // its replicas may be gone
+			return shard.ErrFrozen // the routing has replaced d, whose replicas may be gone
 		}
 		first = false
 		return fn(ctx, l)

@@ -42,7 +42,7 @@ func (r *Router) KnowsDataLeader() bool {
 	return false
 }
 
-// whileLed calls wait if led reports a leader of d, and cancels it when that ends. A shard without a leader is no error.
+// whileLed runs wait, and cancels it once led reports that d has no leader. It returns nil for a shard without a leader.
 func whileLed(ctx context.Context, d dataShard, led func(dataShard) bool, wait func(context.Context) error) error {
 	if !led(d) {
 		return nil
@@ -67,8 +67,8 @@ func whileLed(ctx context.Context, d dataShard, led func(dataShard) bool, wait f
 
 var errLeaderless = errors.New("the shard has no leader")
 
-// mayHaveLeader also counts a leader that the local replica has not heard from. Other nodes report such a leader,
-// but their first reports take a while to arrive.
+// mayHaveLeader is hasLeader, but also counts a leader that only other nodes report. It is true just after startup,
+// because their first reports take a while to arrive.
 func (r *Router) mayHaveLeader(d dataShard) bool {
 	report, _ := r.reports.Shard(d.ShardID())
 	return hasLeader(d) || report.Fresh() || time.Since(r.started) < r.election+2*reports.Interval

@@ -27,7 +27,8 @@ func (r *Router) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb
 
 func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if req.ID != 0 && r.system.State().GrantsApart() {
-		// Somebody who expects this ID could grant its neighbour just before, to make the two look like a pair.
+		// A client that predicts this ID could grant the adjacent one just before, so that the two would pass for a lock's
+		// lease and its lock-delay lease.
 		return r.grantApart(ctx, &lockcmd.Lease{Id: req.ID, Ttl: req.TTL})
 	}
 	if req.ID != 0 {
@@ -41,12 +42,12 @@ func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) 
 	}
 }
 
-// maxDraws bounds how often an id is drawn for a home that this node leads. Where it leads
-// a tenth of the shards, one in a thousand leases gets another home.
+// maxDraws bounds the random IDs that pickLease tries. If this node leads a tenth of the shards, one lease in a
+// thousand goes to a shard that another node leads.
 const maxDraws = 64
 
-// pickLease draws an ID that clients can keep in a signed number. It prefers a shard that this node leads, because
-// renewals then need no other node, and otherwise one that has a leader.
+// pickLease returns a random positive lease ID. It prefers a shard that this node leads, because renewals then need no
+// forwarding, and otherwise one that has a leader.
 func (r *routing) pickLease() (id int64) {
 	var led int64
 	for range maxDraws {
@@ -66,7 +67,7 @@ func (r *routing) grantPlain(ctx context.Context, id, ttl int64) (*pb.LeaseGrant
 	return r.grant(ctx, id, command{kind: shard.KindLeaseGrant, request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
 }
 
-// grantApart grants leases of one shard, which can be paired only with each other.
+// grantApart grants leases of one shard. None can form a lock-delay pair with a lease from another command.
 func (r *routing) grantApart(ctx context.Context, leases ...*lockcmd.Lease) (*pb.LeaseGrantResponse, error) {
 	return r.grant(ctx, leases[0].GetId(), command{kind: shard.KindLeaseGrants, request: &lockcmd.Grants{Leases: leases}})
 }
@@ -98,11 +99,9 @@ func (r *routing) grant(ctx context.Context, id int64, c command) (*pb.LeaseGran
 	}
 }
 
-// headerRevision returns a revision for the header of a call that has no number of its own, if
-// several shards share the order of revisions; 0 where the shard of the call counts by
-// itself, and its answer has the revision. It is not below that of any change that was
-// acknowledged before, and below that of every change that begins later: asked for before
-// the call takes effect, it is of that moment.
+// headerRevision returns the oracle's newest revision, for the response to a request that is allocated none. It is at
+// least that of every write acknowledged earlier, and below that of every write that starts later. The result is 0 for
+// a solo shard, whose response already has the right revision.
 func (r *Router) headerRevision(ctx context.Context, d dataShard) (int64, error) {
 	if !d.Shape().Ordered {
 		return 0, nil
@@ -113,7 +112,7 @@ func (r *Router) headerRevision(ctx context.Context, d dataShard) (int64, error)
 	return now.Newest, err
 }
 
-// awaitEnded waits until the lease whose end is under way is gone, on whichever shard owns it by then.
+// awaitEnded waits until an expiring or revoked lease is gone, on whichever shard owns it by then.
 func (r *Router) awaitEnded(ctx context.Context, id int64) error {
 	return r.reroute(ctx, func(rt *routing) error {
 		d, err := rt.lease(id)
@@ -141,7 +140,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 	if d.Shape().Ordered && r.EndsTogether() {
 		resp, err := r.revokeAtomically(ctx, a, d, req.ID)
 		if errors.Is(err, lease.ErrEnding) {
-			// It has expired, and was there first.
+			// The lease expired before the revocation.
 			if err := r.awaitEnded(ctx, req.ID); err != nil {
 				return nil, err
 			}
@@ -155,7 +154,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 	resp, err := write[shard.Revoked](ctx, r, d, a.command(shard.KindLeaseRevoke, req, req.ID))
 	switch {
 	case errors.Is(err, lease.ErrEnding):
-		// Somebody else's end was there first.
+		// An expiry or another revocation came first.
 		if err := r.awaitEnded(ctx, req.ID); err != nil {
 			return nil, err
 		}
@@ -168,7 +167,7 @@ func (r *routing) tryLeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest
 	if err := r.awaitEnded(ctx, req.ID); err != nil {
 		return nil, err
 	}
-	// Each shard has deleted its keys at a revision of its own, all up to this one.
+	// Each shard deleted its keys at a different revision. The header must cover them all.
 	if resp.Header.Revision, err = r.headerRevision(ctx, d); err != nil {
 		return nil, err
 	}
@@ -196,10 +195,10 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64, admit contract.Ad
 	return resp, err
 }
 
-// LeaseRenewAhead renews a lease at the moment of the call, if its home has a key too, and leaves the proof to what
-// that shard applies later: proved answers a range request as RangeInShard does once something was proposed there after
-// the call and has applied here, and nothing before. It shows every change that was acknowledged before
-// LeaseRenewAhead was called. A ttl of 0 says that nothing was renewed, for whatever reason.
+// LeaseRenewAhead renews a lease without a read barrier, if its owning shard also owns key and has a local replica. A
+// later proposal on that shard replaces the barrier: proved returns nil until the replica has applied one, and then
+// reads like RangeInShard, showing every change acknowledged before LeaseRenewAhead was called. A ttl of 0 means that
+// nothing was renewed.
 func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {
@@ -248,11 +247,10 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 	}, err
 }
 
-// errNotPassed says that nothing was applied that proves an earlier renewal.
+// errNotPassed means that no later entry has confirmed the leader that served a LeaseRenewAhead.
 var errNotPassed = errors.New("no later proposal has been applied")
 
-// LeaseTimeToLive tells what a lease has left, and its keys if asked. There being
-// no such lease is lease.ErrNotFound.
+// LeaseTimeToLive returns a lease's remaining TTL and, on request, its keys. An unknown lease is lease.ErrNotFound.
 func (r *Router) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return routed(ctx, r, req, (*routing).tryLeaseTimeToLive)
 }
@@ -287,10 +285,8 @@ func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiv
 	}, nil
 }
 
-// timeToLive asks a lease's home for what the lease has left, and all shards that may have
-// keys of it for those. The keys are those of one revision; which shards may have some
-// is asked once that is in hand, so that none is missed. rev is the revision, 0 where only
-// the home was asked.
+// timeToLive gets a lease's remaining TTL from its owning shard d and, on request, its keys from all registered shards at one
+// revision, rev. It reads the registrations after choosing rev, so that it misses no shard. rev is 0 if only d was asked.
 func (r *routing) timeToLive(ctx context.Context, a access, d dataShard, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -324,7 +320,7 @@ func (r *routing) timeToLive(ctx context.Context, a access, d dataShard, req *pb
 	}
 }
 
-// timeToLiveAtOwner asks a lease's home alone.
+// timeToLiveAtOwner queries only the owning shard d. If the lease is ending, it waits for the end and retries.
 func (r *Router) timeToLiveAtOwner(ctx context.Context, a access, d dataShard, id int64, keys bool) (life shard.LeaseLife, err error) {
 	for {
 		found := false
@@ -345,7 +341,7 @@ func (r *Router) timeToLiveAtOwner(ctx context.Context, a access, d dataShard, i
 	}
 }
 
-// attachedKeys returns the keys that hang on a lease at revision rev, in order.
+// attachedKeys returns the sorted keys that are attached to a lease at revision rev.
 func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.LeaseLife, rev int64) ([][]byte, error) {
 	shards, err := r.leaseShards(d, life.Holders)
 	if err != nil {
@@ -373,8 +369,8 @@ func (r *routing) attachedKeys(ctx context.Context, d dataShard, life shard.Leas
 	return all, nil
 }
 
-// leaseShards returns the home of a lease, followed by the other shards that may have keys of it.
-// registered are the shard IDs in its record.
+// leaseShards returns a lease's owning shard, followed by the other shards that may have keys attached to it.
+// registered are the shard IDs in the lease's record.
 func (r *routing) leaseShards(owner dataShard, registered []uint64) ([]dataShard, error) {
 	others, err := r.descendants(registered)
 	return append([]dataShard{owner}, slices.DeleteFunc(others, func(d dataShard) bool { return d == owner })...), err
@@ -382,8 +378,8 @@ func (r *routing) leaseShards(owner dataShard, registered []uint64) ([]dataShard
 
 var _ contract.OtherShards = (*Router)(nil)
 
-// Register has the home of a lease note that a shard may have keys of it. It returns shard.ErrFrozen if that
-// shard has been retired.
+// Register records on a lease's owning shard that shardID may have keys attached to the lease. It returns
+// shard.ErrFrozen if shardID has been retired.
 func (r *Router) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
 	retired := false
 	err = r.reroute(ctx, func(rt *routing) error {
@@ -405,7 +401,7 @@ func (r *Router) Register(ctx context.Context, id int64, shardID uint64) (incarn
 	return incarnation, err
 }
 
-// Drop has a shard, or its descendants, delete the keys of leases whose end is decided.
+// Drop tells a shard, or its successors after a reshard, to delete the keys of expired or revoked leases.
 func (r *Router) Drop(ctx context.Context, shardID uint64, ended []lease.Ref) error {
 	return r.reroute(ctx, func(rt *routing) error {
 		shards, err := rt.descendants([]uint64{shardID})
@@ -418,7 +414,7 @@ func (r *Router) Drop(ctx context.Context, shardID uint64, ended []lease.Ref) er
 	})
 }
 
-// LeaseLeases lists all leases by id, to those who may read all keys of all leases.
+// LeaseLeases lists all leases, sorted by ID. The caller needs permission to read all their keys.
 func (r *Router) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	return routed(ctx, r, req, (*routing).tryLeaseLeases)
 }
@@ -453,6 +449,5 @@ func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) 
 	return resp, nil
 }
 
-// header is that of an answer that changes nothing: a revision that this node knows, taken
-// before the call is carried out.
+// header returns a response header with Revision, for a request that changes no key. Call it before serving the request.
 func (r *Router) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: r.Revision()} }

@@ -36,8 +36,8 @@ func (r *routing) mayRenew(ctx context.Context, a access, owner dataShard, id in
 	return r.everyKey(ctx, a, c)
 }
 
-// everyKey checks the sender's right to every key of a lease that was attached before the
-// call, wherever it lies. It also confirms that the users and roles are current.
+// everyKey checks the caller's permission for every key, on any shard, that was attached to a lease before the call. It
+// also confirms that the users and roles are current.
 func (r *routing) everyKey(ctx context.Context, a access, c leaseCheck) error {
 	if err := r.confirmScope(ctx, c.owner, c.scope); err != nil {
 		return err
@@ -54,7 +54,7 @@ func (r *routing) everyKey(ctx context.Context, a access, c leaseCheck) error {
 // read barrier of the owning shard.
 func (r *routing) shardsToCheck(ctx context.Context, a access, c leaseCheck) ([]dataShard, error) {
 	if c.id == 0 {
-		return nil, nil // no lease has this ID, which would ask for the keys of all
+		return nil, nil // no lease has ID 0, which everyKey takes to mean all leases
 	}
 	owned, err := c.owner.ownedLease(ctx, c.id, c.scope)
 	if err != nil {
@@ -81,7 +81,7 @@ func (r *routing) everyKeyOf(ctx context.Context, a access, c leaseCheck) error 
 	return nil
 }
 
-// confirmOthers confirms the shards that may have keys of a lease, except its owner.
+// confirmOthers passes read barriers on the shards that may have keys of a lease, except its owner.
 func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dataShard) error {
 	needed := []uint64{c.owner.ShardID()}
 	for _, d := range holders {
@@ -104,11 +104,10 @@ func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dat
 	return g.Wait()
 }
 
-// mayListKeys reports whether the sender may hear of the keys of a lease, which were looked up
-// before the call.
+// mayListKeys checks the caller's permission to read the keys of a lease, which must have been listed before the call.
 func (r *routing) mayListKeys(ctx context.Context, a access, owner dataShard, keys [][]byte) error {
 	if a.users.Enabled {
-		// A promise proves which keys there are, not which fences.
+		// A closed revision covers the keys but not the auth epoch barrier, which takes no revision.
 		if err := r.confirm(ctx, owner); err != nil {
 			return err
 		}

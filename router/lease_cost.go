@@ -6,8 +6,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
-// A list of leases or of their keys is charged to the meter of its context before it is copied. These are the
-// bytes that a lease and a key count, besides the key's name.
+// A list of leases or of their keys is charged to the call's memory budget before it is copied. These are the bytes
+// charged per lease and per key, in addition to the key's length.
 const listedLeaseBytes, listedKeyBytes = 128, 48
 
 // chargeLeases charges a list of the shard's leases.

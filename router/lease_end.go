@@ -11,8 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// A lease with keys on several shards ends in one transaction over its home and those shards: all
-// its keys are deleted at the transaction's revision.
+// A lease with keys on several shards ends in one cross-shard transaction, whose primary is the owning shard. All its
+// keys are deleted at that transaction's revision.
 
 // revokeAtomically revokes a lease that may have keys on several shards.
 func (r *routing) revokeAtomically(ctx context.Context, a access, d dataShard, id int64) (*pb.LeaseRevokeResponse, error) {
@@ -28,7 +28,7 @@ func (r *routing) revokeAtomically(ctx context.Context, a access, d dataShard, i
 			return nil, err
 		}
 		if !owned.exists {
-			continue // this replica has just heard of its end
+			continue // the lease has just ended on this replica
 		}
 		rev, err := r.endAtomically(ctx, a, d, commit.End{Lease: owned.ref})
 		if errors.Is(err, lease.ErrNotFound) {
@@ -37,7 +37,7 @@ func (r *routing) revokeAtomically(ctx context.Context, a access, d dataShard, i
 				return nil, failed
 			}
 			if now.exists && now.ref != owned.ref {
-				continue // it has been granted anew, and this replica had not heard of it
+				continue // the ID was granted again, and the replica still had the previous incarnation
 			}
 		}
 		if err != nil {
@@ -49,8 +49,8 @@ func (r *routing) revokeAtomically(ctx context.Context, a access, d dataShard, i
 	}
 }
 
-// End ends a lease whose end its home has decided, unless it has ended. If the home has been retired,
-// its successor does that.
+// End deletes the keys of a lease whose end its owning shard has decided. It does nothing if the lease is gone, or if
+// that shard has been retired: its successor then ends the lease.
 func (r *Router) End(ctx context.Context, owner uint64, ref lease.Ref) error {
 	err := r.unlessRetired(ctx, owner, func(rt *routing, d dataShard) error {
 		_, err := rt.endAtomically(ctx, access{}, d, commit.End{Lease: ref, Decided: true})
@@ -62,8 +62,7 @@ func (r *Router) End(ctx context.Context, owner uint64, ref lease.Ref) error {
 	return err
 }
 
-// EndsTogether reports whether leases with keys on several shards end in transactions: all nodes must
-// know how.
+// EndsTogether reports whether a lease's keys on all shards are deleted atomically, which all nodes must support.
 func (r *Router) EndsTogether() bool {
 	return r.crossShardConfigured() && r.system.State().EndsTogether()
 }
@@ -74,7 +73,7 @@ func (r *routing) endAtomically(ctx context.Context, a access, owner dataShard, 
 	return runAttempts(ctx, t, t.endLease)
 }
 
-// endLease makes one attempt at the end of a lease.
+// endLease makes one attempt at the transaction that ends a lease.
 func (t *coordinator) endLease(ctx context.Context, id commit.ID, lowWater uint64) (int64, error) {
 	owned, err := t.primary.ownedLease(ctx, t.end.Lease.ID, nil)
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// lifetime is how long goroutines may run that nobody waits for.
+// lifetime owns the router's background goroutines.
 type lifetime struct {
-	ctx    context.Context //nolint:containedctx // it is what the lifetime is
+	ctx    context.Context //nolint:containedctx // cancels the background goroutines
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 
@@ -24,7 +24,7 @@ func newLifetime() *lifetime {
 	return l
 }
 
-// run starts fn, unless the lifetime is over.
+// run starts fn on a goroutine. After end it returns raft.ErrStopped instead.
 func (l *lifetime) run(fn func(ctx context.Context)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -35,7 +35,7 @@ func (l *lifetime) run(fn func(ctx context.Context)) error {
 	return nil
 }
 
-// end ends what runs and waits for it.
+// end cancels the goroutines and waits for them.
 func (l *lifetime) end() {
 	l.mu.Lock()
 	l.stopped = true

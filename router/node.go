@@ -13,8 +13,8 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// Revision returns the newest revision that this node knows, and none below what
-// clients have seen from it. It counts as seen.
+// Revision returns the newest revision that this node knows, which is at least any that it has returned to clients. It
+// raises the shown revision to the result.
 func (r *Router) Revision() int64 {
 	for _, d := range r.routes().shards {
 		raiseTo(&r.shown, d.Rev())
@@ -49,7 +49,7 @@ func (r *Router) ClusterRevision(ctx context.Context) (rev int64, err error) {
 	return rev, err
 }
 
-// ReadOwn reads of every shard what this node holds of it, and asks nobody.
+// ReadOwn checks that every local replica is readable. It contacts no other node.
 func (r *Router) ReadOwn(ctx context.Context) error {
 	for _, d := range r.routes().local {
 		v := d.View()
@@ -84,9 +84,8 @@ func (r *Router) compactedWhileDown(d dataShard) bool {
 	return rev > 0 && d.Compacted() < rev && d.Rev() <= rev && !hasLeader(d)
 }
 
-// Sizes returns the logical sizes in bytes of all retained versions, and of the current ones, as
-// DBSize does, each with the leases. They are of one state of each shard: the first is not below
-// the second.
+// Sizes returns the logical sizes in bytes of all retained versions, like DBSize, and of the current versions. Both
+// include leases and come from the same state of each shard, so retained is at least current.
 func (r *Router) Sizes() (retained, current int64) {
 	for _, d := range r.routes().shards {
 		all, live := d.sizes()
@@ -107,8 +106,8 @@ func (r *Router) LocalSize() (size int64) {
 	return size
 }
 
-// HashKV hashes the keys as they were at rev, 0 for the newest revision, as this node
-// holds them, or another for a remote shard. A compaction up to rev changes nothing about it.
+// HashKV hashes the keys at rev, or at the newest revision for 0. It reads the local replicas, or a holder's for a
+// remote shard. A compaction up to rev does not change the hash.
 func (r *Router) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {
 	return routed(ctx, r, rev, (*routing).tryHashKV)
 }
@@ -146,8 +145,8 @@ func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 	return sum, err
 }
 
-// hash calls fn with all keys at one revision. A shard that was always alone is looked
-// at as it is here.
+// hash calls fn with a view of all keys at one revision. The view is serializable if the cluster has only ever had one
+// data shard, and otherwise linearizable.
 func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) error {
 	for {
 		l, err := r.direct.openView(ctx, []keys.Span{{}}, freshness{serializable: len(r.shards) == 1 && !r.layout.State.Resharded(), rev: rev})
@@ -162,7 +161,7 @@ func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) err
 	}
 }
 
-// sum puts the hashes of the shards together, in the order of their keys.
+// sum combines the hashes of the shards in key order.
 func (l *view) sum(ctx context.Context, q *holder.Hash) (last *holder.Hashed, err error) {
 	if v := l.only(); v != nil {
 		return hashOf(ctx, v, q)
@@ -183,6 +182,5 @@ func (l *view) sum(ctx context.Context, q *holder.Hash) (last *holder.Hashed, er
 	return &holder.Hashed{Sum: h.Sum32(), CompactRevision: last.GetCompactRevision(), Revision: last.GetRevision()}, nil
 }
 
-// Defragment gives the space of removed records back to the disk. Requests are
-// served meanwhile.
+// Defragment reclaims the disk space of removed records, without blocking requests.
 func (r *Router) Defragment(ctx context.Context) error { return r.compact(ctx) }

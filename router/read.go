@@ -38,13 +38,13 @@ func (b backend) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse,
 	return routed(ctx, b.Router, req, (*routing).readRange)
 }
 
-// readRange answers a range request, if the sender may read its keys.
+// readRange authorizes and serves a range request.
 func (r *routing) readRange(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
 	check := func(a access) error { return a.users.Read(a.id, q.keys.Key, q.keys.RangeEnd) }
 	return as[*pb.RangeResponse](r.read(ctx, q, freshness{serializable: q.keys.Serializable, rev: q.keys.Revision}, check))
 }
 
-// read answers a request that only reads, if it passes check.
+// read serves a range or a read-only transaction that passes the permission check.
 func (r *routing) read(ctx context.Context, q readRequest, f freshness, check func(access) error) (resp response, err error) {
 	spans := q.spans()
 	if s := r.onlyRemote(spans); s != nil {
@@ -66,9 +66,8 @@ func (r *routing) read(ctx context.Context, q readRequest, f freshness, check fu
 	return resp, nil
 }
 
-// readAt calls read with the keys in spans at one revision, if the sender may and
-// nothing of that has changed when they were read; again if what was read has been
-// replaced meanwhile.
+// readAt calls read with a view of spans at one revision. It fails if check denies access, or if the permissions
+// changed before the read ended. It retries if a snapshot replaces a store under the view.
 func (r *routing) readAt(ctx context.Context, spans []keys.Span, f freshness, check func(access) error, read func(*view) error) error {
 	for {
 		l, err := r.openView(ctx, spans, f)
@@ -83,8 +82,8 @@ func (r *routing) readAt(ctx context.Context, spans []keys.Span, f freshness, ch
 	}
 }
 
-// refusal returns what becomes of a request that could not be tried: whoever may not
-// ask hears of that, not of which revisions there are or where keys lie.
+// refusal returns the error for a request that failed with err before its permission check. Auth errors take
+// precedence, so that an unauthorized caller learns nothing about revisions or split keys.
 func (r *routing) refusal(ctx context.Context, check func(access) error, err error) error {
 	if !errors.Is(err, mvcc.ErrFutureRev) && !errors.Is(err, mvcc.ErrCompacted) && !errors.Is(err, ErrSeveralShards) {
 		return err
@@ -119,8 +118,7 @@ func (r *Router) readIn(ctx context.Context, l *view, check func(access) error, 
 	return err
 }
 
-// RangeStream answers a range request in chunks of about maxBytes, all of one
-// revision.
+// RangeStream serves a range request in chunks of about maxBytes, all at one revision.
 func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	return r.reroute(ctx, func(rt *routing) error {
 		defer rt.retain()()

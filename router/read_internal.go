@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// What the server itself asks of the keyspace while it carries out calls of clients.
+// The reads that the server makes for its own purposes, such as lock calls: contract.InShard and contract.Peek.
 
 func (r *routing) tryRangeInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
 	// Callers check that keys other than a queue are on one shard, but a split may have divided them since.
@@ -27,7 +27,7 @@ func (r *routing) tryRangeInShard(ctx context.Context, q readRequest) (*pb.Range
 // shardBarrier is a read barrier for a scope of one shard.
 type shardBarrier func(context.Context, dataShard, *contract.Scope) error
 
-// rangeInShard is RangeInShard behind a proof.
+// rangeInShard reads keys of one shard after the given read barrier. A remote shard uses its holder's barrier instead.
 func (r *routing) rangeInShard(
 	ctx context.Context, q readRequest, barrier shardBarrier,
 ) (resp *pb.RangeResponse, err error) {
@@ -75,7 +75,7 @@ func (r *routing) openInShard(ctx context.Context, read reading, scope *contract
 		if err := barrier(ctx, read.d, scope); err != nil {
 			return nil, err
 		}
-		// A transaction that holds keys by now may have been acknowledged.
+		// open waits for key locks, because their transaction may have been acknowledged already.
 		l, err := r.open(ctx, []reading{read}, read.d.Rev(), r.system.State().Order.Compacted)
 		if !errors.Is(err, errMoved) {
 			return l, err

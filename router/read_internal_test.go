@@ -14,14 +14,14 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// silent is an oracle that hands out numbers to shards and nothing else.
+// silent is an oracle that allocates revisions but serves no reads.
 type silent struct{ *tally }
 
 var errSilent = errors.New("the oracle was asked")
 
 func (silent) Newest(context.Context) (raft.Block, error) { return raft.Block{}, errSilent }
 
-// A read of one shard's keys is behind every write, and asks no oracle.
+// RangeInShard sees every earlier write without asking the oracle.
 func TestRangeInShard(t *testing.T) {
 	for name, m := range map[string]shardmap.Map{"one shard": one, "several": two} {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestRangeInShard(t *testing.T) {
 	}
 }
 
-// Who may not read keys does not by way of RangeInShard. Peek is nobody's.
+// RangeInShard checks permissions, and Peek does not.
 func TestOwnReadsAndRights(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)

@@ -15,17 +15,17 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// A read whose keys all lie on one remote shard goes to a holder as a whole, which confirms and reads in one
-// round trip. The gateway checks the permissions.
+// A read whose keys all lie on one remote shard goes to a holder as a whole, which passes the read barrier and reads in
+// one round trip. The gateway checks the permissions.
 
-// readRequest is a request that only reads: keys or txn.
+// readRequest is either a range request (keys) or a transaction that writes nothing (txn).
 type readRequest struct {
 	keys *pb.RangeRequest
-	// queue limits keys to the leased keys directly under its key.
+	// queue limits the range to the leased keys directly under the prefix keys.Key.
 	queue bool
-	// valuePrefix, if set, lets keys omit the values that do not begin with it or have no lease.
+	// valuePrefix, if set, lets the range omit the values that do not begin with it or have no lease.
 	valuePrefix []byte
-	// scope, if set, limits the barrier of a read that confirms only its own shard.
+	// scope, if set, limits the read barrier of a contract.InShard read.
 	scope *contract.Scope
 	txn   *pb.TxnRequest
 }
@@ -47,7 +47,7 @@ func (q readRequest) spans() (spans []keys.Span) {
 	return spans
 }
 
-// answer answers the request from a view.
+// answer serves the request from a view.
 func (q readRequest) answer(ctx context.Context, l *view) (response, error) {
 	if q.txn == nil {
 		for _, v := range l.views {
@@ -83,7 +83,7 @@ func (r *routing) onlyRemote(spans []keys.Span) *remoteShard {
 	return reads[0].d.remote()
 }
 
-// readChecked is read for a client, whose permissions check tests.
+// readChecked is read with a permission check.
 func (s *remoteShard) readChecked(ctx context.Context, q readRequest, f holder.Read_Freshness, check func(access) error) (resp response, err error) {
 	err = s.r.readIn(ctx, &view{views: []opened{{d: s}}}, check, func(*view) error {
 		resp, err = s.read(ctx, q, f)
@@ -92,7 +92,7 @@ func (s *remoteShard) readChecked(ctx context.Context, q readRequest, f holder.R
 	return resp, err
 }
 
-// read has a holder answer a request.
+// read sends a request to a holder and returns its response.
 func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Freshness) (response, error) {
 	var request proto.Message = q.keys
 	var resp response = new(pb.RangeResponse)

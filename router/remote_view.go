@@ -24,8 +24,8 @@ type remoteView struct {
 	childrenOf     []byte
 	valuePrefix    []byte
 
-	// locked is nil unless a transaction holds the keys. It has the answers so far, by request, because the
-	// keys may change once the transaction is decided. sealed forbids further queries.
+	// locked is nil unless a transaction has locked the keys. It caches the responses by request, because the keys may
+	// change once the transaction is decided. sealed forbids further queries.
 	locked map[string]*holder.Answer
 	sealed bool
 
@@ -97,7 +97,7 @@ func (s *remoteShard) queryNode(ctx context.Context, node uint64, q *holder.View
 
 var errNotFetched = errors.New("the transaction's response needs keys that it did not read before its commit")
 
-// Range answers a range request.
+// Range serves a range request.
 func (v *remoteView) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	encoded, err := raft.EncodeRequest(req)
 	if err != nil {
@@ -121,12 +121,12 @@ func (v *remoteView) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Range
 	return resp, decodeOnly(a, resp)
 }
 
-// RangeStream is RangeChunks: an unpinned view holds nothing back.
+// RangeStream is RangeChunks, because an unpinned view does not block compaction.
 func (v *remoteView) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	return v.RangeChunks(ctx, req, maxBytes, emit)
 }
 
-// RangeChunks answers a range request in chunks. Each query continues after the last key of the one before.
+// RangeChunks serves a range request in chunks. Each query continues after the last key of the one before.
 func (v *remoteView) RangeChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	rest, sent := proto.CloneOf(req), int64(0)
 	for {
@@ -179,7 +179,7 @@ func (v *remoteView) nextChunks(ctx context.Context, req *pb.RangeRequest, maxBy
 	return chunks, nil
 }
 
-// pinIdleTimeouts is after how many request timeouts a holder releases a pinned view that nobody asks for.
+// pinIdleTimeouts is the number of request timeouts after which a holder releases an unused pinned view.
 const pinIdleTimeouts = 4
 
 // openPin pins the view on one holder until Close, so that neither a compaction nor a reshard ends it.
@@ -196,7 +196,7 @@ func (v *remoteView) openPin(ctx context.Context) error {
 	pinned, unpin := context.WithCancel(context.WithoutCancel(ctx))
 	v.unpin = unpin
 	return s.r.running.run(func(ctx context.Context) {
-		// A failure here shows in the next read, or leaves the pin to the holder's timeout.
+		// Keep the pin alive until Close. A failure shows in the next read, or leaves the pin to the holder's timeout.
 		for {
 			select {
 			case <-time.After(s.r.timeout):

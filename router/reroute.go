@@ -10,8 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// A request that a paused shard has refused is retried when the node has a new layout. A thaw or the end
-// of throttling has no such signal, so it is also retried after a pause that doubles between these bounds.
+// A request that was rejected with shard.ErrFrozen is retried when the node has a new layout. An aborted reshard or the
+// end of throttling has no such signal, so it is also retried with exponential backoff between these bounds.
 const (
 	firstReroutePause = 2 * time.Millisecond
 	maxReroutePause   = 32 * time.Millisecond
@@ -60,14 +60,14 @@ func routed[Request, Response any](
 // outdated reports whether the node has a newer routing.
 func (r *routing) outdated() bool { return r.layout.Current.Err() != nil }
 
-// retired reports whether a shard that a record names has been replaced.
+// retired reports whether a split or merge has replaced a shard.
 func (r *routing) retired(shardID uint64) bool {
 	_, retired := r.layout.State.Retired[shardID]
 	return retired
 }
 
-// byID returns an active shard that a record names. A shard that is newer than this routing is
-// shard.ErrFrozen, so that the request waits for the next.
+// byID returns an active shard. For one that is newer than this routing it returns shard.ErrFrozen, so that the request
+// waits for the next routing.
 func (r *routing) byID(shardID uint64) (dataShard, error) {
 	if d := r.shards[shardID]; d != nil {
 		return d, nil
@@ -75,8 +75,7 @@ func (r *routing) byID(shardID uint64) (dataShard, error) {
 	return nil, shard.ErrFrozen
 }
 
-// unlessRetired is reroute for a request to one shard that a record names. It does nothing if that shard
-// has been retired.
+// unlessRetired is reroute for a request that is addressed to a shard ID. It does nothing if the shard is retired.
 func (r *Router) unlessRetired(ctx context.Context, shardID uint64, attempt func(*routing, dataShard) error) error {
 	return r.reroute(ctx, func(rt *routing) error {
 		if rt.retired(shardID) {
@@ -90,7 +89,7 @@ func (r *Router) unlessRetired(ctx context.Context, shardID uint64, attempt func
 	})
 }
 
-// descendants returns the active shards that recorded IDs stand for, without skipping any.
+// descendants maps shard IDs to active shards, replacing retired ones by their successors. An unknown ID is shard.ErrFrozen.
 func (r *routing) descendants(shardIDs []uint64) ([]dataShard, error) {
 	if len(shardIDs) > 0 && r.layout.State.Resharded() {
 		var known bool
@@ -108,7 +107,7 @@ func (r *routing) descendants(shardIDs []uint64) ([]dataShard, error) {
 	return shards, nil
 }
 
-// retain keeps the data of all shards for a read that a slow client may prolong.
+// retain keeps the local replicas from being deleted during a read that a slow client may prolong.
 func (r *routing) retain() (release func()) {
 	releases := make([]func(), 0, len(r.shards))
 	for _, d := range r.shards {

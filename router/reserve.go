@@ -19,9 +19,9 @@ import (
 // command of the shard waits for their scans.
 const scanningWrites = 2
 
-// writeReserved bounds the work of a write and reserves its response before proposing it, because apply cannot refuse
-// one. The estimate is from the local replica, and misses the writes that apply in between. The holder of a remote shard
-// does this itself. After budget.ErrTooMuchWork or an error of budget.Meter, nothing was proposed.
+// writeReserved bounds the work of a write and reserves memory for its response before proposing it, because apply
+// cannot reject it for either. The estimate is from the local replica, and misses the writes that apply in between. For
+// a remote shard, the holder does this. After budget.ErrTooMuchWork or an error of budget.Meter, nothing was proposed.
 func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command) (any, error) {
 	m := budget.MeterOf(ctx)
 	if d.remote() != nil || m == nil && c.kind != shard.KindTxn {
@@ -52,7 +52,7 @@ func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command)
 	return l.Write(ctx, c.guard, c.kind, c.request)
 }
 
-// asTxn returns a transaction with the response of a write, or nil if that has no keys.
+// asTxn returns a put, delete or transaction as a transaction, for estimating its response. Other requests yield nil.
 func asTxn(request proto.Message) *pb.TxnRequest {
 	switch r := request.(type) {
 	case *pb.TxnRequest:
@@ -68,8 +68,8 @@ func asTxn(request proto.Message) *pb.TxnRequest {
 // estimator is View.Estimate or View.EstimateWrite.
 type estimator func(*mvcc.View, context.Context, *pb.TxnRequest, int64) (size int64, heavy bool, err error)
 
-// expect reserves the part of a transaction's response that comes from local replicas, so that a transaction is
-// refused before its first range is built.
+// expect reserves memory for the part of a transaction's response that comes from local replicas, so that an oversized
+// transaction is rejected before its first range is built.
 func (l *view) expect(ctx context.Context, req *pb.TxnRequest, estimate estimator) error {
 	m := budget.MeterOf(ctx)
 	if m == nil {
@@ -90,7 +90,7 @@ func (l *view) expect(ctx context.Context, req *pb.TxnRequest, estimate estimato
 
 // ShardsOfRange returns the shards that own the keys of a range in this node's map.
 func (r *Router) ShardsOfRange(key, end []byte) (shards []uint64) {
-	parts, _ := r.routes().parts(keys.FromRange(key, end)) // an unplaced range has none
+	parts, _ := r.routes().parts(keys.FromRange(key, end)) // a range that no shard owns has no parts
 	for _, p := range parts {
 		shards = append(shards, p.d.ShardID())
 	}

@@ -21,28 +21,25 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// ErrSeveralShards is returned for a call whose keys lie on more shards than the
-// call can be served from.
+// ErrSeveralShards is returned for a request that must stay within one shard, but whose keys span several.
 var ErrSeveralShards = errors.New("router: the request spans several shards")
 
-// errUnplaced is returned when the map names no shard, or one that has no
-// replica here.
+// errUnplaced is returned if the map has no shard for a key, or names one that this node has no way to reach.
 var errUnplaced = errors.New("no shard of this node owns the key")
 
-// System is what the router asks of the system shard's state on this node. system.Cluster
-// implements it.
+// System provides this node's state of the system shard. system.Cluster implements it.
 type System interface {
 	// State returns the newest state of the system shard that the node knows.
 	State() *system.State
 }
 
-// Config is what a Router is made of.
+// Config configures a Router.
 type Config struct {
-	// System says which shard owns what, and which users there are.
+	// System provides the shard map and the users.
 	System System
-	// Order hands out revisions where there are several shards.
+	// Order is the revision oracle, which ordered shards need.
 	Order Order
-	// UserStore is where users and roles are kept.
+	// UserStore stores users and roles.
 	UserStore UserStore
 	// PeerLeaders finds leaders on other nodes; nil if there are none.
 	PeerLeaders leader.Leaders
@@ -64,11 +61,11 @@ type Config struct {
 	// Shards are used if Replicas is nil: a fixed set of replicas by shard ID. The map must not
 	// be changed afterwards.
 	Shards map[uint64]*shard.Data
-	// WideWrites has writes over several shards be carried out.
+	// WideWrites enables cross-shard transactions.
 	WideWrites bool
 	// Timeout bounds every call that waits for a leader or for the log.
 	Timeout time.Duration
-	// Compactor gives disk space of removed records back.
+	// Compactor reclaims the disk space of removed records.
 	Compactor func(ctx context.Context) error
 
 	// Leaders and Holders are used if PeerLeaders and PeerHolders are nil.
@@ -86,8 +83,7 @@ type Config struct {
 	Directory UserStore
 }
 
-// Router serves the keyspace on this node. It implements what package api asks
-// of the layers below.
+// Router serves the whole keyspace on this node. Package api calls it through Backend.
 type Router struct {
 	system  System
 	order   Order
@@ -97,7 +93,7 @@ type Router struct {
 	// delivery paces the feeds for other nodes, and history has the scans that lagging watchers share.
 	delivery *delivery.Node
 	history  mvcc.HistoryCache
-	// holders to suspect are those of Config. holding serves other nodes' calls of holders.
+	// The next four fields are from Config. holding serves this node's replicas to other gateways.
 	holders  leader.Holders
 	reports  *reports.Board
 	election time.Duration
@@ -108,21 +104,21 @@ type Router struct {
 	// crossShardWrites is Config.WideWrites.
 	crossShardWrites bool
 	userStore        contract.UserStore
-	// noUsers is what there is of users where the system shard's state has none.
+	// noUsers is the empty auth state, used while the system shard has none.
 	noUsers  *auth.State
 	replicas Replicas
-	// current caches the routing of the latest layout; rerouting orders its replacements.
+	// current caches the routing of the latest layout; rerouting serializes its updates.
 	current   atomic.Pointer[routing]
 	rerouting sync.Mutex
 	timeout   time.Duration
 	compact   func(ctx context.Context) error
-	// revisionCloser asks for what watches wait for.
+	// revisionCloser closes the revisions that watchers wait for.
 	revisionCloser *revisionCloser
-	// newest is what calls on this node ask the oracle together.
+	// newest coalesces this node's requests for the oracle's newest revision.
 	newest share.Share[struct{}, raft.Block]
-	// attempts are the transactions over several shards that this node coordinates.
+	// attempts tracks the cross-shard transactions that this node coordinates.
 	attempts attempts
-	// running is the lifetime of what the router does of its own.
+	// running owns the background goroutines.
 	running *lifetime
 	// started is when the router was created.
 	started time.Time
@@ -156,14 +152,14 @@ func New(c Config) *Router {
 	if r.replicas == nil {
 		r.replicas = &fixedShards{system: r.system, shards: c.Shards}
 	}
-	// This node may have shown what it holds before it was started anew. What it showed and
-	// does not hold yet, serializable reads wait for.
+	// Clients may have seen the replicas' revisions before a restart, so shown starts there. If they saw later ones that
+	// the replicas have yet to replay, serializable reads wait for the replay.
 	r.Revision()
 	return r
 }
 
-// Resume has the node show no revision below one that it showed before its process was
-// restarted. Its own replicas may lack that revision: it can belong to another shard, or the node may have bypassed a slow disk.
+// Resume raises the shown revision to cover all that this node returned before a restart. Its own replicas may lack
+// such a revision: it can belong to another shard, or the node may have bypassed a slow disk.
 func (r *Router) Resume(ctx context.Context) error {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -180,14 +176,13 @@ func (r *Router) Resume(ctx context.Context) error {
 	return nil
 }
 
-// Close ends what the router does of its own. The shards are still there.
+// Close stops the router's background work. It does not close the shards.
 func (r *Router) Close() {
 	r.running.end()
 	r.holding.close()
 }
 
-// bounded gives a call the time that it may take. When it is over the outcome is
-// etcd's timeout, not the client's.
+// bounded applies the request timeout. Its cause, raft.ErrTimeout, distinguishes it from the client's deadline.
 func (r *Router) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, r.timeout, raft.ErrTimeout)
 }

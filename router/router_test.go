@@ -43,7 +43,7 @@ type fixedSystem struct{ state system.State }
 
 func (m fixedSystem) State() *system.State { return &m.state }
 
-// newestUsers says that the users that the system shows are the newest.
+// newestUsers is a user store whose read barriers always pass.
 type newestUsers struct{ UserStore }
 
 func (newestUsers) ConfirmUsers(context.Context) error { return nil }
@@ -117,7 +117,7 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 	return s
 }
 
-// withDeltas answers what shards ask with each batch without a look at the router's system, which tests replace.
+// withDeltas serves the shards' per-batch version checks without reading Router.system, which tests replace.
 type withDeltas struct{ *Router }
 
 func (withDeltas) WritesDeltas() bool { return true }
@@ -129,7 +129,7 @@ type tally struct {
 	mu        sync.Mutex
 	last      int64
 	compacted int64
-	// asked, if it is set, is called before numbers are handed out.
+	// asked, if set, is called before revisions are allocated.
 	asked func()
 }
 
@@ -148,7 +148,7 @@ func (*tally) IsOracle() bool { return true }
 
 func (o *tally) Newest(ctx context.Context) (raft.Block, error) { return o.Ask(ctx, 0, raft.Leading{}) }
 
-// Prove proves nothing.
+// Prove confirms no leader.
 func (*tally) Prove(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
 	return raft.Since{}, make([]bool, len(claims)), nil
 }
@@ -298,7 +298,7 @@ func TestWideWrites(t *testing.T) {
 		if _, err := s.DeleteRange(t.Context(), del("b", "x")); err == nil || !strings.Contains(err.Error(), `the keys from "b" to "x" are split at "m"`) {
 			t.Errorf("delete: %v", err)
 		}
-		// A shard takes what has no keys beside what has some.
+		// An empty span does not make a write cross shards.
 		for i, req := range []*pb.TxnRequest{
 			txn(put("a"), del("z", "y")), txn(del("z", "b"), put("a")), txn(put("z"), get("b", "a")), txn(del("z", "a")),
 		} {
@@ -327,8 +327,7 @@ func TestWideWrites(t *testing.T) {
 	})
 }
 
-// Who has no right to keys is told that, not which revisions there are, nor that the
-// keys lie on several shards.
+// An unauthorized caller gets a permission error, and learns nothing about revisions or split keys.
 func TestRightsComeFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -395,8 +394,7 @@ func TestRightsComeFirst(t *testing.T) {
 	})
 }
 
-// Whatever call has shown a revision, no header falls below it, not even that of a
-// read that asks no leader.
+// No header falls below a revision that any call has returned, even for a serializable read.
 func TestHeadersNeverFall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -439,7 +437,7 @@ func TestHeadersNeverFall(t *testing.T) {
 				}
 			},
 		} {
-			// A write that is refused takes a number, of which nobody is told.
+			// A rejected write consumes a revision that no client sees.
 			refused := &pb.PutRequest{Key: []byte("z"), IgnoreValue: true}
 			if _, err := s.Put(ctx, refused); !errors.Is(err, mvcc.ErrKeyNotFound) {
 				t.Fatalf("put: %v", err)
@@ -557,8 +555,7 @@ func TestLeases(t *testing.T) {
 	})
 }
 
-// Leases count for the size of what a node holds, at their homes and wherever they have keys,
-// until they have ended everywhere.
+// A lease counts towards the size of its owning shard and of every shard with its keys, until it has ended on all.
 func TestLeasesHaveASize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -615,7 +612,7 @@ func TestLeasesHaveASize(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// Tombstones go when a leader has looked for them.
+		// Tombstones remain until a leader's next cleanup.
 		time.Sleep(time.Minute)
 		counted("revoked", 0)
 	})
@@ -654,7 +651,7 @@ func TestUnknownLeases(t *testing.T) {
 	})
 }
 
-// A physical compaction is answered when what it drops is gone.
+// A physical compaction returns after the history is removed.
 func TestPhysicalCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, one, false)
@@ -674,8 +671,7 @@ func TestPhysicalCompaction(t *testing.T) {
 	})
 }
 
-// A backup holds every key and lease of one revision, and its end tells that it
-// is whole.
+// A backup has every key and lease at one revision, and a trailer that shows it is complete.
 func TestBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, one, false)

@@ -39,9 +39,9 @@ type routing struct {
 	*Router
 	layout *layout.Layout
 	pieces shardmap.Map
-	// shards are all shards of the map, by ID. Whatever must cover the keyspace uses these.
+	// shards are all shards of the map, local or remote, by ID.
 	shards map[uint64]dataShard
-	// local are those with a replica on this node, for questions about the node itself.
+	// local are the shards with a replica on this node.
 	local []*localShard
 	// direct is the same routing without bypasses, for work that needs this node's own replicas.
 	direct *routing
@@ -99,7 +99,7 @@ func (r *routing) replicaOf(shardID uint64) *localShard {
 // partial reports whether this node lacks a replica of some shard.
 func (r *routing) partial() bool { return len(r.local) < len(r.shards) }
 
-// partialCluster reports whether some node does.
+// partialCluster reports whether any node lacks a replica of some shard.
 func (r *routing) partialCluster() bool { return r.partial() || r.system.State().Partial() }
 
 // replaced reports whether a shard has been retired, or has come to or left this node, since d was made.
@@ -108,8 +108,7 @@ func (r *Router) replaced(d dataShard) bool {
 	return rt.shards[d.ShardID()] != d && rt.direct.shards[d.ShardID()] != d
 }
 
-// span returns the shard that owns all keys of s. One without keys is anybody's: that is
-// whoever owns its start.
+// span returns the shard that owns all keys of s, or ErrSeveralShards. An empty span goes to the owner of its start key.
 func (r *routing) span(s keys.Span) (dataShard, error) {
 	if d := r.sole(); d != nil {
 		return d, nil
@@ -125,7 +124,7 @@ func (r *routing) span(s keys.Span) (dataShard, error) {
 	return d, err
 }
 
-// lease returns the home of a lease.
+// lease returns the owning shard of a lease.
 func (r *routing) lease(id int64) (dataShard, error) {
 	at := keys.LeasePositions(id)
 	return r.only(r.pieces.Locate(at.Start, at.End))

@@ -40,7 +40,7 @@ type shardStatus interface {
 	Shape() *shard.Shape
 	Fence() shard.Fence
 	Rev() int64
-	// reached is the highest revision whose auth epoch barrier Fence includes. It is at most Rev.
+	// reached is like Rev, but counts only states whose auth epoch barrier is reflected in Fence.
 	reached() int64
 	Resolved() int64
 	ResolvedOf(spans ...keys.Span) int64
@@ -68,14 +68,14 @@ type shardLeadership interface {
 type shardWriter interface {
 	// call calls fn with the leader, and retries within the request timeout while nothing was applied.
 	call(ctx context.Context, fn func(context.Context, leader.Leader) error) error
-	// upTo is call, after which reads see the entry at the index that fn returns. It returns shard.ErrFrozen if
-	// the shard is frozen by then: its leader still leads, but other shards may own its keys.
+	// upTo is like call, and then ensures that reads see the log index that fn returns. It returns shard.ErrFrozen if the
+	// shard is frozen by then: its leader still leads, but other shards may own its keys.
 	upTo(ctx context.Context, fn func(context.Context, leader.Leader) (index uint64, err error)) error
 	// scopedBarrier is a read barrier for a scope. After an error the caller needs an ordinary one.
 	scopedBarrier(ctx context.Context, scope *contract.Scope) error
 	// barriers returns the read barriers that concurrent requests share.
 	barriers() *barriers
-	// Resolve takes a revision that the leader has closed.
+	// Resolve raises the resolved revision to one that the leader has closed for all keys.
 	Resolve(rev int64)
 }
 
@@ -90,10 +90,10 @@ type shardReader interface {
 	newestView() shardView
 	// rangeStale reads the nearest replica, however stale it is.
 	rangeStale(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
-	// Retain keeps a local replica for a long read.
+	// Retain keeps a local replica from being deleted during a long read.
 	Retain() (release func())
 	AwaitSwept(ctx context.Context, rev int64) error
-	// changesAbove returns the newest revisions above rev that changed a key, at most n, in falling order.
+	// changesAbove returns the newest revisions above rev that changed a key, at most n, in descending order.
 	changesAbove(ctx context.Context, rev int64, n int) ([]int64, error)
 }
 
@@ -113,7 +113,7 @@ type shardView interface {
 // shardLeases reads a shard's leases, in a state that includes this node's earlier writes and read barriers.
 type shardLeases interface {
 	allLeases(ctx context.Context) ([]lease.Record, error)
-	// ownedLease needs the scope of the preceding read barrier. With a scope, it includes pending registrations.
+	// ownedLease looks up a lease. If the preceding read barrier had a scope, pass it to include pending registrations.
 	ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error)
 	// everyKey calls check for the keys of a lease, or of all leases for 0, until it fails. check must not call the shard.
 	// It may skip the keys in except.
@@ -125,16 +125,16 @@ type shardLeases interface {
 type ownedLease struct {
 	ref    lease.Ref
 	exists bool
-	// registered are the other shards that may have keys of it.
+	// registered are the other shards that may have keys attached to the lease.
 	registered []uint64
 }
 
 // shardWatcher watches a shard's keys.
 type shardWatcher interface {
 	newWatchers(notify func()) shardWatchers
-	// present returns the revision after which a new watcher without a start begins.
+	// present returns the revision after which a new watcher without a start revision begins.
 	present() int64
-	// want asks, without waiting, for watchers to progress to an issued revision.
+	// want asks, without waiting, to close an allocated revision, so that watchers can progress to it.
 	want(rev int64)
 }
 
@@ -150,7 +150,7 @@ type shardWatchers interface {
 	shardWatchProgress
 }
 
-// shardWatchProgress tells how far a group of watchers has come.
+// shardWatchProgress reports the progress of a group of watchers.
 type shardWatchProgress interface {
 	Await(rev int64) bool
 	Held() bool

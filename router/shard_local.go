@@ -96,7 +96,7 @@ func (s *localShard) upTo(ctx context.Context, fn func(context.Context, leader.L
 
 func (s *localShard) barriers() *barriers { return s.shared }
 
-// Resolve takes a revision that the leader has closed.
+// Resolve raises the resolved revision to one that the leader has closed for all keys.
 func (s *localShard) Resolve(rev int64) { s.Data.Resolve(rev) }
 
 func (s *localShard) recovered(ctx context.Context) error {
@@ -108,9 +108,8 @@ func (s *localShard) recovered(ctx context.Context) error {
 	return s.AwaitRecovered(ctx)
 }
 
-// viewAt waits for the transactions that hold keys and may have a revision up to rev. Those that lock keys
-// after rev was closed get a higher one. The newest state lacks nothing below its own revision, since
-// revisions apply in order.
+// viewAt waits for the key locks of transactions that may commit at or below rev. Those that lock keys after rev was
+// closed get a higher revision. The newest state is complete up to its own revision, because revisions apply in order.
 func (s *localShard) viewAt(ctx context.Context, spans []keys.Span, rev int64, newest bool) (shardView, error) {
 	v := s.View()
 	for ; v.HeldFrom(spans...) < rev; v = s.View() {

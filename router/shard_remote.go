@@ -37,7 +37,7 @@ type remoteShard struct {
 
 	// mu protects the fields below.
 	mu sync.Mutex
-	// swept has the sizes after the last sweep that this node has waited for.
+	// swept has the sizes after the last physical compaction that this node has waited for.
 	swept reports.Shard
 	// nextRefresh is when present asks a holder again.
 	nextRefresh time.Time
@@ -63,7 +63,7 @@ func (r *Router) newRemoteShard(state *system.State, id uint64) *remoteShard {
 	return s
 }
 
-// at returns a node's replica.
+// at returns a client for one holder's replica. Each response updates s with that holder's status.
 func (s *remoteShard) at(to holder.Target) leader.Holder {
 	return s.r.holders.Holder(to, s.id, func(status *holder.Status) { s.note(to.Node, status) })
 }
@@ -81,8 +81,8 @@ func (s *remoteShard) note(node uint64, status *holder.Status) {
 	s.locator.Note(node, *status)
 }
 
-// await returns a holder that knows a leader, or with leaderless set any that there is. It returns
-// shard.ErrFrozen once the routing has replaced s.
+// await waits for a holder that knows a leader, or for any holder if leaderless is set. It returns shard.ErrFrozen once
+// the routing has replaced s.
 func (s *remoteShard) await(ctx context.Context, leaderless bool) (holder.Target, error) {
 	return s.locator.Await(ctx, leaderless, func() error {
 		switch {
@@ -95,7 +95,7 @@ func (s *remoteShard) await(ctx context.Context, leaderless bool) (holder.Target
 	})
 }
 
-// retry calls fn with a holder, and again while nothing was applied. No attempt starts after the request
+// retry calls fn with a holder, and retries attempts that certainly had no effect. No attempt starts after the request
 // timeout, but one that has started may take longer.
 func (s *remoteShard) retry(ctx context.Context, leaderless bool, fn func(context.Context, holder.Target) error) error {
 	s.locator.Begin()
@@ -162,7 +162,7 @@ func (s *remoteShard) Fence() shard.Fence {
 // Rev returns the highest revision that the shard is known to have reached.
 func (s *remoteShard) Rev() int64 { return max(s.reached(), s.report().Rev) }
 
-// reached leaves out reports, which come without the auth epoch barrier.
+// reached ignores the periodic shard reports, because they lack the auth epoch barrier.
 func (s *remoteShard) reached() int64 {
 	if s.bypassed != nil {
 		return max(s.rev.Load(), s.bypassed.Rev())
@@ -176,7 +176,7 @@ func (s *remoteShard) Resolved() int64 { return s.resolved.Load() }
 // ResolvedOf is Resolved. The holder of a view waits for key locks.
 func (s *remoteShard) ResolvedOf(...keys.Span) int64 { return s.Resolved() }
 
-// Resolve takes a revision that the leader has closed.
+// Resolve raises the resolved revision to one that the leader has closed for all keys.
 func (s *remoteShard) Resolve(rev int64) { raiseTo(&s.resolved, rev) }
 
 // Compacted returns the compaction revision that the leader has reported last.
@@ -195,7 +195,7 @@ func (s *remoteShard) size() int64 {
 	return retained
 }
 
-// sizes lags by a report interval, except after a sweep, so that the quota does not compact twice for one excess.
+// sizes lags by a report interval, except after AwaitSwept, so that exceeding the quota once causes only one compaction.
 func (s *remoteShard) sizes() (retained, current int64) {
 	report := s.report()
 	s.mu.Lock()
@@ -256,7 +256,7 @@ func (s *remoteShard) AnswerTimeout() time.Duration { return s.locator.AnswerTim
 
 func (s *remoteShard) barriers() *barriers { return s.shared }
 
-// recovered waits for any holder, whose status says how far the shard has come.
+// recovered waits for the status of any holder, which includes the shard's revision.
 func (s *remoteShard) recovered(ctx context.Context) error {
 	return s.retry(ctx, true, func(context.Context, holder.Target) error { return nil })
 }
@@ -268,11 +268,11 @@ func (s *remoteShard) newWatchers(notify func()) shardWatchers { return s.feed.N
 
 func (s *remoteShard) want(rev int64) { s.feed.Want(rev) }
 
-// maxPresentAge is how old the revision may be after which a new watcher begins: about the lag of a follower.
+// maxPresentAge is how long present reuses a holder's response: about the lag of a follower.
 const maxPresentAge = time.Millisecond
 
-// present asks a holder, or else a watcher would be sent the changes of the last second before its creation.
-// If none responds, the watchers that follow at once do not wait again.
+// present gets the current revision from a holder, because a shard report could start a new watcher a second in the
+// past. If no holder responds, it does not ask again for one request timeout.
 func (s *remoteShard) present() int64 {
 	s.mu.Lock()
 	fresh := time.Now().Before(s.nextRefresh)

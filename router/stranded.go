@@ -10,8 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 )
 
-// Each half of a survey lasts surveySteps steps. A pause of this process uses up only one, so it does not look like
-// silence of the other nodes.
+// Stranded waits twice for surveySteps sleeps of surveyStep. A pause of this process uses up only one sleep, so it is
+// not mistaken for unresponsive peers.
 const (
 	surveyStep  = 100 * time.Millisecond
 	surveySteps = 5

@@ -22,27 +22,27 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// A write over several shards is a transaction that this node coordinates (internal/format/commit):
+// This node coordinates a cross-shard write by two-phase commit (docs/design/transactions.md):
 //
-//  1. All shards that it names hold its keys, side by side; but for the home if that has puts alone.
-//  2. What it does is found out on the state that is held, which replicas have after the Prepare.
-//  3. Its home commits it, at the number of that command: then it is answered.
+//  1. Prepare: the participants lock its keys, concurrently. A primary with only blind puts is skipped.
+//  2. Evaluate: the coordinator runs the transaction on the locked keys.
+//  3. Decide: one command on the primary commits it at that command's revision, and the client gets the response.
 //
-// The home sees to the rest. What fails before the third step is taken back and made anew, under a
-// new id of the same age: of two transactions that meet the younger gives way.
+// The primary's leader then finishes it on the other participants. An aborted attempt is retried with a new ID and the
+// same age. Conflicts use wait-die: the younger transaction aborts.
 
-// attempts are the ids of this node.
+// attempts allocates and tracks the IDs of this node's transaction attempts.
 type attempts struct {
-	// boot is drawn from the oracle once, and 0 before.
+	// boot caches bootNumber. It is 0 until the first transaction.
 	boot atomic.Uint64
 
 	mu sync.Mutex
-	// last is the newest counter and open are those under way; protected by mu.
+	// last is the latest counter, and open has the counters of the attempts in flight; protected by mu.
 	last uint64
 	open map[uint64]struct{}
 }
 
-// begin returns a new id, and the lowest that is open.
+// begin returns a new attempt's ID, and the low-water mark: the counter of the oldest open attempt.
 func (a *attempts) begin(node, boot uint64) (id commit.ID, lowWater uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -58,14 +58,14 @@ func (a *attempts) begin(node, boot uint64) (id commit.ID, lowWater uint64) {
 	return commit.ID{Node: node, Boot: boot, Counter: a.last}, lowWater
 }
 
-// end says that nothing more is done under an id.
+// end closes an attempt.
 func (a *attempts) end(id commit.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.open, id.Counter)
 }
 
-// Coordinates reports whether this node goes on with a transaction.
+// Coordinates reports whether an attempt is still open on this node.
 func (r *Router) Coordinates(id commit.ID) bool {
 	a := &r.attempts
 	a.mu.Lock()
@@ -74,7 +74,7 @@ func (r *Router) Coordinates(id commit.ID) bool {
 	return id.Node == r.self && id.Boot == a.boot.Load() && open
 }
 
-// bootNumber returns what tells the ids of this process from those of earlier ones.
+// bootNumber returns a revision, allocated once, that distinguishes this process's attempt IDs from earlier ones.
 func (r *Router) bootNumber(ctx context.Context) (uint64, error) {
 	boot := &r.attempts.boot
 	for boot.Load() == 0 {
@@ -83,7 +83,7 @@ func (r *Router) bootNumber(ctx context.Context) (uint64, error) {
 			boot.CompareAndSwap(0, uint64(b.First))
 			break
 		}
-		// It is asked again when there is somebody who answers.
+		// Ask does not retry, so wait until an oracle responds.
 		if _, err := r.newestRevision(ctx); err != nil {
 			return 0, err
 		}
@@ -91,29 +91,28 @@ func (r *Router) bootNumber(ctx context.Context) (uint64, error) {
 	return boot.Load(), nil
 }
 
-// crossShardEnabled reports whether writes over several shards are carried out: all nodes must know
-// how.
+// crossShardEnabled reports whether cross-shard transactions are configured, and supported by all nodes.
 func (r *Router) crossShardEnabled() bool {
 	return r.crossShardConfigured() && r.system.State().CommitsWide()
 }
 
-// crossShardConfigured reports whether the node is configured for writes over several shards. A resharded cluster always is,
-// because a split must not make a write fail that worked before.
+// crossShardConfigured reports whether the node is configured for cross-shard transactions. A resharded cluster always
+// is, because a split must not make a write fail that worked before.
 func (r *Router) crossShardConfigured() bool {
 	return r.crossShardWrites || r.system.State().Resharded()
 }
 
-// PreparesLess reports whether Prepares take no numbers, and homes that are only put to are not prepared: all
-// nodes must know that.
+// PreparesLess reports whether all nodes support Prepares that take no revision, and skipping the Prepare of a primary
+// shard with only blind puts.
 func (r *Router) PreparesLess() bool { return r.system.State().PreparesLess() }
 
-// WritesDeltas reports whether all nodes can read a state with deltas.
+// WritesDeltas reports whether all nodes can read transaction records that are stored as per-batch deltas.
 func (r *Router) WritesDeltas() bool { return r.system.State().WritesDeltas() }
 
-// WritesJournal reports whether all nodes can read a state with a journal.
+// WritesJournal reports whether all nodes can read a state with a journal (docs/design/journal.md).
 func (r *Router) WritesJournal() bool { return r.system.State().WritesJournal() }
 
-// crossShardTxn runs a transaction over several shards, which names keys to write.
+// crossShardTxn authorizes and runs a transaction that spans shards and may write.
 func (r *routing) crossShardTxn(ctx context.Context, req *pb.TxnRequest, check func(access) error) (*pb.TxnResponse, error) {
 	t, err := r.newClientTxn(req)
 	if err != nil {
@@ -165,24 +164,21 @@ func (r *routing) crossShardDelete(
 	return deleted, nil
 }
 
-// coordinator is what this node goes through with for a transaction over several shards, whatever
-// that does.
+// coordinator is the two-phase commit state of a client's transaction or a lease's end, across all attempts.
 type coordinator struct {
 	r      *routing
 	access access
-	// participants are the shards of its keys, by id.
+	// participants are the shards that own the transaction's keys.
 	participants []participant
-	// primary is the one that decides. unprepared says that it has puts alone, which take place whatever
-	// is there, so that it need not be prepared.
+	// primary is the shard whose log decides. unprepared means that it has only blind puts and skips the Prepare.
 	primary    dataShard
 	unprepared bool
-	// end is the end of a lease that the transaction is, zero for any other.
+	// end identifies the lease that the transaction ends. It is zero for a client's transaction.
 	end commit.End
 	age commit.Age
-	// first is the participant that is prepared before the others, nil if none is: an older
-	// transaction held keys of it, or a step was overdue there.
+	// first, if set, is where the last attempt timed out or lost a conflict. The next attempt prepares it first.
 	first dataShard
-	// stepTimeout is how long a step may take while keys are held: firstStepTimeout until one was overdue.
+	// stepTimeout bounds a step while keys are locked. It starts at firstStepTimeout and grows after each timeout.
 	stepTimeout time.Duration
 }
 
@@ -191,20 +187,20 @@ type clientTxn struct {
 	coordinator
 
 	req *pb.TxnRequest
-	// missed are leases that did not exist when an attempt asked for them.
+	// missed are the leases that attempts so far have found missing.
 	missed map[int64]bool
 }
 
-// participant is a shard of a transaction, with the keys that it names there.
+// participant is one shard of a transaction, with the keys and leases that the transaction uses there.
 type participant struct {
 	d             dataShard
 	reads, writes []keys.Span
 	leases        []int64
-	// blindPuts counts those of the writes that take place, and are answered, whatever is there.
+	// blindPuts counts the writes whose success and response do not depend on the shard's state.
 	blindPuts int
 }
 
-// newClientTxn sorts what a transaction names by shards.
+// newClientTxn groups a transaction's keys and leases by shard, and chooses the primary.
 func (r *routing) newClientTxn(req *pb.TxnRequest) (*clientTxn, error) {
 	t := &clientTxn{coordinator: coordinator{r: r}, req: req}
 	var failed error
@@ -255,7 +251,7 @@ func (r *routing) newClientTxn(req *pb.TxnRequest) (*clientTxn, error) {
 	return t, nil
 }
 
-// participant returns that of a shard, a new one if there is none.
+// participant returns the participant for d, adding it if necessary.
 func (t *coordinator) participant(d dataShard) *participant {
 	at := slices.IndexFunc(t.participants, func(p participant) bool { return p.d == d })
 	if at < 0 {
@@ -265,12 +261,11 @@ func (t *coordinator) participant(d dataShard) *participant {
 	return &t.participants[at]
 }
 
-// attempt makes one attempt at a transaction, of which open is the lowest that this node has under
-// way.
+// attempt makes one attempt at a transaction. lowWater is the counter of this node's oldest open attempt.
 type attempt[T any] func(ctx context.Context, id commit.ID, lowWater uint64) (T, error)
 
-// runAttempts runs a transaction, in as many attempts as it takes within the time of two calls: each of
-// its two steps in the log takes as long as a write of one shard.
+// runAttempts runs a transaction, and retries aborted attempts. It allows two request timeouts, because the Prepare and
+// the decision each take as long as a single-shard write.
 func runAttempts[T any](ctx context.Context, t *coordinator, try attempt[T]) (done T, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*t.r.timeout, raft.ErrTimeout)
 	defer cancel()
@@ -300,10 +295,10 @@ func runAttempts[T any](ctx context.Context, t *coordinator, try attempt[T]) (do
 	}
 }
 
-// errRetryAttempt says that an attempt has certainly changed nothing and that another may.
+// errRetryAttempt means that an attempt certainly had no effect, and that another may succeed.
 var errRetryAttempt = errors.New("the transaction attempt was aborted")
 
-// attempt makes one attempt.
+// attempt prepares, evaluates and decides the transaction once.
 func (t *clientTxn) attempt(ctx context.Context, id commit.ID, lowWater uint64) (*pb.TxnResponse, error) {
 	missing, err := t.prepare(ctx, id, lowWater)
 	if err != nil {
@@ -313,7 +308,7 @@ func (t *clientTxn) attempt(ctx context.Context, id commit.ID, lowWater uint64) 
 	defer l.close()
 	o, err := t.evaluate(ctx, l, missing)
 	if errors.Is(err, mvcc.ErrLeaseNotFound) && t.missesMore(missing) || errors.Is(err, mvcc.ErrReplaced) {
-		err = errRetryAttempt // homes of leases are to be asked after this attempt was turned away for them
+		err = errRetryAttempt // a missing lease may have been granted since the lookup, so a second attempt must confirm it
 	}
 	if err != nil {
 		t.abortInBackground(id, false)
@@ -330,13 +325,13 @@ func (t *clientTxn) attempt(ctx context.Context, id commit.ID, lowWater uint64) 
 	budget.MeterOf(ctx).Commit()
 	resp, err := o.respond(rev)
 	if err != nil {
-		// It has taken place, but what it has seen is gone.
-		return nil, fmt.Errorf("%w (%v)", raft.ErrTimeout, err) //nolint:errorlint // the client hears of an unknown outcome
+		// The transaction has committed, but the state needed for its response is gone.
+		return nil, fmt.Errorf("%w (%v)", raft.ErrTimeout, err) //nolint:errorlint // the client must see an unknown outcome
 	}
 	return resp, nil
 }
 
-// evaluate finds out what the transaction does, and reserves its response.
+// evaluate determines the transaction's writes, and reserves memory for its response.
 func (t *clientTxn) evaluate(ctx context.Context, l *view, missing map[int64]bool) (o evaluation, err error) {
 	ctx = budget.WithUrgent(ctx) // others wait for its key locks, so its scans must not queue with ordinary ones
 	m := budget.MeterOf(ctx)
@@ -351,7 +346,7 @@ func (t *clientTxn) evaluate(ctx context.Context, l *view, missing map[int64]boo
 	return o, l.prefetchResponse(o)
 }
 
-// missesMore notes leases that don't exist, and reports whether one is new.
+// missesMore records missing leases, and reports whether any was not missing in an earlier attempt.
 func (t *clientTxn) missesMore(missing map[int64]bool) (more bool) {
 	if t.missed == nil {
 		t.missed = make(map[int64]bool)
@@ -363,7 +358,7 @@ func (t *clientTxn) missesMore(missing map[int64]bool) (more bool) {
 	return more
 }
 
-// guard returns what goes with a step that uses leases, nil where nobody's rights matter.
+// guard returns the authorization precondition of a step that uses leases, or nil if the step needs none.
 func (t *coordinator) guard(leases ...int64) *shard.Guard {
 	if t.end.Decided {
 		return nil
@@ -374,7 +369,7 @@ func (t *coordinator) guard(leases ...int64) *shard.Guard {
 	return t.access.guard(leases...)
 }
 
-// sendStep has a participant take a step.
+// sendStep sends a Prepare or a decision to a participant's leader.
 func (t *coordinator) sendStep(ctx context.Context, d dataShard, s *shard.Step, g *shard.Guard) (result any, err error) {
 	err = t.r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		take := func() error {
@@ -382,7 +377,7 @@ func (t *coordinator) sendStep(ctx context.Context, d dataShard, s *shard.Step, 
 			return err
 		}
 		if s.Prepare == nil || t.end.Decided {
-			return take() // a decision frees key locks, and an expiry has no client
+			return take() // skip the write window: a decision frees key locks, and an expiry has no client
 		}
 		return t.r.inTurn(ctx, d.ShardID(), 1, take)
 	})
@@ -407,7 +402,7 @@ func (l *view) prefetchResponse(o evaluation) error {
 	return nil
 }
 
-// open returns a view of the state that is held.
+// open returns a view of the participants' newest states, without waiting for key locks.
 func (t *coordinator) open() *view {
 	l := &view{r: t.r, compacted: t.r.system.State().Order.Compacted, views: make([]opened, 0, len(t.participants))}
 	for _, p := range t.participants {
@@ -418,9 +413,8 @@ func (t *coordinator) open() *view {
 	return l
 }
 
-// decide has the home commit the transaction, and returns its revision. Unless the error is of
-// an unknown outcome the transaction certainly does not take place. After an error the keys are given
-// back, where it does not.
+// decide asks the primary to commit, and returns the commit revision. After an error the attempt has not committed,
+// unless the error denotes an unknown outcome. The key locks of an uncommitted attempt are released in the background.
 func (t *coordinator) decide(ctx context.Context, d *commit.Decision) (rev int64, err error) {
 	if !t.awaitPrimaryLeader(ctx) {
 		t.abortInBackground(d.ID, false)
@@ -435,7 +429,7 @@ func (t *coordinator) decide(ctx context.Context, d *commit.Decision) (rev int64
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := t.onStepTimeout(ctx, t.primary, func() {
-		// The home keeps the outcome while the attempt is open, and only so long does the answer count here.
+		// The primary remembers the outcome only while the attempt is open. After that, cancel has no effect anyway.
 		if out, err := t.r.abort(ctx, t.primary, d.ID); err == nil && out.Rev == 0 {
 			cancel(errStepTimeout)
 		}
@@ -461,8 +455,8 @@ func (t *coordinator) decide(ctx context.Context, d *commit.Decision) (rev int64
 	return o.Rev, nil
 }
 
-// abortInBackground has the participants let the keys go, in the background: what it does not reach asks
-// the home in time. Where the home may have decided it is asked first.
+// abortInBackground releases an attempt's key locks. A participant that it cannot reach eventually asks the primary.
+// With perhapsDecided, it aborts on the primary first, and continues only if that succeeds.
 func (t *coordinator) abortInBackground(id commit.ID, perhapsDecided bool) {
 	participants := slices.Clone(t.participants)
 	primary := t.primary
@@ -484,7 +478,7 @@ func (t *coordinator) abortInBackground(id commit.ID, perhapsDecided bool) {
 	})
 }
 
-// abort has a participant abort an attempt, and returns what became of it there.
+// abort asks a participant to abort an attempt, and returns the outcome there, which may be a commit.
 func (r *Router) abort(ctx context.Context, d dataShard, id commit.ID) (out commit.Outcome, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		out, err = l.Abort(ctx, id)
@@ -493,17 +487,17 @@ func (r *Router) abort(ctx context.Context, d dataShard, id commit.ID) (out comm
 	return out, err
 }
 
-// Finish has a shard make the changes of transactions that are committed. A retired shard has made them,
-// because it froze without key locks.
+// Finish tells a shard to apply the writes of committed transactions. A retired shard has already applied them, because
+// it froze without key locks.
 func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finish) error {
 	return r.unlessRetired(ctx, shardID, func(_ *routing, d dataShard) error {
 		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error { return l.Finish(ctx, list) })
 	})
 }
 
-// Settled asks a transaction's home what became of it, for a participant that still holds its keys. If the
-// home has been retired, the transaction is aborted: a home freezes only after all participants have
-// finished what it committed. A coordinator must not reason that way.
+// Settled resolves an attempt at its primary shard, for a participant that still holds key locks. If the primary has
+// been retired, the attempt is aborted: a primary freezes only after all participants have finished its committed
+// transactions. A coordinator must not draw that conclusion.
 func (r *Router) Settled(ctx context.Context, primary uint64, id commit.ID) (out commit.Outcome, err error) {
 	err = r.unlessRetired(ctx, primary, func(_ *routing, d dataShard) error {
 		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) (err error) {
@@ -514,7 +508,7 @@ func (r *Router) Settled(ctx context.Context, primary uint64, id commit.ID) (out
 	return out, err
 }
 
-// Open reports whether the node that coordinates a transaction says that it still does.
+// Open reports whether an attempt's coordinator confirms that the attempt is still open.
 func (r *Router) Open(ctx context.Context, id commit.ID) bool {
 	if id.Node == r.self {
 		return r.Coordinates(id)

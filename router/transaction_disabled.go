@@ -8,18 +8,18 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
-// WideError is ErrSeveralShards of a write, with what lies apart.
+// WideError is ErrSeveralShards with the keys involved. A write returns it if cross-shard transactions are disabled.
 type WideError struct {
-	// from and to are two spans that the write touches, the same one if that alone is wide.
+	// from and to are spans of the write on different shards. They are equal if one span crosses shards.
 	from, to keys.Span
-	// split is a key between them: what is below it lies on another shard.
+	// split is a split key between them.
 	split []byte
 }
 
-// Error tells of the keys and the split.
+// Error names the keys and the split key.
 func (e *WideError) Error() string { return ErrSeveralShards.Error() + ": " + e.Where() }
 
-// Unwrap says that it is ErrSeveralShards.
+// Unwrap returns ErrSeveralShards.
 func (*WideError) Unwrap() error { return ErrSeveralShards }
 
 // Where names two keys of the write and the split between them.
@@ -45,8 +45,7 @@ func quoted(key []byte) string {
 	return fmt.Sprintf("%q…", key[:maxShown])
 }
 
-// crossShardError returns the error of a write that touches two spans on different shards, or one that
-// lies on several.
+// crossShardError returns the error for two spans on different shards, or for one, passed twice, that crosses shards.
 func (r *routing) crossShardError(a, b keys.Span) error {
 	if bytes.Compare(a.Start, b.Start) > 0 {
 		a, b = b, a
@@ -59,11 +58,10 @@ func (r *routing) crossShardError(a, b keys.Span) error {
 	if split := firstSplit(pieces); split != nil {
 		return &WideError{from: a, to: b, split: split}
 	}
-	return ErrSeveralShards // the map has changed
+	return ErrSeveralShards // no split key lies between the spans
 }
 
-// firstSplit returns the first key that lies on another shard than those before, nil if
-// there is none.
+// firstSplit returns the first key that belongs to a different shard than pieces[0], or nil.
 func firstSplit(pieces []shardmap.Piece) []byte {
 	for i, p := range pieces {
 		if p.Shard != pieces[0].Shard {

@@ -44,8 +44,7 @@ func missing(key string) *pb.Compare {
 	return &pb.Compare{Key: []byte(key), Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{}}
 }
 
-// A transaction over shards that is rejected is rejected for its first operation that can't be
-// carried out, whichever node knows of the reason.
+// A rejected cross-shard transaction returns the error of its first invalid operation, whichever node detects it.
 func TestWideErrorsComeInOrder(t *testing.T) {
 	const future, past = 1000, 2
 	keepsValue := &pb.PutRequest{Key: []byte("zz"), IgnoreValue: true}
@@ -102,8 +101,7 @@ func TestWideErrorsComeInOrder(t *testing.T) {
 	}
 }
 
-// What changes nothing takes no revision, over however many shards it goes; and ranges that end
-// before they begin, or are empty, take no part in where a write goes.
+// A no-op consumes no revision, however many shards it spans. Empty and inverted ranges do not affect routing.
 func TestNothingToWriteTakesNoRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)

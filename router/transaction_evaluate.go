@@ -15,31 +15,30 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// evaluator runs a transaction over several shards on the state that it holds, and changes nothing:
-// it finds which path the transaction takes, what that changes, and, once the revision of the
-// whole is known, what it answers.
+// evaluator runs a cross-shard transaction on a view of its locked keys, without changing the store. One run finds the
+// branches taken and each shard's writes. Another builds the response once the commit revision is known.
 type evaluator struct {
 	ctx  context.Context //nolint:containedctx // lives for one call
 	view *view
 	// missing are leases that don't exist.
 	missing map[int64]bool
-	// rev is the transaction's revision, or one above all that exist while it is not known.
+	// rev is the commit revision, or unknownRev before the commit.
 	rev int64
-	// newest is the newest revision that the transaction can read at, 0 before it is known.
+	// newest is the highest revision that a range may request, or 0 until learnNewest has fetched it.
 	newest int64
-	// lowest and highest are those that the transaction reads at, 0 if it names none.
+	// lowest and highest bound the explicit revisions of the transaction's ranges. They are 0 if there are none.
 	lowest, highest int64
-	// writeSet are the keys that the transaction has changed so far.
+	// writeSet has the keys that the transaction has changed so far, so that it reads its own writes.
 	writeSet btree.Map[string, *pendingWrite]
-	// sub counts the changes, and shares are what they are by shard; nil where nobody asks for them.
+	// sub is the sub-revision of the next change. shares collects the writes by shard, unless it is nil.
 	sub    uint32
 	shares map[dataShard][]mvcc.Placed
 }
 
-// pendingWrite is what a transaction has made of a key.
+// pendingWrite is the state of a key after the transaction's writes so far.
 type pendingWrite struct {
-	// kv is nil for a key that it deleted, and while put is set: a put of a key that it had not changed before, of which nobody
-	// has asked yet what was there.
+	// kv is the new version. It is computed lazily, because that reads the old one: until then, put is set instead. Both
+	// are nil for a deleted key.
 	kv  *mvccpb.KeyValue
 	put *pb.PutRequest
 }
@@ -47,15 +46,15 @@ type pendingWrite struct {
 // unknownRev stands for the revision of a transaction that has none yet.
 const unknownRev = math.MaxInt64
 
-// plan is the path that a transaction takes, with those nested in it.
+// plan is the branch that a transaction takes, with the plans of the transactions nested in that branch.
 type plan struct {
 	succeeded bool
 	ops       []*pb.RequestOp
 	nested    []plan
 }
 
-// plan evaluates the compares of a transaction and of those nested on its path, all on the
-// state before it.
+// plan evaluates the compares of a transaction and of those nested in the chosen branch. All see the state before the
+// transaction.
 func (e *evaluator) plan(req *pb.TxnRequest) (p plan, err error) {
 	p.succeeded, p.ops = true, req.Success
 	for _, c := range req.Compare {
@@ -80,8 +79,7 @@ func (e *evaluator) plan(req *pb.TxnRequest) (p plan, err error) {
 	return p, nil
 }
 
-// check returns the error for which a transaction on path p is rejected, that of the first
-// operation that has one, and takes note of the revisions that it reads at.
+// check returns the error of the first invalid operation in p. It also records the revisions that ranges request.
 func (e *evaluator) check(p *plan) error {
 	nested := p.nested
 	for _, op := range p.ops {
@@ -116,7 +114,7 @@ func (e *evaluator) checkRange(req *pb.RangeRequest) error {
 	case req.Revision > e.newest:
 		return mvcc.ErrFutureRev
 	case req.Revision < e.view.compacted:
-		return mvcc.ErrCompacted // a negative one does not mean the newest here
+		return mvcc.ErrCompacted // in a transaction, a negative revision does not mean the newest
 	case e.lowest == 0 || req.Revision < e.lowest:
 		e.lowest = req.Revision
 	}
@@ -124,8 +122,8 @@ func (e *evaluator) checkRange(req *pb.RangeRequest) error {
 	return nil
 }
 
-// learnNewest asks which revisions there are to read at. What is held does not change before the
-// transaction is decided, so that it is rejected as of the moment of the answer.
+// learnNewest gets the newest revision and the compaction revision from the oracle, once. Locked keys cannot change
+// before the decision, so a rejection based on these revisions linearizes at the oracle's response.
 func (e *evaluator) learnNewest() error {
 	if e.newest != 0 {
 		return nil
@@ -151,7 +149,7 @@ func (e *evaluator) checkPut(req *pb.PutRequest) error {
 	return nil
 }
 
-// run runs the operations of a path in their order.
+// run executes the operations of a plan in order.
 func (e *evaluator) run(p *plan) (*pb.TxnResponse, error) {
 	resp := &pb.TxnResponse{Header: &pb.ResponseHeader{}, Succeeded: p.succeeded}
 	nested := p.nested
@@ -189,7 +187,7 @@ func (e *evaluator) run(p *plan) (*pb.TxnResponse, error) {
 	return resp, nil
 }
 
-// headerRev is the revision that the transaction has come to: its own from its first change on.
+// headerRev returns the revision for an operation's response: rev after the first change, and rev-1 before it.
 func (e *evaluator) headerRev() int64 {
 	if e.sub > 0 {
 		return e.rev
@@ -205,7 +203,7 @@ const (
 	withValues readAs = false
 )
 
-// comparedAs returns what a compare needs of its keys. A range without values has no leases either.
+// comparedAs returns how to read the keys of a compare. A keys-only read omits leases as well as values.
 func comparedAs(c *pb.Compare) readAs {
 	return c.Target != pb.Compare_VALUE && c.Target != pb.Compare_LEASE
 }
@@ -221,7 +219,7 @@ func (e *evaluator) before(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error
 	return resp.GetKvs(), err
 }
 
-// current returns the keys in span, in order, as the transaction has left them so far.
+// current returns the sorted keys in span, with the transaction's writes so far applied.
 func (e *evaluator) current(span keys.Span, as readAs) ([]*mvccpb.KeyValue, error) {
 	kvs, err := e.before(span, as)
 	if err != nil || !e.changed(span) {
@@ -253,15 +251,14 @@ func (e *evaluator) changed(span keys.Span) (changed bool) {
 	return changed
 }
 
-// eachPending calls fn for what the transaction has made of each key in span that it has changed,
-// until fn returns false.
+// eachPending calls fn for each pending write in span, until fn returns false.
 func (e *evaluator) eachPending(span keys.Span, fn func(*pendingWrite) bool) {
 	e.writeSet.Ascend(string(span.Start), func(key string, o *pendingWrite) bool {
 		return span.Contains([]byte(key)) && fn(o)
 	})
 }
 
-// materialize finds out what the put of a key has made of it.
+// materialize computes the new version of a key whose put was recorded lazily.
 func (e *evaluator) materialize(o *pendingWrite) error {
 	if o.put == nil {
 		return nil
@@ -273,7 +270,7 @@ func (e *evaluator) materialize(o *pendingWrite) error {
 	return err
 }
 
-// written returns what a put makes of a key that was old, which has one version or none.
+// written returns the version that a put creates. old has the previous version, or is empty for a new key.
 func (e *evaluator) written(req *pb.PutRequest, old []*mvccpb.KeyValue) *mvccpb.KeyValue {
 	kv := &mvccpb.KeyValue{
 		Key: req.Key, Value: req.Value, Lease: req.Lease, CreateRevision: e.rev, ModRevision: e.rev, Version: 1,
@@ -340,7 +337,7 @@ func (e *evaluator) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResp
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	victimsAs := withValues
 	if !req.PrevKv || e.rev == unknownRev {
-		victimsAs = keysOnly // nobody is told of them, or not yet
+		victimsAs = keysOnly // only the final response needs the values, and only with PrevKv
 	}
 	if !span.Empty() {
 		parts, err := e.view.r.parts(span)
@@ -371,7 +368,7 @@ func (e *evaluator) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResp
 	return resp, nil
 }
 
-// change notes n changes that an operation makes on a shard.
+// change records an operation that changes n keys on shard d.
 func (e *evaluator) change(d dataShard, op *pb.RequestOp, n int) {
 	if e.shares != nil {
 		e.shares[d] = append(e.shares[d], mvcc.Placed{Place: e.sub, Op: op})
@@ -379,25 +376,25 @@ func (e *evaluator) change(d dataShard, op *pb.RequestOp, n int) {
 	e.sub += uint32(n)
 }
 
-// evaluation is what a look has found.
+// evaluation is the result of evaluating a transaction.
 type evaluation struct {
 	decision commit.Decision
-	// respond runs the transaction once more, at the revision that it got.
+	// respond builds the response by running the transaction again at its commit revision.
 	respond func(rev int64) (*pb.TxnResponse, error)
 }
 
-// newEvaluator begins a look of a transaction with a revision, below which nothing of the view
-// changes any more.
+// newEvaluator returns an evaluator for a transaction at rev, and moves the view to rev-1. The transaction's keys must
+// have no further changes below rev.
 func (l *view) newEvaluator(ctx context.Context, rev int64) *evaluator {
 	l.rev = rev - 1
 	for _, v := range l.views {
-		_ = v.At(l.rev) // it is not below what the view holds
+		_ = v.At(l.rev) // cannot fail: l.rev is not below the view's retained history
 	}
 	return &evaluator{ctx: ctx, view: l, rev: rev}
 }
 
-// evaluate finds out what a transaction does whose keys are held on all its shards. The view is of
-// those, and must stay open for the answer.
+// evaluate determines the writes of a prepared transaction. The view must cover all participants, and stay open until
+// the response is built.
 func (l *view) evaluate(ctx context.Context, req *pb.TxnRequest, missing map[int64]bool) (o evaluation, err error) {
 	e := l.newEvaluator(ctx, unknownRev)
 	e.missing, e.shares = missing, make(map[dataShard][]mvcc.Placed)
@@ -425,8 +422,7 @@ func (l *view) evaluate(ctx context.Context, req *pb.TxnRequest, missing map[int
 	return o, nil
 }
 
-// evaluateReadOnly answers a transaction that names no key to write, though it has operations that
-// would. The view is as new as a read's.
+// evaluateReadOnly serves a transaction whose write operations all have empty spans, from the view of an ordinary read.
 func (l *view) evaluateReadOnly(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	rev := l.rev
 	e := l.newEvaluator(ctx, rev+1)

@@ -13,12 +13,12 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// preparation is the Prepares of one attempt.
+// preparation is the prepare phase of one attempt.
 type preparation struct {
 	*coordinator
 
 	id commit.ID
-	// lowWater is the lowest attempt that this node has under way.
+	// lowWater is the counter of this node's oldest open attempt.
 	lowWater uint64
 
 	mu sync.Mutex
@@ -26,8 +26,8 @@ type preparation struct {
 	missing map[int64]bool
 }
 
-// prepare has all participants hold the transaction's keys, and returns the leases that don't
-// exist. After an error the keys are given back.
+// prepare locks the transaction's keys on the participants, and returns the leases that don't exist. After an error it
+// releases the key locks in the background.
 func (t *coordinator) prepare(ctx context.Context, id commit.ID, lowWater uint64) (missing map[int64]bool, err error) {
 	p := &preparation{coordinator: t, id: id, lowWater: lowWater, missing: make(map[int64]bool)}
 	first := t.takeFirst()
@@ -43,12 +43,12 @@ func (t *coordinator) prepare(ctx context.Context, id commit.ID, lowWater uint64
 	return p.missing, err
 }
 
-// prepareFirst prepares a participant while nothing is held: that step is never overdue.
+// prepareFirst prepares a participant while the attempt holds no key locks, so it needs no step timeout.
 func (p *preparation) prepareFirst(ctx context.Context, d dataShard) error {
 	if p.stepTimeout == firstStepTimeout {
 		return p.prepareOne(ctx, p.participant(d), true)
 	}
-	// A step was overdue. If it is this node's replica that lags, no keys are to be held while it catches up.
+	// An earlier step timed out. If the local replica lags, let it catch up before locking any keys.
 	err := p.r.confirm(ctx, d)
 	began := time.Now()
 	if err == nil {
@@ -62,7 +62,7 @@ func (p *preparation) prepareFirst(ctx context.Context, d dataShard) error {
 	return err
 }
 
-// prepareRest prepares the participants but first that need it, side by side. The first that fails ends the calls of the others.
+// prepareRest concurrently prepares all participants except first and an unprepared primary. One failure cancels the rest.
 func (p *preparation) prepareRest(ctx context.Context, first dataShard) error {
 	steps, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -104,10 +104,11 @@ type prepareError struct {
 	err error
 }
 
-// Error is that of the Prepare.
+// Error returns the text of the Prepare's error.
 func (e prepareError) Error() string { return e.err.Error() }
 
-// prepareOne prepares a participant. patient is shard.Step's.
+// prepareOne prepares a participant. With alwaysWait, the Prepare waits even for older transactions, which cannot
+// deadlock if the attempt holds no other key locks.
 func (p *preparation) prepareOne(ctx context.Context, at *participant, alwaysWait bool) error {
 	step := &shard.Step{Patient: alwaysWait, Prepare: &commit.Prepare{
 		ID: p.id, Age: p.age, Open: p.lowWater, Home: p.primary.ShardID(),

@@ -1,8 +1,8 @@
 package router
 
-// choosePrimary chooses the home among the participants that may be written: the first, unless some need not be
-// prepared. Of these it is the first whose leader's node leads the fewest participants: the Prepares of shards
-// that one node leads share fsyncs and messages, so that leaving one out saves most where it would be alone.
+// choosePrimary chooses the primary shard among the participants that may be written. The default is the first. It
+// prefers one with only blind puts, which needs no Prepare, and among those one whose leader's node leads the fewest
+// participants: Prepares on one node share fsyncs and messages, so omitting a lone one saves the most.
 func (t *clientTxn) choosePrimary() {
 	leads := make(map[uint64]int)
 	for _, p := range t.participants {

@@ -125,8 +125,7 @@ func TestSeveralShardsWriteAsOne(t *testing.T) {
 	})
 }
 
-// revoke ends a lease in the cluster, and in the store what is attached to it, and grants the lease
-// anew.
+// revoke revokes a lease in the cluster, deletes its keys in the reference store, and grants it again.
 func (w *twin) revoke(id int64) {
 	w.Helper()
 	var attached [][]byte

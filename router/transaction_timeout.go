@@ -8,22 +8,22 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-// A transaction does not wait for long with keys in hand, whatever it waits for: a leader, a message that was lost, another
-// transaction, a lease, this node's own replica. When a step is overdue it gives the keys back, and its next attempt
-// waits at that shard before it holds any. Once a decision was sent the home has to abort first: it alone knows the outcome.
+// A transaction must not hold key locks for long while it waits for a leader, a lost message, another transaction, a
+// lease or a lagging local replica. If a step times out, the coordinator releases the locks, and its next attempt
+// starts at the slow shard. After a decision was sent, the primary must abort first, because only it knows the outcome.
 
 const (
-	// firstStepTimeout is how long a step may take at a shard that answers at once.
+	// firstStepTimeout is the initial timeout of a Prepare or a decision, before the shard's latency is added.
 	firstStepTimeout = time.Second
-	// maxLeaderless is for how long a decision waits for the home to have a leader.
+	// maxLeaderless is how long a decision waits for the primary to have a leader.
 	maxLeaderless = 500 * time.Millisecond
 )
 
-// errStepTimeout ends the context of a step that is given up.
+// errStepTimeout is the context cause of a step that has timed out.
 var errStepTimeout = errors.New("transaction step timed out")
 
-// onStepTimeout calls fn, on a goroutine of its own, if a step at d that begins now is overdue before stop is called or
-// ctx ends. Where the shard's leader is slow to answer, the step has more time by three such answers.
+// onStepTimeout calls fn on a new goroutine if a step that starts now at d times out before stop is called or ctx ends.
+// The timeout is t.stepTimeout plus three times the shard's read barrier latency.
 func (t *coordinator) onStepTimeout(ctx context.Context, d dataShard, fn func()) (stop func() bool) {
 	return time.AfterFunc(t.stepTimeout, func() {
 		if timing.Sleep(ctx, 2*t.r.barrierLatency(ctx, d)) && ctx.Err() == nil {
@@ -32,14 +32,14 @@ func (t *coordinator) onStepTimeout(ctx context.Context, d dataShard, fn func())
 	}).Stop
 }
 
-// extendStepTimeout gives the steps to come twice the time that one has taken, up to that of a call, so that a transaction whose
-// steps are slow ends, too.
+// extendStepTimeout raises the step timeout to twice took, at most to the request timeout, so that a transaction with
+// slow steps eventually completes.
 func (t *coordinator) extendStepTimeout(took time.Duration) {
 	t.stepTimeout = max(t.stepTimeout, min(2*took, t.r.timeout))
 }
 
-// barrierLatency has the leader of d prove that it leads, and returns how long that took: a way there and back, and
-// one to its followers. It returns 0 if there is no leader, or none that does so in the time that two answers may take.
+// barrierLatency times a read barrier of d: one round trip to the leader and one to its followers. It returns 0 if no
+// leader is known, or if the barrier does not pass within twice the shard's AnswerTimeout.
 func (r *Router) barrierLatency(ctx context.Context, d dataShard) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, 2*d.AnswerTimeout())
 	defer cancel()
@@ -56,9 +56,8 @@ func (r *Router) barrierLatency(ctx context.Context, d dataShard) time.Duration 
 	return time.Since(began)
 }
 
-// takeFirst returns the participant that this attempt prepares before the others, nil if all go side by
-// side: one without a leader, or else the one at which the attempt before gave up. That one is prepared
-// also if it is the home.
+// takeFirst returns the participant to prepare before the others: one without a leader, or else the one at which the
+// previous attempt failed, or else nil. That participant is prepared even if it is a primary with only blind puts.
 func (t *coordinator) takeFirst() (first dataShard) {
 	first, t.first = t.first, nil
 	for _, p := range t.participants {
@@ -71,8 +70,7 @@ func (t *coordinator) takeFirst() (first dataShard) {
 	return first
 }
 
-// awaitPrimaryLeader waits until this node knows a leader of the home, to send the decision to. It returns false
-// where that takes too long for the keys that are held, or ctx ends.
+// awaitPrimaryLeader reports whether this node knows the primary's leader, waiting at most maxLeaderless for it.
 func (t *coordinator) awaitPrimaryLeader(ctx context.Context) bool {
 	if t.primary.led() {
 		return true

@@ -18,26 +18,24 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// ErrOutdated is returned for a call whose sender's rights changed between the
-// check and the moment that counts: where a write applies, or a read looks. Nothing
-// was done; the same call may be made again.
+// ErrOutdated is returned if users or roles changed after a request was authorized, but before it was applied or read.
+// The request had no effect and may be retried.
 var ErrOutdated = errors.New("router: users or roles changed after the request was authorized")
 
-// UserStore is where users and roles are kept. system.Cluster implements it.
+// UserStore stores users and roles. system.Cluster implements it.
 type UserStore interface {
-	// ConfirmUsers proves that the users and roles that the system shard's state shows are
-	// the newest.
+	// ConfirmUsers passes a read barrier of the system shard, so that the local users and roles are current.
 	ConfirmUsers(ctx context.Context) error
-	// ChangeUsers changes users and roles, as the sender in r's header.
+	// ChangeUsers changes users and roles on behalf of the user in r's header.
 	ChangeUsers(ctx context.Context, r *pb.InternalRaftRequest) error
-	// Login has a simple token made.
+	// Login creates one of etcd's simple tokens.
 	Login(ctx context.Context, user, prefix string) (token string, err error)
 }
 
 var _ contract.UserStore = (*system.Cluster)(nil)
 
-// Users returns the users and roles that this node knows. No request that was
-// checked against older ones passes any more: all data shards are fenced first.
+// Users returns the users and roles that this node knows. It first raises every data shard's auth epoch barrier to
+// their epoch, so that requests authorized against older ones are rejected.
 func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 	s := r.knownUsers()
 	if err := r.reroute(ctx, func(rt *routing) error { return rt.raiseEpochBarriers(ctx, s) }); err != nil {
@@ -49,8 +47,8 @@ func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 // raiseEpochBarriers raises the auth epoch barrier of every shard. A frozen shard refuses, so the caller goes on to its
 // successors. They inherit a barrier that was raised before the freeze.
 //
-// Under partial replication the completed epoch is recorded, so that a node that restarts, or that has not
-// used a shard since, need not reach them all.
+// Under partial replication the completed epoch is recorded, so that a node that restarts, or that has not used a shard
+// since, need not reach them all.
 func (r *routing) raiseEpochBarriers(ctx context.Context, s *auth.State) error {
 	if s.Epoch <= r.system.State().Fenced {
 		return nil
@@ -77,8 +75,7 @@ func raiseEpochBarrier(ctx context.Context, d dataShard, f shard.Fence) error {
 	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Raise(ctx, f) })
 }
 
-// knownUsers returns the users and roles that this node knows. What was checked against
-// older ones may still pass.
+// knownUsers is Users without raising the barriers, so requests authorized against older users may still succeed.
 func (r *Router) knownUsers() *auth.State {
 	if s := r.system.State().Auth; s != nil {
 		return s
@@ -86,11 +83,10 @@ func (r *Router) knownUsers() *auth.State {
 	return r.noUsers
 }
 
-// ProveUsers proves that no change was acknowledged before the call which users, that this
-// node has handed out, lack: all data shards were fenced before that, so that one that is
-// confirmed tells. ErrOutdated says that there was one. Where users are not checked nothing is
-// proved, and only what this node knows is looked at; so it is where nothing can be proved,
-// before that is said.
+// ProveUsers confirms that users, a result of Users, has every change acknowledged before the call, and otherwise
+// returns ErrOutdated. A change raises the auth epoch barrier of all data shards before it is acknowledged, so a read
+// barrier on one shard suffices. With auth disabled, only the locally known epochs are checked. They are also checked
+// if the read barrier fails, and ErrOutdated takes precedence over that failure.
 func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
 	var confirmErr error
 	if users.Enabled {
@@ -115,8 +111,8 @@ func (r *Router) ProveAuthDisabled(ctx context.Context, users *auth.State) (prov
 	return err == nil, r.routes().stillValidOnAll(access{users: users})
 }
 
-// confirmEpoch confirms a local shard, preferably one with a leader. Under partial replication the others
-// may have one when these have none, so it then asks the system shard.
+// confirmEpoch passes a read barrier on one local shard, preferably one with a leader. If none has a leader under
+// partial replication, remote shards may still be serving, so it asks the system shard instead.
 func (r *routing) confirmEpoch(ctx context.Context, users *auth.State) error {
 	if led := slices.IndexFunc(r.local, (*localShard).led); led >= 0 || !r.partial() {
 		return r.confirm(ctx, r.shards[r.local[max(led, 0)].ShardID()])
@@ -138,8 +134,8 @@ func (r *Router) ConfirmUsers(ctx context.Context) (*auth.State, error) {
 	return r.Users(ctx)
 }
 
-// ChangeUsers changes users and roles, as the sender in req's header. When it
-// returns, no request passes any more that the change forbids.
+// ChangeUsers changes users and roles on behalf of the user in req's header. After it succeeds, every request that the
+// change forbids is rejected.
 func (r *Router) ChangeUsers(ctx context.Context, req *pb.InternalRaftRequest) error {
 	if err := r.reroute(ctx, func(rt *routing) error { return rt.mayChangeUsers(ctx) }); err != nil {
 		return err
@@ -154,8 +150,8 @@ func (r *Router) ChangeUsers(ctx context.Context, req *pb.InternalRaftRequest) e
 // ErrShardDown is returned for a change of users or roles while a shard has no leader. Nothing was changed.
 var ErrShardDown = errors.New("router: users and roles cannot change while a shard has no leader")
 
-// mayChangeUsers confirms the leader of every shard, if they can fail or have failed independently.
-// No node serves under new users until all shards are fenced, so one that is down would stop the others.
+// mayChangeUsers confirms the leader of every shard, if they can fail or have failed independently. No node serves
+// under new users until all shards have the new auth epoch barrier, so one that is down would stop the others.
 func (r *routing) mayChangeUsers(ctx context.Context) error {
 	if down := len(r.Leaderless()); !r.partialCluster() && (down == 0 || down == len(r.shards)) {
 		return nil
@@ -167,25 +163,24 @@ func (r *routing) mayChangeUsers(ctx context.Context) error {
 	return err
 }
 
-// Login has a simple token made of prefix for a user whose password was right.
+// Login creates a simple token from prefix for a user whose password has been verified.
 func (r *Router) Login(ctx context.Context, user, prefix string) (token string, err error) {
 	return r.userStore.Login(ctx, user, prefix)
 }
 
-// access is what a call was checked against, and for whom.
+// access is a caller's identity, with the users and roles against which its request is authorized.
 type access struct {
 	users *auth.State
 	id    auth.Identity
 }
 
-// access returns what the call under ctx is to be checked against.
+// access returns the identity in ctx, with the result of Users.
 func (r *Router) access(ctx context.Context) (access, error) {
 	users, err := r.Users(ctx)
 	return access{users: users, id: auth.From(ctx)}, err
 }
 
-// guard returns what goes into the log with a write that uses leases, nil where
-// requests are not checked.
+// guard returns the authorization precondition of a write that uses leases, or nil if auth is disabled.
 func (a access) guard(leases ...int64) *shard.Guard {
 	if !a.users.Enabled {
 		return nil
@@ -200,10 +195,10 @@ func (a access) guard(leases ...int64) *shard.Guard {
 	return g
 }
 
-// epoch returns what a leader checks for a request that has no guard.
+// epoch returns the auth epoch that a leader checks for a request outside the log, such as a renewal.
 func (a access) epoch() contract.AuthEpoch { return contract.AuthEpoch(a.users.Epoch) }
 
-// refused turns what a data shard said of a guard into what the sender hears.
+// refused translates a failed authorization precondition into the caller's error. Other errors pass through.
 func (a access) refused(err error) error {
 	switch {
 	case errors.Is(err, shard.ErrOutdated):
@@ -215,9 +210,8 @@ func (a access) refused(err error) error {
 	}
 }
 
-// stillValid reports whether the check still held when the state of d was read, which
-// must have been before this call. As in etcd, nothing is read with a token of
-// another revision, be it a later one.
+// stillValid checks, after a read of d, that the authorization was not outdated. As in etcd, a read also fails if the
+// token has any other auth revision, even a later one.
 func (a access) stillValid(d dataShard) error {
 	if d.Fence().Epoch > a.users.Epoch {
 		return ErrOutdated
@@ -225,8 +219,8 @@ func (a access) stillValid(d dataShard) error {
 	return a.current()
 }
 
-// stillValidOnAll is access.holds for all shards. It is for what was read of several of them,
-// or of another node's replica.
+// stillValidOnAll checks the auth epoch against the barriers of all shards, after a read of several shards or of
+// another node's replica. Unlike stillValid, it does not check the token's revision.
 func (r *routing) stillValidOnAll(a access) error {
 	if uint64(r.authEpoch.Load()) > a.users.Epoch {
 		return ErrOutdated
@@ -239,8 +233,7 @@ func (r *routing) stillValidOnAll(a access) error {
 	return nil
 }
 
-// current reports whether the sender's token is of the revision of the users that the
-// call was checked against.
+// current returns auth.ErrOldRevision if the caller's token has a different auth revision than a.users.
 func (a access) current() error {
 	if a.users.Enabled && a.id.Revision != 0 && a.id.Revision != a.users.Revision {
 		return auth.ErrOldRevision
@@ -248,8 +241,8 @@ func (a access) current() error {
 	return nil
 }
 
-// everyKey checks the sender's right to every key that a shard has of a lease, or of all leases for 0.
-// For one lease, right must be the permission to write.
+// everyKey checks the caller's permission for every key on d that is attached to a lease, or to any lease for 0. For
+// one lease, right must be the permission to write.
 func (a access) everyKey(ctx context.Context, d dataShard, lease int64, right func(auth.Identity, []byte, []byte) error) error {
 	var permitted keys.Set
 	if lease != 0 {
@@ -258,7 +251,7 @@ func (a access) everyKey(ctx context.Context, d dataShard, lease int64, right fu
 	return d.everyKey(ctx, lease, permitted, func(key []byte) error { return right(a.id, key, nil) })
 }
 
-// covers reports whether the sender has a right to all keys that a shard can have, so that none needs a check.
+// covers reports whether the caller has a permission for a shard's whole key range, so that no key needs a check.
 func (a access) covers(d dataShard, right func(auth.Identity, []byte, []byte) error) bool {
 	if a.users.Admin(a.id) == nil {
 		return true
@@ -267,7 +260,7 @@ func (a access) covers(d dataShard, right func(auth.Identity, []byte, []byte) er
 	if len(owned) == 0 {
 		return false
 	}
-	// The users' keys come after all other positions.
+	// In the shard map, keys sort after all other positions, such as lease IDs.
 	last := owned[len(owned)-1]
 	span := keys.Span{Start: []byte{0}}
 	if bytes.Compare(last.Start, keys.Position(span.Start)) > 0 {

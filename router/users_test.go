@@ -20,10 +20,10 @@ import (
 // changing is a system shard whose users change.
 type changing struct{ state atomic.Pointer[system.State] }
 
-// State returns the state of now.
+// State returns the current state.
 func (c *changing) State() *system.State { return c.state.Load() }
 
-// set makes the users those that changes make of the ones before.
+// set applies changes to the users and roles.
 func (c *changing) set(t *testing.T, m shardmap.Map, changes ...*pb.InternalRaftRequest) *auth.State {
 	t.Helper()
 	users := auth.New()
@@ -77,16 +77,16 @@ func newRights(t *testing.T) (*testCluster, *changing) {
 	return s, c
 }
 
-// by returns a context of a user whose token is of now.
+// by returns the context of a user with a current token.
 func by(t *testing.T, c *changing, user string) context.Context {
 	t.Helper()
 	return auth.With(t.Context(), auth.Identity{User: user, Revision: c.State().Auth.Revision, Known: true})
 }
 
-// unchanged fails unless all keys are as they were at a revision, and nothing is held.
+// unchanged fails unless all keys are unlocked and as they were at a revision.
 func unchanged(t *testing.T, s *testCluster, c *changing, rev int64) {
 	t.Helper()
-	time.Sleep(3 * time.Second) // what is given up is told to the participants in the background
+	time.Sleep(3 * time.Second) // aborts reach the participants in the background
 	r, err := s.Range(by(t, c, auth.Root), getAt("a", "\x00", 0))
 	if err != nil {
 		t.Fatal(err)
@@ -106,8 +106,7 @@ func unchanged(t *testing.T, s *testCluster, c *changing, rev int64) {
 	}
 }
 
-// A write over shards needs the rights to all that it names, on each of them; without one it is
-// refused before anything is done.
+// A cross-shard write needs permissions for its keys on every shard. Otherwise it is rejected without effect.
 func TestRightsOverShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, c := newRights(t)
@@ -156,12 +155,11 @@ func TestRightsOverShards(t *testing.T) {
 	})
 }
 
-// A right that is taken away when the keys are held, and before the transaction is decided, is
-// taken away: nothing is changed, and the keys are let go.
+// Revoking a permission between the Prepare and the decision aborts the transaction and releases its key locks.
 func TestRightLostBetweenPrepareAndDecide(t *testing.T) {
 	for name, tc := range map[string]struct {
 		txn *pb.TxnRequest
-		// holds is how many shards hold keys of it.
+		// holds is the number of shards with key locks.
 		holds int
 	}{
 		"puts": {txnOf(put("a"), put("z")), 1}, "deletion": {txnOf(del("a", "c"), del("y", "zz")), 2},

@@ -15,30 +15,27 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Order is the cluster's one order of revisions as the router asks it. Placement
-// implements it.
+// Order is the router's interface to the revision oracle.
 type Order interface {
-	// IsOracle reports whether this node hands the numbers out, as far as it knows.
+	// IsOracle reports whether this node believes that it is the oracle.
 	IsOracle() bool
-	// Newest returns the newest number handed out and the compaction revision, both
-	// newer than the call.
+	// Newest returns the newest allocated revision and the compaction revision. It is linearizable.
 	Newest(ctx context.Context) (raft.Block, error)
-	// Ask hands out numbers once; see raft.Oracle.
+	// Ask makes one attempt to allocate revisions; see raft.Oracle.
 	Ask(ctx context.Context, count int, by raft.Leading) (raft.Block, error)
-	// Compact makes rev, a revision that was handed out, the compaction revision. It
-	// reports false if the compaction revision is as high already.
+	// Compact raises the compaction revision to rev, which must be allocated. It reports false if that is already at least rev.
 	Compact(ctx context.Context, rev int64) (bool, error)
 }
 
-// part is what one shard owns of a span.
+// part is the intersection of a span with one shard's keys.
 type part struct {
 	d    dataShard
 	span keys.Span
 }
 
-// view is the state of some shards at one revision. It must be closed, soon.
+// view is the state of some shards at one revision. It must be closed promptly.
 type view struct {
-	// rev is the revision, which is also the newest that answers know of.
+	// rev is the view's revision, which response headers report.
 	rev   int64
 	views []opened
 	// compacted is the compaction revision, -1 before the first compaction.
@@ -52,22 +49,21 @@ type opened struct {
 	shardView
 }
 
-// reading is what is to be read of one shard.
+// reading lists the spans to read from one shard.
 type reading struct {
 	d     dataShard
 	spans []keys.Span
 }
 
-// freshness says how new a view has to be.
+// freshness is the consistency that a view needs.
 type freshness struct {
-	// serializable views need no proof: they show what this node knows, and never
-	// less than it has shown.
+	// serializable lets the view use local state without a read barrier, if that has reached the shown revision.
 	serializable bool
-	// rev is the one revision that the request is about, 0 for the newest.
+	// rev is the revision that the request names, or 0 for the newest.
 	rev int64
 }
 
-// parts cuts a span at the borders of the shards.
+// parts splits a span at shard boundaries.
 func (r *routing) parts(s keys.Span) ([]part, error) {
 	positions := keys.Positions(s)
 	pieces := r.pieces.Locate(positions.Start, positions.End)
@@ -96,15 +92,14 @@ func (r *routing) parts(s keys.Span) ([]part, error) {
 	return parts, nil
 }
 
-// openView opens the keys in spans at one revision. What it shows is every change that
-// was acknowledged before the call, unless f wants less.
+// openView opens the keys in spans at one revision. The view is linearizable, unless f asks for less.
 func (r *routing) openView(ctx context.Context, spans []keys.Span, f freshness) (*view, error) {
 	reads, err := r.readings(spans)
 	if err != nil {
 		return nil, err
 	}
 	if len(reads) == 0 {
-		// A request for no key is answered by whoever owns the first.
+		// A request without keys goes to the shard of the lowest key.
 		return r.openView(ctx, []keys.Span{keys.Point([]byte{0})}, f)
 	}
 	for {
@@ -118,7 +113,7 @@ func (r *routing) openView(ctx context.Context, spans []keys.Span, f freshness) 
 	}
 }
 
-// readings sorts the spans by the shards that own them.
+// readings groups spans by the shards that own them.
 func (r *routing) readings(spans []keys.Span) ([]reading, error) {
 	if d, err := r.whole(); err == nil && len(spans) > 0 {
 		return []reading{{d, spans}}, nil
@@ -140,7 +135,8 @@ func (r *routing) readings(spans []keys.Span) ([]reading, error) {
 	return reads, nil
 }
 
-// errMoved says that the shards have moved on under a view.
+// errMoved means that a compaction, a leader change or the start of the oracle has invalidated an attempt. The caller
+// retries.
 var errMoved = errors.New("the shards advanced past the read revision")
 
 func (r *routing) openViewOnce(ctx context.Context, reads []reading, f freshness) (*view, error) {
@@ -182,8 +178,8 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f freshness
 	return r.open(ctx, reads, now.Newest, now.Compacted)
 }
 
-// openSolo opens the one shard of a cluster that counts by itself. A replica that is
-// behind what clients have seen from this node is no help to serializable views either.
+// openSolo opens a shard that counts its own revisions. Even a serializable view needs a read barrier if the replica is
+// below the shown revision.
 func (r *routing) openSolo(ctx context.Context, d dataShard, f freshness) (*view, error) {
 	if f.serializable {
 		if err := d.recovered(ctx); err != nil {
@@ -207,14 +203,14 @@ func (r *routing) openSolo(ctx context.Context, d dataShard, f freshness) (*view
 	return l, nil
 }
 
-// viewOfNewest opens a local replica as it is.
+// viewOfNewest opens a local replica's newest state, without a read barrier.
 func (r *routing) viewOfNewest(d *localShard) *view {
 	v := d.View()
 	return &view{rev: v.Rev(), compacted: v.Compacted(), views: []opened{{d, v}}, r: r}
 }
 
-// openResolved opens the shards at a revision that this node knows to be resolved in all
-// of them, or nothing if it knows of none that would do.
+// openResolved opens a serializable view at a revision that all its shards have resolved. It returns nil without an
+// error if no such revision is suitable, and the caller must then ask the oracle.
 func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
 	var floor int64
 	for _, read := range reads {
@@ -251,17 +247,16 @@ func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) 
 	}
 	l, err := r.open(ctx, reads, resolved, compacted)
 	if errors.Is(err, errMoved) {
-		return nil, nil // a shard has swept what another has not reached
+		return nil, nil // one shard has compacted beyond another's resolved revision
 	}
 	return l, err
 }
 
-// errNoLeader says that a shard has had no leader for a while, as on a node that has lost its
-// majority. It is served what the node holds of it, or nothing.
+// errNoLeader means that a shard has had no leader for a while, for example on a partitioned node. The caller falls
+// back to local state or fails.
 var errNoLeader = errors.New("a shard has no leader")
 
-// awaitLed waits until the shards of reads have leaders, for a third of what a call may
-// take.
+// awaitLed waits until the shards of reads have leaders. It returns errNoLeader after a third of the request timeout.
 func (r *Router) awaitLed(ctx context.Context, reads []reading) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.timeout/3, errNoLeader)
 	defer cancel()
@@ -273,8 +268,7 @@ func (r *Router) awaitLed(ctx context.Context, reads []reading) error {
 	return nil
 }
 
-// closeUnresolved is promise for what is not known to be resolved anyhow, if there is anybody to
-// promise.
+// closeUnresolved is closeAll for the shards that have not resolved rev. It returns errNoLeader if one has no leader.
 func (r *Router) closeUnresolved(ctx context.Context, reads []reading, rev int64) error {
 	var behind []reading
 	for _, read := range reads {
@@ -288,7 +282,7 @@ func (r *Router) closeUnresolved(ctx context.Context, reads []reading, rev int64
 	return r.closeAll(ctx, behind, rev)
 }
 
-// closeAll has the leaders promise that nothing more comes up to rev in what is read.
+// closeAll closes rev for the keys of all reads, concurrently.
 func (r *Router) closeAll(ctx context.Context, reads []reading, rev int64) error {
 	if len(reads) == 1 {
 		return r.closeRevision(ctx, reads[0].d, rev, reads[0].spans)
@@ -300,7 +294,7 @@ func (r *Router) closeAll(ctx context.Context, reads []reading, rev int64) error
 	return g.Wait()
 }
 
-// open opens views at rev, which has been promised. A single shard may be opened at a later revision.
+// open opens views at a closed revision. A single shard may be opened at a later revision.
 func (r *routing) open(ctx context.Context, reads []reading, rev, compacted int64) (*view, error) {
 	l := &view{compacted: compacted, views: make([]opened, 0, len(reads)), r: r}
 	for _, read := range reads {
@@ -336,7 +330,7 @@ func (l *view) ofShard(d dataShard) shardView {
 	return l.views[at].shardView
 }
 
-// noteShown takes note of a revision that clients have seen.
+// noteShown raises the shown revision to that of a response header.
 func (r *Router) noteShown(header *pb.ResponseHeader) {
 	if header != nil {
 		raiseTo(&r.shown, header.Revision)

@@ -16,8 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// rangeKeys answers a range request from the view, as one store would that held the
-// keys of all its shards.
+// rangeKeys serves a range request from the view, as if its shards were one store.
 func (l *view) rangeKeys(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if v := l.only(); v != nil {
 		return v.Range(ctx, req)
@@ -33,7 +32,7 @@ func (l *view) rangeKeys(ctx context.Context, req *pb.RangeRequest) (*pb.RangeRe
 	return m.run()
 }
 
-// merger puts the answer to a range request together from those of several shards.
+// merger merges the responses of several shards to one range request.
 type merger struct {
 	ctx   context.Context //nolint:containedctx // lives for one call
 	view  *view
@@ -67,9 +66,9 @@ func (m *merger) run() (*pb.RangeResponse, error) {
 	return resp, nil
 }
 
-// add adds the answer of one shard. Answers hold no more than the whole may need: an
-// ordered one its own first keys, one in key order what is left of the limit and one
-// more, which etcd sorts then even where no order was asked for.
+// add reads one shard's part, limited to what the merged response may need. A sorted request needs up to the limit from
+// each shard. One in key order needs the rest of the limit plus one key, because etcd includes that extra key when it
+// sorts by a target without a sort order.
 func (m *merger) add(p part) error {
 	sub := &pb.RangeRequest{
 		Key: p.span.Start, RangeEnd: p.span.RangeEnd(), Revision: m.req.Revision, Limit: m.req.Limit,
@@ -97,8 +96,7 @@ func (m *merger) add(p part) error {
 
 func (m *merger) byValue() bool { return m.req.SortTarget == pb.RangeRequest_VALUE }
 
-// sort orders the keys of all shards, which come in the order of the request's key
-// order. Equal ones stay in it.
+// sort sorts the collected keys by the request's target. It is stable, so ties stay in key order.
 func (m *merger) sort() {
 	var compare func(a, b *mvccpb.KeyValue) int
 	switch m.req.SortTarget {
@@ -132,7 +130,7 @@ func (m *merger) strip() {
 	}
 }
 
-// txn answers a transaction that only reads.
+// txn serves a read-only transaction.
 func (l *view) txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if v, local := l.only().(*mvcc.View); local && !v.Past() {
 		return v.Txn(ctx, req)
@@ -145,8 +143,7 @@ func (l *view) txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, er
 	return resp, nil
 }
 
-// branch answers a transaction that only reads, but for its header, which one that is
-// nested in another has none of.
+// branch is txn without the header's revision, which nested transactions omit.
 func (l *view) branch(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	holds, err := l.compare(ctx, req.Compare)
 	if err != nil {
@@ -177,10 +174,10 @@ func (l *view) branch(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse,
 	return resp, nil
 }
 
-// txnRange answers a range inside a transaction.
+// txnRange serves a range inside a transaction.
 func (l *view) txnRange(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if rev := req.GetRevision(); rev < 0 && rev < l.compacted {
-		// Other than outside of a transaction this does not mean the newest.
+		// In a transaction, a negative revision does not mean the newest.
 		return nil, mvcc.ErrCompacted
 	}
 	return l.rangeKeys(ctx, req)
@@ -200,7 +197,7 @@ func (l *view) compare(ctx context.Context, compares []*pb.Compare) (bool, error
 	return true, nil
 }
 
-// stream answers a range request in chunks of about maxBytes. Header, more and count
+// stream serves a range request in chunks of about maxBytes. Header, more and count
 // come with the last one.
 func (l *view) stream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	if v := l.only(); v != nil {
@@ -221,8 +218,8 @@ func (l *view) stream(ctx context.Context, req *pb.RangeRequest, maxBytes int, e
 	return m.stream(maxBytes, emit)
 }
 
-// stream hands on the chunks of one shard after the other. So that a slow client
-// does not keep anybody from freeing space, a shard is looked at only in its turn.
+// stream emits the chunks of one shard after another. It opens each shard's view only in its turn, so that a slow
+// client does not block physical compaction.
 func (m *merger) stream(maxBytes int, emit func(*pb.RangeResponse) error) error {
 	m.view.close()
 	sent := int64(0)

@@ -30,7 +30,7 @@ func (anyLease) Exists(int64) bool    { return true }
 func (anyLease) Attach(int64, []byte) {}
 func (anyLease) Detach(int64, []byte) {}
 
-// twin is a cluster of three shards and one store that is told the same.
+// twin is a cluster of three shards, and a reference store that gets the same requests.
 type twin struct {
 	*testing.T
 	*rand.Rand
@@ -39,7 +39,7 @@ type twin struct {
 	order *tally
 	db    *pebble.DB
 	store *mvcc.Store
-	// near has only keys of the first shard be drawn.
+	// near limits random keys to the first shard.
 	near bool
 }
 
@@ -72,7 +72,7 @@ func (w *twin) close() {
 	}
 }
 
-// apply has the store do what the cluster has done.
+// apply repeats a write of the cluster on the reference store.
 func (w *twin) apply(fn func(*mvcc.Writer) error) {
 	w.Helper()
 	b := w.db.NewBatch()
@@ -105,7 +105,7 @@ func (w *twin) change() {
 			w.Fatal(err)
 		}
 		if resp.Deleted == 0 {
-			return // it took no number
+			return // it consumed no revision
 		}
 		w.apply(func(m *mvcc.Writer) error {
 			_, err := m.DeleteRange(req, mvcc.Opts{Number: resp.Header.Revision})
@@ -145,7 +145,7 @@ func (w *twin) newest() int64 {
 	return b.Newest
 }
 
-// revision returns that of a request, which may be one that is not there.
+// revision returns a random revision for a request, possibly compacted or in the future.
 func (w *twin) revision() int64 {
 	switch w.IntN(8) {
 	case 0:
@@ -162,7 +162,7 @@ func (w *twin) request() *pb.RangeRequest {
 		Key: w.key(), RangeEnd: [][]byte{nil, w.key(), {0}, {0}, []byte("zz")}[w.IntN(5)],
 		Revision: w.revision(),
 		Limit:    []int64{0, 0, 1, 2, 3, 5, 20, -1, math.MaxInt64}[w.IntN(9)],
-		// One more than there are: clients send what they like.
+		// Include an invalid enum value, which clients can send.
 		SortOrder: pb.RangeRequest_SortOrder(w.IntN(4)), SortTarget: pb.RangeRequest_SortTarget(w.IntN(6)),
 		KeysOnly: w.IntN(4) == 0, CountOnly: w.IntN(6) == 0,
 	}
@@ -213,8 +213,7 @@ func (w *twin) compareTxn() {
 	w.same(req, got, gotErr, want, wantErr)
 }
 
-// compareUnchanged compares a transaction that would write in the branch that it does not take,
-// or a deletion that finds nothing, with what the log would make of it.
+// compareUnchanged checks that a no-op transaction or delete gets the same response as it would from apply.
 func (w *twin) compareUnchanged() {
 	w.Helper()
 	w.near = true
@@ -229,7 +228,7 @@ func (w *twin) compareUnchanged() {
 		if !done {
 			w.apply(func(m *mvcc.Writer) error { m.Reach(b.First); return nil })
 		}
-		w.showNewest() // a transaction over several shards that failed has taken some, too
+		w.showNewest() // a failed cross-shard transaction consumes revisions too
 	}()
 	w.showNewest()
 	v := w.whole()
@@ -266,10 +265,10 @@ func (w *twin) compareUnchanged() {
 		done = true
 		want, wantErr := m.Txn(req, number)
 		if errors.Is(wantErr, mvcc.ErrFutureRev) && gotErr == nil {
-			return nil // the log looks below its number
+			return nil // apply reads below the command's revision
 		}
 		if errors.Is(wantErr, mvcc.ErrFutureRev) && !errors.Is(gotErr, mvcc.ErrFutureRev) {
-			// The cluster may have taken more numbers, and looked behind them.
+			// The cluster may have allocated more revisions before it read.
 			b, err := w.order.Ask(w.Context(), 1, raft.Leading{})
 			if err != nil {
 				return err
@@ -282,7 +281,7 @@ func (w *twin) compareUnchanged() {
 	})
 }
 
-// showNewest has clients see the newest number, below which no serializable read falls.
+// showNewest raises the shown revision to the newest, so that serializable reads are current.
 func (w *twin) showNewest() {
 	w.Helper()
 	if _, err := w.s.Range(w.Context(), &pb.RangeRequest{Key: []byte("a")}); err != nil {
@@ -290,7 +289,7 @@ func (w *twin) showNewest() {
 	}
 }
 
-// headed drops the headers of what is in a transaction: the log reads below its number.
+// headed drops the headers of a transaction's ranges, because apply reads below the command's revision.
 func headed(resp *pb.TxnResponse) *pb.TxnResponse {
 	for _, r := range resp.GetResponses() {
 		if found := r.GetResponseRange(); found != nil {
@@ -327,7 +326,7 @@ func (w *twin) drawTxn(depth int) *pb.TxnRequest {
 	return req
 }
 
-// compareStream compares the answers that the chunks amount to.
+// compareStream compares the concatenated chunks of a range stream.
 func (w *twin) compareStream() {
 	w.Helper()
 	req, v := w.request(), w.whole()

@@ -20,13 +20,12 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// another returns a router over the same shards that has answered nobody yet, as that
-// of another node is.
+// another returns a second router over the same shards, which has served no client yet.
 func (s *testCluster) another() *Router {
 	return New(Config{System: s.system, Order: s.order, Shards: s.shards, Timeout: s.timeout})
 }
 
-// everywhere reads all keys as this node knows them.
+// everywhere is a serializable read of all keys.
 var everywhere = &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true}
 
 // A node that knows of no revision that all shards still have asks the leaders.
@@ -50,7 +49,7 @@ func TestSerializableReadBelowTheCompaction(t *testing.T) {
 	})
 }
 
-// What was shown before a restart is not forgotten with it.
+// The shown revision survives a restart.
 func TestSerializableReadAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -67,7 +66,7 @@ func TestSerializableReadAfterRestart(t *testing.T) {
 	})
 }
 
-// Nor is a revision that was shown and is no shard's: one that was handed out and not used.
+// The shown revision survives a restart even if it was allocated but no shard used it.
 func TestShownNumberAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -130,7 +129,7 @@ func TestHashAcrossCompaction(t *testing.T) {
 	}
 }
 
-// mute is an order that does not answer.
+// mute is an oracle that does not respond.
 type mute struct{ Order }
 
 func (mute) Newest(ctx context.Context) (raft.Block, error) {
@@ -138,8 +137,8 @@ func (mute) Newest(ctx context.Context) (raft.Block, error) {
 	return raft.Block{}, context.Cause(ctx)
 }
 
-// A backup that could not be proved though all shards have leaders, as the oracle does not
-// answer, is none: what this node holds of several shards is not of one revision.
+// A backup fails if all shards have leaders but the oracle does not respond, because the local replicas need not be at
+// one revision.
 func TestBackupWithoutTheOracle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -160,7 +159,7 @@ func TestBackupWithoutTheOracle(t *testing.T) {
 	})
 }
 
-// usersBetween changes the users, and writes then, when it is asked for the first time.
+// usersBetween changes the users and then writes, on its first call.
 type usersBetween struct {
 	Order
 
@@ -178,8 +177,7 @@ func (u *usersBetween) Newest(ctx context.Context) (raft.Block, error) {
 	return u.Order.Newest(ctx)
 }
 
-// A backup has the users of the moment that its keys are of: where they change while the keys are
-// looked for, what was written under the new ones is not put beside the old ones.
+// A backup's users and keys are consistent: it never combines old users with keys written after they changed.
 func TestBackupHasTheUsersOfItsRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)

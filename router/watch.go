@@ -13,52 +13,48 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// WatchGroup is the watchers of one client stream. A watcher of keys of one shard is
-// one of that shard's store. One of keys of several is a piece in each of them, whose
-// events are merged by revision (watch_merge.go).
+// WatchGroup manages the watchers of one client stream. A watcher within one shard runs in that shard's store. One that
+// spans shards has a sub-watcher on each, whose events are merged by revision (watch_merge.go).
 //
-// One goroutine calls its methods.
+// It is not safe for concurrent use.
 type WatchGroup struct {
 	r *Router
-	// stream is nil unless the group is paced.
+	// stream is the client stream's flow control. It is set by Pace, and may be nil.
 	stream *delivery.Stream
-	// rt is the routing that the watchers were opened under; unfollow cancels the wake-up at its end.
+	// rt is the routing that the watchers were opened under. Its replacement wakes the group, until unfollow is called.
 	rt       *routing
 	unfollow func() bool
-	// wake has room for one signal.
+	// wake is the channel of Ready. It buffers one signal.
 	wake chan struct{}
-	// shared has the watchers of one shard each, by shard.
+	// shared has one feed per shard for all single-shard watchers.
 	shared  map[dataShard]*feed
 	watches map[int64]watcher
-	// ended are the watchers that a compaction ended before they began, which have not
-	// been told.
+	// ended has the undelivered compaction notices of watchers without a feed.
 	ended []mvcc.WatchBatch
 
 	mu sync.Mutex
-	// ready are the feeds that may have something, in turn; protected by mu.
+	// ready is a FIFO queue of the feeds that may have events; protected by mu.
 	ready []*feed
 }
 
-// watcher is a watcher: where its events come from.
+// watcher records the source of one watcher's events.
 type watcher struct {
-	// feed is where a watcher of one shard has them from, nil for others.
+	// feed is set for a single-shard watcher.
 	feed *feed
-	// merged is what a watcher of several shards is made of, nil for others. One that a
-	// compaction ended before it began has neither.
+	// merged is set for a watcher of several shards. Neither is set if a compaction kept the watcher from opening.
 	merged *mergedWatcher
 	// options are what the watcher was created with.
 	options mvcc.WatchOptions
 }
 
-// feed is a group of watchers of one store.
+// feed is a group of watchers on one shard, local or remote.
 type feed struct {
 	g     *WatchGroup
 	d     dataShard
 	group shardWatchers
-	// merged is the watcher that the feed is a piece of, nil for a shared one.
+	// merged is set if the feed serves one sub-watcher of a merged watcher, and nil for a shared feed.
 	merged *mergedWatcher
-	// listed says that the feed is in the group's ready list; protected by the group's
-	// mu.
+	// listed is set while the feed is in g.ready; protected by g.mu.
 	listed bool
 }
 
@@ -96,7 +92,7 @@ func (g *WatchGroup) signal() {
 	}
 }
 
-// next takes the feed whose turn it is off the ready list, nil if there is none.
+// next dequeues a ready feed, or returns nil.
 func (g *WatchGroup) next() *feed {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -110,18 +106,16 @@ func (g *WatchGroup) next() *feed {
 	return f
 }
 
-// Ready returns a channel from which can be received when Poll may have something,
-// or when Progress that was put off may be asked for again.
+// Ready returns a channel that signals when Poll may have a batch, or when a postponed Progress is worth retrying.
 func (g *WatchGroup) Ready() <-chan struct{} { return g.wake }
 
-// Add starts a watcher under an id that is free in the group and returns the revision
-// for the header of its created answer: an issued one, no lower than any that clients
-// have seen from this node. The map covers the whole keyspace before a node serves.
+// Add starts a watcher under an unused ID. It returns the revision for the "created" response, which is allocated and
+// at least the shown revision. It cannot fail, because the map covers the whole keyspace before a node serves.
 func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	g.follow()
 	parts := g.partsOf(o)
 	now := max(g.r.shown.Load(), g.r.presentOf(parts))
-	// The stores may be further by the time that they have the watcher.
+	// This is a lower bound: the stores may advance before they register the watcher.
 	o.After = now
 	compacted := g.r.system.State().Order.Compacted
 	o.Compacted = compacted
@@ -141,7 +135,7 @@ func (g *WatchGroup) end(id, compacted int64) {
 	g.signal()
 }
 
-// presentOf returns the highest present revision of some shards. It asks remote shards concurrently.
+// presentOf returns the highest current revision of some shards. It asks remote shards concurrently.
 func (r *Router) presentOf(parts []part) int64 {
 	if len(parts) == 1 {
 		return r.presentUnlessDown(parts[0].d)
@@ -159,8 +153,8 @@ func (r *Router) presentOf(parts []part) int64 {
 	return now.Load()
 }
 
-// presentUnlessDown does not ask a remote shard whose leader has stopped reporting, because the stream's other watchers
-// would wait too.
+// presentUnlessDown returns d's current revision. It does not query a remote shard whose leader has stopped reporting,
+// because the stream's other watchers would wait too.
 func (r *Router) presentUnlessDown(d dataShard) int64 {
 	if d.replica() == nil && !hasLeader(d) {
 		if report, ok := r.reports.Shard(d.ShardID()); ok && time.Since(report.At) > 2*reports.Interval {
@@ -196,8 +190,7 @@ func (g *WatchGroup) open(id int64, parts []part, o mvcc.WatchOptions, from curs
 	return f.group.Add(id, o)
 }
 
-// Remove ends a watcher, of which Poll then returns nothing more; it reports whether
-// there was one.
+// Remove cancels a watcher and reports whether it existed. Poll returns no more of its events.
 func (g *WatchGroup) Remove(id int64) bool {
 	w, ok := g.watches[id]
 	delete(g.watches, id)
@@ -222,8 +215,8 @@ func (g *WatchGroup) Close() {
 	}
 }
 
-// Poll returns the next batch of one of the watchers, or false if there is none now.
-// It never waits for anything but the disk. An error is a fault of storage.
+// Poll returns the next batch of any watcher, or false if none is ready. It blocks only on the disk, and an error is a
+// storage failure.
 func (g *WatchGroup) Poll() (mvcc.WatchBatch, bool, error) {
 	g.follow()
 	for {
@@ -256,11 +249,9 @@ func (f *feed) poll() (mvcc.WatchBatch, bool, error) {
 	return f.merged.poll()
 }
 
-// Progress returns a revision up to which every watcher of the group has been handed
-// everything, and which is not below what clients have seen from this node. It
-// returns false while one of them lags, starts in the future or has ended, and where
-// there is none; later says that Ready tells when it is worth asking again, since that may be so only for what transactions
-// hold.
+// Progress returns a revision, at least the shown one, up to which Poll has returned all events of all watchers. ok is
+// false if the group is empty, or if a watcher lags, starts in the future or has ended. later means that the obstacle
+// may be temporary, such as a key lock or an unresolved revision, and that Ready signals when to retry.
 func (g *WatchGroup) Progress() (rev int64, ok, later bool) {
 	g.follow()
 	p := g.progress()
@@ -285,8 +276,8 @@ func (g *WatchGroup) ProgressOf(id int64) (rev int64, ok, later bool) {
 	return g.noteProgress(g.progressOf(id, g.progress()))
 }
 
-// Delivered reports whether Poll has returned all of a watcher's events up to an issued revision. If not, Ready tells
-// when to poll and ask again.
+// Delivered reports whether Poll has returned all of a watcher's events up to an allocated revision. If not, Ready
+// signals when to poll and ask again.
 func (g *WatchGroup) Delivered(id, rev int64) bool {
 	reached, ok, _ := g.progressOf(id, &progress{target: rev, rev: -1})
 	return ok && reached >= rev
@@ -305,7 +296,7 @@ func (g *WatchGroup) progressOf(id int64, p *progress) (rev int64, ok, later boo
 	return p.result(true)
 }
 
-// noteProgress takes note of progress that clients are told.
+// noteProgress raises the shown revision to that of a progress notification, and returns its arguments.
 func (g *WatchGroup) noteProgress(rev int64, ok, later bool) (int64, bool, bool) {
 	if ok {
 		raiseTo(&g.r.shown, rev)
@@ -313,29 +304,29 @@ func (g *WatchGroup) noteProgress(rev int64, ok, later bool) (int64, bool, bool)
 	return rev, ok, later
 }
 
-// progress collects how far some watchers are.
+// progress computes the minimum progress of some watchers.
 type progress struct {
-	// target is the lowest revision worth telling.
+	// target is the lowest revision that may be reported.
 	target int64
-	// rev is the lowest that was met so far, -1 before the first.
+	// rev is the minimum so far, or -1 before the first watcher.
 	rev int64
-	// never says that there will be none, and later that there will.
+	// never means that this request gets no progress notification, and later that it should be retried.
 	never, later bool
 }
 
 func (g *WatchGroup) progress() *progress { return &progress{target: g.r.shown.Load(), rev: -1} }
 
-// add adds what some watchers of a feed say of themselves when their shard is as far as
-// the target. It reports whether they say anything.
+// add includes the progress of a feed's watchers, as returned by of, once their shard has resolved the target. It
+// returns false if they have no progress and a retry is not scheduled.
 func (p *progress) add(f *feed, of func() (rev int64, ok bool)) bool {
 	if !f.await(p.target) {
 		p.later = true
 		return true
 	}
-	// Not earlier: there may be events from before.
+	// Read the progress only now, because events up to the target could arrive until it was resolved.
 	rev, ok := of()
 	if !ok && f.group.Held() {
-		p.later = true // with what is held it may turn out that there is nothing in the way
+		p.later = true // the key locks may be released without any event for these watchers
 		return true
 	}
 	if ok && (p.rev < 0 || rev < p.rev) {
@@ -351,8 +342,7 @@ func (p *progress) shared(f *feed, of func() (rev int64, ok bool)) {
 	}
 }
 
-// merged adds a watcher of several shards. Events that it holds, or has still to take,
-// come before.
+// merged adds a watcher of several shards. Its buffered and unpolled events must be delivered first.
 func (p *progress) merged(m *mergedWatcher) {
 	if m.ended || m.future(p.target) {
 		p.never = true
@@ -377,8 +367,8 @@ func (p *progress) result(watched bool) (rev int64, ok, later bool) {
 	}
 }
 
-// await reports whether the feed's store has resolved rev, an issued revision. If not,
-// it is asked for, and the group is woken when it has.
+// await reports whether the feed's shard has resolved an allocated revision. If not, it asks to close the revision, and
+// the group is woken afterwards.
 func (f *feed) await(rev int64) bool {
 	if f.group.Await(rev) {
 		return true
@@ -387,7 +377,7 @@ func (f *feed) await(rev int64) bool {
 	return false
 }
 
-// want asks for rev to be resolved, unless it is.
+// want asks to close rev, unless the shard has resolved it.
 func (f *feed) want(rev int64) {
 	if f.d.Resolved() < rev {
 		f.d.want(rev)

@@ -10,38 +10,35 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// closeInterval is the shortest time between two promises of a shard. All who need one in
-// between share the next.
+// closeInterval is the minimum time between two requests to close a revision on one shard. Callers in between share the
+// next request.
 const closeInterval = 2 * time.Millisecond
 
-// revisionCloser has the leaders of shards promise revisions that somebody waits for in the
-// shards' stores: those of watches over several shards, of which one is idle. What is
-// wanted of all the shards that another node leads goes there in one call. A goroutine runs
-// only while there is something to ask.
+// revisionCloser asks leaders to close the revisions that watchers of local replicas wait for. Without it, an idle
+// shard would stall a watcher of several shards. It sends one request per node for all shards that the node leads. Its
+// goroutine runs only while there is work.
 type revisionCloser struct {
 	r *Router
-	// work has room for one signal that there is more to ask.
+	// work wakes the goroutine. It buffers one signal.
 	work chan struct{}
 
 	mu sync.Mutex
-	// wants are what is asked for by shard, and running says that a goroutine sees to them;
-	// protected by mu.
+	// wants has each shard's pending target, and running is set while the goroutine runs; protected by mu.
 	wants   map[*localShard]*closeTarget
 	running bool
-	// merged counts the pieces that watchers of several shards have in each; protected by mu.
+	// merged counts the sub-watchers of merged watchers on each shard; protected by mu.
 	merged map[*localShard]int
 }
 
-// closeTarget is what is asked of one shard. It is protected by the promiser's mu.
+// closeTarget is the revision to close on one shard. It is protected by revisionCloser.mu.
 type closeTarget struct {
 	rev int64
-	// lastSent is when it was asked for last, and asking says that the answer is not there yet.
+	// lastSent is the time of the latest request, and inFlight is set until that completes.
 	lastSent time.Time
 	inFlight bool
 }
 
-// closeBatch is one call: the shards that one node leads and the revision that they are to
-// promise.
+// closeBatch is one request: the shards that a node leads, and the revision to close on them.
 type closeBatch struct {
 	rev    int64
 	shards []*localShard
@@ -51,7 +48,7 @@ func newRevisionCloser(r *Router) *revisionCloser {
 	return &revisionCloser{r: r, work: make(chan struct{}, 1), wants: make(map[*localShard]*closeTarget), merged: make(map[*localShard]int)}
 }
 
-// watch adds to the pieces in a shard, or takes from them.
+// watch adds delta to a shard's count of sub-watchers. It ignores remote shards.
 func (c *revisionCloser) watch(s dataShard, delta int) {
 	d := s.replica()
 	if d == nil {
@@ -64,8 +61,8 @@ func (c *revisionCloser) watch(s dataShard, delta int) {
 	}
 }
 
-// Numbered has the shards of which there are pieces promise a revision that another one with
-// pieces is about to write, so that they do so while it is being written.
+// Numbered reports that a shard was allocated rev for a write. If the shard has merged watchers, the other shards with
+// merged watchers close rev while the write replicates, which lowers the event's latency.
 func (r *Router) Numbered(shardID uint64, rev int64) {
 	if d := r.routes().replicaOf(shardID); d != nil {
 		r.revisionCloser.closeAhead(d, rev)
@@ -85,8 +82,7 @@ func (c *revisionCloser) closeAhead(writes *localShard, rev int64) {
 	}
 }
 
-// want asks for a promise of all keys of d up to rev, a revision that was issued. The
-// store of d tells when it has it.
+// want asks, without waiting, to close an allocated revision for all keys of d. The store wakes its watchers afterwards.
 func (c *revisionCloser) want(d *localShard, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +92,7 @@ func (c *revisionCloser) want(d *localShard, rev int64) {
 // wantLocked is want; c.mu must be held.
 func (c *revisionCloser) wantLocked(d *localShard, rev int64) {
 	if !c.running && c.r.running.run(c.run) != nil {
-		return // nobody waits any more
+		return // the router is closed
 	}
 	c.running = true
 	w := c.wants[d]
@@ -115,7 +111,7 @@ func (c *revisionCloser) wake() {
 	}
 }
 
-// run asks until the stores have what is wanted. What can't be had is asked for again.
+// run sends requests, and retries failed ones, until every shard has resolved its target.
 func (c *revisionCloser) run(ctx context.Context) {
 	pause := time.NewTimer(closeInterval)
 	defer pause.Stop()
@@ -138,8 +134,8 @@ func (c *revisionCloser) run(ctx context.Context) {
 	}
 }
 
-// due returns what is to be asked of each node now; 0 stands for this one and for those
-// that are not known. done says that nothing is wanted any more.
+// due returns the requests to send now, by leader node. Node 0 stands for a local or unknown leader. done means that no
+// target is left.
 func (c *revisionCloser) due(ctx context.Context) (calls map[uint64]*closeBatch, done bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -171,7 +167,7 @@ func (c *revisionCloser) due(ctx context.Context) (calls map[uint64]*closeBatch,
 	return calls, !c.running
 }
 
-// remoteLeaderNode returns the other node that leads a shard, 0 where there is none.
+// remoteLeaderNode returns the node that leads d, or 0 if that is this node or unknown.
 func (r *Router) remoteLeaderNode(d *localShard) uint64 {
 	if r.sharedBarriers(d) == nil {
 		return 0
@@ -179,7 +175,7 @@ func (r *Router) remoteLeaderNode(d *localShard) uint64 {
 	return r.leaders.At(d.ShardID())
 }
 
-// send asks one node once, and each shard by itself that it did not promise in time.
+// send sends a batch to one node. Shards that the node did not close are retried individually.
 func (c *revisionCloser) send(ctx context.Context, node uint64, a *closeBatch) {
 	if node == 0 {
 		c.closeLocal(ctx, a)
@@ -212,8 +208,8 @@ func (c *revisionCloser) send(ctx context.Context, node uint64, a *closeBatch) {
 	}
 }
 
-// closeLocal has the shards promise that this node leads, which tell their stores. Where it leads
-// no more, or there is no leader, the shard is asked by itself.
+// closeLocal closes the revision on the shards that this node leads. The batch's other shards, whose leader has changed
+// or is unknown, are retried individually.
 func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 	ctx, cancel := c.r.bounded(ctx)
 	defer cancel()
@@ -236,8 +232,8 @@ func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 	})
 }
 
-// closeRemote makes one call for several shards. It is given up when one of them has a later
-// leader, since a node that stands still answers nothing.
+// closeRemote sends a batch to another node, and returns the log index to await for each shard that it closed. A new
+// leader of any of the shards cancels the request, because a stalled node would never respond.
 func (c *revisionCloser) closeRemote(ctx context.Context, node uint64, a *closeBatch) map[uint64]uint64 {
 	ctx, cancel := c.r.bounded(ctx)
 	defer cancel()
@@ -255,12 +251,12 @@ func (c *revisionCloser) closeRemote(ctx context.Context, node uint64, a *closeB
 	}
 	indexes, err := c.r.leaders.Promise(ctx, node, a.rev, ids)
 	if err != nil {
-		return nil // each is asked by itself
+		return nil // send retries each shard individually
 	}
 	return indexes
 }
 
-// finish notes that a shard may be asked again, unless it has stopped.
+// finish ends a shard's request, and drops its target if that is resolved or the shard has stopped.
 func (c *revisionCloser) finish(d *localShard, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

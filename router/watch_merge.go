@@ -7,46 +7,44 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// mergedWatcher is a watcher of keys of several shards. An event is handed out when every
-// piece is known to have nothing older: when the store of each has resolved the
-// event's revision and its own events up to there are at hand.
+// mergedWatcher watches keys on several shards. It delivers an event once no older one can arrive: every shard has
+// resolved the event's revision, and all events up to it are buffered.
 type mergedWatcher struct {
 	id          int64
 	g           *WatchGroup
 	subWatchers []*subWatcher
-	// start is the first revision that was asked for, 0 for those after the creation.
+	// start is the requested start revision, or 0 to start after the watcher's creation.
 	start int64
-	// after is the revision up to which no event is delivered any more: the last delivered one, or the one
-	// after which a watcher without a start begins. Pieces that were opened early have events before that.
+	// after is the last delivered revision, or the creation revision if start is 0. Events up to it are dropped.
+	// Sub-watchers that were opened before the others can have such events.
 	after int64
-	// ended says that compaction ended the watcher.
+	// ended is set once the watcher is closed or compacted.
 	ended bool
 }
 
-// subWatcher is a merged watcher's part of one shard.
+// subWatcher is the part of a merged watcher on one shard.
 type subWatcher struct {
 	feed *feed
 	span keys.Span
-	// buffered are events that are not handed out yet. They are whole revisions, rising.
+	// buffered has the undelivered events, as whole revisions in ascending order.
 	buffered []*mvccpb.Event
-	// positions are those of the events among all changes of their revisions.
+	// positions has each buffered event's position among its revision's changes on all shards.
 	positions []uint32
-	// charged is the size of the batch that held is the rest of, if the group is paced.
+	// charged is the bytes charged to the client stream until the buffer is empty.
 	charged int
 }
 
-// subWatcherID is the id of the only watcher of a piece's feed.
+// subWatcherID is the ID of the only watcher in a sub-watcher's feed.
 const subWatcherID = 1
 
-// Bounds of a merged batch, as of those that come from one store's history.
+// Limits of a merged batch. They match those of a batch from one store's history.
 const (
 	maxMergedRevs  = 1000
 	maxMergedBytes = 1 << 20
 )
 
-// newMerged starts a watcher of several shards and returns the revision of its
-// registration, behind which it begins if it has no start: that of the piece whose store
-// is the furthest, so that no piece needs history.
+// newMerged starts a watcher of several shards, and returns the highest revision at which a sub-watcher was registered.
+// Without a start revision the watcher begins after that one, so that no sub-watcher needs history.
 func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from cursors) (m *mergedWatcher, rev int64) {
 	m = &mergedWatcher{id: id, g: g, start: o.Start}
 	for _, p := range parts {
@@ -61,7 +59,7 @@ func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from
 	return m, rev
 }
 
-// open starts the piece's watcher in an empty feed, and returns the revision of its registration.
+// open registers the sub-watcher in an empty feed, and returns the revision of the registration.
 func (p *subWatcher) open(f *feed, o mvcc.WatchOptions, resume int64) int64 {
 	p.feed = f
 	o.Key, o.End, o.Resume, o.Places = p.span.Start, p.span.RangeEnd(), resume, true
@@ -83,7 +81,7 @@ func (m *mergedWatcher) close() {
 	}
 }
 
-// poll returns the next batch of events, if there is one that is complete.
+// poll returns the next batch of events whose revisions are complete on all shards, if any.
 func (m *mergedWatcher) poll() (mvcc.WatchBatch, bool, error) {
 	for !m.ended {
 		compacted, err := m.fill()
@@ -105,8 +103,7 @@ func (m *mergedWatcher) poll() (mvcc.WatchBatch, bool, error) {
 	return mvcc.WatchBatch{}, false, nil
 }
 
-// fill takes events from the pieces that hold none. It returns the compaction that
-// one of them was ended by, 0 if none was.
+// fill polls the sub-watchers with empty buffers. If one was compacted, it returns the compaction revision.
 func (m *mergedWatcher) fill() (compacted int64, err error) {
 	for _, p := range m.subWatchers {
 		for len(p.buffered) == 0 {
@@ -124,7 +121,7 @@ func (m *mergedWatcher) fill() (compacted int64, err error) {
 	return 0, nil
 }
 
-// eventsAfter returns the events above revision rev, of events that rise.
+// eventsAfter returns the events above rev. They must be sorted by revision.
 func eventsAfter(events []*mvccpb.Event, rev int64) []*mvccpb.Event {
 	for len(events) > 0 && events[0].Kv.ModRevision <= rev {
 		events = events[1:]
@@ -132,7 +129,7 @@ func eventsAfter(events []*mvccpb.Event, rev int64) []*mvccpb.Event {
 	return events
 }
 
-// complete returns the revision up to which all events are at hand.
+// complete returns the revision up to which the events of all shards are buffered or delivered.
 func (m *mergedWatcher) complete() int64 {
 	low := int64(-1)
 	for _, p := range m.subWatchers {
@@ -154,8 +151,8 @@ func (p *subWatcher) complete() int64 {
 	return rev
 }
 
-// take hands out the held events up to revision rev, in the order of their revisions, and those
-// of one revision in the order in which the changes were made, on whichever shards.
+// take removes one batch of buffered events up to rev. It orders them by revision, and within a revision in the order
+// of the transaction's operations.
 func (m *mergedWatcher) take(rev int64) (mvcc.WatchBatch, bool) {
 	b := mvcc.WatchBatch{ID: m.id}
 	revs, size := 0, 0
@@ -179,7 +176,7 @@ func (m *mergedWatcher) take(rev int64) (mvcc.WatchBatch, bool) {
 	return b, len(b.Events) > 0
 }
 
-// next returns the piece that holds the next event of revision rev, nil if there is none.
+// next returns the sub-watcher with the next event of revision rev, or nil.
 func (m *mergedWatcher) next(rev int64) (first *subWatcher) {
 	for _, p := range m.subWatchers {
 		if len(p.buffered) == 0 || p.buffered[0].Kv.ModRevision != rev {
@@ -192,8 +189,7 @@ func (m *mergedWatcher) next(rev int64) (first *subWatcher) {
 	return first
 }
 
-// oldest returns the piece that holds the event of the lowest revision, nil if none
-// holds any.
+// oldest returns the sub-watcher with the oldest buffered event, or nil.
 func (m *mergedWatcher) oldest() *subWatcher {
 	var first *subWatcher
 	for _, p := range m.subWatchers {
@@ -204,8 +200,8 @@ func (m *mergedWatcher) oldest() *subWatcher {
 	return first
 }
 
-// await asks for what is missing to hand out all that is held, and reports whether
-// the group will be woken, or has nothing to wait for. If not, there is more to take.
+// await asks the shards with empty buffers to resolve the newest buffered revision. It returns true if the group will
+// be woken or nothing is buffered, and false if the caller should poll again at once.
 func (m *mergedWatcher) await() bool {
 	var newest int64
 	for _, p := range m.subWatchers {
@@ -223,7 +219,7 @@ func (m *mergedWatcher) await() bool {
 		case !waits:
 			waits = !p.feed.await(newest)
 		default:
-			// One wake-up will do: by then the others may be as far.
+			// One wake-up suffices, because the other shards may have caught up by then.
 			p.feed.want(newest)
 		}
 	}

@@ -18,14 +18,14 @@ func (g *WatchGroup) settle() {
 	}
 }
 
-// eventOverhead is the memory of a held event without its key and values.
+// eventOverhead is the memory of a buffered event without its key and values.
 const eventOverhead = 256
 
 func eventBytes(e *mvccpb.Event) int {
 	return len(e.Kv.Key) + len(e.Kv.Value) + len(e.GetPrevKv().GetValue())
 }
 
-// buffer replaces the piece's held events, and charges the stream for them.
+// buffer replaces the buffered events, and charges the client stream for them.
 func (p *subWatcher) buffer(events []*mvccpb.Event) {
 	p.buffered = events
 	if s := p.feed.g.stream; s != nil {
@@ -38,9 +38,9 @@ func (p *subWatcher) buffer(events []*mvccpb.Event) {
 	}
 }
 
-// shed discards large held batches while the stream is above its share, by reopening their pieces. It runs only after
-// a delivery, so the watcher always advances. Other pieces stay open, because their queued events and kept history may
-// lie below a compaction.
+// shed discards large buffers while the stream exceeds its share of memory, by reopening their sub-watchers. It runs
+// only after a delivery, so the watcher always advances. Other sub-watchers stay open, because their queued events and
+// pinned history may lie below a compaction.
 func (m *mergedWatcher) shed() {
 	g := m.g
 	for _, p := range m.subWatchers {

@@ -8,14 +8,14 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// cursor is the first revision of some keys that a watcher has not delivered.
+// cursor is a watcher's first undelivered revision for one span.
 type cursor struct {
 	span keys.Span
 	rev  int64
 }
 
-// cursors are those of all keys of a watcher. They differ between its shards. One low cursor for all keys
-// could lie below a compaction although nothing is missing.
+// cursors has one cursor for each shard of a watcher. A single minimum for all shards could lie below a compaction
+// although no event is missing.
 type cursors []cursor
 
 // of returns the revision from which to resume the keys of a span, or 0 for a new watcher.
@@ -32,9 +32,9 @@ func (c cursors) of(span keys.Span) int64 {
 	return rev
 }
 
-// follow moves the group to the current routing. A watcher with a piece on a retired or moved shard discards its
-// undelivered events and reopens at its cursors. The local replica of that shard need not have seen the
-// freeze: the successors have its history.
+// follow moves the group to the current routing. A watcher with keys on a retired or moved shard discards its
+// undelivered events and reopens at its cursors. The local replica of that shard need not have seen the freeze: the
+// successors have its history.
 func (g *WatchGroup) follow() {
 	if g.rt != nil && !g.rt.outdated() {
 		return
@@ -47,7 +47,7 @@ func (g *WatchGroup) follow() {
 		var from cursors
 		switch rollback := g.rt.layout.State.Cluster.Rollback.Revision; {
 		case rollback > max(w.options.Compacted, 0) && (w.feed != nil || w.merged != nil):
-			// The client's cache may be from the cluster that had replaced this one.
+			// After a rollback (docs/design/rollback.md) the client's cache may be from another history, so it must relist.
 			g.Remove(id)
 			g.end(id, rollback)
 			continue
@@ -75,7 +75,7 @@ func (g *WatchGroup) follow() {
 	}
 }
 
-// cursors returns those of the watcher's pieces, or nil if a compaction has ended it.
+// cursors returns the sub-watchers' cursors, or nil if a compaction has ended the watcher.
 func (m *mergedWatcher) cursors() (from cursors) {
 	for _, p := range m.subWatchers {
 		rev, ok := p.feed.group.Cursor(subWatcherID)

@@ -39,8 +39,7 @@ func told(t *testing.T, g *WatchGroup, progress func() (int64, bool, bool)) (int
 	}
 }
 
-// A watch that starts behind what clients have seen makes progress, though nothing
-// has happened there in its shard.
+// A watch that starts below the shown revision makes progress, even if its idle shard has not reached the start.
 func TestProgressOfStartsThatIdleShardsHaveNotReached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -71,8 +70,7 @@ func TestProgressOfStartsThatIdleShardsHaveNotReached(t *testing.T) {
 	})
 }
 
-// Progress of a watch of several shards is put off, not dropped, while there are events
-// that it has still to hand out.
+// A merged watcher's progress is postponed, not dropped, while it has undelivered events.
 func TestProgressBehindEventsOfSeveralShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -113,8 +111,7 @@ func batch(t *testing.T, g *WatchGroup) mvcc.WatchBatch {
 	}
 }
 
-// A watch from now has every event after the revision that its creation was answered
-// with, and none from before, whatever happens in its shards meanwhile.
+// A watch without a start revision gets exactly the events after its creation revision, despite concurrent writes.
 func TestWatchFromNowBeginsBehindItsHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
@@ -196,14 +193,13 @@ func (m busySystem) State() *system.State {
 	return m.System.State()
 }
 
-// What happens while a watch from now is made is no history that it needs: writes and
-// compactions meanwhile don't end it.
+// Writes and compactions during the creation of a watch without a start revision do not cancel it.
 func TestWatchFromNowIsNotCompactedAtBirth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
 		defer s.close(t)
 		system := s.system
-		// Here the shards move on and sweep, all that they have but the last revision.
+		// The shards advance, and compact all but their last revision.
 		busy := func() {
 			for range 3 {
 				for _, key := range []string{"a", "z"} {

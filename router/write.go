@@ -36,7 +36,7 @@ func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) com
 	return command{kind: kind, request: req, access: a, guard: a.guard(leases...), leases: leases}
 }
 
-// BatchShard accepts the shards that this node serves from its own replica.
+// BatchShard returns the shard of key, and whether writes to it can be grouped, which needs a local replica.
 func (b backend) BatchShard(key []byte) (uint64, bool) {
 	d, err := b.routes().span(keys.Point(key))
 	if err != nil || d.replica() == nil || !b.system.State().CommandsLocks() {
@@ -84,7 +84,7 @@ func (r *routing) route(ctx context.Context, b contract.Batch) []command {
 		case c.shard.replica() == nil, len(commands) == 0 && !c.shard.led(), len(commands) > 0 && c.shard != commands[0].shard:
 			w.Err = contract.ForShard
 		case !c.shard.replica().Batchable(w.Request):
-			w.Err = contract.ForLease // the leader would decline it too, but only with the outcomes of the others
+			w.Err = contract.ForLease // the leader would decline it too, but respond only after the rest of the batch
 		}
 		if c.write = w; !w.Done() {
 			commands = append(commands, c)

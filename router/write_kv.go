@@ -70,7 +70,7 @@ func (r *routing) routeTxn(ctx context.Context, mode contract.Mode, a access, re
 // completed returns the results of a route function that has completed its write.
 func completed(resp any, err error) (command, any, error) { return command{}, resp, err }
 
-// readTxn answers a transaction that names no key to write.
+// readTxn serves a transaction that cannot write any key.
 func (r *routing) readTxn(ctx context.Context, req *pb.TxnRequest, f freshness, check func(access) error) (*pb.TxnResponse, error) {
 	return as[*pb.TxnResponse](r.read(ctx, readRequest{txn: req}, f, check))
 }
@@ -99,14 +99,13 @@ func (r *routing) txnShard(req *pb.TxnRequest) (d dataShard, err error) {
 	return d, err
 }
 
-// writes reports whether a transaction names keys to write.
+// writes reports whether any branch of a transaction has a put, or a delete of a non-empty span.
 func writes(req *pb.TxnRequest) bool {
 	return !mvcc.EachSpan(req, func(s keys.Span, write bool) bool { return !write || s.Empty() })
 }
 
-// readOnly reports whether the transaction, with those nested in it, only reads, and
-// whether it may be answered from what this node has: as in etcd, not where another is
-// nested in it.
+// readOnly reports whether a transaction and its nested ones only read, and whether all its reads are serializable. As
+// in etcd, a transaction with a nested one is never serializable.
 func readOnly(req *pb.TxnRequest) (reads, serializable bool) {
 	serializable = true
 	for _, branch := range [][]*pb.RequestOp{req.Success, req.Failure} {

@@ -9,22 +9,19 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// Where several shards share the order of revisions each command takes a number of it,
-// whether or not it changes anything. A request that may write, and that as far as this node
-// knows does not, is made as a read first. What it answers is proved like any read's, and it
-// took place as one; if it would write after all it goes through the log. Nothing is predicted
-// for a remote shard, which would cost a round trip.
+// On an ordered shard, every command consumes a revision even if it changes nothing. So if the local replicas predict that a
+// write is a no-op, the gateway first runs it as a linearizable read. If the read confirms the prediction, its result is the
+// response. Otherwise the write is proposed. There is no prediction for a remote shard, because it would cost a round trip.
 
-// unchangedTxn answers a transaction that takes a path without writes. compares evaluates what
-// it compares on what this node has, if that can be read. done is false if it has to go through
-// the log.
+// unchangedTxn serves a transaction as a read if it takes a branch without writes. compares predicts the branch from
+// local state. done is false if the transaction must be proposed.
 func (r *routing) unchangedTxn(
 	ctx context.Context, mode contract.Mode, req *pb.TxnRequest, check func(access) error,
 	compares func(context.Context, *pb.TxnRequest) (succeeds, known bool),
 ) (resp *pb.TxnResponse, done bool, err error) {
 	succeeds, known := compares(ctx, req)
 	if !known {
-		return nil, false, nil // whatever is in the way, the command meets it too
+		return nil, false, nil // no prediction; if an error prevented it, the proposal reports that
 	}
 	path := &pb.TxnRequest{Compare: req.Compare}
 	if succeeds {
@@ -45,7 +42,7 @@ func (r *routing) unchangedTxn(
 	return resp, true, err
 }
 
-// comparesIn returns what evaluates compares on what this node has of d, which owns all keys.
+// comparesIn returns a function that evaluates compares on the local replica of d, which must own all their keys.
 func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, known bool) {
 	return func(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
 		local := d.replica()
@@ -59,8 +56,7 @@ func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, kn
 	}
 }
 
-// compares evaluates what the transaction compares on what this node has of its shards, each as
-// it is.
+// compares evaluates the transaction's compares on the local replicas, whose revisions may differ.
 func (t *clientTxn) compares(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
 	if len(req.Compare) == 0 {
 		return true, true
@@ -74,8 +70,7 @@ func (t *clientTxn) compares(ctx context.Context, req *pb.TxnRequest) (succeeds,
 	return p.succeeded, err == nil
 }
 
-// unchangedDelete answers a deletion that finds no keys. done is false if it has to go through
-// the log.
+// unchangedDelete serves a delete as a read if it matches no keys. done is false if it must be proposed.
 func (r *routing) unchangedDelete(
 	ctx context.Context, req *pb.DeleteRangeRequest, check func(access) error,
 ) (resp *pb.DeleteRangeResponse, done bool, err error) {
@@ -99,7 +94,7 @@ func (r *routing) unchangedDelete(
 	return &pb.DeleteRangeResponse{Header: found.Header}, true, nil
 }
 
-// absent reports whether this node knows no key of a span, where shards are ordered.
+// absent reports whether the local replicas have no key in span. It is false for solo and remote shards.
 func (r *routing) absent(ctx context.Context, span keys.Span) bool {
 	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
 		return false
@@ -116,7 +111,7 @@ func (r *routing) absent(ctx context.Context, span keys.Span) bool {
 	return true
 }
 
-// absentIn reports whether this node knows no key of a part.
+// absentIn reports whether a part's shard has a local replica with no key in the part.
 func absentIn(ctx context.Context, p part) bool {
 	if p.d.remote() != nil {
 		return false

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// bytesPerWrite is the size for which a request counts as a further write.
+	// A request takes one slot of the write window, plus one for each bytesPerWrite of its size.
 	bytesPerWrite = 16 << 10
 	// maxTurn is how long a write counts against its shard's window. It may wait much longer for a key lock or for another shard,
 	// and such writes must not fill the window.
