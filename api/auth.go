@@ -47,7 +47,7 @@ func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*p
 
 // read answers from the newest users and roles. r is for the limit of size alone.
 func read[Response any](
-	ctx context.Context, s *authService, r *pb.InternalRaftRequest, answer func(*auth.State, auth.Identity) (Response, error),
+	ctx context.Context, s *authService, r *pb.InternalRaftRequest, respond func(*auth.State, auth.Identity) (Response, error),
 ) (Response, error) {
 	return checked(ctx, s.gate, needNothing, func(ctx context.Context) (none Response, err error) {
 		id := auth.From(ctx)
@@ -58,7 +58,7 @@ func read[Response any](
 		if err != nil {
 			return none, err
 		}
-		return answer(users, id)
+		return respond(users, id)
 	})
 }
 

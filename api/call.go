@@ -229,7 +229,7 @@ func (r limitedRegistrar) RegisterService(d *grpc.ServiceDesc, service any) {
 			if err != nil {
 				return nil, err
 			}
-			return c.handOver(resp), nil
+			return c.attachReservation(resp), nil
 		}
 	}
 	r.ServiceRegistrar.RegisterService(&wrapped, service)

@@ -73,8 +73,8 @@ func (c *budgetedCall) reserveResult(ctx context.Context, resp any) error {
 	return toStatus(err)
 }
 
-// handOver ties the call's reservation to its last response, and returns the value to give to gRPC.
-func (c *budgetedCall) handOver(resp any) any {
+// attachReservation ties the call's reservation to its last response, and returns the value to give to gRPC.
+func (c *budgetedCall) attachReservation(resp any) any {
 	message, ok := resp.(proto.Message)
 	if c.meter.Budget() == nil || !ok {
 		return resp
@@ -142,7 +142,7 @@ func sendChunks(stream pb.KV_RangeStreamServer, chunkBytes int, read func(send f
 			reserved = true
 		}
 		if last {
-			return stream.SendMsg(c.handOver(resp))
+			return stream.SendMsg(c.attachReservation(resp))
 		}
 		end := c.conn.transfer(c.meter.Budget(), int64(chunkBytes), func() {})
 		defer end()

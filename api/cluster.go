@@ -90,11 +90,11 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 }
 
 // change carries a change out that root may make, and lists the members as this node knows them then.
-func (s *clusterService) change(ctx context.Context, carry func() error) (*pb.ResponseHeader, []*pb.Member, error) {
+func (s *clusterService) change(ctx context.Context, apply func() error) (*pb.ResponseHeader, []*pb.Member, error) {
 	if err := s.gate.require(ctx, needRootToChange); err != nil {
 		return nil, nil, err
 	}
-	if err := carry(); err != nil {
+	if err := apply(); err != nil {
 		return nil, nil, toStatus(err)
 	}
 	members, err := s.cluster.Members(ctx, false)

@@ -18,9 +18,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
-// patiencePerConn is how long a listener may wait for room for each connection that it has admitted. So it works off
+// waitPerConn is how long a listener may wait for room for each connection that it has admitted. So it works off
 // its backlog at 500 connections a second or more.
-const patiencePerConn = 2 * time.Millisecond
+const waitPerConn = 2 * time.Millisecond
 
 // connections are the open client connections of a server.
 type connections struct {
@@ -115,7 +115,7 @@ type trackedListener struct {
 	net.Listener
 
 	conns *connections
-	// delay is how long Accept has waited for room, less the time without a backlog and patiencePerConn for each admission.
+	// delay is how long Accept has waited for room, less the time without a backlog and waitPerConn for each admission.
 	delay time.Duration
 }
 
@@ -138,7 +138,7 @@ func (l *trackedListener) Accept() (net.Conn, error) {
 			l.delay += l.conns.awaitRoom()
 		}
 		if admitted {
-			l.delay -= patiencePerConn
+			l.delay -= waitPerConn
 			return c, nil
 		}
 		l.conns.mu.Lock()

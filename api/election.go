@@ -13,7 +13,7 @@ import (
 type electionService struct {
 	v3electionpb.UnsafeElectionServer
 
-	turns turns
+	etcdLocks etcdLocks
 }
 
 var _ v3electionpb.ElectionServer = (*electionService)(nil)
@@ -22,8 +22,8 @@ var _ v3electionpb.ElectionServer = (*electionService)(nil)
 func (s *electionService) Campaign(
 	ctx context.Context, r *v3electionpb.CampaignRequest,
 ) (resp *v3electionpb.CampaignResponse, err error) {
-	err = s.turns.take(ctx, errCampaignLost, func(ctx context.Context) error {
-		won, err := s.turns.locks.Campaign(keepLogin(ctx), r.GetName(), r.GetLease(), r.GetValue())
+	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+		won, err := s.etcdLocks.locks.Campaign(keepLogin(ctx), r.GetName(), r.GetLease(), r.GetValue())
 		if err != nil {
 			return err
 		}
@@ -44,8 +44,8 @@ func (s *electionService) Proclaim(
 	if r.GetLeader() == nil {
 		return nil, errNoLeaderKey
 	}
-	err = s.turns.take(ctx, errCampaignLost, func(ctx context.Context) error {
-		header, err := s.turns.locks.Proclaim(ctx, place(r.GetLeader()), r.GetValue())
+	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+		header, err := s.etcdLocks.locks.Proclaim(ctx, entryOf(r.GetLeader()), r.GetValue())
 		resp = &v3electionpb.ProclaimResponse{Header: header}
 		return err
 	})
@@ -59,8 +59,8 @@ func (s *electionService) Proclaim(
 func (s *electionService) Leader(
 	ctx context.Context, r *v3electionpb.LeaderRequest,
 ) (resp *v3electionpb.LeaderResponse, err error) {
-	err = s.turns.take(ctx, errCampaignLost, func(ctx context.Context) error {
-		kv, header, err := s.turns.locks.Leader(ctx, r.GetName())
+	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+		kv, header, err := s.etcdLocks.locks.Leader(ctx, r.GetName())
 		resp = &v3electionpb.LeaderResponse{Header: header, Kv: kv}
 		return err
 	})
@@ -72,9 +72,9 @@ func (s *electionService) Leader(
 
 // Observe sends each leader and each value that it proclaims.
 func (s *electionService) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
-	return s.turns.take(stream.Context(), errCampaignLost, func(ctx context.Context) error {
-		return s.turns.locks.Observe(ctx, r.GetName(), func(leader *mvccpb.KeyValue, rev int64) error {
-			return stream.Send(&v3electionpb.LeaderResponse{Header: s.turns.headers.of(rev), Kv: leader})
+	return s.etcdLocks.run(stream.Context(), errCampaignLost, func(ctx context.Context) error {
+		return s.etcdLocks.locks.Observe(ctx, r.GetName(), func(leader *mvccpb.KeyValue, rev int64) error {
+			return stream.Send(&v3electionpb.LeaderResponse{Header: s.etcdLocks.headers.of(rev), Kv: leader})
 		})
 	})
 }
@@ -86,8 +86,8 @@ func (s *electionService) Resign(
 	if r.GetLeader() == nil {
 		return nil, errNoLeaderKey
 	}
-	err = s.turns.take(ctx, errCampaignLost, func(ctx context.Context) error {
-		header, err := s.turns.locks.Resign(ctx, place(r.GetLeader()))
+	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+		header, err := s.etcdLocks.locks.Resign(ctx, entryOf(r.GetLeader()))
 		resp = &v3electionpb.ResignResponse{Header: header}
 		return err
 	})
@@ -97,7 +97,7 @@ func (s *electionService) Resign(
 	return resp, nil
 }
 
-// place is the place in the queue that a client names.
-func place(k *v3electionpb.LeaderKey) lock.Place {
+// entryOf is the place in the queue that a client names.
+func entryOf(k *v3electionpb.LeaderKey) lock.Place {
 	return lock.Place{Key: string(k.GetKey()), Token: k.GetRev(), Lease: k.GetLease()}
 }

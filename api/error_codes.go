@@ -98,7 +98,7 @@ func errorCodeOf(err error) errorCode {
 // reject responds to a request that reaches no handler: with JSON under /api/v1, and elsewhere in plain text as etcd does.
 func reject(w http.ResponseWriter, r *http.Request, httpStatus int, err error) {
 	if strings.HasPrefix(r.URL.Path, locksPath) {
-		answerJSON(w, httpStatus, errorOf(err))
+		writeJSON(w, httpStatus, errorOf(err))
 	} else {
 		http.Error(w, text(err), httpStatus)
 	}

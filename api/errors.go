@@ -193,9 +193,9 @@ func toStatus(err error) error {
 	if over := (*tenant.ExceededError)(nil); errors.As(err, &over) {
 		return overQuota(over)
 	}
-	var wide *router.WideError
-	if errors.As(err, &wide) {
-		return unimplemented(severalShards + ": " + wide.Where())
+	var crossShard *router.WideError
+	if errors.As(err, &crossShard) {
+		return unimplemented(severalShards + ": " + crossShard.Where())
 	}
 	if errors.Is(err, system.ErrLeaving) {
 		return precondition("latchkey: " + strings.TrimPrefix(err.Error(), "system: "))

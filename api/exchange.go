@@ -87,7 +87,7 @@ func (l *limiter) limitHTTP(next http.Handler, maxBody int64) http.Handler {
 		defer x.releaseBody()
 		if err := l.reserveBody(x, r, maxBody); err != nil {
 			w.Header().Set("Retry-After", retryAfter)
-			answerJSON(w, http.StatusTooManyRequests, errorOf(errTooManyRequests))
+			writeJSON(w, http.StatusTooManyRequests, errorOf(errTooManyRequests))
 			return
 		}
 		l.exchanges.Store(id, x)

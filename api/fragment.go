@@ -29,13 +29,13 @@ func sendFragments(resp *pb.WatchResponse, maxBytes int, send func(*pb.WatchResp
 			}
 			n++
 		}
-		piece := &pb.WatchResponse{
+		fragment := &pb.WatchResponse{
 			Header:   resp.Header,
 			WatchId:  resp.WatchId,
 			Events:   events[:n:n],
 			Fragment: n < len(events),
 		}
-		if err := send(piece); err != nil {
+		if err := send(fragment); err != nil {
 			return err
 		}
 		events = events[n:]

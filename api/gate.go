@@ -41,8 +41,8 @@ type gate struct {
 
 // need is what a call asks of its caller before it is looked at.
 type need struct {
-	// holds is nil where nothing is asked.
-	holds func(*auth.State, auth.Identity) error
+	// check is nil where nothing is asked.
+	check func(*auth.State, auth.Identity) error
 	// newest is set if that is asked of the newest users and roles, which takes a leader.
 	newest bool
 	// changes is set for a call that changes the cluster. It waits for a quorum anyway, so it never assumes that
@@ -54,10 +54,10 @@ type need struct {
 // rights to them.
 var (
 	needNothing = need{}
-	needUser    = need{holds: (*auth.State).Member}
-	needRoot    = need{holds: (*auth.State).Admin, newest: true}
+	needUser    = need{check: (*auth.State).Member}
+	needRoot    = need{check: (*auth.State).Admin, newest: true}
 
-	needRootToChange = need{holds: (*auth.State).Admin, newest: true, changes: true}
+	needRootToChange = need{check: (*auth.State).Admin, newest: true, changes: true}
 )
 
 // identify returns who calls, and the users and roles in force.
@@ -155,7 +155,7 @@ func (g *gate) require(ctx context.Context, needs need) error {
 func (g *gate) required(ctx context.Context, needs need) (recheck func() error, err error) {
 	users, id, err := g.identify(ctx)
 	if err == nil {
-		err = needs.holds(users, id)
+		err = needs.check(users, id)
 	}
 	if err != nil {
 		return nil, toStatus(err)
@@ -164,7 +164,7 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 		if !needs.newest {
 			return nil
 		}
-		if _, err := g.prove(ctx, users, needs); !errors.Is(err, errUnproved) {
+		if _, err := g.confirm(ctx, users, needs); !errors.Is(err, errUnconfirmed) {
 			return toStatus(err)
 		}
 		return nil
@@ -172,26 +172,26 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 	return recheck, recheck()
 }
 
-// errUnproved says that nothing tells against users, and that nobody was there to prove them.
-var errUnproved = errors.New("cannot confirm that the auth state is current")
+// errUnconfirmed says that nothing tells against users, and that nobody was there to prove them.
+var errUnconfirmed = errors.New("cannot confirm that the auth state is current")
 
-// prove checks a call again that users let pass, until they are proved to be the newest. With auth disabled a call
+// confirm checks a call again that users let pass, until they are proved to be the newest. With auth disabled a call
 // that changes nothing also passes if no leader responds; assumed is then the state that could not be proved.
-func (g *gate) prove(ctx context.Context, users *auth.State, needs need) (assumed *auth.State, err error) {
+func (g *gate) confirm(ctx context.Context, users *auth.State, needs need) (assumed *auth.State, err error) {
 	for attempt := 1; ; attempt++ {
-		proved := true
+		confirmed := true
 		if users.Enabled {
 			err = g.users.ProveUsers(ctx, users)
 		} else {
-			proved, err = g.users.ProveAuthDisabled(ctx, users)
+			confirmed, err = g.users.ProveAuthDisabled(ctx, users)
 		}
 		switch {
-		case err == nil && !proved && needs.changes:
+		case err == nil && !confirmed && needs.changes:
 			return nil, g.checkNewest(ctx, needs)
-		case err == nil && !proved:
+		case err == nil && !confirmed:
 			return users, nil
 		case errors.Is(err, raft.ErrTimeout):
-			return nil, fmt.Errorf("%w: %w", errUnproved, err)
+			return nil, fmt.Errorf("%w: %w", errUnconfirmed, err)
 		case !errors.Is(err, router.ErrOutdated) || attempt == maxChecks:
 			return nil, err
 		}
@@ -200,7 +200,7 @@ func (g *gate) prove(ctx context.Context, users *auth.State, needs need) (assume
 		}
 		now, id, err := g.identify(ctx)
 		if err == nil {
-			err = needs.holds(now, id)
+			err = needs.check(now, id)
 		}
 		if err != nil {
 			return nil, err
@@ -218,7 +218,7 @@ func (g *gate) checkNewest(ctx context.Context, needs need) error {
 	if err != nil {
 		return err
 	}
-	return needs.holds(users, id)
+	return needs.check(users, id)
 }
 
 // catchUp waits until this node has the users and roles for which a call was outdated.
@@ -236,9 +236,9 @@ func (g *gate) stillAssumes(ctx context.Context, assumed *auth.State) bool {
 	return err == nil && users.Epoch == assumed.Epoch && g.users.ProveUsers(ctx, users) == nil
 }
 
-// judgeWatch decides whether the caller may watch a range. It uses the newest permissions, because the watch
+// authorizeWatch decides whether the caller may watch a range. It uses the newest permissions, because the watch
 // would keep a revoked one for good.
-func (g *gate) judgeWatch(ctx context.Context, key, end []byte) verdict {
+func (g *gate) authorizeWatch(ctx context.Context, key, end []byte) watchAuth {
 	var assumed *auth.State
 	mayRead := func(users *auth.State, id auth.Identity) error { return users.Read(id, key, end) }
 	users, id, err := g.identify(ctx)
@@ -246,20 +246,20 @@ func (g *gate) judgeWatch(ctx context.Context, key, end []byte) verdict {
 		err = mayRead(users, id)
 	}
 	if err == nil {
-		assumed, err = g.prove(ctx, users, need{holds: mayRead})
+		assumed, err = g.confirm(ctx, users, need{check: mayRead})
 	}
 	switch {
 	case err == nil && assumed != nil:
-		return verdict{disabled: assumed, assumed: true}
+		return watchAuth{disabled: assumed, assumed: true}
 	case err == nil && !users.Enabled:
-		return verdict{disabled: users}
+		return watchAuth{disabled: users}
 	case err == nil:
-		return verdict{}
+		return watchAuth{}
 	case errors.Is(err, auth.ErrInvalidToken), errors.Is(err, auth.ErrOldRevision), errors.Is(err, router.ErrOutdated),
 		errors.Is(err, auth.ErrUserEmpty), errors.Is(err, auth.ErrPermissionDenied):
-		return verdict{reason: toStatus(err).Error()}
+		return watchAuth{reason: toStatus(err).Error()}
 	default:
-		return verdict{err: toStatus(err)}
+		return watchAuth{err: toStatus(err)}
 	}
 }
 
@@ -273,11 +273,11 @@ func checked[Response any](
 	}
 	for attempt := 1; ; attempt++ {
 		users, id, err := g.identify(ctx)
-		if err == nil && needs.holds != nil {
-			err = needs.holds(users, id)
+		if err == nil && needs.check != nil {
+			err = needs.check(users, id)
 		}
 		if err == nil && needs.newest {
-			_, err = g.prove(ctx, users, needs)
+			_, err = g.confirm(ctx, users, needs)
 		}
 		if err != nil {
 			return resp, toStatus(err)

@@ -39,8 +39,8 @@ type healthCheck struct {
 	run  func(context.Context) error
 }
 
-// healthAnswer is the answer of /health.
-type healthAnswer struct {
+// healthResponse is the answer of /health.
+type healthResponse struct {
 	Health string `json:"health"`
 	Reason string `json:"reason"`
 }
@@ -109,19 +109,19 @@ var errLearner = errors.New("node is a learner")
 // exclude passes over an alarm, serializable=true asks for this node alone.
 func (h *healthChecks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
-	answer := healthAnswer{Health: "true"}
+	response := healthResponse{Health: "true"}
 	if reason := h.fault(r.Context(), query["exclude"], query.Get("serializable") == "true"); reason != "" {
-		answer = healthAnswer{Health: "false", Reason: reason}
+		response = healthResponse{Health: "false", Reason: reason}
 	}
-	body, err := json.Marshal(answer)
+	body, err := json.Marshal(response)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	if answer.Health != "true" {
+	if response.Health != "true" {
 		h.failure.Inc()
 		h.log.LogAttrs(r.Context(), slog.LevelWarn, "a health check failed",
-			slog.String("path", r.URL.Path), slog.String("reason", answer.Reason))
+			slog.String("path", r.URL.Path), slog.String("reason", response.Reason))
 		http.Error(w, string(body), http.StatusServiceUnavailable)
 		return
 	}

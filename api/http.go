@@ -85,7 +85,7 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 		for _, service := range s.config.Mounts {
 			v1.mount(service.Routes(s.gateway.conn), s.limiter.gate)
 		}
-		control.next = withCaller(s.limiter.limitHTTP(beside(mux, v1), s.gateway.maxBody))
+		control.next = withCaller(s.limiter.limitHTTP(withLocksAPI(mux, v1), s.gateway.maxBody))
 	}
 	if s.gateway != nil && s.config.CertificateUsers {
 		control.users = s.config.Backend.Users
@@ -103,9 +103,9 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 	return handlers, nil
 }
 
-// beside serves the paths of the lock API, which a mux would clean: names of locks are in them as
+// withLocksAPI serves the paths of the lock API, which a mux would clean: names of locks are in them as
 // they are.
-func beside(mux, locks http.Handler) http.Handler {
+func withLocksAPI(mux, locks http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.EscapedPath(), locksPath) {
 			locks.ServeHTTP(w, r)
@@ -120,7 +120,7 @@ func beside(mux, locks http.Handler) http.Handler {
 func (s *Server) counted(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
-		cut := s.cut
+		cut := s.httpClosed
 		if !cut {
 			s.handlers.Add(1)
 		}

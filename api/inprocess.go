@@ -40,17 +40,17 @@ func (c *inProcess) RegisterService(d *grpc.ServiceDesc, service any) {
 
 // Invoke makes a call, with errors as a connection gives them. The service gets a message of its own, and so does the
 // caller.
-func (c *inProcess) Invoke(ctx context.Context, name string, request, answer any, o ...grpc.CallOption) error {
+func (c *inProcess) Invoke(ctx context.Context, name string, request, response any, o ...grpc.CallOption) error {
 	m, ok := c.methods[name]
 	if !ok {
-		return c.ClientConnInterface.Invoke(ctx, name, request, answer, o...)
+		return c.ClientConnInterface.Invoke(ctx, name, request, response, o...)
 	}
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	resp, err := m.handler(m.service, metadata.NewIncomingContext(ctx, sent), func(into any) error {
 		return copyMessage(into, request)
 	}, c.steps.unary)
 	if err == nil {
-		err = copyMessage(answer, resp)
+		err = copyMessage(response, resp)
 	}
 	if _, ok := status.FromError(err); !ok {
 		err = status.FromContextError(err).Err()

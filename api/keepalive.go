@@ -25,9 +25,9 @@ const (
 	burstTime    = 100 * time.Millisecond
 )
 
-// repeatsPerTurn is how many repeated keepalives a stream reads before it yields the processor. They never block, so
+// repeatsPerYield is how many repeated keepalives a stream reads before it yields the processor. They never block, so
 // each flooded stream would otherwise take a whole time slice of 10 ms.
-const repeatsPerTurn = 32
+const repeatsPerYield = 32
 
 // errRequeued ends a renewal whose keepalives wait in another lane.
 var errRequeued = errors.New("the renewal was queued again")
@@ -96,7 +96,7 @@ func (k *keepAlive) read(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest
 		}
 		select {
 		case r := <-requests:
-			if k.start(ctx, r.GetID()); k.queue.repeats >= repeatsPerTurn {
+			if k.start(ctx, r.GetID()); k.queue.repeats >= repeatsPerYield {
 				k.queue.repeats = 0
 				runtime.Gosched()
 			}
@@ -179,7 +179,7 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 		return nil
 	}
 	for ok := true; ok; {
-		if err := k.answer(ctx, r, admit); err != nil && r.requests > 0 {
+		if err := k.renew(ctx, r, admit); err != nil && r.requests > 0 {
 			k.fail(err)
 			return
 		}
@@ -196,9 +196,9 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 	}
 }
 
-// answer renews a lease and sends one response for each of its keepalives. An error ends the stream, even if
+// renew renews a lease and sends one response for each of its keepalives. An error ends the stream, even if
 // only one shard is unavailable: this node cannot know whether another one reaches that shard.
-func (k *keepAlive) answer(ctx context.Context, r renewal, admit contract.AdmitFunc) error {
+func (k *keepAlive) renew(ctx context.Context, r renewal, admit contract.AdmitFunc) error {
 	// The header is from before the renewal, so the response proves that the lease lived at its revision.
 	header := k.service.headers.current()
 	resp, err := k.service.renew(ctx, r.id, admit)

@@ -18,19 +18,19 @@ const leaderChecks = 2
 // A node without a system leader may be on the small side of a partition. It therefore sends the client elsewhere as soon
 // as a renewal stalls. It reports a timeout then, because "no leader" would close the channels of healthy leases.
 func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
-	const patience = noLeaderPatience * leaderChecks
+	const maxMissed = noLeaderTimeouts * leaderChecks
 	s := k.service
 	ticker := time.NewTicker(s.election / leaderChecks)
 	defer ticker.Stop()
 	// A stream that starts without a system leader gets no patience.
-	for missed := patience; ; missed++ {
+	for missed := maxMissed; ; missed++ {
 		switch {
 		case s.headers.cluster.Leader() != 0:
 			missed = 0
-		case missed < patience:
+		case missed < maxMissed:
 		case !s.leases.KnowsDataLeader():
 			return errNoLeader
-		case missed > patience && k.queue.stalled(): // a new stream lasts for two checks
+		case missed > maxMissed && k.queue.stalled(): // a new stream lasts for two checks
 			return rpctypes.ErrGRPCTimeout
 		}
 		select {

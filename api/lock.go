@@ -23,8 +23,8 @@ const FencingTokenHeader = "latchkey-fencing-token"
 type lockService struct {
 	v3lockpb.UnsafeLockServer
 
-	turns   turns
-	metrics *lockmetrics.Metrics
+	etcdLocks etcdLocks
+	metrics   *lockmetrics.Metrics
 }
 
 var _ v3lockpb.LockServer = (*lockService)(nil)
@@ -32,9 +32,9 @@ var _ v3lockpb.LockServer = (*lockService)(nil)
 // Lock returns when the caller holds the lock. The answer's header carries the
 // fencing token.
 func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
-	err = s.turns.take(ctx, errLockLost, func(waiting context.Context) error {
+	err = s.etcdLocks.run(ctx, errLockLost, func(waiting context.Context) error {
 		began := time.Now()
-		held, err := s.turns.locks.Lock(keepLogin(waiting), r.GetName(), r.GetLease())
+		held, err := s.etcdLocks.locks.Lock(keepLogin(waiting), r.GetName(), r.GetLease())
 		s.measureLock(waiting, began, held.Place, err)
 		if err != nil {
 			return err
@@ -50,8 +50,8 @@ func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *
 
 // Unlock gives a lock up, or a place in its queue.
 func (s *lockService) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (resp *v3lockpb.UnlockResponse, err error) {
-	err = s.turns.take(ctx, errLockLost, func(ctx context.Context) error {
-		header, err := s.turns.locks.Unlock(ctx, r.GetKey())
+	err = s.etcdLocks.run(ctx, errLockLost, func(ctx context.Context) error {
+		header, err := s.etcdLocks.locks.Unlock(ctx, r.GetKey())
 		resp = &v3lockpb.UnlockResponse{Header: header}
 		return err
 	})
@@ -61,16 +61,16 @@ func (s *lockService) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (re
 	return resp, nil
 }
 
-// turns are locks and elections as etcd's services serve them.
-type turns struct {
+// etcdLocks are locks and elections as etcd's services serve them.
+type etcdLocks struct {
 	locks   *lock.Service
 	streams *streams
 	headers headers
 }
 
-// take makes a call, which may wait as long as streams run and ends with the server as they
+// run makes a call, which may wait as long as streams run and ends with the server as they
 // do. lost is what a caller hears whose own key has gone.
-func (t turns) take(ctx context.Context, lost error, call func(context.Context) error) error {
+func (t etcdLocks) run(ctx context.Context, lost error, call func(context.Context) error) error {
 	ctx, done, err := t.streams.open(ctx, false)
 	if err != nil {
 		return err
@@ -85,13 +85,13 @@ func (t turns) take(ctx context.Context, lost error, call func(context.Context) 
 	case errors.Is(err, lock.ErrLost):
 		return lost
 	default:
-		return passedOn(toStatus(err))
+		return etcdLockError(toStatus(err))
 	}
 }
 
-// passedOn is an error as etcd's Lock and Election pass one on: what etcd's client library
+// etcdLockError is an error as etcd's Lock and Election pass one on: what etcd's client library
 // knows by its text loses its code.
-func passedOn(err error) error {
+func etcdLockError(err error) error {
 	var known rpctypes.EtcdError
 	if errors.As(rpctypes.Error(err), &known) {
 		return unknown(known.Error())

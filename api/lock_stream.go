@@ -59,7 +59,7 @@ func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error 
 	ctx := stream.Context()
 	callOf(ctx).unpin() // only its calls keep the connection from being evicted
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx), tracer: newCallTracer(ctx, s.steps.limiter.config)}
-	interval := askedHeartbeat(ctx)
+	interval := requestedHeartbeat(ctx)
 	if conn := callOf(ctx).conn; conn != nil && interval == 0 {
 		conn.polls.Store(true)
 	}
@@ -69,8 +69,8 @@ func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error 
 // heartbeatMetadata is the metadata key by which a client chooses its heartbeat interval.
 const heartbeatMetadata = "latchkey-heartbeat-ms"
 
-// askedHeartbeat returns the interval in a stream's metadata, or 0 if it is missing or malformed.
-func askedHeartbeat(ctx context.Context) time.Duration {
+// requestedHeartbeat returns the interval in a stream's metadata, or 0 if it is missing or malformed.
+func requestedHeartbeat(ctx context.Context) time.Duration {
 	values := metadata.ValueFromIncomingContext(ctx, heartbeatMetadata)
 	if len(values) == 0 {
 		return 0

@@ -156,7 +156,7 @@ func (g *callGroup) run(ctx context.Context) {
 		g.write(ctx)
 	}
 	for _, c := range g.calls {
-		if !c.settle() || c.call.Canceled() || g.mux.Err() != nil {
+		if !c.recordOutcome() || c.call.Canceled() || g.mux.Err() != nil {
 			g.detach(c)
 			continue
 		}
@@ -207,7 +207,7 @@ func (g *callGroup) detachDone() {
 	staying := g.calls[:0]
 	for _, c := range g.calls {
 		if c.write.Done() {
-			c.settle()
+			c.recordOutcome()
 			g.detach(c)
 		} else {
 			staying = append(staying, c)

@@ -56,9 +56,9 @@ func (c *groupedCall) prepare(ctx context.Context) (err error) {
 	var command *lockcmd.Command
 	switch locks := c.peer.locks.locks; r := c.request.(type) {
 	case *latchkeyv1.AcquireRequest:
-		if asked, err := asked(r); err == nil {
-			asked.Waiting = c.call.Waiting
-			c.acquire, command = locks.Prepare(ctx, asked)
+		if req, err := lockRequestOf(r); err == nil {
+			req.Waiting = c.call.Waiting
+			c.acquire, command = locks.Prepare(ctx, req)
 		}
 	case *latchkeyv1.ReleaseRequest:
 		command, c.holds = locks.PrepareRelease(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
@@ -78,8 +78,8 @@ func (c *groupedCall) prepare(ctx context.Context) (err error) {
 
 func (c *groupedCall) declined() bool { return declined(c.write.Err) != "" }
 
-// settle takes the outcome of the first write, and reports whether resume has nothing to wait for.
-func (c *groupedCall) settle() bool {
+// recordOutcome takes the outcome of the first write, and reports whether resume has nothing to wait for.
+func (c *groupedCall) recordOutcome() bool {
 	result, _ := c.write.Result.(*lockcmd.Result)
 	if c.acquire == nil && result != nil && result.Status != lockcmd.Applied {
 		c.write.Err = contract.ForRead // the release was prepared from a stale entry

@@ -24,8 +24,8 @@ func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err err
 	if err := checkEntry(e); err != nil {
 		return err
 	}
-	place, err := p.steps.limiter.config.Delivery.AddWatcher(c, monitorKeyBytes+len(e.GetKey()))
-	defer place.Release()
+	slot, err := p.steps.limiter.config.Delivery.AddWatcher(c, monitorKeyBytes+len(e.GetKey()))
+	defer slot.Release()
 	for gone := false; err == nil && !gone; {
 		gone, err = p.monitorOnce(c, e)
 	}

@@ -41,9 +41,9 @@ type locksService struct {
 
 var _ latchkeyv1.LocksServer = (*locksService)(nil)
 
-// locking makes a call, which may wait as long as streams run and ends with the server as they
+// runLockCall makes a call, which may wait as long as streams run and ends with the server as they
 // do.
-func locking[Response any](ctx context.Context, s *locksService, call func(context.Context) (Response, error)) (resp Response, err error) {
+func runLockCall[Response any](ctx context.Context, s *locksService, call func(context.Context) (Response, error)) (resp Response, err error) {
 	if callmux.From(ctx) == nil { // otherwise it ends with its stream
 		var done func()
 		if ctx, done, err = s.streams.open(ctx, false); err != nil {
@@ -84,7 +84,7 @@ func (s *locksService) explainTimeout(err error) error {
 
 // Acquire returns when the client has what it asked for, or its time is over.
 func (s *locksService) Acquire(ctx context.Context, r *latchkeyv1.AcquireRequest) (*latchkeyv1.AcquireResponse, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return s.acquire(ctx, r, nil) })
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return s.acquire(ctx, r, nil) })
 }
 
 // AcquireStream is Acquire that tells the position.
@@ -94,7 +94,7 @@ func (s *locksService) AcquireStream(
 	if err := callOf(stream.Context()).takeSlots(stream.Context(), r, contract.Single, 1); err != nil {
 		return toStatus(err)
 	}
-	_, err := locking(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
+	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
 		// A stream that fails is one whose context ends.
 		resp, err := s.acquire(ctx, r, func(name string, p lock.Position) {
 			_ = stream.Send(&latchkeyv1.AcquireProgress{Step: &latchkeyv1.AcquireProgress_Position{
@@ -108,7 +108,7 @@ func (s *locksService) AcquireStream(
 		if err := c.reserveResult(ctx, resp); err != nil {
 			return struct{}{}, err
 		}
-		return struct{}{}, stream.SendMsg(c.handOver(&latchkeyv1.AcquireProgress{Step: &latchkeyv1.AcquireProgress_Response{Response: resp}}))
+		return struct{}{}, stream.SendMsg(c.attachReservation(&latchkeyv1.AcquireProgress{Step: &latchkeyv1.AcquireProgress_Response{Response: resp}}))
 	})
 	return err
 }
@@ -117,21 +117,21 @@ func (s *locksService) acquire(
 	ctx context.Context, r *latchkeyv1.AcquireRequest, moved func(string, lock.Position),
 ) (*latchkeyv1.AcquireResponse, error) {
 	began := time.Now()
-	asked, err := asked(r)
+	req, err := lockRequestOf(r)
 	if err != nil {
 		s.measureAcquire(ctx, r, began, nil, err)
 		return nil, err
 	}
-	ctx, asked.Moved = keepLogin(ctx), moved
+	ctx, req.Moved = keepLogin(ctx), moved
 	if c := callmux.From(ctx); c != nil {
-		asked.Waiting = c.Waiting
+		req.Waiting = c.Waiting
 	}
 	var grants []*lock.Grant
 	if len(r.GetKeys()) > 0 {
 		// A rejection undoes the earlier locks, so a set larger than a write rate would otherwise never succeed.
-		grants, err = s.locks.AcquireAll(tenant.WithBatch(ctx), r.GetKeys(), asked)
+		grants, err = s.locks.AcquireAll(tenant.WithBatch(ctx), r.GetKeys(), req)
 	} else {
-		grants, err = s.locks.AcquireAll(ctx, []string{asked.Name}, asked)
+		grants, err = s.locks.AcquireAll(ctx, []string{req.Name}, req)
 	}
 	return s.acquired(ctx, r, began, grants, err)
 }
@@ -143,7 +143,7 @@ func (s *locksService) acquired(
 	s.measureAcquire(ctx, r, began, grants, err)
 	if late, ok := errors.AsType[*lock.NotGrantedError](err); ok {
 		resp := &latchkeyv1.AcquireResponse{
-			LockKey: late.Queue.Name, Position: int32(late.Position), Holders: s.places(late.Queue.Holders()), Revision: late.Queue.Revision,
+			LockKey: late.Queue.Name, Position: int32(late.Position), Holders: s.entryMessages(late.Queue.Holders()), Revision: late.Queue.Revision,
 		}
 		resp.DelayedMs, resp.DelayedToken, err = s.delay(ctx, &late.Queue)
 		return resp, err
@@ -168,22 +168,22 @@ func (s *locksService) delay(ctx context.Context, q *lock.Queue) (ms, token int6
 	return max(left, time.Second).Milliseconds(), q.Delayed.Token, err
 }
 
-// asked returns what a message asks for.
-func asked(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
+// lockRequestOf returns what a message asks for.
+func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 	if r.GetLockKey() != "" && len(r.GetKeys()) > 0 {
 		return nil, &lock.FieldError{Field: "keys", Reason: "cannot be combined with lock_key"}
 	}
-	asked := &lock.Request{
+	req := &lock.Request{
 		Name: r.GetLockKey(), Client: r.GetClientId(), ID: r.GetRequestId(), Session: r.GetSessionId(),
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
 		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
 		SkipRenewal: r.GetSkipRenewal(), HoldersOnly: true,
 	}
 	var ok bool
-	if asked.Mode, ok = modeNames[r.GetMode()]; !ok {
+	if req.Mode, ok = modeNames[r.GetMode()]; !ok {
 		return nil, errMode
 	}
-	return asked, nil
+	return req, nil
 }
 
 // millis returns so many milliseconds, or as many as there can be.
@@ -194,7 +194,7 @@ func millis(ms int64) time.Duration {
 
 // Renew extends the time of a lock.
 func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*latchkeyv1.RenewResponse, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
 		l, err := s.locks.RenewLock(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
 		if err != nil {
 			return nil, err
@@ -205,7 +205,7 @@ func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*
 
 // Release gives a lock back.
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
 		holds, err := s.locks.ReleaseHold(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
 		return &latchkeyv1.ReleaseResponse{Holds: int32(holds)}, err
 	})
@@ -213,24 +213,24 @@ func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest
 
 // Validate tells whether a token is a holder's.
 func (s *locksService) Validate(ctx context.Context, r *latchkeyv1.ValidateRequest) (*latchkeyv1.ValidateResponse, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
 		valid, holders, err := s.locks.Validate(ctx, r.GetLockKey(), r.GetFencingToken())
 		if err != nil {
 			return nil, err
 		}
-		return &latchkeyv1.ValidateResponse{Valid: valid, Holders: s.places(holders)}, nil
+		return &latchkeyv1.ValidateResponse{Valid: valid, Holders: s.entryMessages(holders)}, nil
 	})
 }
 
 // Get tells who has a lock and who waits for it.
 func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latchkeyv1.Lock, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.Lock, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.Lock, error) {
 		q, err := s.locks.Get(ctx, r.GetLockKey())
 		if err != nil {
 			return nil, err
 		}
 		l := &latchkeyv1.Lock{
-			LockKey: q.Name, Revision: q.Revision, Holders: s.places(q.Holders()), Waiters: s.places(q.Waiters()),
+			LockKey: q.Name, Revision: q.Revision, Holders: s.entryMessages(q.Holders()), Waiters: s.entryMessages(q.Waiters()),
 		}
 		if l.DelayedMs, l.DelayedToken, err = s.delay(ctx, q); err != nil {
 			return nil, err
@@ -250,7 +250,7 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 
 // List tells of locks, in pages.
 func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*latchkeyv1.ListResponse, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
 		// A cursor may be a name, and not every name is text.
 		cursor, err := base64.RawURLEncoding.DecodeString(r.GetCursor())
 		if err != nil {
@@ -265,7 +265,7 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 		}
 		resp := &latchkeyv1.ListResponse{Cursor: base64.RawURLEncoding.EncodeToString([]byte(page.Cursor)), Revision: page.Revision}
 		for _, l := range page.Locks {
-			summary := &latchkeyv1.LockSummary{LockKey: utf8Text(l.Name), Holders: s.places(l.Holders), Waiters: int32(l.Waiters)}
+			summary := &latchkeyv1.LockSummary{LockKey: utf8Text(l.Name), Holders: s.entryMessages(l.Holders), Waiters: int32(l.Waiters)}
 			if l.Delayed != nil {
 				summary.DelayedToken = l.Delayed.Token
 			}
@@ -277,7 +277,7 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 
 // Watch tells what happens to a lock.
 func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStreamingServer[latchkeyv1.WatchResponse]) error {
-	_, err := locking(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
+	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, s.locks.Watch(ctx, r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
 			resp := &latchkeyv1.WatchResponse{Revision: rev}
 			var ageMs *int64
@@ -289,7 +289,7 @@ func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStrea
 			for i := range events {
 				ev := &events[i]
 				resp.Events = append(resp.Events, &latchkeyv1.LockEvent{
-					Kind: eventKinds[ev.Kind], Place: s.place(&ev.Place, &ev.Entry), Reason: ev.Reason, AgeMs: ageMs,
+					Kind: eventKinds[ev.Kind], Place: s.entryMessage(&ev.Place, &ev.Entry), Reason: ev.Reason, AgeMs: ageMs,
 				})
 			}
 			return stream.Send(resp)
@@ -302,7 +302,7 @@ func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStrea
 func (s *locksService) ForceRelease(
 	ctx context.Context, r *latchkeyv1.ForceReleaseRequest,
 ) (*latchkeyv1.ForceReleaseResponse, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.ForceReleaseResponse, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ForceReleaseResponse, error) {
 		err := s.locks.ForceRelease(ctx, r.GetLockKey(), r.GetFencingToken(), r.GetReason())
 		if err == nil {
 			s.metrics.ForceReleased()
@@ -313,7 +313,7 @@ func (s *locksService) ForceRelease(
 
 // OpenSession grants a session.
 func (s *locksService) OpenSession(ctx context.Context, r *latchkeyv1.OpenSessionRequest) (*latchkeyv1.Session, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.Session, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.Session, error) {
 		if len(r.GetClientId()) > lock.MaxClient {
 			return nil, &lock.FieldError{Field: "client_id", Reason: "is too long"}
 		}
@@ -323,7 +323,7 @@ func (s *locksService) OpenSession(ctx context.Context, r *latchkeyv1.OpenSessio
 
 // RenewSession renews a session.
 func (s *locksService) RenewSession(ctx context.Context, r *latchkeyv1.RenewSessionRequest) (*latchkeyv1.Session, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.Session, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.Session, error) {
 		if err := checkSession(r.GetSessionId()); err != nil {
 			return nil, err
 		}
@@ -335,7 +335,7 @@ func (s *locksService) RenewSession(ctx context.Context, r *latchkeyv1.RenewSess
 func (s *locksService) CloseSession(
 	ctx context.Context, r *latchkeyv1.CloseSessionRequest,
 ) (*latchkeyv1.CloseSessionResponse, error) {
-	return locking(ctx, s, func(ctx context.Context) (*latchkeyv1.CloseSessionResponse, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.CloseSessionResponse, error) {
 		if err := checkSession(r.GetSessionId()); err != nil {
 			return nil, err
 		}

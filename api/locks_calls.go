@@ -26,16 +26,16 @@ func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error
 			DelayedMS: resp.GetDelayedMs(), DelayedToken: resp.GetDelayedToken(),
 		}, nil
 	}
-	answer := acquiredJSON{Acquired: true, Revision: resp.GetRevision()}
+	response := acquiredJSON{Acquired: true, Revision: resp.GetRevision()}
 	if len(r.Keys) == 0 {
 		g := grantOf(resp.GetGrants()[0])
-		answer.grantJSON = &g
-		return http.StatusOK, answer, nil
+		response.grantJSON = &g
+		return http.StatusOK, response, nil
 	}
 	for _, g := range resp.GetGrants() {
-		answer.Grants = append(answer.Grants, grantOf(g))
+		response.Grants = append(response.Grants, grantOf(g))
 	}
-	return http.StatusOK, answer, nil
+	return http.StatusOK, response, nil
 }
 
 func (a *locksAPI) renew(ctx context.Context, r *renewJSON) (int, any, error) {
@@ -72,9 +72,9 @@ func (a *locksAPI) forceRelease(ctx context.Context, r *forceReleaseJSON) (int, 
 
 func (a *locksAPI) openSession(ctx context.Context, r *openSessionJSON) (int, any, error) {
 	resp, err := a.calls.OpenSession(ctx, &latchkeyv1.OpenSessionRequest{ClientId: r.ClientID, TtlMs: r.TTLMS, LockKey: r.LockKey})
-	answer := sessionJSONOf(resp)
-	answer.ClientID = r.ClientID
-	return http.StatusOK, answer, err
+	response := sessionJSONOf(resp)
+	response.ClientID = r.ClientID
+	return http.StatusOK, response, err
 }
 
 func (a *locksAPI) renewSession(ctx context.Context, r *sessionIDJSON) (int, any, error) {
@@ -124,9 +124,9 @@ func (a *locksAPI) list(_ http.ResponseWriter, r *http.Request, _ string) (int, 
 	if err != nil {
 		return 0, nil, err
 	}
-	answer := listJSON{Locks: make([]lockjson.Summary, len(resp.GetLocks())), Cursor: resp.GetCursor(), Revision: resp.GetRevision()}
+	response := listJSON{Locks: make([]lockjson.Summary, len(resp.GetLocks())), Cursor: resp.GetCursor(), Revision: resp.GetRevision()}
 	for i, l := range resp.GetLocks() {
-		answer.Locks[i] = lockjson.SummaryOf(l)
+		response.Locks[i] = lockjson.SummaryOf(l)
 	}
-	return http.StatusOK, answer, nil
+	return http.StatusOK, response, nil
 }

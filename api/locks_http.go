@@ -44,10 +44,10 @@ type endpoint struct {
 	// query are the parameters that it knows.
 	query []string
 	// request and answer are of the types that it reads and writes, request nil for nothing.
-	request, answer any
+	request, response any
 	// serve serves a request; name is the lock's in the path. What it returns with an error is not
 	// sent. A status of 0 says that the answer is sent already.
-	serve func(w http.ResponseWriter, r *http.Request, name string) (status int, answer any, err error)
+	serve func(w http.ResponseWriter, r *http.Request, name string) (status int, response any, err error)
 	// code returns the HTTP status for an error. nil stands for httpCode.
 	code func(error) int
 }
@@ -64,17 +64,17 @@ func newLocksAPI(calls latchkeyv1.LocksClient) *locksAPI {
 		posted("sessions", sessionJSON{}, a.openSession),
 		posted("sessions/renew", sessionJSON{}, a.renewSession),
 		posted("sessions/close", closedJSON{}, a.closeSession),
-		{method: http.MethodGet, path: locksPath + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder"}, answer: listJSON{}, serve: a.list},
-		{method: http.MethodGet, path: watchPath, query: []string{"from"}, answer: lockjson.Event{}, serve: a.watch},
-		{method: http.MethodGet, path: lockPath, answer: lockjson.Lock{}, serve: a.get},
+		{method: http.MethodGet, path: locksPath + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder"}, response: listJSON{}, serve: a.list},
+		{method: http.MethodGet, path: watchPath, query: []string{"from"}, response: lockjson.Event{}, serve: a.watch},
+		{method: http.MethodGet, path: lockPath, response: lockjson.Lock{}, serve: a.get},
 	}
 	return a
 }
 
 // posted is an endpoint that reads a body.
-func posted[Request any](path string, answer any, call func(context.Context, *Request) (status int, answer any, err error)) endpoint {
+func posted[Request any](path string, response any, call func(context.Context, *Request) (status int, response any, err error)) endpoint {
 	return endpoint{
-		method: http.MethodPost, path: locksPath + path, request: *new(Request), answer: answer,
+		method: http.MethodPost, path: locksPath + path, request: *new(Request), response: response,
 		serve: func(w http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
 			request := new(Request)
 			if err := decodeBody(w, r, request); err != nil {
@@ -114,15 +114,15 @@ func (a *locksAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = checkQuery(r, e.query)
 	}
 	var code int
-	var answer any
+	var response any
 	if err == nil {
-		code, answer, err = e.serve(w, r, name)
+		code, response, err = e.serve(w, r, name)
 	}
 	if err != nil {
 		closeIfReserved(r.Context(), w.Header())
-		e.answerError(w, err)
+		e.writeError(w, err)
 	} else if code != 0 {
-		answerJSON(w, code, answer)
+		writeJSON(w, code, response)
 	}
 }
 
@@ -173,19 +173,19 @@ func checkQuery(r *http.Request, known []string) error {
 	return nil
 }
 
-// answerJSON sends an answer.
-func answerJSON(w http.ResponseWriter, code int, answer any) {
+// writeJSON sends an answer.
+func writeJSON(w http.ResponseWriter, code int, response any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(answer) // a client that is gone needs no answer
+	_ = json.NewEncoder(w).Encode(response) // a client that is gone needs no answer
 }
 
-// answerError answers a request that has failed.
-func (e *endpoint) answerError(w http.ResponseWriter, err error) {
+// writeError answers a request that has failed.
+func (e *endpoint) writeError(w http.ResponseWriter, err error) {
 	var tooLarge *http.MaxBytesError
 	if errors.As(err, &tooLarge) {
-		answerJSON(w, http.StatusRequestEntityTooLarge, errorOf(rejectionError{codeBodyTooLarge, "latchkey: the body is too large"}))
+		writeJSON(w, http.StatusRequestEntityTooLarge, errorOf(rejectionError{codeBodyTooLarge, "latchkey: the body is too large"}))
 		return
 	}
 	err = lockStatus(err)
@@ -199,7 +199,7 @@ func (e *endpoint) answerError(w http.ResponseWriter, err error) {
 	if code == http.StatusTooManyRequests {
 		w.Header().Set("Retry-After", retryAfterOf(err))
 	}
-	answerJSON(w, code, errorOf(err))
+	writeJSON(w, code, errorOf(err))
 }
 
 // unauthenticated are the errors that a log-in helps against. etcd has other codes for some.

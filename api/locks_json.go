@@ -192,13 +192,13 @@ func grantOf(g *latchkeyv1.Grant) grantJSON {
 
 func deadlockJSONOf(d *latchkeyv1.Deadlock) (cycle []waitingJSON) {
 	for _, w := range d.GetCycle() {
-		told := waitingJSON{
+		waiter := waitingJSON{
 			ClientID: w.GetClientId(), LockKey: w.GetLockKey(), FencingToken: w.GetFencingToken(), SinceEpochMS: w.GetSinceEpochMs(),
 		}
-		if told.LockKey != "" {
-			told.WaitedMS = &w.WaitedMs
+		if waiter.LockKey != "" {
+			waiter.WaitedMS = &w.WaitedMs
 		}
-		cycle = append(cycle, told)
+		cycle = append(cycle, waiter)
 	}
 	return cycle
 }

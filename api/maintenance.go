@@ -126,11 +126,11 @@ func (s *maintenanceService) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.H
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return nil, err
 	}
-	turn, err := s.hashes.Acquire(ctx, 1)
+	slot, err := s.hashes.Acquire(ctx, 1)
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	defer turn.Release()
+	defer slot.Release()
 	hash, err := s.node.Hash(ctx)
 	if err != nil {
 		return nil, toStatus(err)
@@ -143,11 +143,11 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return nil, err
 	}
-	turn, err := s.hashes.Acquire(ctx, 1)
+	slot, err := s.hashes.Acquire(ctx, 1)
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	defer turn.Release()
+	defer slot.Release()
 	resp, err := s.node.HashKV(ctx, r.GetRevision())
 	if err != nil {
 		return nil, toStatus(err)

@@ -192,7 +192,7 @@ func (p callPaths) count(why contract.DeclinedError, n int) {
 func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,
-		s.upkeep.defragmenting, s.upkeep.defragment, s.upkeep.snapshot,
+		s.maintenance.defragmenting, s.maintenance.defragment, s.maintenance.snapshot,
 		s.clients.requests, s.times.seconds, s.paths.all, budgetMetrics{s.config.Budgets},
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_password_hashes_total", Help: "Passwords hashed with bcrypt."},
 			func() float64 { return float64(s.passwords.hashes.Load()) }))

@@ -32,7 +32,7 @@ func (host) Status(err error) error { return toStatus(err) }
 func (a *locksAPI) mount(routes []mount.Route, g *gate) {
 	for _, route := range routes {
 		a.endpoints = append(a.endpoints, endpoint{
-			method: route.Method, path: locksPath + route.Path, request: route.Request, answer: route.Response, code: mountedCode,
+			method: route.Method, path: locksPath + route.Path, request: route.Request, response: route.Response, code: mountedCode,
 			serve: func(w http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
 				if route.Local {
 					caller, _ := metadata.FromOutgoingContext(r.Context())

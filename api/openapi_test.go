@@ -108,7 +108,7 @@ func TestOpenAPI(t *testing.T) {
 				t.Errorf("%s: the request lets in other fields", e.path)
 			}
 		}
-		match("200", op.Responses["200"].Content, e.answer)
+		match("200", op.Responses["200"].Content, e.response)
 		for _, conflict := range op.Responses["409"].Content {
 			if forms := conflict.Schema.OneOf; len(forms) != 2 || forms[1].Ref != "#/components/schemas/Error" {
 				t.Errorf("%s: 409 is of %d forms", e.path, len(forms))

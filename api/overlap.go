@@ -62,7 +62,7 @@ func collectWrites(branch []*pb.RequestOp) (*writeSet, error) {
 			return nil, err
 		}
 		for key := range nested.puts {
-			if w.holds(key) {
+			if w.contains(key) {
 				return nil, errDuplicateKey
 			}
 		}
@@ -74,7 +74,7 @@ func collectWrites(branch []*pb.RequestOp) (*writeSet, error) {
 			continue
 		}
 		key := string(p.GetKey())
-		if w.holds(key) {
+		if w.contains(key) {
 			return nil, errDuplicateKey
 		}
 		w.puts[key] = struct{}{}
@@ -96,8 +96,8 @@ func collectNested(t *pb.TxnRequest) (*writeSet, error) {
 	return w, nil
 }
 
-// holds tells whether the set puts or deletes key.
-func (w *writeSet) holds(key string) bool {
+// contains tells whether the set puts or deletes key.
+func (w *writeSet) contains(key string) bool {
 	if _, ok := w.puts[key]; ok {
 		return true
 	}

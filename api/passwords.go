@@ -21,16 +21,16 @@ type passwordWork struct {
 
 // run calls hash in the caller's turn.
 func (p *passwordWork) run(ctx context.Context, hash func() error) error {
-	return p.inTurn(ctx, func() error { return p.timed(hash) })
+	return p.withSlot(ctx, func() error { return p.timed(hash) })
 }
 
-// inTurn calls work in the caller's turn. bcrypt cannot be interrupted, so a queued call is refused once its
+// withSlot calls work in the caller's turn. bcrypt cannot be interrupted, so a queued call is refused once its
 // deadline is less than two hashes away. Otherwise a full queue would only produce results that come too late.
-func (p *passwordWork) inTurn(ctx context.Context, work func() error) error {
+func (p *passwordWork) withSlot(ctx context.Context, work func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	turn, ok := p.cpu.TryAcquire(ctx, 1)
+	slot, ok := p.cpu.TryAcquire(ctx, 1)
 	if !ok {
 		if c := callOf(ctx); c != nil && c.conn != nil && c.conn.holder.Load() {
 			ctx = budget.WithUrgent(ctx) // clientv3 must log in to reopen its keepalive stream
@@ -41,11 +41,11 @@ func (p *passwordWork) inTurn(ctx context.Context, work func() error) error {
 			defer cancel()
 		}
 		var err error
-		if turn, err = p.cpu.Acquire(ctx, 1); err != nil {
+		if slot, err = p.cpu.Acquire(ctx, 1); err != nil {
 			return err
 		}
 	}
-	defer turn.Release()
+	defer slot.Release()
 	return work()
 }
 
@@ -66,7 +66,7 @@ func (p *passwordWork) verify(ctx context.Context, users *auth.State, name, pass
 	if p.verified.matchAtOnce(offered) {
 		return users.Revision, nil
 	}
-	return users.Revision, p.inTurn(budget.WithClient(ctx, budget.Client{User: name, Conn: budget.ClientOf(ctx).Conn}), func() error {
+	return users.Revision, p.withSlot(budget.WithClient(ctx, budget.Client{User: name, Conn: budget.ClientOf(ctx).Conn}), func() error {
 		if p.verified.match(offered) { // by a login that was ahead in the queue
 			return nil
 		}

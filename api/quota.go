@@ -141,9 +141,9 @@ func costLock(c *lockcmd.Command) int {
 }
 
 // costTxn is the cost of a transaction's dearer branch, nested ones included.
-func costTxn(r *pb.TxnRequest) int { return dearestPath(r, costPut) }
+func costTxn(r *pb.TxnRequest) int { return costliestPath(r, costPut) }
 
-func dearestPath(r *pb.TxnRequest, cost func(*pb.PutRequest) int) int {
+func costliestPath(r *pb.TxnRequest, cost func(*pb.PutRequest) int) int {
 	return max(costBranch(r.GetSuccess(), cost), costBranch(r.GetFailure(), cost))
 }
 
@@ -153,7 +153,7 @@ func costBranch(ops []*pb.RequestOp, cost func(*pb.PutRequest) int) int {
 		if p := op.GetRequestPut(); p != nil {
 			sum += cost(p)
 		} else if t := op.GetRequestTxn(); t != nil {
-			sum += dearestPath(t, cost)
+			sum += costliestPath(t, cost)
 		}
 	}
 	return sum

@@ -46,7 +46,7 @@ func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnR
 		return p, err
 	}
 	a := s.admit
-	copied := dearestPath(txn, func(put *pb.PutRequest) int { return costPut(put) + kept[put] }) - costTxn(txn)
+	copied := costliestPath(txn, func(put *pb.PutRequest) int { return costPut(put) + kept[put] }) - costTxn(txn)
 	cost += copied
 	if a.tenants != nil {
 		w := tenant.Write{Txn: txn, Kept: kept, Mode: mode, Read: s.readAsServer}

@@ -65,11 +65,11 @@ type Server struct {
 	locks *lock.Service
 	log   *slog.Logger
 	// What is measured.
-	watches *watchMetrics
-	upkeep  *maintenanceMetrics
-	clients *clientMetrics
-	times   requestTimes
-	paths   callPaths
+	watches     *watchMetrics
+	maintenance *maintenanceMetrics
+	clients     *clientMetrics
+	times       requestTimes
+	paths       callPaths
 
 	// background counts the goroutine that watches for the leader, which
 	// stopWatching ends, and the one that serves the pipe.
@@ -83,7 +83,7 @@ type Server struct {
 	// handlers counts the HTTP requests that are served.
 	handlers sync.WaitGroup
 	// stopped is set by Stop, and cut when it lets no more HTTP requests in.
-	stopped, cut bool
+	stopped, httpClosed bool
 }
 
 // ErrServerStopped is returned by Serve when the server is stopped.
@@ -97,17 +97,17 @@ func NewServer(c Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		config:  c,
-		health:  health.NewServer(),
-		streams: newStreams(c.Log),
-		watches: newWatchMetrics(),
-		upkeep:  newMaintenanceMetrics(),
-		clients: newClientMetrics(),
-		times:   newRequestTimes(),
-		paths:   newCallPaths(),
-		log:     c.Log,
-		conns:   newConnections(c.Budgets),
-		http:    make(map[Traffic]*http.Server),
+		config:      c,
+		health:      health.NewServer(),
+		streams:     newStreams(c.Log),
+		watches:     newWatchMetrics(),
+		maintenance: newMaintenanceMetrics(),
+		clients:     newClientMetrics(),
+		times:       newRequestTimes(),
+		paths:       newCallPaths(),
+		log:         c.Log,
+		conns:       newConnections(c.Budgets),
+		http:        make(map[Traffic]*http.Server),
 	}
 	s.times.measure(&s.config.Backend)
 	meterReads(&s.config)
@@ -307,7 +307,7 @@ func (s *Server) Stop(ctx context.Context) {
 // that are served, websockets included.
 func (s *Server) awaitHandlers(ctx context.Context) {
 	s.mu.Lock()
-	s.cut = true
+	s.httpClosed = true
 	s.mu.Unlock()
 	served := make(chan struct{})
 	go func() {

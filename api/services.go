@@ -70,7 +70,7 @@ func (s *Server) services() *services {
 			passwords: &s.passwords,
 		},
 		maintenance: &maintenanceService{
-			node: b.Maintenance, cluster: b.Cluster, headers: h, gate: gate, metrics: s.upkeep, quota: c.QuotaBytes,
+			node: b.Maintenance, cluster: b.Cluster, headers: h, gate: gate, metrics: s.maintenance, quota: c.QuotaBytes,
 			hashes: c.Budgets.Hashes,
 		},
 		health: s.health,
@@ -85,8 +85,8 @@ func (s *Server) services() *services {
 			return local
 		},
 	})
-	t := turns{locks: s.locks, streams: s.streams, headers: h}
-	all.lock, all.election = &lockService{turns: t, metrics: c.LockMetrics}, &electionService{turns: t}
+	t := etcdLocks{locks: s.locks, streams: s.streams, headers: h}
+	all.lock, all.election = &lockService{etcdLocks: t, metrics: c.LockMetrics}, &electionService{etcdLocks: t}
 	all.locks = &locksService{
 		locks: s.locks, streams: s.streams, metrics: c.LockMetrics, timeline: &s.timeline, cluster: b.Cluster, leaderless: c.Leaderless,
 	}

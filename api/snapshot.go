@@ -15,8 +15,8 @@ const (
 	// snapshotChunk is the size in bytes of the pieces in which a backup is sent.
 	snapshotChunk = 32 << 10
 	// A backup pins a view, which holds back physical compaction. Its client may therefore fall at
-	// most snapshotPatience behind a rate of one chunk per snapshotChunkTime.
-	snapshotPatience  = 5 * time.Minute
+	// most maxSnapshotLag behind a rate of one chunk per snapshotChunkTime.
+	maxSnapshotLag    = 5 * time.Minute
 	snapshotChunkTime = 500 * time.Millisecond
 )
 
@@ -40,7 +40,7 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenan
 // sendSnapshot sends the backup that write produces. admit is called before the first response.
 // Another goroutine calls send, so that write can give up on a client that blocks it.
 func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, write func(*snapshotWriter) error) error {
-	w := &snapshotWriter{admit: admit, patience: snapshotPatience, out: make(chan *pb.SnapshotResponse), ended: make(chan struct{})}
+	w := &snapshotWriter{admit: admit, slack: maxSnapshotLag, out: make(chan *pb.SnapshotResponse), ended: make(chan struct{})}
 	sum := sha256.New()
 	go func() {
 		defer close(w.ended)
@@ -80,8 +80,8 @@ type snapshotWriter struct {
 	announced           bool
 	size, written, sent int64
 	buf                 []byte
-	// patience is how much longer the client may block.
-	patience time.Duration
+	// slack is how much longer the client may block.
+	slack time.Duration
 
 	out chan *pb.SnapshotResponse
 	// ended is closed when the sending goroutine has ended, with sendErr.
@@ -142,10 +142,10 @@ func (w *snapshotWriter) flush(atLeast int) error {
 		case w.out <- resp:
 		case <-w.ended:
 			return fmt.Errorf("send backup: %w", w.sendErr)
-		case <-time.After(w.patience):
+		case <-time.After(w.slack):
 			return errSlowBackup
 		}
-		w.patience = min(w.patience-time.Since(began)+snapshotChunkTime, snapshotPatience)
+		w.slack = min(w.slack-time.Since(began)+snapshotChunkTime, maxSnapshotLag)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func TestSlowBackupClientIsDropped(t *testing.T) {
 			err := sendSnapshot(send, admitBackup, func(w *snapshotWriter) error {
 				check(t, w.Announce(size))
 				_, err := w.Write(make([]byte, size))
-				if pinned := time.Since(began); pinned > 2*snapshotPatience {
+				if pinned := time.Since(began); pinned > 2*maxSnapshotLag {
 					t.Errorf("%v per chunk: the view was pinned for %v", perChunk, pinned)
 				}
 				return err

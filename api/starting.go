@@ -18,7 +18,7 @@ import (
 func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, error) {
 	// What the checks measure counts from the server on.
 	c := Config{
-		Backend: contract.Backend{Store: nothing{}, Maintenance: nothing{}, Cluster: nothing{}},
+		Backend: contract.Backend{Store: emptyBackend{}, Maintenance: emptyBackend{}, Cluster: emptyBackend{}},
 		Metrics: prometheus.NewRegistry(), RequestTimeout: DefaultRequestTimeout, Log: log,
 	}
 	checks, err := newHealthChecks(&c)
@@ -40,29 +40,29 @@ func (s *Server) Handler(t Traffic) (http.Handler, error) {
 	return h.Handler, nil
 }
 
-// nothing is the layers below before they are there, as far as health checks ask.
-type nothing struct {
+// emptyBackend is the layers below before they are there, as far as health checks ask.
+type emptyBackend struct {
 	contract.Store
 	contract.Maintenance
 	contract.Cluster
 }
 
 // Read finds no leader.
-func (nothing) Read(context.Context, contract.Query) (*pb.RangeResponse, error) {
+func (emptyBackend) Read(context.Context, contract.Query) (*pb.RangeResponse, error) {
 	return nil, errNoLeader
 }
 
 // ReadOwn finds nothing that could be broken.
-func (nothing) ReadOwn(context.Context) error { return nil }
+func (emptyBackend) ReadOwn(context.Context) error { return nil }
 
 // OwnKey is nil, because Read reads no key.
-func (nothing) OwnKey() []byte { return nil }
+func (emptyBackend) OwnKey() []byte { return nil }
 
 // Leader is nobody.
-func (nothing) Leader() uint64 { return 0 }
+func (emptyBackend) Leader() uint64 { return 0 }
 
 // Alarms are none.
-func (nothing) Alarms() []*pb.AlarmMember { return nil }
+func (emptyBackend) Alarms() []*pb.AlarmMember { return nil }
 
 // IsLearner is not known, and so does not keep anybody from being ready.
-func (nothing) IsLearner() bool { return false }
+func (emptyBackend) IsLearner() bool { return false }

@@ -11,10 +11,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// noLeaderPatience is for how many election timeouts in a row a stream that
+// noLeaderTimeouts is for how many election timeouts in a row a stream that
 // requires a leader is kept without one. Reopening many streams costs more than
 // waiting for an election.
-const noLeaderPatience = 3
+const noLeaderTimeouts = 3
 
 // streams knows the running streams, and the calls that wait as streams do, to end
 // them: all when the server stops, those that require a leader when there has been
@@ -105,7 +105,7 @@ func (s *streams) endLeaderless() {
 }
 
 // watchLeader ends the streams that require a leader whenever there has been none
-// at noLeaderPatience checks in a row. It returns when ctx ends.
+// at noLeaderTimeouts checks in a row. It returns when ctx ends.
 func (s *streams) watchLeader(ctx context.Context, cluster contract.Cluster, election time.Duration) {
 	ticker := time.NewTicker(election)
 	defer ticker.Stop()
@@ -120,7 +120,7 @@ func (s *streams) watchLeader(ctx context.Context, cluster contract.Cluster, ele
 			missed = 0
 			continue
 		}
-		if missed++; missed >= noLeaderPatience {
+		if missed++; missed >= noLeaderTimeouts {
 			s.endLeaderless()
 		}
 	}

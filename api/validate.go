@@ -34,8 +34,8 @@ func envelopeOf(member uint64) int {
 
 func entryID(member uint64) uint64 { return member<<48 | 1<<47 }
 
-// around returns the size of what etcd wraps around a request of a sender.
-func (ru *rules) around(id auth.Identity) int {
+// envelopeSize returns the size of what etcd wraps around a request of a sender.
+func (ru *rules) envelopeSize(id auth.Identity) int {
 	if id.User == "" && id.Revision == 0 {
 		return ru.envelope
 	}
@@ -55,7 +55,7 @@ func (ru *rules) around(id auth.Identity) int {
 // size rejects a request of so many bytes if it is too large for etcd's log.
 func (ru *rules) size(id auth.Identity, bytes int) error {
 	// Each kind of request has a field number below 16, so its tag is one byte.
-	if ru.around(id)+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
+	if ru.envelopeSize(id)+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
 		return errRequestTooLarge
 	}
 	return nil
@@ -63,7 +63,7 @@ func (ru *rules) size(id auth.Identity, bytes int) error {
 
 // entrySize is size for a request that has its place in an entry, without header.
 func (ru *rules) entrySize(id auth.Identity, r *pb.InternalRaftRequest) error {
-	if ru.around(id)+proto.Size(r) > ru.maxRequestBytes {
+	if ru.envelopeSize(id)+proto.Size(r) > ru.maxRequestBytes {
 		return errRequestTooLarge
 	}
 	return nil

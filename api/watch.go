@@ -67,7 +67,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	defer w.in.close()
 	defer w.stopTicker()
 	ctx, cancel := context.WithCancel(stream.Context())
-	defer w.judging.Wait()
+	defer w.authorizing.Wait()
 	defer cancel()
 	err := w.run(ctx)
 	if errors.Is(err, context.Canceled) {
@@ -83,8 +83,8 @@ type watch struct {
 	fragment bool
 	// notify is set when the client wants to hear of progress while it is idle.
 	notify bool
-	// spoke is set when events were sent since the last tick.
-	spoke bool
+	// sentEvents is set when events were sent since the last tick.
+	sentEvents bool
 	// due is set while the client is owed a notice of progress.
 	due bool
 	// ended is set when history lost to compaction ended the watch. Its id stays
@@ -99,20 +99,20 @@ type watchStream struct {
 	group   contract.WatchGroup
 	in      *inbox[pb.WatchRequest]
 
-	// judged brings the verdict on the create request that waits for one, nil while none
+	// authorized brings the verdict on the create request that waits for one, nil while none
 	// does; judging is the goroutine that finds it. The client's next requests wait, the
 	// events of its watches don't.
-	judged  chan verdict
-	judging sync.WaitGroup
+	authorized  chan watchAuth
+	authorizing sync.WaitGroup
 	// assumption is nil unless the last verdict found auth disabled. It must be checked before events are sent.
 	assumption *assumption
 
 	watches map[int64]*watch
 	// nextID is the lowest id that was never picked.
 	nextID int64
-	// progressAsked counts the progress requests that wait until everything that
+	// progressRequests counts the progress requests that wait until everything that
 	// is there has been sent.
-	progressAsked int
+	progressRequests int
 	// ticker runs from the first watch with progress notices on.
 	ticker *time.Ticker
 	// tickDue is set by a tick, until the notices have been sent.
@@ -149,15 +149,15 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 		tick = w.ticker.C
 	}
 	requests := w.in.requests
-	if w.judged != nil {
+	if w.authorized != nil {
 		requests = nil
 	}
 	if !block {
 		select {
 		case r := <-requests:
 			return w.serve(ctx, r)
-		case v := <-w.judged:
-			return w.decide(ctx, v)
+		case v := <-w.authorized:
+			return w.finishCreate(ctx, v)
 		case err := <-w.in.ended:
 			return endOfInput(err)
 		case <-tick:
@@ -171,8 +171,8 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 	select {
 	case r := <-requests:
 		return w.serve(ctx, r)
-	case v := <-w.judged:
-		return w.decide(ctx, v)
+	case v := <-w.authorized:
+		return w.finishCreate(ctx, v)
 	case err := <-w.in.ended:
 		return endOfInput(err)
 	case <-tick:
@@ -197,13 +197,13 @@ func endOfInput(err error) error {
 func (w *watchStream) serve(ctx context.Context, r *pb.WatchRequest) error {
 	switch u := r.GetRequestUnion().(type) {
 	case *pb.WatchRequest_CreateRequest:
-		return w.judge(ctx, u.CreateRequest)
+		return w.authorize(ctx, u.CreateRequest)
 	case *pb.WatchRequest_CancelRequest:
 		return w.cancel(u.CancelRequest.GetWatchId())
 	case *pb.WatchRequest_ProgressRequest:
 		// A stream without a watch has no progress to tell of.
 		if len(w.watches) > 0 {
-			w.progressAsked++
+			w.progressRequests++
 		}
 	}
 	return nil
@@ -307,7 +307,7 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 		state.ended = true
 	}
 	if len(b.Events) > 0 {
-		state.spoke = true
+		state.sentEvents = true
 		w.service.metrics.events.Add(float64(len(b.Events)))
 	}
 	if state.fragment {
@@ -321,16 +321,16 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 // called again after those. An answer that a lagging watch or one with a future
 // start makes impossible is dropped: clients ask again.
 func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
-	if w.progressAsked > 0 {
-		if more, err := w.answerProgress(ctx); more || err != nil {
+	if w.progressRequests > 0 {
+		if more, err := w.sendRequestedProgress(ctx); more || err != nil {
 			return more, err
 		}
 	}
 	if w.tickDue {
 		w.tickDue = false
 		for _, state := range w.watches {
-			state.due = state.notify && !state.ended && !state.spoke
-			state.spoke = false
+			state.due = state.notify && !state.ended && !state.sentEvents
+			state.sentEvents = false
 		}
 		w.due = true
 	}
@@ -340,8 +340,8 @@ func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 	return false, nil
 }
 
-// answerProgress is sendProgress for the client's requests. They stay pending while a shard is behind.
-func (w *watchStream) answerProgress(ctx context.Context) (more bool, err error) {
+// sendRequestedProgress is sendProgress for the client's requests. They stay pending while a shard is behind.
+func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err error) {
 	rev, ok, later := w.group.Progress()
 	if !ok {
 		if more, err := w.sendBatch(ctx); more || err != nil || later {
@@ -352,12 +352,12 @@ func (w *watchStream) answerProgress(ctx context.Context) (more bool, err error)
 			return false, nil
 		}
 	}
-	for ; ok && w.progressAsked > 0; w.progressAsked-- {
+	for ; ok && w.progressRequests > 0; w.progressRequests-- {
 		if err := w.stream.Send(w.progressAt(rev, noWatch)); err != nil {
 			return false, err
 		}
 	}
-	w.progressAsked = 0
+	w.progressRequests = 0
 	return false, nil
 }
 
@@ -370,7 +370,7 @@ func (w *watchStream) notify() error {
 			continue
 		}
 		rev, ok, later := w.group.ProgressOf(id)
-		state.due = later && !state.ended && !state.spoke
+		state.due = later && !state.ended && !state.sentEvents
 		w.due = w.due || state.due
 		if !ok {
 			continue

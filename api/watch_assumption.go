@@ -56,10 +56,10 @@ func (a *assumption) confirm(ctx context.Context, users contract.Users) {
 			return
 		}
 		pause := confirmationRetryPause
-		switch proved, err := users.ProveAuthDisabled(ctx, a.users); {
+		switch confirmed, err := users.ProveAuthDisabled(ctx, a.users); {
 		case errors.Is(err, router.ErrOutdated):
 			return // for good, since epochs only grow
-		case proved && err == nil:
+		case confirmed && err == nil:
 			a.mu.Lock()
 			a.confirmed, pause = created, confirmationPause
 			a.mu.Unlock()
@@ -83,7 +83,7 @@ func (w *watchStream) stillAssumes(ctx context.Context) bool {
 // createAssuming creates a watch on the stream's assumption, and has that confirmed in the background.
 func (w *watchStream) createAssuming(ctx context.Context, r *pb.WatchCreateRequest) error {
 	if a := w.assumption; a.add() {
-		w.judging.Go(func() { a.confirm(ctx, w.service.gate.users) })
+		w.authorizing.Go(func() { a.confirm(ctx, w.service.gate.users) })
 	}
 	return w.create(r)
 }

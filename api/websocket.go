@@ -67,12 +67,12 @@ func (s *websockets) serve(w http.ResponseWriter, r *http.Request) error {
 		cancel()
 		reading <- err
 	}()
-	answer := &socketAnswer{c: c, header: make(http.Header)}
-	s.next(answer, forwarded(ctx, r, body))
-	answer.finish()
+	response := &socketResponse{c: c, header: make(http.Header)}
+	s.next(response, forwarded(ctx, r, body))
+	response.finish()
 	_ = body.Close()
 	_ = c.Close() // ends the reader
-	return errors.Join(answer.err, <-reading)
+	return errors.Join(response.err, <-reading)
 }
 
 // readMessages writes what comes over the websocket to messages, one a line, until it ends.
@@ -111,8 +111,8 @@ func forwarded(ctx context.Context, r *http.Request, body io.ReadCloser) *http.R
 	return post
 }
 
-// socketAnswer sends an answer over a websocket, line by line.
-type socketAnswer struct {
+// socketResponse sends an answer over a websocket, line by line.
+type socketResponse struct {
 	c      *websocket.Conn
 	header http.Header
 	// line is what was written of one.
@@ -120,16 +120,16 @@ type socketAnswer struct {
 	err  error
 }
 
-var _ http.Flusher = (*socketAnswer)(nil)
+var _ http.Flusher = (*socketResponse)(nil)
 
 // Header returns headers that nobody gets.
-func (a *socketAnswer) Header() http.Header { return a.header }
+func (a *socketResponse) Header() http.Header { return a.header }
 
 // WriteHeader does nothing: a websocket has no status.
-func (a *socketAnswer) WriteHeader(int) {}
+func (a *socketResponse) WriteHeader(int) {}
 
 // Write sends the lines that are whole.
-func (a *socketAnswer) Write(p []byte) (int, error) {
+func (a *socketResponse) Write(p []byte) (int, error) {
 	written := len(p)
 	for {
 		line, rest, whole := bytes.Cut(p, []byte("\n"))
@@ -143,10 +143,10 @@ func (a *socketAnswer) Write(p []byte) (int, error) {
 }
 
 // Flush does nothing: whole lines are sent at once.
-func (a *socketAnswer) Flush() {}
+func (a *socketResponse) Flush() {}
 
 // finish sends the line that was begun.
-func (a *socketAnswer) finish() {
+func (a *socketResponse) finish() {
 	if len(a.line) > 0 && a.err == nil {
 		a.err = a.c.WriteMessage(websocket.TextMessage, a.line)
 	}

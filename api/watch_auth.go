@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 )
 
-// verdict says whether the caller may have a watch.
-type verdict struct {
+// watchAuth says whether the caller may have a watch.
+type watchAuth struct {
 	request *pb.WatchCreateRequest
 	// reason is why not, in etcd's form; empty if it may.
 	reason string
@@ -30,9 +30,9 @@ func watched(r *pb.WatchCreateRequest) (key, end []byte) {
 	return key, end
 }
 
-// judge finds out whether the caller may have a watch. That takes a leader, and the client's
+// authorize finds out whether the caller may have a watch. That takes a leader, and the client's
 // watches go on meanwhile. Without one the stream ends when a call's time is over, unless auth is disabled.
-func (w *watchStream) judge(ctx context.Context, r *pb.WatchCreateRequest) error {
+func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) error {
 	if r.GetStartRevision() < 0 {
 		return w.refuse(reasonCompacted)
 	}
@@ -42,20 +42,20 @@ func (w *watchStream) judge(ctx context.Context, r *pb.WatchCreateRequest) error
 	if err := w.checkAssumption(ctx); err != nil {
 		return err
 	}
-	judged := make(chan verdict, 1)
-	w.judged = judged
-	w.judging.Go(func() {
+	authorized := make(chan watchAuth, 1)
+	w.authorized = authorized
+	w.authorizing.Go(func() {
 		key, end := watched(r)
-		v := w.service.gate.judgeWatch(ctx, key, end)
+		v := w.service.gate.authorizeWatch(ctx, key, end)
 		v.request = r
-		judged <- v
+		authorized <- v
 	})
 	return nil
 }
 
-// decide does what the verdict on a watch says.
-func (w *watchStream) decide(ctx context.Context, v verdict) error {
-	w.judged = nil
+// finishCreate does what the verdict on a watch says.
+func (w *watchStream) finishCreate(ctx context.Context, v watchAuth) error {
+	w.authorized = nil
 	if err := cmp.Or(v.err, w.checkAssumption(ctx)); err != nil {
 		return err
 	}
