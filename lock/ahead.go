@@ -22,8 +22,8 @@ type ahead struct {
 	proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 
-// askAhead asks ahead for a place, and hands what it gets to answer, which has room for it.
-func (s *Service) askAhead(ctx context.Context, p Place, answer chan<- ahead) {
+// renewAhead renews an entry's lease without a read barrier. On success it sends the result to answer, which is buffered.
+func (s *Service) renewAhead(ctx context.Context, p Place, answer chan<- ahead) {
 	a := ahead{began: time.Now()}
 	var err error
 	// What fails is asked again when the turn has come.

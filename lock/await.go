@@ -42,7 +42,7 @@ func (t *ticket) await(ctx context.Context, ownKey string) (*Grant, error) {
 	asked := make(chan ahead, 1)
 	err = t.awaitTurn(waiting, w, func() {
 		p := t.entry.Place
-		asking.Go(func() { t.s.askAhead(waiting, p, asked) })
+		asking.Go(func() { t.s.renewAhead(waiting, p, asked) })
 	})
 	var deadlock *DeadlockError
 	switch {
@@ -89,8 +89,8 @@ func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 func (t *ticket) giveUp(ctx context.Context, reason error) (*Grant, error) {
 	var e *Standing
 	var rev int64
-	err := t.s.query(ctx, query{name: t.name, upTo: t.entry.Token, look: func(x *index) {
-		e, rev = firstWithToken(x.places, t.entry.Token), x.rev
+	err := t.s.query(ctx, query{name: t.name, upTo: t.entry.Token, visit: func(x *index) {
+		e, rev = firstWithToken(x.entries, t.entry.Token), x.rev
 		if reason == nil && (e == nil || !e.Holds) {
 			reason = x.refusal(t.name, x.ahead(t.entry.Place), t.r.HoldersOnly)
 		}

@@ -55,11 +55,11 @@ func (e *Standing) grantCommand(lease int64) *lockcmd.Command {
 	e.Lease = lease
 	if e.Delay > 0 {
 		delay, _ := keys.DelayLease(lease)
-		guard := &queue.Guard{Key: e.Key + "-" + strconv.FormatInt(delay, 16), Lease: delay}
+		delayKey := &queue.Guard{Key: e.Key + "-" + strconv.FormatInt(delay, 16), Lease: delay}
 		if e.Guard != nil {
-			guard.Key = e.Guard.Key // its create revision is its position in the queue
+			delayKey.Key = e.Guard.Key // its create revision is its position in the queue
 		}
-		e.Guard = guard
+		e.Guard = delayKey
 	}
 	c := e.putCommand()
 	c.Grants, c.Revokes = e.leases(), replaced

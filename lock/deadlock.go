@@ -43,20 +43,20 @@ func (s *Service) toCaller(ctx context.Context, err error) error {
 	if !errors.As(err, &d) {
 		return err
 	}
-	told := make([]Waiting, len(d.Cycle))
+	visible := make([]Waiting, len(d.Cycle))
 	// The caller waits for a lock that the next has a place for, and so on.
 	before := s.mayRead(ctx, d.Cycle[len(d.Cycle)-1].Lock)
 	for i, w := range d.Cycle {
 		reads := s.mayRead(ctx, w.Lock)
 		switch {
 		case reads:
-			told[i] = w
+			visible[i] = w
 		case before:
-			told[i] = Waiting{Client: w.Client}
+			visible[i] = Waiting{Client: w.Client}
 		}
 		before = reads
 	}
-	return &DeadlockError{told}
+	return &DeadlockError{visible}
 }
 
 // mayRead reports whether the caller is known to have the right to read a lock.

@@ -503,7 +503,7 @@ func TestDeadlockCost(t *testing.T) {
 		time.Sleep(time.Minute)
 		questions, names, proofs, reads := n.questions.Load(), n.names.Load(), e.proofs.Load(), e.reads.Load()
 		const beats = 100
-		time.Sleep(beats * lookEvery)
+		time.Sleep(beats * detectInterval)
 		// Three nodes ask two others each, once a beat and for one client.
 		if asked := n.questions.Load() - questions; asked > 6*beats+6 || asked < 6*beats-6 {
 			t.Errorf("%d questions in %d beats", asked, beats)
@@ -528,8 +528,8 @@ func TestDeadlockCost(t *testing.T) {
 		}
 		for _, s := range n.all {
 			s.mu.Lock()
-			if s.looking || len(s.clients) > 0 {
-				t.Errorf("%d clients are left, somebody looks: %t", len(s.clients), s.looking)
+			if s.detecting || len(s.clients) > 0 {
+				t.Errorf("%d clients are left, somebody looks: %t", len(s.clients), s.detecting)
 			}
 			s.mu.Unlock()
 		}
@@ -541,7 +541,7 @@ func TestNoSearchForShortWaits(t *testing.T) {
 	runNodes(t, func(n *nodes) {
 		n.granted(n.on(0, "a", "l"))
 		for range 20 {
-			late := n.with(1, "b", "l", func(r *Request) { r.Wait = lookEvery - time.Millisecond })
+			late := n.with(1, "b", "l", func(r *Request) { r.Wait = detectInterval - time.Millisecond })
 			<-late.done
 			time.Sleep(time.Millisecond)
 		}

@@ -82,7 +82,7 @@ func (t *ticket) admission(rev int64, taken int) *lockcmd.Check {
 // survey reads the queue for a try-lock, and refuses the request if it would have to wait.
 func (t *ticket) survey(ctx context.Context) error {
 	var refused error
-	if err := t.s.query(ctx, query{name: t.name, look: func(x *index) { refused = t.examine(x) }}); err != nil {
+	if err := t.s.query(ctx, query{name: t.name, visit: func(x *index) { refused = t.examine(x) }}); err != nil {
 		return err
 	}
 	if refused != nil && t.found == nil && t.r.Session != 0 {
@@ -107,7 +107,7 @@ func (t *ticket) examine(x *index) error {
 		return x.refusal(t.name, x.ahead(t.found.Place), t.r.HoldersOnly)
 	}
 	if !x.admits(t.r.kind()) {
-		return x.refusal(t.name, x.places.Len(), t.r.HoldersOnly)
+		return x.refusal(t.name, x.entries.Len(), t.r.HoldersOnly)
 	}
 	t.check = t.admission(x.rev, x.permits)
 	return nil

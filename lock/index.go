@@ -18,10 +18,10 @@ type index struct {
 	rev int64
 	// queue decides which entries hold the lock.
 	queue *queue.Queue
-	// byKey has all entries. Each is also in places, or in guards if it is a lock-delay key.
-	byKey          map[string]*Standing
-	places, guards *btree.BTreeG[*Standing]
-	// kinds counts the places of each kind, and permits is the sum of their permits.
+	// byKey has all keys of the queue. Each is also in entries, or in delayKeys if it is a lock-delay key.
+	byKey              map[string]*Standing
+	entries, delayKeys *btree.BTreeG[*Standing]
+	// kinds counts the entries of each kind, and permits is the sum of their permits.
 	kinds   map[entryKind]int
 	permits int
 	// holders caches the result of allHolders, and is nil after a holder has changed.
@@ -43,7 +43,7 @@ func newIndex(kvs []*mvccpb.KeyValue) *index {
 	options := btree.Options{NoLocks: true}
 	x := &index{
 		queue: queue.New(nil), byKey: make(map[string]*Standing, len(kvs)), kinds: make(map[entryKind]int),
-		places: btree.NewBTreeGOptions(inQueueOrder, options), guards: btree.NewBTreeGOptions(inQueueOrder, options),
+		entries: btree.NewBTreeGOptions(inQueueOrder, options), delayKeys: btree.NewBTreeGOptions(inQueueOrder, options),
 	}
 	for _, kv := range kvs {
 		x.put(kv)
@@ -70,9 +70,9 @@ func (x *index) put(kv *mvccpb.KeyValue) bool {
 		return false
 	}
 	if x.byKey[e.Key] = e; e.Guards {
-		x.guards.Set(e)
+		x.delayKeys.Set(e)
 	} else {
-		x.places.Set(e)
+		x.entries.Set(e)
 		x.count(e, 1)
 	}
 	x.advance()
@@ -86,9 +86,9 @@ func (x *index) remove(key string) bool {
 		return true
 	}
 	if delete(x.byKey, key); e.Guards {
-		x.guards.Delete(e)
+		x.delayKeys.Delete(e)
 	} else {
-		x.places.Delete(e)
+		x.entries.Delete(e)
 		x.count(e, -1)
 	}
 	if e.Holds {
@@ -111,16 +111,16 @@ func (x *index) advance() {
 	x.queue.Advance(func(k *queue.Key) { x.byKey[k.Name].Holds, x.holders = true, nil })
 }
 
-// ahead returns the number of places ahead of p, which need not be in the queue.
+// ahead returns the number of entries ahead of p, which need not be in the queue.
 func (x *index) ahead(p Place) int {
 	probe := &Standing{Place: p}
-	return sort.Search(x.places.Len(), func(i int) bool {
-		e, _ := x.places.GetAt(i)
+	return sort.Search(x.entries.Len(), func(i int) bool {
+		e, _ := x.entries.GetAt(i)
 		return !inQueueOrder(e, probe)
 	})
 }
 
-// get returns a copy of the place with a key, or nil.
+// get returns a copy of the entry with a key, or nil.
 func (x *index) get(key string) *Standing {
 	if e := x.byKey[key]; e != nil && !e.Guards {
 		return new(*e)
@@ -141,9 +141,9 @@ func firstWithToken(tree *btree.BTreeG[*Standing], token int64) (found *Standing
 
 // admits reports whether a new entry would hold the lock at once.
 func (x *index) admits(e *Entry) bool {
-	n := x.places.Len()
+	n := x.entries.Len()
 	compatible := n == 0 || e.Sharable() && x.kinds[entryKind{e.Mode, e.Of}] == n
-	return compatible && x.guards.Len() == 0 && x.permits+e.Permits <= e.Of
+	return compatible && x.delayKeys.Len() == 0 && x.permits+e.Permits <= e.Of
 }
 
 // allHolders returns the holders in queue order. Callers share the slice and must not change it.
@@ -154,10 +154,10 @@ func (x *index) allHolders() []Standing {
 	return x.holders
 }
 
-// head returns copies of the first places, as long as they are wanted.
+// head returns copies of the first entries, as long as they are wanted.
 func (x *index) head(wanted func(*Standing) bool) []Standing {
 	list := []Standing{}
-	x.places.Scan(func(e *Standing) bool {
+	x.entries.Scan(func(e *Standing) bool {
 		if !wanted(e) {
 			return false
 		}

@@ -31,9 +31,9 @@ func (t *ticket) passInherited(ctx context.Context) error {
 			return err
 		}
 		var refusal error
-		err := t.s.query(ctx, query{name: t.name, look: func(x *index) {
+		err := t.s.query(ctx, query{name: t.name, visit: func(x *index) {
 			if t.found = x.get(t.key); t.found != nil && (t.try || !time.Now().Before(t.deadline)) {
-				refusal = x.refusal(t.name, x.places.Len(), t.r.HoldersOnly)
+				refusal = x.refusal(t.name, x.entries.Len(), t.r.HoldersOnly)
 			}
 		}})
 		switch {

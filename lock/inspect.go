@@ -67,8 +67,8 @@ func (s *Service) Validate(ctx context.Context, name string, token int64) (valid
 	if err := checkToken(name, "", token); err != nil {
 		return false, nil, err
 	}
-	err = s.query(ctx, query{name: name, look: func(x *index) {
-		e := firstWithToken(x.places, token)
+	err = s.query(ctx, query{name: name, visit: func(x *index) {
+		e := firstWithToken(x.entries, token)
 		valid, holders = e != nil && e.Holds, x.allHolders()
 	}})
 	return valid, slices.Clone(holders), err

@@ -11,11 +11,10 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// Observe hands each leader of an election, and each value that it proclaims, to tell, with
-// the revision at which that was seen. It returns when ctx ends, or with the error of tell
-// or of a watch. Where the election can't be read it just ends, as etcd does.
-func (s *Service) Observe(ctx context.Context, name []byte, tell func(leader *mvccpb.KeyValue, rev int64) error) error {
-	o := observer{watchers: s.clientWatchers(ctx), tell: tell}
+// Observe calls emit for each leader of an election and each value that it proclaims, with the revision at which it was
+// seen. It returns when ctx ends, or with the error of emit or of a watch. As in etcd, a failed read just ends it.
+func (s *Service) Observe(ctx context.Context, name []byte, emit func(leader *mvccpb.KeyValue, rev int64) error) error {
+	o := observer{watchers: s.clientWatchers(ctx), emit: emit}
 	defer o.watchers.Close()
 	prefix := prefixOf(name)
 	for {
@@ -24,9 +23,9 @@ func (s *Service) Observe(ctx context.Context, name []byte, tell func(leader *mv
 		case err != nil:
 			return ctx.Err()
 		case len(resp.Kvs) > 0:
-			err = o.reign(ctx, resp.Kvs[0], resp.Header.Revision)
+			err = o.followLeader(ctx, resp.Kvs[0], resp.Header.Revision)
 		default:
-			err = o.interregnum(ctx, prefix, resp.Header.Revision)
+			err = o.awaitCandidate(ctx, prefix, resp.Header.Revision)
 		}
 		if err != nil {
 			return err
@@ -44,15 +43,15 @@ func (s *Service) clientWatchers(ctx context.Context) contract.WatchGroup {
 // observer is one call of Observe.
 type observer struct {
 	watchers contract.WatchGroup
-	tell     func(leader *mvccpb.KeyValue, rev int64) error
+	emit     func(leader *mvccpb.KeyValue, rev int64) error
 	// idle, unless it is nil, is called when there is nothing to see, and says when to call it
 	// again if there still is not.
 	idle func(context.Context) (next time.Duration, err error)
 }
 
-// reign tells of a leader that was seen at a revision, until its key is gone.
-func (o *observer) reign(ctx context.Context, leader *mvccpb.KeyValue, rev int64) error {
-	if err := o.tell(leader, rev); err != nil {
+// followLeader emits a leader that was seen at a revision, and then its new values until its key is deleted.
+func (o *observer) followLeader(ctx context.Context, leader *mvccpb.KeyValue, rev int64) error {
+	if err := o.emit(leader, rev); err != nil {
 		return err
 	}
 	return o.watch(ctx, mvcc.WatchOptions{Key: leader.Key, Start: rev + 1}, func(b *mvcc.WatchBatch) (bool, error) {
@@ -60,7 +59,7 @@ func (o *observer) reign(ctx context.Context, leader *mvccpb.KeyValue, rev int64
 			if ev.Type == mvccpb.Event_DELETE {
 				return true, nil
 			}
-			if err := o.tell(ev.Kv, b.Rev); err != nil {
+			if err := o.emit(ev.Kv, b.Rev); err != nil {
 				return true, err
 			}
 		}
@@ -68,9 +67,8 @@ func (o *observer) reign(ctx context.Context, leader *mvccpb.KeyValue, rev int64
 	})
 }
 
-// interregnum waits for the first candidate after a revision without any, and tells of its
-// reign.
-func (o *observer) interregnum(ctx context.Context, prefix string, rev int64) error {
+// awaitCandidate waits for the first candidate after a revision without any, and follows it as the leader.
+func (o *observer) awaitCandidate(ctx context.Context, prefix string, rev int64) error {
 	var leader *mvccpb.KeyValue
 	candidates := mvcc.WatchOptions{Key: []byte(prefix), End: keys.PrefixEnd([]byte(prefix)), Start: rev + 1, NoDelete: true}
 	err := o.watch(ctx, candidates, func(b *mvcc.WatchBatch) (bool, error) {
@@ -82,7 +80,7 @@ func (o *observer) interregnum(ctx context.Context, prefix string, rev int64) er
 	if err != nil || leader == nil {
 		return err
 	}
-	return o.reign(ctx, leader, leader.ModRevision)
+	return o.followLeader(ctx, leader, leader.ModRevision)
 }
 
 // watch hands what a watcher sees to see, until that has seen enough, or until a compaction

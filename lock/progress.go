@@ -13,7 +13,7 @@ const progressInterval = 5 * time.Second
 // progress sends the messages of a watch.
 type progress struct {
 	watchers contract.WatchGroup
-	tell     func(rev int64, events []Event) error
+	emit     func(rev int64, events []Event) error
 	// rev is a revision up to which all events have been sent, and sent the time of the last message.
 	rev  int64
 	sent time.Time
@@ -23,7 +23,7 @@ type progress struct {
 
 func (p *progress) send(rev int64, events []Event) error {
 	p.rev, p.sent = max(p.rev, rev), time.Now()
-	return p.tell(p.rev, events)
+	return p.emit(p.rev, events)
 }
 
 // report sends a progress message if one is due, and returns the time until the next. All polled events

@@ -20,8 +20,8 @@ import (
 const (
 	// shortQueue is the number of keys up to which a call reads a queue itself. It looks up a longer queue in the tracker.
 	shortQueue = 16
-	// trackerPatience is how long a query waits for the tracker before it may read a long queue itself.
-	trackerPatience = 250 * time.Millisecond
+	// trackerTimeout is how long a query waits for the tracker before it may read a long queue itself.
+	trackerTimeout = 250 * time.Millisecond
 )
 
 // query is a linearizable lookup in a queue.
@@ -33,8 +33,8 @@ type query struct {
 	renewal bool
 	// scope, if set, lets a renewal's query see a state that is stale outside it.
 	scope *contract.Scope
-	// look runs once if the query succeeds. It must not block or keep the index.
-	look func(*index)
+	// visit runs once if the query succeeds. It must not block or keep the index.
+	visit func(*index)
 }
 
 // query runs q. The size of a queue never fails a renewal or a release.
@@ -76,11 +76,11 @@ func (s *Service) queryAtOnce(ctx context.Context, q query) error {
 		q.answer(id.prefix, resp)
 		return nil
 	}
-	tr, err := s.use(id, nil)
+	tr, err := s.acquireTracker(id, nil)
 	if err != nil {
 		return s.queryStore(ctx, q) // the service is closed, and calls in flight may finish
 	}
-	defer s.unuse(tr, nil)
+	defer s.releaseTracker(tr, nil)
 	tr.long.Store(resp.Count > shortQueue)
 	return tr.query(ctx, q, resp.Header.Revision)
 }
@@ -109,23 +109,23 @@ func (q query) answer(prefix string, resp *pb.RangeResponse) {
 	kvs := slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return q.upTo != 0 && kv.CreateRevision > q.upTo })
 	x := newIndex(entries(prefix, kvs))
 	x.rev = resp.Header.Revision
-	q.look(x)
+	q.visit(x)
 }
 
 // query runs q at revision rev or later. While the tracker is late, its queries read the store one at a time.
 func (tr *tracker) query(ctx context.Context, q query, rev int64) error {
 	tr.restoreEntries(ctx)
-	reached := tr.lookOrWait(q, rev)
+	reached := tr.visitOrWait(q, rev)
 	if reached == nil {
 		return nil
 	}
-	timer := time.NewTimer(trackerPatience)
+	timer := time.NewTimer(trackerTimeout)
 	defer timer.Stop()
 	var slot chan struct{}
 	for {
 		select {
 		case <-reached:
-			if tr.lookOrWait(q, rev) == nil {
+			if tr.visitOrWait(q, rev) == nil {
 				return nil
 			}
 			reached = nil // the tracker cannot get there
@@ -153,8 +153,8 @@ type barrier struct {
 	done chan struct{}
 }
 
-// lookOrWait runs q and returns nil if the tracker has reached rev. Otherwise it returns the channel of a barrier.
-func (tr *tracker) lookOrWait(q query, rev int64) <-chan struct{} {
+// visitOrWait runs q and returns nil if the tracker has reached rev. Otherwise it returns the channel of a barrier.
+func (tr *tracker) visitOrWait(q query, rev int64) <-chan struct{} {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	if tr.kvs != nil && tr.rev >= rev {
@@ -163,7 +163,7 @@ func (tr *tracker) lookOrWait(q query, rev int64) <-chan struct{} {
 			tr.index = newIndex(entries(tr.prefix, slices.SortedFunc(maps.Values(tr.kvs), byKey)))
 		}
 		tr.index.rev = tr.rev
-		q.look(tr.index)
+		q.visit(tr.index)
 		return nil
 	}
 	if tr.next == nil {

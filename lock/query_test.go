@@ -126,9 +126,9 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 			check(e.t, err)
 			var got Queue
 			positions := map[string]int{}
-			check(e.t, e.query(e.ctx(), query{name: "l", renewal: step%2 == 0, look: func(x *index) {
+			check(e.t, e.query(e.ctx(), query{name: "l", renewal: step%2 == 0, visit: func(x *index) {
 				got = x.refusal("l", 0, step%3 != 0).Queue
-				for _, p := range x.places.Items() {
+				for _, p := range x.entries.Items() {
 					positions[p.Key] = x.ahead(p.Place)
 				}
 			}}))
@@ -169,7 +169,7 @@ func TestQueriesDoNotWaitForWatchersWithoutProgress(t *testing.T) {
 			_, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: []byte("unrelated")})
 			check(e.t, err)
 			began := time.Now()
-			if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); !valid || err != nil || time.Since(began) >= trackerPatience {
+			if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); !valid || err != nil || time.Since(began) >= trackerTimeout {
 				e.t.Errorf("valid %v after %v: %v", valid, time.Since(began), err)
 			}
 		}

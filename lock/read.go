@@ -108,8 +108,8 @@ func (s *Service) loadLocal(ctx context.Context, key string) *Standing {
 // otherwise nil. ErrNotHolder means that the token has not been issued yet.
 func (s *Service) find(ctx context.Context, name string, token int64) (e *Standing, err error) {
 	var rev int64
-	err = s.query(ctx, query{name: name, upTo: token, look: func(x *index) {
-		e, rev = cmp.Or(firstWithToken(x.places, token), firstWithToken(x.guards, token)), x.rev
+	err = s.query(ctx, query{name: name, upTo: token, visit: func(x *index) {
+		e, rev = cmp.Or(firstWithToken(x.entries, token), firstWithToken(x.delayKeys, token)), x.rev
 	}})
 	if err == nil && token > rev {
 		return nil, ErrNotHolder

@@ -56,7 +56,7 @@ func (s *Service) RenewLock(ctx context.Context, name, client string, token int6
 // findHolder returns the entry with which a client holds a lock, or ErrNotHolder.
 func (s *Service) findHolder(ctx context.Context, name, client string, token int64, scope *contract.Scope) (e *Standing, err error) {
 	// The lease's clock runs without a quorum of the system shard, so a renewal must not need one.
-	err = s.query(ctx, query{name: name, upTo: token, renewal: true, scope: scope, look: func(x *index) { e = firstWithToken(x.places, token) }})
+	err = s.query(ctx, query{name: name, upTo: token, renewal: true, scope: scope, visit: func(x *index) { e = firstWithToken(x.entries, token) }})
 	if err == nil && (e == nil || e.Client != client || !e.Holds || parked(e.Calls)) {
 		return nil, ErrNotHolder
 	}

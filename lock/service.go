@@ -29,8 +29,8 @@ type Service struct {
 	node  contract.LockNode
 	host  contract.LockHost
 	peers Peers
-	// patience is how long a search for deadlocks waits for another node.
-	patience time.Duration
+	// peerTimeout is how long a search for deadlocks waits for another node.
+	peerTimeout time.Duration
 	// now tells the time, which is passed on and decides nothing.
 	now func() time.Time
 
@@ -59,10 +59,9 @@ type Service struct {
 	tracked map[queueID]*tracker
 	// idleBytes is the estimated memory of the trackers without users.
 	idleBytes int64
-	// clients are the waiters of clients with a name. While there are any, looking says that
-	// somebody looks out for deadlocks among them.
-	clients map[string][]*waiter
-	looking bool
+	// clients has the waiters by client ID. detecting is set while detectDeadlocks runs.
+	clients   map[string][]*waiter
+	detecting bool
 	// silent are the nodes that have a question to answer.
 	silent map[uint64]bool
 	// limits are by shard.
@@ -119,7 +118,7 @@ func New(c Config) *Service {
 	}
 	return &Service{
 		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), tokenFloor: c.TokenFloor,
-		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, patience: c.Patience, now: c.Now, memory: c.Memory,
+		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, peerTimeout: c.Patience, now: c.Now, memory: c.Memory,
 		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, local: c.Local, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}

@@ -97,8 +97,8 @@ type waiter struct {
 	soon   chan struct{}
 	warned bool
 	// turn has room for the one thing that the waiter is told.
-	turn chan turn
-	told bool
+	turn     chan turn
+	notified bool
 }
 
 // Position is how many were before a place at a revision.
@@ -124,10 +124,10 @@ type turn struct {
 	err error
 }
 
-// tell tells the waiter what it waits for. The tracker's mu must be held.
-func (w *waiter) tell(t turn) {
-	if !w.told {
-		w.told = true
+// notify ends a waiter's wait. Only the first call has an effect. The tracker's mu must be held.
+func (w *waiter) notify(t turn) {
+	if !w.notified {
+		w.notified = true
 		w.turn <- t
 	}
 }
@@ -147,9 +147,9 @@ func (tr *tracker) add(w *waiter) {
 		tr.positions++
 	}
 	if tr.err != nil {
-		w.tell(turn{err: tr.err})
+		w.notify(turn{err: tr.err})
 	} else if tr.queue != nil {
-		tr.judge(w)
+		tr.checkWaiter(w)
 		tr.warn()
 		tr.position()
 	}
@@ -167,18 +167,18 @@ func (tr *tracker) remove(w *waiter) {
 	}
 }
 
-// judge tells a waiter what the queue says of it, if anything. mu must be held.
-func (tr *tracker) judge(w *waiter) {
+// checkWaiter notifies a waiter if its entry holds the lock, is gone, or follows its client's own entry. mu must be held.
+func (tr *tracker) checkWaiter(w *waiter) {
 	e := tr.queue.Get(w.key)
 	switch {
 	case e != nil && e.Created == w.created:
 		if e == tr.queue.First() || e.Holds && !w.alone {
-			w.tell(turn{rev: tr.rev})
+			w.notify(turn{rev: tr.rev})
 		} else if own := tr.queue.Get(w.ownKey); own != nil && own.Created < e.Created {
-			w.tell(turn{err: errOwnEntry})
+			w.notify(turn{err: errOwnEntry})
 		}
 	case e != nil && e.Created > w.created, e == nil && w.created <= tr.rev:
-		w.tell(turn{err: ErrLost})
+		w.notify(turn{err: ErrLost})
 	default: // its key is still to come
 	}
 }
@@ -198,7 +198,7 @@ func (tr *tracker) run(ctx context.Context) {
 	tr.memory.release()
 	for _, ws := range tr.waiters {
 		for _, w := range ws {
-			w.tell(turn{err: err})
+			w.notify(turn{err: err})
 		}
 	}
 }
@@ -298,7 +298,7 @@ func (tr *tracker) load(resp *pb.RangeResponse) {
 	tr.long.Store(resp.Count > shortQueue)
 	for _, ws := range tr.waiters {
 		for _, w := range ws {
-			tr.judge(w)
+			tr.checkWaiter(w)
 		}
 	}
 	tr.warn()
@@ -329,11 +329,11 @@ func (tr *tracker) apply(events []*mvccpb.Event) {
 		tr.rev = max(tr.rev, events[len(events)-1].Kv.ModRevision)
 	}
 	for _, ev := range events {
-		tr.judgeAll(string(ev.Kv.Key))
+		tr.checkWaiters(string(ev.Kv.Key))
 	}
-	tr.queue.Advance(func(e *queue.Key) { tr.judgeAll(e.Name) })
+	tr.queue.Advance(func(e *queue.Key) { tr.checkWaiters(e.Name) })
 	if first := tr.queue.First(); first != nil {
-		tr.judgeAll(first.Name)
+		tr.checkWaiters(first.Name)
 	}
 	tr.warn()
 	tr.position()
@@ -387,7 +387,7 @@ func (tr *tracker) position() {
 	before := 0
 	for e := tr.queue.First(); e != nil; e = e.Next() {
 		for _, w := range tr.waiters[e.Name] {
-			if w.moved != nil && w.created == e.Created && !w.told {
+			if w.moved != nil && w.created == e.Created && !w.notified {
 				w.move(Position{before, tr.rev})
 			}
 		}
@@ -400,9 +400,9 @@ func (tr *tracker) position() {
 	}
 }
 
-// judgeAll judges who waits for a key. mu must be held.
-func (tr *tracker) judgeAll(key string) {
+// checkWaiters calls checkWaiter for the waiters of a key. mu must be held.
+func (tr *tracker) checkWaiters(key string) {
 	for _, w := range tr.waiters[key] {
-		tr.judge(w)
+		tr.checkWaiter(w)
 	}
 }

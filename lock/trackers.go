@@ -24,19 +24,19 @@ func trackedBytes(kv *mvccpb.KeyValue) int64 {
 
 // join has a waiter told of its turn in a queue, until leave is called.
 func (s *Service) join(prefix string, w *waiter) (leave func(), err error) {
-	tr, err := s.use(queueID{prefix, w.alone}, w)
+	tr, err := s.acquireTracker(queueID{prefix, w.alone}, w)
 	if err != nil {
 		return nil, err
 	}
 	tr.add(w) // not under s.mu, so that a busy queue delays no other
 	return func() {
 		tr.remove(w)
-		s.unuse(tr, w)
+		s.releaseTracker(tr, w)
 	}, nil
 }
 
-// use returns a queue's tracker, which it starts if necessary. w is nil for a query. The caller must call unuse.
-func (s *Service) use(id queueID, w *waiter) (*tracker, error) {
+// acquireTracker returns a queue's tracker, which it starts if necessary. w is nil for a query. The caller must call releaseTracker.
+func (s *Service) acquireTracker(id queueID, w *waiter) (*tracker, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := context.Cause(s.ctx); err != nil {
@@ -59,17 +59,17 @@ func (s *Service) use(id queueID, w *waiter) (*tracker, error) {
 	if w != nil {
 		w.tr = tr
 		tr.waiting++
-		s.note(w)
+		s.addWaiter(w)
 	}
 	return tr, nil
 }
 
-func (s *Service) unuse(tr *tracker, w *waiter) {
+func (s *Service) releaseTracker(tr *tracker, w *waiter) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w != nil {
 		tr.waiting--
-		s.forget(w)
+		s.removeWaiter(w)
 	}
 	if tr.users--; tr.users > 0 {
 		return

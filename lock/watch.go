@@ -44,13 +44,11 @@ type Event struct {
 // ErrCompacted is returned for a watch from a revision of which not all is known any more.
 var ErrCompacted = errors.New("lock: the requested revision has been compacted")
 
-// Watch hands what happens in a lock's queue from a revision on to tell, all of one revision
-// together and in order, so that another watch may go on from the revision after that. With from
-// 0 it begins with what is there now: each place as queued, and as granted if it has the lock, at
-// the revision of the watch. Otherwise it begins with nothing, at the revision before from. It
-// returns when ctx ends, or with the error of tell. An idle watch reports its revision, without events,
-// every five seconds.
-func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(rev int64, events []Event) error) error {
+// Watch calls emit with a lock's events from revision from on, once per revision and in order, so that another watch can
+// resume at the next revision. If from is 0, the first call has the current entries as Queued events, and the holders also
+// as Granted. Otherwise it has no events, and the revision before from. An idle watch emits its revision, without events,
+// every five seconds. Watch returns when ctx ends, or with the error of emit.
+func (s *Service) Watch(ctx context.Context, name string, from int64, emit func(rev int64, events []Event) error) error {
 	switch err := checkNames(name, ""); {
 	case err != nil:
 		return err
@@ -67,7 +65,7 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 		return err
 	}
 	v := &viewer{
-		s: s, prefix: prefix, queue: queue.New(nil), places: make(map[string]Event), ends: make(map[string]time.Time), known: resp.Header.Revision,
+		s: s, prefix: prefix, queue: queue.New(nil), entries: make(map[string]Event), ends: make(map[string]time.Time), known: resp.Header.Revision,
 		sizes: make(map[string]int64),
 	}
 	initial := putEvents(entries(prefix, resp.Kvs))
@@ -78,7 +76,7 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, tell func(
 	if from > 0 {
 		there, start = nil, from
 	}
-	p := &progress{watchers: s.clientWatchers(ctx), tell: tell}
+	p := &progress{watchers: s.clientWatchers(ctx), emit: emit}
 	defer p.watchers.Close()
 	if err := p.send(start-1, there); err != nil {
 		return err
@@ -101,8 +99,8 @@ type viewer struct {
 	s      *Service
 	prefix string
 	queue  *queue.Queue
-	// places are those that are there, by key.
-	places map[string]Event
+	// entries are those that are there, by key.
+	entries map[string]Event
 	// known is the revision at which the watch began: what comes later is seen when it happens.
 	known int64
 	// ends is when the leases of holders end at the earliest, by key, as far as that is known.
@@ -125,28 +123,28 @@ func (v *viewer) retain(ctx context.Context, events []*mvccpb.Event) error {
 	return delivery.From(ctx).Retain(v.bytes)
 }
 
-// lookAhead is how long before a holder's lease may end the viewer asks whether it was renewed,
+// ttlCheckMargin is how long before a holder's lease may end the viewer asks whether it was renewed,
 // and how long it waits until it asks again.
-const lookAhead = time.Second
+const ttlCheckMargin = time.Second
 
 // learn asks for the leases of holders that may end soon, and returns when to do so again.
 // So who is gone before that was not gone with the lease.
 func (v *viewer) learn(ctx context.Context) time.Duration {
 	now, next := v.s.now(), progressInterval
 	for e := v.queue.First(); e != nil && e.Holds; e = e.Next() {
-		if v.places[e.Name].Guards {
+		if v.entries[e.Name].Guards {
 			continue
 		}
 		end, ok := v.ends[e.Name]
-		if !ok || end.Sub(now) <= lookAhead {
+		if !ok || end.Sub(now) <= ttlCheckMargin {
 			// What can't be asked is asked again. A lease that was never seen may have been gone
 			// with a release.
-			if left, there, err := v.s.remaining(ctx, v.places[e.Name].Place); err == nil && there {
+			if left, there, err := v.s.remaining(ctx, v.entries[e.Name].Place); err == nil && there {
 				end = now.Add(left)
 				v.ends[e.Name] = end
 			}
 		}
-		next = min(next, max(end.Sub(now)-lookAhead, lookAhead))
+		next = min(next, max(end.Sub(now)-ttlCheckMargin, ttlCheckMargin))
 	}
 	return next
 }
@@ -161,7 +159,7 @@ func putEvents(kvs []*mvccpb.KeyValue) []*mvccpb.Event {
 }
 
 // seeAll sees events of any number of revisions.
-func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, tell func(int64, []Event) error) error {
+func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, emit func(int64, []Event) error) error {
 	if err := v.retain(ctx, events); err != nil {
 		return err
 	}
@@ -170,8 +168,8 @@ func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, tell func(i
 		for n < len(events) && events[n].Kv.ModRevision == rev {
 			n++
 		}
-		if told := v.see(ctx, events[:n], rev); len(told) > 0 {
-			if err := tell(rev, told); err != nil {
+		if out := v.see(ctx, events[:n], rev); len(out) > 0 {
+			if err := emit(rev, out); err != nil {
 				return err
 			}
 		}
@@ -181,47 +179,47 @@ func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, tell func(i
 }
 
 // see sees what changed in the queue by a revision, and returns what there is to tell of it.
-func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (told []Event) {
+func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (out []Event) {
 	for _, ev := range events {
 		key := string(ev.Kv.Key)
 		if of, ok := strings.CutSuffix(key, reasonSuffix); ok && ev.Type == mvccpb.Event_PUT && v.queue.Get(of) != nil {
-			p := v.places[of]
+			p := v.entries[of]
 			p.Reason = queue.EntryOf(ev.Kv).Reason
-			v.places[of] = p
+			v.entries[of] = p
 		}
 		if asEntryEvent(v.prefix, ev).Type == mvccpb.Event_DELETE {
-			if e := v.queue.Get(key); e != nil && !v.places[key].Guards {
-				told = append(told, v.gone(ctx, e, rev))
+			if e := v.queue.Get(key); e != nil && !v.entries[key].Guards {
+				out = append(out, v.gone(ctx, e, rev))
 			}
 			v.queue.Delete(key, ev.Kv.ModRevision)
-			delete(v.places, key)
+			delete(v.entries, key)
 			delete(v.ends, key)
 			continue
 		}
 		p := Event{Kind: Queued, Place: placeOf(ev.Kv), Entry: queue.EntryOf(ev.Kv)}
 		if v.queue.Get(key) == nil && !p.Guards {
-			told = append(told, p)
+			out = append(out, p)
 		}
-		if was := v.places[key]; was.Lease != p.Lease || was.TTL != p.TTL {
+		if was := v.entries[key]; was.Lease != p.Lease || was.TTL != p.TTL {
 			delete(v.ends, key)
 		}
-		v.places[key] = p
+		v.entries[key] = p
 		v.queue.Put(ev.Kv)
 	}
 	v.queue.Advance(func(e *queue.Key) {
-		if p := v.places[e.Name]; !p.Guards {
+		if p := v.entries[e.Name]; !p.Guards {
 			p.Kind = Granted
-			told = append(told, p)
+			out = append(out, p)
 		}
 	})
-	return told
+	return out
 }
 
 // gone returns what there is to tell of a place that was deleted by a revision. A lease that is
 // there, or can't have ended yet, did not take it along. One that is not there any more, though
 // it was when the watch asked last, has ended.
 func (v *viewer) gone(ctx context.Context, e *queue.Key, rev int64) Event {
-	p := v.places[e.Name]
+	p := v.entries[e.Name]
 	end, learned := v.ends[e.Name]
 	switch {
 	case !e.Holds:

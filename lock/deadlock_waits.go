@@ -15,26 +15,25 @@ const (
 	maxWaits = 16
 	// maxBefore is how many places of a queue are told to be in the way of a wait: the oldest.
 	maxBefore = 128
-	// maxAnswer is how many bytes of names and keys an answer has, but for the last wait of it.
-	maxAnswer = 4 << 20
+	// maxResponse bounds the bytes of names and keys in a response, not counting those of its last client.
+	maxResponse = 4 << 20
 )
 
-// note takes down that a waiter of a client with a name waits, and begins to look out for
-// deadlocks if it is the first. mu must be held.
-func (s *Service) note(w *waiter) {
+// addWaiter registers a waiter that has a client ID, and starts deadlock detection if necessary. mu must be held.
+func (s *Service) addWaiter(w *waiter) {
 	if w.client == "" {
 		return
 	}
 	w.tr.named++
 	s.clients[w.client] = append(s.clients[w.client], w)
-	if !s.looking {
-		s.looking = true
-		s.tracking.Go(s.lookOut)
+	if !s.detecting {
+		s.detecting = true
+		s.tracking.Go(s.detectDeadlocks)
 	}
 }
 
-// forget takes back what note took down. mu must be held.
-func (s *Service) forget(w *waiter) {
+// removeWaiter undoes addWaiter. mu must be held.
+func (s *Service) removeWaiter(w *waiter) {
 	if w.client == "" {
 		return
 	}
@@ -61,7 +60,7 @@ func (s *Service) Waits(clients []string) []deadlock.Wait {
 	size := 0
 	for _, client := range clients {
 		waiters := s.waitersOf(client)
-		if len(waiters) > maxWaits || len(waiters) > 0 && size > maxAnswer {
+		if len(waiters) > maxWaits || len(waiters) > 0 && size > maxResponse {
 			all = append(all, deadlock.Wait{Client: client})
 			continue
 		}
@@ -115,14 +114,13 @@ func (tr *tracker) before(e *queue.Key) (all []deadlock.Before) {
 	return all
 }
 
-// inTheWay returns the holders of queues in which calls waited here the last time that it was called,
-// and wait now, maxAsked at most; and whether any call of a client with a name waits. If none does,
-// nobody looks out for deadlocks any more.
-func (s *Service) inTheWay() (clients []string, waiting bool) {
+// blockingClients returns up to maxAsked holders of the queues that have had local waiters since its previous call.
+// waiting is false if no waiter has a client ID, and the caller must then stop deadlock detection.
+func (s *Service) blockingClients() (clients []string, waiting bool) {
 	var trackers []*tracker
 	s.mu.Lock()
-	s.looking = len(s.clients) > 0
-	waiting = s.looking
+	s.detecting = len(s.clients) > 0
+	waiting = s.detecting
 	// In no order, so that those beyond the bound are looked at another time.
 	for _, tr := range s.tracked {
 		if tr.seen {

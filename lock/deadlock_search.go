@@ -72,8 +72,8 @@ func (q *search) unasked(clients []string) (rest []string) {
 	return rest
 }
 
-// ask asks all nodes side by side what clients wait for, this one too. A node that can't be
-// asked, or lets the service's patience end, is left out from then on.
+// ask queries all nodes concurrently, including this one, for the waits of clients. A node that fails or exceeds
+// peerTimeout is excluded from the rest of the search.
 func (q *search) ask(clients []string) {
 	type answer struct {
 		node  uint64
@@ -90,7 +90,7 @@ func (q *search) ask(clients []string) {
 		})
 	}
 	q.waits = append(q.waits, q.s.Waits(clients)...)
-	late := time.NewTimer(q.s.patience)
+	late := time.NewTimer(q.s.peerTimeout)
 	defer late.Stop()
 	var answered []uint64
 	for range q.nodes {

@@ -15,18 +15,16 @@ import (
 )
 
 const (
-	// lookEvery is how often a node looks for deadlocks while clients wait there. Who waits for less
-	// than that causes no search.
-	lookEvery = 300 * time.Millisecond
-	// maxProof bounds the time that it takes to prove that places are there, and provedAtATime
-	// how many are proved concurrently on one shard.
-	maxProof      = 5 * time.Second
-	provedAtATime = 64
+	// detectInterval is the time between two searches for deadlocks. A shorter wait causes no search.
+	detectInterval = 300 * time.Millisecond
+	// confirmTimeout bounds confirmEntries, and confirmConcurrency its concurrent reads on one shard.
+	confirmTimeout     = 5 * time.Second
+	confirmConcurrency = 64
 )
 
-// lookOut looks for deadlocks for as long as clients with names wait on this node.
-func (s *Service) lookOut() {
-	beat := time.NewTicker(lookEvery)
+// detectDeadlocks searches for deadlocks periodically, as long as this node has a waiter with a client ID.
+func (s *Service) detectDeadlocks() {
+	beat := time.NewTicker(detectInterval)
 	defer beat.Stop()
 	for {
 		select {
@@ -34,39 +32,36 @@ func (s *Service) lookOut() {
 		case <-s.ctx.Done():
 			return
 		}
-		clients, waiting := s.inTheWay()
+		clients, waiting := s.blockingClients()
 		if !waiting {
 			return
 		}
 		if len(clients) > 0 {
-			s.untangle(clients)
+			s.breakDeadlocks(clients)
 		}
 	}
 }
 
-// untangle looks for deadlocks that clients have part in, and ends the calls of this node that must
-// fail.
-//
-// What nodes believe is late and of different moments. So the places are proved to be there, and then
-// the nodes are asked again. A place never comes back, and neither does a call: what was there
-// the first time and the second was there in between, all of it at the moment of the proof. So at that moment
-// each of them waited for the next, and that lasts until one gives up.
-func (s *Service) untangle(clients []string) {
+// breakDeadlocks finds the deadlocks that involve clients, and fails the victims' calls at this node. The nodes' reports
+// are stale and from different times. So it confirms that the entries exist, and then queries the nodes again. Neither an
+// entry nor a call ever returns, so those in both reports all existed at the time of the confirmation. Each client was
+// then waiting for the next, which lasts until one gives up.
+func (s *Service) breakDeadlocks(clients []string) {
 	first := s.search(s.otherNodes())
 	first.follow(clients)
 	found := slices.DeleteFunc(deadlock.Find(first.waits), func(d deadlock.Deadlock) bool { return len(s.calls(&d)) == 0 })
 	if len(found) == 0 {
 		return
 	}
-	proved := s.proved(found)
+	confirmed := s.confirmEntries(found)
 	again := s.search(first.nodes)
 	again.ask(clientsOf(found))
 	for i := range found {
 		d := &found[i]
-		told, ok := circle(d, proved)
+		cycle, ok := cycleError(d, confirmed)
 		if ok && lasts(d, again.waits) {
 			for _, w := range s.calls(d) {
-				w.tr.end(w, told)
+				w.tr.end(w, cycle)
 			}
 		}
 	}
@@ -104,9 +99,8 @@ func clientsOf(found []deadlock.Deadlock) (clients []string) {
 	return clients
 }
 
-// proved returns the keys of places that deadlocks are made of which are there, by proofs of
-// their shards.
-func (s *Service) proved(found []deadlock.Deadlock) map[deadlock.Place]*mvccpb.KeyValue {
+// confirmEntries reads the queue entries of some deadlocks after read barriers, and returns those that exist.
+func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.Place]*mvccpb.KeyValue {
 	wanted := make(map[deadlock.Place]bool)
 	for _, d := range found {
 		for _, w := range d.Proof {
@@ -116,27 +110,27 @@ func (s *Service) proved(found []deadlock.Deadlock) map[deadlock.Place]*mvccpb.K
 			}
 		}
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, maxProof)
+	ctx, cancel := context.WithTimeout(s.ctx, confirmTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	proved := make(map[deadlock.Place]*mvccpb.KeyValue, len(wanted))
+	confirmed := make(map[deadlock.Place]*mvccpb.KeyValue, len(wanted))
 	byShard := make(map[uint64][]deadlock.Place)
 	for p := range wanted {
 		id := s.shardOf([]byte(p.Key))
 		byShard[id] = append(byShard[id], p)
 	}
 	var shards sync.WaitGroup
-	for _, places := range byShard {
+	for _, entries := range byShard {
 		shards.Go(func() {
 			var g errgroup.Group
-			g.SetLimit(provedAtATime)
-			for _, p := range places {
+			g.SetLimit(confirmConcurrency)
+			for _, p := range entries {
 				g.Go(func() error {
 					resp, err := s.node.Prove(ctx, &pb.RangeRequest{Key: []byte(p.Key)})
 					if err == nil && len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Created {
 						mu.Lock()
 						defer mu.Unlock()
-						proved[p] = resp.Kvs[0]
+						confirmed[p] = resp.Kvs[0]
 					}
 					return nil // what is not proved is looked for again
 				})
@@ -145,20 +139,19 @@ func (s *Service) proved(found []deadlock.Deadlock) map[deadlock.Place]*mvccpb.K
 		})
 	}
 	shards.Wait()
-	return proved
+	return confirmed
 }
 
-// circle returns what the caller is told of a deadlock, if all places that it is made of are
-// proved.
-func circle(d *deadlock.Deadlock, proved map[deadlock.Place]*mvccpb.KeyValue) (*DeadlockError, bool) {
+// cycleError returns the error for a deadlock's victim, or false unless all of its entries are confirmed.
+func cycleError(d *deadlock.Deadlock, confirmed map[deadlock.Place]*mvccpb.KeyValue) (*DeadlockError, bool) {
 	for _, w := range d.Proof {
-		if proved[w.Place] == nil || slices.ContainsFunc(w.Before, func(b deadlock.Before) bool { return proved[b.Place] == nil }) {
+		if confirmed[w.Place] == nil || slices.ContainsFunc(w.Before, func(b deadlock.Before) bool { return confirmed[b.Place] == nil }) {
 			return nil, false
 		}
 	}
 	e := &DeadlockError{}
 	for _, w := range d.Cycle {
-		e.Cycle = append(e.Cycle, Waiting{w.Client, w.Lock, w.Created, queue.EntryOf(proved[w.Place]).Asked})
+		e.Cycle = append(e.Cycle, Waiting{w.Client, w.Lock, w.Created, queue.EntryOf(confirmed[w.Place]).Asked})
 	}
 	return e, true
 }
@@ -176,5 +169,5 @@ func lasts(d *deadlock.Deadlock, later []deadlock.Wait) bool {
 func (tr *tracker) end(w *waiter, why *DeadlockError) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	w.tell(turn{err: why})
+	w.notify(turn{err: why})
 }
