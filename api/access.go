@@ -12,25 +12,23 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// anyone in a list of origins or hosts stands for all.
+// anyone is the wildcard in a list of origins or hosts.
 const anyone = "*"
 
-// access is what every HTTP request passes first: old paths, the host that it asks
-// for, and the origin of the page that made it. A browser sends some requests, and opens
-// websockets, before it asks what a page may do, and only keeps answers from it; so what
-// pages of other origins ask of the API is refused.
+// access is the first handler of the client ports. It rewrites /v3beta paths and checks the Host and Origin headers.
+// Browsers open WebSockets and send some requests without a CORS preflight, and only hide the response from the page.
+// So access rejects API requests from origins that are not allowed.
 type access struct {
-	// hosts are those that are let in; none at all lets all in.
+	// hosts lists the allowed hosts. An empty list allows all.
 	hosts []string
-	// origins are those whose pages are let in; none at all lets in only those that were
-	// served where the request goes.
+	// origins lists the allowed origins. An empty list allows only same-origin API requests.
 	origins []string
-	// users is nil where a certificate's common name is nobody's name.
+	// users is nil unless the common names of client certificates identify users.
 	users contract.Users
 	next  http.Handler
 }
 
-// ServeHTTP judges a request and passes it on.
+// ServeHTTP rejects a request or passes it to the next handler.
 func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok {
 		r.URL.Path = "/v3/" + rest
@@ -68,8 +66,8 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.next.ServeHTTP(w, r)
 }
 
-// sameOrigin tells whether a page's origin is where its request goes. Who serves pages and
-// the API may have TLS end before it, and name the port that browsers leave out.
+// sameOrigin reports whether origin names the request's host. It ignores the scheme and a default port, because a proxy
+// may terminate TLS and add the port that browsers omit.
 func sameOrigin(r *http.Request, origin string) bool {
 	u, err := url.Parse(origin)
 	if err != nil || u.Host == "" {
@@ -82,13 +80,13 @@ func sameOrigin(r *http.Request, origin string) bool {
 	return ok && u.Port() == "" && strings.EqualFold(u.Host+":"+port, r.Host)
 }
 
-// isAPI tells whether a request is to one of the JSON APIs, whose calls are their callers'.
+// isAPI reports whether a request is for one of the JSON APIs, which act with the caller's permissions.
 func isAPI(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.Path, "/v3/") || strings.HasPrefix(r.URL.Path, locksPath)
 }
 
-// namesUser tells whether a request to the gateway comes with a certificate that
-// names a user: the gateway's calls would not be that user's.
+// namesUser reports whether an API request has a client certificate that identifies a user. The JSON gateway cannot
+// pass that identity on.
 func (a *access) namesUser(r *http.Request) (bool, error) {
 	if a.users == nil || r.TLS == nil || !isAPI(r) {
 		return false, nil
@@ -102,13 +100,12 @@ func (a *access) namesUser(r *http.Request) (bool, error) {
 	}), nil
 }
 
-// allows tells whether a list lets name in. A name that is not in the list, even
-// anyone, is let in only by a list that lets in all.
+// allows reports whether a list is empty, has the wildcard or contains name. The name "*" is not a wildcard.
 func allows(list []string, name string) bool {
 	return len(list) == 0 || slices.Contains(list, anyone) || slices.Contains(list, name)
 }
 
-// hostname returns the host that a request asks for, without its port.
+// hostname returns a request's Host header without the port.
 func hostname(r *http.Request) string {
 	host, _, err := net.SplitHostPort(r.Host)
 	if err != nil {

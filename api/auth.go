@@ -20,7 +20,7 @@ type authService struct {
 	gate    *gate
 	headers headers
 	rules   *rules
-	// cost is what a password's hash costs.
+	// cost is the bcrypt cost.
 	cost      int
 	passwords *passwordWork
 	log       *slog.Logger
@@ -28,8 +28,7 @@ type authService struct {
 
 var _ pb.AuthServer = (*authService)(nil)
 
-// change has users or roles changed for the caller. Whether the caller may is
-// judged where the change applies.
+// change proposes a change of users or roles. The system shard checks the caller's permissions at apply.
 func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*pb.ResponseHeader, error) {
 	return checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.ResponseHeader, error) {
 		id := auth.From(ctx)
@@ -45,7 +44,7 @@ func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*p
 	})
 }
 
-// read answers from the newest users and roles. r is for the limit of size alone.
+// read builds a response from the auth state after a read barrier. r is used only to check the request's size.
 func read[Response any](
 	ctx context.Context, s *authService, r *pb.InternalRaftRequest, respond func(*auth.State, auth.Identity) (Response, error),
 ) (Response, error) {
@@ -62,7 +61,7 @@ func read[Response any](
 	})
 }
 
-// AuthEnable begins to check requests.
+// AuthEnable enables authentication.
 func (s *authService) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
 	header, err := s.change(ctx, &pb.InternalRaftRequest{AuthEnable: r})
 	if err != nil {
@@ -71,7 +70,7 @@ func (s *authService) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (
 	return &pb.AuthEnableResponse{Header: header}, nil
 }
 
-// AuthDisable ceases to check requests.
+// AuthDisable disables authentication.
 func (s *authService) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
 	header, err := s.change(ctx, &pb.InternalRaftRequest{AuthDisable: r})
 	if err != nil {
@@ -80,7 +79,7 @@ func (s *authService) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest)
 	return &pb.AuthDisableResponse{Header: header}, nil
 }
 
-// AuthStatus tells whether requests are checked, to anyone.
+// AuthStatus reports whether authentication is enabled. It needs no permission.
 func (s *authService) AuthStatus(ctx context.Context, r *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
 	return read(ctx, s, &pb.InternalRaftRequest{AuthStatus: r},
 		func(users *auth.State, _ auth.Identity) (*pb.AuthStatusResponse, error) {
@@ -90,8 +89,7 @@ func (s *authService) AuthStatus(ctx context.Context, r *pb.AuthStatusRequest) (
 		})
 }
 
-// Authenticate gives a token for a password. The password must still have been the
-// right one when the token was there.
+// Authenticate issues a token for a password. It starts over if the auth state changes before the token is issued.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	for {
 		users, err := s.users.ConfirmUsers(ctx)
@@ -122,8 +120,7 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 
 // hash returns the hash of a password for a caller who may set one.
 func (s *authService) hash(ctx context.Context, password string) (string, error) {
-	// The order is the one in which etcd finds the faults, without hashing for
-	// those who may not ask for it.
+	// These checks are in etcd's order. They come first so that an unauthorized caller costs no hash.
 	if err := auth.CheckPassword(password); err != nil {
 		return "", toStatus(err)
 	}
@@ -154,7 +151,7 @@ func (s *authService) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*p
 	return &pb.AuthUserAddResponse{Header: header}, nil
 }
 
-// UserGet tells the roles of a user.
+// UserGet returns the roles of a user.
 func (s *authService) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb.AuthUserGetResponse, error) {
 	return read(ctx, s, &pb.InternalRaftRequest{AuthUserGet: r},
 		func(users *auth.State, id auth.Identity) (*pb.AuthUserGetResponse, error) {
@@ -189,7 +186,7 @@ func (s *authService) UserDelete(ctx context.Context, r *pb.AuthUserDeleteReques
 	return &pb.AuthUserDeleteResponse{Header: header}, nil
 }
 
-// UserChangePassword gives a user another password, or a hash that the client made.
+// UserChangePassword sets a user's password, which the client may have hashed.
 func (s *authService) UserChangePassword(
 	ctx context.Context, r *pb.AuthUserChangePasswordRequest,
 ) (*pb.AuthUserChangePasswordResponse, error) {
@@ -238,7 +235,7 @@ func (s *authService) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (*p
 	return &pb.AuthRoleAddResponse{Header: header}, nil
 }
 
-// RoleGet tells the permissions of a role.
+// RoleGet returns the permissions of a role.
 func (s *authService) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.AuthRoleGetResponse, error) {
 	return read(ctx, s, &pb.InternalRaftRequest{AuthRoleGet: r},
 		func(users *auth.State, id auth.Identity) (*pb.AuthRoleGetResponse, error) {
@@ -273,7 +270,7 @@ func (s *authService) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteReques
 	return &pb.AuthRoleDeleteResponse{Header: header}, nil
 }
 
-// RoleGrantPermission gives a role a right to a range.
+// RoleGrantPermission grants a role a permission on a key range.
 func (s *authService) RoleGrantPermission(
 	ctx context.Context, r *pb.AuthRoleGrantPermissionRequest,
 ) (*pb.AuthRoleGrantPermissionResponse, error) {
@@ -284,7 +281,7 @@ func (s *authService) RoleGrantPermission(
 	return &pb.AuthRoleGrantPermissionResponse{Header: header}, nil
 }
 
-// RoleRevokePermission takes the rights to a range from a role.
+// RoleRevokePermission revokes a role's permissions on a key range.
 func (s *authService) RoleRevokePermission(
 	ctx context.Context, r *pb.AuthRoleRevokePermissionRequest,
 ) (*pb.AuthRoleRevokePermissionResponse, error) {

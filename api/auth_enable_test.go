@@ -22,9 +22,9 @@ type knownUsers = Users
 type laggingUsers struct {
 	knownUsers
 
-	// leaderless makes every proof fail, and learned ends the lag.
+	// leaderless makes every confirmation fail, and learned ends the lag.
 	leaderless, learned atomic.Bool
-	// paused blocks every proof.
+	// paused blocks every confirmation.
 	paused atomic.Bool
 }
 
@@ -151,7 +151,7 @@ func TestFurtherWatchesWaitForNoLeader(t *testing.T) {
 	}
 }
 
-// heldProofs blocks each proof until the test gives its result.
+// heldProofs blocks each confirmation of the auth state until the test gives its result.
 type heldProofs struct {
 	knownUsers
 

@@ -13,32 +13,27 @@ import (
 
 // These interfaces are released and cannot change. The services call their counterparts in internal/contract.
 
-// Store is the keyspace as the KV service sees it. The router implements it.
-// Requests have passed validation; the context says whose they are. Response headers carry the revision alone;
-// the services add cluster, member and term. An error is a sentinel of a lower
-// package or the context's; errors.go turns it into etcd's code and text.
+// Store is the keyspace behind the KV service. The router implements it. Requests are already validated, and the
+// context has the caller's identity. Response headers have only the revision; the services add cluster, member and
+// term. Errors are context errors or sentinels of lower packages, which errors.go maps to etcd's codes and texts.
 type Store interface {
 	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// RangeStream hands the answer to emit in chunks whose kvs stay below about
-	// maxBytes; header, more and count travel with the last one.
+	// RangeStream passes the response to emit in chunks of up to about maxBytes. The last has Header, More and Count.
 	RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
 	Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error)
 	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
-	// Txn runs a transaction. One that only reads is answered without a Raft
-	// entry.
+	// Txn runs a transaction. A read-only one needs no Raft entry.
 	Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
 	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)
 
-	// RangeInShard is Range of the newest keys of one shard, behind a proof of that shard
-	// alone.
+	// RangeInShard reads the current keys of one shard, after a read barrier of only that shard.
 	RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// LeaseRenewAhead renews a lease whose home has a key, and leaves the proof to what that shard applies
-	// later: until then proved answers nothing, and afterwards it is RangeInShard of a moment behind the
-	// call. A ttl of 0 says that nothing was renewed.
+	// LeaseRenewAhead renews a lease that the shard of key owns, without a read barrier. proved returns nil until that
+	// shard has applied a later proposal, which confirms the leader. It then reads like RangeInShard, at a time after the
+	// renewal. A ttl of 0 means that nothing was renewed.
 	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 		ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error)
-	// Peek answers a range request from what this node knows at revision least or later,
-	// whoever asks.
+	// Peek is a serializable read at revision least or later. It checks no permissions.
 	Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error)
 	// Divided reports whether the keys of a range lie on several shards.
 	Divided(key, end []byte) bool
@@ -48,8 +43,7 @@ type Store interface {
 type Leases interface {
 	LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
-	// LeaseRenew renews lease id at the moment of the call, then proves
-	// leadership and answers. A TTL of 0 says that there is no such lease.
+	// LeaseRenew renews a lease at once, and responds after confirming leadership. The TTL is 0 if there is no such lease.
 	LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error)
 	LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error)
 	LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error)
@@ -64,44 +58,39 @@ type Watches interface {
 // WatchGroup is the watchers of one client stream. One goroutine calls its
 // methods; Close ends all of the watchers.
 type WatchGroup interface {
-	// Add starts a watcher under an id that is free in the group and returns the
-	// revision for the header of its created answer.
+	// Add starts a watcher with an ID that is unused in the group. It returns the revision for the create response.
 	Add(id int64, o mvcc.WatchOptions) (rev int64)
-	// Remove ends a watcher, of which Poll then returns nothing more; it reports
-	// whether there was one.
+	// Remove ends a watcher, drops its pending events, and reports whether it existed.
 	Remove(id int64) bool
-	// Ready is readable when Poll may have something.
+	// Ready receives a value when Poll may have a batch.
 	Ready() <-chan struct{}
 	// Poll returns the next batch of one of the watchers, or false.
 	Poll() (mvcc.WatchBatch, bool, error)
-	// Progress returns a revision up to which every watcher of the group has
-	// been handed everything; false while one of them lags, starts in the future
-	// or has ended and was not removed, and where there is none. later says that
-	// it is on its way: Ready tells when to ask again.
+	// Progress returns a revision up to which Poll has returned all events of all watchers. ok is false if the group is
+	// empty, or if a watcher lags, starts at a future revision, or has ended and was not removed. If later is set, the
+	// revision is pending and Ready signals when to retry.
 	Progress() (rev int64, ok, later bool)
-	// ProgressOf is Progress of the watcher id alone: neither a sibling that lags
-	// nor one with a future start is in its way.
+	// ProgressOf is Progress for one watcher, regardless of the others.
 	ProgressOf(id int64) (rev int64, ok, later bool)
 	Close()
 }
 
-// Users is the users and roles as the services see them. The router implements it.
+// Users provides the auth state: users and roles. The router implements it.
 type Users interface {
-	// Users returns those that this node knows. Once they have been returned, no
-	// request passes any more that was checked against older ones.
+	// Users returns this node's auth state. From then on, no request succeeds that was authorized under an older one.
 	Users(ctx context.Context) (*auth.State, error)
-	// ProveUsers proves that those returned by Users are still the newest, where requests are
-	// checked. router.ErrOutdated says that they are not.
+	// ProveUsers confirms that a state from Users is still current, if auth is enabled. It returns router.ErrOutdated if
+	// there is a newer one.
 	ProveUsers(ctx context.Context, users *auth.State) error
-	// ConfirmUsers returns the newest.
+	// ConfirmUsers returns the auth state after a read barrier.
 	ConfirmUsers(ctx context.Context) (*auth.State, error)
-	// ChangeUsers makes one change, as the sender in r's header.
+	// ChangeUsers changes users or roles on behalf of the user in r's header.
 	ChangeUsers(ctx context.Context, r *pb.InternalRaftRequest) error
-	// Login has a simple token made of prefix for a user whose password was right.
+	// Login issues a simple token that starts with prefix. The caller has verified the user's password.
 	Login(ctx context.Context, user, prefix string) (token string, err error)
 }
 
-// Cluster is what the services tell of the nodes. Placement implements it.
+// Cluster provides the cluster's identity, leader, members and alarms.
 type Cluster interface {
 	// ClusterID and MemberID never change while the process runs.
 	ClusterID() uint64
@@ -119,22 +108,22 @@ type Cluster interface {
 	ClearAlarm(ctx context.Context, member uint64, a pb.AlarmType) ([]*pb.AlarmMember, error)
 }
 
-// Membership is the nodes of the cluster, and the changes of them.
+// Membership lists and changes the cluster's members.
 type Membership interface {
-	// IsLearner reports whether this node does not vote, and so serves little.
+	// IsLearner reports whether this node is a learner, which rejects most requests.
 	IsLearner() bool
 	// Members lists the nodes. A linearizable list is confirmed by the system
 	// shard's leader first.
 	Members(ctx context.Context, linearizable bool) ([]*pb.Member, error)
-	// AddMember, PromoteMember, RemoveMember and UpdateMember change the members, if that is safe. Their errors are
-	// those of package system. An error of ctx leaves open whether the change is made.
+	// AddMember, PromoteMember, RemoveMember and UpdateMember change the membership if that is safe. They return the errors
+	// of package system. After a context error, the outcome is unknown.
 	AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error)
 	PromoteMember(ctx context.Context, id uint64) error
 	RemoveMember(ctx context.Context, id uint64) error
 	UpdateMember(ctx context.Context, id uint64, peerURLs []string) error
 }
 
-// NodeStatus is what Maintenance.Status tells of this node beside its header.
+// NodeStatus has this node's sizes and Raft indexes for a Status response.
 type NodeStatus struct {
 	// DBSize and DBSizeInUse are the logical sizes in bytes of all retained versions and of the
 	// current ones, each with the leases. The first is not below the second.
@@ -150,13 +139,13 @@ var ErrNotMoved = errors.New("api: leadership transfer timed out")
 // ErrCannotLead is returned for a member that has no vote in the system shard.
 var ErrCannotLead = errors.New("api: the member cannot lead")
 
-// Maintenance is the node's own business: state, hashes, backup.
+// Maintenance provides this node's status, hashes and backups.
 type Maintenance interface {
 	Status() NodeStatus
-	// ReadOwn proves that what this node holds can be read. It waits for no other node.
+	// ReadOwn checks that the local replicas are readable. It waits for no other node.
 	ReadOwn(ctx context.Context) error
-	// DBSize is the logical size in bytes of all retained versions and of the leases, what
-	// the quota counts. It is asked for before every write, so it must be cheap.
+	// DBSize is the logical size in bytes of all retained versions and leases, which the quota limits. It is called before
+	// every write, so it must be cheap.
 	DBSize() int64
 	// Revision is an issued revision that this node knows; it may lag. Lease,
 	// alarm and status headers carry it.
@@ -165,10 +154,10 @@ type Maintenance interface {
 	HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error)
 	// Hash hashes the whole state of this node's replica.
 	Hash(ctx context.Context) (uint32, error)
-	// MoveLeader has a member lead the system shard, and the data shards that this node
-	// leads. ErrNotMoved says that it did not take over in time.
+	// MoveLeader transfers the leadership of the system shard, and of the data shards that this node leads, to a member. It
+	// returns ErrNotMoved after a timeout.
 	MoveLeader(ctx context.Context, member uint64) error
-	// Defragment gives space of removed versions back to the disk.
+	// Defragment reclaims the disk space of compacted versions.
 	Defragment(ctx context.Context) error
 	// WriteSnapshot writes a backup of the whole keyspace at one revision in the
 	// format of docs/design/storage.md, without padding and without checksum.

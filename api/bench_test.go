@@ -37,8 +37,7 @@ func BenchmarkHandler(b *testing.B) {
 	}
 }
 
-// BenchmarkKeepAlive shows the cost of a keepalive over a socket, for numbers of
-// them under way at a time.
+// BenchmarkKeepAlive measures a keepalive over a socket, with different numbers in flight.
 func BenchmarkKeepAlive(b *testing.B) {
 	for _, depth := range []int{1, 16, 256} {
 		b.Run(fmt.Sprint("depth=", depth), func(b *testing.B) {

@@ -34,7 +34,7 @@ type limiter struct {
 	lastExchange atomic.Uint64
 }
 
-// budgetedCall is the context of a call or stream, with its parts of the budgets.
+// budgetedCall is the context of a call or stream, with its budget reservations.
 type budgetedCall struct {
 	context.Context //nolint:containedctx // a derived context
 
@@ -42,7 +42,7 @@ type budgetedCall struct {
 	// conn is nil if it is unknown, and exchange is nil unless the call came by HTTP.
 	conn     *conn
 	exchange *exchange
-	// size is that of the request, if it is above budget.FreeBytes.
+	// size is the request's size in bytes if that exceeds budget.FreeBytes, and otherwise 0.
 	size          int64
 	request, slot budget.Grant
 	meter         budget.Meter

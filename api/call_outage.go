@@ -18,7 +18,7 @@ type outage struct {
 	shards []uint64
 }
 
-// checkLeaders updates the outage.
+// checkLeaders refreshes the list of shards without a leader.
 func (l *limiter) checkLeaders() {
 	o := &outage{config: l.config, system: l.config.Backend.Cluster.Leader() == 0}
 	if c := l.config; c.Leaderless != nil && c.ShardsOfRange != nil && c.ShardOfLease != nil {

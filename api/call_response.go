@@ -43,15 +43,15 @@ func (c *budgetedCall) build(ctx context.Context, req any, handler grpc.UnaryHan
 	return resp, err
 }
 
-// buildUntilReserved runs a read whose final size is not known beforehand. A response without room is dropped and
-// built again.
+// buildUntilReserved runs a read whose size is not known beforehand. If the response does not fit the memory budget, it
+// drops the response, waits for memory and reads again.
 func (c *budgetedCall) buildUntilReserved(ctx context.Context, req any, handler grpc.UnaryHandler) (resp any, err error) {
 	err = c.meter.Run(ctx, func() error {
 		built, err := handler(ctx, req)
 		if err != nil {
 			return err
 		}
-		c.meter.Restart() // the response takes the place of the keys that were read
+		c.meter.Restart() // the response's reservation replaces that of the keys that were read
 		if err = c.meter.Charge(ctx, int64(messageSize(built))); err == nil {
 			resp = built
 		}
@@ -60,8 +60,9 @@ func (c *budgetedCall) buildUntilReserved(ctx context.Context, req any, handler 
 	return resp, toStatus(err)
 }
 
-// reserveResult reserves the response of a call that cannot be repeated. Without room it is sent all the same, because
-// the call has taken effect. A refused acquire has not, and its list of holders can be long, so an error replaces it.
+// reserveResult reserves memory for the response of a call that cannot be repeated. If the budget is full, the response
+// is still sent, because the call has taken effect. A refused acquire has had none and may list many holders, so it
+// fails instead.
 func (c *budgetedCall) reserveResult(ctx context.Context, resp any) error {
 	err := c.meter.Charge(ctx, int64(messageSize(resp)))
 	if r, ok := resp.(*latchkeyv1.AcquireResponse); err == nil || !ok || r.GetAcquired() {
@@ -73,7 +74,7 @@ func (c *budgetedCall) reserveResult(ctx context.Context, resp any) error {
 	return toStatus(err)
 }
 
-// attachReservation ties the call's reservation to its last response, and returns the value to give to gRPC.
+// attachReservation moves the call's memory reservation to its last response, and returns the value to give to gRPC.
 func (c *budgetedCall) attachReservation(resp any) any {
 	message, ok := resp.(proto.Message)
 	if c.meter.Budget() == nil || !ok {

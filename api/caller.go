@@ -34,7 +34,7 @@ func remoteOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil && p.Addr.Network() != "bufconn" {
 		return hostOf(p.Addr.String())
 	}
-	// Earlier elements are the client's own claims.
+	// Earlier elements come from the client and cannot be trusted.
 	chain := strings.Join(metadata.ValueFromIncomingContext(ctx, forwardedFor), ",")
 	return strings.TrimSpace(chain[strings.LastIndexByte(chain, ',')+1:])
 }

@@ -22,8 +22,7 @@ type clusterService struct {
 
 var _ pb.ClusterServer = (*clusterService)(nil)
 
-// MemberList lists the nodes. Its header has no revision, like that of every
-// answer of this service.
+// MemberList lists the members. As in all responses of this service, the header has no revision.
 func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, toStatus(err)
@@ -38,7 +37,7 @@ func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest
 	return &pb.MemberListResponse{Header: s.headers.of(0), Members: members}, nil
 }
 
-// MemberAdd takes a member in, whose node is to be started then.
+// MemberAdd adds a member, whose node the operator starts afterwards.
 func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	urls, err := types.NewURLs(r.GetPeerURLs())
 	if err != nil {
@@ -59,13 +58,13 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	return &pb.MemberAddResponse{Header: s.headers.of(0), Member: added, Members: members}, nil
 }
 
-// MemberRemove removes a member, if enough stay.
+// MemberRemove removes a member, if enough members remain for a quorum.
 func (s *clusterService) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	header, members, err := s.change(ctx, func() error { return s.cluster.RemoveMember(ctx, r.GetID()) })
 	if err != nil {
 		return nil, err
 	}
-	members = slices.DeleteFunc(members, func(m *pb.Member) bool { return m.GetID() == r.GetID() }) // as its own node tells it
+	members = slices.DeleteFunc(members, func(m *pb.Member) bool { return m.GetID() == r.GetID() }) // a removed node may still list itself
 	return &pb.MemberRemoveResponse{Header: header, Members: members}, nil
 }
 
@@ -80,7 +79,7 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 	return &pb.MemberUpdateResponse{Header: header, Members: members}, nil
 }
 
-// MemberPromote has a learner vote.
+// MemberPromote makes a learner a voter.
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	header, members, err := s.change(ctx, func() error { return s.cluster.PromoteMember(ctx, r.GetID()) })
 	if err != nil {
@@ -89,7 +88,7 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 	return &pb.MemberPromoteResponse{Header: header, Members: members}, nil
 }
 
-// change carries a change out that root may make, and lists the members as this node knows them then.
+// change applies a membership change, which requires root, and returns this node's member list afterwards.
 func (s *clusterService) change(ctx context.Context, apply func() error) (*pb.ResponseHeader, []*pb.Member, error) {
 	if err := s.gate.require(ctx, needRootToChange); err != nil {
 		return nil, nil, err

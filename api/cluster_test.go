@@ -20,7 +20,7 @@ func TestMembersOfOne(t *testing.T) {
 	}
 }
 
-// Answers have the members after the change, and headers without a revision.
+// Responses list the members after the change, and their headers have no revision.
 func TestChangesOfMembers(t *testing.T) {
 	r := start(t, nil)
 	ctx := t.Context()
@@ -52,7 +52,7 @@ func TestRefusedChangesOfMembers(t *testing.T) {
 	wantStatus(t, err, codes.NotFound, "etcdserver: member not found")
 }
 
-// A node that does not vote answers serializable ranges, its status and backups alone.
+// A learner serves only serializable ranges, Status and backups.
 func TestLearnerServesLittle(t *testing.T) {
 	r := start(t, nil)
 	ctx := t.Context()

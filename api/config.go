@@ -21,7 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// The values in force where Config leaves them at zero, etcd's.
+// The defaults for zero fields of Config. They equal etcd's.
 const (
 	DefaultMaxTxnOps        = 128
 	DefaultMaxRequestBytes  = 3 << 19 // 1.5 MiB
@@ -35,17 +35,15 @@ const (
 )
 
 const (
-	// minProgressInterval is the shortest interval of progress notices.
+	// minProgressInterval is the shortest interval between watch progress notifications.
 	minProgressInterval = 100 * time.Millisecond
-	// messageOverhead is how much larger than the largest request a message may
-	// be, in bytes.
+	// messageOverhead is the number of bytes by which a gRPC message may exceed MaxRequestBytes.
 	messageOverhead = 512 << 10
 )
 
-// Config is what a Server is made of. Every layer below is required but Peers and Leaders; of the rest
-// zero means etcd's default.
+// Config configures a Server. Zero values select etcd's defaults.
 type Config struct {
-	// The layers below.
+	// The backend. Each of these is required, here or in Backend.
 	Store       Store
 	Leases      Leases
 	Watches     Watches
@@ -54,7 +52,7 @@ type Config struct {
 	Users       Users
 	// Backend is for Latchkey's own server. Its fields that are not nil replace those above.
 	Backend contract.Backend
-	// Peers are the other nodes, whose calls may wait for locks; nil where there are none.
+	// Peers gives deadlock detection access to the waiters of other nodes. It is nil if there are no other nodes.
 	Peers lock.Peers
 	// Leaders provides the hints for routing clients; nil sends none.
 	Leaders Leaders
@@ -67,9 +65,10 @@ type Config struct {
 	ShardsOfRange func(key, end []byte) []uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
-	// Stranded is router.Router.Stranded. If it is nil, lock streams report every slow read barrier as lag.
+	// Stranded reports whether a shard's slow read barrier is due to this node, as in a partition. If it is nil, lock streams
+	// report every slow read barrier as lag.
 	Stranded func(ctx context.Context, shard uint64) bool
-	// TokenFloor is lock.Config.TokenFloor.
+	// TokenFloor returns the revision of the last restore or rollback. No acquire returns a lower token. It may be nil.
 	TokenFloor func() int64
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.
 	Budgets *budget.Set
@@ -78,18 +77,16 @@ type Config struct {
 	// Mounts are further services, served by gRPC and under /api/v1.
 	Mounts []mount.Service
 
-	// Tokens issues and knows the tokens of users. Required.
+	// Tokens issues and verifies auth tokens. Required.
 	Tokens auth.Tokens
-	// BcryptCost is what a password's hash costs. Zero: auth.DefaultCost.
+	// BcryptCost is the cost of password hashes. Zero: auth.DefaultCost.
 	BcryptCost int
-	// CertificateUsers is set where the common name of a client's verified
-	// certificate is a user's name.
+	// CertificateUsers makes the common name of a verified client certificate identify a user.
 	CertificateUsers bool
 
-	// Log receives what an operator should know. Required.
+	// Log is the server's logger. Required.
 	Log *slog.Logger
-	// Metrics registers the server's metrics, and /metrics serves all that is in
-	// it. Required.
+	// Metrics is the registry for the server's metrics. /metrics serves all of it. Required.
 	Metrics *prometheus.Registry
 	// SnapshotDir is ignored: a backup uses no disk space.
 	SnapshotDir string
@@ -98,8 +95,7 @@ type Config struct {
 	MaxTxnOps int
 	// MaxRequestBytes bounds the size of a request, in bytes.
 	MaxRequestBytes int
-	// MaxConcurrentStreams bounds the calls of one connection at a time. Zero:
-	// unbounded.
+	// MaxConcurrentStreams bounds the concurrent calls of one connection. Zero: unbounded.
 	MaxConcurrentStreams uint32
 	// QuotaBytes bounds the logical size of all retained versions. Zero:
 	// DefaultQuotaBytes; negative: no bound.
@@ -107,34 +103,30 @@ type Config struct {
 	// Tenants enforces the tenant quotas. It may be nil.
 	Tenants *tenant.Enforcer
 
-	// ElectionTimeout is the time after which a shard without its leader elects
-	// another. The shortest lease and the patience of streams that require a
-	// leader follow from it.
+	// ElectionTimeout is Raft's election timeout. It determines the minimum lease TTL, and how long streams that require a
+	// leader stay open without one.
 	ElectionTimeout time.Duration
 	// RequestTimeout bounds the read that /health makes.
 	RequestTimeout time.Duration
-	// ProgressInterval is the time between the progress notices of an idle watch,
-	// at least 100 ms; less is raised to that.
+	// ProgressInterval is the time between the progress notifications of an idle watch. It is raised to at least 100 ms.
 	ProgressInterval time.Duration
 
 	// PingMinTime is the shortest time between two pings of a client; one that
 	// pings more often is disconnected.
 	PingMinTime time.Duration
-	// PingInterval is the time without traffic after which a client is pinged,
-	// PingTimeout how long its answer is waited for.
+	// PingInterval is the idle time after which the server pings a client. PingTimeout bounds the wait for the reply.
 	PingInterval, PingTimeout time.Duration
 
 	// DisableGateway leaves out the JSON APIs, under /v3 and /api/v1.
 	DisableGateway bool
-	// AllowedOrigins are the origins, "*" for all, whose pages may use the JSON APIs and read
-	// HTTP answers beside those that come from where they ask.
+	// AllowedOrigins are the CORS origins that may use the JSON APIs and read HTTP responses; "*" allows all. Same-origin
+	// requests are always allowed.
 	AllowedOrigins []string
-	// AllowedHosts are the host names that HTTP requests without TLS may ask for. None
-	// at all, or "*" among them, stands for all.
+	// AllowedHosts are the allowed Host headers of HTTP requests without TLS. An empty list or "*" allows all.
 	AllowedHosts []string
 	// EnablePprof serves /debug/pprof.
 	EnablePprof bool
-	// ExtensiveMetrics adds histograms of the time that calls take.
+	// ExtensiveMetrics adds latency histograms of gRPC calls.
 	ExtensiveMetrics bool
 	// LockMetrics, if set, are the lock metrics that the node's shards report to. The server registers them.
 	LockMetrics *lockmetrics.Metrics
@@ -147,8 +139,7 @@ type Config struct {
 	CallTracing func(stream context.Context) (handler stats.Handler, share float64)
 }
 
-// withDefaults returns the configuration with its zeros filled in, or an error
-// that names every fault.
+// withDefaults returns the configuration with defaults filled in, or an error that names every invalid field.
 func (c Config) withDefaults() (Config, error) {
 	adaptBackend(&c)
 	if err := c.validate(); err != nil {
@@ -217,8 +208,7 @@ func (c Config) validate() error {
 	return nil
 }
 
-// shortestLease is the shortest time to live that is granted, in seconds: one and
-// a half election timeouts, rounded up.
+// shortestLease returns the minimum lease TTL in seconds: 1.5 election timeouts, rounded up.
 func (c Config) shortestLease() int64 {
 	return int64(math.Ceil((c.ElectionTimeout * 3 / 2).Seconds()))
 }

@@ -10,7 +10,7 @@ const (
 	// A renewal is slow if it takes minSlowRenewal, and slowFactor times as long as the fastest recent one. So
 	// high-latency links are not congestion.
 	minSlowRenewal, slowFactor = 100 * time.Millisecond, 4
-	// baselineWindow is how long the fastest renewal counts, to within a factor of two.
+	// baselineWindow is the period in which the fastest renewal is tracked. The last two periods give the baseline.
 	baselineWindow = time.Minute
 	// congestedExcess is by how many the slow renewals must outnumber the others.
 	congestedExcess = 32

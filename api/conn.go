@@ -18,8 +18,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
-// waitPerConn is how long a listener may wait for room for each connection that it has admitted. So it works off
-// its backlog at 500 connections a second or more.
+// waitPerConn is how long a listener at the connection limit may wait, per connection that it has admitted. So it
+// drains its accept backlog at 500 connections a second or more.
 const waitPerConn = 2 * time.Millisecond
 
 // connections are the open client connections of a server.
@@ -50,7 +50,7 @@ func newConnections(budgets *budget.Set) *connections {
 	return cs
 }
 
-// admit adds a connection, in place of another if necessary. It reports whether there was room.
+// admit adds a connection, and evicts another if necessary. It reports whether there was room.
 func (cs *connections) admit(c *conn) bool {
 	var victim *conn
 	cs.mu.Lock()
@@ -156,13 +156,13 @@ type conn struct {
 	// name identifies the connection in budgets.
 	name, host string
 	opened     time.Time
-	// onlyHTTP2 is set during a TLS handshake where the client offers nothing else.
+	// onlyHTTP2 is set during the TLS handshake if the client offers HTTP/2 but not HTTP/1.1.
 	onlyHTTP2 bool
 	// login is the last valid token that the connection sent.
 	login atomic.Pointer[login]
 	// holder is set once the connection has asked for a lease or a lock, or made an urgent call, so it probably holds leases.
 	holder atomic.Bool
-	// polls is set once the connection has opened a lock stream as the Go client of release 1.0 does.
+	// polls is set once the connection has opened a lock stream like the Go client of release 1.0, which polls its entries.
 	polls atomic.Bool
 	// calls counts the calls, streams and transfers in flight. lastCall is when the first began or one last
 	// ended, in nanoseconds after opened, or 0.
@@ -198,14 +198,14 @@ func (c *conn) end() {
 
 func (c *conn) touch() { c.lastCall.Store(max(1, int64(time.Since(c.opened)))) }
 
-// Read counts progress.
+// Read counts the bytes read, for stall detection.
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.read.Add(int64(n))
 	return n, err
 }
 
-// Write counts progress, also in the middle of a large write.
+// Write counts the bytes written, for stall detection. It splits a large write so that its progress shows.
 func (c *conn) Write(p []byte) (written int, err error) {
 	c.offered.Add(int64(len(p)))
 	for written < len(p) && err == nil {

@@ -12,13 +12,13 @@ const (
 	minIdle = time.Second
 	// holderIdle replaces minIdle for the connection of a holder, which over HTTP is idle between renewals.
 	holderIdle = time.Minute
-	// otherHostsPart is the part of the limit that one host must leave to others, because its connections may all be pinned.
+	// One host must leave 1/otherHostsPart of the connection limit to others, because its own may be impossible to evict.
 	otherHostsPart = 16
 	// evicted is added to the pins of an evicted connection, so that no call can begin.
 	evicted = math.MinInt64 / 2
 )
 
-// pin keeps the call's connection from being evicted until unpin. It returns false if it is too late.
+// pin keeps the call's connection from being evicted until unpin. It returns false if it is already evicted.
 func (c *budgetedCall) pin() bool {
 	c.pinned = c.conn != nil && c.conn.pins.Add(1) > 0
 	return c.pinned || c.conn == nil
@@ -38,9 +38,9 @@ type evictionCost int
 const (
 	costsNothing evictionCost = iota
 	costsWatch
-	// costsWait is a wait for a lock, or an unfinished transfer.
+	// costsWait means that eviction interrupts a lock wait or a transfer.
 	costsWait
-	// costsRenewal is the connection on which a holder would renew next.
+	// costsRenewal means that a lock holder would have to reconnect for its next renewal.
 	costsRenewal
 )
 
@@ -53,7 +53,7 @@ type evictable struct {
 	siblings int
 }
 
-// or returns the one to evict first: an idle one, or else the cheapest of the host that has most.
+// or returns the connection to evict first: an idle one, or else the cheapest of the host with the most connections.
 func (e evictable) or(other evictable) evictable {
 	if e.conn == nil || other.conn == nil {
 		return cmp.Or(e, other)
@@ -88,7 +88,7 @@ func (cs *connections) evictLocked(host string, among candidates) *conn {
 }
 
 // victimLocked returns the connection to evict for a new one from host, or nil. A host with more than half of the limit
-// replaces only its own. Those of holders are spared unless they take half of the limit, as leaked ones may.
+// evicts only its own. Lock holders' connections are spared unless they exceed half of the limit, as leaked ones may.
 func (cs *connections) victimLocked(host string, among candidates) *conn {
 	var ordinary, holder evictable
 	now, holders, onlyOwn := time.Now(), 0, cs.hosts[host] > cs.limit/2

@@ -46,7 +46,7 @@ type kvCalls interface {
 // BatchShard accepts no shard, so all writes are single.
 func (adaptedStore) BatchShard([]byte) (uint64, bool) { return 0, false }
 
-// Write adds puts.
+// Write serves puts itself, and passes other writes to the adapter that package lock shares.
 func (s adaptedStore) Write(ctx context.Context, b contract.Batch) {
 	if r, ok := b.Writes[0].Request.(*pb.PutRequest); ok {
 		b.Writes[0].Finish(s.Put(ctx, r))
@@ -64,12 +64,12 @@ type adaptedLeases struct {
 	dataLeaders
 }
 
-// LeaseRenew carries admit.
+// LeaseRenew passes admit in the context, because the released method has no such parameter.
 func (l adaptedLeases) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	return l.Leases.LeaseRenew(contract.Carry(ctx, admit), id)
 }
 
-// LeaseRenewBatch declines everything.
+// LeaseRenewBatch renews nothing, so the caller falls back to single renewals.
 func (adaptedLeases) LeaseRenewBatch(context.Context, []int64) []int64 { return nil }
 
 type adaptedWatches struct{ watches Watches }
@@ -86,7 +86,7 @@ type releasedUsers = Users
 
 type adaptedUsers struct{ releasedUsers }
 
-// ProveAuthDisabled is ProveUsers.
+// ProveAuthDisabled falls back to ProveUsers.
 func (u adaptedUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
 	return true, u.ProveUsers(ctx, users)
 }
@@ -132,7 +132,7 @@ type (
 // fallbacks has the methods that a released Leases, Cluster or Maintenance may lack.
 type fallbacks struct{}
 
-// KnowsDataLeader knows none, so only the system shard's leader counts.
+// KnowsDataLeader returns false, so only the system shard's leader counts.
 func (fallbacks) KnowsDataLeader() bool { return false }
 
 // ConfirmAlarms assumes that the node does not lag.
@@ -147,10 +147,10 @@ func (fallbacks) AwaitCaughtUp(context.Context) error { return nil }
 // OwnKey returns the lowest key.
 func (fallbacks) OwnKey() []byte { return []byte{0} }
 
-// PeekRevision knows no revision.
+// PeekRevision returns 0, for an unknown revision.
 func (fallbacks) PeekRevision() int64 { return 0 }
 
-// ClusterRevision never has a result, so events have no age.
+// ClusterRevision blocks until ctx ends, so lock events report no age.
 func (fallbacks) ClusterRevision(ctx context.Context) (int64, error) {
 	<-ctx.Done()
 	return 0, ctx.Err()

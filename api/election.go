@@ -55,7 +55,7 @@ func (s *electionService) Proclaim(
 	return resp, nil
 }
 
-// Leader tells who leads.
+// Leader returns the current leader of an election.
 func (s *electionService) Leader(
 	ctx context.Context, r *v3electionpb.LeaderRequest,
 ) (resp *v3electionpb.LeaderResponse, err error) {
@@ -79,7 +79,7 @@ func (s *electionService) Observe(r *v3electionpb.LeaderRequest, stream v3electi
 	})
 }
 
-// Resign gives the leadership up, or a place in the queue.
+// Resign gives up the leadership, or leaves the queue.
 func (s *electionService) Resign(
 	ctx context.Context, r *v3electionpb.ResignRequest,
 ) (resp *v3electionpb.ResignResponse, err error) {
@@ -97,7 +97,7 @@ func (s *electionService) Resign(
 	return resp, nil
 }
 
-// entryOf is the place in the queue that a client names.
+// entryOf returns the queue entry that a leader key identifies.
 func entryOf(k *v3electionpb.LeaderKey) lock.Place {
 	return lock.Place{Key: string(k.GetKey()), Token: k.GetRev(), Lease: k.GetLease()}
 }

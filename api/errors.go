@@ -29,8 +29,8 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Statuses that the services answer by themselves. Clients recognise etcd's
-// errors by their text, so code and text are etcd's.
+// Status errors that the services return directly. Clients recognize etcd's errors by their text, so those keep etcd's
+// code and text.
 var (
 	errEmptyKey                = rpctypes.ErrGRPCEmptyKey
 	errKeyNotFound             = rpctypes.ErrGRPCKeyNotFound
@@ -59,8 +59,7 @@ var (
 	errTooManyRequests = unknown("etcdserver: too many requests")
 	errUnknownMethod   = unknown("etcdserver: unknown method")
 
-	// What a waiter hears whose own key has gone. Lock and Election send every
-	// error as Unknown, with etcd's text.
+	// The errors of a waiter whose queue entry was deleted. Like etcd, Lock and Election send them with code Unknown.
 	errLockLost     = unknown("mutex: session is expired")
 	errCampaignLost = unknown("election: session is expired")
 	errNoLeaderKey  = unknown(`"leader" field must be provided`)
@@ -90,12 +89,10 @@ var (
 	errNoSession     = precondition("latchkey: there is no such session")
 )
 
-// severalShards is what a write over several shards is told that this node does not carry out. Behind
-// it comes where they are divided.
+// severalShards is the error text for a rejected cross-shard transaction. toStatus appends the shard boundary.
 const severalShards = "latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node"
 
-// Reasons of a created answer that refuses the watch. They travel inside the
-// stream, as text.
+// The cancel reasons of a rejected watch. They are sent in the create response, and do not end the stream.
 var (
 	reasonCompacted   = rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted)
 	reasonTooMany     = rpctypes.ErrorDesc(errTooManyRequests)
@@ -103,7 +100,7 @@ var (
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// sentinels says what a client sees of the errors of the layers below.
+// sentinels maps the backend's errors to the status errors that clients see.
 var sentinels = []struct{ is, wire error }{
 	{mvcc.ErrCompacted, rpctypes.ErrGRPCCompacted},
 	{mvcc.ErrFutureRev, rpctypes.ErrGRPCFutureRev},
@@ -163,7 +160,7 @@ var sentinels = []struct{ is, wire error }{
 	{lock.ErrInherited, precondition("latchkey: the session's queue entry predates a restore; release the lock or close the session, and retry")},
 	{lock.ErrOtherMode, precondition("latchkey: the client already holds or awaits this lock with a different mode, permits or of")},
 	{lock.ErrOtherClient, precondition("latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id")},
-	// Lock and Election have texts of etcd's for it.
+	// Lock and Election send errLockLost or errCampaignLost instead.
 	{lock.ErrLost, precondition("latchkey: the client's queue entry was deleted or its lease ended")},
 
 	{raft.ErrTimeout, rpctypes.ErrGRPCTimeout},
@@ -173,16 +170,14 @@ var sentinels = []struct{ is, wire error }{
 	{budget.ErrExhausted, errTooManyRequests},
 	{raft.ErrTooManyRequests, errTooManyRequests},
 	{raft.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
-	// The router tries again by itself. Where its time is over the client may:
-	// nothing was applied.
+	// The router retries these until its deadline. Nothing was applied, so the client may retry too.
 	{mvcc.ErrReplaced, rpctypes.ErrGRPCLeaderChanged},
 	{raft.ErrNotLeader, rpctypes.ErrGRPCLeaderChanged},
 	{raft.ErrNotApplied, rpctypes.ErrGRPCLeaderChanged},
 }
 
-// toStatus turns an error of a layer below into what etcd would send. Context
-// errors pass untouched, gRPC makes Canceled and DeadlineExceeded of them; so
-// does what already is a status. Anything unknown is sent as Unknown.
+// toStatus converts a backend error to the status that etcd would send, or else to Unknown. Status errors pass
+// unchanged. So do context errors, which gRPC converts itself.
 func toStatus(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err
@@ -214,8 +209,8 @@ func toStatus(err error) error {
 	return unknown(err.Error())
 }
 
-// lockStatus is toStatus of what the Locks service answers: a field that can't be is named in the
-// details, and a lease that is not there is a session's.
+// lockStatus is toStatus for the Locks service. It names an invalid field in the details, and reports a missing lease
+// as a missing session.
 func lockStatus(err error) error {
 	var wrong *lock.FieldError
 	switch {
@@ -228,7 +223,7 @@ func lockStatus(err error) error {
 	}
 }
 
-// wrongField is the answer to a request with a field that can't be.
+// wrongField returns the error for a request with an invalid field.
 func wrongField(wrong *lock.FieldError) error {
 	s := status.New(codes.InvalidArgument, "latchkey: "+wrong.Field+" "+wrong.Reason)
 	return withDetails(s, &errdetails.BadRequest{FieldViolations: []*errdetails.BadRequest_FieldViolation{
@@ -236,14 +231,14 @@ func wrongField(wrong *lock.FieldError) error {
 	}})
 }
 
-// deadlocked is the answer to a call that was ended by a deadlock. Names are in the details alone:
-// the text of a status has to be short.
+// deadlocked returns the error for a deadlock victim. Only the details name the clients and locks, because a status
+// message must be short.
 func deadlocked(d *latchkeyv1.Deadlock) error {
 	s := status.Newf(codes.Aborted, "latchkey: deadlock: %d clients wait for each other", len(d.GetCycle()))
 	return withDetails(s, d)
 }
 
-// overQuota is the error of a write that a tenant quota rejects. Only that of a rate has a retry delay.
+// overQuota is the error of a write that a tenant quota rejects. It has a retry delay only if a rate limit was exceeded.
 func overQuota(over *tenant.ExceededError) error {
 	s := status.New(codes.ResourceExhausted, "latchkey: "+over.Error())
 	if over.RetryAfter == 0 {
@@ -265,7 +260,7 @@ func retryDelay(err error) time.Duration {
 	return detailOf[*errdetails.RetryInfo](err).GetRetryDelay().AsDuration()
 }
 
-// withDetails returns a status with details, if they can be told.
+// withDetails returns a status error with details, or without them if they cannot be encoded.
 func withDetails(s *status.Status, details protoadapt.MessageV1) error {
 	if detailed, err := s.WithDetails(details); err == nil {
 		return detailed.Err()
@@ -273,7 +268,7 @@ func withDetails(s *status.Status, details protoadapt.MessageV1) error {
 	return s.Err()
 }
 
-// fieldOf returns the field that an answer names, empty for none.
+// fieldOf returns the invalid field that a status error names, or "".
 func fieldOf(err error) string {
 	if violations := detailOf[*errdetails.BadRequest](err).GetFieldViolations(); len(violations) > 0 {
 		return violations[0].GetField()
@@ -281,7 +276,7 @@ func fieldOf(err error) string {
 	return ""
 }
 
-// detailOf returns the detail of a type in an answer, nil if there is none.
+// detailOf returns a status error's detail of the given type, or nil.
 func detailOf[Detail any](err error) (detail Detail) {
 	for _, d := range status.Convert(err).Details() {
 		if is, ok := d.(Detail); ok {
@@ -291,13 +286,12 @@ func detailOf[Detail any](err error) (detail Detail) {
 	return detail
 }
 
-// precondition is the answer to a caller that does not have, or no longer, what its request says.
+// precondition returns a FailedPrecondition status error.
 func precondition(reason string) error {
 	return status.Error(codes.FailedPrecondition, reason)
 }
 
-// endOf says why the context of a stream has ended: the cause that this server
-// gave, or the context's own error.
+// endOf returns the error of a stream whose context has ended: the server's cancellation cause, or the context's error.
 func endOf(ctx context.Context) error {
 	return toStatus(context.Cause(ctx))
 }
@@ -313,12 +307,12 @@ func lockStreamStatus(err error) error {
 	return toStatus(err)
 }
 
-// unimplemented is the answer of a call that this server knows but cannot serve.
+// unimplemented returns an Unimplemented status error.
 func unimplemented(reason string) error {
 	return status.Error(codes.Unimplemented, reason)
 }
 
-// invalid is the answer to a request of the JSON API that can't be read.
+// invalid returns an InvalidArgument status error.
 func invalid(reason string) error {
 	return status.Error(codes.InvalidArgument, reason)
 }
@@ -333,7 +327,7 @@ func undecodable(err error) error {
 	return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 }
 
-// unknown is an error that etcd sends without a code of its own.
+// unknown returns a status error with code Unknown, which etcd uses for errors that it does not map.
 func unknown(text string) error {
 	return status.Error(codes.Unknown, text)
 }

@@ -20,8 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// TestToStatus checks code and text of every error of the layers below, also where
-// it is wrapped.
+// TestToStatus checks the code and text of every backend error, also if it is wrapped.
 func TestToStatus(t *testing.T) {
 	type row struct {
 		err  error
@@ -122,7 +121,7 @@ func TestToStatus(t *testing.T) {
 	}
 }
 
-// TestOwnStatuses checks code and text of what the services answer by themselves.
+// TestOwnStatuses checks the code and text of the services' own errors.
 func TestOwnStatuses(t *testing.T) {
 	for _, tc := range []struct {
 		err  error

@@ -24,7 +24,7 @@ import (
 const (
 	// exchangeHeader is the metadata that names an HTTP request to the gRPC call that serves it.
 	exchangeHeader = "latchkey-exchange"
-	// bodyCopies is how many times a JSON body counts: the gateway decodes it and encodes it again.
+	// bodyCopies is how many times a JSON body counts in the memory budget: the gateway decodes and re-encodes it.
 	bodyCopies = 2
 	// An HTTP/1 client's disconnect arrives only after its body. So bodyAhead bytes are read before a request is queued,
 	// as over gRPC, and a request with more is refused after maxUnreadWait.
@@ -62,7 +62,7 @@ func (l *limiter) exchangeOf(ctx context.Context) *exchange {
 	if len(ids) == 0 {
 		return nil
 	}
-	found, _ := l.exchanges.Load(ids[len(ids)-1]) // earlier values are the client's own claims
+	found, _ := l.exchanges.Load(ids[len(ids)-1]) // earlier values come from the client and cannot be trusted
 	x, _ := found.(*exchange)
 	return x
 }
@@ -140,7 +140,7 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 
 // readAhead buffers up to n bytes of a request's body, and returns how many there were.
 func readAhead(r *http.Request, n int64) int64 {
-	ahead, _ := io.ReadAll(io.LimitReader(r.Body, n)) // the handler finds the body cut short
+	ahead, _ := io.ReadAll(io.LimitReader(r.Body, n)) // after an error, the handler sees a truncated body
 	r.Body = struct {
 		io.Reader
 		io.Closer

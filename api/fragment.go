@@ -9,15 +9,13 @@ import (
 // eventsField is the field number of events in a WatchResponse.
 const eventsField = 11
 
-// sendFragments sends the events of one answer in pieces of less than maxBytes,
-// all but the last marked as fragments. An event is never split, so a piece with
-// a single event may be larger.
+// sendFragments splits a watch response into messages of less than maxBytes, and sets Fragment in all but the last. An
+// event is never split, so a message with a single event may be larger.
 func sendFragments(resp *pb.WatchResponse, maxBytes int, send func(*pb.WatchResponse) error) error {
 	if len(resp.Events) < 2 || proto.Size(resp) < maxBytes {
 		return send(resp)
 	}
-	// What a piece weighs without events. The last one lacks the mark; like etcd,
-	// the reckoning passes over that.
+	// The size of a fragment without events. As in etcd, it includes the Fragment flag even for the last one.
 	empty := proto.Size(&pb.WatchResponse{Header: resp.Header, WatchId: resp.WatchId, Fragment: true})
 	events := resp.Events
 	for len(events) > 0 {

@@ -11,9 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// TestSendFragments checks the pieces against their rules: together they are the
-// whole, all but the last are marked, each is below the bound or one event, and
-// none could have taken one event more.
+// TestSendFragments checks that the fragments add up to the response, that all but the last have the flag, that each is
+// below the limit or has one event, and that none has room for another event.
 func TestSendFragments(t *testing.T) {
 	testenv.Check(t, func(t *rapid.T) {
 		whole := &pb.WatchResponse{Header: header(rapid.Int64().Draw(t, "rev")), WatchId: rapid.Int64().Draw(t, "id")}

@@ -21,37 +21,34 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// gatewayHeader is what the gateway marks its calls with. Their connection shows
-// the gateway's own certificate, which says nothing of who asks.
+// gatewayHeader is metadata that marks the calls of a JSON gateway. The certificate of such a call is the gateway's,
+// and does not identify the caller.
 const gatewayHeader = "grpcgateway-accept"
 
-// maxChecks bounds how often a call is checked anew because users or roles changed
-// under it. Behind that the client hears of it, and may try again.
+// maxChecks bounds the attempts of a call during which users or roles change. The client then gets the error and may retry.
 const maxChecks = 4
 
-// gate finds out who calls, and sees to it that a call is done for its caller.
+// gate authenticates callers, and authorizes watches and the calls that are not about keys.
 type gate struct {
 	users  contract.Users
 	tokens auth.Tokens
-	// certificates is set where the common name of a client's certificate is a
-	// user's name.
+	// certificates is set if the common name of a client certificate identifies a user.
 	certificates bool
 	log          *slog.Logger
 }
 
-// need is what a call asks of its caller before it is looked at.
+// need is the permission that a call requires before it runs.
 type need struct {
-	// check is nil where nothing is asked.
+	// check tests the permission. It is nil if none is required.
 	check func(*auth.State, auth.Identity) error
-	// newest is set if that is asked of the newest users and roles, which takes a leader.
+	// newest is set if a leader must confirm that the auth state of the check is current.
 	newest bool
 	// changes is set for a call that changes the cluster. It waits for a quorum anyway, so it never assumes that
 	// auth is disabled.
 	changes bool
 }
 
-// What calls need. Calls on keys are open to anyone, since the store checks the
-// rights to them.
+// The permissions that calls require. Calls on keys use needNothing, because the backend checks key permissions.
 var (
 	needNothing = need{}
 	needUser    = need{check: (*auth.State).Member}
@@ -60,7 +57,7 @@ var (
 	needRootToChange = need{check: (*auth.State).Admin, newest: true, changes: true}
 )
 
-// identify returns who calls, and the users and roles in force.
+// identify returns this node's auth state and the caller's identity.
 func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error) {
 	users, err := g.users.Users(ctx)
 	if err != nil || !users.Enabled {
@@ -114,7 +111,7 @@ func tokenOf(ctx context.Context) (token string, ok bool) {
 	return "", false
 }
 
-// fingerprint tells tokens apart in the log, where they must not be.
+// fingerprint returns a short hash of a token, because the token itself must not be logged.
 func fingerprint(token string) string {
 	sum := sha256.Sum256([]byte(token))
 	return hex.EncodeToString(sum[:6])
@@ -142,16 +139,15 @@ func commonName(ctx context.Context) (name string, ok bool) {
 	return "", false
 }
 
-// require checks a call that is not about keys. What only root may do is checked against
-// users and roles that are proved to be the newest; without a leader, where nothing can be
-// proved, against those that this node knows, unless it knows that there are newer ones.
+// require authorizes a call that is not about keys. For a call that needs root, a leader confirms that the auth state
+// is current. Without a leader the local state decides, unless this node knows that it is outdated.
 func (g *gate) require(ctx context.Context, needs need) error {
 	_, err := g.required(ctx, needs)
 	return err
 }
 
-// required is require. recheck checks again that what was checked holds: what was read before
-// it is the caller's to hear.
+// required is require, and also returns a function that repeats the confirmation. Data that was read before a
+// successful recheck may be sent to the caller.
 func (g *gate) required(ctx context.Context, needs need) (recheck func() error, err error) {
 	users, id, err := g.identify(ctx)
 	if err == nil {
@@ -172,11 +168,11 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 	return recheck, recheck()
 }
 
-// errUnconfirmed says that nothing tells against users, and that nobody was there to prove them.
+// errUnconfirmed means that no leader confirmed the auth state in time, although it is not known to be outdated.
 var errUnconfirmed = errors.New("cannot confirm that the auth state is current")
 
-// confirm checks a call again that users let pass, until they are proved to be the newest. With auth disabled a call
-// that changes nothing also passes if no leader responds; assumed is then the state that could not be proved.
+// confirm verifies that users, which has authorized a call, is current. If not, it catches up and authorizes the call again.
+// With auth disabled, a call that changes nothing also passes if no leader responds; assumed is then the unconfirmed state.
 func (g *gate) confirm(ctx context.Context, users *auth.State, needs need) (assumed *auth.State, err error) {
 	for attempt := 1; ; attempt++ {
 		confirmed := true
@@ -221,7 +217,7 @@ func (g *gate) checkNewest(ctx context.Context, needs need) error {
 	return needs.check(users, id)
 }
 
-// catchUp waits until this node has the users and roles for which a call was outdated.
+// catchUp waits until this node has the current auth state, if err is router.ErrOutdated.
 func (g *gate) catchUp(ctx context.Context, err error) error {
 	if !errors.Is(err, router.ErrOutdated) {
 		return nil
@@ -230,7 +226,7 @@ func (g *gate) catchUp(ctx context.Context, err error) error {
 	return err
 }
 
-// stillAssumes reports, without asking a leader, whether this node knows nothing that contradicts an assumed state.
+// stillAssumes reports whether an unconfirmed auth state is current as far as this node knows. It contacts no leader.
 func (g *gate) stillAssumes(ctx context.Context, assumed *auth.State) bool {
 	users, err := g.users.Users(ctx)
 	return err == nil && users.Epoch == assumed.Epoch && g.users.ProveUsers(ctx, users) == nil
@@ -263,8 +259,8 @@ func (g *gate) authorizeWatch(ctx context.Context, key, end []byte) watchAuth {
 	}
 }
 
-// checked does a call for its caller. Where the caller's rights changed while it was
-// under way nothing was done, and the call is made again, as if it had come later.
+// checked authenticates the caller, checks needs and runs call with the identity in its context. It retries a call that
+// was rejected, without effect, because the auth state changed meanwhile.
 func checked[Response any](
 	ctx context.Context, g *gate, needs need, call func(context.Context) (Response, error),
 ) (resp Response, err error) {
@@ -292,7 +288,7 @@ func checked[Response any](
 	}
 }
 
-// outdated tells whether another check may come to another result.
+// outdated reports whether err comes from a stale auth state, so that authorizing the call again may succeed.
 func outdated(id auth.Identity, err error) bool {
 	return errors.Is(err, router.ErrOutdated) || errors.Is(err, auth.ErrOldRevision) && !id.Signed
 }

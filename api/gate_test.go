@@ -23,8 +23,7 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// enableUsers makes root and u, with their names as passwords, and has calls
-// checked.
+// enableUsers adds root and u, with their names as passwords, and enables auth.
 func (r *running) enableUsers(tb testing.TB) {
 	tb.Helper()
 	for _, name := range []string{"root", "u"} {
@@ -100,15 +99,15 @@ func TestWhoCalls(t *testing.T) {
 	if _, got, err := g.identify(withCertificates(with(), certificate("cn"))); got != nobody || err != nil {
 		t.Errorf("a certificate where none are asked for: %+v, %v", got, err)
 	}
-	// While nothing is checked even a bad token is nothing.
+	// While auth is disabled, an invalid token is ignored.
 	r.set(func() { off := *r.users; off.Enabled = false; r.users = &off })
 	if _, got, err := g.identify(with("token", "x")); got != nobody || err != nil {
 		t.Errorf("a bad token while nothing is checked: %+v, %v", got, err)
 	}
 }
 
-// A call whose rights changed under it is made again, with a new look at its token,
-// a few times. What the token itself says can't become better.
+// If the auth state changes during a call, the call is authenticated again and retried a few times. A signed token with an
+// old auth revision cannot become valid, so it is not retried.
 func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 	n := newNode(t)
 	unsigned := auth.Identity{User: "u", Known: true}
@@ -149,7 +148,7 @@ func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 	}
 }
 
-// fixedTokens are anybody's.
+// fixedTokens accepts every token.
 type fixedTokens struct {
 	*auth.Simple
 	id auth.Identity
@@ -157,7 +156,7 @@ type fixedTokens struct {
 
 func (f fixedTokens) Identify(string, uint64) (auth.Identity, bool) { return f.id, true }
 
-// Passwords come to the log as hashes, and not at all where there is none.
+// Only password hashes reach the Raft log, and none for a user without a password.
 func TestPasswordsAreHashedFirst(t *testing.T) {
 	r := start(t, nil)
 	var seen []*pb.InternalRaftRequest
@@ -210,7 +209,7 @@ func (r *running) enableUsersByHash(tb testing.TB) {
 	})
 }
 
-// The password must still be the right one when the token is there.
+// The password must still be valid when the token is issued.
 func TestPasswordChangesUnderALogin(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)
@@ -255,7 +254,7 @@ func (r *running) grantRead(t *testing.T, key string) (with, without *auth.State
 	return with, without
 }
 
-// lags makes the node know the newest users only when it has asked for them.
+// lags makes the node see the newest auth state only after a read barrier.
 func (r *running) lags(newest *auth.State) {
 	r.set(func() {
 		r.proving = func(_ context.Context, users *auth.State) error {
@@ -300,7 +299,7 @@ func TestTokenOfALoginAtAnotherNode(t *testing.T) {
 	}
 }
 
-// A node that has not heard yet that a right was taken away lets nobody watch by it.
+// A node that has not applied the revocation of a permission still denies the watch.
 func TestWatchByALostRight(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)
@@ -316,9 +315,8 @@ func TestWatchByALostRight(t *testing.T) {
 	}
 }
 
-// While nothing can be proved a stream's watches go on, what the client asks for next waits
-// its turn, and a watch that can't be proved in time ends the stream so that the client asks
-// elsewhere.
+// While a watch awaits authorization, events are sent and further requests wait. A timeout ends the stream, so that the
+// client tries another node.
 func TestWatchWithoutAProof(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)
@@ -352,8 +350,7 @@ func TestWatchWithoutAProof(t *testing.T) {
 	wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
 }
 
-// Who loses the root role while a backup is made does not get it: it may have what was written
-// since.
+// A user who loses the root role during a backup does not receive it, because it may contain later writes.
 func TestRootLostUnderABackup(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)
@@ -375,8 +372,7 @@ func TestRootLostUnderABackup(t *testing.T) {
 	}
 }
 
-// A node that knows that there are newer users, and reaches nobody who would tell it of them,
-// does nothing by those that it knows.
+// A node that knows its auth state to be outdated, and cannot catch up, authorizes nothing.
 func TestRootKnownToBeOutdated(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)
@@ -391,8 +387,7 @@ func TestRootKnownToBeOutdated(t *testing.T) {
 	wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
 }
 
-// Whoever has lost the root role can do nothing with it, on a node either that has not heard
-// of that. Without a leader a node goes by what it knows.
+// A revoked root role is unusable, even at a lagging node. Without a leader, a node uses its local auth state.
 func TestRootIsProved(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)

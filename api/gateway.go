@@ -22,9 +22,8 @@ import (
 // jsonPerByte is how many bytes of JSON a byte of a message may take.
 const jsonPerByte = 4
 
-// gateway serves etcd's JSON API: it turns a request into a call of the gRPC
-// services, over a connection in the process, and streams into lines of JSON or
-// the messages of a websocket.
+// gateway serves etcd's JSON API by calling the gRPC services over an in-process connection. It sends streams as lines
+// of JSON or as WebSocket messages.
 type gateway struct {
 	mux        *runtime.ServeMux
 	marshaler  runtime.Marshaler
@@ -69,12 +68,11 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 	return g, nil
 }
 
-// ServeHTTP serves one request, or the websocket that it asks for.
+// ServeHTTP serves a request or a WebSocket upgrade.
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) { g.websockets.ServeHTTP(w, r) }
 
-// serve serves one request. A stream's first message is looked at before the
-// stream is opened: afterwards the gateway could not tell the client that it can't
-// read it.
+// serve serves one request. It parses a stream's first message before it opens the stream, because the generated
+// gateway cannot report a malformed message afterwards.
 func (g *gateway) serve(w http.ResponseWriter, r *http.Request) {
 	r = r.WithContext(context.WithValue(r.Context(), responseHeaderKey{}, w.Header()))
 	first := firstOfStream(r)
@@ -111,5 +109,5 @@ func firstOfStream(r *http.Request) proto.Message {
 
 // close closes the gateway's connection, which ends its calls.
 func (g *gateway) close() {
-	_ = g.conn.Close() // fails only where it is closed already
+	_ = g.conn.Close() // fails only if it is already closed
 }

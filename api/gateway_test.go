@@ -232,8 +232,7 @@ func TestGatewayWatch(t *testing.T) {
 	observe.want(`{"error":{"code":14,"message":"etcdserver: server stopped"}}`)
 }
 
-// TestGatewayBrokenBodies checks that what can't be read is refused, and hurts
-// nobody else (5856, 19509).
+// TestGatewayBrokenBodies checks that a malformed body is rejected and affects no other client (5856, 19509).
 func TestGatewayBrokenBodies(t *testing.T) {
 	r := start(t, nil)
 	w := newWeb(t, r)
@@ -352,7 +351,7 @@ func TestGatewayWebsocket(t *testing.T) {
 		"create_revision":"2","mod_revision":"2","version":"1"}}]}}`)
 	say(`{"cancel_request":{"watch_id":"7"}}`)
 	want(`{"result":{"header":` + head(2) + `,"watch_id":"7","canceled":true}}`)
-	// The server's end is the stream's.
+	// Stopping the server ends the stream.
 	stop(r, 10*time.Second)
 	want(`{"error":{"code":14,"message":"etcdserver: server stopped"}}`)
 }
@@ -404,7 +403,7 @@ func TestAccess(t *testing.T) {
 			t.Errorf("%+v: %d, allowed %q", tc, resp.StatusCode, got)
 		}
 	}
-	// By default everybody may ask for everything, but for pages from elsewhere.
+	// By default, all requests are allowed except cross-origin API requests.
 	w = newWeb(t, start(t, nil))
 	resp := w.send(t.Context(), http.MethodOptions, "/v3/kv/put", "", "Host", "evil.example")
 	defer resp.Body.Close()
@@ -422,8 +421,7 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// Pages of other origins use the API only where --cors lets them, by websocket or by what a
-// browser sends unasked.
+// Cross-origin API requests need --cors, including WebSockets and requests without a preflight.
 func TestForeignPages(t *testing.T) {
 	for _, tc := range []struct {
 		origins []string
@@ -494,13 +492,13 @@ func TestWebsocketMessagesAreBounded(t *testing.T) {
 		message, err := c.NextWriter(websocket.TextMessage)
 		check(t, err)
 		for range frames {
-			// It fails where the other side has hung up.
+			// The write fails if the server has closed the connection.
 			if _, err = message.Write(bytes.Repeat([]byte(" "), 2*most/frames)); err != nil {
 				break
 			}
 		}
 		check(t, c.SetReadDeadline(time.Now().Add(time.Minute)))
-		// What the server says of it may be lost when it hangs up.
+		// The server's error may be lost when it closes the connection.
 		var slow net.Error
 		if _, _, err := c.ReadMessage(); err == nil || errors.As(err, &slow) && slow.Timeout() {
 			t.Errorf("more of a message in %d frames is waited for: %v", frames, err)

@@ -6,7 +6,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// headers fills the headers of answers.
+// headers builds response headers.
 type headers struct {
 	cluster contract.Cluster
 	// revision returns an issued revision that this node knows.
@@ -26,8 +26,8 @@ func (h headers) of(rev int64) *pb.ResponseHeader {
 // current returns a header with the newest revision that this node knows.
 func (h headers) current() *pb.ResponseHeader { return h.of(h.revision()) }
 
-// fill completes a header that came from below with a revision alone, or makes
-// one. A revision of zero is replaced by the newest that this node knows.
+// fill adds cluster, member and term to a header from the backend, which may be nil. It replaces a revision of zero by
+// the newest that this node knows.
 func (h headers) fill(rh *pb.ResponseHeader) *pb.ResponseHeader {
 	if rh == nil {
 		return h.current()

@@ -39,7 +39,7 @@ type healthCheck struct {
 	run  func(context.Context) error
 }
 
-// healthResponse is the answer of /health.
+// healthResponse is the body of /health.
 type healthResponse struct {
 	Health string `json:"health"`
 	Reason string `json:"reason"`
@@ -94,7 +94,7 @@ func (h *healthChecks) checkCurrent(ctx context.Context) error {
 	return h.own.AwaitCaughtUp(ctx)
 }
 
-// checkLearner fails where this node does not vote.
+// checkLearner fails if this node is a learner.
 func (h *healthChecks) checkLearner(context.Context) error {
 	if h.cluster.IsLearner() {
 		return errLearner
@@ -105,8 +105,7 @@ func (h *healthChecks) checkLearner(context.Context) error {
 // errLearner has etcd's text.
 var errLearner = errors.New("node is a learner")
 
-// serveHealth answers /health: whether this node serves clients. The parameter
-// exclude passes over an alarm, serializable=true asks for this node alone.
+// serveHealth serves /health. The parameter exclude ignores an alarm, and serializable=true checks only this node.
 func (h *healthChecks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	response := healthResponse{Health: "true"}
@@ -127,10 +126,10 @@ func (h *healthChecks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	}
 	h.success.Inc()
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	_, _ = w.Write(body) // a client that is gone needs no answer
+	_, _ = w.Write(body) // the client may have disconnected
 }
 
-// fault returns why this node does not serve clients, or nothing.
+// fault returns the reason why this node is unhealthy, or "".
 func (h *healthChecks) fault(ctx context.Context, excluded []string, serializable bool) string {
 	for _, a := range h.cluster.Alarms() {
 		if slices.Contains(excluded, a.GetAlarm().String()) {
@@ -197,7 +196,7 @@ func (h *healthChecks) checkCorruption(context.Context) error {
 	return nil
 }
 
-// installGroup serves a group of checks together and each by itself.
+// installGroup adds a route for a group of checks, and one for each check.
 func (h *healthChecks) installGroup(routes routeTable, group string, checks []healthCheck) {
 	routes["/"+group] = onlyGet(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]
@@ -213,8 +212,8 @@ func (h *healthChecks) installGroup(routes routeTable, group string, checks []he
 	}
 }
 
-// serveGroup runs checks, all within the time of one request, and answers. What failed is
-// always named, what passed where the parameter verbose asks for it.
+// serveGroup runs checks within one request timeout. The response lists the results if a check fails or the parameter
+// verbose is set.
 func (h *healthChecks) serveGroup(w http.ResponseWriter, r *http.Request, group string, checks []healthCheck) {
 	ctx, cancel := context.WithTimeoutCause(r.Context(), h.timeout, raft.ErrTimeout)
 	defer cancel()
@@ -242,7 +241,7 @@ func (h *healthChecks) serveGroup(w http.ResponseWriter, r *http.Request, group 
 		report.Reset()
 	}
 	report.WriteString("ok\n")
-	_, _ = w.Write([]byte(report.String())) // a client that is gone needs no answer
+	_, _ = w.Write([]byte(report.String())) // the client may have disconnected
 }
 
 func (h *healthChecks) count(group, name string, value float64, status string) {

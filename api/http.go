@@ -14,10 +14,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/api/console"
 )
 
-// http2Major is the major version of HTTP by which gRPC calls come.
+// http2Major is the major HTTP version that gRPC uses.
 const http2Major = 2
 
-// versions is the answer of /version.
+// versions is the body of /version.
 type versions struct {
 	Server  string `json:"etcdserver"`
 	Cluster string `json:"etcdcluster"`
@@ -55,7 +55,7 @@ func (s *Server) routes() (client, metrics routeTable, err error) {
 	}
 	client["/version"] = onlyGet(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(version) // a client that is gone needs no answer
+		_, _ = w.Write(version) // the client may have disconnected
 	})
 	client["/debug/vars"] = onlyGet(serveVars)
 	if s.config.EnablePprof {
@@ -68,7 +68,7 @@ func (s *Server) routes() (client, metrics routeTable, err error) {
 	return client, metrics, nil
 }
 
-// httpHandlers returns what is served by HTTP of each traffic that has any. Calls of the lock API pass the steps.
+// httpHandlers returns the handler for each Traffic that includes HTTP. Lock API calls pass the interceptors in steps.
 func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors) (map[Traffic]http.Handler, error) {
 	client, metrics, err := s.routes()
 	if err != nil {
@@ -103,8 +103,7 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 	return handlers, nil
 }
 
-// withLocksAPI serves the paths of the lock API, which a mux would clean: names of locks are in them as
-// they are.
+// withLocksAPI routes /api/v1 past mux, whose path cleaning would change lock names such as "/a//b".
 func withLocksAPI(mux, locks http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.EscapedPath(), locksPath) {
@@ -115,8 +114,7 @@ func withLocksAPI(mux, locks http.Handler) http.Handler {
 	})
 }
 
-// counted makes Stop wait for what h serves. net/http waits for no handler whose
-// connection was taken over, as those of websockets are.
+// counted makes Stop wait for the requests that h serves. net/http does not wait for hijacked connections, such as WebSockets.
 func (s *Server) counted(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
@@ -137,7 +135,7 @@ func (s *Server) counted(h http.Handler) http.Handler {
 	})
 }
 
-// onlyGet answers any other method than GET as etcd does.
+// onlyGet rejects methods other than GET, as etcd does.
 func onlyGet(h http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {

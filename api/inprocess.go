@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// inProcess makes calls of the services that are registered with it without a connection: what comes by HTTP is
-// served by the goroutine that has read it. Streams, and calls of other services, go over a connection.
+// inProcess is a gRPC client connection that calls the unary methods of registered services directly, on the goroutine
+// of the HTTP request. Streams and other services use the embedded connection.
 type inProcess struct {
 	grpc.ClientConnInterface
 
@@ -19,7 +19,7 @@ type inProcess struct {
 	methods map[string]method
 }
 
-// method is one of a service.
+// method is a unary method with its service.
 type method struct {
 	service any
 	handler grpc.MethodHandler
@@ -38,8 +38,7 @@ func (c *inProcess) RegisterService(d *grpc.ServiceDesc, service any) {
 	}
 }
 
-// Invoke makes a call, with errors as a connection gives them. The service gets a message of its own, and so does the
-// caller.
+// Invoke makes a unary call. Like a real connection, it copies the request and the response, and returns status errors.
 func (c *inProcess) Invoke(ctx context.Context, name string, request, response any, o ...grpc.CallOption) error {
 	m, ok := c.methods[name]
 	if !ok {

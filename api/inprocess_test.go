@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// What comes by HTTP passes the steps that every call does, and fails as over a connection.
+// An HTTP call passes the interceptors, and fails with the same errors as over a connection.
 func TestCallsInTheProcess(t *testing.T) {
 	r := start(t, nil)
 	w := newWeb(t, r)

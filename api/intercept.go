@@ -75,14 +75,14 @@ func (i *interceptors) options() []grpc.ServerOption {
 	}
 }
 
-// recovered is told of a panic in a handler.
+// recovered logs a handler's panic and returns the error for the client.
 func (i *interceptors) recovered(ctx context.Context, p any) error {
 	i.log.LogAttrs(ctx, slog.LevelError, "a call panicked",
 		slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 	return errPanic
 }
 
-// observation is the start of some unary calls of one method.
+// observation records the metrics and logs of unary calls of one method that started together.
 type observation struct {
 	steps  *interceptors
 	method string
@@ -90,7 +90,7 @@ type observation struct {
 	began  time.Time
 }
 
-// observe starts n calls. The caller must end each.
+// observe counts the start of n calls. The caller must call end once for each.
 func (i *interceptors) observe(method string, n int) observation {
 	series := i.metrics.of(method, nil)
 	series.beginUnary(n)
@@ -119,7 +119,7 @@ func (i *interceptors) logFailure(ctx context.Context, method string, err error)
 	}
 }
 
-// admitCalls checks that this node serves n unary calls like req.
+// admitCalls applies etcd's learner, client version and require-leader checks to n unary calls like req.
 func (i *interceptors) admitCalls(ctx context.Context, req any, n int) error {
 	if i.cluster.IsLearner() && !forLearner(req) {
 		return errForLearner
@@ -164,7 +164,7 @@ func (i *interceptors) admitStream(
 	return handler(srv, &openStream{ServerStream: ss, ctx: ctx})
 }
 
-// forLearner reports whether a node that does not vote answers a request, as etcd's learners do.
+// forLearner reports whether a learner serves a request. The rule is etcd's.
 func forLearner(req any) bool {
 	switch r := req.(type) {
 	case *pb.StatusRequest:
@@ -175,7 +175,7 @@ func forLearner(req any) bool {
 	return false
 }
 
-// admit checks the metadata of n calls of a kind, and counts them.
+// admit validates the client version of n calls, and counts them. kind is "unary" or "stream".
 func (i *interceptors) admit(ctx context.Context, kind string, n int) error {
 	version := noVersion
 	if values := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey); len(values) > 0 {

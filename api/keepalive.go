@@ -18,7 +18,7 @@ import (
 // clientv3 sends keepalives in bursts, half a second apart, and waits another half second before it reopens a
 // stream. A short lease may not survive both pauses, so a timeout ends its stream just after a burst.
 const (
-	// shortTTL is the longest such TTL, in seconds.
+	// shortTTL is the longest TTL, in seconds, for which a stream waits for the next burst before it ends.
 	shortTTL = 2
 	// maxBurstWait bounds the wait for the next burst, and burstTime is how long that burst is served.
 	maxBurstWait = 600 * time.Millisecond
@@ -61,8 +61,7 @@ func newKeepAlive(s *leaseService, stream pb.Lease_LeaseKeepAliveServer) *keepAl
 	}
 }
 
-// run serves the stream until the client ends it, a renewal fails or the stream's
-// context ends. It returns when the last worker has.
+// run serves the stream until the client closes it, a renewal fails or the context ends. It waits for all workers.
 func (k *keepAlive) run() error {
 	ctx, cancel := context.WithCancel(k.stream.Context())
 	defer k.queue.close()
@@ -155,7 +154,7 @@ func (k *keepAlive) start(ctx context.Context, id int64) {
 	}
 }
 
-// finish answers what was read before the client ended its side.
+// finish waits for the pending renewals after the client has closed its side of the stream.
 func (k *keepAlive) finish() error {
 	close(k.work)
 	k.workers.Wait()
@@ -199,7 +198,7 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 // renew renews a lease and sends one response for each of its keepalives. An error ends the stream, even if
 // only one shard is unavailable: this node cannot know whether another one reaches that shard.
 func (k *keepAlive) renew(ctx context.Context, r renewal, admit contract.AdmitFunc) error {
-	// The header is from before the renewal, so the response proves that the lease lived at its revision.
+	// The header predates the renewal, so the lease is known to have been alive at its revision.
 	header := k.service.headers.current()
 	resp, err := k.service.renew(ctx, r.id, admit)
 	switch {

@@ -22,7 +22,7 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 	s := k.service
 	ticker := time.NewTicker(s.election / leaderChecks)
 	defer ticker.Stop()
-	// A stream that starts without a system leader gets no patience.
+	// A stream that starts without a system leader gets no grace period.
 	for missed := maxMissed; ; missed++ {
 		switch {
 		case s.headers.cluster.Leader() != 0:

@@ -48,7 +48,7 @@ type renewalLane struct {
 type renewalQueue struct {
 	// room, of capacity 1, signals that the queue may no longer be full.
 	room chan struct{}
-	// share has the leases that are in requests or renewing.
+	// share is the stream's share of the keepalive budget. It counts the leases in the maps requests and renewing.
 	share *budget.KeepaliveStream
 	// repeats counts keepalives of leases that were already pending. Only the caller of add uses it.
 	repeats int
@@ -65,7 +65,7 @@ type renewalQueue struct {
 	renewing map[int64]int
 	// round is 1 plus the number of calls of stalled.
 	round int
-	// unsent counts toward maxUnsentRepeats.
+	// unsent counts the responses to repeated keepalives that wait to be sent.
 	unsent int
 	// busy and idle count workers.
 	busy, idle int
@@ -92,7 +92,7 @@ func (q *renewalQueue) addUnsent(n int) {
 	q.unsent += n
 }
 
-// close returns the stream's share. All workers must have ended.
+// close releases the stream's share of the budget. All workers must have ended.
 func (q *renewalQueue) close() {
 	for id := range q.renewing {
 		q.requests[id]++

@@ -22,7 +22,7 @@ type kvService struct {
 
 var _ pb.KVServer = (*kvService)(nil)
 
-// Range answers from one revision of the keyspace.
+// Range reads keys at one revision.
 func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if err := checkRange(r); err != nil {
 		return nil, err
@@ -44,8 +44,7 @@ func readAsCaller[Request any](
 	return resp, nil
 }
 
-// RangeStream answers like Range, in chunks of about the size of a large
-// request. The last chunk carries header, more and count.
+// RangeStream is Range in chunks of about MaxRequestBytes. The last chunk has Header, More and Count.
 func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
 	if err := checkRangeStream(r); err != nil {
 		return err
@@ -85,7 +84,7 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 	return contract.WriteOne[*pb.TxnResponse](ctx, s, r, contract.WithinQuota)
 }
 
-// Compact forgets history up to a revision.
+// Compact discards the history before a revision.
 func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	resp, err := checked(ctx, s.gate, needRootToChange, func(ctx context.Context) (*pb.CompactionResponse, error) {
 		if err := s.admit.write(ctx, contract.Single, proto.Size(r), false); err != nil {

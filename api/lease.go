@@ -33,12 +33,12 @@ type leaseService struct {
 
 var _ pb.LeaseServer = (*leaseService)(nil)
 
-// LeaseGrant makes a lease. A time to live below the shortest is raised to it.
+// LeaseGrant grants a lease. It raises a TTL that is below the minimum.
 func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	return s.grant(ctx, r, leaseOverhead)
 }
 
-// grant makes a lease that counts for cost bytes against the quota.
+// grant grants a lease that counts as cost bytes against the quota.
 func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost int) (*pb.LeaseGrantResponse, error) {
 	if err := s.admit.reserve(ctx, contract.Single, cost); err != nil {
 		return nil, err
@@ -77,8 +77,7 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 	return resp, nil
 }
 
-// LeaseTimeToLive tells what is left of a lease. Without one it answers -1
-// seconds, not an error.
+// LeaseTimeToLive returns a lease's remaining TTL, which is -1 if the lease does not exist.
 func (s *leaseService) LeaseTimeToLive(
 	ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 ) (*pb.LeaseTimeToLiveResponse, error) {
@@ -86,7 +85,7 @@ func (s *leaseService) LeaseTimeToLive(
 	return resp, orNoLeader(s.headers.cluster, err)
 }
 
-// timeToLive is LeaseTimeToLive, but reports every timeout as one.
+// timeToLive is LeaseTimeToLive, but never turns a timeout into "no leader".
 func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	resp, err := checked(ctx, s.gate, needUser, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
 		resp, err := s.leases.LeaseTimeToLive(ctx, r)
@@ -114,7 +113,7 @@ func (s *leaseService) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest
 	return resp, nil
 }
 
-// renew renews one lease. One that is not there gets the time to live 0.
+// renew renews one lease. The TTL is 0 if the lease does not exist.
 func (s *leaseService) renew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	return checked(ctx, s.gate, needUser, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 		resp, err := s.leases.LeaseRenew(ctx, id, admit)
@@ -133,8 +132,7 @@ func (s *leaseService) shardOf(id int64) uint64 {
 	return s.shardOfLease(id)
 }
 
-// LeaseKeepAlive renews leases as their ids come in. The answers come in the
-// order in which the renewals are done.
+// LeaseKeepAlive renews leases concurrently, so the responses may be out of order.
 func (s *leaseService) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	return newKeepAlive(s, stream).run()
 }

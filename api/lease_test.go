@@ -119,9 +119,8 @@ func TestKeepAliveHeader(t *testing.T) {
 	diff(t, &pb.LeaseKeepAliveResponse{Header: header(1), ID: 1, TTL: 30}, got)
 }
 
-// TestKeepAliveIndependent checks that a lease which waits for its end holds up no
-// other on the stream, and that everything sent is answered although the client
-// has ended its side.
+// TestKeepAliveIndependent checks that a blocked renewal delays no other on the stream, and that every keepalive gets a
+// response after a half-close.
 func TestKeepAliveIndependent(t *testing.T) {
 	r := start(t, nil)
 	for id := int64(1); id <= 3; id++ {

@@ -35,7 +35,7 @@ func TestMaxConcurrentStreams(t *testing.T) {
 	check(t, err)
 }
 
-// TestTooManyPings checks that a client that pings too often is sent away.
+// TestTooManyPings checks that a client that pings too often is disconnected.
 func TestTooManyPings(t *testing.T) {
 	r := start(t, func(c *Config) { c.PingMinTime = time.Hour })
 	c, err := net.Dial("tcp", r.addr)

@@ -15,8 +15,8 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// FencingTokenHeader names the header of a Lock answer that carries the fencing
-// token: the create revision of the holder's key, in decimal.
+// FencingTokenHeader is the gRPC header of a Lock response that carries the fencing token: the create revision of the
+// holder's key, in decimal.
 const FencingTokenHeader = "latchkey-fencing-token"
 
 // lockService is etcd's Lock service.
@@ -29,8 +29,7 @@ type lockService struct {
 
 var _ v3lockpb.LockServer = (*lockService)(nil)
 
-// Lock returns when the caller holds the lock. The answer's header carries the
-// fencing token.
+// Lock returns when the caller holds the lock. It sends the fencing token in FencingTokenHeader.
 func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
 	err = s.etcdLocks.run(ctx, errLockLost, func(waiting context.Context) error {
 		began := time.Now()
@@ -48,7 +47,7 @@ func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *
 	return resp, nil
 }
 
-// Unlock gives a lock up, or a place in its queue.
+// Unlock releases a lock, or leaves its queue.
 func (s *lockService) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (resp *v3lockpb.UnlockResponse, err error) {
 	err = s.etcdLocks.run(ctx, errLockLost, func(ctx context.Context) error {
 		header, err := s.etcdLocks.locks.Unlock(ctx, r.GetKey())
@@ -61,15 +60,15 @@ func (s *lockService) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (re
 	return resp, nil
 }
 
-// etcdLocks are locks and elections as etcd's services serve them.
+// etcdLocks is the common part of etcd's Lock and Election services.
 type etcdLocks struct {
 	locks   *lock.Service
 	streams *streams
 	headers headers
 }
 
-// run makes a call, which may wait as long as streams run and ends with the server as they
-// do. lost is what a caller hears whose own key has gone.
+// run runs a call that may block indefinitely, and registers it so that Stop cancels it. It returns lost if the
+// caller's queue entry was deleted.
 func (t etcdLocks) run(ctx context.Context, lost error, call func(context.Context) error) error {
 	ctx, done, err := t.streams.open(ctx, false)
 	if err != nil {
@@ -89,8 +88,7 @@ func (t etcdLocks) run(ctx context.Context, lost error, call func(context.Contex
 	}
 }
 
-// etcdLockError is an error as etcd's Lock and Election pass one on: what etcd's client library
-// knows by its text loses its code.
+// etcdLockError changes the code of an error that clientv3 recognizes to Unknown, as etcd's Lock and Election do.
 func etcdLockError(err error) error {
 	var known rpctypes.EtcdError
 	if errors.As(rpctypes.Error(err), &known) {

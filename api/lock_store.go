@@ -9,22 +9,22 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// lockStore is what locks stand on: the services that clients are served by, so that every
-// request is validated, admitted and checked as theirs are.
+// lockStore is the backend of package lock. It calls the KV and Lease services, so that lock operations pass the same
+// authentication and admission as clients' requests.
 type lockStore struct {
 	kv    *kvService
 	lease *leaseService
-	// watches are this node's.
+	// watches checks no permissions.
 	watches contract.Watches
 }
 
-// Write makes writes as the caller.
+// Write passes a batch through the KV service's checks.
 func (s lockStore) Write(ctx context.Context, b contract.Batch) { s.kv.Write(ctx, b) }
 
 // LeaseNear returns a lease ID on the shard of key.
 func (s lockStore) LeaseNear(key []byte) int64 { return s.kv.store.LeaseNear(key) }
 
-// Read serves a query.
+// Read serves a query. It authenticates the caller, unless the result is only for the server's own use.
 func (s lockStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
 	if q.Consistency.Internal() {
 		return s.kv.store.Read(ctx, q)
@@ -47,7 +47,7 @@ func (s lockStore) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAlive
 	return s.lease.renew(ctx, id, nil)
 }
 
-// LeaseRenewAhead renews a lease, and leaves the proof to what is applied later.
+// LeaseRenewAhead renews a lease without a read barrier (see contract.Reader). It and proved authenticate the caller.
 func (s lockStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {
@@ -62,7 +62,7 @@ func (s lockStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	}, err
 }
 
-// LeaseTimeToLive tells what a lease has left.
+// LeaseTimeToLive returns a lease's remaining TTL.
 func (s lockStore) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return s.lease.timeToLive(ctx, r)
 }
@@ -70,7 +70,7 @@ func (s lockStore) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReq
 // Divided reports whether keys lie on several shards.
 func (s lockStore) Divided(key, end []byte) bool { return s.kv.store.Divided(key, end) }
 
-// Prove reads keys of one shard, behind a proof of that shard, for the server itself.
+// Prove reads keys of one shard after a read barrier of that shard, with the server's permissions.
 func (s lockStore) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return s.kv.store.Read(auth.With(ctx, auth.Server), contract.Query{Range: r, Consistency: contract.InShard})
 }

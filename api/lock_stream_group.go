@@ -16,7 +16,7 @@ import (
 const (
 	// maxGroupCalls bounds a group. The stream's batch bounds its bytes.
 	maxGroupCalls = 256
-	// groupsPerWindow is how many groups fit into the window of writes, so that clients still take turns there.
+	// groupsPerWindow is how many groups fit into the budget of in-flight writes, so that clients still share it fairly.
 	groupsPerWindow = 8
 	// maxPreparing bounds the reads before a group's writes. They are local, unless the shard has just left this node.
 	maxPreparing = 100 * time.Millisecond

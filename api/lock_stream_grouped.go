@@ -22,12 +22,12 @@ type groupStart struct {
 	login       keptLogin
 }
 
-// groupedCall is an acquire, release or removal, split at its first write. For a renewal, write has only the outcome.
+// groupedCall is a call in a group, which runs its first write. A renewal has no write, and uses that field for its outcome.
 type groupedCall struct {
 	*groupStart
 
 	call *callmux.Call
-	// request is that of the unary method.
+	// request is the request of the equivalent unary method.
 	request proto.Message
 	write   contract.Write
 	// acquire is set for a prepared acquire, and holds for a prepared release.
@@ -78,7 +78,7 @@ func (c *groupedCall) prepare(ctx context.Context) (err error) {
 
 func (c *groupedCall) declined() bool { return declined(c.write.Err) != "" }
 
-// recordOutcome takes the outcome of the first write, and reports whether resume has nothing to wait for.
+// recordOutcome processes the outcome of the first write, and reports whether resume will return without blocking.
 func (c *groupedCall) recordOutcome() bool {
 	result, _ := c.write.Result.(*lockcmd.Result)
 	if c.acquire == nil && result != nil && result.Status != lockcmd.Applied {

@@ -11,10 +11,10 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// monitorKeyBytes makes a monitor count as much as a watcher with keys of this length, for the stack of its goroutine.
+// monitorKeyBytes is added to a monitor's key length in the watcher budget, to account for its goroutine's stack.
 const monitorKeyBytes = 7 << 10
 
-// monitor returns nil once a linearizable read has missed an entry.
+// monitor returns nil once a linearizable read shows that a queue entry is gone.
 func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err error) {
 	defer func() {
 		if cause := recover(); cause != nil { // no interceptor covers the watcher

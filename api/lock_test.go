@@ -72,7 +72,7 @@ func (r *running) waitForLock(ctx context.Context, tb testing.TB, name string, l
 	return got
 }
 
-// soon returns what comes within the time in which it must have come.
+// soon receives a value, or fails the test after a timeout.
 func soon[T any](tb testing.TB, c <-chan T) T {
 	tb.Helper()
 	var v T
@@ -189,7 +189,7 @@ func TestLockSameKeyAgain(t *testing.T) {
 	}
 }
 
-// A call that waits goes on waiting where the history that it waits in is compacted away.
+// A waiter survives a compaction that overtakes its watch.
 func TestWaitersOutliveCompaction(t *testing.T) {
 	r := start(t, nil)
 	r.grant(t, 0xa, 0xb)
@@ -327,7 +327,7 @@ func TestElection(t *testing.T) {
 	check(t, err)
 	check(t, soon(t, next))
 	wantLeader("next")
-	// What was led before says nothing about what leads now.
+	// The key of a former leader has no effect on the current one.
 	_, err = r.election.Resign(ctx, resign)
 	check(t, err)
 	_, err = r.election.Proclaim(ctx, &v3electionpb.ProclaimRequest{Leader: leader})

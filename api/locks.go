@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// defaultListed is how many locks a page has where the client does not say.
+	// defaultListed is the default page size of List.
 	defaultListed = 100
-	// remainingAtATime bounds the leases that one Get asks for at a time.
+	// remainingAtATime bounds the concurrent TTL lookups of one Get.
 	remainingAtATime = 16
 )
 
@@ -41,10 +41,9 @@ type locksService struct {
 
 var _ latchkeyv1.LocksServer = (*locksService)(nil)
 
-// runLockCall makes a call, which may wait as long as streams run and ends with the server as they
-// do.
+// runLockCall runs a call that may block indefinitely, registers it so that Stop cancels it, and converts its error.
 func runLockCall[Response any](ctx context.Context, s *locksService, call func(context.Context) (Response, error)) (resp Response, err error) {
-	if callmux.From(ctx) == nil { // otherwise it ends with its stream
+	if callmux.From(ctx) == nil { // a call of a lock stream is cancelled with its stream
 		var done func()
 		if ctx, done, err = s.streams.open(ctx, false); err != nil {
 			return resp, err
@@ -82,12 +81,12 @@ func (s *locksService) explainTimeout(err error) error {
 	return withoutLeader(err, s.cluster.Leader() == 0, shards)
 }
 
-// Acquire returns when the client has what it asked for, or its time is over.
+// Acquire returns when the client holds the requested locks, or block_time_ms has passed.
 func (s *locksService) Acquire(ctx context.Context, r *latchkeyv1.AcquireRequest) (*latchkeyv1.AcquireResponse, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return s.acquire(ctx, r, nil) })
 }
 
-// AcquireStream is Acquire that tells the position.
+// AcquireStream is Acquire, and also streams the waiter's queue position.
 func (s *locksService) AcquireStream(
 	r *latchkeyv1.AcquireRequest, stream grpc.ServerStreamingServer[latchkeyv1.AcquireProgress],
 ) error {
@@ -95,7 +94,7 @@ func (s *locksService) AcquireStream(
 		return toStatus(err)
 	}
 	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
-		// A stream that fails is one whose context ends.
+		// Send errors can be ignored, because a failed stream cancels its context.
 		resp, err := s.acquire(ctx, r, func(name string, p lock.Position) {
 			_ = stream.Send(&latchkeyv1.AcquireProgress{Step: &latchkeyv1.AcquireProgress_Position{
 				Position: &latchkeyv1.Position{LockKey: name, Position: int32(p.Before), Revision: p.Revision},
@@ -168,7 +167,7 @@ func (s *locksService) delay(ctx context.Context, q *lock.Queue) (ms, token int6
 	return max(left, time.Second).Milliseconds(), q.Delayed.Token, err
 }
 
-// lockRequestOf returns what a message asks for.
+// lockRequestOf converts an acquire request to the form of package lock.
 func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 	if r.GetLockKey() != "" && len(r.GetKeys()) > 0 {
 		return nil, &lock.FieldError{Field: "keys", Reason: "cannot be combined with lock_key"}
@@ -186,13 +185,13 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 	return req, nil
 }
 
-// millis returns so many milliseconds, or as many as there can be.
+// millis converts milliseconds to a Duration, saturating on overflow.
 func millis(ms int64) time.Duration {
 	const most = math.MaxInt64 / int64(time.Millisecond)
 	return time.Duration(max(-most, min(ms, most))) * time.Millisecond
 }
 
-// Renew extends the time of a lock.
+// Renew renews the lease of a held lock.
 func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*latchkeyv1.RenewResponse, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
 		l, err := s.locks.RenewLock(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
@@ -203,7 +202,7 @@ func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*
 	})
 }
 
-// Release gives a lock back.
+// Release releases one hold of a lock.
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
 		holds, err := s.locks.ReleaseHold(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
@@ -211,7 +210,7 @@ func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest
 	})
 }
 
-// Validate tells whether a token is a holder's.
+// Validate reports whether a fencing token belongs to a current holder.
 func (s *locksService) Validate(ctx context.Context, r *latchkeyv1.ValidateRequest) (*latchkeyv1.ValidateResponse, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
 		valid, holders, err := s.locks.Validate(ctx, r.GetLockKey(), r.GetFencingToken())
@@ -222,7 +221,7 @@ func (s *locksService) Validate(ctx context.Context, r *latchkeyv1.ValidateReque
 	})
 }
 
-// Get tells who has a lock and who waits for it.
+// Get returns a lock's holders and waiters.
 func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latchkeyv1.Lock, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.Lock, error) {
 		q, err := s.locks.Get(ctx, r.GetLockKey())
@@ -248,10 +247,10 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 	})
 }
 
-// List tells of locks, in pages.
+// List returns a page of locks.
 func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*latchkeyv1.ListResponse, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
-		// A cursor may be a name, and not every name is text.
+		// The cursor is base64, because it may be a lock name that is not valid UTF-8.
 		cursor, err := base64.RawURLEncoding.DecodeString(r.GetCursor())
 		if err != nil {
 			return nil, &lock.FieldError{Field: "cursor", Reason: "must come from a previous page"}
@@ -275,7 +274,7 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 	})
 }
 
-// Watch tells what happens to a lock.
+// Watch streams a lock's events.
 func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStreamingServer[latchkeyv1.WatchResponse]) error {
 	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, s.locks.Watch(ctx, r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
@@ -298,7 +297,7 @@ func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStrea
 	return err
 }
 
-// ForceRelease takes a lock from its holder, or a place from who waits.
+// ForceRelease removes a holder or a waiter from a lock's queue.
 func (s *locksService) ForceRelease(
 	ctx context.Context, r *latchkeyv1.ForceReleaseRequest,
 ) (*latchkeyv1.ForceReleaseResponse, error) {
@@ -331,7 +330,7 @@ func (s *locksService) RenewSession(ctx context.Context, r *latchkeyv1.RenewSess
 	})
 }
 
-// CloseSession ends a session with its locks. One that is not there any more is closed.
+// CloseSession ends a session and releases its locks. It is idempotent.
 func (s *locksService) CloseSession(
 	ctx context.Context, r *latchkeyv1.CloseSessionRequest,
 ) (*latchkeyv1.CloseSessionResponse, error) {

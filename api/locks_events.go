@@ -13,13 +13,11 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// lastEventID names the header by which a browser's EventSource, connecting again, tells the last
-// id that it has had.
+// lastEventID is the header in which a reconnecting EventSource sends the last ID that it received.
 const lastEventID = "Last-Event-ID"
 
-// watch sends what happens to a lock as server-sent events. The id is a revision, and comes behind
-// all events of that: who goes on from the id that it has had last misses nothing, and may hear
-// again of a part of a revision.
+// watch sends a lock's events as server-sent events. The ID is a revision, and follows all events of that revision. A
+// client that resumes from its last ID misses nothing, but may receive part of a revision twice.
 func (a *locksAPI) watch(w http.ResponseWriter, r *http.Request, name string) (int, any, error) {
 	from, err := watchFrom(r)
 	if err != nil {
@@ -29,7 +27,7 @@ func (a *locksAPI) watch(w http.ResponseWriter, r *http.Request, name string) (i
 	if err != nil {
 		return 0, nil, err
 	}
-	// With the first message the watch is there.
+	// The first message confirms that the watch has started.
 	resp, err := stream.Recv()
 	if err != nil {
 		return 0, nil, err
@@ -48,7 +46,7 @@ func (a *locksAPI) watch(w http.ResponseWriter, r *http.Request, name string) (i
 		}
 	}
 	if r.Context().Err() == nil {
-		_ = writeEvent(w, "closed", errorOf(lockStatus(err))) // a client that is gone needs no answer
+		_ = writeEvent(w, "closed", errorOf(lockStatus(err))) // the client may have disconnected
 	}
 	return 0, nil, nil
 }

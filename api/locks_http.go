@@ -22,13 +22,12 @@ import (
 )
 
 const (
-	// locksPath is what the paths of the HTTP form begin with.
+	// locksPath is the path prefix of the HTTP lock API and the admin APIs.
 	locksPath = "/api/v1/"
-	// lockPath and watchPath are where a lock is shown and watched; pathKey stands for its name.
+	// lockPath and watchPath are the routes that get and watch a lock. pathKey is the placeholder for its name.
 	lockPath, watchPath = locksPath + "locks/{lock_key}", locksPath + "locks/{lock_key}/watch"
 	pathKey             = "{lock_key}"
-	// maxLocksBody bounds the bytes of a request's body: 64 names, each character escaped, and
-	// all else that a request may have.
+	// maxLocksBody bounds a request body in bytes. It fits 64 fully escaped lock names and all other fields.
 	maxLocksBody = 512 << 10
 )
 
@@ -38,21 +37,21 @@ type locksAPI struct {
 	endpoints []endpoint
 }
 
-// endpoint is one call of the API.
+// endpoint is one route under /api/v1.
 type endpoint struct {
 	method, path string
-	// query are the parameters that it knows.
+	// query lists the allowed query parameters.
 	query []string
-	// request and answer are of the types that it reads and writes, request nil for nothing.
+	// request and response are values of the body types. request is nil if the route takes no body.
 	request, response any
-	// serve serves a request; name is the lock's in the path. What it returns with an error is not
-	// sent. A status of 0 says that the answer is sent already.
+	// serve handles a request; name is the lock name in the path. With an error, the other results are ignored. A status of
+	// 0 means that serve has sent the response itself.
 	serve func(w http.ResponseWriter, r *http.Request, name string) (status int, response any, err error)
 	// code returns the HTTP status for an error. nil stands for httpCode.
 	code func(error) int
 }
 
-// newLocksAPI returns the API of a service.
+// newLocksAPI returns the HTTP API for a client of the Locks service.
 func newLocksAPI(calls latchkeyv1.LocksClient) *locksAPI {
 	a := &locksAPI{calls: calls}
 	a.endpoints = []endpoint{
@@ -71,7 +70,7 @@ func newLocksAPI(calls latchkeyv1.LocksClient) *locksAPI {
 	return a
 }
 
-// posted is an endpoint that reads a body.
+// posted returns a POST endpoint with a JSON body.
 func posted[Request any](path string, response any, call func(context.Context, *Request) (status int, response any, err error)) endpoint {
 	return endpoint{
 		method: http.MethodPost, path: locksPath + path, request: *new(Request), response: response,
@@ -126,8 +125,8 @@ func (a *locksAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// find returns what is at a path, and the name of the lock in it as it is escaped there. Calls come
-// before locks of their names, which can be written with an escaped character.
+// find returns the endpoint for a path, and the escaped lock name in it. Fixed routes take precedence, so a client must
+// escape a character to address a lock named "acquire".
 func (a *locksAPI) find(escaped string) (e *endpoint, name string) {
 	path := escaped
 	key, of := strings.CutPrefix(escaped, locksPath+"locks/")
@@ -145,7 +144,7 @@ func (a *locksAPI) find(escaped string) (e *endpoint, name string) {
 	return nil, ""
 }
 
-// lockName returns the name that is escaped in a path.
+// lockName unescapes a lock name from a path.
 func lockName(key string) (string, error) {
 	name, err := url.PathUnescape(key)
 	if err != nil || !utf8.ValidString(name) {
@@ -154,7 +153,7 @@ func lockName(key string) (string, error) {
 	return name, nil
 }
 
-// checkQuery judges the parameters of a request, each of which is there once.
+// checkQuery rejects unknown, repeated and malformed query parameters.
 func checkQuery(r *http.Request, known []string) error {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -173,15 +172,15 @@ func checkQuery(r *http.Request, known []string) error {
 	return nil
 }
 
-// writeJSON sends an answer.
+// writeJSON sends a JSON response.
 func writeJSON(w http.ResponseWriter, code int, response any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(response) // a client that is gone needs no answer
+	_ = json.NewEncoder(w).Encode(response) // the client may have disconnected
 }
 
-// writeError answers a request that has failed.
+// writeError sends an error response.
 func (e *endpoint) writeError(w http.ResponseWriter, err error) {
 	var tooLarge *http.MaxBytesError
 	if errors.As(err, &tooLarge) {
@@ -202,10 +201,10 @@ func (e *endpoint) writeError(w http.ResponseWriter, err error) {
 	writeJSON(w, code, errorOf(err))
 }
 
-// unauthenticated are the errors that a log-in helps against. etcd has other codes for some.
+// unauthenticated lists the errors that a new login fixes. Not all have the gRPC code Unauthenticated.
 var unauthenticated = []error{rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision}
 
-// httpCode returns the status of HTTP for an error.
+// httpCode returns the HTTP status for an error.
 func httpCode(err error) int {
 	switch {
 	case slices.ContainsFunc(unauthenticated, func(is error) bool { return errors.Is(err, is) }):

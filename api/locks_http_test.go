@@ -28,7 +28,7 @@ func (w *web) ask(method, path, body string, header ...string) (status int, answ
 	return resp.StatusCode, answer
 }
 
-// Requests that can't be are refused with the name of the field.
+// The error for an invalid request names the field.
 func TestLockFields(t *testing.T) {
 	w := newWeb(t, start(t, nil))
 	long := strings.Repeat("x", lock.MaxName+1)
@@ -131,7 +131,7 @@ func TestLockMethods(t *testing.T) {
 	}
 }
 
-// A lock of any name is found at its path, also where a call or a watch has that.
+// Every lock name has a path, even if it collides with a route.
 func TestLockNames(t *testing.T) {
 	w := newWeb(t, start(t, nil))
 	for path, name := range map[string]string{
@@ -153,7 +153,7 @@ func TestLockNames(t *testing.T) {
 	}
 }
 
-// Pages of other origins use the lock API only where --cors lets them.
+// Cross-origin requests to the lock API need --cors.
 func TestLockOrigins(t *testing.T) {
 	const page = "https://page.example"
 	for _, tc := range []struct {
@@ -174,7 +174,7 @@ func TestLockOrigins(t *testing.T) {
 	}
 }
 
-// What fails below is told by its status.
+// Backend errors map to HTTP statuses.
 func TestLockFailures(t *testing.T) {
 	r := start(t, nil)
 	w := newWeb(t, r)
@@ -200,7 +200,7 @@ func TestLockTimeoutsNameShards(t *testing.T) {
 	wantStatus(t, err, codes.Unavailable, "etcdserver: request timed out")
 }
 
-// A watch goes on behind the revision that a browser has had last.
+// A watch resumes after the revision in Last-Event-ID.
 func TestLockEvents(t *testing.T) {
 	r := start(t, nil)
 	w := newWeb(t, r)
@@ -255,7 +255,7 @@ func TestLockEvents(t *testing.T) {
 	}
 }
 
-// Over gRPC the details name the field that can't be.
+// Over gRPC, the details name the invalid field.
 func TestLockFieldsOverGRPC(t *testing.T) {
 	r := start(t, nil)
 	calls := latchkeyv1.NewLocksClient(r.conn)

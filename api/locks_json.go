@@ -8,9 +8,8 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// What the HTTP form of the Locks service reads and writes. Numbers are JSON numbers; a session is
-// no number but a name, the lease's in hex as etcd's tools write it, since not every reader of JSON
-// has numbers of 64 bits.
+// The request and response bodies of the HTTP lock API. Integers are JSON numbers. A session ID is a string, the lease
+// ID in hex as etcdctl prints it, because some JSON parsers lack 64-bit integers.
 
 type acquireJSON struct {
 	LockKey      string   `json:"lock_key"`
@@ -40,7 +39,7 @@ type grantJSON struct {
 	RequestID        string `json:"request_id"`
 }
 
-// acquiredJSON answers an acquire of one lock, whose grant it has, or of several.
+// acquiredJSON is the response to a successful acquire. It embeds the grant of a single lock, or lists those of several.
 type acquiredJSON struct {
 	Acquired bool `json:"acquired"`
 	*grantJSON
@@ -48,7 +47,7 @@ type acquiredJSON struct {
 	Revision int64       `json:"revision"`
 }
 
-// notAcquiredJSON answers an acquire that has waited in vain.
+// notAcquiredJSON is the response to an acquire that did not get the lock in time.
 type notAcquiredJSON struct {
 	Acquired     bool             `json:"acquired"`
 	Code         errorCode        `json:"error_code"`
@@ -134,8 +133,7 @@ type closedJSON struct {
 	Closed bool `json:"closed"`
 }
 
-// errorJSON answers what fails. Field is the field of the request that can't be, Deadlock the clients
-// that wait for each other.
+// errorJSON is an error response. Field names an invalid request field, and Deadlock lists a wait-for cycle.
 type errorJSON struct {
 	Error    string        `json:"error"`
 	Code     errorCode     `json:"error_code"`
@@ -143,7 +141,7 @@ type errorJSON struct {
 	Deadlock []waitingJSON `json:"deadlock,omitempty"`
 }
 
-// waitingJSON is a client in a deadlock. What the caller may not read is left out.
+// waitingJSON is a client in a deadlock. Fields that the caller may not read are omitted.
 type waitingJSON struct {
 	ClientID     string `json:"client_id,omitempty"`
 	LockKey      string `json:"lock_key,omitempty"`
@@ -174,7 +172,7 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 	return m, nil
 }
 
-// sessionID returns the number of a session, which is never 0.
+// sessionID parses a hexadecimal session ID, which must be positive.
 func sessionID(name string) (int64, error) {
 	id, err := strconv.ParseInt(name, 16, 64)
 	if err != nil || id <= 0 {

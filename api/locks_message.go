@@ -7,15 +7,14 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// modes are the modes of package lock as messages have them; none is that of a semaphore, or
-// of who does not say.
+// modes maps lock modes to their protobuf values. The mode is empty for a semaphore, or if the client sets none.
 var modes = map[lock.Mode]latchkeyv1.Mode{
 	"":             latchkeyv1.Mode_MODE_UNSPECIFIED,
 	lock.Exclusive: latchkeyv1.Mode_EXCLUSIVE,
 	lock.Shared:    latchkeyv1.Mode_SHARED,
 }
 
-// eventKinds are the kinds of events of package lock as messages have them.
+// eventKinds maps the kinds of lock events to their protobuf values.
 var eventKinds = map[lock.EventKind]latchkeyv1.LockEvent_Kind{
 	lock.Queued:   latchkeyv1.LockEvent_QUEUED,
 	lock.Granted:  latchkeyv1.LockEvent_GRANTED,
@@ -83,5 +82,5 @@ func (s *locksService) deadlock(d *lock.DeadlockError) *latchkeyv1.Deadlock {
 	return m
 }
 
-// utf8Text returns a name or a key as text, which messages and JSON can hold.
+// utf8Text replaces invalid UTF-8 in a name or key, which protobuf and JSON strings cannot carry.
 func utf8Text(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

@@ -13,23 +13,21 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// What this server says of its version: that of the etcd whose API it speaks.
+// The versions that the server reports are those of the etcd API that it implements.
 const (
-	// ServerVersion is the version of etcd whose behaviour this server keeps.
-	// Clients read from it which calls they may make.
+	// ServerVersion is the etcd release whose behavior the server matches. Clients use it to detect features.
 	ServerVersion = "3.7.3"
-	// ClusterVersion is the version that all nodes of the cluster understand, and
-	// that of the stored data.
+	// ClusterVersion is reported as etcd's cluster and storage version. It is unrelated to Latchkey's own cluster version.
 	ClusterVersion = "3.7.0"
 
 	clusterMajor, clusterMinor = 3, 7
-	// clusterVersionShort is ClusterVersion as downgrade answers give it.
+	// clusterVersionShort is ClusterVersion in the form of Downgrade responses.
 	clusterVersionShort = "3.7"
 )
 
 var (
 	errNoDowngrade = unimplemented("latchkey: there is no older version to downgrade to")
-	// errTransferTimeout is what etcd's leader answers where the transferee does not take over.
+	// errTransferTimeout is etcd's error for a leadership transfer that times out.
 	errTransferTimeout = unknown("etcdserver: request timed out, leader transfer took too long")
 )
 
@@ -43,13 +41,13 @@ type maintenanceService struct {
 	gate    *gate
 	metrics *maintenanceMetrics
 	hashes  *budget.Budget
-	// quota is what Status shows: the quota in force, negative for none.
+	// quota is the storage quota in bytes that Status reports, negative for none.
 	quota int64
 }
 
 var _ pb.MaintenanceServer = (*maintenanceService)(nil)
 
-// Status tells how this node is.
+// Status returns this node's version, sizes, Raft state and alarms.
 func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, toStatus(err)
@@ -82,8 +80,7 @@ func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*
 	return resp, nil
 }
 
-// Alarm lists, raises or clears alarms. The answer names those that the request
-// asked for or concerned.
+// Alarm lists, raises or clears alarms. It returns the alarms that matched or changed.
 func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, toStatus(err)
@@ -156,8 +153,7 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	return resp, nil
 }
 
-// Defragment gives room of removed versions back to the disk. Its answer has no
-// header.
+// Defragment reclaims the disk space of compacted versions. Its response has no header.
 func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return nil, err
@@ -171,8 +167,7 @@ func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentReq
 	return &pb.DefragmentResponse{}, nil
 }
 
-// MoveLeader makes another node lead. Where that node leads already there is
-// nothing to do. Its answer has no header.
+// MoveLeader transfers leadership to a member, unless that member already leads. Its response has no header.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return nil, err
@@ -203,8 +198,7 @@ func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderReq
 	return &pb.MoveLeaderResponse{}, nil
 }
 
-// Downgrade judges the version to go back to. Cancelling succeeds: no downgrade
-// is ever under way.
+// Downgrade validates the target version as etcd does, but never starts a downgrade. Cancelling always succeeds.
 func (s *maintenanceService) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return nil, err
@@ -250,7 +244,7 @@ func parseVersion(v string) (major, minor int64, ok bool) {
 	return numbers[0], numbers[1], true
 }
 
-// isVersionSuffix tells whether s is empty or made of identifiers between dots.
+// isVersionSuffix reports whether s is empty or consists of dot-separated semver identifiers.
 func isVersionSuffix(s string) bool {
 	if s == "" {
 		return true

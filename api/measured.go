@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// requestTimes measure how long the layers below take for a request.
+// requestTimes is the latency histogram of backend requests.
 type requestTimes struct{ seconds *prometheus.HistogramVec }
 
 func newRequestTimes() requestTimes {
@@ -30,7 +30,7 @@ func (t requestTimes) of(kind string, err error) prometheus.Observer {
 	return t.seconds.WithLabelValues(kind, strconv.FormatBool(err == nil))
 }
 
-// timed calls a layer below and measures how long it takes.
+// timed calls the backend and records the latency.
 func timed[Request, Response any](
 	ctx context.Context, t requestTimes, kind string, r Request, call func(context.Context, Request) (Response, error),
 ) (Response, error) {
@@ -40,8 +40,8 @@ func timed[Request, Response any](
 	return resp, err
 }
 
-// measure puts the measurement between the services and the layers below. The wrappers embed nothing, so a new
-// method does not compile until it is handled here.
+// measure wraps the backend to record latencies. The wrappers embed nothing, so a new method does not compile until it
+// is handled here.
 func (t requestTimes) measure(b *contract.Backend) {
 	b.Store = measuredStore{b.Store, t}
 	b.Leases = measuredLeases{b.Leases, t}
@@ -96,7 +96,7 @@ func (m measuredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeRes
 	return timed(ctx, m.times, "Range", q, m.store.Read)
 }
 
-// Compact is the store's.
+// Compact is measured.
 func (m measuredStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	return timed(ctx, m.times, "Compaction", r, m.store.Compact)
 }
@@ -123,12 +123,12 @@ type measuredLeases struct {
 	times  requestTimes
 }
 
-// LeaseGrant is the leases'.
+// LeaseGrant is measured.
 func (m measuredLeases) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	return timed(ctx, m.times, "LeaseGrant", r, m.leases.LeaseGrant)
 }
 
-// LeaseRevoke is the leases'.
+// LeaseRevoke is measured.
 func (m measuredLeases) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	return timed(ctx, m.times, "LeaseRevoke", r, m.leases.LeaseRevoke)
 }
@@ -162,25 +162,25 @@ type measuredUsers struct {
 	times requestTimes
 }
 
-// Users is the users'.
+// Users is not measured.
 func (m measuredUsers) Users(ctx context.Context) (*auth.State, error) { return m.users.Users(ctx) }
 
-// ProveUsers is the users'.
+// ProveUsers is not measured.
 func (m measuredUsers) ProveUsers(ctx context.Context, users *auth.State) error {
 	return m.users.ProveUsers(ctx, users)
 }
 
-// ProveAuthDisabled is the users'.
+// ProveAuthDisabled is not measured.
 func (m measuredUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
 	return m.users.ProveAuthDisabled(ctx, users)
 }
 
-// ConfirmUsers is the users'.
+// ConfirmUsers is not measured.
 func (m measuredUsers) ConfirmUsers(ctx context.Context) (*auth.State, error) {
 	return m.users.ConfirmUsers(ctx)
 }
 
-// ChangeUsers is the users'.
+// ChangeUsers is measured by the type of change.
 func (m measuredUsers) ChangeUsers(ctx context.Context, r *pb.InternalRaftRequest) error {
 	_, err := timed(ctx, m.times, changeOf(r), r, func(ctx context.Context, r *pb.InternalRaftRequest) (struct{}, error) {
 		return struct{}{}, m.users.ChangeUsers(ctx, r)
@@ -188,14 +188,14 @@ func (m measuredUsers) ChangeUsers(ctx context.Context, r *pb.InternalRaftReques
 	return err
 }
 
-// Login is the users'.
+// Login is measured as "Authenticate".
 func (m measuredUsers) Login(ctx context.Context, user, prefix string) (token string, err error) {
 	return timed(ctx, m.times, "Authenticate", user, func(ctx context.Context, user string) (string, error) {
 		return m.users.Login(ctx, user, prefix)
 	})
 }
 
-// changeOf returns etcd's name of a change of users.
+// changeOf returns etcd's metric label for an auth change.
 func changeOf(r *pb.InternalRaftRequest) string {
 	name := "Unknown"
 	r.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
@@ -214,14 +214,14 @@ type measuredCluster struct {
 	times   requestTimes
 }
 
-// RaiseAlarm is the cluster's.
+// RaiseAlarm is measured as "Alarm".
 func (m measuredCluster) RaiseAlarm(ctx context.Context, member uint64, a pb.AlarmType) ([]*pb.AlarmMember, error) {
 	return timed(ctx, m.times, "Alarm", a, func(ctx context.Context, a pb.AlarmType) ([]*pb.AlarmMember, error) {
 		return m.cluster.RaiseAlarm(ctx, member, a)
 	})
 }
 
-// ClearAlarm is the cluster's.
+// ClearAlarm is measured as "Alarm".
 func (m measuredCluster) ClearAlarm(ctx context.Context, member uint64, a pb.AlarmType) ([]*pb.AlarmMember, error) {
 	return timed(ctx, m.times, "Alarm", a, func(ctx context.Context, a pb.AlarmType) ([]*pb.AlarmMember, error) {
 		return m.cluster.ClearAlarm(ctx, member, a)

@@ -8,15 +8,14 @@ import (
 
 var errMessageTooLarge = errors.New("message is too large")
 
-// messageReader hands out the JSON values of a stream's body, whole and one after
-// the other, each of a bounded size.
+// messageReader reads the body of a streaming request one complete JSON value at a time, and bounds each value's size.
 type messageReader struct {
 	body    io.Closer
 	limited *io.LimitedReader
 	decoder *json.Decoder
-	// max is the most bytes of a value.
+	// max is the size limit of a value in bytes.
 	max int64
-	// rest is what was decoded and not read yet.
+	// rest is the unread part of the current value.
 	rest []byte
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// meteredStore lies between all services and the layers below, and gives every read a budget.Meter. It embeds
+// meteredStore wraps the backend and charges every read to the memory budget, through a budget.Meter. It embeds
 // nothing, so a new method of the store does not compile until it is handled here.
 type meteredStore struct {
 	store   contract.Store
@@ -20,7 +20,7 @@ type meteredStore struct {
 	budgets *budget.Set
 }
 
-// meterReads puts a meteredStore in place of the store and the leases.
+// meterReads wraps the backend's store and leases in a meteredStore.
 func meterReads(c *Config) {
 	m := &meteredStore{store: c.Backend.Store, leases: c.Backend.Leases, budgets: c.Budgets}
 	c.Backend.Store, c.Backend.Leases = m, m

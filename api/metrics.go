@@ -18,8 +18,7 @@ func options(subsystem, name, help string) prometheus.Opts {
 	return prometheus.Opts{Namespace: "etcd", Subsystem: subsystem, Name: name, Help: help}
 }
 
-// nodeMetrics are what etcd's dashboards and alerts read of a node's state, under
-// etcd's names. They are looked up when they are asked for.
+// nodeMetrics returns the node metrics that etcd's dashboards and alerts use. They are computed at scrape time.
 func nodeMetrics(c *Config) []prometheus.Collector {
 	first := c.Backend.Cluster.Term()
 	gauge := func(subsystem, name, help string, value func() float64) prometheus.Collector {
@@ -57,7 +56,7 @@ func nodeMetrics(c *Config) []prometheus.Collector {
 	}
 }
 
-// authRevision returns 0 where there is none to be had: a node that is stopping.
+// authRevision returns the auth revision, or 0 if the node is stopping.
 func authRevision(users contract.Users) float64 {
 	state, err := users.Users(context.Background())
 	if err != nil {
@@ -73,7 +72,7 @@ func truth(b bool) float64 {
 	return 0
 }
 
-// watchMetrics count the open watches and what was sent to them.
+// watchMetrics count watch streams, watchers and sent events.
 type watchMetrics struct {
 	streams, watchers prometheus.Gauge
 	events            prometheus.Counter
@@ -118,12 +117,10 @@ func newMaintenanceMetrics() *maintenanceMetrics {
 func since(h prometheus.Histogram, began time.Time) { h.Observe(time.Since(began).Seconds()) }
 
 const (
-	// maxClientVersions bounds the versions of clients that are told apart, and
-	// maxVersionLength their length: clients send what they like.
+	// maxClientVersions and maxVersionLength bound the number and length of version labels, which clients control.
 	maxClientVersions, maxVersionLength = 32, 32
 
-	// noVersion and otherVersion stand for clients that send none, and for those
-	// beyond the bounds.
+	// noVersion labels clients that send no version, and otherVersion those beyond the bounds.
 	noVersion, otherVersion = "unknown", "other"
 )
 
@@ -132,7 +129,7 @@ type clientMetrics struct {
 	requests *prometheus.CounterVec
 
 	mu sync.Mutex
-	// known are the versions that are told apart; mu protects it.
+	// known has the versions with a label of their own. mu protects it.
 	known map[string]bool
 }
 
@@ -150,7 +147,7 @@ func (m *clientMetrics) count(kind, version string, n int) {
 	m.requests.WithLabelValues(kind, m.label(version)).Add(float64(n))
 }
 
-// label returns what a client of this version is counted under.
+// label returns the metric label for a client version.
 func (m *clientMetrics) label(version string) string {
 	if len(version) > maxVersionLength {
 		return otherVersion
@@ -188,7 +185,7 @@ func (p callPaths) count(why contract.DeclinedError, n int) {
 	}
 }
 
-// registerMetrics registers what is measured here.
+// registerMetrics registers the server's collectors.
 func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,

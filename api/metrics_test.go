@@ -33,7 +33,7 @@ func TestDefragmentationShows(t *testing.T) {
 	}
 }
 
-// Clients can't make labels without end.
+// Clients cannot create an unbounded number of labels.
 func TestClientVersionsAreBounded(t *testing.T) {
 	m := newClientMetrics()
 	m.count("unary", noVersion, 1)
@@ -54,7 +54,7 @@ func TestClientVersionsAreBounded(t *testing.T) {
 			}
 		}
 	}
-	// Those that are told apart, unknown among them, and one for all others.
+	// The versions with their own label, including "unknown", plus "other".
 	if len(got) != maxClientVersions+1 {
 		t.Errorf("%d versions, want %d", len(got), maxClientVersions+1)
 	}

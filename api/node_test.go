@@ -49,17 +49,15 @@ type node struct {
 
 	mu     sync.Mutex
 	alarms []*pb.AlarmMember
-	// members is what the cluster lists; unchanged, if set, is why changes of it are refused. learner says that this
-	// node does not vote.
+	// members is the member list. unchanged, if set, is the error of membership changes. learner makes this node a learner.
 	members   []*pb.Member
 	unchanged error
 	learner   bool
-	// fail, if set, is what every call on the store answers.
+	// fail, if set, is the error of every call on the store.
 	fail error
-	// broken, if set, is what the node's own state answers.
+	// broken, if set, is the error of ReadOwn.
 	broken error
-	// held makes renewals of a lease wait until the channel is closed, as they do
-	// while the end of the lease is under way.
+	// held blocks the renewals of a lease until the channel is closed, as a revocation in flight does.
 	held map[int64]chan struct{}
 	// before runs at the beginning of every call on the store.
 	before func(context.Context)
@@ -71,12 +69,11 @@ type node struct {
 	// changed, if set, sees every change of users, and loggingIn runs before a login.
 	changed   func(*pb.InternalRaftRequest)
 	loggingIn func()
-	// lost is what loseHistory was last called for, nil once it has come about.
+	// lost is the pending request of loseHistory, or nil.
 	lost atomic.Pointer[lostHistory]
-	// blind has all ranges fail.
+	// blind makes all ranges fail.
 	blind atomic.Bool
-	// proving, if set, answers ProveUsers, and confirming runs before users are confirmed.
-	// unconfirmed, if set, is why they can't be.
+	// proving, if set, replaces ProveUsers. confirming runs before ConfirmUsers, and unconfirmed, if set, is its error.
 	proving     func(context.Context, *auth.State) error
 	confirming  func()
 	unconfirmed error
@@ -361,29 +358,27 @@ func (n *node) Login(_ context.Context, user, prefix string) (token string, err 
 	return token, err
 }
 
-// gate returns what services made by hand look at callers with.
+// gate returns a gate for services that a test builds without a server.
 func (n *node) gate() *gate {
 	return &gate{users: adaptUsers(n), tokens: n.tokens, log: slog.New(slog.DiscardHandler)}
 }
 
 func (n *node) NewWatchGroup() WatchGroup { return storeGroup{n.store.NewGroup(), n} }
 
-// storeGroup is a group of one store, whose progress is never on its way.
+// storeGroup is a watch group of one store, whose progress is never pending.
 type storeGroup struct {
 	*mvcc.Group
 
 	n *node
 }
 
-// lostHistory is a key whose next watch begins in compacted history, and what is closed
-// when that watch has begun.
+// lostHistory is a key whose next watch starts at a compacted revision, and a channel that is closed when it does.
 type lostHistory struct {
 	key   string
 	begun chan struct{}
 }
 
-// loseHistory has the next watch of key begin in compacted history, and returns a channel
-// that is closed then. It is called before what makes the watch is.
+// loseHistory makes the next watch of key start at a compacted revision, and returns a channel that is closed then.
 func (n *node) loseHistory(key string) <-chan struct{} {
 	begun := make(chan struct{})
 	n.lost.Store(&lostHistory{key, begun})
@@ -601,7 +596,7 @@ func header(rev int64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: testCluster, MemberId: testMember, RaftTerm: testTerm, Revision: rev}
 }
 
-// IsLearner reports whether the node votes not.
+// IsLearner reports whether the node is a learner.
 func (n *node) IsLearner() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -5,12 +5,10 @@ import (
 	"go.etcd.io/etcd/pkg/v3/adt"
 )
 
-// checkOverlap refuses a branch of a transaction that writes a key twice: two
-// puts of it, or a put of it and a deletion whose range holds it. Deletions may
-// overlap each other, and the two branches of a nested transaction exclude each
-// other. The rule has two gaps, which are etcd's and kept: a deletion "from key
-// on" holds no key here, and the puts of a nested transaction are not compared
-// with the deletions of its later siblings.
+// checkOverlap rejects a transaction branch that puts a key twice, or both puts and deletes it. Deletions may overlap
+// each other, and so may the two branches of a nested transaction. The check keeps two gaps of etcd's: an open-ended
+// deletion (range_end "\x00") covers no key, and the puts of a nested transaction are not compared with the deletions
+// of its later siblings.
 func checkOverlap(branch []*pb.RequestOp) error {
 	if writesAtMostOnce(branch) {
 		return nil
@@ -19,7 +17,7 @@ func checkOverlap(branch []*pb.RequestOp) error {
 	return err
 }
 
-// writesAtMostOnce is the common case that needs no bookkeeping.
+// writesAtMostOnce reports whether a branch has at most one write and no nested transaction.
 func writesAtMostOnce(branch []*pb.RequestOp) bool {
 	n := 0
 	for _, op := range branch {
@@ -33,7 +31,7 @@ func writesAtMostOnce(branch []*pb.RequestOp) bool {
 	return n <= 1
 }
 
-// writeSet is what a branch may write, with all that is nested in it.
+// writeSet has the keys that a branch may put or delete, including those of nested transactions.
 type writeSet struct {
 	puts map[string]struct{}
 	dels adt.IntervalTree
@@ -43,8 +41,8 @@ func newWriteSet() *writeSet {
 	return &writeSet{puts: make(map[string]struct{}), dels: adt.NewIntervalTree()}
 }
 
-// collectWrites returns what branch may write, or errDuplicateKey. The branch's
-// own deletions come first, its own puts last, whatever their order in it.
+// collectWrites returns a branch's write set, or errDuplicateKey. It adds the deletions first, then nested transactions
+// and then the puts, regardless of their order in the branch.
 func collectWrites(branch []*pb.RequestOp) (*writeSet, error) {
 	w := newWriteSet()
 	for _, op := range branch {
@@ -82,7 +80,7 @@ func collectWrites(branch []*pb.RequestOp) (*writeSet, error) {
 	return w, nil
 }
 
-// collectNested returns what either branch of a nested transaction may write.
+// collectNested returns the union of the write sets of a nested transaction's branches.
 func collectNested(t *pb.TxnRequest) (*writeSet, error) {
 	w, err := collectWrites(t.GetSuccess())
 	if err != nil {
@@ -96,7 +94,7 @@ func collectNested(t *pb.TxnRequest) (*writeSet, error) {
 	return w, nil
 }
 
-// contains tells whether the set puts or deletes key.
+// contains reports whether the set puts or deletes key.
 func (w *writeSet) contains(key string) bool {
 	if _, ok := w.puts[key]; ok {
 		return true
@@ -121,8 +119,7 @@ func (w *writeSet) absorb(other *writeSet) {
 	}
 }
 
-// intervalOf returns the keys that a deletion holds for the overlap rule: its
-// range_end is taken as it stands, so that "\x00" ends before every key.
+// intervalOf returns a deletion's range for the overlap check. It takes range_end literally, so "\x00" covers no key.
 func intervalOf(d *pb.DeleteRangeRequest) adt.Interval {
 	if len(d.GetRangeEnd()) == 0 {
 		return adt.NewStringAffinePoint(string(d.GetKey()))

@@ -19,12 +19,12 @@ type passwordWork struct {
 	verified verifiedPasswords
 }
 
-// run calls hash in the caller's turn.
+// run calls hash with a slot of the CPU budget, and records its duration.
 func (p *passwordWork) run(ctx context.Context, hash func() error) error {
 	return p.withSlot(ctx, func() error { return p.timed(hash) })
 }
 
-// withSlot calls work in the caller's turn. bcrypt cannot be interrupted, so a queued call is refused once its
+// withSlot calls work with a slot of the CPU budget. bcrypt cannot be interrupted, so a queued call is refused once its
 // deadline is less than two hashes away. Otherwise a full queue would only produce results that come too late.
 func (p *passwordWork) withSlot(ctx context.Context, work func() error) error {
 	if err := ctx.Err(); err != nil {
@@ -56,7 +56,7 @@ func (p *passwordWork) timed(hash func() error) error {
 	return hash()
 }
 
-// verify is auth.State.Verify. The work is charged to the named user, so that users take turns.
+// verify is auth.State.Verify with a cache. The hash is charged to the named user, so that users share the CPU fairly.
 func (p *passwordWork) verify(ctx context.Context, users *auth.State, name, password string) (revision uint64, _ error) {
 	u := users.Users[name]
 	if !users.Enabled || u == nil || u.NoPassword {
@@ -67,7 +67,7 @@ func (p *passwordWork) verify(ctx context.Context, users *auth.State, name, pass
 		return users.Revision, nil
 	}
 	return users.Revision, p.withSlot(budget.WithClient(ctx, budget.Client{User: name, Conn: budget.ClientOf(ctx).Conn}), func() error {
-		if p.verified.match(offered) { // by a login that was ahead in the queue
+		if p.verified.match(offered) { // a login ahead in the queue has verified it
 			return nil
 		}
 		return p.timed(func() error {

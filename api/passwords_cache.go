@@ -27,7 +27,7 @@ type verifiedPasswords struct {
 
 type verifiedPassword struct {
 	mac digest
-	// guessed is set from a wrong password until the user's next login has its turn in the CPU budget.
+	// guessed is set by a wrong password, and cleared when the user's next login gets a slot of the CPU budget.
 	guessed bool
 }
 
@@ -42,8 +42,8 @@ func (v *verifiedPasswords) credential(u *auth.User, password string) credential
 	return credential{account, digest(mac.Sum(nil))}
 }
 
-// matchAtOnce is match for a login without a turn in the CPU budget. It allows one wrong guess. Otherwise a client could
-// test passwords without paying for hashes, by cancelling each login that has to queue.
+// matchAtOnce is match for a login without a slot of the CPU budget. It allows one wrong guess. Otherwise a client
+// could test passwords without paying for hashes, by cancelling each login that has to queue.
 func (v *verifiedPasswords) matchAtOnce(c credential) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -14,17 +14,16 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
-// DefaultQuotaBytes is the quota where none is set, etcd's.
+// DefaultQuotaBytes is the default storage quota, the same as etcd's.
 const DefaultQuotaBytes = int64(2) << 30
 
-// What etcd reckons for a key or a lease beside the bytes that the client sent.
+// The fixed overhead in bytes that etcd's quota charges for a key and for a lease.
 const (
 	keyOverhead   = 256
 	leaseOverhead = 64
 )
 
-// admission keeps the store from growing beyond its quota, and refuses what the
-// raised alarms forbid.
+// admission rejects writes that are too large, exceed a quota or are forbidden by an alarm.
 type admission struct {
 	rules   *rules
 	cluster contract.Cluster
@@ -43,8 +42,7 @@ type admission struct {
 
 func (a *admission) fits(cost int) bool { return a.quota < 0 || a.size()+int64(cost) < a.quota }
 
-// reserve refuses a request that would add cost bytes where there is no room,
-// after it has raised the NOSPACE alarm. A request that costs nothing passes.
+// reserve raises NOSPACE and rejects a request if cost more bytes would exceed the quota. A cost of 0 always passes.
 func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) error {
 	if cost == 0 || a.fits(cost) {
 		return nil
@@ -57,7 +55,7 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 		return errNoSpace
 	}
 	// A size from before the operator's compaction would raise the disarmed alarm again.
-	_ = a.cluster.ConfirmSize(ctx) // after a failure, the known size counts
+	_ = a.cluster.ConfirmSize(ctx) // if this fails, the local size decides
 	if a.fits(cost) {
 		return nil
 	}
@@ -89,8 +87,8 @@ func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, gr
 	return a.forbidden(grows)
 }
 
-// forbidden returns the error of a known alarm that forbids a write. NOSPACE forbids only what makes the
-// store grow: deletions, compactions and the ends of leases make room.
+// forbidden returns the error of a locally known alarm that forbids a write. NOSPACE forbids only writes that grow the
+// store, because deletions, compactions and revocations free space.
 func (a *admission) forbidden(grows bool) error {
 	switch alarms := a.cluster.Alarms(); {
 	case hasAlarm(alarms, pb.AlarmType_CORRUPT):
@@ -106,7 +104,7 @@ func (a *admission) raised(kind pb.AlarmType) bool {
 	return hasAlarm(a.cluster.Alarms(), kind)
 }
 
-// hasAlarm tells whether any member raised an alarm of this kind.
+// hasAlarm reports whether any member has raised an alarm of this kind.
 func hasAlarm(alarms []*pb.AlarmMember, kind pb.AlarmType) bool {
 	for _, m := range alarms {
 		if m.GetAlarm() == kind {
@@ -124,7 +122,7 @@ func charged(cost int, quota contract.Quota) int {
 	return cost
 }
 
-// costPut is what etcd reckons that a put adds, in bytes.
+// costPut is etcd's estimate of the bytes that a put adds.
 func costPut(r *pb.PutRequest) int {
 	return keyOverhead + len(r.GetKey()) + len(r.GetValue())
 }
@@ -140,7 +138,7 @@ func costLock(c *lockcmd.Command) int {
 	return cost
 }
 
-// costTxn is the cost of a transaction's dearer branch, nested ones included.
+// costTxn is the cost of a transaction's more expensive branch, including nested transactions.
 func costTxn(r *pb.TxnRequest) int { return costliestPath(r, costPut) }
 
 func costliestPath(r *pb.TxnRequest, cost func(*pb.PutRequest) int) int {

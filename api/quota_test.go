@@ -73,7 +73,7 @@ func TestQuota(t *testing.T) {
 		t.Errorf("the store grew to %d", size)
 	}
 
-	// The quota speaks first, before any other check; what costs nothing passes.
+	// The quota is checked first. A request without a cost passes.
 	_, err = r.kv.Put(ctx, &pb.PutRequest{Value: value})
 	wantStatus(t, err, codes.ResourceExhausted, text)
 	_, err = r.kv.Txn(ctx, &pb.TxnRequest{Success: ops(opPut("a"))})

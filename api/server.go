@@ -25,34 +25,31 @@ import (
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
 
-// headerTimeout bounds how long a connection may take to show what it speaks, and
-// an HTTP request to send its header.
+// headerTimeout bounds the protocol detection of a new connection, and the read of an HTTP request's header.
 const headerTimeout = 5 * time.Minute
 
-// pipeBytes is how much a connection in the process buffers in each direction.
+// pipeBytes is the buffer size of the in-process connection, in each direction.
 const pipeBytes = 64 << 10
 
-// streamWorkers is how many goroutines wait for calls of gRPC clients, so that their stacks
-// have grown already: what a call needs is far more than a new goroutine has, and to
-// copy it takes longer than many a call. Calls beyond get goroutines of their own. They take turns, and each collection
-// of memory halves the stacks of those that wait: with more of them most would have to grow again for their next call.
+// streamWorkers is the size of gRPC's pool of handler goroutines; further calls get new goroutines. A pooled goroutine
+// keeps its stack, and growing a new one takes longer than many calls do. A larger pool would not help: workers are
+// used in rotation and each garbage collection halves idle stacks, so most would have to grow again.
 const streamWorkers = 64
 
-// connWindow is how much clients may send on a connection before the server tells them that it has read some: as much as
-// gRPC would come to on a long and fast way. To find out how much a way takes gRPC sends a ping, and gets an answer, for
-// almost every message. How much of a stream may wait to be read is bounded apart.
+// connWindow is the HTTP/2 flow control window of a connection; streams have their own. It is fixed at the size that gRPC
+// would reach on a fast, high-latency link, because gRPC's bandwidth estimation costs a ping for almost every message.
 const connWindow = 16 << 20
 
 // Server serves the API on any number of listeners.
 type Server struct {
 	config Config
-	// grpc serves the connections of clients, and inner what comes in by HTTP,
-	// over pipe. Both have the same services.
+	// grpc serves gRPC connections. inner serves the calls that arrive through net/http, directly or over pipe. Both have
+	// the same services, except that only grpc has LockStream.
 	grpc, inner *grpc.Server
 	pipe        *bufconn.Listener
-	// gateway is nil where it is disabled.
+	// gateway is nil if the JSON APIs are disabled.
 	gateway *gateway
-	// http has the server of HTTP for each traffic that has any.
+	// http has a server for each Traffic that includes HTTP.
 	http      map[Traffic]*http.Server
 	health    *health.Server
 	streams   *streams
@@ -61,36 +58,34 @@ type Server struct {
 	limiter   *limiter
 	mux       *callmux.Server
 	passwords passwordWork
-	// locks are behind Lock and Election.
+	// locks implements the Locks, Lock and Election services.
 	locks *lock.Service
 	log   *slog.Logger
-	// What is measured.
+	// Metrics.
 	watches     *watchMetrics
 	maintenance *maintenanceMetrics
 	clients     *clientMetrics
 	times       requestTimes
 	paths       callPaths
 
-	// background counts the goroutine that watches for the leader, which
-	// stopWatching ends, and the one that serves the pipe.
+	// background counts the goroutines of startBackground. stopWatching ends all but the one that serves pipe.
 	background   sync.WaitGroup
 	stopWatching context.CancelFunc
 
-	// mu protects what follows.
+	// mu protects the fields below.
 	mu sync.Mutex
 	// serving counts the running calls of Serve.
 	serving sync.WaitGroup
-	// handlers counts the HTTP requests that are served.
+	// handlers counts the HTTP requests in flight.
 	handlers sync.WaitGroup
-	// stopped is set by Stop, and cut when it lets no more HTTP requests in.
+	// Stop sets stopped at once, and httpClosed when it starts to reject HTTP requests.
 	stopped, httpClosed bool
 }
 
 // ErrServerStopped is returned by Serve when the server is stopped.
 var ErrServerStopped = errors.New("api: server stopped")
 
-// NewServer returns a server that accepts nothing yet. The caller stops it, also
-// where it never served.
+// NewServer returns a server without listeners. The caller must call Stop, even if it never calls Serve.
 func NewServer(c Config) (*Server, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -142,8 +137,7 @@ func NewServer(c Config) (*Server, error) {
 		mux: s.mux, steps: steps, kv: services.kv, locks: services.locks, paths: s.paths,
 	})
 	metrics.initialize(s.grpc)
-	// All clients of the gateway share one connection, which no client's bound may
-	// hold up.
+	// All clients of the JSON gateway share one connection, so the per-connection stream limit must not apply to it.
 	s.inner = grpc.NewServer(s.options(steps, codec, math.MaxUint32)...)
 	register(s.inner)
 	s.pipe = bufconn.Listen(pipeBytes)
@@ -183,8 +177,7 @@ func (s *Server) startBackground() {
 	s.background.Go(func() { s.watchBudgets(ctx) })
 }
 
-// options are those of a gRPC server on whose connections at most most calls run at
-// a time.
+// options returns the options of a gRPC server. most bounds the concurrent calls of a connection.
 func (s *Server) options(steps *interceptors, codec *countingCodec, most uint32) []grpc.ServerOption {
 	options := steps.options()
 	if s.config.Tracing != nil {
@@ -200,7 +193,7 @@ func (s *Server) options(steps *interceptors, codec *countingCodec, most uint32)
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: s.config.PingMinTime}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: s.config.PingInterval, Timeout: s.config.PingTimeout}),
-		// Stop returns when no handler runs any more.
+		// Stop must wait for all handlers.
 		grpc.WaitForHandlers(true),
 	)
 }
@@ -229,7 +222,7 @@ func (s *Server) Serve(l net.Listener, t Traffic) error {
 	})
 }
 
-// serve calls run with l, whose connections the server can find to close them.
+// serve calls run with a wrapper of l that tracks and limits connections.
 func (s *Server) serve(l net.Listener, run func(net.Listener) error) error {
 	s.mu.Lock()
 	if s.stopped {
@@ -251,18 +244,17 @@ func (s *Server) serve(l net.Listener, run func(net.Listener) error) error {
 	return fmt.Errorf("accept connections: %w", err)
 }
 
-// served is told that one of the two servers of a listener has returned.
+// served logs that a gRPC or HTTP server has stopped serving a listener.
 func (s *Server) served(protocol string, err error) {
 	s.log.LogAttrs(context.Background(), slog.LevelDebug, "serving ended",
 		slog.String("protocol", protocol), slog.Any("error", err))
 }
 
-// Waits tells another node what clients wait for in calls here: lock.Service.Waits.
+// Waits returns the lock waits of some clients at this node, for another node's deadlock detection.
 func (s *Server) Waits(clients []string) []deadlock.Wait { return s.locks.Waits(clients) }
 
-// Stop ends the server: running streams end as etcd ends them, running calls may
-// finish while ctx lasts, and what is left then is cut off. It returns when no
-// goroutine of the server runs any more. A stopped server can't serve again.
+// Stop shuts the server down for good. It ends streams with etcd's error, lets in-flight calls finish until ctx ends,
+// and then aborts the rest. It returns after all of the server's goroutines have ended.
 func (s *Server) Stop(ctx context.Context) {
 	s.mu.Lock()
 	s.stopped = true
@@ -303,8 +295,7 @@ func (s *Server) Stop(ctx context.Context) {
 	s.background.Wait()
 }
 
-// awaitHandlers lets no more HTTP requests in, and waits while ctx lasts for those
-// that are served, websockets included.
+// awaitHandlers rejects new HTTP requests, and waits for those in flight, including WebSockets, until ctx ends.
 func (s *Server) awaitHandlers(ctx context.Context) {
 	s.mu.Lock()
 	s.httpClosed = true
@@ -320,8 +311,7 @@ func (s *Server) awaitHandlers(ctx context.Context) {
 	}
 }
 
-// closeConns closes every open connection, those included that have not shown
-// yet what they speak and so belong to neither server.
+// closeConns closes every connection, including those whose protocol is still unknown and that no server owns yet.
 func (s *Server) closeConns() {
 	for _, c := range s.conns.all() {
 		_ = c.Close()

@@ -23,8 +23,7 @@ func stop(r *running, patience time.Duration) {
 	r.server.Stop(ctx)
 }
 
-// TestStopEndsStreams checks that running streams end with what makes clients go on
-// elsewhere, and soon.
+// TestStopEndsStreams checks that streams end promptly, with the error that makes clients resume at another node.
 func TestStopEndsStreams(t *testing.T) {
 	r := start(t, nil)
 	w := openWatch(t, r)

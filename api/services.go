@@ -15,8 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// services are the gRPC services of a server. Lock, Election and Locks stand on those of keys and
-// leases, by the same values that clients are served by.
+// services are the gRPC services of a server. Lock, Election and Locks are built on its KV and Lease services.
 type services struct {
 	kv          *kvService
 	watch       pb.WatchServer
@@ -31,7 +30,7 @@ type services struct {
 	gate        *gate
 }
 
-// services makes the services.
+// services creates the gRPC services and s.locks.
 func (s *Server) services() *services {
 	c, b := &s.config, &s.config.Backend
 	h := headers{cluster: b.Cluster, revision: b.Maintenance.Revision}

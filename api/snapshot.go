@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// snapshotChunk is the size in bytes of the pieces in which a backup is sent.
+	// snapshotChunk is the size in bytes of the chunks in which a backup is sent.
 	snapshotChunk = 32 << 10
 	// A backup pins a view, which holds back physical compaction. Its client may therefore fall at
 	// most maxSnapshotLag behind a rate of one chunk per snapshotChunkTime.

@@ -16,39 +16,36 @@ import (
 )
 
 const (
-	// sniffTimeout is how long a connection may take to show its first request. One
-	// without is gRPC's, whose clients connect before they call.
+	// sniffTimeout bounds the wait for a connection's first request. A silent connection goes to gRPC, whose clients
+	// connect before they call.
 	sniffTimeout = 10 * time.Second
-	// sniffBytes bounds what is read of a connection to find the first request, and
-	// frameBytes a frame, which is what HTTP/2 allows until a server allows more.
+	// sniffBytes bounds the bytes read to find the first request. frameBytes is HTTP/2's initial maximum frame size.
 	sniffBytes, frameBytes = 1 << 20, 1 << 14
 )
 
-// replayed is a TLS connection of which something was read before its server got
-// it. It does not show that it is one: net/http speaks HTTP/2 over connections that
-// it can't ask, and over those whose handshake it has made itself.
+// replayed is a TLS connection that replays the bytes that sniff has consumed. It hides its TLS state from net/http,
+// which would otherwise serve HTTP/2 only on a *tls.Conn.
 type replayed struct {
 	net.Conn
 
 	state tls.ConnectionState
 
-	// from reads that, and then the connection.
+	// from reads the consumed bytes, and then the connection.
 	from io.Reader
 }
 
-// Read reads what comes next.
+// Read implements io.Reader.
 func (r *replayed) Read(p []byte) (int, error) { return r.from.Read(p) }
 
-// sniff reads a connection of HTTP/2 up to its first request and tells whether
-// that is a gRPC call. The connection that it returns begins anew. A client of gRPC
-// sends nothing before it has the server's settings, so it is sent empty ones; what
-// server it comes to sends others, and then a client acknowledges both.
+// sniff reads an HTTP/2 connection up to its first request and reports whether that is a gRPC call. The returned
+// connection replays from the start. A gRPC client waits for the server's SETTINGS, so sniff sends an empty frame. The
+// real server sends its own later, and the client acknowledges both.
 func sniff(c *tls.Conn) (_ net.Conn, grpc bool) {
 	var seen bytes.Buffer
 	grpc = true
 	if err := c.SetReadDeadline(time.Now().Add(sniffTimeout)); err == nil {
 		grpc = firstIsGRPC(c, io.TeeReader(io.LimitReader(c, sniffBytes), &seen))
-		_ = c.SetReadDeadline(time.Time{}) // fails as every read will then
+		_ = c.SetReadDeadline(time.Time{}) // if this fails, so does the next read
 	}
 	all := io.MultiReader(&seen, c)
 	if grpc {
@@ -57,8 +54,7 @@ func sniff(c *tls.Conn) (_ net.Conn, grpc bool) {
 	return &replayed{Conn: c, state: c.ConnectionState(), from: &ackFilter{from: all, left: len(http2.ClientPreface)}}, false
 }
 
-// firstIsGRPC tells whether the first request of a connection is a gRPC call, or
-// there is none to be seen.
+// firstIsGRPC reports whether a connection's first request is a gRPC call. It returns true if it cannot read one.
 func firstIsGRPC(w io.Writer, r io.Reader) bool {
 	preface := make([]byte, len(http2.ClientPreface))
 	if _, err := io.ReadFull(r, preface); err != nil || string(preface) != http2.ClientPreface {
@@ -91,25 +87,25 @@ func isCall(fields []hpack.HeaderField) bool {
 	return false
 }
 
-// isGRPC tells by its content's type whether an HTTP/2 request is a gRPC call.
+// isGRPC reports whether a content type is gRPC's.
 func isGRPC(contentType string) bool { return strings.HasPrefix(contentType, "application/grpc") }
 
-// ackFilter leaves out the first acknowledgement of settings: net/http ends a
-// connection on which it comes to more of them than it has sent settings.
+// ackFilter drops the acknowledgement of sniff's SETTINGS frame. net/http closes a connection that acknowledges more
+// SETTINGS than net/http has sent.
 type ackFilter struct {
 	from io.Reader
-	// left is what is left of the preface or of a frame.
+	// left counts the unread bytes of the preface or of the current frame's payload.
 	left int
 	// head is the part of a frame's header that was not read yet.
 	head []byte
-	// done is set when the acknowledgement was left out.
+	// done is set once the acknowledgement has been dropped.
 	done bool
 }
 
 // frameHead is the length of a frame's header.
 const frameHead = 9
 
-// Read reads what comes next.
+// Read implements io.Reader.
 func (a *ackFilter) Read(p []byte) (int, error) {
 	for !a.done && a.left == 0 && len(a.head) == 0 {
 		head := make([]byte, frameHead)
@@ -135,8 +131,7 @@ func (a *ackFilter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// tlsKey is the key under which a request's context has the state of a connection
-// that net/http does not take for one of TLS.
+// tlsKey is the context key for the TLS state of a replayed connection, which net/http treats as plaintext.
 type tlsKey struct{}
 
 // withTLS adds the state of a replayed connection to the context of its requests.

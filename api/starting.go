@@ -13,10 +13,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// Starting returns what is served as MetricsTraffic while a node has no server yet: it is
-// alive and not ready.
+// Starting returns the MetricsTraffic handler for a node that has no Server yet. It reports alive but not ready.
 func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, error) {
-	// What the checks measure counts from the server on.
+	// The checks use a throwaway registry, because the Server registers the same metrics later.
 	c := Config{
 		Backend: contract.Backend{Store: emptyBackend{}, Maintenance: emptyBackend{}, Cluster: emptyBackend{}},
 		Metrics: prometheus.NewRegistry(), RequestTimeout: DefaultRequestTimeout, Log: log,
@@ -30,8 +29,7 @@ func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, erro
 	return routes.mux(), nil
 }
 
-// Handler returns what the server serves as t by HTTP, for a server of the caller's. Stop
-// waits for what it serves.
+// Handler returns the HTTP handler for t, for use in the caller's own http.Server. Stop waits for its requests.
 func (s *Server) Handler(t Traffic) (http.Handler, error) {
 	h := s.http[t]
 	if h == nil {
@@ -40,29 +38,29 @@ func (s *Server) Handler(t Traffic) (http.Handler, error) {
 	return h.Handler, nil
 }
 
-// emptyBackend is the layers below before they are there, as far as health checks ask.
+// emptyBackend is the backend of a starting node. It implements only the methods that health checks call.
 type emptyBackend struct {
 	contract.Store
 	contract.Maintenance
 	contract.Cluster
 }
 
-// Read finds no leader.
+// Read fails with "no leader".
 func (emptyBackend) Read(context.Context, contract.Query) (*pb.RangeResponse, error) {
 	return nil, errNoLeader
 }
 
-// ReadOwn finds nothing that could be broken.
+// ReadOwn succeeds, so that liveness probes pass.
 func (emptyBackend) ReadOwn(context.Context) error { return nil }
 
 // OwnKey is nil, because Read reads no key.
 func (emptyBackend) OwnKey() []byte { return nil }
 
-// Leader is nobody.
+// Leader returns 0, for no leader.
 func (emptyBackend) Leader() uint64 { return 0 }
 
-// Alarms are none.
+// Alarms returns no alarms.
 func (emptyBackend) Alarms() []*pb.AlarmMember { return nil }
 
-// IsLearner is not known, and so does not keep anybody from being ready.
+// IsLearner returns false, because the node's role is not known yet.
 func (emptyBackend) IsLearner() bool { return false }

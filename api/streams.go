@@ -11,21 +11,19 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// noLeaderTimeouts is for how many election timeouts in a row a stream that
-// requires a leader is kept without one. Reopening many streams costs more than
-// waiting for an election.
+// noLeaderTimeouts is the number of election timeouts for which a stream that requires a leader stays open without one.
+// Reopening many streams costs more than waiting for an election.
 const noLeaderTimeouts = 3
 
-// streams knows the running streams, and the calls that wait as streams do, to end
-// them: all when the server stops, those that require a leader when there has been
-// none for long.
+// streams tracks open streams and blocking calls. It cancels all of them when the server stops, and those that require
+// a leader after noLeaderTimeouts without one.
 type streams struct {
 	log *slog.Logger
 	// readers counts the goroutines that read from streams, see inbox.
 	readers sync.WaitGroup
 
 	mu sync.Mutex
-	// running holds what mu protects, with stopped.
+	// running has the open calls. mu protects it and stopped.
 	running map[*openCall]struct{}
 	// stopped is set by end; from then on no stream is admitted.
 	stopped bool
@@ -33,9 +31,9 @@ type streams struct {
 
 // openCall is one running stream or waiting call.
 type openCall struct {
-	// cancel ends its context with the cause that the client shall see.
+	// cancel ends the call's context. The cause becomes the client's error.
 	cancel context.CancelCauseFunc
-	// needsLeader is set when the client asked to be told of a lost leader.
+	// needsLeader is set if the client sent etcd's require-leader metadata.
 	needsLeader bool
 }
 
@@ -46,15 +44,14 @@ type openStream struct {
 	ctx context.Context //nolint:containedctx // grpc.ServerStream hands its context out by a method
 }
 
-// Context returns the context that the handler works under.
+// Context returns the handler's context.
 func (s *openStream) Context() context.Context { return s.ctx }
 
 func newStreams(log *slog.Logger) *streams {
 	return &streams{log: log, running: make(map[*openCall]struct{})}
 }
 
-// open admits a call. It goes on under the context that is returned, and done is
-// called when it has ended.
+// open registers a call, which must use the returned context and call done when it ends.
 func (s *streams) open(ctx context.Context, needsLeader bool) (_ context.Context, done func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	o := &openCall{cancel: cancel, needsLeader: needsLeader}
@@ -69,7 +66,7 @@ func (s *streams) open(ctx context.Context, needsLeader bool) (_ context.Context
 	return ctx, func() { s.close(o) }, nil
 }
 
-// close forgets a call.
+// close unregisters a call.
 func (s *streams) close(o *openCall) {
 	s.mu.Lock()
 	delete(s.running, o)
@@ -77,8 +74,7 @@ func (s *streams) close(o *openCall) {
 	o.cancel(nil)
 }
 
-// end ends every stream and admits no more. The clients see a stopped server and
-// go on elsewhere.
+// end cancels all streams and rejects new ones. Clients get "server stopped" and resume at another node.
 func (s *streams) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,7 +124,7 @@ func (s *streams) watchLeader(ctx context.Context, cluster contract.Cluster, ele
 
 // inbox is the receiving side of a stream, read by a goroutine of its own.
 type inbox[Req any] struct {
-	// requests hands over what the client sent, in order. It is never closed.
+	// requests delivers the client's messages in order. It is never closed.
 	requests chan *Req
 	// ended receives the error that ended the client's side, io.EOF included. It
 	// is readable after the last request was taken.
@@ -136,9 +132,8 @@ type inbox[Req any] struct {
 	done  chan struct{}
 }
 
-// receive starts to read a stream by recv. The reader ends when recv fails, which
-// it does at the latest when the stream's handler has returned; the streams count
-// it until then. The handler calls close before it returns.
+// receive starts a goroutine that calls recv until it fails, at the latest after the stream's handler has returned.
+// s.readers counts the goroutine. The handler must call close before it returns.
 func receive[Req any](s *streams, recv func() (*Req, error)) *inbox[Req] {
 	in := &inbox[Req]{
 		requests: make(chan *Req),
@@ -162,5 +157,5 @@ func receive[Req any](s *streams, recv func() (*Req, error)) *inbox[Req] {
 	return in
 }
 
-// close lets the reader end although nobody takes its requests any more.
+// close unblocks a reader that is waiting to deliver a request.
 func (in *inbox[Req]) close() { close(in.done) }

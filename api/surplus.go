@@ -19,7 +19,7 @@ const (
 	// surplusDelay is the retry delay of a surplus call. With the clients' jitter, it stays below the five seconds
 	// for which a waiter keeps its position.
 	surplusDelay = 2 * time.Second
-	// One of pollsPerAdmission polls is served.
+	// A congested node serves one in pollsPerAdmission reads that poll a queue entry.
 	pollsPerAdmission = 4
 )
 
@@ -42,7 +42,7 @@ type acquireID struct {
 
 var acquireSeed = maphash.MakeSeed()
 
-// ended takes the outcome of a call.
+// ended feeds the latency of a successful session renewal to the congestion detector.
 func (s *surplus) ended(req any, took time.Duration, err error) {
 	if _, renews := req.(*latchkeyv1.RenewSessionRequest); renews && err == nil {
 		s.observe(took)
@@ -60,7 +60,7 @@ func (s *surplus) admit(c *budgetedCall, req any) (done func(), _ error) {
 			return nil, errSurplusPoll
 		}
 	case *latchkeyv1.AcquireRequest:
-		// The Go client follows a refused acquire with several reads, so only HTTP clients get one.
+		// The Go client follows a refused acquire with several reads, so only HTTP clients are refused.
 		if c.exchange != nil {
 			return s.admitAcquire(budget.ClientOf(c).User, r)
 		}
@@ -68,8 +68,8 @@ func (s *surplus) admit(c *budgetedCall, req any) (done func(), _ error) {
 	return nil, nil
 }
 
-// admitAcquire refuses a duplicate of an acquire that has just begun. The duplicate may have the only working
-// connection, so the request must keep its position without an attempt, and the retry passes.
+// admitAcquire refuses a duplicate of an acquire that began less than surplusDelay ago, so a retry after that delay
+// passes. The first attempt's connection may be dead, so a blocking request is refused only if it has keep_position.
 func (s *surplus) admitAcquire(user string, r *latchkeyv1.AcquireRequest) (done func(), _ error) {
 	id := acquireID{user, r.GetLockKey(), r.GetRequestId(), r.GetSessionId(), awaitsLock(r)}
 	if id.name == "" || id.request == "" || id.session == 0 || id.blocks && !r.GetKeepPosition() {

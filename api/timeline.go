@@ -20,14 +20,14 @@ const (
 	timelineRetryPause = 100 * time.Millisecond
 	// timelinePrecision is the ratio of an old revision's age to the error of that age.
 	timelinePrecision = 100
-	// minTimelineSamples is the length at which samples are first thinned. Years of them thin to about as many.
+	// minTimelineSamples is the number of samples at which thinning starts. Years of samples thin to about as many.
 	minTimelineSamples = 4096
 )
 
 // timeline estimates the age of a revision from when this node first saw it. The store itself records no times.
 type timeline struct {
 	mu sync.Mutex
-	// samples rise in both fields.
+	// samples is in ascending order of both revision and time.
 	samples []revisionSample
 	// thinAt is the length at which samples are thinned next.
 	thinAt int
@@ -42,8 +42,8 @@ type revisionSample struct {
 	late bool
 }
 
-// follow samples the revision until ctx ends. A node that was down, paused or without a leader sees old
-// revisions for the first time, so it first asks the cluster where those end.
+// follow samples the revision until ctx ends. A node that was down, paused or without a leader sees revisions late, so
+// it first fetches the cluster's revision and gives no age to those up to it.
 func (l *timeline) follow(ctx context.Context, source contract.Revisions, hasLeader func() bool) {
 	for more := true; more; more = timing.Sleep(ctx, timelineRetryPause) {
 		rev, err := source.ClusterRevision(ctx)

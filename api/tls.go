@@ -26,10 +26,8 @@ const (
 // The protocols that a server offers in a TLS handshake.
 const protoHTTP2, protoHTTP1 = "h2", "http/1.1"
 
-// ServeTLS is Serve over TLS. What config says of protocols is replaced. Where gRPC
-// and HTTP come on one listener, a client that speaks nothing but HTTP/2, as those of
-// gRPC do, is served by gRPC if its first request is a call; any other by net/http,
-// which passes calls on.
+// ServeTLS is Serve over TLS. It overrides config.NextProtos. With AllTraffic, a connection goes to the gRPC server if its
+// client offers only HTTP/2 and its first request is a gRPC call. All others go to net/http, which also serves gRPC calls.
 func (s *Server) ServeTLS(l net.Listener, t Traffic, config *tls.Config) error {
 	return s.serve(l, func(tracked net.Listener) error {
 		f := &fork{
@@ -49,8 +47,7 @@ func (s *Server) ServeTLS(l net.Listener, t Traffic, config *tls.Config) error {
 	})
 }
 
-// forkingConfig returns config with what lets a fork tell by which server a client
-// is to be served.
+// forkingConfig returns a copy of config that sets the ALPN protocols, and records whether a client offers only HTTP/2.
 func forkingConfig(config *tls.Config, t Traffic) *tls.Config {
 	config = config.Clone()
 	inner := config.GetConfigForClient
@@ -76,8 +73,7 @@ func forkingConfig(config *tls.Config, t Traffic) *tls.Config {
 	return config
 }
 
-// fork accepts connections, makes their TLS handshakes and hands each to one of two
-// servers.
+// fork accepts connections, performs their TLS handshakes and passes each to the gRPC or the HTTP server.
 type fork struct {
 	listener   net.Listener
 	server     *Server
@@ -108,7 +104,7 @@ func (f *fork) run() error {
 	}
 }
 
-// handshake hands a connection to its server once its handshake is made.
+// handshake performs the TLS handshake and passes the connection to its server.
 func (f *fork) handshake(ctx context.Context, raw net.Conn) {
 	secure := tls.Server(raw, f.config)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
@@ -145,8 +141,7 @@ func (f *fork) logFailure(ctx context.Context, client net.Addr, err error) {
 	})
 }
 
-// sniff returns the server of a connection that speaks nothing but HTTP/2, and what
-// that server is given.
+// sniff chooses the server for a client that offers only HTTP/2. It returns that server's channel and the connection for it.
 func (f *fork) sniff(secure *tls.Conn) (chan<- net.Conn, net.Conn) {
 	c, grpc := sniff(secure)
 	if grpc {
@@ -186,13 +181,12 @@ func (b *branch) Close() error { return b.fork.close() }
 // Addr returns the address that the fork accepts on.
 func (b *branch) Addr() net.Addr { return b.fork.listener.Addr() }
 
-// peerCredentials tell services of the certificates of a connection that comes with
-// its TLS handshake made.
+// peerCredentials gives gRPC the client certificates of a connection whose TLS handshake is already complete.
 type peerCredentials struct {
 	credentials.TransportCredentials
 }
 
-// ServerHandshake returns the connection as it is, and what is known of the peer.
+// ServerHandshake returns the connection unchanged, with its TLS state if it has one.
 func (p peerCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	var state tls.ConnectionState
 	switch c := raw.(type) {

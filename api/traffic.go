@@ -2,7 +2,7 @@ package api
 
 import "net/http"
 
-// Traffic is what is served on a listener.
+// Traffic selects the protocols and routes that a listener serves.
 type Traffic int
 
 const (
@@ -19,8 +19,8 @@ const (
 // grpc reports whether gRPC is among the traffic.
 func (t Traffic) grpc() bool { return t == AllTraffic || t == GRPCTraffic }
 
-// protocols are what net/http serves of the traffic: of HTTP/2 without TLS only what
-// a fork has sniffed at comes to it.
+// protocols returns the protocols for net/http. Unencrypted HTTP/2 is only for sniffed TLS connections, which net/http
+// treats as plaintext.
 func (t Traffic) protocols() *http.Protocols {
 	p := new(http.Protocols)
 	p.SetHTTP1(true)

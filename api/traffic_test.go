@@ -90,7 +90,7 @@ func reached(t *testing.T, client *http.Client, url string) bool {
 	return resp.StatusCode == http.StatusOK
 }
 
-// Whoever may reach the listener of metrics may name any host.
+// The metrics listener accepts any Host header.
 func TestMetricsForAnyHost(t *testing.T) {
 	r := start(t, func(c *Config) { c.AllowedHosts = []string{"good.example"} })
 	for _, tc := range []struct {

@@ -22,7 +22,7 @@ type transfer struct {
 	from *budget.Budget
 	// end releases the memory. It may be called any number of times, from any goroutine.
 	end func()
-	// after is the connection's offered bytes up to which the server is still encoding, or -1.
+	// after is -1, or the value that conn.offered exceeds once the server has encoded the response and starts to write it.
 	after int64
 	// checksLeft and quietChecks are protected by conn.mu.
 	checksLeft, quietChecks int64

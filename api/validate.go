@@ -11,36 +11,33 @@ import (
 // maxLeaseTTL is the longest time to live that etcd grants, in seconds.
 const maxLeaseTTL = 9_000_000_000
 
-// rules judges requests by what they say, without looking at any state. The
-// order of the checks is part of the API: a request with two faults gets the
-// error of the first.
+// rules validates requests without reading any state. The order of the checks is part of the API, because a request
+// with several faults gets the error of the first.
 type rules struct {
-	// maxTxnOps bounds the compares and each branch of a transaction; what a
-	// transaction leaves of it is the bound of those nested in it.
+	// maxTxnOps bounds the comparisons and each branch of a transaction. A nested one gets the remainder of its parent.
 	maxTxnOps int
 	// maxRequestBytes bounds the size that a write would have in etcd's log.
 	maxRequestBytes int
-	// envelope is the size in bytes of an entry in etcd's log beside the request.
+	// envelope is the number of bytes that etcd's log entry adds to an anonymous request.
 	envelope int
 	// minLeaseTTL is the shortest time to live that is granted, in seconds.
 	minLeaseTTL int64
 }
 
-// envelopeOf returns the size of what etcd wraps around a request on the member
-// given: the request's id, whose topmost 16 bits are the member's lowest.
+// envelopeOf returns the size of etcd's request header at a member. It has a request ID, whose top 16 bits come from
+// the member ID.
 func envelopeOf(member uint64) int {
 	return proto.Size(&pb.InternalRaftRequest{Header: &pb.RequestHeader{ID: entryID(member)}})
 }
 
 func entryID(member uint64) uint64 { return member<<48 | 1<<47 }
 
-// envelopeSize returns the size of what etcd wraps around a request of a sender.
+// envelopeSize returns the number of bytes that etcd's log entry adds to a request of this user.
 func (ru *rules) envelopeSize(id auth.Identity) int {
 	if id.User == "" && id.Revision == 0 {
 		return ru.envelope
 	}
-	// The header's field number takes two bytes, and its length one without a
-	// sender.
+	// The header's tag takes two bytes. Without a user, its length takes one.
 	const tag, length = 2, 1
 	header := ru.envelope - tag - length
 	if id.User != "" {
@@ -61,7 +58,7 @@ func (ru *rules) size(id auth.Identity, bytes int) error {
 	return nil
 }
 
-// entrySize is size for a request that has its place in an entry, without header.
+// entrySize is size for a request that is already wrapped in an InternalRaftRequest without a header.
 func (ru *rules) entrySize(id auth.Identity, r *pb.InternalRaftRequest) error {
 	if ru.envelopeSize(id)+proto.Size(r) > ru.maxRequestBytes {
 		return errRequestTooLarge
@@ -69,7 +66,7 @@ func (ru *rules) entrySize(id auth.Identity, r *pb.InternalRaftRequest) error {
 	return nil
 }
 
-// txn judges a transaction with all that is nested in it.
+// txn validates a transaction, including nested ones.
 func (ru *rules) txn(r *pb.TxnRequest) error {
 	if err := checkTxn(r, ru.maxTxnOps); err != nil {
 		return err
@@ -80,9 +77,8 @@ func (ru *rules) txn(r *pb.TxnRequest) error {
 	return checkOverlap(r.GetFailure())
 }
 
-// isReadOnly tells whether a transaction changes nothing whichever branch is taken;
-// such a one is never logged and may have any size. Like etcd, it does not look into nested transactions: those count as
-// writes.
+// isReadOnly reports whether both branches of a transaction only read. Such a transaction needs no log entry and may
+// have any size. As in etcd, a nested transaction counts as a write.
 func isReadOnly(r *pb.TxnRequest) bool {
 	return allRanges(r.GetSuccess()) && allRanges(r.GetFailure())
 }
@@ -109,8 +105,8 @@ func checkRange(r *pb.RangeRequest) error {
 	return nil
 }
 
-// checkRangeStream judges a streamed range, which is sent while it is read: it
-// can be neither sorted nor filtered as a whole.
+// checkRangeStream validates a streamed range. That is sent while it is read, so it allows no custom sort order or
+// revision filter.
 func checkRangeStream(r *pb.RangeRequest) error {
 	if err := checkRange(r); err != nil {
 		return err
@@ -146,9 +142,8 @@ func checkDeleteRange(r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// checkTxn judges a transaction that may have up to budget compares, and as many
-// operations in each branch. The recursion ends: every level takes at least one
-// from the budget.
+// checkTxn validates a transaction that may have up to budget comparisons, and as many operations in each branch. Each
+// level of nesting lowers the budget, which bounds the recursion.
 func checkTxn(r *pb.TxnRequest, budget int) error {
 	used := max(len(r.GetCompare()), len(r.GetSuccess()), len(r.GetFailure()))
 	if used > budget {
@@ -183,7 +178,7 @@ func checkOp(op *pb.RequestOp, budget int) error {
 	case *pb.RequestOp_RequestTxn:
 		return checkTxn(o.RequestTxn, budget)
 	default:
-		// An operation without any request: etcd calls that a missing key.
+		// etcd reports an empty operation as "key not found".
 		return errKeyNotFound
 	}
 }

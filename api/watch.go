@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	// noWatch is the id of answers that concern no single watch: refused creates
-	// and requested progress.
+	// noWatch is the watch ID in the responses to rejected creates and to progress requests.
 	noWatch = -1
 	// pickID is the id in a create request that leaves the choice to the server.
 	pickID = 0
@@ -36,10 +35,9 @@ type watchService struct {
 	metrics  *watchMetrics
 	gate     *gate
 	delivery *delivery.Node
-	// maxBytes is the size from which the events of a watch that asked for it are
-	// sent in fragments.
+	// maxBytes is the size at which a response is split, if its watch allows fragments.
 	maxBytes int
-	// interval is the time between the progress notices of an idle watch.
+	// interval is the time between the progress notifications of an idle watch.
 	interval time.Duration
 }
 
@@ -76,19 +74,19 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	return err
 }
 
-// watch is what the stream remembers of one watch.
+// watch is a stream's state for one watch.
 type watch struct {
-	// grant is its part of the budget for watchers.
+	// grant is the watch's reservation in the watcher budget.
 	grant    budget.Grant
 	fragment bool
-	// notify is set when the client wants to hear of progress while it is idle.
+	// notify is set if the client has requested progress notifications.
 	notify bool
 	// sentEvents is set when events were sent since the last tick.
 	sentEvents bool
-	// due is set while the client is owed a notice of progress.
+	// due is set while a progress notification is pending.
 	due bool
-	// ended is set when history lost to compaction ended the watch. Its id stays
-	// taken, and the stream without progress, until the client cancels it.
+	// ended is set if a compaction has ended the watch. Until the client cancels it, its ID stays in use and the stream's
+	// progress requests get no response.
 	ended bool
 }
 
@@ -99,31 +97,28 @@ type watchStream struct {
 	group   contract.WatchGroup
 	in      *inbox[pb.WatchRequest]
 
-	// authorized brings the verdict on the create request that waits for one, nil while none
-	// does; judging is the goroutine that finds it. The client's next requests wait, the
-	// events of its watches don't.
+	// authorized delivers the result for the create request that is being authorized, and is nil if there is none. Meanwhile
+	// further requests wait, but events are sent. authorizing counts the goroutines that authorize and confirm watches.
 	authorized  chan watchAuth
 	authorizing sync.WaitGroup
-	// assumption is nil unless the last verdict found auth disabled. It must be checked before events are sent.
+	// assumption is nil unless the last authorization found auth disabled. It must be checked before events are sent.
 	assumption *assumption
 
 	watches map[int64]*watch
-	// nextID is the lowest id that was never picked.
+	// nextID is the next candidate for a server-assigned watch ID.
 	nextID int64
-	// progressRequests counts the progress requests that wait until everything that
-	// is there has been sent.
+	// progressRequests counts the progress requests that wait until all pending events have been sent.
 	progressRequests int
-	// ticker runs from the first watch with progress notices on.
+	// ticker is nil until a watch requests progress notifications.
 	ticker *time.Ticker
-	// tickDue is set by a tick, until the notices have been sent.
+	// tickDue is set by a tick, until sendProgress has marked the idle watches as due.
 	tickDue bool
-	// due is set while a watch is owed a notice of progress.
+	// due is set while any watch may have a pending progress notification.
 	due bool
 }
 
-// run sends what the watches have, and between two batches takes at most one
-// request, so that neither side starves the other. It returns when the stream's
-// context or the stream itself ends.
+// run sends events and handles requests until the stream or its context ends. It takes at most one request between two
+// batches of events, so that neither starves the other.
 func (w *watchStream) run(ctx context.Context) error {
 	for {
 		more, err := w.sendBatch(ctx)
@@ -142,7 +137,7 @@ func (w *watchStream) run(ctx context.Context) error {
 	}
 }
 
-// await takes one thing that has happened, if block is set after waiting for it.
+// await handles at most one request, authorization result or tick. If block is set, it waits for one of these or for events.
 func (w *watchStream) await(ctx context.Context, block bool) error {
 	var tick <-chan time.Time
 	if w.ticker != nil {
@@ -184,8 +179,7 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 	return nil
 }
 
-// endOfInput says whether the end of the client's side ends the stream. A client
-// that only says that it has nothing more to ask goes on to hear of events.
+// endOfInput converts a receive error to the stream's error. After a half-close it is nil, and the client still gets events.
 func endOfInput(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil
@@ -201,7 +195,7 @@ func (w *watchStream) serve(ctx context.Context, r *pb.WatchRequest) error {
 	case *pb.WatchRequest_CancelRequest:
 		return w.cancel(u.CancelRequest.GetWatchId())
 	case *pb.WatchRequest_ProgressRequest:
-		// A stream without a watch has no progress to tell of.
+		// A stream without watches ignores progress requests.
 		if len(w.watches) > 0 {
 			w.progressRequests++
 		}
@@ -209,8 +203,8 @@ func (w *watchStream) serve(ctx context.Context, r *pb.WatchRequest) error {
 	return nil
 }
 
-// create starts a watch, which the caller may, and answers. Its first events come after the
-// answer, since nothing polls in between.
+// create starts an authorized watch and sends the create response. That precedes the watch's events, because only this
+// goroutine polls.
 func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 	key, end := watched(r)
 	id, reason := w.admit(r, key, end)
@@ -264,7 +258,7 @@ func (w *watchStream) admit(r *pb.WatchCreateRequest, key, end []byte) (id int64
 	return id, ""
 }
 
-// cancel ends a watch and answers. An unknown id is passed over in silence.
+// cancel ends a watch and sends the response. It ignores an unknown ID.
 func (w *watchStream) cancel(id int64) error {
 	if w.watches[id] == nil {
 		return nil
@@ -301,8 +295,7 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 		Canceled:        b.CompactRev != 0,
 	}
 	if b.CompactRev != 0 {
-		// The client reads of such an end that history is gone, not how far the
-		// watch came: the header has no revision.
+		// The header has no revision, so that the client cannot mistake it for progress.
 		resp.Header.Revision = 0
 		state.ended = true
 	}
@@ -316,10 +309,9 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 	return true, w.stream.Send(resp)
 }
 
-// sendProgress answers what waits for progress once all events have been sent. It
-// reports whether more events came in the way of an answer; then it wants to be
-// called again after those. An answer that a lagging watch or one with a future
-// start makes impossible is dropped: clients ask again.
+// sendProgress sends pending progress responses and notifications after all events have been sent. If it finds new
+// events, it returns true and must be called again after them. It drops a response that a lagging watch or a future
+// start revision prevents; clients retry.
 func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 	if w.progressRequests > 0 {
 		if more, err := w.sendRequestedProgress(ctx); more || err != nil {
@@ -347,7 +339,7 @@ func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err
 		if more, err := w.sendBatch(ctx); more || err != nil || later {
 			return more, err
 		}
-		// What a watch had to read may have been no event: a hold of another key has just gone.
+		// The poll may have caught a watcher up without an event, as after the release of a key lock on another key.
 		if rev, ok, later = w.group.Progress(); later {
 			return false, nil
 		}
@@ -361,8 +353,7 @@ func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err
 	return false, nil
 }
 
-// notify tells the idle watches that asked for it how far they are, as far as that is
-// known yet.
+// notify sends the pending progress notifications. One whose revision is not known yet stays pending.
 func (w *watchStream) notify() error {
 	w.due = false
 	for id, state := range w.watches {
@@ -386,9 +377,8 @@ func (w *watchStream) progressAt(rev, id int64) *pb.WatchResponse {
 	return &pb.WatchResponse{Header: w.service.headers.of(rev), WatchId: id}
 }
 
-// startTicker starts the ticks for progress notices. Each stream's have a length
-// of their own, so that clients that connected together are not served together
-// for ever.
+// startTicker starts the ticker for progress notifications. The interval has jitter, so that clients that connected
+// together do not stay synchronized.
 func (w *watchStream) startTicker() {
 	if w.ticker != nil {
 		return

@@ -18,7 +18,7 @@ const (
 	// confirmationPause is the least time between two confirmations for one stream. Watches that are created
 	// meanwhile share the next.
 	confirmationPause = 10 * time.Millisecond
-	// confirmationRetryPause is that time if no leader has responded.
+	// confirmationRetryPause replaces confirmationPause if no leader has responded.
 	confirmationRetryPause = time.Second
 )
 
@@ -29,8 +29,8 @@ type assumption struct {
 	users *auth.State
 
 	mu sync.Mutex
-	// created counts the watches that were created on the assumption. A leader has confirmed users after the
-	// creation of the first confirmed of them.
+	// created counts the watches created under the assumption. confirmed counts those after whose creation a leader has
+	// confirmed that auth is still disabled.
 	created, confirmed uint64
 	// confirming is set while confirm runs.
 	confirming bool
@@ -45,7 +45,7 @@ func (a *assumption) add() (start bool) {
 	return start
 }
 
-// confirm asks a leader whether auth is still disabled, until all watches are confirmed or it is not.
+// confirm asks a leader whether auth is still disabled, until all watches are confirmed or the auth epoch has changed.
 func (a *assumption) confirm(ctx context.Context, users contract.Users) {
 	for ctx.Err() == nil {
 		a.mu.Lock()
@@ -58,7 +58,7 @@ func (a *assumption) confirm(ctx context.Context, users contract.Users) {
 		pause := confirmationRetryPause
 		switch confirmed, err := users.ProveAuthDisabled(ctx, a.users); {
 		case errors.Is(err, router.ErrOutdated):
-			return // for good, since epochs only grow
+			return // a retry cannot succeed, because auth epochs only grow
 		case confirmed && err == nil:
 			a.mu.Lock()
 			a.confirmed, pause = created, confirmationPause
@@ -75,12 +75,12 @@ func (a *assumption) unconfirmed() bool {
 	return a.confirmed < a.created
 }
 
-// stillAssumes reports whether the stream has an assumption that nothing on this node contradicts.
+// stillAssumes reports whether the stream assumes that auth is disabled, and this node knows of no change.
 func (w *watchStream) stillAssumes(ctx context.Context) bool {
 	return w.assumption != nil && w.service.gate.stillAssumes(ctx, w.assumption.users)
 }
 
-// createAssuming creates a watch on the stream's assumption, and has that confirmed in the background.
+// createAssuming creates a watch on the assumption that auth is disabled, and confirms that in the background.
 func (w *watchStream) createAssuming(ctx context.Context, r *pb.WatchCreateRequest) error {
 	if a := w.assumption; a.add() {
 		w.authorizing.Go(func() { a.confirm(ctx, w.service.gate.users) })

@@ -9,19 +9,19 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 )
 
-// watchAuth says whether the caller may have a watch.
+// watchAuth is the result of authorizing a watch.
 type watchAuth struct {
 	request *pb.WatchCreateRequest
-	// reason is why not, in etcd's form; empty if it may.
+	// reason is etcd's cancel reason if the watch is denied, and otherwise empty.
 	reason string
-	// disabled is the state, if the watch is allowed because auth is disabled. assumed says that no leader has confirmed it.
+	// disabled is the auth state if the watch is allowed because auth is disabled. assumed is set if no leader has confirmed it.
 	disabled *auth.State
 	assumed  bool
-	// err ends the stream: it can't be known. The client asks elsewhere.
+	// err is set if the permissions could not be checked. It ends the stream, so that the client tries another node.
 	err error
 }
 
-// watched returns the range of a watch as the store knows it.
+// watched returns the key range of a watch. An empty key becomes the lowest key.
 func watched(r *pb.WatchCreateRequest) (key, end []byte) {
 	key, end = r.GetKey(), r.GetRangeEnd()
 	if len(key) == 0 {
@@ -30,8 +30,8 @@ func watched(r *pb.WatchCreateRequest) (key, end []byte) {
 	return key, end
 }
 
-// authorize finds out whether the caller may have a watch. That takes a leader, and the client's
-// watches go on meanwhile. Without one the stream ends when a call's time is over, unless auth is disabled.
+// authorize starts the permission check of a create request. That needs a leader, so it runs in the background while
+// events are sent. Without a leader the stream ends after the request timeout, unless auth is disabled.
 func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) error {
 	if r.GetStartRevision() < 0 {
 		return w.refuse(reasonCompacted)
@@ -53,7 +53,7 @@ func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) e
 	return nil
 }
 
-// finishCreate does what the verdict on a watch says.
+// finishCreate creates or rejects a watch after its authorization.
 func (w *watchStream) finishCreate(ctx context.Context, v watchAuth) error {
 	w.authorized = nil
 	if err := cmp.Or(v.err, w.checkAssumption(ctx)); err != nil {
@@ -71,7 +71,7 @@ func (w *watchStream) finishCreate(ctx context.Context, v watchAuth) error {
 	return w.create(v.request)
 }
 
-// refuse answers that there will be no watch.
+// refuse sends the response that rejects a create request.
 func (w *watchStream) refuse(reason string) error {
 	return w.stream.Send(&pb.WatchResponse{
 		Header:       w.service.headers.current(),

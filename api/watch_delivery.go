@@ -121,7 +121,7 @@ func (s *eventStream) send(m any) error {
 type eventConn struct {
 	conn *conn
 	log  *slog.Logger
-	// firstByte is the earliest position on the connection, counted from 1, of the last message for the gateway, or 0.
+	// firstByte is 1 plus the bytes that the connection had written when the last message went to the JSON gateway, or 0.
 	firstByte atomic.Int64
 }
 

@@ -61,8 +61,7 @@ func (w *watcher) create(r *pb.WatchCreateRequest, id, rev int64) {
 	w.want(&pb.WatchResponse{Header: header(rev), WatchId: id, Created: true})
 }
 
-// settled proves that nothing else is on its way: the next answer is that to a
-// cancel of the watch given.
+// settled checks that no response is pending: it cancels a watch and expects that response next.
 func (w *watcher) settled(id, rev int64) {
 	w.Helper()
 	w.request(&pb.WatchCancelRequest{WatchId: id})
@@ -98,7 +97,7 @@ func TestWatchLive(t *testing.T) {
 	_, err := r.kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")})
 	check(t, err)
 
-	// Watches take turns in any order; each says the same of the deletion.
+	// The watches report the same deletion, in any order.
 	got := map[int64]*pb.WatchResponse{}
 	for range 2 {
 		resp := w.recv()
@@ -311,7 +310,7 @@ func TestWatchSlowClient(t *testing.T) {
 	w.settled(0, n+1)
 }
 
-// TestWatchUnknownRequest checks that an empty request is passed over.
+// TestWatchUnknownRequest checks that an empty request is ignored.
 func TestWatchUnknownRequest(t *testing.T) {
 	r := start(t, nil)
 	w := openWatch(t, r)
@@ -319,8 +318,7 @@ func TestWatchUnknownRequest(t *testing.T) {
 	w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
 }
 
-// TestWatchHalfClosed checks that a client that has nothing more to ask still hears
-// of events.
+// TestWatchHalfClosed checks that a client still receives events after a half-close.
 func TestWatchHalfClosed(t *testing.T) {
 	r := start(t, nil)
 	w := openWatch(t, r)

@@ -15,21 +15,21 @@ import (
 const (
 	// socketBuffer is the size of each buffer of a websocket.
 	socketBuffer = 1024
-	// bearer is the subprotocol behind which a page sends its token, and tokenCookie
-	// the cookie that may hold one: scripts can set no header of a websocket.
+	// A browser sends its auth token after the subprotocol bearer, or in the cookie tokenCookie, because scripts cannot set
+	// the headers of a WebSocket.
 	bearer, tokenCookie = "Bearer", "token"
 )
 
-// websockets serves a websocket as if what it sends were the body of a POST: each of its
-// messages is one of the body, and each line of the answer is a message to it.
+// websockets serves a WebSocket as a streaming POST request. Each incoming message becomes a line of the request body,
+// and each line of the response becomes an outgoing message.
 type websockets struct {
 	next http.HandlerFunc
-	// maxMessage bounds the bytes of a message that comes.
+	// maxMessage bounds an incoming message in bytes.
 	maxMessage int64
 	log        *slog.Logger
 }
 
-// ServeHTTP serves a request, or the websocket that it asks for.
+// ServeHTTP serves a WebSocket upgrade, and passes other requests on.
 func (s *websockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !websocket.IsWebSocketUpgrade(r) {
 		s.next(w, r)
@@ -43,7 +43,7 @@ func (s *websockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *websockets) serve(w http.ResponseWriter, r *http.Request) error {
 	upgrader := websocket.Upgrader{
 		ReadBufferSize: socketBuffer, WriteBufferSize: socketBuffer,
-		// access has judged the origin.
+		// The access handler has checked the origin.
 		CheckOrigin: func(*http.Request) bool { return true },
 	}
 	var header http.Header
@@ -54,7 +54,7 @@ func (s *websockets) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = c.Close() }() // the answer is sent
+	defer func() { _ = c.Close() }() // the response has been sent
 	c.SetReadLimit(s.maxMessage)
 
 	ctx, cancel := context.WithCancel(r.Context())
@@ -75,7 +75,7 @@ func (s *websockets) serve(w http.ResponseWriter, r *http.Request) error {
 	return errors.Join(response.err, <-reading)
 }
 
-// readMessages writes what comes over the websocket to messages, one a line, until it ends.
+// readMessages copies each WebSocket message to the pipe as one line, until either side ends.
 func readMessages(c *websocket.Conn, messages *io.PipeWriter) error {
 	for {
 		_, message, err := c.ReadMessage()
@@ -88,7 +88,7 @@ func readMessages(c *websocket.Conn, messages *io.PipeWriter) error {
 	}
 }
 
-// forwarded returns the request that a websocket stands for.
+// forwarded returns the POST request that is equivalent to a WebSocket upgrade.
 func forwarded(ctx context.Context, r *http.Request, body io.ReadCloser) *http.Request {
 	post := r.Clone(ctx)
 	post.Method, post.Body, post.ContentLength = http.MethodPost, body, -1
@@ -111,24 +111,24 @@ func forwarded(ctx context.Context, r *http.Request, body io.ReadCloser) *http.R
 	return post
 }
 
-// socketResponse sends an answer over a websocket, line by line.
+// socketResponse is an http.ResponseWriter that sends each line as a WebSocket message.
 type socketResponse struct {
 	c      *websocket.Conn
 	header http.Header
-	// line is what was written of one.
+	// line buffers an incomplete line.
 	line []byte
 	err  error
 }
 
 var _ http.Flusher = (*socketResponse)(nil)
 
-// Header returns headers that nobody gets.
+// Header returns headers that are never sent.
 func (a *socketResponse) Header() http.Header { return a.header }
 
 // WriteHeader does nothing: a websocket has no status.
 func (a *socketResponse) WriteHeader(int) {}
 
-// Write sends the lines that are whole.
+// Write sends complete lines and buffers the rest.
 func (a *socketResponse) Write(p []byte) (int, error) {
 	written := len(p)
 	for {
@@ -145,7 +145,7 @@ func (a *socketResponse) Write(p []byte) (int, error) {
 // Flush does nothing: whole lines are sent at once.
 func (a *socketResponse) Flush() {}
 
-// finish sends the line that was begun.
+// finish sends the buffered line.
 func (a *socketResponse) finish() {
 	if len(a.line) > 0 && a.err == nil {
 		a.err = a.c.WriteMessage(websocket.TextMessage, a.line)

@@ -19,7 +19,7 @@ type clientWrite struct {
 
 	// cost is the bytes that count against the store's quota.
 	cost int
-	// reviewed is the write as a transaction if it needs a review, which returns permit.
+	// reviewed is the write as a transaction if it needs kvService.review, and otherwise nil. permit is the review's result.
 	reviewed *pb.TxnRequest
 	permit   permit
 }
@@ -30,7 +30,7 @@ func (s *kvService) Write(ctx context.Context, b contract.Batch) {
 	needs, valid := needNothing, make([]clientWrite, 0, len(b.Writes))
 	for _, w := range b.Writes {
 		if _, ok := w.Request.(*lockcmd.Command); ok {
-			needs = needUser // it can grant leases
+			needs = needUser // a lock command can grant leases
 		}
 		c := clientWrite{Write: w}
 		if w.Err = s.validate(ctx, b, &c); w.Err == nil {
@@ -110,7 +110,7 @@ func (s *kvService) admitWrite(ctx context.Context, mode contract.Mode, w *clien
 	return err
 }
 
-// complete ends an attempt at a write.
+// complete ends an attempt at a write: it releases the quota reservations and fills in the response header.
 func (s *kvService) complete(id auth.Identity, mode contract.Mode, w *clientWrite) {
 	if outdated(id, w.Err) {
 		w.Err = cmp.Or(mode.MayWait(contract.ForRetry), w.Err) // checked retries a single write
