@@ -6,7 +6,9 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
@@ -112,6 +115,39 @@ func TestTracingSamples(t *testing.T) {
 		}
 		return fmt.Errorf("no span of the put among %v", spans)
 	})
+}
+
+// At a rate of one half, the spans of a stream's calls show that each was sampled once.
+func TestTracingSamplesGroupedCalls(t *testing.T) {
+	const calls = 400
+	c := newCollector(t)
+	s := harness.Serve(t, "--enable-distributed-tracing", "--distributed-tracing-address="+c.addr, "--distributed-tracing-sampling-rate=500000")
+	sampled, unsampled := strings.Repeat("1", 32), strings.Repeat("2", 32)
+	for n, parent := range []string{"00-" + unsampled + "-00f067aa0ba902b7-00", "", "00-" + sampled + "-00f067aa0ba902b7-01"} {
+		stream, err := latchkeyv1.NewLockStreamClient(s.Conn).Open(metadata.AppendToOutgoingContext(s.Bound(), "traceparent", parent))
+		harness.Must(t, 0, err)
+		batch := new(latchkeyv1.CallBatch)
+		for i := range uint64(calls) {
+			r := &latchkeyv1.AcquireRequest{LockKey: fmt.Sprint(n, "-", i), LeaseTimeMs: 60000}
+			batch.Calls = append(batch.Calls, &latchkeyv1.Call{Id: i + 1, Request: &latchkeyv1.Call_Acquire{Acquire: r}})
+		}
+		harness.Must(t, 0, stream.Send(batch))
+		for done := 0; done < calls; {
+			got, err := stream.Recv()
+			done += len(harness.Must(t, got, err).GetResults())
+		}
+	}
+	c.await(s.Bound(), t, func(spans map[string]string) error {
+		const acquire = "latchkey/default latchkey.v1.Locks/Acquire"
+		n := len(slices.DeleteFunc(slices.Collect(maps.Values(spans)), func(name string) bool { return name != acquire }))
+		if spans[sampled] != acquire || spans[unsampled] != "" || n < calls/3 || n > calls*2/3 { // over six standard deviations
+			return fmt.Errorf("%d traces; with a sampled parent %q, with an unsampled one %q", n, spans[sampled], spans[unsampled])
+		}
+		return nil
+	})
+	if series := lockSeries(t, s.Addr); series[`stream_calls_total{path="grouped",reason="`] != 3*calls {
+		t.Errorf("not all calls were grouped: %v", series)
+	}
 }
 
 func TestTracingWithoutACollector(t *testing.T) {

@@ -195,13 +195,22 @@ func TestBatchesEqualSingleCalls(t *testing.T) {
 					check(t, errorOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 3600})))
 				}
 			}
-			compare := func(ctx context.Context, rounds int, occurring ...string) {
+			// At least a percentage of the calls must take a path.
+			compare := func(ctx context.Context, rounds int, path string, percent int, occurring ...string) {
 				t.Helper()
 				var seen strings.Builder
 				for _, m := range c.machines {
 					until(t, "a measured quota", func() bool { return m.node.cluster.Sync(ctx) == nil && m.node.member.Tenants.List(ctx)[0].Keys == 1 })
 					seed++
+					before := callPaths(t, m)
 					seen.WriteString(compareTwins(ctx, t, m, seed, rounds))
+					after, calls, counted := callPaths(t, m), rounds*len(twinAreas), 0
+					for path, n := range after {
+						counted += n - before[path]
+					}
+					if counted != calls || (after[path]-before[path])*100 < percent*calls {
+						t.Errorf("seed %d: %d calls took the paths from %v to %v, want %d%% %s", seed, calls, before, after, percent, path)
+					}
 				}
 				for _, text := range occurring {
 					if !strings.Contains(seen.String(), text) {
@@ -210,15 +219,15 @@ func TestBatchesEqualSingleCalls(t *testing.T) {
 				}
 			}
 			newSessions()
-			compare(ctx, 25, `"acquired":true`, `"position":1`, "is limited to 1 key", "there is no such session", "InvalidArgument")
+			compare(ctx, 25, "grouped", 15, `"acquired":true`, `"position":1`, "is limited to 1 key", "there is no such session", "InvalidArgument")
 			newSessions()
 			user := enableTwinUser(t, pb.NewAuthClient(conn))
-			compare(user, 15, `"acquired":true`, "permission denied")
-			compare(ctx, 2, "user name is empty")
+			compare(user, 15, "grouped", 15, `"acquired":true`, "permission denied")
+			compare(ctx, 2, "grouped", 5, "user name is empty")
 			check(t, errorOf(first.cluster.RaiseAlarm(ctx, first.cluster.MemberID(), pb.AlarmType_NOSPACE)))
-			compare(user, 2, "database space exceeded")
+			compare(user, 2, "alarm", 5, "database space exceeded")
 			check(t, errorOf(first.cluster.RaiseAlarm(ctx, first.cluster.MemberID(), pb.AlarmType_CORRUPT)))
-			compare(user, 2, "corrupt cluster")
+			compare(user, 2, "alarm", 5, "corrupt cluster")
 		})
 	}
 }

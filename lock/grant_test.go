@@ -1,0 +1,57 @@
+package lock
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+)
+
+// lateOutcomes delays the outcome of each write.
+type lateOutcomes struct {
+	contract.LockStore
+
+	by time.Duration
+}
+
+func (s lateOutcomes) Write(ctx context.Context, b contract.Batch) {
+	s.LockStore.Write(ctx, b)
+	time.Sleep(s.by)
+}
+
+func TestGrantRenewsUnlessItsLeaseIsNew(t *testing.T) {
+	for name, test := range map[string]struct {
+		request Request
+		delay   time.Duration
+		renews  bool
+	}{
+		"new lease":       {Request{Name: "l", TTL: 9 * time.Second}, 2500 * time.Millisecond, false},
+		"slow command":    {Request{Name: "l", TTL: 9 * time.Second}, 3 * time.Second, true},
+		"session":         {Request{Name: "l", Session: 1}, 0, true},
+		"skipped renewal": {Request{Name: "l", Session: 1, SkipRenewal: true}, 0, false},
+	} {
+		for _, mode := range []string{"single", "grouped"} {
+			t.Run(name+"/"+mode, func(t *testing.T) {
+				run(t, whole, func(e *env) {
+					e.grant(1)
+					e.store = lateOutcomes{e.store, test.delay}
+					var err error
+					if mode == "single" {
+						_, err = e.Acquire(e.ctx(), &test.request)
+					} else {
+						p, c := e.Prepare(e.ctx(), &test.request)
+						if p.Settle(contract.WriteOne[*lockcmd.Result](e.ctx(), e.store, c, contract.WithinQuota)) == test.renews {
+							e.t.Errorf("Settle returned %v", test.renews)
+						}
+						_, err = p.Finish(e.ctx())
+					}
+					if n := e.renewals.Load(); err != nil || (n > 0) != test.renews {
+						e.t.Errorf("%d renewals: %v", n, err)
+					}
+				})
+			})
+		}
+	}
+}
