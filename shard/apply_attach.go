@@ -160,7 +160,7 @@ func (r *dataRun) register(payload []byte) (uint64, error) {
 // drop deletes the local keys of ending foreign leases, at one revision per lease. It returns how many leases it
 // skipped because a transaction has locked them or their keys.
 func (r *dataRun) drop(c raft.Command) (left int, err error) {
-	return left, eachRefWithRevision(c, func(ref leaseRef, rev int64) error {
+	err = eachRefWithRevision(c, func(ref leaseRef, rev int64) error {
 		if r.leaseLocked(ref.id) {
 			left++
 			return nil
@@ -171,6 +171,7 @@ func (r *dataRun) drop(c raft.Command) (left int, err error) {
 		}
 		return r.deleteKeys(ref.id, rev, keys)
 	})
+	return left, err
 }
 
 // forget deletes the records of ending leases whose keys all shards have deleted.
