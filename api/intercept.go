@@ -31,7 +31,8 @@ type interceptors struct {
 }
 
 // unary is the interceptor of unary calls.
-func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (_ any, err error) {
+	defer i.recoverTo(ctx, &err)
 	resp, err := i.serve(ctx, info.FullMethod, req, handler)
 	if err == nil { // otherwise the caller may not be authenticated
 		i.hints.addTrailer(ctx, req)
@@ -42,11 +43,7 @@ func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServe
 // serve admits and runs a unary call or a single call of a lock stream. The metrics and the logs see a panic as an error.
 func (i *interceptors) serve(ctx context.Context, method string, req any, handler grpc.UnaryHandler) (resp any, err error) {
 	run := func() (err error) {
-		defer func() {
-			if p := recover(); p != nil {
-				err = i.recovered(ctx, p)
-			}
-		}()
+		defer i.recoverTo(ctx, &err)
 		if err = i.admitCalls(ctx, req, 1); err == nil {
 			resp, err = callOf(ctx).serve(ctx, req, handler)
 		}
@@ -72,6 +69,13 @@ func (i *interceptors) options() []grpc.ServerOption {
 			recovery.StreamServerInterceptor(recovery.WithRecoveryHandlerContext(i.recovered)),
 			i.admitStream,
 		),
+	}
+}
+
+// recoverTo turns a panic into an error. The caller must defer it directly.
+func (i *interceptors) recoverTo(ctx context.Context, err *error) {
+	if p := recover(); p != nil { //nolint:revive // this function is the deferred one
+		*err = i.recovered(ctx, p)
 	}
 }
 

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"path"
 	"slices"
 	"sync"
 	"testing"
@@ -14,10 +15,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // batchingStore runs the batches of sessions' exclusive locks as transactions. The first byte of a key is its shard.
@@ -40,6 +43,7 @@ func (s *batchingStore) Write(ctx context.Context, b contract.Batch) {
 	}
 	shard := keyOf(b.Writes[0].Request)[0]
 	writes := slices.DeleteFunc(slices.Clone(b.Writes), func(w *contract.Write) bool {
+		w.Err = map[string]error{"s denied": auth.ErrPermissionDenied, "s outdated": router.ErrOutdated}[path.Dir(keyOf(w.Request))]
 		if c, ok := w.Request.(*lockcmd.Command); ok && (len(c.GetGrants()) > 0 || c.GetCheck().GetRequired()) {
 			w.Err = contract.ForRetry
 		}
@@ -213,4 +217,15 @@ func TestUnknownOutcomeOfAGroup(t *testing.T) {
 			l.wantEntries(0)
 		})
 	}
+}
+
+func TestRejectedCallDoesNotWaitForItsGroup(t *testing.T) {
+	withLimits(t, budget.Limits{}, func(l *limited) {
+		s := openRawStream(l.t, l.dial())
+		defer l.batches.hold()()
+		first := s.acquireAll("s denied", "s outdated", "s1")
+		diff(l.t, codes.PermissionDenied, status.Code(s.errorOf(first)))
+		s.entry(first + 1) // it is authorized again, as a single write
+		diff(l.t, 2, len(s.results))
+	})
 }

@@ -90,11 +90,7 @@ func (c *groupedCall) recordOutcome() bool {
 
 // resume is the unary handler from the first write on. If that was declined, it is the whole handler.
 func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = c.peer.steps.recovered(ctx, p)
-		}
-	}()
+	defer c.peer.steps.recoverTo(ctx, &err)
 	switch locks := c.peer.locks; r := req.(type) {
 	case *latchkeyv1.AcquireRequest:
 		if c.acquire != nil {

@@ -16,11 +16,7 @@ const monitorKeyBytes = 7 << 10
 
 // monitor returns nil once a linearizable read shows that a queue entry is gone.
 func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err error) {
-	defer func() {
-		if cause := recover(); cause != nil { // no interceptor covers the watcher
-			err = p.steps.recovered(c, cause)
-		}
-	}()
+	defer p.steps.recoverTo(c, &err) // no interceptor covers the watcher
 	if err := checkEntry(e); err != nil {
 		return err
 	}

@@ -1,0 +1,18 @@
+package api
+
+import (
+	"testing"
+
+	"google.golang.org/grpc/status"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
+)
+
+type panickingLeaders struct{ Leaders }
+
+func TestPanicInALeaderHintFailsOnlyItsCall(t *testing.T) {
+	r := start(t, func(c *Config) { c.Leaders = panickingLeaders{} })
+	_, err := latchkeyv1.NewLocksClient(r.conn).Acquire(leaderhint.Ask(t.Context()), lockRequest)
+	diff(t, status.Code(errPanic), status.Code(err))
+}
