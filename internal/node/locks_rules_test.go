@@ -187,6 +187,7 @@ var writeRules = map[string]struct {
 		r.permit(authpb.Permission_READWRITE, "y/0", "y/g") // the entries, but not the whole queue
 		r.acquire(lockOf("y", 0), "permission denied", "grouped")
 		r.caller = r.Context()
+		r.raise(pb.AlarmType_NOSPACE) // an anonymous caller is rejected first
 		r.acquire(lockOf("b", 0), "user name is empty", "grouped")
 	}},
 	"keys of the session": {"", func(r *ruleTest) {
