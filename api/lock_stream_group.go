@@ -106,7 +106,8 @@ type callGroup struct {
 	calls []*groupedCall
 }
 
-// Admit takes the slots of a group's calls. Without room for all, each call waits or is refused by itself.
+// Admit takes the slots of a group's calls and returns the function that runs it. Without room for all it returns nil,
+// and each call waits or is refused by itself.
 func (p *streamPeer) Admit(mux *callmux.Group) func() {
 	if mux.Key.Kind == renewals && len(mux.Calls) < minRenewalGroup {
 		p.paths.count(unsuitable, len(mux.Calls))

@@ -131,6 +131,20 @@ func (s *Service) newAttempt(ctx context.Context, names []string, r *Request) *a
 // attemptIDLength characters carry 80 random bits.
 const attemptIDLength = 16
 
+// acquireFresh is acquireInTurn, but queues again instead of returning an inherited token.
+func (a *attempt) acquireFresh(ctx context.Context, names []string) ([]*Grant, error) {
+	for {
+		grants, err := a.acquireInTurn(ctx, names)
+		if err != nil || !slices.ContainsFunc(grants, func(g *Grant) bool { return a.s.inherited(g.Place) }) {
+			return grants, err
+		}
+		if err := a.cancel(ctx, errRequeue); err != nil {
+			return nil, err
+		}
+		a.tickets = nil
+	}
+}
+
 // maxTrying bounds a node's concurrent shared or semaphore try-locks of one lock. At apply, each decodes the entries
 // that were added since its read, so the cost of a burst grows with the square of this number.
 const maxTrying = 32
@@ -200,4 +214,30 @@ func takeAll(ctx context.Context, tickets []*ticket) (*Grant, error) {
 	g, err = takeAll(taking, later)
 	stop()
 	return g, cmp.Or(<-lost, err)
+}
+
+// take enqueues the ticket and returns its grant.
+func (t *ticket) take(ctx context.Context) (*Grant, error) {
+	if err := t.enqueue(ctx); err != nil {
+		return nil, err
+	}
+	g, err := t.await(ctx, t.ownKey())
+	if !errors.Is(err, errOwnEntry) {
+		return g, err
+	}
+	own, _, err := t.s.load(ctx, t.ownKey())
+	if err != nil {
+		return nil, err
+	}
+	if t.reenters(own) {
+		if err := t.s.depart(ctx, t.key, t.withdraw); err != nil {
+			return nil, err
+		}
+		*t = *t.newTicket(t.name)
+		t.key, t.found = own.Key, own
+		if err := t.enqueue(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return t.await(ctx, "")
 }

@@ -9,7 +9,7 @@ import (
 // await returns the grant of a queued ticket when its entry holds the lock. It returns errOwnEntry if
 // an entry with ownKey is ahead.
 func (t *ticket) await(ctx context.Context, ownKey string) (*Grant, error) {
-	if t.secure {
+	if t.listedAsHolder {
 		return t.grantAtOnce(ctx)
 	}
 	if t.try {
@@ -27,7 +27,7 @@ func (t *ticket) await(ctx context.Context, ownKey string) (*Grant, error) {
 	if t.entry.Guard == nil {
 		w.soon = make(chan struct{}, 1)
 	}
-	leave, err := t.s.join(t.prefix, w)
+	leave, err := t.s.subscribe(t.prefix, w)
 	if err != nil {
 		return nil, err
 	}

@@ -211,7 +211,7 @@ func (c *contender) checkWaiting(ctx context.Context) error {
 // await waits until the entry heads its queue, and confirms that it still exists.
 func (c *contender) await(ctx context.Context) error {
 	w := &waiter{key: c.Key, created: c.Token, alone: true, turn: make(chan turn, 1)}
-	leave, err := c.s.join(c.prefix, w)
+	leave, err := c.s.subscribe(c.prefix, w)
 	if err != nil {
 		return err
 	}

@@ -26,8 +26,8 @@ type ticket struct {
 
 	// first has the outcome of the first command if the caller has run that, until write records it.
 	first *Prepared
-	// fresh is set if Prepared.Settle has just found that the grant needs no renewal, so that Finish must not wait for one.
-	fresh bool
+	// renewalUnneeded is set if Prepared.Settle has just found that the grant needs no renewal, so that Finish must not wait for one.
+	renewalUnneeded bool
 	// wrote is set once a command of the ticket may have applied.
 	wrote bool
 	// entry is the queue entry as last seen, and nil until the attempt is listed in it. rev is the highest
@@ -38,9 +38,9 @@ type ticket struct {
 	leased time.Time
 	// renewed is when the last renewal began, or the command that granted the lease.
 	renewed time.Time
-	// secure is set if the attempt was listed while the entry held the lock. No other attempt can remove
+	// listedAsHolder is set if the attempt was listed while the entry held the lock. No other attempt can remove
 	// it then.
-	secure bool
+	listedAsHolder bool
 	// leaving is how the attempt leaves if it fails.
 	leaving departure
 	// before is the position that was last passed to Request.Moved.
@@ -243,7 +243,7 @@ func (t *ticket) record(l enlistment, result *lockcmd.Result, err error) (lockcm
 	}
 	if e := l.entry; result.Status == lockcmd.Applied {
 		e.mod = result.Header.Revision
-		t.wrote, t.entry, t.rev, t.secure = true, e, max(t.rev, e.mod), e.Holds || result.Clear
+		t.wrote, t.entry, t.rev, t.listedAsHolder = true, e, max(t.rev, e.mod), e.Holds || result.Clear
 		if t.found == nil {
 			e.Token, t.leased, t.renewed = e.mod, l.began, l.sent
 		}

@@ -16,7 +16,7 @@ func (t *ticket) needsRenewal(e *Standing, leased time.Time) bool {
 
 // grantAtOnce returns the grant of a ticket whose entry held the lock when its command applied.
 func (t *ticket) grantAtOnce(ctx context.Context) (*Grant, error) {
-	switch renew := !t.fresh && t.needsRenewal(t.entry, t.leased); {
+	switch renew := !t.renewalUnneeded && t.needsRenewal(t.entry, t.leased); {
 	case t.entry.Own && renew:
 		return t.confirm(ctx)
 	case t.entry.Own:
@@ -39,8 +39,8 @@ func (t *ticket) confirm(ctx context.Context) (*Grant, error) {
 		switch {
 		case err != nil:
 			return nil, err
-		case t.secure, t.r.ID == "", isNewest(t.entry.Calls, t.request, t.id):
-			t.secure = true
+		case t.listedAsHolder, t.r.ID == "", isNewest(t.entry.Calls, t.request, t.id):
+			t.listedAsHolder = true
 			return t.grant(l), nil
 		case callIndex(t.entry.Calls, t.request) < 0 && wasReleased(&t.entry.Entry, t.request):
 			return nil, ErrLost

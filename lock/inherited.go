@@ -3,7 +3,6 @@ package lock
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -58,18 +57,4 @@ func (t *ticket) passInherited(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// acquireFresh is acquireInTurn, but queues again instead of returning an inherited token.
-func (a *attempt) acquireFresh(ctx context.Context, names []string) ([]*Grant, error) {
-	for {
-		grants, err := a.acquireInTurn(ctx, names)
-		if err != nil || !slices.ContainsFunc(grants, func(g *Grant) bool { return a.s.inherited(g.Place) }) {
-			return grants, err
-		}
-		if err := a.cancel(ctx, errRequeue); err != nil {
-			return nil, err
-		}
-		a.tickets = nil
-	}
 }

@@ -17,8 +17,8 @@ type Prepared struct {
 }
 
 // Prepare starts an Acquire and returns its first command. The caller runs that within the quota, awaits the outcome
-// even if its client hangs up, and then calls Finish. Prepare returns nil and has no effect if the request is invalid or a retry, or needs
-// more than a read of the local replica first.
+// even if its client hangs up, passes it to Settle, and then calls Finish. Prepare returns nil and has no effect if the
+// request is invalid or a retry, or needs more than a read of the local replica first.
 func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.Command) {
 	names := []string{r.Name}
 	if r.check(names) != nil || r.Session != 0 && r.TTL > 0 {
@@ -43,8 +43,8 @@ func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.
 func (p *Prepared) Settle(result *lockcmd.Result, err error) (granted bool) {
 	t := p.ticket
 	p.result, p.err, t.first = result, err, p
-	t.fresh = err == nil && result.Status == lockcmd.Applied && result.Clear && !t.needsRenewal(p.entry, p.began)
-	return t.fresh
+	t.renewalUnneeded = err == nil && result.Status == lockcmd.Applied && result.Clear && !t.needsRenewal(p.entry, p.began)
+	return t.renewalUnneeded
 }
 
 // Finish completes the Acquire. It returns what AcquireAll returns.

@@ -1,9 +1,6 @@
 package lock
 
-import (
-	"context"
-	"errors"
-)
+import "errors"
 
 // A grant names the lock's own lease as its session, and the client may pass that to a reentrant request.
 // The entry then has the client's key instead of the session's. To spare other sessions a read, the request
@@ -24,30 +21,4 @@ func (t *ticket) ownKey() string {
 // reenters reports whether e, which may be nil, is the client's entry on the request's session.
 func (t *ticket) reenters(e *Standing) bool {
 	return e != nil && e.Own && e.Lease == t.r.Session && e.Key == t.ownKey()
-}
-
-// take enqueues the ticket and returns its grant.
-func (t *ticket) take(ctx context.Context) (*Grant, error) {
-	if err := t.enqueue(ctx); err != nil {
-		return nil, err
-	}
-	g, err := t.await(ctx, t.ownKey())
-	if !errors.Is(err, errOwnEntry) {
-		return g, err
-	}
-	own, _, err := t.s.load(ctx, t.ownKey())
-	if err != nil {
-		return nil, err
-	}
-	if t.reenters(own) {
-		if err := t.s.depart(ctx, t.key, t.withdraw); err != nil {
-			return nil, err
-		}
-		*t = *t.newTicket(t.name)
-		t.key, t.found = own.Key, own
-		if err := t.enqueue(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return t.await(ctx, "")
 }

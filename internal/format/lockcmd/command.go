@@ -19,7 +19,7 @@ const (
 	Applied Status = iota + 1
 	// Stale means that the key has another mod revision, or that a lease ID to grant is taken.
 	Stale
-	// Blocked means that a required Check failed.
+	// Blocked means that a required Check, which is a try-lock's, failed. A waiter's entry is Applied, but not Clear.
 	Blocked
 	// NotResizable means that a lease cannot be resized in place and must be replaced.
 	NotResizable

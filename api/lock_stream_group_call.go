@@ -88,7 +88,8 @@ func (c *groupedCall) recordOutcome() bool {
 	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, toStatus(c.write.Err)))
 }
 
-// resume is the unary handler from the first write on. If that was declined, it is the whole handler.
+// resume completes a call after its first write. If that was declined, a prepared acquire repeats it as a single write,
+// and any other call runs its unary handler.
 func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 	defer c.peer.steps.recoverTo(ctx, &err)
 	switch locks := c.peer.locks; r := req.(type) {
