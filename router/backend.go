@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -56,7 +57,12 @@ func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64
 		owner = d
 	}
 	if a.users.Enabled {
-		if denied, err := r.deniedLeases(ctx, contract.Grouped, a, ids); err != nil || len(denied) > 0 {
+		// The check takes several round trips, which a distant leader may never complete before the caller's deadline.
+		if owner.replica() == nil || owner.replica().slowRenewals.active() {
+			return nil
+		}
+		defer owner.replica().slowRenewals.startIfExpired(ctx)
+		if errors.Join(r.leaseErrors(ctx, contract.Grouped, a, ids)...) != nil {
 			return nil
 		}
 	}

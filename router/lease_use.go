@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
@@ -16,8 +16,26 @@ import (
 // To use a lease, a caller must be permitted to write all its keys. Apply checks the keys on the command's own shard, and
 // that the permissions have not changed. The gateway checks the keys on other shards beforehand.
 
-// maxGroupedCheck is how long a group waits for the shards of its leases. Some of its writes may not need the slow one.
-const maxGroupedCheck = 250 * time.Millisecond
+const (
+	// maxSharedBarrier is how long a group waits for a read barrier that only some of its writes need.
+	maxSharedBarrier = 250 * time.Millisecond
+	// ungroupedFor is how long groups avoid a shard after it was too slow for one.
+	ungroupedFor = 10 * time.Second
+)
+
+// cooldown remembers that a shard was too slow for a group, so that the next groups do not wait for it in vain.
+type cooldown struct{ since atomic.Pointer[time.Time] }
+
+func (c *cooldown) active() bool {
+	since := c.since.Load()
+	return since != nil && time.Since(*since) < ungroupedFor
+}
+
+func (c *cooldown) startIfExpired(ctx context.Context) {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		c.since.Store(new(time.Now()))
+	}
+}
 
 // checksLeases reports whether the gateway has to check the leases of a command for d.
 func (a access) checksLeases(d dataShard) bool {
@@ -29,30 +47,33 @@ func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []
 	if len(commands) == 0 || !commands[0].access.checksLeases(commands[0].shard) {
 		return commands
 	}
-	a, ids := commands[0].access, []int64(nil)
+	// Commands with the same leases need the same shards, so they can wait together as a single one would.
+	mode, ids := contract.Single, []int64(nil)
 	for i := range commands {
-		ids = append(ids, commands[i].leases...)
+		if ids = append(ids, commands[i].leases...); !slices.Equal(commands[i].leases, commands[0].leases) {
+			mode = contract.Grouped
+		}
 	}
 	if len(ids) == 0 {
 		return commands
 	}
 	if b.Mode == contract.Grouped {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, maxGroupedCheck)
-		defer cancel()
 		b.Waiting()
 	}
 	slices.Sort(ids)
-	denied, err := r.deniedLeases(ctx, b.Mode, a, slices.Compact(ids))
+	ids = slices.Compact(ids)
+	errs := slices.Repeat([]error{contract.ForLease}, len(ids))
+	if mode == contract.Single || b.Quota != contract.BeyondQuota { // a release never waits for another call's lease
+		errs = r.leaseErrors(ctx, mode, commands[0].access, ids)
+	}
 	return slices.DeleteFunc(commands, func(c command) bool {
 		for _, id := range c.leases {
-			if err != nil {
-				c.write.Err = cmp.Or(b.Mode.MayWait(contract.ForLease), err)
-			} else if slices.Contains(denied, id) {
-				c.write.Err = a.users.Refusal(a.id)
+			if i, _ := slices.BinarySearch(ids, id); errs[i] != nil {
+				r.finish(b.Mode, &c, nil, errs[i])
+				return true
 			}
 		}
-		return c.write.Done()
+		return false
 	})
 }
 
@@ -63,62 +84,68 @@ func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...i
 	return w.Err
 }
 
-var errDenied = errors.New("the caller may not write a key of the lease")
-
-// deniedLeases returns the leases that had, before the call, a key that the caller may not write. The leases share
+// leaseErrors returns nil for each lease that had, before the call, only keys that the caller may write. The leases share
 // one read barrier of each shard: first of their owners, and then of the shards that those have registered.
-func (r *routing) deniedLeases(ctx context.Context, mode contract.Mode, a access, ids []int64) (denied []int64, err error) {
+func (r *routing) leaseErrors(ctx context.Context, mode contract.Mode, a access, ids []int64) []error {
 	right := func(id auth.Identity, key, end []byte) error {
 		if a.users.Write(id, key, end) != nil {
-			return errDenied
+			return a.users.Refusal(id)
 		}
 		return nil
 	}
-	owners, holders := make([]dataShard, len(ids)), make([][]dataShard, len(ids))
+	errs, owners, others := make([]error, len(ids)), make([]dataShard, len(ids)), make([][]dataShard, len(ids))
 	for i, id := range ids {
-		if owners[i], err = r.lease(id); err != nil {
-			return nil, err
+		if owners[i], errs[i] = r.lease(id); errs[i] != nil {
+			return slices.Repeat(errs[i:i+1], len(ids))
 		}
 	}
-	confirmed := make(map[dataShard]bool)
-	if err := r.confirmEach(ctx, mode, owners, confirmed); err != nil {
-		return nil, err
-	}
+	passed := make(map[dataShard]*error)
+	r.confirmEach(ctx, mode, owners, passed)
 	for i, id := range ids {
-		if holders[i], err = r.shardsToCheck(ctx, a, leaseCheck{owner: owners[i], id: id, right: right}); err != nil {
-			return nil, err
+		if errs[i] = *passed[owners[i]]; errs[i] == nil {
+			others[i], errs[i] = r.shardsToCheck(ctx, a, leaseCheck{owner: owners[i], id: id, right: right})
 		}
 	}
-	if err := r.confirmEach(ctx, mode, slices.Concat(holders...), confirmed); err != nil {
-		return nil, err
-	}
+	r.confirmEach(ctx, mode, slices.Concat(others...), passed)
 	for i, id := range ids {
-		for _, d := range holders[i] {
-			if err := a.everyKey(ctx, d, id, right); errors.Is(err, errDenied) {
-				denied = append(denied, id)
-			} else if err != nil {
-				return nil, err
+		for _, d := range others[i] {
+			if errs[i] = cmp.Or(errs[i], *passed[d]); errs[i] == nil {
+				errs[i] = a.everyKey(ctx, d, id, right)
 			}
 		}
 	}
-	return denied, nil
+	return errs
 }
 
-// confirmEach passes concurrent read barriers of the shards that are not in confirmed, and adds them.
-func (r *routing) confirmEach(ctx context.Context, mode contract.Mode, shards []dataShard, confirmed map[dataShard]bool) error {
-	g, ctx := errgroup.WithContext(ctx)
+// confirmEach runs concurrent read barriers of the shards that are not in results yet, and adds their results.
+func (r *routing) confirmEach(ctx context.Context, mode contract.Mode, shards []dataShard, results map[dataShard]*error) {
+	var running sync.WaitGroup
+	defer running.Wait()
 	for _, d := range shards {
-		if confirmed[d] {
-			continue
+		if results[d] == nil {
+			err := new(error)
+			results[d] = err
+			running.Go(func() { *err = r.confirmFor(ctx, mode, d) })
 		}
-		confirmed[d] = true
-		g.Go(func() error {
-			// Without a local replica, each lease would take round trips of its own.
-			if err := mode.MayWait(contract.ForLease); err != nil && (d.replica() == nil || !d.led()) {
-				return err
-			}
-			return r.confirm(ctx, d)
-		})
 	}
-	return g.Wait()
+}
+
+// confirmFor is confirm, but declines instead of delaying a group for long.
+func (r *routing) confirmFor(ctx context.Context, mode contract.Mode, d dataShard) error {
+	if mode == contract.Single {
+		return r.confirm(ctx, d)
+	}
+	// Without a local replica, each lease would take round trips of its own.
+	if d.replica() == nil || !d.led() || d.replica().slowBarriers.active() {
+		return contract.ForLease
+	}
+	limited, cancel := context.WithTimeout(ctx, maxSharedBarrier)
+	defer cancel()
+	if r.confirm(limited, d) == nil {
+		return nil
+	}
+	if ctx.Err() == nil {
+		d.replica().slowBarriers.startIfExpired(limited)
+	}
+	return contract.ForLease
 }

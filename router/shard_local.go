@@ -28,6 +28,8 @@ type localShard struct {
 	gap    gap
 	// scans limits the writes with large scans.
 	scans *budget.Budget
+	// slowBarriers and slowRenewals keep groups that check the keys of leases from waiting for this shard.
+	slowBarriers, slowRenewals cooldown
 	// caughtUp is set by AwaitCaughtUp.
 	caughtUp atomic.Bool
 	// bypass serves clients while the replica is bypassed. It is set at the first bypass and never replaced.

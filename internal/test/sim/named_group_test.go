@@ -73,9 +73,9 @@ func TestCommandForALockedKeyIsNotProposed(t *testing.T) {
 // The gateway has not applied the registration of a lease, or its forbidden key.
 func TestGroupChecksEachLeaseAfterReadBarriers(t *testing.T) {
 	for name, behind := range map[string]uint64{"owner": shardC, "key": shardB} {
-		for lag, want := range map[time.Duration][2]error{
-			20 * time.Millisecond: {auth.ErrPermissionDenied, nil},
-			time.Second:           {contract.ForLease, contract.ForLease},
+		for lag, want := range map[time.Duration]error{
+			20 * time.Millisecond: auth.ErrPermissionDenied,
+			time.Second:           contract.ForLease,
 		} {
 			t.Run(fmt.Sprint(name, "/", lag, "/grouped"), func(t *testing.T) {
 				bubble(t, func(c *cluster) {
@@ -96,7 +96,7 @@ func TestGroupChecksEachLeaseAfterReadBarriers(t *testing.T) {
 					renewed := meanwhile(func() ([]int64, error) { return three.router.Backend().LeaseRenewBatch(u, []int64{tainted}), nil })
 					w, began := []*contract.Write{enqueue("a/1", tainted), enqueue("a/2", clean), enqueue("a/3", 0)}, time.Now()
 					three.write(u, contract.Grouped, w...)
-					if took := time.Since(began); !errors.Is(w[0].Err, want[0]) || !errors.Is(w[1].Err, want[1]) || w[2].Err != nil || took > time.Second/2 {
+					if took := time.Since(began); !errors.Is(w[0].Err, want) || w[1].Err != nil || w[2].Err != nil || took > time.Second/2 {
 						t.Errorf("got %v, %v and %v after %v", w[0].Err, w[1].Err, w[2].Err, took)
 					}
 					if ttls, _ := renewed.wait(); ttls != nil {
@@ -107,6 +107,40 @@ func TestGroupChecksEachLeaseAfterReadBarriers(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestSlowShardOfALeaseDelaysOtherCallsOnce(t *testing.T) {
+	bubble(t, func(c *cluster) {
+		t, one, three, slow := c.tb, c.node(1), c.node(3), c.leaseAt(shardC)
+		one.grant(t, slow, 100)
+		if err := three.attach(t, "a/0", slow); err != nil {
+			t.Fatal(err)
+		}
+		one.enableUsers(t)
+		u, root, store := three.as(t, "u"), one.as(t, auth.Root), three.router.Backend()
+		time.AfterFunc(time.Second, c.lag(shardC, 3))
+		if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("c/x")}); err != nil {
+			t.Fatal(err)
+		}
+		const prompt = 40 * time.Millisecond
+		for i := range 2 {
+			ctx, cancel := context.WithTimeout(u, prompt)
+			if ttls := store.LeaseRenewBatch(ctx, []int64{slow}); ttls != nil || (ctx.Err() != nil) != (i == 0) {
+				t.Errorf("renewals %d: %v, %v", i, ttls, ctx.Err())
+			}
+			cancel()
+		}
+		for i, quota := range []contract.Quota{contract.BeyondQuota, contract.WithinQuota, contract.WithinQuota} {
+			w, began := []*contract.Write{enqueue("a/1", slow), enqueue("a/2", 0)}, time.Now()
+			store.Write(u, contract.Batch{Writes: w, Quota: quota, Mode: contract.Grouped, Waiting: func() {}})
+			if took := time.Since(began); !errors.Is(w[0].Err, contract.ForLease) || w[1].Err != nil || (took > prompt) != (i == 1) {
+				t.Errorf("group %d: %v and %v after %v", i, w[0].Err, w[1].Err, took)
+			}
+		}
+		if err := three.write(u, contract.Grouped, enqueue("a/3", slow), enqueue("a/4", slow)); err != nil {
+			t.Errorf("a group of one session did not wait: %v", err)
+		}
+	})
 }
 
 func TestRevokedPermissionStopsACommand(t *testing.T) {
