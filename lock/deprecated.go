@@ -18,7 +18,7 @@ import (
 func adaptBackend(c *Config) contract.LockBackend {
 	b := c.Backend
 	if b.Store == nil && c.Store != nil {
-		adapted := contract.AdaptStore(c.Store, c.Node)
+		adapted := contract.AdaptStore(c.Store, contract.Optional(c.Node, contract.Optional[contract.ReleasedPeeker](c.Store, nil)))
 		b.Store = adaptedStore{releasedStore{c.Store}, adapted, adapted}
 	}
 	if b.Node == nil {

@@ -22,7 +22,7 @@ func trackedBytes(kv *mvccpb.KeyValue) int64 {
 	return int64(2*(len(kv.Key)+len(kv.Value)) + entryOverhead)
 }
 
-// subscribe has a waiter told of its turn in a queue, until leave is called.
+// subscribe notifies a waiter of its turn in a queue, until leave is called.
 func (s *Service) subscribe(prefix string, w *waiter) (leave func(), err error) {
 	tr, err := s.acquireTracker(queueID{prefix, w.alone}, w)
 	if err != nil {
