@@ -82,7 +82,7 @@ func (c *groupedCall) declined() bool { return declined(c.write.Err) != "" }
 func (c *groupedCall) recordOutcome() bool {
 	result, _ := c.write.Result.(*lockcmd.Result)
 	if c.acquire == nil && result != nil && result.Status != lockcmd.Applied {
-		c.write.Err = contract.ForRead // the release was prepared from a stale entry
+		c.write.Result, c.write.Err = nil, contract.ForRead // the release was prepared from a stale entry
 	}
 	c.peer.paths.count(declined(c.write.Err), 1)
 	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, toStatus(c.write.Err)))

@@ -229,3 +229,18 @@ func TestRejectedCallDoesNotWaitForItsGroup(t *testing.T) {
 		diff(l.t, 2, len(s.results))
 	})
 }
+
+func TestGroupCountsAgainstTheQuotaAsAWhole(t *testing.T) {
+	store := new(batchingStore)
+	s := &Server{config: start(t, func(c *Config) { store.Store, c.Backend.Store = adaptStore(c.Store), store }).server.config}
+	kv := s.services().kv
+	defer s.locks.Close()
+	b := contract.Batch{Mode: contract.Grouped, Waiting: func() {}}
+	for _, key := range [][]byte{[]byte("a/1"), []byte("b/1"), []byte("c/1")} {
+		b.Writes = append(b.Writes, &contract.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}})
+	}
+	kv.admit.quota = kv.admit.size() + 3*keyOverhead
+	kv.Write(t.Context(), b)
+	diff(t, []int{2}, store.sizes)
+	diff(t, contract.ForQuota, declined(b.Writes[2].Err))
+}

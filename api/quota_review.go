@@ -65,12 +65,12 @@ func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnR
 	return p, err
 }
 
-// done ends the reservations of a write. The zero permit does nothing.
-func (p *permit) done(w *contract.Write) {
+// done ends the reservations of a write, which is free if it will be repeated. The zero permit does nothing.
+func (p *permit) done(w *contract.Write, repeated bool) {
 	if p.copied > 0 {
 		p.admit.copying.Add(-p.copied)
 	}
-	if p.ticket != nil && declined(w.Err) != "" {
+	if p.ticket != nil && repeated {
 		p.ticket.Cancel()
 	} else if p.ticket != nil {
 		p.ticket.Done(pathOf(w))

@@ -17,7 +17,7 @@ import (
 type clientWrite struct {
 	*contract.Write
 
-	// cost is the bytes that count against the store's quota.
+	// cost is the bytes that count against the store's quota. Unless it is 0, it includes the earlier writes of the batch.
 	cost int
 	// reviewed is the write as a transaction if it needs kvService.review, and otherwise nil. permit is the review's result.
 	reviewed *pb.TxnRequest
@@ -27,14 +27,14 @@ type clientWrite struct {
 // Write is the path of every put, delete, transaction and lock command. It checks in etcd's order: the store's quota,
 // the request, the caller, the size and the alarms. Tenant quotas come last. The errors of a group have yet to pass toStatus.
 func (s *kvService) Write(ctx context.Context, b contract.Batch) {
-	needs, valid := needNothing, make([]clientWrite, 0, len(b.Writes))
+	needs, total, valid := needNothing, 0, make([]clientWrite, 0, len(b.Writes))
 	for _, w := range b.Writes {
 		if _, ok := w.Request.(*lockcmd.Command); ok {
 			needs = needUser // a lock command can grant leases
 		}
 		c := clientWrite{Write: w}
-		if w.Err = s.validate(ctx, b, &c); w.Err == nil {
-			valid = append(valid, c)
+		if w.Err = s.validate(ctx, b, &c, total); w.Err == nil {
+			total, valid = max(total, c.cost), append(valid, c)
 		}
 	}
 	if len(valid) == 0 {
@@ -48,7 +48,7 @@ func (s *kvService) Write(ctx context.Context, b contract.Batch) {
 }
 
 // validate makes the checks that precede authentication, and sets the cost of a write.
-func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWrite) (invalid error) {
+func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWrite, earlier int) (invalid error) {
 	switch tenants := b.Quota == contract.WithinQuota; r := w.Request.(type) {
 	case *pb.PutRequest:
 		if w.cost, invalid = costPut(r), checkPut(r); tenants && s.admit.needsReview(r) {
@@ -65,7 +65,10 @@ func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWri
 			w.reviewed = r.Txn()
 		}
 	}
-	if w.cost = charged(w.cost, b.Quota); w.reviewed != nil {
+	if w.cost = charged(w.cost, b.Quota); w.cost > 0 {
+		w.cost += earlier
+	}
+	if w.reviewed != nil {
 		return invalid // it must not raise NOSPACE before its tenant quota has had the chance to reject it
 	}
 	return cmp.Or(s.admit.reserve(ctx, b.Mode, w.cost), invalid)
@@ -115,7 +118,7 @@ func (s *kvService) complete(id auth.Identity, mode contract.Mode, w *clientWrit
 	if outdated(id, w.Err) {
 		w.Err = cmp.Or(mode.MayWait(contract.ForRetry), w.Err) // checked retries a single write
 	}
-	w.permit.done(w.Write)
+	w.permit.done(w.Write, outdated(id, w.Err) || declined(w.Err) != "")
 	switch r := w.Result.(type) {
 	case *pb.PutResponse:
 		r.Header = s.headers.fill(r.Header)

@@ -179,6 +179,14 @@ var writeRules = map[string]struct {
 		r.setQuota("n", func(q *quota.Quota) { q.Rate = 1 })
 		r.acquire(lockOf("n", r.session()), "", "lease")
 	}},
+	"log-only quota of a declined write": {"", func(r *ruleTest) {
+		r.session("n1", "n2")
+		r.setQuota("n", func(q *quota.Quota) { q.Keys, q.LogOnly = 1, true })
+		r.acquire(lockOf("n", r.session()), "", "lease")
+		if _, body, _ := r.m.get(r.T, "/metrics"); !strings.Contains(body, `latchkey_quota_exceeded_total{limit="keys",prefix="n"} 1`+"\n") {
+			r.Error("the acquire was not counted once")
+		}
+	}},
 	"permissions": {"", func(r *ruleTest) {
 		r.enableAuth()
 		r.acquire(lockOf("a", 0), "", "grouped")

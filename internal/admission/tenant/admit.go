@@ -37,6 +37,8 @@ type Ticket struct {
 	estimated, reserved costs
 	// evaluated is the growth of the puts on the evaluated path. It is nil before an evaluation.
 	evaluated map[*pb.PutRequest]usage
+	// overruns has the log-only quotas that the write exceeds. Done reports them.
+	overruns map[*account]*ExceededError
 	// refreshes counts the measurements that the write has waited for.
 	refreshes int
 }
@@ -119,7 +121,10 @@ func (t *Ticket) reserve(all costs) (v verdict) {
 			// Without an evaluation the growth is unknown, so only a usage above the limit is reported.
 			least := usage{Keys: 1, Bytes: 1}
 			if over := cmp.Or(t.overRate(a), a.overSpace(a.used.minus(least), least, t.w.HistoryFloor)); over != nil {
-				v.records = append(v.records, a.note(over)...)
+				if t.overruns == nil {
+					t.overruns = make(map[*account]*ExceededError)
+				}
+				t.overruns[a] = over
 				continue // an enforced quota would have taken no tokens
 			}
 		}
@@ -164,14 +169,24 @@ func (t *Ticket) overRate(a *account) *ExceededError {
 }
 
 // Cancel is Done for a write that was not made and will be admitted again. It returns all tokens.
-func (t *Ticket) Cancel() {
-	t.w.Txn = nil
-	t.Done(new(pb.TxnResponse))
-}
+func (t *Ticket) Cancel() { t.release(nil, new(pb.TxnResponse)) }
 
 // Done replaces the reservations by the cost of the path that the write has taken. resp is nil after an error.
 // The write then keeps its tokens, and if it applies nonetheless, the next measurement finds it.
 func (t *Ticket) Done(resp *pb.TxnResponse) {
+	t.release(t.w.Txn, resp)
+	for a, over := range t.overruns {
+		t.e.mu.Lock()
+		due := a.note(over)
+		t.e.mu.Unlock()
+		for _, record := range due {
+			record.log(context.Background(), t.e.c.Log)
+		}
+	}
+}
+
+// release ends the reservations, and charges the puts on the path of resp through txn.
+func (t *Ticket) release(txn *pb.TxnRequest, resp *pb.TxnResponse) {
 	t.e.mu.Lock()
 	defer t.e.mu.Unlock()
 	for a, c := range t.reserved {
@@ -181,7 +196,7 @@ func (t *Ticket) Done(resp *pb.TxnResponse) {
 		return
 	}
 	puts := make(map[*account]int64)
-	eachPutOnPath(t.w.Txn, resp, func(put *pb.PutRequest, _ *pb.ResponseOp) {
+	eachPutOnPath(txn, resp, func(put *pb.PutRequest, _ *pb.ResponseOp) {
 		remote := false
 		for a := range t.index.of(put.GetKey()) {
 			remote = a.wrote(put.GetKey(), t.growth(put)) || remote
@@ -193,6 +208,8 @@ func (t *Ticket) Done(resp *pb.TxnResponse) {
 	})
 	for a, c := range t.estimated {
 		a.rate.asked -= c.puts - puts[a]
-		a.rate.tokens += float64(t.reserved[a].puts - puts[a])
+		if t.overruns[a] == nil {
+			a.rate.tokens += float64(t.reserved[a].puts - puts[a])
+		}
 	}
 }
