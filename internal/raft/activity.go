@@ -7,7 +7,7 @@ type Activity struct {
 	// Last has the highest revision allocated to each shard, at its ID modulo the length. Shards that share a slot
 	// only seem busier than they are.
 	Last [64]int64
-	// SystemIndex bounds the entries of the system shard that any node had applied when the request began.
+	// SystemIndex is at least the highest log index of the system shard that any node had applied when the oracle request began.
 	SystemIndex uint64
 }
 

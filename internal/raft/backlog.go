@@ -15,11 +15,12 @@ type backlog struct {
 	bytes int
 	// start is the index before the run's first entry.
 	start uint64
-	// rejections is follower.rejections at the start of the run. After another rejection the run may have a gap.
+	// rejections counts the messages that the follower had rejected when the backlog began. A further rejection means that
+	// it may lack entries that were already sent.
 	rejections uint64
 }
 
-// newBacklog returns an empty run that m continues.
+// newBacklog returns an empty backlog that starts just before the entries of Replicate message m.
 func newBacklog(m raftpb.Message, rejections uint64) *backlog {
 	m.Entries = nil
 	return &backlog{unsent: m, start: m.LogIndex, rejections: rejections}
@@ -68,7 +69,7 @@ func countUpTo(entries []raftpb.Entry, limit int) (n int) {
 	return n
 }
 
-// entryBytes includes a fixed overhead per entry, so a bound on it also bounds the count.
+// entryBytes estimates the size of entries. It includes a fixed overhead for each, so a bound on it also bounds the count.
 func entryBytes(entries []raftpb.Entry) (bytes int) {
 	for i := range entries {
 		bytes += entries[i].SizeUpperLimit()

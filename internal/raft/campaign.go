@@ -63,7 +63,8 @@ type inbox struct {
 	standby   atomic.Pointer[standby]
 	// empty maps shard IDs to the replicas that have joined an existing shard and may have no state yet.
 	empty sync.Map
-	// receive takes the chunks of snapshots, and passes their receipts to store.
+	// receive handles an incoming snapshot chunk. After the last one it passes the snapshot's receipt to dragonboat's
+	// handler, store.
 	receive func(part raftpb.Chunk, store raftio.ChunkHandler) bool
 
 	mu sync.Mutex

@@ -9,8 +9,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Demote makes the next of the two membership changes that demote another voter. After the second, Members lists the
-// replica as Demoted, and the caller must call AddNonVoting. The replica must run with ReplicaConfig.Demotable.
+// Demote takes one step towards demoting another voter, which must run with ReplicaConfig.Demotable. The first call
+// records the intent by removing the voter's next, unused Raft ID. The second removes its current one. Members then
+// lists the replica as Demoted, and the caller must call AddNonVoting.
 func (r *Replica) Demote(ctx context.Context, replicaID, version uint64) error {
 	m := r.members.Load()
 	if m == nil || m.ConfigChangeID != version {
@@ -37,7 +38,7 @@ type commitLimits struct {
 	used atomic.Bool
 
 	mu sync.Mutex
-	// by is keyed by replica ID, and protected by mu.
+	// by has the highest commit index that each demoted replica may be sent, by shard and replica ID; protected by mu.
 	by map[member]commitLimit
 }
 
@@ -68,8 +69,8 @@ func (c *commitLimits) apply(messages []raftpb.Message) {
 	}
 }
 
-// restartAs restarts dragonboat's replica under a later Raft ID. It keeps the current ID if that has yet to load a
-// snapshot from its own directory. The caller retries then, and after an error.
+// restartAs restarts dragonboat's replica under a later Raft ID. It keeps the current ID if a received snapshot has
+// yet to be loaded, because each ID has its own snapshot directory. The caller retries then, and after an error.
 func (r *Replica) restartAs(raftID uint64) error {
 	r.intake.accept(0)
 	if err := r.unload(); err != nil {
@@ -95,7 +96,8 @@ func (r *Replica) restartAs(raftID uint64) error {
 	return r.dropOldGenerations()
 }
 
-// dropOldGenerations deletes the snapshot directories and bootstrap records of the replica's earlier Raft IDs.
+// dropOldGenerations deletes the snapshot directories and bootstrap records of the replica's earlier Raft IDs. It
+// keeps the record under the original replica ID, because deleting that one would delete the log too.
 func (r *Replica) dropOldGenerations() error {
 	ids, err := r.storedRaftIDs()
 	for _, id := range ids[:len(ids)-1] {

@@ -60,7 +60,7 @@ func (d *durableLogs) await(messages []raftpb.Message) error {
 	for i := range messages {
 		m := &messages[i]
 		if m.Type != raftpb.Replicate {
-			continue // sent after its step was saved
+			continue // dragonboat sends other messages only after it has saved their step
 		}
 		for changed := d.pending(m); changed != nil; changed = d.pending(m) {
 			select {

@@ -8,8 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// generation is the unit of a Raft ID's upper half, whose lower half is the replica ID. Dragonboat cannot demote a
-// voter, so a demoted replica returns under a later Raft ID (docs/design/voters.md). No other package sees Raft IDs.
+// generation is one increment of a Raft ID's upper 32 bits; the lower 32 are the replica ID. Dragonboat cannot demote
+// a voter, so a demoted replica returns under a later Raft ID (docs/design/voters.md). No other package sees Raft IDs.
 const generation = 1 << 32
 
 // replicaOf returns the replica ID in a Raft ID.
@@ -71,8 +71,8 @@ func membersOf(m *dragonboat.Membership) Members {
 	return members
 }
 
-// sharedLog gives all generations of a replica one log, vote and snapshot. Each has its own bootstrap record, and
-// RemoveNodeData deletes only that unless it is given the replica ID.
+// sharedLog stores the log, vote and snapshot of all of a replica's Raft IDs under its replica ID. Only bootstrap
+// records are stored per Raft ID, so RemoveNodeData for a later Raft ID deletes nothing else.
 type sharedLog struct{ raftio.ILogDB }
 
 // SaveRaftState saves under the replica IDs.

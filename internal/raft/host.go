@@ -122,8 +122,7 @@ type Host struct {
 	mu sync.Mutex
 	// replicas by shard, protected by mu.
 	replicas map[uint64]*Replica
-	// early holds leader reports of shards that are being started, protected by
-	// mu.
+	// early holds the leader changes that dragonboat reported for replicas that are still starting; protected by mu.
 	early map[member]Leader
 }
 
@@ -368,7 +367,8 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	return r, nil
 }
 
-// load starts dragonboat's replica. members is ReplicaConfig.Members, and loaded is the result of checkReplica.
+// load starts dragonboat's replica. members is ReplicaConfig.Members, and loaded says that the state already includes
+// the log's newest snapshot.
 func (r *Replica) load(raftID uint64, members map[uint64]string, loaded bool) error {
 	h := r.host
 	first, err := h.bootstrapOf(r.shardID, r.replicaID, members)

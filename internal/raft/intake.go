@@ -18,8 +18,8 @@ import (
 const (
 	// transferTimeout is how long a transfer may receive nothing before it is abandoned.
 	transferTimeout = time.Minute
-	// A deferred snapshot is measured again after deferPause or after deferFactor times the duration
-	// of its transfer, whichever is longer.
+	// A snapshot that did not fit on disk is requested again, in case it has shrunk, after deferPause or after deferFactor
+	// times the duration of its transfer, whichever is longer.
 	deferPause  = time.Minute
 	deferFactor = 20
 	// A deferral ends when the snapshot fits with one part in blockMargin to spare, because files take whole
@@ -32,7 +32,7 @@ type intake struct {
 	r     *Replica
 	files staging
 	log   *slog.Logger
-	// recorded is the index of the receipt that the replica must load at its start, or 0.
+	// recorded is the Raft index of the received snapshot whose staged tables the replica must load at its start, or 0.
 	recorded uint64
 	// busy says that there is a transfer or deferral for cleanUp to check, and cleaning that cleanUp is running.
 	busy, cleaning atomic.Bool
@@ -44,7 +44,7 @@ type intake struct {
 	turn chan struct{}
 	// raftID is the only Raft ID whose chunks are accepted.
 	raftID uint64
-	// current is the incomplete transfer, and staged are those whose receipts dragonboat has taken.
+	// current is the snapshot being received, or nil. staged are the complete ones whose receipts dragonboat has accepted.
 	current *transfer
 	staged  []*transfer
 	// expected is the size of the last snapshot that did not fit, until one is received.
@@ -85,8 +85,8 @@ func (in *intake) accept(raftID uint64) {
 	in.raftID = raftID
 }
 
-// receive takes one chunk, and reports whether its sender may continue. After the last chunk it
-// passes the receipt to store.
+// receive adds a snapshot chunk to the staged tables, and reports whether it was accepted. After the last chunk it
+// passes the snapshot's receipt to store, which is dragonboat's chunk handler.
 func (in *intake) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 	in.lock()
 	defer in.unlock()
@@ -132,7 +132,8 @@ func (in *intake) begin(part raftpb.Chunk) bool {
 	t := &transfer{first: part, began: time.Now(), tables: tableWriter{
 		files: in.files, format: cfg.DB.TableFormat(), claim: cfg.Budget.Claim(replaced), receipt: receipt{index: part.Index},
 	}}
-	// With the known size claimed at once, shards that compete for space take turns.
+	// If an earlier attempt measured the snapshot, reserve its whole size now, so that competing shards do not each take
+	// part of the free space and all fail.
 	if t.tables.claim.Resize(in.expected) == nil {
 		t.tables.expected = in.expected
 	}
@@ -156,7 +157,7 @@ func (in *intake) discard(t *transfer) {
 	}
 }
 
-// failed reports a damaged stream, which may be resent at once, or a write error, which defers the snapshot.
+// failed logs a failed snapshot transfer. A damaged stream may be resent at once; any other error starts a deferral.
 func (in *intake) failed(t *transfer, err error) {
 	in.limited().Warn("cannot receive a Raft snapshot; retrying", slog.Any("error", err))
 	if !errors.Is(err, errBadSnapshot) {
@@ -164,7 +165,7 @@ func (in *intake) failed(t *transfer, err error) {
 	}
 }
 
-// lacksSpace defers a snapshot that was only measured.
+// lacksSpace handles a snapshot that did not fit on disk: it records the space needed and starts a deferral.
 func (in *intake) lacksSpace(t *transfer) {
 	size, claim := t.tables.size, t.tables.claim
 	check := func() error {
@@ -196,7 +197,7 @@ func (h *Host) NeededBytes() (needed uint64) {
 	return needed
 }
 
-// limited returns the logger once per deferPause, and otherwise one that discards.
+// limited rate-limits warnings: it returns the real logger once per deferPause, and otherwise a no-op logger.
 func (in *intake) limited() *slog.Logger {
 	if !in.warned.IsZero() && time.Since(in.warned) < deferPause {
 		return slog.New(slog.DiscardHandler)
@@ -220,7 +221,8 @@ func (in *intake) tick() {
 	}
 }
 
-// cleanUp deletes the tables that are no longer needed, and ends a deferral that is over.
+// cleanUp abandons a stalled snapshot transfer, ends a deferral that is over, and deletes the staged tables of
+// snapshots that the state has caught up with.
 func (in *intake) cleanUp() {
 	in.lock()
 	defer in.unlock()
@@ -234,7 +236,7 @@ func (in *intake) cleanUp() {
 	if d := in.deferred; d != nil && (applied >= d.index || time.Now().After(d.until) || d.fits != nil && d.fits()) {
 		in.setDeferred(nil)
 	}
-	// Raft may have recorded a receipt without loading it, so the state must be durable first.
+	// Flush the state before deleting staged tables. Otherwise a restart could fall behind their snapshot and need them.
 	for len(in.staged) > 0 && applied >= in.staged[0].first.OnDiskIndex && in.syncState() == nil {
 		in.discard(in.staged[0])
 		in.staged = slices.Delete(in.staged, 0, 1)

@@ -13,7 +13,8 @@ type LogWrites struct {
 	// began holds the start time of each in-flight write, by a sequence number; protected by mu.
 	began map[uint64]time.Time
 	next  uint64
-	// sum and squares add up the seconds that fsynced writes have taken since the last Sample; protected by mu.
+	// sum and squares total the durations in seconds, and their squares, of the fsynced writes since the last Sample;
+	// protected by mu.
 	sum, squares float64
 }
 

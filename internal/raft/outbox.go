@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// pieceBytes is the size of the entries in one frame, which its last entry may exceed. receiveQueueLen pieces
-	// fill a replica's receive queue by bytes and by count alike.
+	// pieceBytes bounds the bytes of entries in one frame (a piece); the last entry may exceed it. At this size, a
+	// follower's receive queue reaches its byte limit and its message limit (receiveQueueLen) together.
 	pieceBytes = 256 << 10
 	// maxBacklogBytes bounds the unsent entries of one connection. Beyond it each follower may queue one piece.
 	maxBacklogBytes = 128 << 20
@@ -28,7 +28,7 @@ type outbox struct {
 
 	// turn is a FIFO lock that is held while a frame is built and sent. It protects the fields below.
 	turn chan struct{}
-	// backlogs is keyed by shard, of which a host has one replica. A backlog starts at the first message that had to wait.
+	// backlogs has the entries queued for the remote host's replica of each shard, from the first message that had to wait.
 	backlogs map[uint64]*backlog
 	// waiting lists the shards that may have unsent entries, in the order of their next pieces.
 	waiting []uint64
@@ -80,7 +80,7 @@ func (o *outbox) admitLocked(m *raftpb.Message, room int) bool {
 	switch {
 	case related && m.LogIndex <= b.end():
 	case related && b.bytes > 0:
-		return false // after a gap; its rejection would discard the entries before the gap
+		return false // m would leave a gap, and the follower's rejection of it would discard the backlog
 	case entryBytes(m.Entries) <= room:
 		delete(o.backlogs, m.ShardID)
 		return true
@@ -91,7 +91,7 @@ func (o *outbox) admitLocked(m *raftpb.Message, room int) bool {
 	}
 	b.add(m, max(maxBacklogBytes-o.queuedLocked(), pieceBytes-b.bytes))
 	if b.bytes <= room {
-		*m = b.take(b.bytes) // even without entries it gets a response, which reveals a loss
+		*m = b.take(b.bytes) // send it even if empty: the follower's response reveals lost entries
 		return true
 	}
 	if !slices.Contains(o.waiting, m.ShardID) {

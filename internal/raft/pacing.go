@@ -11,7 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-// The pause of Resend after a failed transfer doubles between these bounds.
+// After a failed snapshot transfer, Replica.Resend skips that replica for a time that doubles with each failure,
+// between these bounds.
 const (
 	firstResendPause = 250 * time.Millisecond
 	maxResendPause   = time.Minute

@@ -8,8 +8,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// probes confirms leadership without waiting for apply, which dragonboat's ReadIndex cannot do. A probe is a copy
-// of a heartbeat with a number in HintHigh. A follower echoes that field, and dragonboat ignores it if Hint is 0.
+// probes confirms leadership without waiting for apply, which dragonboat's ReadIndex cannot do. Followers echo a
+// heartbeat's Hint and HintHigh fields, which normally identify a ReadIndex. A probe is a copy of a heartbeat with a
+// sequence number in HintHigh and 0 in Hint, so that dragonboat ignores the number.
 type probes struct {
 	// running counts the open probes of all shards.
 	running atomic.Int64
@@ -21,11 +22,11 @@ type probes struct {
 	open map[*probe]struct{}
 }
 
-// probe collects the replicas that were in its term after it began.
+// probe is one leadership confirmation. It collects the followers that echo its number, or a later one, in its term.
 type probe struct {
 	shardID, term, number uint64
 	echoed                map[uint64]bool
-	// changed has capacity 1.
+	// changed signals that a follower has echoed the probe. It has capacity 1.
 	changed chan struct{}
 }
 
@@ -56,7 +57,7 @@ func (s *probes) added(messages []raftpb.Message) []raftpb.Message {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Dragonboat may still need the rest of the array.
+	// Force append to copy: dragonboat may still use the array beyond this slice.
 	messages = messages[:len(messages):len(messages)]
 	for i := range messages {
 		if messages[i].Type != raftpb.Heartbeat {
@@ -74,7 +75,7 @@ func (s *probes) added(messages []raftpb.Message) []raftpb.Message {
 	return messages
 }
 
-// note records the echoes among incoming messages.
+// note records which followers have echoed a probe in their heartbeat responses.
 func (s *probes) note(messages []raftpb.Message) {
 	if s.running.Load() == 0 {
 		return
@@ -84,7 +85,7 @@ func (s *probes) note(messages []raftpb.Message) {
 	for i := range messages {
 		m := &messages[i]
 		if m.Type != raftpb.HeartbeatResp || m.Hint != 0 {
-			continue // with a Hint, HintHigh belongs to a ReadIndex
+			continue // not a probe's echo; a nonzero Hint marks the response to a ReadIndex
 		}
 		for p := range s.open {
 			if p.shardID == m.ShardID && p.term == m.Term && m.HintHigh >= p.number {
@@ -117,7 +118,7 @@ func (r *Replica) CommitBound(ctx context.Context) (index uint64, err error) {
 	return r.bounds.Get(ctx, struct{}{})
 }
 
-// LogBound is CommitBound for a caller that confirms the leadership itself.
+// LogBound returns the index that CommitBound would, but leaves confirming the leadership to the caller.
 func (r *Replica) LogBound() uint64 { return max(r.host.durable.lastIndex(r.shardID), r.Applied()) }
 
 func (r *Replica) commitBoundOnce(context.Context, struct{}) (index uint64, err error) {
@@ -127,7 +128,7 @@ func (r *Replica) commitBoundOnce(context.Context, struct{}) (index uint64, err 
 	p := probes.begin(r.shardID, term)
 	defer probes.end(p)
 	r.Stall("probe")
-	// This only triggers heartbeats. After a failure the periodic ones carry the probe.
+	// The ReadIndex only makes dragonboat send heartbeats now. If it fails, the periodic ones carry the probe.
 	_, _ = r.nh.ReadIndex(r.shardID, r.host.attemptTimeout())
 	for {
 		changed, err := r.checkServing(term)

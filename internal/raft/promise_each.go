@@ -67,8 +67,8 @@ type claimed struct {
 	attempt *resolution
 }
 
-// claim raises the closed revision to rev and registers an attempt. It returns nil if the replica does not serve as
-// leader, or has pending oracle requests, which step 2 of Promise must wait for.
+// claim starts closing rev for PromiseEach, up to the point at which the oracle must confirm the leadership. It
+// returns nil if the replica does not serve as leader, or would first have to wait for pending oracle requests.
 func (r *Replica) claim(rev int64) *claimed {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,8 +87,8 @@ func (r *Replica) claim(rev int64) *claimed {
 	return c
 }
 
-// finishLater runs finish in the background, so that the attempts end even if the caller gives up, at the latest when their
-// replicas close. The channel is closed after all attempts have ended, except those that wait for in-flight writes.
+// finishLater completes attempts to close a revision in the background, so that they end even if the caller gives up, at the
+// latest when their replicas close. The channel is closed after all have ended, except those that wait for in-flight writes.
 func finishLater(begun []*claimed) <-chan struct{} {
 	done := make(chan struct{})
 	err := begun[0].r.Go(func(ctx context.Context) {

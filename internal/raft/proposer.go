@@ -29,7 +29,8 @@ const (
 	maxFlight        = 2
 	maxBatchCommands = 4096
 	maxBatchBytes    = 4 << 20
-	// A second in-flight batch needs manyCommands commands, unless the first is expected to take more than another soonApplied.
+	// A second batch is proposed while one is in flight only if it has manyCommands commands, or the first is not expected
+	// to apply within soonApplied.
 	manyCommands = 64
 	soonApplied  = 2 * time.Millisecond
 	// maxQueue bounds the queued Ordinary calls. It equals etcd's limit on the gap between commit and apply.
@@ -117,8 +118,8 @@ func (r *Replica) SubmitLater(p Proposal, fill func() ([]byte, bool), settled fu
 // queuedLocked returns the number of calls that have not yet entered a batch or an oracle request.
 func (r *Replica) queuedLocked() int { return len(r.queue) + len(r.announcing) + len(r.needRevisions) }
 
-// fitsQueueLocked reports whether the queue has room for a payload. Small payloads always fit:
-// each maxQueue of them take at most another maxQueueBytes. r.mu must be held.
+// fitsQueueLocked reports whether the queue has room for a payload. One of up to maxQueueBytes/maxQueue bytes always
+// fits, because the limit on the queue's length bounds their total. r.mu must be held.
 func (r *Replica) fitsQueueLocked(bytes int) bool {
 	if bytes <= maxQueueBytes/maxQueue {
 		return true
@@ -175,7 +176,7 @@ func (r *Replica) proposeLocked() {
 
 // proposer runs until no call is queued or in flight.
 func (r *Replica) proposer() {
-	var succeeded *flight // the last batch in doubt that was given a successor
+	var succeeded *flight // the last timed-out batch after which an empty batch was proposed to force its outcome
 	for {
 		r.mu.Lock()
 		// All cases share one clock read. A deadline that passed between two reads would be neither due nor given a timer.
@@ -295,8 +296,8 @@ func (r *Replica) takePlainLocked(f *flight, room *room) {
 	r.queue = kept
 }
 
-// needsSuccessorLocked reports whether the newest batch of the term is in doubt.
-// r.mu must be held.
+// needsSuccessorLocked reports whether dragonboat has given up on the term's newest batch, so that an empty batch must
+// follow it to force its outcome. r.mu must be held.
 func (r *Replica) needsSuccessorLocked(term uint64) bool {
 	if len(r.flight) == 0 {
 		return false

@@ -81,7 +81,7 @@ type Replica struct {
 	// serving is the term in which this replica serves as leader, or 0.
 	// Invariant: the replica has applied Begin(serving) from the log.
 	serving uint64
-	// servingFrom is the index of an entry of that term: the applied index when serving began.
+	// servingFrom is the applied index when this replica began to serve as leader. That entry belongs to its term.
 	servingFrom uint64
 	// applied is the progress of the state, and old where the log ended when it was opened.
 	applied progress

@@ -53,7 +53,7 @@ func (a *oracleRequest) count() int {
 // group is a list of unapplied calls in revision order. Promise waits for the groups that conflict with a read.
 type group struct {
 	calls []*call
-	// first is the lowest revision.
+	// first is the revision of the group's first call. For announcing commands, it is the lowest at which they can commit.
 	first int64
 	// compacted is the cluster's compaction revision when the revisions were allocated.
 	compacted int64

@@ -9,18 +9,19 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A standby counts ticks instead of reading the clock, so a paused process keeps its leader when it resumes.
+// These set how long a non-voter tolerates a silent leader before it polls it, and before it reports having no leader.
+// They count ticks instead of clock time, so a paused process keeps its leader when it resumes.
 const (
 	standbyTicksPerElection = 4
 	pollAfterTicks          = standbyTicksPerElection / 2
 	forgetAfterTicks        = 2 * standbyTicksPerElection
 )
 
-// standby runs beside a demotable replica. It follows the replica's Raft ID, and stands in for the election timer
-// that dragonboat's non-voting replicas lack.
+// standby restarts a demoted replica when messages address it by a later Raft ID. It also detects a silent leader,
+// because dragonboat's non-voting replicas have no election timer.
 type standby struct {
 	r *Replica
-	// demoted has capacity 1, and signals that addressed has risen.
+	// demoted signals that a message has addressed the replica by a higher Raft ID than before. It has capacity 1.
 	demoted chan struct{}
 	// silent counts the ticks without a message from the leader. forgotten is the leader that was given up for its silence.
 	silent    int
@@ -34,7 +35,7 @@ type standby struct {
 	heard uint64
 }
 
-// note inspects incoming messages.
+// note records the leader's activity, and the highest Raft ID by which incoming messages address the replica.
 func (s *standby) note(messages []raftpb.Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,7 +87,7 @@ func (s *standby) watchLeader() {
 	s.heard = 0
 	s.mu.Unlock()
 	if heard && s.forgotten.ReplicaID != 0 {
-		r.report(s.forgotten) // dragonboat has seen no change; a later term takes precedence
+		r.report(s.forgotten) // the silent leader is back, which dragonboat will not report; ignored if a later term is known
 		s.forgotten = Leader{}
 	}
 	// Until it applies its demotion, the replica still finds its earlier Raft ID among the voters.

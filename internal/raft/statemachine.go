@@ -147,7 +147,7 @@ func (s *stateMachine) applyBatch(run Run, h batchHeader, r *entryReader, done [
 	if calls != nil {
 		done = slices.Grow(done, len(calls))
 	}
-	// A command starts when the previous one ends, so it costs one read of the monotonic clock.
+	// Time each command from the end of the previous one, which takes one clock read per command.
 	began, elapsed := time.Now(), time.Duration(0)
 	for i := range h.count {
 		c, err := r.command(h.hasRevisions)

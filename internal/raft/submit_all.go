@@ -20,7 +20,7 @@ func (r *Replica) SubmitAll(ctx context.Context, n int, propose func(i int) (Pro
 			refused[i] = ErrRequestTooLarge
 		}
 	}
-	// The proposer must see all at once. Otherwise a deferred command could miss the others' entry, and delay their outcomes.
+	// Queue all commands under one lock. Otherwise a deferred one could miss the others' entry, and delay the whole call.
 	r.mu.Lock()
 	for i := range a.calls {
 		if refused[i] == nil {

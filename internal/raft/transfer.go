@@ -24,8 +24,8 @@ var errAbandoned = errors.New("the transfer was abandoned")
 
 // transfer converts the stream of one snapshot into staged tables as it arrives.
 type transfer struct {
-	// first is the first chunk without its data, and preamble is dragonboat's part of that data: the
-	// header and the sessions.
+	// first is the snapshot's first chunk without its data. preamble is the start of that data: dragonboat's file header
+	// and its empty list of client sessions.
 	first    raftpb.Chunk
 	preamble []byte
 	// next is the ID of the chunk that is due.
@@ -51,8 +51,8 @@ func (t *transfer) start(prefix []byte, markJournal func() error) {
 	}()
 }
 
-// journalGuard marks the data directory before it passes on the first record of a journal. The cluster version cannot
-// decide that, because this node's replica of the system shard may lag the snapshot's sender.
+// journalGuard calls HostConfig.MarkJournal before it writes a snapshot's first journal record. The cluster version
+// cannot tell whether to expect one, because this node's replica of the system shard may lag the snapshot's sender.
 type journalGuard struct {
 	to        recordWriter
 	prefixLen int
@@ -71,7 +71,8 @@ func (g *journalGuard) Set(key, value []byte) error {
 	return g.to.Set(key, value)
 }
 
-// add converts one chunk. A chunk holds one block, the tail of the file (received.go) or nothing.
+// add verifies a chunk and passes its records to the table writer. A chunk holds one checksummed block of dragonboat's
+// snapshot file (received.go), the file's trailer, or nothing.
 func (t *transfer) add(part raftpb.Chunk) error {
 	t.next, t.heard = t.next+1, time.Now()
 	block := part.Data
@@ -101,7 +102,8 @@ func (t *transfer) end(cause error) error {
 	return t.err
 }
 
-// receiptChunks returns the chunks of a snapshot that holds only the receipt.
+// receiptChunks builds the snapshot file that dragonboat stores in place of the received one. It only lists the staged
+// tables (the receipt). first holds the whole file, and last is the empty chunk that ends it.
 func (t *transfer) receiptChunks() (first, last raftpb.Chunk) {
 	data := slices.Concat(t.preamble, t.tables.receipt.encode())
 	data = binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data[receivedHeader:]))
@@ -131,7 +133,7 @@ type tableWriter struct {
 	buf   objstorage.MemObj
 
 	receipt receipt
-	// size is the sum of the tables, whether written or not.
+	// size is the total bytes of the snapshot's tables so far, including those discarded for lack of space.
 	size      uint64
 	measuring bool
 }
