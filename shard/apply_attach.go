@@ -89,7 +89,7 @@ func (l runLeases) Exists(id int64) bool {
 	r := l.r
 	switch {
 	case r.d.transactions.Ends(id) || r.d.intact(id):
-		r.leaseErr = errLocked // until the lease and its keys are deleted
+		r.leaseErr = errLocked // the lease is ending, but is not reported as missing until its keys are deleted
 		return false
 	case r.d.leases.Exists(id):
 		return true

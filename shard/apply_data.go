@@ -24,7 +24,7 @@ type applyScratch struct {
 	decoder fastpb.Decoder
 	guards  guardReader
 	locks   lockcmd.Applier
-	// positions is the span whose ownership is being checked.
+	// positions is a buffer for the shard map positions of the key span that dataRun.owns checks.
 	positions keys.Span
 }
 
@@ -253,7 +253,7 @@ func (r *dataRun) Finish() error {
 
 var _ raft.OverflowingRun = (*dataRun)(nil)
 
-// Overflow returns the versions and the history that the batch had no room for.
+// Overflow returns the mvcc records that did not fit into the run's Pebble batch.
 func (r *dataRun) Overflow() iter.Seq2[[]byte, []byte] { return r.w.Overflow() }
 
 // Publish makes the changes visible and then updates the lease clock, so a lease has a timer before its grant returns.

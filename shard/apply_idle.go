@@ -34,7 +34,8 @@ func encodeUnregister(shardID uint64, successors []uint64, refs []lease.Ref) []b
 
 var errBadUnregister = errors.New("malformed unregistration")
 
-// unregister drops or replaces a shard's registrations. A lease whose end has begun keeps them.
+// unregister removes a shard's registration from the listed leases, or moves it to the shard's successors after a
+// reshard. It skips leases whose end has begun.
 func (r *dataRun) unregister(payload []byte) error {
 	count, n := binary.Uvarint(payload)
 	if n <= 0 || count == 0 || count > uint64(len(payload)) {

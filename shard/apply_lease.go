@@ -25,14 +25,14 @@ type leaseRef struct {
 
 var errBadLeaseRef = errors.New("malformed lease reference")
 
-// appendLeaseRef writes a reference: three varints.
+// appendLeaseRef encodes a lease's ID, incarnation and remaining TTL as varints.
 func appendLeaseRef(dst []byte, r leaseRef) []byte {
 	dst = binary.AppendVarint(dst, r.id)
 	dst = binary.AppendUvarint(dst, r.incarnation)
 	return binary.AppendVarint(dst, int64(r.remaining))
 }
 
-// eachLeaseRef calls fn for every reference of a payload.
+// eachLeaseRef decodes a command's list of leases, as written by appendLeaseRef, and calls fn for each.
 func eachLeaseRef(payload []byte, fn func(leaseRef) error) error {
 	for len(payload) > 0 {
 		id, n := binary.Varint(payload)
@@ -76,8 +76,8 @@ func (r *dataRun) createLease(id, ttl int64) (lease.Record, error) {
 	return rec, err
 }
 
-// grantApart grants all leases or none, and returns the first one's response. It skips an incarnation first, so that
-// Data.delayLease cannot pair any of them with an earlier grant.
+// grantApart grants all leases or none, and returns the first one's response. A lease and its lock-delay lease are recognized by
+// consecutive incarnations, so it first skips one to rule out an accidental pair with the previous grant.
 func (r *dataRun) grantApart(req *lockcmd.Grants, o mvcc.Opts) (*pb.LeaseGrantResponse, error) {
 	leases := req.GetLeases()
 	for i, l := range leases {

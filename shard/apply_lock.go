@@ -30,7 +30,7 @@ func (r *dataRun) lock(c *lockcmd.Command, o mvcc.Opts) (*lockcmd.Result, error)
 }
 
 // journals reports whether lock commands may use the journal. Replicas need not agree on that, so one that cannot
-// mark its data directory writes ordinary records, and retries in its next batch.
+// raise its data directory's format writes ordinary records, and retries in its next batch.
 func (r *dataRun) journals() bool {
 	j := &r.d.journal
 	if j.allowed || r.journalChecked {
@@ -51,7 +51,7 @@ func (r *dataRun) journals() bool {
 
 // journalUse is a replica's permission to write a journal.
 type journalUse struct {
-	// mark is raft.HostConfig.MarkJournal.
+	// mark durably raises the data directory's format to one that allows a journal (raft.HostConfig.MarkJournal).
 	mark func() error
 	// Invariant: allowed is set only after the cluster version permits a journal and mark has succeeded.
 	allowed bool

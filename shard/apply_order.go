@@ -134,7 +134,7 @@ func (r *dataRun) sweep(payload []byte) error {
 	}
 	r.w.Reach(rev)
 	if !r.shape.HasShape() {
-		r.w.MarkLost(rev) // only a restored cluster compacts this early, at its first revision
+		r.w.MarkLost(rev) // only a restore compacts a shard without a descriptor; the history before rev is unknown
 	}
 	if err := r.w.Compact(rev); err != nil {
 		return err

@@ -81,7 +81,8 @@ func (r *dataRun) fill(c *reshardcmd.Chunk) error {
 	return errors.Join(err, r.setStage(next))
 }
 
-// seal gives a target the counters of its sources, so that none of them goes back.
+// seal gives a reshard's target its sources' revision, compaction revision, lease incarnation counter and auth epoch
+// barrier, so that none of them decreases.
 func (r *dataRun) seal(s *reshardcmd.Seal) error {
 	r.w.Reach(s.GetRevision())
 	if s.GetCompacted() >= 0 {

@@ -122,7 +122,7 @@ type Data struct {
 	// shape is the descriptor of the last published state.
 	shape   atomic.Pointer[Shape]
 	staging staging
-	// retained counts the long reads of the replica.
+	// retained counts the reads that delay the deletion of this replica's data (Retain).
 	retained atomic.Int64
 	// scratch and journal belong to the goroutine that applies commands.
 	scratch applyScratch
@@ -319,7 +319,8 @@ func (d *Data) SweepTo(ctx context.Context, rev int64) error {
 		if !errors.Is(err, mvcc.ErrHeld) {
 			return err
 		}
-		// Apply compares rev with each key lock's replicated lower bound, which can be below the one that HeldFrom uses.
+		// Apply found a prepared transaction that might still commit at or below rev. It uses the lower bound in the logged
+		// Prepare, which can be below the one that the leader checked above.
 		if !timing.Sleep(ctx, sweepRetry) {
 			return context.Cause(ctx)
 		}

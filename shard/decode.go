@@ -18,7 +18,7 @@ func decodeWith[M proto.Message](fast func([]byte) (M, bool), payload []byte) (M
 	if ok {
 		return m, nil
 	}
-	// The decoder's own message would keep a large request in memory.
+	// Use a new message: the decoder reuses its own, which would keep a large request in memory.
 	m = m.ProtoReflect().New().Interface().(M) //nolint:errcheck // New keeps the type
 	return m, raft.DecodeRequest(payload, m)
 }

@@ -21,10 +21,11 @@ const (
 
 // idleRounds is a leader's search for idle registrations in one term. The finalizer's mutex protects it.
 type idleRounds struct {
-	// marks has the candidates of each shard with a round in flight: the leases without a Register call since it began.
+	// marks has, for each shard with a round in flight, the leases from which the round may unregister it. A Register call
+	// removes its lease.
 	marks map[uint64]map[int64]bool
-	// proposing admits one Unregister at a time. Without an oracle, more would occupy all of the replica's requests
-	// for revisions, which are what clears abandoned writes from its queue.
+	// proposing admits one kindLeaseUnregister at a time. While the oracle is unreachable, more would use up the replica's
+	// concurrent oracle requests, and abandoned writes leave its queue only through such a request.
 	proposing chan struct{}
 }
 
@@ -69,7 +70,7 @@ func (f *finalizer) tickIdleLocked() {
 	}
 }
 
-// unmark keeps the running rounds from dropping a registration of a lease.
+// unmark exempts a lease from the running searches for idle registrations, because a shard is registering for it.
 func (f *finalizer) unmark(id int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,16 +112,16 @@ func (f *finalizer) dropIdle(t *finalizerTerm, others contract.IdleLeases, round
 	if f.d.replica.SubmitLater(p, fill, func(any, error) { close(settled) }) != nil {
 		return
 	}
-	// No timeout: while the command is queued, a later round must not set the marks that fill reads.
+	// No timeout: a later round could mark a newly registered lease again, and this queued command would unregister it.
 	select {
 	case <-settled:
 	case <-t.ctx.Done():
 	}
 }
 
-// ReleaseLeases forgets those of another shard's leases that are idle here, and returns them. A write can attach keys to
-// them again only through a Register call that starts after this call did. It is idempotent. Errors are those of
-// Replica.Submit and ErrFrozen.
+// ReleaseLeases deletes the shadows of the listed foreign leases that are idle here, and returns those leases. A write
+// can attach keys to them again only through a Register call that starts after this call did. It is idempotent. Errors
+// are those of Replica.Submit and ErrFrozen.
 func (d *Data) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error) {
 	// d.pending covers only this leader's writes, so the command must apply in the current term.
 	term := d.replica.Serving()

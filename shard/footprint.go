@@ -23,12 +23,12 @@ type footprint struct {
 	bytes int
 	// everything is set if the entry conflicts with all scopes.
 	everything bool
-	// leases may be granted, resized or ended.
+	// leases has the IDs of the leases that the entry may grant, resize or end.
 	leases map[int64]bool
 	// attached has the keys that may be attached to each lease, and registered the shards that may be registered.
 	attached   map[int64][][]byte
 	registered map[int64][]uint64
-	// writes is a keys.Set once the entry is read.
+	// writes has the keys that the entry may write. readFootprint sorts and merges them into a keys.Set.
 	writes []keys.Span
 }
 
@@ -60,7 +60,8 @@ func (f *footprint) conflicts(s *contract.Scope) bool {
 
 var errUnscoped = errors.New("the command can affect every renewal")
 
-// add adds a command. An error means that it conflicts with all scopes, which is the default for a new kind.
+// add extends the footprint by one command. An error means that the command conflicts with all scopes, which is the
+// default for a new kind.
 func (f *footprint) add(decoder *fastpb.Decoder, kind Kind, payload []byte) (err error) {
 	switch kind { //nolint:exhaustive // see the default
 	case kindGuarded:

@@ -106,7 +106,8 @@ func (d *Data) ForwardStep(ctx context.Context, send func(context.Context, Sent)
 	})
 }
 
-// Sent returns the step as a command without an ID, for a node that has no replica to learn its outcome from.
+// Sent encodes the step for a gateway without a replica of the shard. It sets no command ID, which only serves to find
+// the outcome on a local replica.
 func (s *Step) Sent(g *Guard) Sent {
 	return Sent{Guard: g, Kind: s.kind(), Request: appendStep(nil, s)}
 }

@@ -54,7 +54,7 @@ func (k *keeper) Began(term uint64) {
 	k.startLocked()
 }
 
-// restart starts the clock of an activated target as a new leader would, if this node leads.
+// restart starts a new lease clock after a reshard has activated this shard, if this node leads it.
 func (k *keeper) restart() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -103,7 +103,7 @@ func (k *keeper) Tick() {
 	}
 	k.d.finalizer.tick()
 	k.d.resolver.tick()
-	// A checkpoint turns the lease's next renewal into a write, which would wait for a slow apply.
+	// Skip checkpoints while apply lags: a checkpointed lease's next renewal needs a log entry, and would lag too.
 	prompt := k.d.replica.ApplyDelay() < raft.LeadershipTick
 	k.mu.Lock()
 	c := k.clock
@@ -112,7 +112,7 @@ func (k *keeper) Tick() {
 		return
 	}
 	c.Advance(k.now())
-	// A starting node may lead before it is connected. It cannot yet delete a lease's keys on all shards at one revision.
+	// A starting node may lead before Data.Connect. Expiry waits until then, because it may have to delete keys on other shards.
 	connected := k.d.others.Load() != nil || !k.d.Shape().Ordered
 	expire, checkpoint := connected && !k.expiring && c.MayBeDue(), prompt && !k.checkpointing && c.MayBeAging()
 	k.expiring = k.expiring || expire
@@ -437,7 +437,8 @@ type LeaseLife struct {
 	Keys [][]byte
 	// Holders are the registered shards: those other than the owner that may have keys of the lease.
 	Holders []uint64
-	// If Term and Unregistered are the same in two responses, no shard has left Holders between them.
+	// Term is the leader's term, and Unregistered counts the lease's dropped registrations. If both are the same in two
+	// responses, no shard has left Holders between them.
 	Term, Unregistered uint64
 }
 
@@ -466,7 +467,7 @@ func (d *Data) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id in
 		return LeaseLife{}, false, nil
 	}
 	life := LeaseLife{Record: rec, Remaining: remaining, Holders: d.leases.Registered(id)}
-	// The count is read after the holders, and is comparable only within a term.
+	// Read Unregistered after Holders, so that it counts every removal that Holders reflects. It is comparable only within a term.
 	life.Term, life.Unregistered = term, d.leases.Unregistered(id)
 	if !k.isCurrent(clock) {
 		return LeaseLife{}, false, raft.ErrNotLeader

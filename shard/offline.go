@@ -173,7 +173,7 @@ type OfflineLeases struct {
 	TTLs map[int64]int64
 	// Lost counts the live leases whose grant is lost. They get LostTTL.
 	Lost int
-	// Order has the keys of TTLs in the order for a backup (lease.GrantOrder).
+	// Order lists the live leases' IDs in the order in which a restore must grant them (lease.GrantOrder).
 	Order []int64
 
 	// ended records, per shard, whether each lease with keys there has ended.

@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// maxPostponement bounds how long a pending keepalive delays an expiry. The keepalive is not authorized yet.
+// maxPostponement bounds how long a received but unprocessed keepalive delays an expiry, because it may be unauthorized.
 const maxPostponement = 5 * time.Second
 
 // postponeLocked withdraws the expiry of the due leases that have a keepalive pending on this node, and returns the

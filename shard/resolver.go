@@ -48,7 +48,7 @@ type resolverTerm struct {
 	// remaining counts the participants that have yet to finish each transaction.
 	remaining map[commit.ID]int
 	// finished lists the transactions that all participants have applied. forgetting is set while a command to delete
-	// their records is in flight. awaited is the length of the prefix that a lease end or a Freeze waits for.
+	// their records is in flight. A lease's end or a Freeze waits for the deletion of finished[:awaited].
 	finished   []commit.ID
 	forgetting bool
 	awaited    int

@@ -14,7 +14,7 @@ import (
 
 // Scoped barriers let renewals pass unrelated commands that wait to be applied. See docs/design/renewals.md.
 
-// Bounds of a backlog. A replica that lags further serves no scoped barriers.
+// These bound the cached footprints of unapplied entries. A replica that lags further serves no scoped barriers.
 const (
 	maxBacklogEntries = 4096
 	maxBacklogBytes   = 32 << 20
@@ -30,7 +30,7 @@ type backlog struct {
 	bytes   int
 }
 
-// trim frees the footprints of applied entries. Apply calls it, so it does not wait for a scan.
+// trim frees the footprints of applied entries. It does nothing if the cache is in use, because it must not block apply.
 func (b *backlog) trim(r *raft.Replica) {
 	if b.mu.TryLock() {
 		defer b.mu.Unlock()
@@ -71,7 +71,7 @@ func (b *backlog) lastConflict(r *raft.Replica, upTo uint64, s *contract.Scope) 
 	return 0, nil
 }
 
-// CommitBound is Replica.CommitBound.
+// CommitBound confirms leadership without waiting for apply, and returns the index for AwaitScope. See Replica.CommitBound.
 func (d *Data) CommitBound(ctx context.Context) (index uint64, err error) {
 	return d.replica.CommitBound(ctx)
 }
@@ -92,13 +92,13 @@ func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *contract.Scope) 
 	case d.paused():
 		return ErrFrozen
 	case d.transactions.Ends(s.Lease), len(s.Key) > 0 && d.store.HeldFrom(keys.Point(s.Key)) != math.MaxInt64:
-		return errLocked // the footprint of the transaction's next step may not name the lease
+		return errLocked // a transaction has locked the lease or key, and footprints may not reveal its commit
 	}
 	return nil
 }
 
-// PendingHolders returns the shards whose registration for a lease an earlier AwaitScope did not wait for.
-// A later call of Holders returns those that have been applied since.
+// PendingHolders returns the shards that register for a lease in the unapplied entries that AwaitScope has scanned.
+// Call Holders afterwards for the registrations that have applied.
 func (d *Data) PendingHolders(id int64) (shards []uint64) {
 	d.backlog.mu.Lock()
 	defer d.backlog.mu.Unlock()

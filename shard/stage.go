@@ -87,8 +87,8 @@ func (d *Data) publishStage(s *reshardcmd.Stage) {
 	d.staging.changed()
 }
 
-// Resolve is Store.Resolve, unless the shard is frozen: later revisions of its keys may belong to its
-// successors. The replica must have applied the index that the leader returned with rev.
+// Resolve tells the store that it has all changes up to the closed revision rev. The replica must have applied the index that
+// the leader returned with rev. A frozen shard ignores the call, because its keys may have changed on its successors.
 func (d *Data) Resolve(rev int64) {
 	if !d.Frozen() {
 		d.store.Resolve(rev)

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// sweepStep bounds the changes that one step looks at, and the keys of a pass. A saturated node may take tens of
-	// milliseconds to resume after a pause, so small steps would fall behind the writers. Each shard's pass takes
-	// about 300 bytes per key.
+	// sweepStep bounds the changes that one step of physical compaction examines, and the keys that it keeps in memory, at
+	// about 300 bytes each. A saturated node may take tens of milliseconds to resume after a pause, so small steps would
+	// fall behind the writers.
 	sweepStep = 32768
-	// Concurrent sweeps share sharedSweepStep, down to minSweepStep each, which bounds their memory.
+	// Concurrent sweeps divide sharedSweepStep among their steps to bound memory, but each gets at least minSweepStep.
 	sharedSweepStep = 4 * sweepStep
 	minSweepStep    = sweepStep / 8
 	// sweepPause is the delay between steps, which leaves time for requests. It is also the polling interval while readers

@@ -52,8 +52,8 @@ func fitsBatch(request proto.Message) bool {
 	return false
 }
 
-// WriteBatch makes one attempt at Write for several commands without IDs, which encode requests. One that would have to wait
-// for a key lock or another shard is not queued and gets raft.ErrWouldWait, because it would delay the others' outcomes.
+// WriteBatch makes one attempt at Write for several commands. commands[i] encodes requests[i], and has no ID. One that would
+// wait for a key lock or another shard is not queued and gets raft.ErrWouldWait, because it would delay the others' outcomes.
 func (d *Data) WriteBatch(ctx context.Context, commands []Sent, requests []proto.Message) []raft.Outcome {
 	return d.replica.SubmitAll(ctx, len(commands), func(i int) (raft.Proposal, error) { return d.batched(ctx, &commands[i], requests[i]) })
 }
@@ -129,7 +129,8 @@ func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Pr
 	return nil, nil
 }
 
-// describe admits a client's request and completes its proposal. On an ordered shard, it returns the keys and leases used.
+// describe admits a client's request, and sets p's priority and deferral. On an ordered shard, it also sets p's
+// revision count and write set, and returns the keys and leases used.
 func (d *Data) describe(p *raft.Proposal, request proto.Message) (_ *access, err error) {
 	if err := d.admit(len(p.Payload)); err != nil {
 		return nil, err
