@@ -125,7 +125,13 @@ func TestParse(t *testing.T) {
 		t.Errorf("figures are %+v", o.groups[0].figures)
 	}
 	for _, args := range [][]string{
-		{"-rounds", "0"}, {"-for", "0s"}, {"-work", "put", "-shards", "many"}, {"-only", "nothing"}, {"etcd"}, {"etcd="}, {"a=b", "a=c"},
+		{"-rounds", "0"},
+		{"-for", "0s"},
+		{"-work", "put", "-shards", "many"},
+		{"-only", "nothing"},
+		{"etcd"},
+		{"etcd="},
+		{"a=b", "a=c"},
 		{"-only", "production-*", "a=b"},
 	} {
 		if _, err := parse(args, io.Discard); err == nil {

@@ -73,6 +73,8 @@ func (m Mode) MayWait(why DeclinedError) error {
 type DeclinedError string
 
 // What a declined write or call would wait for.
+//
+//nolint:errname // they read as arguments of MayWait
 const (
 	ForBudget   DeclinedError = "budget"   // room in a budget
 	ForRead     DeclinedError = "read"     // a linearizable read that precedes or replaces the write

@@ -30,8 +30,11 @@ var servedWhileCorrupt = []string{
 func callRead(ctx context.Context, fn reflect.Value) error {
 	w := &contract.Write{Request: &pb.TxnRequest{}}
 	samples := []any{
-		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"), contract.Batch{Writes: []*contract.Write{w}}, 1 << 20,
-		discardedBackup{io.Discard}, contract.Query{Range: &pb.RangeRequest{Key: []byte("k")}},
+		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"),
+		contract.Batch{Writes: []*contract.Write{w}},
+		1 << 20,
+		discardedBackup{io.Discard},
+		contract.Query{Range: &pb.RangeRequest{Key: []byte("k")}},
 		func(*pb.RangeResponse) error { return nil },
 	}
 	var args []reflect.Value
