@@ -16,7 +16,8 @@ func (r *Router) Backend() contract.Router { return backend{r} }
 // backend replaces the methods of Router whose released signatures differ from the contract's.
 type backend struct{ *Router }
 
-// LeaseRenew renews a lease. It calls admit, if set, before it waits for shards other than the owning one.
+// LeaseRenew renews a lease. If the permission check must wait for shards other than the owning one, it first passes their
+// IDs to admit, which may be nil. An error from admit fails the renewal.
 func (b backend) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (resp *pb.LeaseKeepAliveResponse, err error) {
 	err = b.reroute(ctx, func(rt *routing) error {
 		resp, err = rt.tryLeaseRenew(ctx, id, admit)
@@ -35,7 +36,7 @@ func (b backend) NewWatchGroup() contract.WatchGroup { return backendGroup{b.Rou
 
 type backendGroup struct{ *WatchGroup }
 
-// Delivered is WatchGroup.Delivered. A negative result is never final, so it comes with later set.
+// Delivered is WatchGroup.Delivered. If ok is false, later is always true: the caller should ask again after Ready.
 func (g backendGroup) Delivered(id, rev int64) (ok, later bool) {
 	ok = g.WatchGroup.Delivered(id, rev)
 	return ok, !ok
@@ -57,7 +58,8 @@ func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64
 		owner = d
 	}
 	if a.users.Enabled {
-		// The check takes several round trips, which a distant leader may never complete before the caller's deadline.
+		// Checking the permissions for the leases' keys takes several round trips. If the shard is remote or was recently too
+		// slow, the batch would probably time out, so let the caller renew the leases singly.
 		if owner.replica() == nil || owner.replica().slowRenewals.active() {
 			return nil
 		}

@@ -159,7 +159,7 @@ func (r *routing) openBackup(ctx context.Context) (*backupState, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Grants take no revision, so the view of a quiet shard says nothing about its leases.
+	// Lease grants take no revision, so a replica with all keys of the view may still lack some. Pass read barriers first.
 	if err = r.confirmAll(ctx); err == nil {
 		err = s.takeLeases(ctx, r)
 	}

@@ -21,7 +21,7 @@ type barriers struct {
 	closing share.Share[closeRequest, struct{}]
 	// newest coalesces calls of closeNewest, for both local and remote leaders.
 	newest share.Share[spans, closedNewest]
-	// bound coalesces requests for the leader's CommitBound, which scoped barriers of a local replica need.
+	// bound coalesces requests for the log index up to which a scoped read barrier must check the log (CommitBound).
 	bound share.Share[struct{}, uint64]
 }
 
@@ -31,7 +31,7 @@ type closeRequest struct {
 	reads spans
 }
 
-// spans are the keys that some requests read. If of is nil, they are all keys.
+// spans is the union of the key ranges that some coalesced requests read. The zero value means all keys.
 type spans struct {
 	of []keys.Span
 	// joined means that of is a private copy, which is safe to append to.
@@ -53,7 +53,7 @@ func (s spans) with(other spans) spans {
 // closedNewest is the shared result of closing the oracle's newest revision on a shard.
 type closedNewest struct {
 	now raft.Block
-	// begun is set if the leader is local. Each caller must then still wait for the in-flight writes to its own keys.
+	// begun is set only if this node leads. Each caller then uses it to wait for in-flight writes to its own keys.
 	begun *raft.Promised
 }
 

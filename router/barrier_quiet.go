@@ -31,7 +31,9 @@ func (r *Router) resolveQuiet(d dataShard, now raft.Block) bool {
 		return false
 	case s.Fence().Epoch < r.knownUsers().Epoch:
 		return false
-	case s.HeldFrom() < now.Newest: // asking the leader also expedites the transaction's deferred Finish
+	case s.HeldFrom() < now.Newest:
+		// A transaction with key locks may still commit at or below this revision. Ask the leader, which also makes it propose
+		// the transaction's Finish command without further delay.
 		return false
 	}
 	s.Resolve(now.Newest)

@@ -42,7 +42,8 @@ func (s *localShard) scopedBarrier(ctx context.Context, scope *contract.Scope) e
 func (s *remoteShard) scopedBarrier(ctx context.Context, scope *contract.Scope) error {
 	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_ScopedBarrier{ScopedBarrier: true}})
 	if err == nil && !a.GetConfirmed() {
-		return errors.ErrUnsupported // an earlier release takes an unknown query for an empty one
+		// The holder did not confirm the barrier. One of an earlier release ignores this query without an error.
+		return errors.ErrUnsupported
 	}
 	return err
 }

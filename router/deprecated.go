@@ -108,8 +108,8 @@ func (a adaptedHolders) Holder(to holder.Target, shardID uint64, note func(*hold
 	}{adaptLeader(h), h}
 }
 
-// adaptLeader completes a released Leader to the contract. It never uses a RenewAt that l may have, because a wrapper
-// that embeds a shard.Data must keep receiving the released calls.
+// adaptLeader adapts a Leader to the internal leader.Leader interface. It always calls l.Renew, even if l has RenewAt: l
+// may be a wrapper that overrides Renew and only inherits RenewAt from an embedded shard.Data.
 func adaptLeader(l Leader) leader.Leader {
 	return adaptedLeader{l, contract.Optional[LeaseReleaser](l, fallbacks{}), contract.Optional[commitBounder](l, fallbacks{}), leader.Unbatched{}}
 }
@@ -118,7 +118,7 @@ type commitBounder interface {
 	CommitBound(ctx context.Context) (index uint64, err error)
 }
 
-// adaptedLeader carries auth epochs through the released methods.
+// adaptedLeader implements leader.Leader on a Leader, whose methods take the auth epoch in the context.
 type adaptedLeader struct {
 	Leader
 	LeaseReleaser
@@ -149,22 +149,22 @@ func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.
 // releasedLeader is the inverse of adaptedLeader.
 type releasedLeader struct{ leader.Leader }
 
-// Renew is RenewAt for the carried epoch.
+// Renew calls RenewAt with the auth epoch in ctx.
 func (l releasedLeader) Renew(ctx context.Context, id int64) (int64, error) {
 	return l.RenewAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// RenewAhead is RenewAheadAt for the carried epoch.
+// RenewAhead calls RenewAheadAt with the auth epoch in ctx.
 func (l releasedLeader) RenewAhead(ctx context.Context, id int64) (shard.Ahead, error) {
 	return l.RenewAheadAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// TimeToLive is TimeToLiveAt for the carried epoch.
+// TimeToLive calls TimeToLiveAt with the auth epoch in ctx.
 func (l releasedLeader) TimeToLive(ctx context.Context, id int64, keys bool) (shard.LeaseLife, bool, error) {
 	return l.TimeToLiveAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id, keys)
 }
 
-// adaptUserStore completes a released UserStore to the contract.
+// adaptUserStore adapts a UserStore to contract.UserStore, with fallbacks for the methods that it lacks.
 func adaptUserStore(s UserStore) contract.UserStore {
 	return contract.Optional[contract.UserStore](s, struct {
 		UserStore

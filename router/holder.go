@@ -108,7 +108,7 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 		}
 	}
 	if errors.Is(err, errMoved) {
-		err = mvcc.ErrReplaced // the gateway must choose a later revision
+		err = mvcc.ErrReplaced // errMoved is local to this node; ErrReplaced makes the gateway retry at a later revision
 	}
 	return a, at.status(), err
 }
@@ -157,7 +157,8 @@ func (h servingReplica) answer(ctx context.Context, q *holder.Query) (a *holder.
 // errNoSession is returned for a feed or a pinned view that has timed out or was lost in a restart.
 var errNoSession = errors.New("the holder of the shard has restarted or closed the session")
 
-// source ties a feed's source to the replica that it watches. A shard can leave a node and return.
+// source is the holder's end of a feed. It records the watched replica, because a shard that leaves this node and returns
+// gets a new one.
 type source struct {
 	*watchfeed.Source
 	d *localShard

@@ -22,7 +22,8 @@ type holderLeader struct {
 	at servingReplica
 }
 
-// Write bounds the write's work and reserves its response on the holder's replica.
+// Write forwards a write to the leader. It first estimates the write's cost from this node's replica, to reject one that
+// would take too long to apply and to reserve memory for the response (see writeReserved).
 func (l holderLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
 	return writeReserved(ctx, l.to, l.at.d, command{guard: g, kind: kind, request: request})
 }
@@ -33,8 +34,8 @@ func (l holderLeader) Confirm(ctx context.Context) (index uint64, err error) {
 	return l.at.d.Applied(), err
 }
 
-// Promise closes rev for all keys, which spares the gateway's reads another round. It always confirms the
-// leadership, so that the status has the current auth epoch barrier.
+// Promise closes rev for all keys, not only the requested ones, so that the gateway need not ask again for others. It asks
+// the leader even if rev is already closed, so that the gateway learns the current auth epoch barrier.
 func (l holderLeader) Promise(ctx context.Context, rev int64, _ []keys.Span) (index uint64, err error) {
 	err = l.at.closeAtLeader(ctx, l.at.d, rev, nil)
 	return l.at.d.Applied(), err

@@ -27,8 +27,8 @@ func (r *Router) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb
 
 func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if req.ID != 0 && r.system.State().GrantsApart() {
-		// A client that predicts this ID could grant the adjacent one just before, so that the two would pass for a lock's
-		// lease and its lock-delay lease.
+		// Successive grants at adjacent positions can form a lock-delay pair. Prevent that, or a client that predicts this ID
+		// could pair its own lease with this one.
 		return r.grantApart(ctx, &lockcmd.Lease{Id: req.ID, Ttl: req.TTL})
 	}
 	if req.ID != 0 {
@@ -195,10 +195,10 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64, admit contract.Ad
 	return resp, err
 }
 
-// LeaseRenewAhead renews a lease without a read barrier, if its owning shard also owns key and has a local replica. A
-// later proposal on that shard replaces the barrier: proved returns nil until the replica has applied one, and then
-// reads like RangeInShard, showing every change acknowledged before LeaseRenewAhead was called. A ttl of 0 means that
-// nothing was renewed.
+// LeaseRenewAhead renews a lease without confirming leadership, if its owning shard also owns key and has a local replica.
+// A later proposal confirms it instead. The returned function, proved, yields a nil response until the replica has applied
+// such a proposal. It then reads like RangeInShard, and shows every change acknowledged before LeaseRenewAhead was called.
+// A ttl of 0 means that nothing was renewed.
 func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {
@@ -309,7 +309,7 @@ func (r *routing) timeToLive(ctx context.Context, a access, d dataShard, req *pb
 		if err != nil {
 			return life, 0, err
 		}
-		// A shard whose registration was dropped meanwhile may have had keys at that revision.
+		// Retry if a shard's registration may have been dropped between the two lookups: it may have had keys at now.Newest.
 		if life.Incarnation != before.Incarnation || life.Term != before.Term || life.Unregistered != before.Unregistered {
 			continue
 		}

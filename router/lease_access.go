@@ -17,7 +17,7 @@ type leaseCheck struct {
 	owner dataShard
 	id    int64
 	right func(id auth.Identity, key, end []byte) error
-	// scope limits the read barriers. It and admit may be nil.
+	// scope, if set, narrows the check's read barriers. admit, if set, is called before a wait for other shards.
 	scope *contract.Scope
 	admit contract.AdmitFunc
 }
@@ -32,7 +32,8 @@ func (r *routing) mayRenew(ctx context.Context, a access, owner dataShard, id in
 	if err := r.everyKey(ctx, a, c); !errors.Is(err, auth.ErrPermissionDenied) {
 		return err
 	}
-	c.scope = nil // the denial may be about a key whose deletion is pending
+	// Recheck with full read barriers: a scoped one may have missed the deletion of the forbidden key.
+	c.scope = nil
 	return r.everyKey(ctx, a, c)
 }
 
@@ -107,7 +108,7 @@ func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dat
 // mayListKeys checks the caller's permission to read the keys of a lease, which must have been listed before the call.
 func (r *routing) mayListKeys(ctx context.Context, a access, owner dataShard, keys [][]byte) error {
 	if a.users.Enabled {
-		// A closed revision covers the keys but not the auth epoch barrier, which takes no revision.
+		// Reading the keys at a closed revision does not reveal auth changes, which take no revision. A read barrier does.
 		if err := r.confirm(ctx, owner); err != nil {
 			return err
 		}

@@ -47,7 +47,7 @@ func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []
 	if len(commands) == 0 || !commands[0].access.checksLeases(commands[0].shard) {
 		return commands
 	}
-	// Commands with the same leases need the same shards, so they can wait together as a single one would.
+	// If all commands use the same leases, none can delay another, so the check may wait as long as for a single write.
 	mode, ids := contract.Single, []int64(nil)
 	for i := range commands {
 		if ids = append(ids, commands[i].leases...); !slices.Equal(commands[i].leases, commands[0].leases) {
@@ -63,7 +63,8 @@ func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	errs := slices.Repeat([]error{contract.ForLease}, len(ids))
-	if mode == contract.Single || b.Quota != contract.BeyondQuota { // a release never waits for another call's lease
+	// Quota-exempt writes, such as lock releases, are declined instead of waiting for the check of another call's lease.
+	if mode == contract.Single || b.Quota != contract.BeyondQuota {
 		errs = r.leaseErrors(ctx, mode, commands[0].access, ids)
 	}
 	return slices.DeleteFunc(commands, func(c command) bool {
@@ -77,7 +78,7 @@ func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []
 	})
 }
 
-// mayUse is checkLeases for a request to d that is not a command of a batch.
+// mayUse checks that the caller may write all keys of the leases that a request to d uses, outside a batch.
 func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...int64) error {
 	var w contract.Write
 	r.checkLeases(ctx, contract.Batch{}, []command{{access: a, shard: d, leases: leases, write: &w}})

@@ -12,7 +12,8 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// routeLock is the route function for a lock command. The lock service runs an unsupported one in several steps.
+// routeLock authorizes a lock command and finds its shard. The result is lockcmd.Unsupported if the command spans shards or
+// the cluster version is too old. The lock service then falls back to separate requests.
 func (r *routing) routeLock(ctx context.Context, mode contract.Mode, a access, req *lockcmd.Command) (c command, resp any, err error) {
 	if len(req.GetKey()) == 0 {
 		return completed(r.grantLockLeases(ctx, req.GetGrants()))

@@ -16,7 +16,8 @@ import (
 // The reads that the server makes for its own purposes, such as lock calls: contract.InShard and contract.Peek.
 
 func (r *routing) tryRangeInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
-	// Callers check that keys other than a queue are on one shard, but a split may have divided them since.
+	// Fall back to an ordinary read if the range spans shards. A lock queue may do so at any time. For other ranges the
+	// caller has ruled that out, but a split may have happened since.
 	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) && (q.queue || r.layout.State.Resharded()) {
 		q.scope = nil
 		return r.readRange(ctx, q)

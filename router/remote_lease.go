@@ -71,10 +71,11 @@ func (h servingReplica) allLeases(ctx context.Context) (*holder.Answer, error) {
 func (h servingReplica) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
 	a = new(holder.Answer)
 	if q.GetRevision() == 0 {
-		except, _, _ := keys.CutSet(q.GetExcept()) // an older gateway sends no set, and gets all keys
+		except, _, _ := keys.CutSet(q.GetExcept()) // the keys to skip; an older gateway sends none
 		var size int64
 		err = h.d.everyKey(ctx, q.GetLease(), except, func(key []byte) error {
-			a.Keys, size = append(a.Keys, key), size+int64(len(key))+listedKeyBytes // the keys are not copied yet
+			// This only collects references to the keys, so the memory budget can be charged afterwards.
+			a.Keys, size = append(a.Keys, key), size+int64(len(key))+listedKeyBytes
 			return nil
 		})
 		return a, cmp.Or(err, budget.MeterOf(ctx).Charge(ctx, size))

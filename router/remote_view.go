@@ -84,7 +84,8 @@ func (v *remoteView) query(ctx context.Context, q *holder.View) (*holder.Answer,
 	}
 	a, err := v.s.query(ctx, true, &holder.Query{Query: &holder.Query_View{View: q}})
 	if errors.Is(err, mvcc.ErrReplaced) && v.locked == nil {
-		raiseTo(&v.s.oldest, min(v.rev+1, v.s.rev.Load())) // or else the retry could choose this revision again
+		// The holder has compacted v.rev. Remember that, so that the retry chooses a later revision.
+		raiseTo(&v.s.oldest, min(v.rev+1, v.s.rev.Load()))
 	}
 	return a, err
 }

@@ -40,7 +40,8 @@ type shardStatus interface {
 	Shape() *shard.Shape
 	Fence() shard.Fence
 	Rev() int64
-	// reached is like Rev, but counts only states whose auth epoch barrier is reflected in Fence.
+	// reached is the highest revision that this node has seen on a replica. Unlike Rev it ignores shard reports, so Fence is
+	// at least as recent as the result.
 	reached() int64
 	Resolved() int64
 	ResolvedOf(spans ...keys.Span) int64

@@ -28,9 +28,10 @@ type localShard struct {
 	gap    gap
 	// scans limits the writes with large scans.
 	scans *budget.Budget
-	// slowBarriers and slowRenewals keep groups that check the keys of leases from waiting for this shard.
+	// slowBarriers and slowRenewals are active after this shard was too slow for the lease permission check of grouped writes
+	// or renewals. Meanwhile such calls run singly.
 	slowBarriers, slowRenewals cooldown
-	// caughtUp is set by AwaitCaughtUp.
+	// caughtUp is set once AwaitCaughtUp has seen this replica catch up with its leader.
 	caughtUp atomic.Bool
 	// bypass serves clients while the replica is bypassed. It is set at the first bypass and never replaced.
 	bypass atomic.Pointer[remoteShard]

@@ -117,7 +117,7 @@ func (s *remoteShard) call(ctx context.Context, fn func(context.Context, leader.
 	return s.retry(ctx, false, func(ctx context.Context, to holder.Target) error { return fn(ctx, s.at(to)) })
 }
 
-// upTo has nothing to wait for: the holder has reported the index, and has checked for a freeze.
+// upTo only calls fn. The holder itself waits for the returned log index, and checks that the shard is not frozen.
 func (s *remoteShard) upTo(ctx context.Context, fn func(context.Context, leader.Leader) (uint64, error)) error {
 	return s.call(ctx, func(ctx context.Context, l leader.Leader) error {
 		_, err := fn(ctx, l)
@@ -162,7 +162,8 @@ func (s *remoteShard) Fence() shard.Fence {
 // Rev returns the highest revision that the shard is known to have reached.
 func (s *remoteShard) Rev() int64 { return max(s.reached(), s.report().Rev) }
 
-// reached ignores the periodic shard reports, because they lack the auth epoch barrier.
+// reached returns the highest revision seen in a holder's status or on the bypassed replica. It ignores shard reports,
+// which do not include the auth epoch barrier.
 func (s *remoteShard) reached() int64 {
 	if s.bypassed != nil {
 		return max(s.rev.Load(), s.bypassed.Rev())
@@ -173,7 +174,7 @@ func (s *remoteShard) reached() int64 {
 // Resolved returns a revision up to which no change will come, apart from those to locked keys.
 func (s *remoteShard) Resolved() int64 { return s.resolved.Load() }
 
-// ResolvedOf is Resolved. The holder of a view waits for key locks.
+// ResolvedOf returns Resolved. It can ignore key locks, because the holder waits for them when it serves a read.
 func (s *remoteShard) ResolvedOf(...keys.Span) int64 { return s.Resolved() }
 
 // Resolve raises the resolved revision to one that the leader has closed for all keys.
@@ -195,7 +196,8 @@ func (s *remoteShard) size() int64 {
 	return retained
 }
 
-// sizes lags by a report interval, except after AwaitSwept, so that exceeding the quota once causes only one compaction.
+// sizes returns the sizes in the last shard report, or those from AwaitSwept if they may be newer. A size from before a
+// compaction could still exceed the quota, and trigger a second compaction.
 func (s *remoteShard) sizes() (retained, current int64) {
 	report := s.report()
 	s.mu.Lock()

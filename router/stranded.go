@@ -53,7 +53,8 @@ func (r *Router) Stranded(ctx context.Context, shardID uint64) bool {
 		})
 	}
 	awaitHalfSurvey(ctx)
-	// If the whole shard has just recovered, the caller's barrier passes in the second half.
+	// Count only the replicas that passed a barrier in the first half of the wait. If the whole shard has just recovered, the
+	// caller's own barrier then has the second half to pass and cancel ctx.
 	overtaken := current.Load() > 0
 	awaitHalfSurvey(ctx)
 	partitioned := len(replicas) > 0 && 2*int(silent.Load()) >= len(replicas)

@@ -83,7 +83,7 @@ func (r *Router) bootNumber(ctx context.Context) (uint64, error) {
 			boot.CompareAndSwap(0, uint64(b.First))
 			break
 		}
-		// Ask does not retry, so wait until an oracle responds.
+		// The allocation failed. newestRevision blocks until an oracle responds, so that this loop does not spin.
 		if _, err := r.newestRevision(ctx); err != nil {
 			return 0, err
 		}
@@ -429,7 +429,8 @@ func (t *coordinator) decide(ctx context.Context, d *commit.Decision) (rev int64
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := t.onStepTimeout(ctx, t.primary, func() {
-		// The primary remembers the outcome only while the attempt is open. After that, cancel has no effect anyway.
+		// The decision has timed out: try to abort, and stop waiting unless it has committed. The response may be wrong once
+		// the attempt has ended, because the primary then forgets the outcome, but by then cancel has no effect.
 		if out, err := t.r.abort(ctx, t.primary, d.ID); err == nil && out.Rev == 0 {
 			cancel(errStepTimeout)
 		}
@@ -495,9 +496,9 @@ func (r *Router) Finish(ctx context.Context, shardID uint64, list []commit.Finis
 	})
 }
 
-// Settled resolves an attempt at its primary shard, for a participant that still holds key locks. If the primary has
-// been retired, the attempt is aborted: a primary freezes only after all participants have finished its committed
-// transactions. A coordinator must not draw that conclusion.
+// Settled resolves an attempt at its primary shard, for a participant that still holds key locks. A retired primary means
+// an abort, because a primary freezes only after all participants have finished its committed transactions. A coordinator
+// must not use Settled: its attempt may have committed and finished before the primary was retired.
 func (r *Router) Settled(ctx context.Context, primary uint64, id commit.ID) (out commit.Outcome, err error) {
 	err = r.unlessRetired(ctx, primary, func(_ *routing, d dataShard) error {
 		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) (err error) {

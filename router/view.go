@@ -218,7 +218,8 @@ func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) 
 			return nil, err
 		}
 		if read.d.remote() != nil {
-			floor = r.system.State().Order.Compacted // its holders may have compacted since their last status
+			// Read no earlier than the cluster's compaction revision, which a holder may have applied since its last response.
+			floor = r.system.State().Order.Compacted
 		}
 	}
 	known := max(r.shown.Load(), floor)

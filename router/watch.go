@@ -115,7 +115,7 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	g.follow()
 	parts := g.partsOf(o)
 	now := max(g.r.shown.Load(), g.r.presentOf(parts))
-	// This is a lower bound: the stores may advance before they register the watcher.
+	// A watcher without a start revision begins after now, or later if its shards advance before they register it.
 	o.After = now
 	compacted := g.r.system.State().Order.Compacted
 	o.Compacted = compacted
@@ -316,8 +316,8 @@ type progress struct {
 
 func (g *WatchGroup) progress() *progress { return &progress{target: g.r.shown.Load(), rev: -1} }
 
-// add includes the progress of a feed's watchers, as returned by of, once their shard has resolved the target. It
-// returns false if they have no progress and a retry is not scheduled.
+// add lowers p.rev to the progress of a feed's watchers, which the callback returns. It sets p.later instead if their shard
+// has not resolved p.target, or key locks may delay them. It returns false if they lack progress for another reason.
 func (p *progress) add(f *feed, of func() (rev int64, ok bool)) bool {
 	if !f.await(p.target) {
 		p.later = true

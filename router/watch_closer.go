@@ -221,7 +221,8 @@ func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 	shard.PromiseEach(ctx, a.rev, replicas, func(replica *shard.Data, _ uint64, err error) {
 		d := of[replica]
 		if err == nil {
-			d.Resolve(a.rev) // the store was not told if the shard was frozen when it first closed the revision
+			// Closing normally raises the store's resolved revision itself, but not if the shard was frozen at the time.
+			d.Resolve(a.rev)
 			c.finish(d, nil)
 			return
 		}

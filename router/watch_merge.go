@@ -219,7 +219,7 @@ func (m *mergedWatcher) await() bool {
 		case !waits:
 			waits = !p.feed.await(newest)
 		default:
-			// One wake-up suffices, because the other shards may have caught up by then.
+			// An earlier shard will wake the group, so only ask this one to close the revision. It may be done by then.
 			p.feed.want(newest)
 		}
 	}

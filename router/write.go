@@ -84,7 +84,9 @@ func (r *routing) route(ctx context.Context, b contract.Batch) []command {
 		case c.shard.replica() == nil, len(commands) == 0 && !c.shard.led(), len(commands) > 0 && c.shard != commands[0].shard:
 			w.Err = contract.ForShard
 		case !c.shard.replica().Batchable(w.Request):
-			w.Err = contract.ForLease // the leader would decline it too, but respond only after the rest of the batch
+			// The write would wait for another shard to register a lease. Decline it now: the leader would too, but would respond
+			// only after the rest of the batch.
+			w.Err = contract.ForLease
 		}
 		if c.write = w; !w.Done() {
 			commands = append(commands, c)

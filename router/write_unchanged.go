@@ -21,7 +21,8 @@ func (r *routing) unchangedTxn(
 ) (resp *pb.TxnResponse, done bool, err error) {
 	succeeds, known := compares(ctx, req)
 	if !known {
-		return nil, false, nil // no prediction; if an error prevented it, the proposal reports that
+		// The branch cannot be predicted, so propose the transaction. If the cause was an error, the proposal reports it.
+		return nil, false, nil
 	}
 	path := &pb.TxnRequest{Compare: req.Compare}
 	if succeeds {
