@@ -65,12 +65,13 @@ type catchUp struct {
 	revs  int
 	last  int64
 	bytes int
-	// group lists the next changes, whose events are not loaded yet. largest is the size estimate for each.
+	// group buffers changes whose events will be loaded together. largest, the biggest event or key so far in bytes, is the
+	// size estimate for each of them.
 	group   []lookup
 	largest int
-	// cut, if not 0, is the first revision of a group that did not fit into the batch.
+	// cut, if not 0, is the revision of the first buffered change that did not fit. The next batch starts there.
 	cut int64
-	// journaled has the range's changes in the journal. Their events count in revs and bytes before they are merged.
+	// journaled has the watched changes from the journal, until they are merged into events. revs and bytes include them.
 	journaled []lookup
 	// versions is for looking up records and previous versions.
 	versions *pebble.Iterator

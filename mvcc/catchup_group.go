@@ -20,7 +20,8 @@ type lookup struct {
 // add queues a change for loading, and flushes the queued changes if they are likely to fill the batch.
 func (c *catchUp) add(key []byte, at stamp) error {
 	if c.inJournal(at.rev) {
-		return nil // use the journal's copy: the key may have been promoted after c.versions was opened
+		// The change was already read from the journal. If its key was promoted only just now, c.versions lacks the record.
+		return nil
 	}
 	c.group, c.largest = append(c.group, lookup{key: key, at: at}), max(c.largest, len(key))
 	n := len(c.group)

@@ -20,7 +20,8 @@ func (c *catchUp) run(j *journal) error {
 	err := j.scan(&scan, func(change *journalChange) bool {
 		it := cloned(change.version())
 		l := lookup{key: it.key, at: it.stamp()}
-		_ = c.buildEvent(&l, it, func() (*item, error) { return cloned(change.created()), nil }) // only the callback could fail
+		// buildEvent fails only if its callback does, and this one cannot.
+		_ = c.buildEvent(&l, it, func() (*item, error) { return cloned(change.created()), nil })
 		c.journaled, c.revs, c.bytes = append(c.journaled, l), c.revs+1, c.bytes+l.size
 		return c.revs < maxCatchUpRevs/2 && c.bytes < room/2
 	})

@@ -27,7 +27,7 @@ const (
 // are free: a key can be deleted only once, and a limit would make a large prefix impossible to delete atomically.
 type work struct {
 	r *reader
-	// writes is set if the transaction goes through the log. Otherwise it has no limit, and only comparisons count.
+	// writes is set if the transaction will be proposed. Otherwise maxWork does not apply, and only comparisons count.
 	writes bool
 	done   int64
 }

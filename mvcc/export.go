@@ -21,7 +21,8 @@ type Export struct {
 	v *View
 	// compact is the revision from which history is copied, and next the first that is not copied yet.
 	compact, next int64
-	// byKey starts this export's share of the sub-revisions at or above PlaceByKey.
+	// byKey is the first sub-revision that the export assigns to the deletions of a lease's keys. All shards number those
+	// from PlaceByKey, so each source of a merge moves them to a range of its own, to avoid collisions.
 	byKey uint32
 }
 
@@ -40,8 +41,8 @@ func (e *Export) Compacted() int64 { return e.compact }
 // Err returns ErrReplaced if a snapshot has replaced the store since the export began.
 func (e *Export) Err() error { return e.v.checkReplaced(nil) }
 
-// Keys emits the keys that were live at revision Compacted and were last changed before it. History goes
-// on from that revision. Keys returns the latest revision whose changes the copy may lack.
+// Keys emits the keys that were live at the compaction revision and last changed before it; History emits the rest. base is
+// the revision of the newest change that a compaction may have removed, and that the copy may therefore lack.
 func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error) (base int64, err error) {
 	compact := e.compact
 	for from, n := []byte(nil), exportStep; n == exportStep && compact > 0; {

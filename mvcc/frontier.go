@@ -32,7 +32,8 @@ func (g *Group) Frontier() (rev int64, behind map[int64]int64, ok bool) {
 		for _, w := range g.ready {
 			note(w)
 		}
-		for _, w := range g.untried { // w may have synced and queued events since it was listed
+		// These watchers await a quick read, but may have caught up and queued live events, so g.lagging can miss them.
+		for _, w := range g.untried {
 			note(w)
 		}
 		for w := range g.lagging {

@@ -98,7 +98,8 @@ func (v *View) hashState(rev int64) (sum uint32, err error) {
 		for ; len(journaled) > 0 && bytes.Compare(journaled[0].key, key) < 0; journaled = journaled[1:] {
 			sum = v.hashItem(sum, journaled[0])
 		}
-		if len(journaled) == 0 || !bytes.Equal(journaled[0].key, key) { // skip a record promoted after the view was opened
+		// A key that was promoted after the view was opened also has a record. Hash only its copy from the journal.
+		if len(journaled) == 0 || !bytes.Equal(journaled[0].key, key) {
 			sum = hashRecord(sum, k, record)
 		}
 	})
@@ -131,7 +132,8 @@ func (v *View) sumRetained(rev int64) (sum uint32, err error) {
 		return 0, err
 	}
 	err = v.eachRetained(rev, v.floor, func(_ []byte, at stamp, k, record []byte) {
-		if !young[at.rev] { // skip a record promoted after the view was opened
+		// A key that was promoted after the view was opened also has a record. It was already added as a young key.
+		if !young[at.rev] {
 			add(hashRecord(0, k, record))
 		}
 	})

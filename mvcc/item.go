@@ -29,7 +29,7 @@ type item struct {
 	sub  uint32
 	// dead marks a tombstone; trees never hold one.
 	dead bool
-	// young marks a creation that was stored only in the journal while the item was current. Its value stays in memory.
+	// young is set if the version is stored only in the journal, or was until it was superseded. Its value stays in memory.
 	young bool
 }
 

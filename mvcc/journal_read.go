@@ -82,7 +82,7 @@ const (
 // journalScan selects the changes of a span between two revisions, inclusive.
 type journalScan struct {
 	span keys.Span
-	// from advances. It is above to after a complete scan.
+	// from and to are the revisions left to scan. The scan advances from, and is complete once from > to.
 	from, to int64
 	// maxSegments and maxWork, unless 0, end the scan early. work counts the changes examined.
 	maxSegments, maxWork, work int
@@ -191,7 +191,7 @@ func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches b
 	if !iter.SeekGE(slices.Concat(head, span.Start)) || !bytes.HasPrefix(iter.Key(), head) {
 		return end, false, iter.Error()
 	}
-	// The storage key names the record's last key, which is at least span.Start, so the loop finds a key.
+	// An index record is a sorted list of keys, stored under its last one. So this list has a key at or after span.Start.
 	list, err := iter.ValueAndErr()
 	for err == nil {
 		var key []byte

@@ -16,8 +16,9 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	if from >= w.bound || j.last == 0 || j.last < from {
 		return true, nil
 	}
-	// Count sizes only at deletions: a creation without one was promoted, and is counted with its version record. A
-	// compaction at the deletion's revision removes the creation, and a later one removes the tombstone.
+	// Add up the size of the removed versions. Only journaled deletions count, because any other key was promoted and is
+	// counted with its record. A compaction at the deletion's revision removes the key's version, and a later one its
+	// tombstone.
 	out, versions, to := swept{rev: w.done.Load(), removed: w.removed.Load()}, int64(0), w.bound
 	budget := stepBudget{limit, maxStepBytes}
 	_, err = j.scanBlocks(&journalScan{from: from}, to, func(c *journalChange) bool {
@@ -36,8 +37,8 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Pebble drops a table without rewriting it only if one deletion covers it, and nothing else rewrites old blocks soon.
-	// So the deletion sometimes starts at the beginning. Always doing so would fill the memtable with nested ranges.
+	// Occasionally extend the range deletion back to the journal's start: Pebble frees an old SSTable promptly only if a
+	// single range deletion covers all of it. Doing so every time would fill the memtable with nested ranges.
 	if w.journalDeleted += maxStepBytes - budget.bytes; to == w.bound && w.journalDeleted >= s.journalLimits.segment {
 		from, w.journalDeleted = 0, 0
 	}

@@ -12,14 +12,15 @@ import (
 const (
 	// maxYoungBytes bounds the key and value of a young key, which stay in memory.
 	maxYoungBytes = 1 << 10
-	// blockOverhead stands for the cost of reading a block, and segmentKeyOverhead for the memory of a key, in bytes.
+	// blockOverhead and segmentKeyOverhead are the extra bytes that each block and each distinct key count toward a segment's
+	// limits. They account for the cost of reading the block, and of keeping the key in memory.
 	blockOverhead, segmentKeyOverhead = 128, 48
 )
 
 // journalLimits are the sizes in bytes at which the parts of the journal are complete. Tests lower them.
 type journalLimits struct {
 	block, indexRecord int
-	// segment is for the blocks of a segment, and segmentKeys for its distinct keys.
+	// A segment is sealed when its blocks reach segment bytes, or its distinct keys reach segmentKeys bytes.
 	segment, segmentKeys int
 }
 

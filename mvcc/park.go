@@ -24,7 +24,7 @@ func (h *hub) unsyncLocked(set keys.Set, st *state) {
 // A compaction must not cost it events that it would otherwise have received live. The pin lasts until the watcher has
 // caught up, or until the second compaction since it had history to read, which shows that its client is slow.
 type historyPin struct {
-	// epoch is the pinned epoch. compact and base are copied from one of its states.
+	// epoch is the pinned epoch, compact its compaction revision, and base the revision of its newest compacted change.
 	epoch         *epoch
 	compact, base int64
 	// compacted is set by the first compaction since the watcher had history to read.

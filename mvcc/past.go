@@ -47,7 +47,8 @@ type pastCollector struct {
 	none, bare bool
 	// ranking, if not nil, collects the versions in place of found.items.
 	ranking *ranking
-	// copied counts the bytes of copied values. Values above revision stored may not be in Pebble, so all are copied.
+	// copied counts the bytes of the values copied so far. stored is the revision up to which values are in Pebble. Newer
+	// ones cannot be loaded later, so they are copied even beyond eagerBytes.
 	copied int
 	stored int64
 	// block and slab are preallocated memory for items and for their keys and values.

@@ -12,13 +12,13 @@ type Pacer interface {
 	Admit(bytes int) bool
 	// Roomy reports whether there is memory to send a batch above 16 KiB now.
 	Roomy() bool
-	// Charge adds to the size of the queued events, and to the memory that they take. The two differ because
-	// watchers share events: one pacer may release memory that another pacer of the node was charged.
+	// Charge accounts for queued events, or releases them with negative arguments. bytes is their size for this group. memory
+	// counts a shared event only once per node, so one pacer may release memory that another was charged.
 	Charge(bytes, memory int)
 	// Schedule has another goroutine call step, which returns the size of the batches that it has produced. If small
 	// is set, that is at most 16 KiB. If the next revision is too large for that, ok is false and step must run again.
 	Schedule(step func(small bool) (bytes int, ok bool))
-	// Recheck tells the pacer that a step that returned false may no longer need to read its large revision.
+	// Recheck tells the pacer to retry a step that waits for memory, because the watcher that needed it may be gone.
 	Recheck()
 	// Taken tells the pacer that the last step's batches were polled or discarded. It may precede the step's return.
 	Taken()
@@ -158,7 +158,8 @@ func (g *Group) step(small bool) (bytes int, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	g.unread++ // Poll may take a batch while the next is read
+	// Count the step itself as unread, so that a concurrent Poll cannot reach 0 and call Pacer.Taken too early.
+	g.unread++
 	c := catchUp{s: g.s, small: small}
 	for len(g.backlog) > 0 && !c.full && !c.spent() && g.err == nil && g.s.loaded() {
 		w := pop(&g.backlog)
@@ -180,7 +181,7 @@ func (g *Group) step(small bool) (bytes int, ok bool) {
 		case c.full && w.state == watcherLagging && g.err == nil:
 			g.backlog = append(g.backlog, w)
 		default:
-			w.deferLocked(false) // Poll reads the rest, or reports the compaction
+			w.deferLocked(false) // return the watcher to Poll, which reads any remaining history or reports a compaction
 		}
 		w.updateGroupLocked()
 	}
@@ -193,7 +194,7 @@ func (g *Group) step(small bool) (bytes int, ok bool) {
 		g.signal()
 	} else {
 		if g.unread--; g.deferred == 0 {
-			g.signal() // for Await
+			g.signal() // a caller of Await may be waiting for the deferred watchers
 		}
 		g.scheduleLocked()
 	}
@@ -216,7 +217,7 @@ func (w *watcher) deferLocked(deferred bool) {
 		w.group.deferred++
 	default:
 		w.group.deferred--
-		w.group.signal() // for Await
+		w.group.signal() // a caller of Await may be waiting for this watcher
 	}
 	w.deferred = deferred
 }

@@ -27,7 +27,7 @@ type sweeper struct {
 	pass *sweepPass
 	// journalDone is the compaction revision up to which the journal is swept.
 	journalDone int64
-	// journalDeleted counts the bytes swept since the last deletion that started at the journal's beginning.
+	// journalDeleted counts the journal bytes swept since a range deletion last covered the journal from its start.
 	journalDeleted int
 	// inJournal is set between the steps that sweep the journal up to bound.
 	inJournal bool
@@ -77,7 +77,8 @@ func (s *Store) Sweep(limit int) (done bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.pass == nil {
-		// The bound stays until the journal is swept, so that frequent compactions cannot starve the passes.
+		// Adopt a newer compaction revision, but not in the middle of sweeping the journal. The journal comes first, so
+		// frequent compactions could otherwise keep the passes from ever starting.
 		if bound := w.epochs.bound(); bound != w.bound && !w.inJournal {
 			// Revisit the whole revision: versions at the old bound were kept, and may be removable now.
 			w.bound, w.next.sub = bound, 0

@@ -165,7 +165,8 @@ func (p *sweepPass) visitKey(versions *forward, c *changedKey, budget *stepBudge
 		if c.unseen > 0 || !bytes.Equal(versions.Key(), p.oldest) {
 			continue
 		}
-		// A creation can only follow a tombstone, which is deleted with its own history entry.
+		// Also visit the version that the oldest change superseded, unless that change created the key. Its predecessor can
+		// then only be a tombstone, which an earlier pass has handled.
 		if rec.version != 1 && versions.Next() && bytes.HasPrefix(versions.Key(), head) {
 			_, err = p.visitVersion(versions, c, budget)
 		}

@@ -67,7 +67,7 @@ const (
 	// maxQueuedBatches and maxQueuedBytes bound the queue of an unpaced watcher. An empty queue accepts any batch.
 	maxQueuedBatches = 128
 	maxQueuedBytes   = 1 << 20
-	// A pacer bounds the memory of all queues together, so each has room for several applied batches.
+	// maxPacedBatches and maxPacedBytes bound a paced watcher's queue. They are higher, because the pacer limits the total.
 	maxPacedBatches = 4096
 	maxPacedBytes   = 4 << 20
 	// keptQueue is the capacity, in batches, that an empty queue may retain.

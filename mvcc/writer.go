@@ -59,16 +59,16 @@ type Writer struct {
 	candidate change
 	// promoted is set if promoting a young key has changed the tree.
 	promoted bool
-	// added and live are the batch's running values of applied.added and Store.live.
+	// added and live are the logical sizes of all versions ever written and of the current ones, including this batch.
 	added, live int64
-	// base is the batch's running value of state.base.
+	// base is the revision of the newest compacted change (state.base), including this batch's compactions.
 	base int64
 	// keyLocksChanged is set if the batch took or released a key lock. newlyLocked lists the keys it locked exclusively.
 	keyLocksChanged bool
 	newlyLocked     []keys.Set
 	// changed is set if Finish has anything to write.
 	changed bool
-	// allowDeltas is set by AllowDeltas.
+	// allowDeltas lets Finish store all key lock changes of the batch under one Pebble key.
 	allowDeltas bool
 
 	// commandRev is the current command's revision; reader.rev advances to it at the first change. revAssigned is set
