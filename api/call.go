@@ -46,7 +46,7 @@ type budgetedCall struct {
 	size          int64
 	request, slot budget.Grant
 	meter         budget.Meter
-	// returnsKeys says that the store builds the response, and charges it to meter.
+	// returnsKeys is set if the backend's result is the client's response. Its memory is then charged to meter.
 	returnsKeys bool
 	// pinned says that the call counts in conn.pins, and long that it counts in conn.longCalls.
 	pinned, long bool
@@ -121,7 +121,8 @@ func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHan
 	return c.build(ctx, req, handler)
 }
 
-// classify marks the connection of a lock holder, and the context of an urgent request.
+// classify returns ctx, marked as urgent if req is. If req suggests that the client holds leases, it also sets conn.holder,
+// which makes the connection's eviction less likely.
 func (c *budgetedCall) classify(ctx context.Context, req any) context.Context {
 	switch req.(type) {
 	case *pb.LeaseGrantRequest, *latchkeyv1.AcquireRequest, *latchkeyv1.OpenSessionRequest:
@@ -133,8 +134,8 @@ func (c *budgetedCall) classify(ctx context.Context, req any) context.Context {
 	return ctx
 }
 
-// split returns one of the calls of a group as a call of its own, which the caller must end. It keeps its slot, because
-// it may have written already and must not be refused.
+// split detaches one call from the call group that c represents. The caller must end the result. The call takes over one of
+// the group's slots, because it may have written already and must not be refused.
 func (c *budgetedCall) split(ctx context.Context) *budgetedCall {
 	one := &budgetedCall{
 		Context: budget.WithClient(ctx, budget.ClientOf(c)), l: c.l, conn: c.conn, slot: c.slot.Split(1), meter: c.l.config.Budgets.Meter(grpcCopies),
@@ -161,7 +162,7 @@ func (c *budgetedCall) takeSlots(ctx context.Context, req any, mode contract.Mod
 		}
 		return err
 	}
-	c.slot.Release() // AcquireStream counts as a stream until its request is known
+	c.slot.Release() // an AcquireStream call holds a slot of the stream budget up to here
 	budgets := c.l.config.Budgets
 	apart := budgets.Leaderless
 	switch {

@@ -60,9 +60,9 @@ func (c *budgetedCall) buildUntilReserved(ctx context.Context, req any, handler 
 	return resp, toStatus(err)
 }
 
-// reserveResult reserves memory for the response of a call that cannot be repeated. If the budget is full, the response
-// is still sent, because the call has taken effect. A refused acquire has had none and may list many holders, so it
-// fails instead.
+// reserveResult reserves memory for the response of a call that cannot be repeated. If the budget is full, the response is
+// still sent, because the call has taken effect. The exception is an acquire that did not get the lock: it changed nothing
+// and may list many holders, so it fails instead.
 func (c *budgetedCall) reserveResult(ctx context.Context, resp any) error {
 	err := c.meter.Charge(ctx, int64(messageSize(resp)))
 	if r, ok := resp.(*latchkeyv1.AcquireResponse); err == nil || !ok || r.GetAcquired() {
@@ -98,7 +98,7 @@ type reservedResponse struct {
 }
 
 func (r *reservedResponse) marshal() (mem.BufferSlice, error) {
-	// gRPC does not return very small buffers to their pool.
+	// Use a minimum size: gRPC does not call Put for a very small buffer, so the reservation would not end.
 	buf := r.Get(max(proto.Size(r.Message), budget.FreeBytes))
 	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*buf)[:0], r.Message)
 	if err != nil {

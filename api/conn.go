@@ -115,7 +115,8 @@ type trackedListener struct {
 	net.Listener
 
 	conns *connections
-	// delay is how long Accept has waited for room, less the time without a backlog and waitPerConn for each admission.
+	// delay estimates how long the connection limit has held up the accept backlog. It grows while Accept waits for room. It
+	// shrinks while the backlog is empty, and by waitPerConn for each admitted connection.
 	delay time.Duration
 }
 
@@ -162,7 +163,8 @@ type conn struct {
 	login atomic.Pointer[login]
 	// holder is set once the connection has asked for a lease or a lock, or made an urgent call, so it probably holds leases.
 	holder atomic.Bool
-	// polls is set once the connection has opened a lock stream like the Go client of release 1.0, which polls its entries.
+	// polls is set once the connection opens a lock stream without a heartbeat interval. That identifies the Go client of
+	// release 1.0, which polls its lock queue entries.
 	polls atomic.Bool
 	// calls counts the calls, streams and transfers in flight. lastCall is when the first began or one last
 	// ended, in nanoseconds after opened, or 0.

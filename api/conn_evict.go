@@ -12,7 +12,8 @@ const (
 	minIdle = time.Second
 	// holderIdle replaces minIdle for the connection of a holder, which over HTTP is idle between renewals.
 	holderIdle = time.Minute
-	// One host must leave 1/otherHostsPart of the connection limit to others, because its own may be impossible to evict.
+	// A client host must leave 1/otherHostsPart of the connection limit to other hosts, because it may pin all its
+	// connections.
 	otherHostsPart = 16
 	// evicted is added to the pins of an evicted connection, so that no call can begin.
 	evicted = math.MinInt64 / 2
@@ -60,7 +61,7 @@ func (e evictable) or(other evictable) evictable {
 	}
 	age := cmp.Compare(other.idle, e.idle)
 	if e.cost == costsWait {
-		age = -age // the newest waiter loses least
+		age = -age // among lock waiters, evict the one that has waited for the shortest time
 	}
 	busy := cmp.Compare(min(e.cost, costsWatch), min(other.cost, costsWatch))
 	if cmp.Or(busy, cmp.Compare(other.siblings, e.siblings), cmp.Compare(e.cost, other.cost), age) <= 0 {

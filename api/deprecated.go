@@ -117,7 +117,7 @@ func (m adaptedMaintenance) Status() contract.NodeStatus {
 	return contract.NodeStatus(m.Maintenance.Status())
 }
 
-// WriteSnapshot may announce no size, and the backup is then buffered.
+// WriteSnapshot forwards the call. If the backend does not announce the backup's size, w buffers the backup in memory.
 func (m adaptedMaintenance) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
 	return m.Maintenance.WriteSnapshot(ctx, w)
 }

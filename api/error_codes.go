@@ -17,7 +17,7 @@ import (
 // errorCode is the error_code of an HTTP error body. Clients compare it, so a released code never changes.
 type errorCode string
 
-// The tables below have further codes.
+// The error codes that are used by name. codesByText and codesByStatus define the others.
 const (
 	codeBodyTooLarge     errorCode = "body_too_large"
 	codeCertificateUser  errorCode = "certificate_user"

@@ -133,7 +133,7 @@ var sentinels = []struct{ is, wire error }{
 	{router.ErrSeveralShards, errSeveralShards},
 	{router.ErrShardDown, status.Error(codes.Unavailable,
 		"latchkey: users and roles cannot change while a shard has no leader; nothing was changed; see 'latchkey placement status'")},
-	// Not Unavailable, which etcd's client retries for a snapshot without limit and without a message.
+	// The code is not Unavailable, because clientv3 would then retry the Snapshot call silently and forever.
 	{router.ErrIncompleteBackup, status.Error(codes.FailedPrecondition,
 		"latchkey: cannot take a backup: a shard has no leader, and this node does not store every shard; see 'latchkey placement status'")},
 
@@ -247,8 +247,8 @@ func overQuota(over *tenant.ExceededError) error {
 	return withDetails(s, &errdetails.RetryInfo{RetryDelay: durationpb.New(over.RetryAfter)})
 }
 
-// The refusals of surplus calls. clientv3 would drop the details of an error with etcd's text, and it retries a read that
-// is Unavailable.
+// The errors for surplus calls, with a retry delay in their details. errSurplusPoll is Unavailable so that clientv3 retries
+// the read. It avoids etcd's error text, for which clientv3 would drop the details.
 var (
 	errSurplusPoll    = withDetails(status.New(codes.Unavailable, "latchkey: too many requests; the node is congested, retry later"), surplusRetry)
 	errSurplusAcquire = withDetails(status.Convert(errTooManyRequests), surplusRetry)

@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	// exchangeHeader is the metadata that names an HTTP request to the gRPC call that serves it.
+	// exchangeHeader is the gRPC metadata key with the ID by which a call finds the HTTP request that it serves.
 	exchangeHeader = "latchkey-exchange"
 	// bodyCopies is how many times a JSON body counts in the memory budget: the gateway decodes and re-encodes it.
 	bodyCopies = 2
-	// An HTTP/1 client's disconnect arrives only after its body. So bodyAhead bytes are read before a request is queued,
-	// as over gRPC, and a request with more is refused after maxUnreadWait.
+	// net/http notices an HTTP/1 client's disconnect only after the body is read. So up to bodyAhead bytes are read before a
+	// request waits for memory, as over gRPC. A request with a longer body waits at most maxUnreadWait.
 	bodyAhead, maxUnreadWait = 64 << 10, 10 * time.Second
 	// retryAfter is the Retry-After header of status 429, in seconds.
 	retryAfter = "1"

@@ -64,7 +64,7 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 		return users, auth.Identity{}, err
 	}
 	if auth.From(ctx) == auth.Server {
-		return users, auth.Server, nil // see lockStore.AsServer
+		return users, auth.Server, nil // the server's own calls (lockStore.AsServer) need no credentials
 	}
 	if token, ok := tokenOf(ctx); ok {
 		login := keptLoginOf(ctx)

@@ -59,7 +59,7 @@ func (h hints) of(ctx context.Context, req any) leaderhint.Hint {
 // often other users' keys.
 func visible(users *auth.State, id auth.Identity, key []byte, shard keys.Span) *leaderhint.Span {
 	candidates := []keys.Span{shard}
-	// A lock's user may write its queue, so its writable ranges are the likely readable ones.
+	// If the caller cannot read the whole shard, try its writable range around key, which it can usually read too.
 	writable, _ := users.Writable(id)
 	for _, s := range writable {
 		if s.Contains(key) {

@@ -34,7 +34,7 @@ type interceptors struct {
 func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (_ any, err error) {
 	defer i.recoverTo(ctx, &err)
 	resp, err := i.serve(ctx, info.FullMethod, req, handler)
-	if err == nil { // otherwise the caller may not be authenticated
+	if err == nil { // a failed call gets no leader hint, because its caller may be unauthenticated
 		i.hints.addTrailer(ctx, req)
 	}
 	return resp, err

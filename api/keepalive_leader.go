@@ -30,7 +30,8 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 		case missed < maxMissed:
 		case !s.leases.KnowsDataLeader():
 			return errNoLeader
-		case missed > maxMissed && k.queue.stalled(): // a new stream lasts for two checks
+		case missed > maxMissed && k.queue.stalled():
+			// The strict comparison skips a new stream's first check, so that the stream stays open for at least two intervals.
 			return rpctypes.ErrGRPCTimeout
 		}
 		select {

@@ -29,7 +29,7 @@ const (
 type renewal struct {
 	id   int64
 	lane *renewalLane
-	// requests is 0 after the keepalives were returned to the queue.
+	// requests is the number of keepalives to respond to. It is 0 if they were requeued in another lane.
 	requests int
 }
 
@@ -63,7 +63,7 @@ type renewalQueue struct {
 	requests map[int64]int
 	// renewing holds the leases that have a worker, with the round in which they got it. They are in no lane's list.
 	renewing map[int64]int
-	// round is 1 plus the number of calls of stalled.
+	// round numbers the periods between checks for stalled renewals, starting at 1.
 	round int
 	// unsent counts the responses to repeated keepalives that wait to be sent.
 	unsent int
@@ -85,7 +85,8 @@ func (q *renewalQueue) full() bool {
 	return q.paused
 }
 
-// addUnsent changes the number of unsent repeats. The worker's call of next then resumes the stream.
+// addUnsent adds n to the count of unsent responses to repeated keepalives. It does not wake a stream that has paused at
+// maxUnsentRepeats; renewalQueue.next does.
 func (q *renewalQueue) addUnsent(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -132,9 +133,9 @@ func (q *renewalQueue) hasRoom(s *renewalLane) bool {
 	return q.busy < workers || s.busy < min(workers, reservedKeepAliveWorkers)
 }
 
-// move transfers a running renewal to the lane of the shards that it turns out to need. If that lane has no room,
-// the keepalives wait there and r.requests becomes 0. Otherwise move may return a successor in the old lane, for
-// the caller to start.
+// move transfers a running renewal to the lane of the shards that it turns out to need. If that lane may have no more
+// workers, the lease is queued there and r.requests becomes 0. Otherwise the old lane loses a worker, and move returns its
+// next renewal, if any, for the caller to start.
 func (q *renewalQueue) move(r *renewal, shards []uint64) (successor renewal, ok bool) {
 	name := fmt.Sprint(shards)
 	q.mu.Lock()

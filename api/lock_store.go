@@ -47,7 +47,8 @@ func (s lockStore) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAlive
 	return s.lease.renew(ctx, id, nil)
 }
 
-// LeaseRenewAhead renews a lease without a read barrier (see contract.Reader). It and proved authenticate the caller.
+// LeaseRenewAhead renews a lease without a read barrier (see contract.Reader). Both the renewal and the returned read
+// function authenticate the caller.
 func (s lockStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {

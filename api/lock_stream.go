@@ -57,7 +57,7 @@ func newCallMux(c *Config) *callmux.Server {
 // Open serves a stream.
 func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error {
 	ctx := stream.Context()
-	callOf(ctx).unpin() // only its calls keep the connection from being evicted
+	callOf(ctx).unpin() // an idle lock stream must not prevent eviction; each call on it pins the connection itself
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx), tracer: newCallTracer(ctx, s.steps.limiter.config)}
 	interval := requestedHeartbeat(ctx)
 	if conn := callOf(ctx).conn; conn != nil && interval == 0 {
@@ -75,7 +75,7 @@ func requestedHeartbeat(ctx context.Context) time.Duration {
 	if len(values) == 0 {
 		return 0
 	}
-	ms, _ := strconv.ParseUint(values[0], 10, 32) // saturates
+	ms, _ := strconv.ParseUint(values[0], 10, 32) // yields 0 if malformed, and the maximum on overflow
 	return time.Duration(ms) * time.Millisecond
 }
 

@@ -101,7 +101,7 @@ func (p *streamPeer) groupKey(c *latchkeyv1.Call) (key callmux.GroupKey, _ contr
 type callGroup struct {
 	peer *streamPeer
 	mux  *callmux.Group
-	// slots has the budgets of the calls that are still in the group, which are listed in calls.
+	// calls are the calls that have not detached, and slots holds their budget reservations.
 	slots *budgetedCall
 	calls []*groupedCall
 }
@@ -147,12 +147,14 @@ func (g *callGroup) run(ctx context.Context) {
 		return
 	}
 	if kind.method == latchkeyv1.Locks_Acquire_FullMethodName {
-		// The cleanup of a cancelled acquire must not overtake its command.
+		// Keep waiting for the write for a while after a cancellation. A cancelled acquire removes its queue entry, and that
+		// must not happen before the command that creates the entry.
 		ctx = start.login.in(ctx)
 		writing, done := timing.Outlast(ctx, contract.MaxDeparture)
 		g.write(writing)
 		done()
-		ctx = context.WithoutCancel(ctx) // a cleanup must not run on this goroutine
+		// With a cancelled context, an acquire would remove its queue entry on this goroutine and block the group.
+		ctx = context.WithoutCancel(ctx)
 	} else {
 		g.write(ctx)
 	}

@@ -22,7 +22,7 @@ type groupStart struct {
 	login       keptLogin
 }
 
-// groupedCall is a call in a group, which runs its first write. A renewal has no write, and uses that field for its outcome.
+// groupedCall is one call of a callGroup. Its write field has its first write, or only the outcome for a session renewal.
 type groupedCall struct {
 	*groupStart
 
@@ -30,7 +30,7 @@ type groupedCall struct {
 	// request is the request of the equivalent unary method.
 	request proto.Message
 	write   contract.Write
-	// acquire is set for a prepared acquire, and holds for a prepared release.
+	// acquire is set for a prepared acquire. For a prepared release, holds is the reentrancy count that will remain.
 	acquire *lock.Prepared
 	holds   int
 	// endSpan is nil unless the call is traced.

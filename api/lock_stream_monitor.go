@@ -16,7 +16,7 @@ const monitorKeyBytes = 7 << 10
 
 // monitor returns nil once a linearizable read shows that a queue entry is gone.
 func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err error) {
-	defer p.steps.recoverTo(c, &err) // no interceptor covers the watcher
+	defer p.steps.recoverTo(c, &err) // monitors run outside the interceptors, which recover from other calls' panics
 	if err := checkEntry(e); err != nil {
 		return err
 	}
@@ -38,7 +38,8 @@ func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gon
 	}
 	watchers := p.steps.limiter.config.Backend.Watches.NewWatchGroup()
 	defer watchers.Close()
-	// The watcher starts after an issued revision. A barrier of the shard alone could miss a write at or below that.
+	// Watch first and then read, so that no deletion is missed. The read must be linearizable, not InShard: a write at or
+	// below the revision after which the watcher starts may still be in flight.
 	watchers.Add(1, mvcc.WatchOptions{Key: e.GetKey(), NoPut: true})
 	resp, err := callUnary(c, p, pb.KV_Range_FullMethodName, p.kv.Range, &pb.RangeRequest{Key: e.GetKey(), KeysOnly: true})
 	if err != nil {

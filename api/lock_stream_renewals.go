@@ -10,7 +10,8 @@ import (
 const (
 	// minRenewalGroup is the least number of renewals for which a group saves more than its failure would cost.
 	minRenewalGroup = 4
-	// maxRenewingTogether bounds a group's read barrier. Single renewals can pass a backlog of writes, and a group cannot.
+	// maxRenewingTogether is the timeout of a group of renewals, which then run singly. A group's read barrier waits for the
+	// shard's whole backlog of writes, and that of a single renewal does not.
 	maxRenewingTogether = 50 * time.Millisecond
 )
 

@@ -127,7 +127,8 @@ func (s *locksService) acquire(
 	}
 	var grants []*lock.Grant
 	if len(r.GetKeys()) > 0 {
-		// A rejection undoes the earlier locks, so a set larger than a write rate would otherwise never succeed.
+		// Charge all locks to the tenant's write rate as one batch. A rejection midway releases the earlier locks, so a request
+		// for more locks than the rate allows at once would otherwise never succeed.
 		grants, err = s.locks.AcquireAll(tenant.WithBatch(ctx), r.GetKeys(), req)
 	} else {
 		grants, err = s.locks.AcquireAll(ctx, []string{req.Name}, req)

@@ -49,7 +49,7 @@ func metered[Request, Response any](
 	return resp, err
 }
 
-// Read is metered. For contract.Entries, it lowers the limit until the keys fit.
+// Read is metered. If a page of lock entries (contract.Entries) is too large for the budget, it retries with a lower limit.
 func (m *meteredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
 	for {
 		resp, err := metered(ctx, m, m.store.Read, q)
@@ -61,7 +61,7 @@ func (m *meteredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeRes
 	}
 }
 
-// LeaseRenewAhead returns a metered read.
+// LeaseRenewAhead forwards the renewal, and charges the returned read function to the memory budget.
 func (m *meteredStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {

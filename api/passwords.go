@@ -60,14 +60,15 @@ func (p *passwordWork) timed(hash func() error) error {
 func (p *passwordWork) verify(ctx context.Context, users *auth.State, name, password string) (revision uint64, _ error) {
 	u := users.Users[name]
 	if !users.Enabled || u == nil || u.NoPassword {
-		return users.Verify(name, password) // fails without hashing
+		// There is no password to compare. Verify returns the right error without running bcrypt, so it needs no CPU slot.
+		return users.Verify(name, password)
 	}
 	offered := p.verified.credential(u, password)
 	if p.verified.matchAtOnce(offered) {
 		return users.Revision, nil
 	}
 	return users.Revision, p.withSlot(budget.WithClient(ctx, budget.Client{User: name, Conn: budget.ClientOf(ctx).Conn}), func() error {
-		if p.verified.match(offered) { // a login ahead in the queue has verified it
+		if p.verified.match(offered) { // another login verified the same password while this one waited for its slot
 			return nil
 		}
 		return p.timed(func() error {

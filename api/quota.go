@@ -54,7 +54,7 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 	if a.cluster.ConfirmAlarms(ctx) != nil || a.raised(pb.AlarmType_NOSPACE) {
 		return errNoSpace
 	}
-	// A size from before the operator's compaction would raise the disarmed alarm again.
+	// Refresh the size first. After an operator has compacted and disarmed NOSPACE, a stale size would raise it again.
 	_ = a.cluster.ConfirmSize(ctx) // if this fails, the local size decides
 	if a.fits(cost) {
 		return nil

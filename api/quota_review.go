@@ -13,8 +13,8 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// From crowdedPercent of the store's quota on, the history of tenants is limited. This lies above the
-// threshold of the default compaction. Every tenant may still have historyPercent of the store's quota.
+// Once the store reaches crowdedPercent of its quota, which is above the default compaction threshold, a tenant's history
+// is limited too: to its byte limit, or to historyPercent of the store's quota if that is more.
 const crowdedPercent, historyPercent = 85, 1
 
 // needsReview reports whether the request's size is not enough to admit a put: it has a tenant quota, or
@@ -60,12 +60,15 @@ func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnR
 	p.admit, p.copied = a, int64(copied)
 	others := a.copying.Add(p.copied) - p.copied
 	if err = a.reserve(ctx, mode, cost); err == nil && p.copied > 0 && !a.fits(cost+int(others)) {
-		err = errTooManyRequests // no alarm: the other writes may fail, or be part of the size already
+		// The write fits alone, but not with the concurrent ignore_value puts. Raise no NOSPACE alarm, because those may fail
+		// or may already count in the store's size.
+		err = errTooManyRequests
 	}
 	return p, err
 }
 
-// done ends the reservations of a write, which is free if it will be repeated. The zero permit does nothing.
+// done releases a write's quota reservations. If the write will be retried (repeated), its tenant is not charged for this
+// attempt. The zero permit does nothing.
 func (p *permit) done(w *contract.Write, repeated bool) {
 	if p.copied > 0 {
 		p.admit.copying.Add(-p.copied)

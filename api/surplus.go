@@ -23,8 +23,8 @@ const (
 	pollsPerAdmission = 4
 )
 
-// surplus refuses, while the node is congested, the calls that clients of release 1.0 add because of the congestion.
-// See docs/design/overload.md#surplus.
+// surplus sheds load on a congested node. It refuses the polls and duplicate acquires that clients of release 1.0 send if
+// responses are slow. See docs/design/overload.md#surplus.
 type surplus struct {
 	congestion
 
@@ -33,7 +33,8 @@ type surplus struct {
 	acquires sync.Map
 }
 
-// acquireID is the same for all attempts of a request. The try-lock that abandons a wait is another request.
+// acquireID identifies duplicates of an acquire. It includes blocks, because a client abandons a wait by resending the
+// request as a try-lock, which is no duplicate.
 type acquireID struct {
 	user, name, request string
 	session             int64
@@ -68,8 +69,8 @@ func (s *surplus) admit(c *budgetedCall, req any) (done func(), _ error) {
 	return nil, nil
 }
 
-// admitAcquire refuses a duplicate of an acquire that began less than surplusDelay ago, so a retry after that delay
-// passes. The first attempt's connection may be dead, so a blocking request is refused only if it has keep_position.
+// admitAcquire refuses a duplicate of an in-flight acquire that began less than surplusDelay ago. A blocking acquire
+// without keep_position is exempt: if its first attempt's connection is dead, it would lose its queue position.
 func (s *surplus) admitAcquire(user string, r *latchkeyv1.AcquireRequest) (done func(), _ error) {
 	id := acquireID{user, r.GetLockKey(), r.GetRequestId(), r.GetSessionId(), awaitsLock(r)}
 	if id.name == "" || id.request == "" || id.session == 0 || id.blocks && !r.GetKeepPosition() {

@@ -22,7 +22,8 @@ type transfer struct {
 	from *budget.Budget
 	// end releases the memory. It may be called any number of times, from any goroutine.
 	end func()
-	// after is -1, or the value that conn.offered exceeds once the server has encoded the response and starts to write it.
+	// after is conn.written at the start of a JSON response, and otherwise -1. Until the connection writes more, the server
+	// is still encoding, so the silence does not count as the client's stall.
 	after int64
 	// checksLeft and quietChecks are protected by conn.mu.
 	checksLeft, quietChecks int64

@@ -121,7 +121,8 @@ func (s *eventStream) send(m any) error {
 type eventConn struct {
 	conn *conn
 	log  *slog.Logger
-	// firstByte is 1 plus the bytes that the connection had written when the last message went to the JSON gateway, or 0.
+	// firstByte is the position in the connection's output, counted from 1, of the first byte written after the latest
+	// message went to the JSON gateway. It is 0 before the first message.
 	firstByte atomic.Int64
 }
 

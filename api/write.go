@@ -24,13 +24,14 @@ type clientWrite struct {
 	permit   permit
 }
 
-// Write is the path of every put, delete, transaction and lock command. It checks in etcd's order: the store's quota,
-// the request, the caller, the size and the alarms. Tenant quotas come last. The errors of a group have yet to pass toStatus.
+// Write is the path of every put, delete, transaction and lock command. It checks in etcd's order: the store's quota, the
+// request, the caller, the size and the alarms. Tenant quotas come last. For a Grouped batch, the caller must convert the
+// writes' errors with toStatus.
 func (s *kvService) Write(ctx context.Context, b contract.Batch) {
 	needs, total, valid := needNothing, 0, make([]clientWrite, 0, len(b.Writes))
 	for _, w := range b.Writes {
 		if _, ok := w.Request.(*lockcmd.Command); ok {
-			needs = needUser // a lock command can grant leases
+			needs = needUser // like LeaseGrant, because a lock command can grant leases
 		}
 		c := clientWrite{Write: w}
 		if w.Err = s.validate(ctx, b, &c, total); w.Err == nil {
@@ -69,7 +70,8 @@ func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWri
 		w.cost += earlier
 	}
 	if w.reviewed != nil {
-		return invalid // it must not raise NOSPACE before its tenant quota has had the chance to reject it
+		// Leave the store's quota to the review, so that a write that its tenant quota rejects cannot raise NOSPACE.
+		return invalid
 	}
 	return cmp.Or(s.admit.reserve(ctx, b.Mode, w.cost), invalid)
 }
@@ -116,7 +118,8 @@ func (s *kvService) admitWrite(ctx context.Context, mode contract.Mode, w *clien
 // complete ends an attempt at a write: it releases the quota reservations and fills in the response header.
 func (s *kvService) complete(id auth.Identity, mode contract.Mode, w *clientWrite) {
 	if outdated(id, w.Err) {
-		w.Err = cmp.Or(mode.MayWait(contract.ForRetry), w.Err) // checked retries a single write
+		// The auth state has changed. Decline a grouped write; a single one keeps its error and is authorized again.
+		w.Err = cmp.Or(mode.MayWait(contract.ForRetry), w.Err)
 	}
 	w.permit.done(w.Write, outdated(id, w.Err) || declined(w.Err) != "")
 	switch r := w.Result.(type) {
