@@ -33,5 +33,5 @@ func (g *callGroup) renew(ctx context.Context) {
 			g.calls[i].write.Result, _ = sessionMessage(renewed(ids[i], ttl), nil)
 		}
 	}
-	g.batch().Fail(contract.ForRetry)
+	g.batch().Fail(contract.DeclinedError("renewal"))
 }
