@@ -18,6 +18,7 @@ const (
 
 // doubts are the keys that an attempt with an unknown outcome may still create. There is no time limit for
 // that: a frozen node executes its requests whenever it resumes, and keep_position preserves the entry.
+// They also include the keys that the sweeper was not permitted to read.
 type doubts struct {
 	// names maps each key to the name of its lock.
 	names map[string]string

@@ -70,3 +70,32 @@ func TestSessionDeletesVeryLateEntry(t *testing.T) {
 		t.Errorf("the mutex's key is gone: %v", err)
 	}
 }
+
+func TestDeniedReleaseCompletesWhenThePermissionReturns(t *testing.T) {
+	t.Parallel()
+	node, ctx := startCluster(t, 1)[0], t.Context()
+	must := func(_ any, err error) { t.Helper(); check(t, err) }
+	admin := dial(t, clientv3.Config{}, node).Client
+	for _, name := range []string{"root", "u"} {
+		must(admin.UserAdd(ctx, name, name))
+		must(admin.RoleAdd(ctx, name))
+		must(admin.UserGrantRole(ctx, name, name))
+	}
+	must(admin.RoleGrantPermission(ctx, "u", "a", "b", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(admin.AuthEnable(ctx))
+	admin = dial(t, clientv3.Config{Username: "root", Password: "root"}, node).Client
+	c := New(dial(t, clientv3.Config{Username: "u", Password: "u"}, node).Client)
+	c.auditInterval = 100 * time.Millisecond
+	s := open(t, c, longTTL, "")
+	g, err := s.Acquire(ctx, "a")
+	check(t, err)
+	must(admin.UserRevokeRole(ctx, "u", "u"))
+	wantError(t, g.Release(ctx), rpctypes.ErrPermissionDenied)
+	eventually(t, "the sweeper to stop", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return len(s.slots) == 0
+	})
+	must(admin.UserGrantRole(ctx, "u", "u"))
+	eventually(t, "the deletion of the entry", func() bool { return entryOf(t, s) == nil })
+}

@@ -185,14 +185,21 @@ func (sl *slot) sweep() {
 	}
 }
 
-// sweepOnce reports whether it left nothing to delete.
+// sweepOnce reports whether it left nothing to delete. It leaves a key that it may not read to the audit, in case
+// the permission returns.
 func (sl *slot) sweepOnce() bool {
 	if len(sl.owned) > 0 {
 		return false
 	}
 	kv, err := sl.s.c.get(sl.s.life, sl.key)
+	if errors.Is(err, rpctypes.ErrPermissionDenied) {
+		sl.s.mu.Lock()
+		defer sl.s.mu.Unlock()
+		sl.doubtLocked()
+		return true
+	}
 	if kv == nil {
-		return err == nil || errors.Is(err, rpctypes.ErrPermissionDenied)
+		return err == nil
 	}
 	return len(sl.owned) == 0 && sl.s.c.remove(sl.s.life, sl.key, kv.CreateRevision) == nil
 }
