@@ -118,7 +118,7 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 	}
 }
 
-// hash returns the hash of a password for a caller who may set one.
+// hash returns the bcrypt hash of a password, after checking that the caller has the root role.
 func (s *authService) hash(ctx context.Context, password string) (string, error) {
 	// These checks are in etcd's order. They come first so that an unauthorized caller costs no hash.
 	if err := auth.CheckPassword(password); err != nil {

@@ -28,9 +28,9 @@ type Store interface {
 
 	// RangeInShard reads the current keys of one shard, after a read barrier of only that shard.
 	RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// LeaseRenewAhead renews a lease that the shard of key owns, without a read barrier. proved returns nil until that
-	// shard has applied a later proposal, which confirms the leader. It then reads like RangeInShard, at a time after the
-	// renewal. A ttl of 0 means that nothing was renewed.
+	// LeaseRenewAhead renews a lease owned by key's shard, without a read barrier. A ttl of 0 means that nothing
+	// was renewed. The returned function, proved, yields a nil response until the shard has confirmed its leader by
+	// applying a later proposal. From then on it reads like RangeInShard, from a state that follows the renewal.
 	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 		ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error)
 	// Peek is a serializable read at revision least or later. It checks no permissions.
@@ -66,9 +66,9 @@ type WatchGroup interface {
 	Ready() <-chan struct{}
 	// Poll returns the next batch of one of the watchers, or false.
 	Poll() (mvcc.WatchBatch, bool, error)
-	// Progress returns a revision up to which Poll has returned all events of all watchers. ok is false if the group is
-	// empty, or if a watcher lags, starts at a future revision, or has ended and was not removed. If later is set, the
-	// revision is pending and Ready signals when to retry.
+	// Progress returns a revision up to which Poll has returned all events of all watchers. ok is false if the
+	// group is empty, or if a watcher lags, starts at a future revision, or has ended and was not removed. later
+	// means that the revision is not known yet: call Progress again after Ready fires.
 	Progress() (rev int64, ok, later bool)
 	// ProgressOf is Progress for one watcher, regardless of the others.
 	ProgressOf(id int64) (rev int64, ok, later bool)
@@ -77,7 +77,7 @@ type WatchGroup interface {
 
 // Users provides the auth state: users and roles. The router implements it.
 type Users interface {
-	// Users returns this node's auth state. From then on, no request succeeds that was authorized under an older one.
+	// Users returns this node's auth state. Once it has returned, requests authorized under an older state can no longer succeed.
 	Users(ctx context.Context) (*auth.State, error)
 	// ProveUsers confirms that a state from Users is still current, if auth is enabled. It returns router.ErrOutdated if
 	// there is a newer one.
@@ -147,8 +147,7 @@ type Maintenance interface {
 	// DBSize is the logical size in bytes of all retained versions and leases, which the quota limits. It is called before
 	// every write, so it must be cheap.
 	DBSize() int64
-	// Revision is an issued revision that this node knows; it may lag. Lease,
-	// alarm and status headers carry it.
+	// Revision returns the newest revision known to this node, which may lag. Lease, alarm and status headers carry it.
 	Revision() int64
 	// HashKV hashes the versions up to revision rev (0 = newest).
 	HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error)

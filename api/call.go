@@ -16,7 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// bytesPerCall is the request size that counts as one more call in the budgets of waiting calls.
+// A call that waits for a lock or a leader takes one extra budget slot for every bytesPerCall bytes of its request.
 const bytesPerCall = 16 << 10
 
 // limiter applies the node's budgets to calls.
@@ -46,9 +46,9 @@ type budgetedCall struct {
 	size          int64
 	request, slot budget.Grant
 	meter         budget.Meter
-	// returnsKeys is set if the backend's result is the client's response. Its memory is then charged to meter.
+	// returnsKeys is set if the keys that the backend reads go into the response, so that their memory must be reserved.
 	returnsKeys bool
-	// pinned says that the call counts in conn.pins, and long that it counts in conn.longCalls.
+	// pinned is set while the call protects its connection from eviction. long is set while it is a stream or a lock wait.
 	pinned, long bool
 }
 
@@ -162,7 +162,7 @@ func (c *budgetedCall) takeSlots(ctx context.Context, req any, mode contract.Mod
 		}
 		return err
 	}
-	c.slot.Release() // an AcquireStream call holds a slot of the stream budget up to here
+	c.slot.Release() // AcquireStream gives up its slot in the stream budget before it takes a call slot
 	budgets := c.l.config.Budgets
 	apart := budgets.Leaderless
 	switch {

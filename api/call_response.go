@@ -125,8 +125,8 @@ func (r *reservedResponse) Put(buf *[]byte) {
 	r.end()
 }
 
-// sendChunks sends the chunks of a range, each of up to chunkBytes. It reserves memory before the first one, and
-// calls read again if it had to wait.
+// sendChunks streams a range in chunks of up to chunkBytes. It reserves response memory before sending the
+// first chunk. If it has to wait for that memory, it restarts the read.
 func sendChunks(stream pb.KV_RangeStreamServer, chunkBytes int, read func(send func(*pb.RangeResponse) error) error) error {
 	c := callOf(stream.Context())
 	reserved := false

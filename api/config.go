@@ -65,8 +65,8 @@ type Config struct {
 	ShardsOfRange func(key, end []byte) []uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
-	// Stranded reports whether a shard's slow read barrier is due to this node, as in a partition. If it is nil, lock streams
-	// report every slow read barrier as lag.
+	// Stranded reports whether this node is to blame for a shard's slow read barrier, for example because it is partitioned.
+	// Only then do lock streams tell their clients that the node lags. If it is nil, they always blame this node.
 	Stranded func(ctx context.Context, shard uint64) bool
 	// TokenFloor returns the revision of the last restore or rollback. No acquire returns a lower token. It may be nil.
 	TokenFloor func() int64
@@ -134,8 +134,8 @@ type Config struct {
 	SlowRequest time.Duration
 	// Tracing, if set, observes every call, including those of the JSON APIs.
 	Tracing stats.Handler
-	// CallTracing, if set, replaces Tracing for the calls of a lock stream. The server passes a random share of them,
-	// from 0 to 1, to the handler.
+	// CallTracing, if set, replaces Tracing for the calls of a lock stream. It returns the handler that traces the
+	// stream's calls, and the fraction of calls to sample, from 0 to 1.
 	CallTracing func(stream context.Context) (handler stats.Handler, share float64)
 }
 

@@ -7,26 +7,26 @@ import (
 )
 
 const (
-	// A renewal is slow if it takes minSlowRenewal, and slowFactor times as long as the fastest recent one. So
-	// high-latency links are not congestion.
+	// A renewal is slow if it takes at least minSlowRenewal and at least slowFactor times as long as the fastest
+	// recent renewal. The second condition keeps a high-latency link from counting as congestion.
 	minSlowRenewal, slowFactor = 100 * time.Millisecond, 4
-	// baselineWindow is the period in which the fastest renewal is tracked. The last two periods give the baseline.
+	// The baseline latency is that of the fastest renewal in the current and the previous baselineWindow.
 	baselineWindow = time.Minute
-	// congestedExcess is by how many the slow renewals must outnumber the others.
+	// A node is congested once recent slow renewals outnumber fast ones by congestedExcess.
 	congestedExcess = 32
 	// congestionHold is how long congestion lasts after a slow renewal.
 	congestionHold = time.Second
 )
 
-// congestion detects that a node completes many renewals, but slowly. A partitioned node completes none. It must not
-// count as congested, because clients take a refusal as a sign that the node works.
+// congestion detects overload from the latency of successful renewals. It ignores failed ones, so that a partitioned node
+// does not count as congested: that node would refuse surplus calls, and clients take a refusal as a sign of a working node.
 type congestion struct {
 	// until is the end of the congestion, or nil.
 	until atomic.Pointer[time.Time]
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
-	// fastest is the least latency since windowStart, and previous that of the window before.
+	// fastest and previous are the lowest renewal latencies in the current and the previous time window.
 	fastest, previous time.Duration
 	windowStart       time.Time
 	excess            int

@@ -18,8 +18,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
-// waitPerConn is how long a listener at the connection limit may wait, per connection that it has admitted. So it
-// drains its accept backlog at 500 connections a second or more.
+// waitPerConn bounds the average time that a listener at the connection limit waits for room for each admitted
+// connection. The accept backlog therefore drains at 500 connections a second or more.
 const waitPerConn = 2 * time.Millisecond
 
 // connections are the open client connections of a server.
@@ -120,8 +120,8 @@ type trackedListener struct {
 	delay time.Duration
 }
 
-// Accept waits for a connection for which there is room. Once it has delayed the backlog by minIdle, it closes the
-// connections that find none, so that their clients try another node. It is not safe for concurrent use.
+// Accept returns the next connection, and waits for room if the server is at its connection limit. Once the backlog's delay reaches
+// minIdle, it closes excess connections instead, so that their clients try another node. It is not safe for concurrent use.
 func (l *trackedListener) Accept() (net.Conn, error) {
 	for {
 		began := time.Now()
@@ -166,21 +166,21 @@ type conn struct {
 	// polls is set once the connection opens a lock stream without a heartbeat interval. That identifies the Go client of
 	// release 1.0, which polls its lock queue entries.
 	polls atomic.Bool
-	// calls counts the calls, streams and transfers in flight. lastCall is when the first began or one last
-	// ended, in nanoseconds after opened, or 0.
+	// calls counts the calls, streams and transfers in flight. lastCall is the time of the last activity, in nanoseconds since
+	// the connection opened, or 0 if there was none. It is updated when an idle connection becomes busy and when a call ends.
 	calls, lastCall atomic.Int64
 	// pins counts the calls that keep the connection from being evicted, and watches its event streams.
 	pins, watches atomic.Int64
-	// longCalls counts its streams and lock waits.
+	// longCalls counts the connection's open streams and the calls that wait for a lock.
 	longCalls atomic.Int64
-	// read and written count bytes. offered is written plus the write in progress.
+	// read and written count the bytes transferred. offered is like written, but includes a Write that has not returned yet.
 	read, written, offered atomic.Int64
 
 	// mu protects the fields below.
 	mu        sync.Mutex
 	transfers map[*transfer]struct{}
 	closed    bool
-	// moved is read plus written at the last check for stalled transfers.
+	// moved is the total of bytes read and written, as of the last check for stalled transfers.
 	moved int64
 }
 
@@ -238,8 +238,8 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// connAddr is a connection's local address. gRPC and net/http pass it to handlers, through TLS and multiplexers,
-// so it leads from a call to its connection.
+// connAddr is a local address that also points to its connection. gRPC and net/http pass the local address to
+// handlers, even through TLS and multiplexers, so a handler can use it to find its connection.
 type connAddr struct {
 	net.Addr
 

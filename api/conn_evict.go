@@ -10,12 +10,12 @@ const (
 	// minIdle is how long after its last call a connection can be evicted. It gives a new connection time for its
 	// first call, and bounds the churn of clients that reconnect at once.
 	minIdle = time.Second
-	// holderIdle replaces minIdle for the connection of a holder, which over HTTP is idle between renewals.
+	// holderIdle is how long a lock holder's idle connection is spared from eviction. Over HTTP it is idle between renewals.
 	holderIdle = time.Minute
-	// A client host must leave 1/otherHostsPart of the connection limit to other hosts, because it may pin all its
-	// connections.
+	// A client host must leave 1/otherHostsPart of the connection limit to others. Otherwise it could shut out
+	// all other hosts by keeping its connections pinned.
 	otherHostsPart = 16
-	// evicted is added to the pins of an evicted connection, so that no call can begin.
+	// evicted is the pin count of an evicted connection. It is so negative that every later attempt to pin fails.
 	evicted = math.MinInt64 / 2
 )
 
@@ -50,11 +50,12 @@ type evictable struct {
 	conn *conn
 	cost evictionCost
 	idle time.Duration
-	// siblings counts the connections of its host.
+	// siblings counts the open connections from the same client host.
 	siblings int
 }
 
-// or returns the connection to evict first: an idle one, or else the cheapest of the host with the most connections.
+// or returns the better eviction victim of e and other. It prefers an idle connection, then the client host
+// with more connections, then the lower eviction cost.
 func (e evictable) or(other evictable) evictable {
 	if e.conn == nil || other.conn == nil {
 		return cmp.Or(e, other)
@@ -88,8 +89,9 @@ func (cs *connections) evictLocked(host string, among candidates) *conn {
 	return victim
 }
 
-// victimLocked returns the connection to evict for a new one from host, or nil. A host with more than half of the limit
-// evicts only its own. Lock holders' connections are spared unless they exceed half of the limit, as leaked ones may.
+// victimLocked returns the connection to evict for a new one from host, or nil. If host uses more than half of
+// the connection limit, the victim must be from host too. Lock holders' connections are spared unless they fill
+// more than half of the limit, as can happen if clients leak them.
 func (cs *connections) victimLocked(host string, among candidates) *conn {
 	var ordinary, holder evictable
 	now, holders, onlyOwn := time.Now(), 0, cs.hosts[host] > cs.limit/2
@@ -102,7 +104,7 @@ func (cs *connections) victimLocked(host string, among candidates) *conn {
 		holds := e.idle < holderIdle && c.holder.Load()
 		switch {
 		case last == 0:
-			return c // it never made a call
+			return c // a connection that has never made a call is evicted first
 		case c.watches.Load() > 0:
 			e.cost = costsWatch
 		case c.calls.Load() > 0:

@@ -43,10 +43,10 @@ type kvCalls interface {
 	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)
 }
 
-// BatchShard accepts no shard, so all writes are single.
+// BatchShard always returns false, which disables call groups for a released Store.
 func (adaptedStore) BatchShard([]byte) (uint64, bool) { return 0, false }
 
-// Write serves puts itself, and passes other writes to the adapter that package lock shares.
+// Write sends a put to the released Store's Put method, and any other write to the embedded AdaptedStore.
 func (s adaptedStore) Write(ctx context.Context, b contract.Batch) {
 	if r, ok := b.Writes[0].Request.(*pb.PutRequest); ok {
 		b.Writes[0].Finish(s.Put(ctx, r))

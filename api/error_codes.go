@@ -33,7 +33,7 @@ const (
 	codeUnknownPath      errorCode = "unknown_path"
 )
 
-// codesByText has the errors with a code of their own. Only the text identifies an error after a gRPC call.
+// codesByText maps error messages to their specific error codes. After a gRPC call, only its message identifies an error.
 var codesByText = map[string]errorCode{
 	text(toStatus(lock.ErrNotHolder)):      "not_holder",
 	text(toStatus(lock.ErrUnknownRequest)): "unknown_request",

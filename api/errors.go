@@ -160,7 +160,7 @@ var sentinels = []struct{ is, wire error }{
 	{lock.ErrInherited, precondition("latchkey: the session's queue entry predates a restore; release the lock or close the session, and retry")},
 	{lock.ErrOtherMode, precondition("latchkey: the client already holds or awaits this lock with a different mode, permits or of")},
 	{lock.ErrOtherClient, precondition("latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id")},
-	// Lock and Election send errLockLost or errCampaignLost instead.
+	// Only the lock API sends this text. etcd's Lock and Election services send etcd's own errors for a lost entry.
 	{lock.ErrLost, precondition("latchkey: the client's queue entry was deleted or its lease ended")},
 
 	{raft.ErrTimeout, rpctypes.ErrGRPCTimeout},
@@ -337,9 +337,9 @@ func timedOut(err error) bool {
 	return errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, rpctypes.ErrGRPCLeaderChanged)
 }
 
-// orNoLeader turns a timeout into "no leader" if this node knows none. etcd does that for the calls that it
-// forwards to its leader outside the log. Only the system shard counts: clientv3 closes keepalive channels on
-// this error, and must not close those of healthy shards because one data shard is down.
+// orNoLeader turns a timeout into "no leader" if this node knows no leader of the system shard. etcd does the
+// same for calls that bypass its Raft log, such as renewals. A leaderless data shard does not count, because on
+// this error clientv3 would also close the keepalive channels of leases on healthy shards.
 func orNoLeader(c contract.Cluster, err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCTimeout) && c.Leader() == 0 {
 		return errNoLeader

@@ -36,13 +36,13 @@ const (
 // exchange is a request to a JSON API. Its body and its response are in memory for longer than its gRPC call runs.
 type exchange struct {
 	conn *conn
-	// served ends when the response has been written.
+	// served is cancelled once the HTTP response has been written.
 	served context.Context //nolint:containedctx // lives as long as the request
 	// release ends the reservation of the body. It is idempotent, and nil if there is none.
 	release func()
-	// relay is set if the call is an event stream.
+	// relay tracks how many messages have been written to the HTTP client. It is nil unless the call is an event stream.
 	relay atomic.Pointer[eventRelay]
-	// lacksConn is set if the call was refused to keep its connection free for short calls.
+	// lacksConn is set if a watch or lock wait was refused because the remaining connections are reserved for short calls.
 	lacksConn atomic.Bool
 }
 
@@ -56,7 +56,7 @@ func (x *exchange) releaseBody() {
 	}
 }
 
-// exchangeOf returns the HTTP request that an internal call serves, or nil.
+// exchangeOf returns the HTTP request on whose behalf a gRPC call runs, or nil.
 func (l *limiter) exchangeOf(ctx context.Context) *exchange {
 	ids := metadata.ValueFromIncomingContext(ctx, exchangeHeader)
 	if len(ids) == 0 {
@@ -169,7 +169,8 @@ func gatewayError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshale
 // responseHeaderKey is the context key of the header of a gateway response.
 type responseHeaderKey struct{}
 
-// gatewayStreamError is gatewayError for streams, whose HTTP status can only follow from a gRPC code.
+// gatewayStreamError makes a stream's "too many requests" HTTP status 429. The gateway derives a stream's
+// status from the gRPC code alone, so this changes the code to ResourceExhausted.
 func gatewayStreamError(ctx context.Context, err error) *status.Status {
 	if header, ok := ctx.Value(responseHeaderKey{}).(http.Header); ok && text(err) == text(errTooManyRequests) {
 		header.Set("Retry-After", retryAfter)

@@ -41,7 +41,7 @@ type gate struct {
 type need struct {
 	// check tests the permission. It is nil if none is required.
 	check func(*auth.State, auth.Identity) error
-	// newest is set if a leader must confirm that the auth state of the check is current.
+	// newest is set if a leader must confirm that the permission was checked against the current auth state.
 	newest bool
 	// changes is set for a call that changes the cluster. It waits for a quorum anyway, so it never assumes that
 	// auth is disabled.
@@ -94,7 +94,7 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 	return users, auth.Identity{}, nil
 }
 
-// isOfLaterLogin reports whether a simple token names a login that users does not include yet.
+// isOfLaterLogin reports whether a simple token was issued by a login that is newer than the given auth state.
 func isOfLaterLogin(token string, users *auth.State) bool {
 	_, number, _ := strings.Cut(token, ".")
 	login, err := strconv.ParseUint(number, 10, 64)
@@ -146,8 +146,8 @@ func (g *gate) require(ctx context.Context, needs need) error {
 	return err
 }
 
-// required is require, and also returns a function that repeats the confirmation. Data that was read before a
-// successful recheck may be sent to the caller.
+// required authorizes a call like require. It also returns recheck, which confirms that the caller is still
+// authorized. Data that was read before a successful recheck may be sent to the caller.
 func (g *gate) required(ctx context.Context, needs need) (recheck func() error, err error) {
 	users, id, err := g.identify(ctx)
 	if err == nil {
@@ -171,8 +171,9 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 // errUnconfirmed means that no leader confirmed the auth state in time, although it is not known to be outdated.
 var errUnconfirmed = errors.New("cannot confirm that the auth state is current")
 
-// confirm verifies that users, which has authorized a call, is current. If not, it catches up and authorizes the call again.
-// With auth disabled, a call that changes nothing also passes if no leader responds; assumed is then the unconfirmed state.
+// confirm asks a leader whether the auth state that authorized a call (users) is current. If it is stale,
+// confirm catches up and authorizes the call again. If auth is disabled and no leader responds, a read-only
+// call is still allowed, and confirm returns the unconfirmed state as assumed.
 func (g *gate) confirm(ctx context.Context, users *auth.State, needs need) (assumed *auth.State, err error) {
 	for attempt := 1; ; attempt++ {
 		confirmed := true

@@ -17,7 +17,7 @@ import (
 // of labels per call and can count only a call that it wraps.
 type grpcMetrics struct {
 	started, handled, received, sent *prometheus.CounterVec
-	// seconds is nil without extensive metrics.
+	// seconds has the latency histograms. It is nil unless Config.ExtensiveMetrics is set.
 	seconds *prometheus.HistogramVec
 	// methods maps full method names to their *methodMetrics.
 	methods sync.Map
@@ -93,7 +93,7 @@ func (m *grpcMetrics) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 type methodMetrics struct {
 	started, received, sent, succeeded prometheus.Counter
 	handled                            *prometheus.CounterVec
-	// seconds may be nil.
+	// seconds records the latency of calls. It is nil unless Config.ExtensiveMetrics is set.
 	seconds prometheus.Observer
 }
 

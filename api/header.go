@@ -9,7 +9,7 @@ import (
 // headers builds response headers.
 type headers struct {
 	cluster contract.Cluster
-	// revision returns an issued revision that this node knows.
+	// revision returns the newest revision known to this node, which may lag behind the cluster.
 	revision func() int64
 }
 

@@ -176,7 +176,7 @@ func (h *healthChecks) readLocal(ctx context.Context) error {
 	return nil
 }
 
-// readLinearizable reads one key twice. The first read needs the oracle, and the second a quorum of the key's shard.
+// readLinearizable reads one key twice: first to test the oracle, and then to test that the key's shard has a quorum.
 func (h *healthChecks) readLinearizable(ctx context.Context) error {
 	ctx, req := auth.With(ctx, auth.Server), &pb.RangeRequest{Key: h.own.OwnKey(), KeysOnly: true, Limit: 1}
 	_, err := h.store.Read(ctx, contract.Query{Range: req})

@@ -10,8 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
-// Leaders names the leaders of shards for routing clients. The router implements it. A node of 0 means
-// this node or an unknown one.
+// Leaders looks up shard leaders, so that clients can send requests directly to them. The router implements it.
+// Its methods return node 0 if the leader is this node or is unknown.
 type Leaders interface {
 	// LeaderOfKey also returns the surrounding keys [start, end) of the same shard. An empty end means no
 	// upper bound.
@@ -21,7 +21,7 @@ type Leaders interface {
 
 // hints tells clients that ask for it which node leads the shard of their request.
 type hints struct {
-	// leaders may be nil.
+	// leaders is nil if the server sends no leader hints.
 	leaders Leaders
 	gate    *gate
 }
@@ -59,7 +59,7 @@ func (h hints) of(ctx context.Context, req any) leaderhint.Hint {
 // often other users' keys.
 func visible(users *auth.State, id auth.Identity, key []byte, shard keys.Span) *leaderhint.Span {
 	candidates := []keys.Span{shard}
-	// If the caller cannot read the whole shard, try its writable range around key, which it can usually read too.
+	// If the caller may not read the whole shard, fall back to the range around key that it may write. That is usually readable.
 	writable, _ := users.Writable(id)
 	for _, s := range writable {
 		if s.Contains(key) {

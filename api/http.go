@@ -35,7 +35,7 @@ func (t routeTable) mux() *http.ServeMux {
 	return mux
 }
 
-// routes returns the routes of the client ports, apart from /api/v1, and those that the metrics ports have too.
+// routes returns the HTTP routes of the client ports, except /api/v1, and the subset that the metrics ports serve.
 func (s *Server) routes() (client, metrics routeTable, err error) {
 	checks, err := newHealthChecks(&s.config)
 	if err != nil {
@@ -68,7 +68,7 @@ func (s *Server) routes() (client, metrics routeTable, err error) {
 	return client, metrics, nil
 }
 
-// httpHandlers returns the handler for each Traffic that includes HTTP. Lock API calls pass the interceptors in steps.
+// httpHandlers returns the handler for each kind of listener that serves HTTP. steps intercepts the lock API's calls.
 func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors) (map[Traffic]http.Handler, error) {
 	client, metrics, err := s.routes()
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 	control := &access{origins: s.config.AllowedOrigins, hosts: s.config.AllowedHosts, next: mux}
 	if s.gateway != nil {
 		calls := newInProcess(s.gateway.conn, steps)
-		if s.config.Tracing == nil { // only calls over a connection are traced
+		if s.config.Tracing == nil { // direct handler calls would bypass gRPC's tracing
 			latchkeyv1.RegisterLocksServer(limitedRegistrar{calls, s.limiter}, locks)
 		}
 		v1 := newLocksAPI(latchkeyv1.NewLocksClient(calls))

@@ -123,7 +123,7 @@ func (i *interceptors) logFailure(ctx context.Context, method string, err error)
 	}
 }
 
-// admitCalls applies etcd's learner, client version and require-leader checks to n unary calls like req.
+// admitCalls applies etcd's learner, client version and require-leader checks to n unary calls. req represents all of them.
 func (i *interceptors) admitCalls(ctx context.Context, req any, n int) error {
 	if i.cluster.IsLearner() && !forLearner(req) {
 		return errForLearner

@@ -15,12 +15,12 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// clientv3 sends keepalives in bursts, half a second apart, and waits another half second before it reopens a
-// stream. A short lease may not survive both pauses, so a timeout ends its stream just after a burst.
+// clientv3 sends keepalives in bursts, half a second apart, and waits another half second before it reopens a stream. A
+// short lease may not survive both pauses. So after a timeout, the server serves one more burst before it ends the stream.
 const (
-	// shortTTL is the longest TTL, in seconds, for which a stream waits for the next burst before it ends.
+	// shortTTL is the TTL, in seconds, up to which a lease risks expiring while clientv3 reopens its stream.
 	shortTTL = 2
-	// maxBurstWait bounds the wait for the next burst, and burstTime is how long that burst is served.
+	// A stream that has timed out waits up to maxBurstWait for the client's next keepalives, serves them for burstTime, and ends.
 	maxBurstWait = 600 * time.Millisecond
 	burstTime    = 100 * time.Millisecond
 )
@@ -29,7 +29,7 @@ const (
 // each flooded stream would otherwise take a whole time slice of 10 ms.
 const repeatsPerYield = 32
 
-// errRequeued ends a renewal whose keepalives wait in another lane.
+// errRequeued aborts a renewal that was moved to another lane's queue. A worker of that lane retries it.
 var errRequeued = errors.New("the renewal was queued again")
 
 // keepAlive is one LeaseKeepAlive stream. Its handler passes each request to a worker at once, so that a lease
@@ -44,7 +44,7 @@ type keepAlive struct {
 	// failed receives the first error of a worker.
 	failed  chan error
 	workers sync.WaitGroup
-	// short is set once the stream has renewed a lease of at most shortTTL.
+	// short is set once the stream has renewed a lease whose TTL is at most shortTTL seconds.
 	short atomic.Bool
 
 	// sendMu is held to send: gRPC allows one sender at a time.

@@ -22,7 +22,7 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 	s := k.service
 	ticker := time.NewTicker(s.election / leaderChecks)
 	defer ticker.Stop()
-	// A stream that starts without a system leader gets no grace period.
+	// missed counts the checks without a system leader. It starts at the limit, so that a new stream gets no grace period.
 	for missed := maxMissed; ; missed++ {
 		switch {
 		case s.headers.cluster.Leader() != 0:
@@ -31,7 +31,7 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 		case !s.leases.KnowsDataLeader():
 			return errNoLeader
 		case missed > maxMissed && k.queue.stalled():
-			// The strict comparison skips a new stream's first check, so that the stream stays open for at least two intervals.
+			// Using > rather than >= skips this case at a new stream's first check, so the stream lasts at least two ticks.
 			return rpctypes.ErrGRPCTimeout
 		}
 		select {

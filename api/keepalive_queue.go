@@ -11,21 +11,21 @@ import (
 const (
 	// maxKeepAliveWorkers is the number of concurrent renewals that all shards share.
 	maxKeepAliveWorkers = 512
-	// reservedKeepAliveWorkers is the number that each lane gets even if other lanes occupy the shared ones.
+	// reservedKeepAliveWorkers is the number of workers that a lane may run even if other lanes use all the shared workers.
 	reservedKeepAliveWorkers = 32
-	// minKeepAliveWorkers is the number that each lane gets however small the share is.
+	// minKeepAliveWorkers is the number of workers that a lane may run however small the stream's share of the budget is.
 	minKeepAliveWorkers = 2
 	// maxQueuedLeases is the number of leases that may wait for a worker, at about 40 bytes each. At the
 	// bound the stream is not read.
 	maxQueuedLeases = 1 << 16
-	// maxUnsentRepeats is the number of responses to repeated keepalives that may wait to be sent. At the bound the
-	// stream is not read. Repeats that wait for a renewal do not count, because their shard may be down.
+	// maxUnsentRepeats bounds the unsent responses to duplicate keepalives of a lease. At the bound, the server stops
+	// reading the stream. Duplicates whose renewal has not finished do not count, because their shard may be down.
 	maxUnsentRepeats = 16
-	// maxCrossShardLanes bounds the lanes of renewals that need several shards. Further sets of shards share one lane.
+	// maxCrossShardLanes bounds the lanes for renewals that need several shards. Beyond it, they share one overflow lane.
 	maxCrossShardLanes = 256
 )
 
-// renewal is a lease to renew on behalf of one or more keepalives, all of which were read before it starts.
+// renewal is one renewal of a lease. It serves all pending keepalives for that lease that arrived before it started.
 type renewal struct {
 	id   int64
 	lane *renewalLane
@@ -48,20 +48,20 @@ type renewalLane struct {
 type renewalQueue struct {
 	// room, of capacity 1, signals that the queue may no longer be full.
 	room chan struct{}
-	// share is the stream's share of the keepalive budget. It counts the leases in the maps requests and renewing.
+	// share is the stream's share of the node's keepalive budget. Each lease that is queued or being renewed counts against it.
 	share *budget.KeepaliveStream
-	// repeats counts keepalives of leases that were already pending. Only the caller of add uses it.
+	// repeats counts keepalives for leases that were already queued or being renewed. Only the stream's handler uses it.
 	repeats int
 
 	mu sync.Mutex
 	// paused is set while the stream waits for room.
 	paused bool
-	// shards has the lanes of the owning shards, in which all renewals start.
+	// shards has one lane per shard. Every renewal starts in the lane of the shard that owns its lease.
 	shards     map[uint64]*renewalLane
 	crossShard map[string]*renewalLane
-	// requests counts each lease's keepalives that no renewal has taken yet.
+	// requests counts, by lease ID, the keepalives that wait for a renewal to start.
 	requests map[int64]int
-	// renewing holds the leases that have a worker, with the round in which they got it. They are in no lane's list.
+	// renewing maps each lease that a worker is renewing to the stall-check round in which it began. No lane queues these leases.
 	renewing map[int64]int
 	// round numbers the periods between checks for stalled renewals, starting at 1.
 	round int
@@ -85,8 +85,8 @@ func (q *renewalQueue) full() bool {
 	return q.paused
 }
 
-// addUnsent adds n to the count of unsent responses to repeated keepalives. It does not wake a stream that has paused at
-// maxUnsentRepeats; renewalQueue.next does.
+// addUnsent adds n, which may be negative, to the count of unsent responses to duplicate keepalives. A stream
+// that is paused on this count is woken later, when the worker calls next.
 func (q *renewalQueue) addUnsent(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -104,7 +104,7 @@ func (q *renewalQueue) close() {
 	q.share.Wake(q.idle)
 }
 
-// add queues a keepalive. If the shard may have another worker, it returns a renewal for the caller to start.
+// add queues a keepalive in its shard's lane. If the lane has room for a worker, add returns a renewal for the caller to start.
 func (q *renewalQueue) add(shardID uint64, id int64) (r renewal, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -133,9 +133,9 @@ func (q *renewalQueue) hasRoom(s *renewalLane) bool {
 	return q.busy < workers || s.busy < min(workers, reservedKeepAliveWorkers)
 }
 
-// move transfers a running renewal to the lane of the shards that it turns out to need. If that lane may have no more
-// workers, the lease is queued there and r.requests becomes 0. Otherwise the old lane loses a worker, and move returns its
-// next renewal, if any, for the caller to start.
+// move transfers a running renewal that needs several shards to the lane for those shards. If the new lane has
+// room, the worker moves too, and move returns the old lane's next renewal, if any, for the caller to start. If
+// the new lane is full, move queues the lease there and sets r.requests to 0.
 func (q *renewalQueue) move(r *renewal, shards []uint64) (successor renewal, ok bool) {
 	name := fmt.Sprint(shards)
 	q.mu.Lock()
@@ -177,7 +177,7 @@ func (q *renewalQueue) next(done renewal) (r renewal, ok bool) {
 	return q.vacate(done.lane)
 }
 
-// vacate passes a worker's slot to the next lease of a lane, or frees it.
+// vacate removes a worker from a lane. If a lease is waiting there and the lane has room, it returns that lease's renewal.
 func (q *renewalQueue) vacate(s *renewalLane) (r renewal, ok bool) {
 	if q.paused {
 		select {
@@ -207,7 +207,7 @@ func (q *renewalQueue) stalled() (found bool) {
 	return found
 }
 
-// pop gives a worker's slot to the oldest lease of a lane.
+// pop dequeues the oldest lease of a lane, counts a worker as busy with it, and returns its renewal.
 func (q *renewalQueue) pop(s *renewalLane) renewal {
 	q.busy++
 	s.busy++

@@ -27,7 +27,7 @@ type leaseService struct {
 	keepalives *budget.Keepalives
 	// election is the election timeout.
 	election time.Duration
-	// shardOfLease may be nil.
+	// shardOfLease returns the shard that owns a lease. If it is nil, all leases are on one shard.
 	shardOfLease func(id int64) uint64
 }
 

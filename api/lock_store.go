@@ -14,7 +14,7 @@ import (
 type lockStore struct {
 	kv    *kvService
 	lease *leaseService
-	// watches checks no permissions.
+	// watches is the backend itself, not the Watch service, so its watchers bypass permission checks.
 	watches contract.Watches
 }
 

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// maxGroupCalls bounds a group. The stream's batch bounds its bytes.
+	// maxGroupCalls bounds the calls in a group. The stream's message size limit already bounds their bytes.
 	maxGroupCalls = 256
-	// groupsPerWindow is how many groups fit into the budget of in-flight writes, so that clients still share it fairly.
+	// One group may use at most 1/groupsPerWindow of the budget of in-flight writes, so that clients still share it fairly.
 	groupsPerWindow = 8
-	// maxPreparing bounds the reads before a group's writes. They are local, unless the shard has just left this node.
+	// maxPreparing is the timeout of the reads that prepare a group's writes. They are local, unless the replica has just moved.
 	maxPreparing = 100 * time.Millisecond
 )
 
@@ -81,7 +81,7 @@ func (p *streamPeer) groupKey(c *latchkeyv1.Call) (key callmux.GroupKey, _ contr
 	case *latchkeyv1.Call_RenewSession:
 		req, ok, key.Kind = r.RenewSession, checkSession(r.RenewSession.GetSessionId()) == nil, renewals
 	}
-	// A removal's transaction has its key twice, and must be small enough to be urgent.
+	// Allow a third of the size limit of urgent requests: a removal's transaction contains its key twice, and must stay urgent.
 	if !ok || messageSize(req) > budget.FreeBytes/3 {
 		return key, unsuitable
 	}
@@ -106,8 +106,8 @@ type callGroup struct {
 	calls []*groupedCall
 }
 
-// Admit takes the slots of a group's calls and returns the function that runs it. Without room for all it returns nil,
-// and each call waits or is refused by itself.
+// Admit takes a budget slot for each call of a group, and returns the function that runs the group. It returns nil
+// if the slots are not all free or there are too few renewals to group. Each call is then admitted separately.
 func (p *streamPeer) Admit(mux *callmux.Group) func() {
 	if mux.Key.Kind == renewals && len(mux.Calls) < minRenewalGroup {
 		p.paths.count(unsuitable, len(mux.Calls))
@@ -168,7 +168,7 @@ func (g *callGroup) run(ctx context.Context) {
 	}
 }
 
-// write gives each call that stays in the group the outcome of its first write.
+// write prepares the first write of each call, submits these writes as one batch, and stores each outcome in its call.
 func (g *callGroup) write(ctx context.Context) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -205,7 +205,7 @@ func (g *callGroup) batch() contract.Batch {
 	return contract.Batch{Writes: writes, Quota: groupKinds[g.mux.Key.Kind].quota, Mode: contract.Grouped, Waiting: g.detachDone}
 }
 
-// detachDone lets the calls whose writes were declined or rejected proceed, so that they do not wait for the others.
+// detachDone moves each call whose write was declined or rejected to its own goroutine, so that it does not wait for the batch.
 func (g *callGroup) detachDone() {
 	staying := g.calls[:0]
 	for _, c := range g.calls {

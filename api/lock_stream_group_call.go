@@ -15,14 +15,14 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// groupStart is the state that the calls of a group share until each has ended.
+// groupStart is the state shared by a group's calls. They keep it after they detach from the group.
 type groupStart struct {
 	peer        *streamPeer
 	observation observation
 	login       keptLogin
 }
 
-// groupedCall is one call of a callGroup. Its write field has its first write, or only the outcome for a session renewal.
+// groupedCall is one call of a callGroup. A session renewal writes nothing, and uses the write field only to store its outcome.
 type groupedCall struct {
 	*groupStart
 
@@ -82,14 +82,14 @@ func (c *groupedCall) declined() bool { return declined(c.write.Err) != "" }
 func (c *groupedCall) recordOutcome() bool {
 	result, _ := c.write.Result.(*lockcmd.Result)
 	if c.acquire == nil && result != nil && result.Status != lockcmd.Applied {
-		c.write.Result, c.write.Err = nil, contract.ForRead // the release was prepared from a stale entry
+		c.write.Result, c.write.Err = nil, contract.ForRead // the release used a stale entry: decline it, so that it is retried
 	}
 	c.peer.paths.count(declined(c.write.Err), 1)
 	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, toStatus(c.write.Err)))
 }
 
-// resume completes a call after its first write. If that was declined, a prepared acquire repeats it as a single write,
-// and any other call runs its unary handler.
+// resume completes a call after the group's batch. If the call's write was declined, resume retries it outside
+// the group: a prepared acquire repeats its command, and any other call runs its unary handler.
 func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 	defer c.peer.steps.recoverTo(ctx, &err)
 	switch locks := c.peer.locks; r := req.(type) {

@@ -31,7 +31,8 @@ func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err err
 	return toStatus(err)
 }
 
-// monitorOnce reads an entry. If that exists, it waits until it may have been deleted.
+// monitorOnce reports whether a queue entry is gone. If it still exists, monitorOnce first waits for a possible
+// deletion, and then returns false so that the caller checks again.
 func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gone bool, _ error) {
 	if c.Err() != nil {
 		return false, c.Err()

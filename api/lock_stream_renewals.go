@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// minRenewalGroup is the least number of renewals for which a group saves more than its failure would cost.
+	// minRenewalGroup is the fewest renewals worth grouping. A smaller group saves less than its retries cost if it fails.
 	minRenewalGroup = 4
-	// maxRenewingTogether is the timeout of a group of renewals, which then run singly. A group's read barrier waits for the
-	// shard's whole backlog of writes, and that of a single renewal does not.
+	// maxRenewingTogether is the timeout after which a group's renewals are retried one by one. Single renewals
+	// can be faster, because only a group's read barrier waits for the shard's whole backlog of writes.
 	maxRenewingTogether = 50 * time.Millisecond
 )
 

@@ -24,7 +24,7 @@ func newCallTracer(stream context.Context, c *Config) (t callTracer) {
 	return t
 }
 
-// start returns the context of a call. If end is not nil, the caller must pass it the outcome.
+// start begins a trace span if the call is sampled. The caller must then call end with the call's error. Otherwise end is nil.
 func (t callTracer) start(ctx context.Context, method string) (_ context.Context, end func(error)) {
 	if t.share == 0 || rand.Float64() >= t.share {
 		return ctx, nil

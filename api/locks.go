@@ -35,7 +35,7 @@ type locksService struct {
 	metrics  *lockmetrics.Metrics
 	timeline *timeline
 	cluster  contract.Cluster
-	// leaderless may be nil.
+	// leaderless lists the data shards without a leader, for the text of timeout errors. It may be nil.
 	leaderless func() []uint64
 }
 
@@ -136,7 +136,7 @@ func (s *locksService) acquire(
 	return s.acquired(ctx, r, began, grants, err)
 }
 
-// acquired measures the result of an acquire, and returns its response.
+// acquired records the metrics of a finished acquire, and converts its outcome to a response.
 func (s *locksService) acquired(
 	ctx context.Context, r *latchkeyv1.AcquireRequest, began time.Time, grants []*lock.Grant, err error,
 ) (*latchkeyv1.AcquireResponse, error) {

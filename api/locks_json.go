@@ -157,7 +157,7 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 		KeepPosition: r.KeepPosition, SkipRenewal: r.SkipRenewal,
 	}
 	var ok bool
-	if number, ok := latchkeyv1.Mode_value[r.Mode]; ok { // as protojson writes it
+	if number, ok := latchkeyv1.Mode_value[r.Mode]; ok { // also accept the enum's name, which protojson writes
 		r.Mode = string(modeNames[latchkeyv1.Mode(number)])
 	}
 	if m.Mode, ok = modes[lock.Mode(r.Mode)]; !ok {

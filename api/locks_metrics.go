@@ -52,7 +52,7 @@ func outcomeOf(ctx context.Context, err error) lockmetrics.Outcome {
 	case errors.Is(err, lock.ErrLost):
 		return lockmetrics.Lost
 	}
-	// A full store or node is the cluster's failure, not the request's.
+	// ResourceExhausted counts as Failed, not Rejected: a full store or an overloaded node is not the request's fault.
 	if err = lockStatus(err); (lockStore{}).Rejected(err) && status.Code(err) != codes.ResourceExhausted {
 		return lockmetrics.Rejected
 	}

@@ -19,7 +19,7 @@ func keepLogin(ctx context.Context) context.Context {
 	return new(keptLogin).in(ctx)
 }
 
-// in returns a context whose steps use the login.
+// in returns a context that carries l, so that later authentications of the same call can reuse its user.
 func (l *keptLogin) in(ctx context.Context) context.Context {
 	return context.WithValue(ctx, keptLoginKey{}, l)
 }
@@ -29,14 +29,14 @@ func keptLoginOf(ctx context.Context) *keptLogin {
 	return l
 }
 
-// keep stores the user of a valid token, unless the token is a JWT from before the latest change of users or roles.
+// keep remembers the authenticated user for the rest of the call. It skips a JWT that predates the latest auth change.
 func (l *keptLogin) keep(users *auth.State, id auth.Identity) {
 	if l != nil && id.Revision >= users.Revision {
 		l.user.Store(users.Users[id.User])
 	}
 }
 
-// identify returns the kept user, unless that user was deleted or has another password.
+// identify returns the user remembered for the call. ok is false if there is none, or it was deleted or its password changed.
 func (l *keptLogin) identify(users *auth.State) (id auth.Identity, ok bool) {
 	if l == nil {
 		return id, false

@@ -163,7 +163,7 @@ func (m *clientMetrics) label(version string) string {
 	return version
 }
 
-// callPaths counts the calls of lock streams by whether a group made their first write.
+// callPaths counts the lock stream calls that ran in a call group and, by reason, those that ran singly.
 type callPaths struct {
 	all     *prometheus.CounterVec
 	grouped prometheus.Counter
@@ -176,7 +176,7 @@ func newCallPaths() callPaths {
 	return callPaths{all, all.WithLabelValues("grouped", "")}
 }
 
-// count counts n calls that were declined for a reason, or grouped if that is empty.
+// count records n calls: as grouped if why is empty, and otherwise as declined for that reason.
 func (p callPaths) count(why contract.DeclinedError, n int) {
 	if why == "" {
 		p.grouped.Add(float64(n))
@@ -185,7 +185,6 @@ func (p callPaths) count(why contract.DeclinedError, n int) {
 	}
 }
 
-// registerMetrics registers the server's collectors.
 func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,

@@ -46,12 +46,12 @@ func (s *Server) closeStalled() {
 // overloadLog names the heaviest clients of exhausted budgets.
 type overloadLog struct {
 	log *slog.Logger
-	// last has the previous check of each budget, and logged the time of its last record.
+	// last has each budget's usage at the previous check, and logged the time of its last warning.
 	last   map[string]budget.Usage
 	logged map[string]time.Time
 }
 
-// note logs a budget that has refused a call since its last record, or has a queue at two checks in a row.
+// note warns about a budget that has refused a call since the last warning, or has had waiting calls at two checks in a row.
 func (o *overloadLog) note(u budget.Usage) {
 	if time.Since(o.logged[u.Name]) < overloadLogInterval {
 		return

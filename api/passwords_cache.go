@@ -14,8 +14,8 @@ const maxVerified = 1 << 16
 
 type digest = [sha256.Size]byte
 
-// verifiedPasswords remembers the password that matched each stored hash, as an HMAC under a key that never leaves the
-// process. Another password has another hash, so an entry cannot be stale. The zero value is ready for use.
+// verifiedPasswords caches the password that matched each stored bcrypt hash, as an HMAC whose key never leaves the
+// process. Changing a password changes the stored hash, so entries need no invalidation. The zero value is ready for use.
 type verifiedPasswords struct {
 	keyed sync.Once
 	key   [32]byte
@@ -31,7 +31,7 @@ type verifiedPassword struct {
 	guessed bool
 }
 
-// credential is a password that a client offers for a stored hash.
+// credential describes a login attempt. account is a digest of the user's bcrypt hash, and mac an HMAC of the offered password.
 type credential struct{ account, mac digest }
 
 func (v *verifiedPasswords) credential(u *auth.User, password string) credential {
@@ -42,8 +42,8 @@ func (v *verifiedPasswords) credential(u *auth.User, password string) credential
 	return credential{account, digest(mac.Sum(nil))}
 }
 
-// matchAtOnce is match for a login without a slot of the CPU budget. It allows one wrong guess. Otherwise a client
-// could test passwords without paying for hashes, by cancelling each login that has to queue.
+// matchAtOnce checks the cache before a login queues for the CPU budget. After one wrong password, it returns false until a login
+// of that user gets a CPU slot. Otherwise a client could guess passwords without bcrypt's cost, by cancelling each queued login.
 func (v *verifiedPasswords) matchAtOnce(c credential) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()

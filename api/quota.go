@@ -31,10 +31,10 @@ type admission struct {
 	size func() int64
 	// quota is in bytes; negative means none.
 	quota int64
-	// copying is the size of the stored values that admitted puts with ignore_value are about to copy. No queue
-	// bounds it, because their requests are small.
+	// copying is the total size of the stored values that in-flight puts with ignore_value will copy. It is
+	// tracked because their requests are small, so the write queues' size limits do not bound it.
 	copying atomic.Int64
-	// budgets and tenants may be nil.
+	// budgets limits the memory of a review's reads, and tenants enforces the tenant quotas. Either may be nil.
 	budgets *budget.Set
 	tenants *tenant.Enforcer
 	log     *slog.Logger
@@ -50,7 +50,7 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 	if err := mode.MayWait(contract.ForQuota); err != nil {
 		return err
 	}
-	// Without a quorum, the node can neither raise the alarm nor learn of freed space.
+	// Reject at once if NOSPACE is raised or there is no quorum. Without one, the node cannot raise it or learn of freed space.
 	if a.cluster.ConfirmAlarms(ctx) != nil || a.raised(pb.AlarmType_NOSPACE) {
 		return errNoSpace
 	}
@@ -66,8 +66,8 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 	return errNoSpace
 }
 
-// write rejects a write of so many bytes if it is too large, its caller has gone, or an alarm forbids it. The alarm may
-// have been disarmed at another node, so that needs a read barrier. If the barrier fails, its error tells the client to try elsewhere.
+// write rejects a write if it is too large, its context has ended, or an alarm forbids it. It confirms an alarm with a read
+// barrier, because another node may have disarmed it. If the barrier fails, its error tells the client to try elsewhere.
 func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, grows bool) error {
 	if err := a.rules.size(auth.From(ctx), bytes); err != nil {
 		return err

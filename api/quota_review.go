@@ -13,12 +13,12 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// Once the store reaches crowdedPercent of its quota, which is above the default compaction threshold, a tenant's history
-// is limited too: to its byte limit, or to historyPercent of the store's quota if that is more.
+// Once the store is crowdedPercent full, which is above the default compaction threshold, each tenant's history
+// is limited too. The limit is the larger of the tenant's byte quota and historyPercent of the store's quota.
 const crowdedPercent, historyPercent = 85, 1
 
-// needsReview reports whether the request's size is not enough to admit a put: it has a tenant quota, or
-// it copies a stored value.
+// needsReview reports whether a put falls under a tenant quota or copies a stored value (ignore_value). Such a
+// put cannot be admitted by its request size alone.
 func (a *admission) needsReview(put *pb.PutRequest) bool {
 	return put.GetIgnoreValue() && a.quota >= 0 || a.tenants.Covers(put.GetKey())
 }
@@ -30,8 +30,8 @@ type permit struct {
 	copied int64
 }
 
-// review admits a valid write of an identified caller against the tenant quotas and then the store's quota. cost
-// excludes the values that it copies. The caller must call done, also after an error.
+// review checks a validated, authenticated write against the tenant quotas and then the store's quota. cost is the write's
+// bytes without the values that ignore_value copies. The caller must call the permit's done method, even after an error.
 func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnRequest, cost int) (p permit, err error) {
 	// The router checks again. This check keeps a caller from using up or probing the quota of another tenant.
 	users, err := s.gate.users.Users(ctx)
@@ -83,7 +83,7 @@ func (p *permit) done(w *contract.Write, repeated bool) {
 
 var thenPath, elsePath = &pb.TxnResponse{Succeeded: true}, &pb.TxnResponse{}
 
-// pathOf returns the path that a write has taken through the transaction that was reviewed, or nil if it has failed.
+// pathOf returns a TxnResponse that shows which branches of the reviewed transaction ran, or nil if the write failed.
 func pathOf(w *contract.Write) *pb.TxnResponse {
 	switch r := w.Result.(type) {
 	case nil:
@@ -124,7 +124,7 @@ func (s *kvService) readAsServer(ctx context.Context, txn *pb.TxnRequest) (resp 
 	return resp, err
 }
 
-// withMemory runs a read of a review within the budget for responses: a small write can replace large values.
+// withMemory runs read within the response memory budget, because reviewing a small write may read large stored values.
 func (a *admission) withMemory(ctx context.Context, read func(context.Context) error) error {
 	if a.budgets == nil {
 		return read(ctx)

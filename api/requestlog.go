@@ -35,7 +35,7 @@ func newRequestLog(log *slog.Logger, g *gate, slow time.Duration) *requestLog {
 	return &requestLog{log: log, gate: g, slow: slow, limiter: rate.NewLimiter(slowPerSecond, slowPerSecond)}
 }
 
-// ended logs a slow request, unless its audit record has the duration.
+// ended logs a finished request if it was slow. It skips audited requests, whose audit record already has the duration.
 func (l *requestLog) ended(ctx context.Context, req any, method string, took time.Duration, err error) {
 	if took <= l.slow || mayBlock(req) {
 		return

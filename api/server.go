@@ -68,7 +68,7 @@ type Server struct {
 	times       requestTimes
 	paths       callPaths
 
-	// background counts the goroutines of startBackground. stopWatching ends all but the one that serves pipe.
+	// background counts the background goroutines. stopWatching cancels them, except the one that runs the inner gRPC server.
 	background   sync.WaitGroup
 	stopWatching context.CancelFunc
 
@@ -114,7 +114,7 @@ func NewServer(c Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	services := s.services() // before the metrics that read them, since the registry may already be served
+	services := s.services() // must precede registerMetrics: a scrape may read the services at once
 	if err := s.registerMetrics(); err != nil {
 		return nil, err
 	}

@@ -37,8 +37,8 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenan
 	return toStatus(err)
 }
 
-// sendSnapshot sends the backup that write produces. admit is called before the first response.
-// Another goroutine calls send, so that write can give up on a client that blocks it.
+// sendSnapshot streams the backup that write produces, and calls admit before the first response. send runs on
+// a separate goroutine, so that write can time out if the client stops reading.
 func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, write func(*snapshotWriter) error) error {
 	w := &snapshotWriter{admit: admit, slack: maxSnapshotLag, out: make(chan *pb.SnapshotResponse), ended: make(chan struct{})}
 	sum := sha256.New()
@@ -76,15 +76,15 @@ func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, wri
 // backup whose size is not announced is buffered in memory.
 type snapshotWriter struct {
 	admit func() error
-	// announced says that size, the length without padding, is known.
+	// announced is set once the backup's size, without padding, is known.
 	announced           bool
 	size, written, sent int64
 	buf                 []byte
-	// slack is how much longer the client may block.
+	// slack is how much longer a send may wait for a slow client before the backup is aborted.
 	slack time.Duration
 
 	out chan *pb.SnapshotResponse
-	// ended is closed when the sending goroutine has ended, with sendErr.
+	// ended is closed when the sending goroutine exits. sendErr then holds its error, if any.
 	ended   chan struct{}
 	sendErr error
 }

@@ -134,7 +134,7 @@ func (a *ackFilter) Read(p []byte) (int, error) {
 // tlsKey is the context key for the TLS state of a replayed connection, which net/http treats as plaintext.
 type tlsKey struct{}
 
-// withTLS adds the state of a replayed connection to the context of its requests.
+// withTLS stores the TLS state of a sniffed connection in its requests' context, because net/http sees it as plaintext.
 func withTLS(ctx context.Context, c net.Conn) context.Context {
 	r, ok := c.(*replayed)
 	if !ok {

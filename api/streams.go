@@ -126,8 +126,7 @@ func (s *streams) watchLeader(ctx context.Context, cluster contract.Cluster, ele
 type inbox[Req any] struct {
 	// requests delivers the client's messages in order. It is never closed.
 	requests chan *Req
-	// ended receives the error that ended the client's side, io.EOF included. It
-	// is readable after the last request was taken.
+	// ended receives the error from Recv, including io.EOF, after the handler has taken all earlier requests.
 	ended chan error
 	done  chan struct{}
 }

@@ -29,12 +29,12 @@ type surplus struct {
 	congestion
 
 	polls atomic.Uint64
-	// acquires has the start time of acquires in flight, by the hash of their acquireID. The budgets of calls bound it.
+	// acquires maps the hash of each in-flight acquire's ID to its start time. The limits on calls in flight bound its size.
 	acquires sync.Map
 }
 
-// acquireID identifies duplicates of an acquire. It includes blocks, because a client abandons a wait by resending the
-// request as a try-lock, which is no duplicate.
+// acquireID is equal for an acquire and its duplicates. It includes whether the acquire blocks: a client
+// abandons a wait by resending the request as a try-lock, and that must not be refused as a duplicate.
 type acquireID struct {
 	user, name, request string
 	session             int64
@@ -61,7 +61,7 @@ func (s *surplus) admit(c *budgetedCall, req any) (done func(), _ error) {
 			return nil, errSurplusPoll
 		}
 	case *latchkeyv1.AcquireRequest:
-		// The Go client follows a refused acquire with several reads, so only HTTP clients are refused.
+		// Refuse only HTTP duplicates. The Go client follows a refused acquire with several reads, which would add load.
 		if c.exchange != nil {
 			return s.admitAcquire(budget.ClientOf(c).User, r)
 		}
@@ -87,7 +87,7 @@ func (s *surplus) admitAcquire(user string, r *latchkeyv1.AcquireRequest) (done 
 	return nil, nil
 }
 
-// readsEntry reports whether a request reads one key that is named like the queue entry of a lease with a random ID.
+// readsEntry reports whether r looks like a poll of a queue entry: a linearizable read of the key NAME/<large lease ID in hex>.
 func readsEntry(r *pb.RangeRequest) bool {
 	slash := bytes.LastIndexByte(r.GetKey(), '/')
 	lease, err := strconv.ParseInt(string(r.GetKey()[slash+1:]), 16, 64)

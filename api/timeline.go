@@ -14,11 +14,11 @@ import (
 const (
 	// timelineInterval is the time between two samples of the revision.
 	timelineInterval = time.Second
-	// maxSampleGap is the time between two samples above which the process must have been paused.
+	// If two samples are more than maxSampleGap apart, the timeline assumes that the process was paused.
 	maxSampleGap = 3 * timelineInterval
 	// timelineRetryPause is the time between two attempts to learn the cluster's revision.
 	timelineRetryPause = 100 * time.Millisecond
-	// timelinePrecision is the ratio of an old revision's age to the error of that age.
+	// Dropping old samples changes a revision's estimated age by at most 1/timelinePrecision of that age.
 	timelinePrecision = 100
 	// minTimelineSamples is the number of samples at which thinning starts. Years of samples thin to about as many.
 	minTimelineSamples = 4096
@@ -38,12 +38,12 @@ type timeline struct {
 type revisionSample struct {
 	rev int64
 	at  time.Time
-	// late says that the revisions since the previous sample may be much older than at.
+	// late is set for the first sample after a gap in sampling. The revisions since the previous sample have an unknown age.
 	late bool
 }
 
-// follow samples the revision until ctx ends. A node that was down, paused or without a leader sees revisions late, so
-// it first fetches the cluster's revision and gives no age to those up to it.
+// follow samples the node's revision until ctx ends. After a start, a pause or a time without a leader, the node may be catching
+// up on old revisions. So follow first fetches the cluster's revision, and treats the age of all missed revisions as unknown.
 func (l *timeline) follow(ctx context.Context, source contract.Revisions, hasLeader func() bool) {
 	for more := true; more; more = timing.Sleep(ctx, timelineRetryPause) {
 		rev, err := source.ClusterRevision(ctx)
@@ -62,7 +62,7 @@ func (l *timeline) follow(ctx context.Context, source contract.Revisions, hasLea
 	}
 }
 
-// interrupt makes the age of all revisions unknown that are above the last sample and not above the next.
+// interrupt records a gap in sampling. The revisions between the last sample and the next get an unknown age.
 func (l *timeline) interrupt() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,7 +85,7 @@ func (l *timeline) record(rev int64, now time.Time) {
 	}
 }
 
-// thin drops each sample whose neighbors are close together for their age.
+// thin drops samples to bound memory. The older the samples are, the wider the gaps that it leaves between them.
 func (l *timeline) thin(now time.Time) {
 	kept := l.samples[:1]
 	for i, s := range l.samples[1 : len(l.samples)-1] {
@@ -99,7 +99,7 @@ func (l *timeline) thin(now time.Time) {
 	l.samples = append(kept, l.samples[len(l.samples)-1])
 }
 
-// age returns the time since this node saw a revision. It is unknown if the node may have seen it late.
+// age returns the time since this node first saw a revision. known is false if the revision fell into a gap in sampling.
 func (l *timeline) age(rev int64, now time.Time) (age time.Duration, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,8 +12,8 @@ const (
 	checkInterval = time.Second
 	// A transfer has stalled if its connection moves less than minProgress bytes in each of maxQuietChecks intervals.
 	minProgress, maxQuietChecks = 64 << 10, 3
-	// Other streams may keep the connection busy. So a transfer has also stalled after graceChecks intervals, plus
-	// one for each bytesPerCheck of its size.
+	// Traffic of other streams can hide a stall. So a transfer also counts as stalled if it lasts longer than
+	// graceChecks + size/bytesPerCheck check intervals.
 	graceChecks, bytesPerCheck = 10, 1 << 20
 )
 
@@ -22,8 +22,8 @@ type transfer struct {
 	from *budget.Budget
 	// end releases the memory. It may be called any number of times, from any goroutine.
 	end func()
-	// after is conn.written at the start of a JSON response, and otherwise -1. Until the connection writes more, the server
-	// is still encoding, so the silence does not count as the client's stall.
+	// after is how many bytes the connection had written when a JSON response began, or -1 for other transfers.
+	// Until it writes more, the server is still encoding, so the silence does not count as the client's stall.
 	after int64
 	// checksLeft and quietChecks are protected by conn.mu.
 	checksLeft, quietChecks int64
@@ -35,8 +35,8 @@ func (c *conn) transfer(from *budget.Budget, size int64, release func()) (end fu
 	return c.track(&transfer{from: from, after: -1}, size, release)
 }
 
-// jsonTransfer is transfer for a response that has yet to be encoded, which can take seconds on a busy node. The
-// connection does not count as quiet before its next write.
+// jsonTransfer starts the transfer of a response that has yet to be encoded as JSON. Encoding can take seconds
+// on a busy node, so silence before the connection's next write does not count as a stall.
 func (c *conn) jsonTransfer(from *budget.Budget, size int64, release func()) (end func()) {
 	t := &transfer{from: from}
 	if c != nil {

@@ -14,7 +14,7 @@ const maxLeaseTTL = 9_000_000_000
 // rules validates requests without reading any state. The order of the checks is part of the API, because a request
 // with several faults gets the error of the first.
 type rules struct {
-	// maxTxnOps bounds the comparisons and each branch of a transaction. A nested one gets the remainder of its parent.
+	// maxTxnOps bounds a transaction's comparisons and each of its branches. A nested one may use what its parent leaves unused.
 	maxTxnOps int
 	// maxRequestBytes bounds the size that a write would have in etcd's log.
 	maxRequestBytes int
@@ -24,8 +24,8 @@ type rules struct {
 	minLeaseTTL int64
 }
 
-// envelopeOf returns the size of etcd's request header at a member. It has a request ID, whose top 16 bits come from
-// the member ID.
+// envelopeOf returns the encoded size of the header that etcd adds to an anonymous request. The size depends on
+// the member, because the top 16 bits of the header's request ID come from the member ID.
 func envelopeOf(member uint64) int {
 	return proto.Size(&pb.InternalRaftRequest{Header: &pb.RequestHeader{ID: entryID(member)}})
 }
@@ -37,7 +37,7 @@ func (ru *rules) envelopeSize(id auth.Identity) int {
 	if id.User == "" && id.Revision == 0 {
 		return ru.envelope
 	}
-	// The header's tag takes two bytes. Without a user, its length takes one.
+	// The sizes in bytes of the header's protobuf tag and, for a header without a user, of its length prefix.
 	const tag, length = 2, 1
 	header := ru.envelope - tag - length
 	if id.User != "" {
@@ -49,7 +49,7 @@ func (ru *rules) envelopeSize(id auth.Identity) int {
 	return tag + protowire.SizeBytes(header)
 }
 
-// size rejects a request of so many bytes if it is too large for etcd's log.
+// size rejects a request if its bytes, plus the header that etcd's log would add, exceed the request size limit.
 func (ru *rules) size(id auth.Identity, bytes int) error {
 	// Each kind of request has a field number below 16, so its tag is one byte.
 	if ru.envelopeSize(id)+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
@@ -58,7 +58,7 @@ func (ru *rules) size(id auth.Identity, bytes int) error {
 	return nil
 }
 
-// entrySize is size for a request that is already wrapped in an InternalRaftRequest without a header.
+// entrySize applies the request size limit to an InternalRaftRequest that has no header yet.
 func (ru *rules) entrySize(id auth.Identity, r *pb.InternalRaftRequest) error {
 	if ru.envelopeSize(id)+proto.Size(r) > ru.maxRequestBytes {
 		return errRequestTooLarge

@@ -97,8 +97,8 @@ type watchStream struct {
 	group   contract.WatchGroup
 	in      *inbox[pb.WatchRequest]
 
-	// authorized delivers the result for the create request that is being authorized, and is nil if there is none. Meanwhile
-	// further requests wait, but events are sent. authorizing counts the goroutines that authorize and confirm watches.
+	// authorized delivers the result of a create request's permission check, and is nil if no check is running. During a
+	// check, further requests wait but events are still sent. authorizing counts the stream's background auth goroutines.
 	authorized  chan watchAuth
 	authorizing sync.WaitGroup
 	// assumption is nil unless the last authorization found auth disabled. It must be checked before events are sent.
@@ -309,9 +309,9 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 	return true, w.stream.Send(resp)
 }
 
-// sendProgress sends pending progress responses and notifications after all events have been sent. If it finds new
-// events, it returns true and must be called again after them. It drops a response that a lagging watch or a future
-// start revision prevents; clients retry.
+// sendProgress sends pending progress responses and notifications. It must be called after all events have been
+// sent. If it finds new events, it returns true, and the caller must send them and call it again. If a watch
+// lags or starts at a future revision, progress requests get no response; clients retry.
 func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 	if w.progressRequests > 0 {
 		if more, err := w.sendRequestedProgress(ctx); more || err != nil {
@@ -332,14 +332,14 @@ func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 	return false, nil
 }
 
-// sendRequestedProgress is sendProgress for the client's requests. They stay pending while a shard is behind.
+// sendRequestedProgress responds to the client's progress requests. They stay pending while a shard is behind.
 func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err error) {
 	rev, ok, later := w.group.Progress()
 	if !ok {
 		if more, err := w.sendBatch(ctx); more || err != nil || later {
 			return more, err
 		}
-		// The poll may have caught a watcher up without an event, as after the release of a key lock on another key.
+		// Check again: polling can advance a watcher without an event, as after a transaction unlocks an unrelated key.
 		if rev, ok, later = w.group.Progress(); later {
 			return false, nil
 		}
@@ -353,7 +353,7 @@ func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err
 	return false, nil
 }
 
-// notify sends the pending progress notifications. One whose revision is not known yet stays pending.
+// notify sends the pending progress notifications. A notification stays pending until its watch's progress revision is known.
 func (w *watchStream) notify() error {
 	w.due = false
 	for id, state := range w.watches {

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// confirmationPause is the least time between two confirmations for one stream. Watches that are created
-	// meanwhile share the next.
+	// confirmationPause is the minimum time between a stream's checks with a leader that auth is still disabled.
+	// One check covers all watches created during the pause.
 	confirmationPause = 10 * time.Millisecond
-	// confirmationRetryPause replaces confirmationPause if no leader has responded.
+	// confirmationRetryPause is the wait before asking again whether auth is disabled, if no leader has responded.
 	confirmationRetryPause = time.Second
 )
 
@@ -29,14 +29,14 @@ type assumption struct {
 	users *auth.State
 
 	mu sync.Mutex
-	// created counts the watches created under the assumption. confirmed counts those after whose creation a leader has
-	// confirmed that auth is still disabled.
+	// created counts the watches created on the assumption that auth is disabled. confirmed counts those for which
+	// a leader has since confirmed the assumption.
 	created, confirmed uint64
 	// confirming is set while confirm runs.
 	confirming bool
 }
 
-// add counts a watch, and reports whether the caller must start confirm.
+// add counts a new unconfirmed watch. It returns true if no confirm goroutine is running, and the caller must then start one.
 func (a *assumption) add() (start bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +68,7 @@ func (a *assumption) confirm(ctx context.Context, users contract.Users) {
 	}
 }
 
-// unconfirmed reports whether a watch may have been created after auth was enabled.
+// unconfirmed reports whether any watch still awaits a leader's confirmation that auth was disabled at its creation.
 func (a *assumption) unconfirmed() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -88,9 +88,8 @@ func (w *watchStream) createAssuming(ctx context.Context, r *pb.WatchCreateReque
 	return w.create(r)
 }
 
-// checkAssumption ends the stream if auth was enabled and some of its watches may have been created after that.
-// A node learns of the change no later than it gets the events that follow it. The client resumes its watches, which
-// are then authorized.
+// checkAssumption ends the stream if auth has been enabled while some of its watches are unconfirmed. The client then resumes
+// them, with a permission check. No events leak, because a node knows of the change by the time it sees a later event.
 func (w *watchStream) checkAssumption(ctx context.Context) error {
 	if w.assumption != nil && w.assumption.unconfirmed() && !w.stillAssumes(ctx) {
 		return errAuthEnabled

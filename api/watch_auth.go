@@ -14,7 +14,8 @@ type watchAuth struct {
 	request *pb.WatchCreateRequest
 	// reason is etcd's cancel reason if the watch is denied, and otherwise empty.
 	reason string
-	// disabled is the auth state if the watch is allowed because auth is disabled. assumed is set if no leader has confirmed it.
+	// disabled is set, to the local auth state, if the watch is allowed only because auth is disabled. assumed is
+	// true if no leader has confirmed that auth is disabled.
 	disabled *auth.State
 	assumed  bool
 	// err is set if the permissions could not be checked. It ends the stream, so that the client tries another node.

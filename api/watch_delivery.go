@@ -14,10 +14,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 )
 
-// eventMessageOverhead is the memory of a message in gRPC's write queue, apart from its bytes.
+// eventMessageOverhead is the memory in bytes that gRPC's write queue needs for a message, in addition to its payload.
 const eventMessageOverhead = 128
 
-// carriesEvents reports whether a method streams events at the pace of writes, not of its client.
+// carriesEvents reports whether a method is an event stream, whose rate depends on writes rather than on its client's requests.
 func carriesEvents(method string) bool {
 	return method == pb.Watch_Watch_FullMethodName || method == latchkeyv1.Locks_Watch_FullMethodName ||
 		method == v3electionpb.Election_Observe_FullMethodName
@@ -59,7 +59,7 @@ type eventStream struct {
 	conn *eventConn
 	// relay is nil unless the stream serves an HTTP request or a WebSocket.
 	relay *eventRelay
-	// sent counts the messages, and unwritten the bytes since the last wait.
+	// sent counts the stream's messages. unwritten is the event bytes given to gRPC since the stream last waited for a flush.
 	sent      int64
 	unwritten int
 }
@@ -87,7 +87,7 @@ func eventsSize(m any) (size int) {
 	if !ok {
 		return messageSize(m)
 	}
-	const numbers = 64 // revisions, versions and leases
+	const numbers = 64 // estimated bytes of an event's revisions, versions and lease IDs
 	for _, e := range resp.GetEvents() {
 		size += numbers + len(e.GetKv().GetKey()) + len(e.GetKv().GetValue()) + len(e.GetPrevKv().GetKey()) + len(e.GetPrevKv().GetValue())
 	}
@@ -121,12 +121,12 @@ func (s *eventStream) send(m any) error {
 type eventConn struct {
 	conn *conn
 	log  *slog.Logger
-	// firstByte is the position in the connection's output, counted from 1, of the first byte written after the latest
-	// message went to the JSON gateway. It is 0 before the first message.
+	// firstByte is the connection's count of written bytes, plus 1, from when the latest message went to the JSON
+	// gateway. Until the output reaches it, the gateway is still encoding that message. It is 0 before the first message.
 	firstByte atomic.Int64
 }
 
-// Encoding reports whether the gateway has yet to write the last message. Its JSON can take seconds on a busy node.
+// Encoding reports whether the JSON gateway is still encoding the last message, which can take seconds on a busy node.
 func (c *eventConn) Encoding() bool { return c.conn.offered.Load() < c.firstByte.Load() }
 
 // Written returns the bytes written so far.

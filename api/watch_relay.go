@@ -12,7 +12,8 @@ import (
 type eventRelay struct {
 	grpc.ClientStream
 
-	// receives counts the calls of RecvMsg, each of which follows the write of the previous message. They signal wake.
+	// receives counts the calls of RecvMsg, and each call signals wake. The gateway calls RecvMsg only after it
+	// has written the previous message, so the count shows how many messages are written.
 	receives atomic.Int64
 	wake     chan struct{}
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
-// clientWrite is a write with its state in the API's checks.
+// clientWrite is a write, plus the quota data that kvService.Write computes for it.
 type clientWrite struct {
 	*contract.Write
 
-	// cost is the bytes that count against the store's quota. Unless it is 0, it includes the earlier writes of the batch.
+	// cost is the bytes that this write and the batch's earlier writes add to the store's quota usage, or 0 if this one adds none.
 	cost int
-	// reviewed is the write as a transaction if it needs kvService.review, and otherwise nil. permit is the review's result.
+	// reviewed is the write in transaction form if it needs a quota review, or else nil. permit holds the review's reservations.
 	reviewed *pb.TxnRequest
 	permit   permit
 }
@@ -31,7 +31,7 @@ func (s *kvService) Write(ctx context.Context, b contract.Batch) {
 	needs, total, valid := needNothing, 0, make([]clientWrite, 0, len(b.Writes))
 	for _, w := range b.Writes {
 		if _, ok := w.Request.(*lockcmd.Command); ok {
-			needs = needUser // like LeaseGrant, because a lock command can grant leases
+			needs = needUser // a lock command can grant leases, so it needs the same permission as LeaseGrant
 		}
 		c := clientWrite{Write: w}
 		if w.Err = s.validate(ctx, b, &c, total); w.Err == nil {
@@ -132,7 +132,7 @@ func (s *kvService) complete(id auth.Identity, mode contract.Mode, w *clientWrit
 	}
 }
 
-// declined returns why a group has declined a write or a call with this outcome, or "".
+// declined returns the reason if err says that a call group declined a write or a call, and otherwise "".
 func declined(err error) contract.DeclinedError {
 	why, _ := errors.AsType[contract.DeclinedError](err)
 	return why
