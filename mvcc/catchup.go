@@ -14,13 +14,13 @@ const (
 	// A revision is never split.
 	maxCatchUpRevs  = 1000
 	maxCatchUpBytes = 1 << 20
-	// maxSmallBytes is the size of a batch that a stream may read without reserving memory (catchUp.small).
+	// maxSmallBytes is the size of the largest batch that a watch stream may read without reserving memory.
 	maxSmallBytes = 16 << 10
 )
 
 // scanLimits bound reads of history, in changes or keys. Tests lower them.
 type scanLimits struct {
-	// step bounds the work of an ordinary read, and quick that of a read on a paced stream's own goroutine.
+	// step limits the changes and keys that an ordinary history read examines. quick is the limit for Poll in a paced group.
 	step, quick int
 	// sparse is the number of changes outside the watched range after which a scan tries to skip ahead.
 	sparse int
@@ -46,17 +46,17 @@ type catchUp struct {
 	// subs are the events' sub-revisions, if WatchOptions.Places is set.
 	subs []uint32
 
-	// cache, which may be nil, and slices hold history scans that watchers share. Only revisions up to final may be
-	// cached, because a transaction can still commit above it.
+	// cache (optional) lets watchers share history scans, and slices are this store's entries in it. final is the highest
+	// revision that may be cached, because a transaction can still commit above it.
 	cache  *HistoryCache
 	slices *sliceList
 	final  int64
-	// small sets a strict limit on bytes, and quick also one on work. If the read hits such a limit, possibly within a
-	// revision, it sets discard and its result must not be used.
+	// small caps the batch at maxSmallBytes, and quick caps the changes examined at scanLimits.quick. Either cap can stop
+	// the read in the middle of a revision. The read then sets discard, and the caller must drop the result.
 	small, quick, discard bool
 	// full is set when a limit ends the read, and tooManyKeys if the range exceeds scanLimits.seekKeys.
 	full, tooManyKeys bool
-	// work counts the changes and keys examined. reading is the revision of the last change.
+	// work counts the changes and keys examined so far. reading is the revision of the most recently examined change.
 	work    int
 	reading int64
 
@@ -65,8 +65,8 @@ type catchUp struct {
 	revs  int
 	last  int64
 	bytes int
-	// group buffers changes whose events will be loaded together. largest, the biggest event or key so far in bytes, is the
-	// size estimate for each of them.
+	// group buffers changes whose events will be loaded together. Until then, each is assumed to be as big as largest, the
+	// size in bytes of the biggest event or key so far.
 	group   []lookup
 	largest int
 	// cut, if not 0, is the revision of the first buffered change that did not fit. The next batch starts there.

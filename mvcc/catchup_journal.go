@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// run reads from c.from until it reaches c.to, fills the batch or hits the work limit. It reads the journal first, with
-// half of each limit, and then the other changes up to the revision that it reached in the journal.
+// run reads events from c.from to c.to, until the batch is full or the work limit is reached. It scans the journal
+// first, using at most half of each limit. It then reads the ordinary records of the revisions that this scan covered.
 func (c *catchUp) run(j *journal) error {
 	work, room := c.s.scanLimits.step, maxCatchUpBytes
 	if c.quick {

@@ -26,7 +26,7 @@ func (c *catchUp) runRange() (err error) {
 	return err
 }
 
-// matchCredit is how many more non-matching changes a scan tolerates for each change in the watched range.
+// matchCredit is how many extra non-matching changes a history scan reads for each match before it tries to skip ahead.
 const matchCredit = 8
 
 // scan walks history in order until the batch is full, or too many changes lie outside the watched range.
@@ -104,7 +104,7 @@ func (c *catchUp) seek() (err error) {
 			return err
 		}
 		if newest.rev >= c.from {
-			// Versions sort newest first, so this is the oldest from c.from on.
+			// Seek to the key's oldest version at or after revision c.from. That takes SeekLT, because versions sort newest first.
 			if !iter.SeekLT(l.appendVersion(nil, key, c.from-1, maxSub)) {
 				return cmp.Or(iter.Error(), ErrCorrupt)
 			}

@@ -30,9 +30,8 @@ func isByCreation(req *pb.RangeRequest, span keys.Span) bool {
 
 const maxCreationLimit = 16
 
-// firstCreated returns up to req.Limit+1 of the first created keys under dir that pass the request's filters, or the
-// last created if the order is descending. It visits dir and each subdirectory. In each it reads only candidates for
-// the result, and keys that a mod revision filter rejects.
+// firstCreated returns the req.Limit+1 oldest keys under dir by create revision, or the newest for a descending request.
+// It applies the request's filters. In dir and each subdirectory, it stops once no further key can enter the result.
 func (r *reader) firstCreated(dir []byte, req *pb.RangeRequest) []*item {
 	c := creationCollector{r: r, req: req, want: int(req.Limit) + 1, desc: req.SortOrder == pb.RangeRequest_DESCEND}
 	for at, ok := r.nextDirectory(dir, dir); ok; at, ok = r.nextDirectory(dir, keys.Next(at)) {
@@ -112,7 +111,7 @@ func (c *creationCollector) ascend(dir []byte) {
 }
 
 func (c *creationCollector) descend(dir []byte) {
-	// Start just above the eligible entries: at the next create revision, with the lowest key of the directory.
+	// Start the descending scan just above the highest create revision that the request allows.
 	c.r.creation = creation{key: dir, dir: len(dir), create: math.MaxInt64}
 	if m := c.req.MaxCreateRevision; m != 0 && m != math.MaxInt64 {
 		c.r.creation.create = m + 1

@@ -19,17 +19,18 @@ func (it *item) leasedChild(dir []byte) bool {
 	return it.lease != 0 && bytes.IndexByte(it.key[len(dir):], '/') < 0
 }
 
-// OnlyLeasedChildren makes Range return only leased keys directly under dir. Later requests must stay
-// within dir. Counts still include all keys, and other keys may use up a limit.
+// OnlyLeasedChildren makes Range return only leased keys directly under dir. Later requests must stay within dir. The
+// omitted keys are still included in the response's Count, and may count toward the request's Limit.
 func (v *View) OnlyLeasedChildren(dir []byte) { v.childrenOf = dir }
 
 // OnlyLeasedValues lets Range omit a value unless its key has a lease and the value begins with prefix.
 func (v *View) OnlyLeasedValues(prefix []byte) { v.valuePrefix = prefix }
 
-// uncheckedValue is the size up to which returning the value of a leased key is cheaper than checking its prefix first.
+// uncheckedValue is the size in bytes up to which OnlyLeasedValues keeps any leased value: checking its prefix would cost more.
 const uncheckedValue = 1 << 10
 
-// omitValues replaces the items whose values OnlyLeasedValues excludes by copies without them. It keeps no value in memory.
+// omitValues implements OnlyLeasedValues: it replaces each item that has a long, unwanted value by a copy without the
+// value. It does not retain the values that it inspects.
 func (r *reader) omitValues(ctx context.Context, items []*item) error {
 	for i, it := range items {
 		if it.size <= inlineValue || it.lease != 0 && it.size <= uncheckedValue {

@@ -2,8 +2,8 @@ package mvcc
 
 import "github.com/cockroachdb/pebble/v2"
 
-// minRangeDeletion is the number of adjacent records from which one range deletion replaces their point deletions.
-// Readers pay more for a range deletion: after each new one, Pebble sorts all those in the memtable again.
+// minRangeDeletion is the minimum number of adjacent records for using a range deletion instead of point deletions.
+// Range deletions slow down readers: after each new one, Pebble sorts all range deletions in the memtable again.
 const minRangeDeletion = 16
 
 // eraser deletes sequences of adjacent records.
@@ -20,7 +20,8 @@ func (e *eraser) add(key []byte) {
 	e.keys[e.n-1] = append(e.keys[e.n-1][:0], key...)
 }
 
-// flush ends the sequence and writes its deletion. Once the batch has maxSweepBytes, a sequence adds at most two keys.
+// flush deletes the collected records. It uses one range deletion if they are many, or if three or more point deletions
+// would grow the batch beyond maxSweepBytes.
 func (e *eraser) flush() error {
 	n := e.n
 	e.n = 0

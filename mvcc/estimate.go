@@ -10,7 +10,7 @@ import (
 const opOverhead = 128
 
 // Estimate returns the size in bytes of a transaction's response without building it, and whether the transaction needs
-// a large scan. It counts the larger branch, and stops once the size exceeds the limit given by most.
+// a large scan. It counts the larger branch. The parameter most is a size in bytes above which it stops counting.
 func (v *View) Estimate(ctx context.Context, req *pb.TxnRequest, most int64) (size int64, heavy bool, err error) {
 	return v.estimate(ctx, req, most, false)
 }
@@ -88,7 +88,7 @@ func (e *estimator) rangeKeys(ctx context.Context, req *pb.RangeRequest) (int64,
 	return responseSize(req, items) + e.own.responseSize(req), err
 }
 
-// stored returns the versions in a range's response before the transaction's changes.
+// stored returns the versions that a range would return, ignoring the transaction's own writes.
 func (e *estimator) stored(ctx context.Context, req *pb.RangeRequest) ([]*item, error) {
 	if req.Revision > 0 && req.Revision < e.r.floor {
 		return nil, nil // the transaction fails with ErrCompacted if it takes this branch

@@ -13,13 +13,13 @@ import (
 // order of the operations, so that each range takes logarithmic time.
 type ownPuts struct {
 	txn *pb.TxnRequest
-	// puts is in key order. sums[i] is the size of the first i of them, and nil until a range needs it.
+	// puts is sorted by key. sums[i] is the total response size of puts[:i]. Both are built on first use.
 	puts    []*pb.PutRequest
 	sums    []putSize
 	largest putSize
 }
 
-// putSize is the size of puts in a response, without and with their values.
+// putSize is the bytes that newly put keys add to a range response: bare for a keys-only range, and whole with their values.
 type putSize struct{ bare, whole int64 }
 
 func (o *ownPuts) index() {

@@ -11,20 +11,20 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// The unit of work is a visit of one key in memory. BenchmarkMaxWork measures the time of each kind.
+// Read costs are in units of one visit of a key in memory. BenchmarkMaxWork times each kind of read.
 const (
-	// maxWork is the limit of one command.
+	// maxWork is the highest estimated read cost of one command, in key visits. Above it, apply would stall the shard.
 	maxWork = 1 << 22
-	// storageWork is the work of finding one version in Pebble.
+	// storageWork is the cost of finding one version in Pebble, relative to visiting one key in memory.
 	storageWork = 32
-	// resultWork is the work of sorting and returning one key.
+	// resultWork is the cost of sorting and returning one key, relative to visiting it in memory.
 	resultWork = 4
-	// bytesPerWork is the number of a value's bytes that count as one unit.
+	// bytesPerWork is the number of value bytes that cost as much to load as one visit of a key in memory.
 	bytesPerWork = 128
 )
 
-// work adds up the read cost of all branches of a transaction, which also bounds the cost of the estimate. Deletions
-// are free: a key can be deleted only once, and a limit would make a large prefix impossible to delete atomically.
+// work adds up the read cost of all branches of a transaction. Stopping at maxWork also bounds the estimation itself.
+// Deletions are free: a key can be deleted only once, and a limit would make a large prefix impossible to delete atomically.
 type work struct {
 	r *reader
 	// writes is set if the transaction will be proposed. Otherwise maxWork does not apply, and only comparisons count.
@@ -92,7 +92,8 @@ func (w *work) scan(ctx context.Context, req *pb.RangeRequest, own *ownPuts) err
 	}
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	if req.Revision > 0 {
-		// The revision may be current now but historical at apply, which then scans the batch's changes and Pebble.
+		// Charge for a historical read even if the revision is current now. At apply it may be old, and the read then scans
+		// both Pebble and the batch's changes, including this transaction's puts.
 		_, puts := own.within(keys.Span{})
 		return cmp.Or(w.add(storageWork+int64(puts)), w.past(ctx, span), w.journaled(ctx, span, req.Revision))
 	}

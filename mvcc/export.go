@@ -19,7 +19,7 @@ const exportStep = 10_000
 // Its methods return ErrReplaced if a snapshot has replaced the store; what they emitted is then invalid.
 type Export struct {
 	v *View
-	// compact is the revision from which history is copied, and next the first that is not copied yet.
+	// compact is the compaction revision, at which the exported history begins. next is the first revision not yet exported.
 	compact, next int64
 	// byKey is the first sub-revision that the export assigns to the deletions of a lease's keys. All shards number those
 	// from PlaceByKey, so each source of a merge moves them to a range of its own, to avoid collisions.
@@ -41,8 +41,8 @@ func (e *Export) Compacted() int64 { return e.compact }
 // Err returns ErrReplaced if a snapshot has replaced the store since the export began.
 func (e *Export) Err() error { return e.v.checkReplaced(nil) }
 
-// Keys emits the keys that were live at the compaction revision and last changed before it; History emits the rest. base is
-// the revision of the newest change that a compaction may have removed, and that the copy may therefore lack.
+// Keys emits each key's version as of the compaction revision, unless that version is a tombstone or was written in that very
+// revision. History emits all later changes. base is the revision of the newest compacted change, which the copy may lack.
 func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error) (base int64, err error) {
 	compact := e.compact
 	for from, n := []byte(nil), exportStep; n == exportStep && compact > 0; {

@@ -6,18 +6,17 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// maxSteps is how often a forward calls Next before it falls back to a seek, which costs ten times as much.
+// maxSteps limits the calls of Next before the iterator falls back to a seek, which costs as much as ten of them.
 const maxSteps = 8
 
 // forward moves an iterator to storage keys in ascending order. The next target is usually only a few old versions
 // away, so it tries Next before it seeks.
 type forward struct {
 	*pebble.Iterator
-	// steps is the current limit on calls of Next. It halves whenever they fail to reach the target.
+	// steps is how many times to call Next before seeking. It halves whenever that many calls fail to reach the target.
 	steps int
 }
 
-// newForward wraps an unpositioned iterator.
 func newForward(iter *pebble.Iterator) forward { return forward{Iterator: iter, steps: maxSteps} }
 
 // to moves to the first entry at or after target, which must not precede the current position. It

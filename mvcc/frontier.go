@@ -1,9 +1,8 @@
 package mvcc
 
-// Frontier returns the revision up to which Poll has delivered all events, except to the watchers in behind, which maps
-// their IDs to their own such revisions. Unlike Progress, it is not held back by a watcher that lags or whose keys are
-// locked. It ignores watchers that a compaction has canceled. ok is false during a reload. Frontier must not run
-// concurrently with Poll.
+// Frontier returns the revision up to which Poll has delivered all events. Unlike in Progress, watchers that lag or
+// whose keys are locked do not lower the result: behind maps their IDs to the revisions that they have reached. Watchers
+// canceled by a compaction are ignored. ok is false during a reload. Frontier must not run concurrently with Poll.
 func (g *Group) Frontier() (rev int64, behind map[int64]int64, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -32,7 +31,7 @@ func (g *Group) Frontier() (rev int64, behind map[int64]int64, ok bool) {
 		for _, w := range g.ready {
 			note(w)
 		}
-		// These watchers await a quick read, but may have caught up and queued live events, so g.lagging can miss them.
+		// A watcher may catch up and queue live events while it is listed in g.untried. It is then in neither g.ready nor g.lagging.
 		for _, w := range g.untried {
 			note(w)
 		}

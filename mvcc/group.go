@@ -22,10 +22,11 @@ type Group struct {
 	watchers map[int64]*watcher
 	// ready is the round-robin queue of watchers with queued events or history to read.
 	ready []*watcher
-	// A paced group lists a lagging watcher in untried instead, for a quick read by Poll. If that does not suffice, the
-	// watcher is deferred, and waits in backlog for the pacer's steps.
+	// In a paced group, untried holds the lagging watchers that await a quick read of history by Poll. backlog holds those
+	// for which the quick read was not enough; the pacer reads their history.
 	untried, backlog []*watcher
-	// quickReads counts recent quick reads, deferred the deferred watchers, and unread the unpolled batches from step.
+	// quickReads counts Poll's recent quick reads, up to maxQuickReads. deferred counts the watchers whose history the
+	// pacer reads, and unread the batches from those reads that Poll has not returned yet.
 	quickReads, deferred, unread int
 	// scheduled is set while a call of step is pending or running. err is its storage error, which Poll returns.
 	scheduled bool
@@ -223,8 +224,8 @@ func (g *Group) Progress() (rev int64, ok bool) {
 	return rev, g.behind == 0 && len(g.future) == 0 && len(g.watchers) > 0 && g.s.loaded() && g.startedLocked(rev)
 }
 
-// startedLocked reports whether all watchers outside g.future start at or before rev, the group's resolved revision. A
-// lock on one watcher's keys can keep rev below the start of another that is already running. hub.mu must be held.
+// startedLocked reports whether rev, the group's resolved revision, has reached the start of every watcher outside g.future.
+// Only a key lock can make this false, by holding rev below the start of a watcher of other keys. hub.mu must be held.
 func (g *Group) startedLocked(rev int64) bool {
 	if g.s.state.Load().keyLocks.len() > 0 {
 		for _, w := range g.watchers {
@@ -263,7 +264,7 @@ func (g *Group) Cursor(id int64) (rev int64, ok bool) {
 	return w.cursorLocked(), true
 }
 
-// cursorLocked is Group.Cursor. hub.mu must be held.
+// cursorLocked returns the first revision that may have undelivered events for the watcher. hub.mu must be held.
 func (w *watcher) cursorLocked() int64 {
 	switch {
 	case len(w.queue) > 0:

@@ -72,7 +72,7 @@ func hashRecord(sum uint32, k, record []byte) uint32 {
 	return crc32.Update(crc32.Update(sum, castagnoli, k), castagnoli, record)
 }
 
-// hashItem is hashRecord for a version whose value is in memory.
+// hashItem adds an in-memory version to the checksum, encoded exactly as its Pebble record would be.
 func (v *View) hashItem(sum uint32, it *item) uint32 {
 	v.buf = appendRecord(layout{}.appendVersion(v.buf[:0], it.key, it.mod, it.sub), it, it.value)
 	return crc32.Update(sum, castagnoli, v.buf)
@@ -111,7 +111,7 @@ func (v *View) hashState(rev int64) (sum uint32, err error) {
 
 // sumRetained adds up the checksums of the retained versions up to rev.
 func (v *View) sumRetained(rev int64) (sum uint32, err error) {
-	// A CRC is linear, so the same damage to two versions would cancel out too often in a plain sum.
+	// Scramble each CRC before adding it. CRCs are linear, so in a plain sum the same damage to two versions could cancel out.
 	add := func(crc uint32) { sum += uint32(uint64(crc) * uint64(crc^0x9e3779b9) >> 16) }
 	young := make(map[int64]bool)
 	for _, it := range v.journal.youngIn(keys.Span{}) {
@@ -161,7 +161,7 @@ func (v *View) eachRetained(rev, floor int64, fn func(key []byte, at stamp, k, r
 		if !bytes.Equal(head, newHead) {
 			head, base = append(head[:0], newHead...), false
 		}
-		// Skip versions that Sweep may have removed: those below floor that are superseded by then, or tombstones.
+		// Skip versions that Sweep may have removed. Below floor, these are tombstones and versions superseded at or before floor.
 		if at.rev > rev || base && at.rev < floor {
 			continue
 		}

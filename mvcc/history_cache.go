@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// maxHistoryCacheBytes bounds a HistoryCache, apart from its newest slice.
+	// maxHistoryCacheBytes is the size above which a HistoryCache evicts slices. It always keeps the slice added last.
 	maxHistoryCacheBytes = 32 << 20
-	// maxSliceBytes bounds a slice, apart from its last revision.
+	// maxSliceBytes is the size at which a historySlice is full. A slice may exceed it to complete its last revision.
 	maxSliceBytes = 1 << 20
-	// sliceOverhead and changeOverhead are the memory of a slice and of a change, without keys.
+	// sliceOverhead and changeOverhead are the bytes that a cached slice and each of its changes occupy, excluding keys.
 	sliceOverhead  = 256
 	changeOverhead = 40
 )
@@ -31,7 +31,7 @@ type historySlice struct {
 	keys    []byte
 }
 
-// slicedChange is a change of the key keys[start:end].
+// slicedChange is one change in a historySlice. start and end locate its key in the slice's key buffer.
 type slicedChange struct {
 	at         stamp
 	start, end int
@@ -58,7 +58,7 @@ func (s *historySlice) matches(span keys.Span, from, to int64) (found []int32) {
 	return found
 }
 
-// readSlice reads a slice that starts at revision from and ends at to or earlier.
+// readSlice builds a historySlice for the revisions [from, to]. The slice ends earlier if it reaches its size limit.
 func (s *Store) readSlice(from, to int64) (slice *historySlice, err error) {
 	h, err := openHistory(s.db, s.layout, stamp{rev: from}, to)
 	if err != nil {
@@ -94,7 +94,7 @@ type HistoryCache struct {
 	bytes int
 }
 
-// find returns the cached slice that contains rev, or else the last revision before the next slice. c may be nil.
+// find returns the cached slice that contains rev. On a miss, gapEnd is the last revision of the uncached gap. c may be nil.
 func (c *HistoryCache) find(l *sliceList, rev int64) (slice *historySlice, gapEnd int64) {
 	if c == nil {
 		return nil, math.MaxInt64

@@ -29,7 +29,8 @@ type item struct {
 	sub  uint32
 	// dead marks a tombstone; trees never hold one.
 	dead bool
-	// young is set if the version is stored only in the journal, or was until it was superseded. Its value stays in memory.
+	// young is set if the version is stored only in the journal, so its value stays in memory. A superseded version may
+	// keep the flag after its promotion.
 	young bool
 }
 

@@ -13,7 +13,7 @@ import (
 
 // The journal stores short-lived keys in revision order; see docs/design/journal.md.
 
-// The parts of spaceJournal.
+// The journal's storage keys have one sub-prefix for blocks and one for segment indexes.
 const (
 	journalBlocks = 0
 	journalIndex  = 1
@@ -38,7 +38,7 @@ func (l layout) journalRev(k []byte) (int64, error) {
 	return rev, nil
 }
 
-// journalChange is the creation or deletion of a key at rev. The other fields describe the creation in both cases.
+// journalChange is the creation or deletion of a key at rev. A deletion repeats the key's create revision, lease and value.
 type journalChange struct {
 	rev, create, lease int64
 	key, value         []byte
@@ -46,12 +46,12 @@ type journalChange struct {
 
 func (c *journalChange) deletes() bool { return c.rev != c.create }
 
-// created returns the created version, which shares the change's memory.
+// created returns the key's version as it was created, even if c is its deletion. The result aliases c's key and value.
 func (c *journalChange) created() item {
 	return item{key: c.key, value: c.value, size: int32(len(c.value)), create: c.create, mod: c.create, version: 1, lease: c.lease, young: true}
 }
 
-// version returns the version at rev, which shares the change's memory.
+// version returns the version that the change wrote, which is a tombstone for a deletion. The result aliases c's key and value.
 func (c *journalChange) version() item {
 	if c.deletes() {
 		return item{key: c.key, mod: c.rev, dead: true}

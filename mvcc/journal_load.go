@@ -43,7 +43,8 @@ func (s *Store) loadJournal(st *state) error {
 	return nil
 }
 
-// replay reads the blocks from a segment's start on. It returns the creations without a deletion, by revision.
+// replay rebuilds the open segment's state by reading the journal, starting at a segment's first revision. It returns
+// the versions that were created and not deleted in those blocks, by create revision.
 func (t *journalTail) replay(from int64) (undeleted map[int64]*item, err error) {
 	iter, err := t.db.NewIter(t.layout.journalBounds(journalBlocks, from))
 	if err != nil {

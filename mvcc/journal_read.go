@@ -21,7 +21,8 @@ type journal struct {
 	cur *tree
 	// last is the revision of the newest change, and sealed that of the newest in a sealed segment. 0 means none.
 	last, sealed int64
-	// open has the keys that changed in the open segment. aged is a superset of the young keys in sealed segments.
+	// open has the keys that changed in the open segment. aged has the keys that were still young when their segment was
+	// sealed; some may have been deleted or promoted since.
 	open, aged *keySet
 }
 
@@ -60,8 +61,8 @@ func (r *reader) deletedAfter(ctx context.Context, span keys.Span, rev int64) (d
 	return deleted, err
 }
 
-// deletionsAfter returns a scan that covers the journaled deletions of the keys that were live at rev. Two segments
-// suffice, because a key is promoted when the segment after its own is sealed.
+// deletionsAfter returns a journal scan that finds the later deletions of keys that were live at rev. The scan needs
+// only two segments: a key that outlives the segment after its own is promoted, and its deletion is not journaled.
 func (j *journal) deletionsAfter(span keys.Span, rev int64) *journalScan {
 	return &journalScan{span: span, from: min(rev, j.last) + 1, to: j.last, maxSegments: 2}
 }
@@ -75,7 +76,7 @@ func (r *reader) journaledAt(ctx context.Context, span keys.Span, rev int64) ([]
 const (
 	// journalPerRecord is how many journal changes cost as much to read as one version record.
 	journalPerRecord = 4
-	// indexWork is the cost of consulting a segment's index, in changes.
+	// indexWork is the cost of one lookup in a segment's index, relative to reading one journal change.
 	indexWork = 64
 )
 
@@ -84,7 +85,7 @@ type journalScan struct {
 	span keys.Span
 	// from and to are the revisions left to scan. The scan advances from, and is complete once from > to.
 	from, to int64
-	// maxSegments and maxWork, unless 0, end the scan early. work counts the changes examined.
+	// The scan stops after maxSegments segments or maxWork examined changes; 0 means no limit. work counts those changes.
 	maxSegments, maxWork, work int
 	// pause, unless nil, is called after each block. Its error ends the scan.
 	pause func() error
@@ -135,7 +136,7 @@ func (r *reader) scanJournal(ctx context.Context, s *journalScan, fn func(*journ
 	return r.journal.scan(s, fn)
 }
 
-// scanBlocks is scan up to revision end, without the index. It reports whether it got there.
+// scanBlocks calls fn for the selected changes up to revision end, without using segment indexes. all is false if it stops early.
 func (j *journal) scanBlocks(s *journalScan, end int64, fn func(*journalChange) bool) (all bool, _ error) {
 	iter, err := j.db.NewIter(j.layout.journalBounds(journalBlocks, s.from))
 	if err != nil {
@@ -159,10 +160,10 @@ func (j *journal) scanBlocks(s *journalScan, end int64, fn func(*journalChange) 
 	return !stopped && err == nil, err
 }
 
-// segment returns the last revision of the first segment that ends at rev or later, and whether it has a key in a span.
+// segment finds the first segment that ends at or after rev. It returns its last revision, and whether it has a key in span.
 func (j *journal) segment(rev int64, span keys.Span) (end int64, matches bool, err error) {
 	if rev <= j.sealed && j.sealed > 0 {
-		// If no index is found, Sweep has removed the sealed segments, so the reader needs none of their changes.
+		// Fall back to the open segment if there is no index: Sweep has then removed the sealed segments, so no reader needs them.
 		if end, matches, err = j.sealedSegment(rev, span); err != nil || end != 0 && end <= j.sealed {
 			return end, matches, err
 		}
@@ -174,7 +175,8 @@ func (j *journal) segment(rev int64, span keys.Span) (end int64, matches bool, e
 	return j.last, matches, nil
 }
 
-// sealedSegment implements segment for sealed segments, using their stored indexes. end is 0 if it finds no index.
+// sealedSegment uses the stored indexes to find the first sealed segment that ends at or after rev. It returns the
+// segment's last revision, or 0 if there is none, and whether the segment has a key in span.
 func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches bool, err error) {
 	iter, err := j.db.NewIter(j.layout.journalBounds(journalIndex, rev))
 	if err != nil {
@@ -191,7 +193,7 @@ func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches b
 	if !iter.SeekGE(slices.Concat(head, span.Start)) || !bytes.HasPrefix(iter.Key(), head) {
 		return end, false, iter.Error()
 	}
-	// An index record is a sorted list of keys, stored under its last one. So this list has a key at or after span.Start.
+	// An index record is a sorted list of keys, stored under its highest key. So the list found has a key at or after span.Start.
 	list, err := iter.ValueAndErr()
 	for err == nil {
 		var key []byte
@@ -202,7 +204,7 @@ func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches b
 	return 0, false, err
 }
 
-// revsUpTo returns the revisions up to rev, in order, of the newest block that has any.
+// revsUpTo returns the newest journaled revisions at or below rev, in ascending order. They all come from one block.
 func (j *journal) revsUpTo(rev int64) (revs []int64, err error) {
 	if rev = min(rev, j.last); rev <= 0 {
 		return nil, nil

@@ -16,9 +16,9 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	if from >= w.bound || j.last == 0 || j.last < from {
 		return true, nil
 	}
-	// Add up the size of the removed versions. Only journaled deletions count, because any other key was promoted and is
-	// counted with its record. A compaction at the deletion's revision removes the key's version, and a later one its
-	// tombstone.
+	// Add up the size of the removed versions. Count only keys whose deletion is journaled: the others were promoted, and
+	// are counted when their records are swept. A key's live version is removed once the sweep reaches the deletion's
+	// revision, and its tombstone once the sweep is past that revision.
 	out, versions, to := swept{rev: w.done.Load(), removed: w.removed.Load()}, int64(0), w.bound
 	budget := stepBudget{limit, maxStepBytes}
 	_, err = j.scanBlocks(&journalScan{from: from}, to, func(c *journalChange) bool {

@@ -17,7 +17,7 @@ const (
 	blockOverhead, segmentKeyOverhead = 128, 48
 )
 
-// journalLimits are the sizes in bytes at which the parts of the journal are complete. Tests lower them.
+// journalLimits are the sizes in bytes at which a block, an index record and a segment are full. Tests lower them.
 type journalLimits struct {
 	block, indexRecord int
 	// A segment is sealed when its blocks reach segment bytes, or its distinct keys reach segmentKeys bytes.
@@ -37,7 +37,7 @@ func newKeySet() *keySet {
 type journalTail struct {
 	journal
 
-	// bytes and keyBytes are the sizes of the open segment, as journalLimits counts them.
+	// bytes and keyBytes are the sizes of the open segment's blocks and of its distinct keys. They decide when it is sealed.
 	bytes, keyBytes int
 	// block has the changes that are not in the batch yet.
 	block []byte
@@ -51,7 +51,7 @@ func (t *journalTail) addKey(key []byte) {
 	}
 }
 
-// published returns the journal for readers of the tree cur.
+// published returns an immutable copy of the journal's state for readers. cur is the key tree that is published with it.
 func (t *journalTail) published(cur *tree) *journal {
 	j := t.journal
 	j.cur, j.open = cur, t.open.Copy()
@@ -72,8 +72,8 @@ func (w *Writer) store(it, old *item, newest bool) error {
 	return w.storeRecordsOf(it, old)
 }
 
-// storeCandidate appends w.candidate to the journal. If next, the revision of the following change, is the same, it
-// writes ordinary records instead: a journaled change must be alone in its revision.
+// storeCandidate appends the held-back change (w.candidate) to the journal. next is the revision of the following change. If
+// both share a revision, it writes ordinary records instead: a journaled change must be alone in its revision.
 func (w *Writer) storeCandidate(next int64) error {
 	c, t := w.candidate, &w.s.tail
 	if c.it == nil {
@@ -135,8 +135,8 @@ func (w *Writer) finishJournal() error {
 	return nil
 }
 
-// promote writes version and history records for the young keys up to a revision, and returns the keys that stay young.
-// No command may follow in the batch, because it could not read the promoted values.
+// promote writes version and history records for the young keys created at or before upTo, and returns the remaining young
+// keys. It must run after the batch's last command: it drops long values from memory before they are readable in Pebble.
 func (w *Writer) promote(upTo int64) (staying [][]byte, _ error) {
 	for _, it := range w.s.tail.youngIn(keys.Span{}) {
 		if it.mod > upTo {

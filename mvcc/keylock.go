@@ -21,8 +21,9 @@ type keyLock struct {
 	// Other commands may read the shared keys but not write them. They may neither read nor write the exclusive keys,
 	// which the transaction may write.
 	shared, exclusive keys.Set
-	// resolved is the higher of bound and the replica's resolved revision just before it published the lock. The
-	// transaction commits above every revision that was closed by then. It is not replicated, and 0 until initResolved.
+	// resolved is the revision up to which the locked keys are complete: the higher of bound and the replica's resolved
+	// revision just before the lock was published. The transaction must commit above both. The field is not replicated, and
+	// is 0 until initResolved sets it.
 	resolved int64
 	// entries are the lock's entries in keyLocks.bySpan.
 	entries []*keys.Entry[lockedSpan]

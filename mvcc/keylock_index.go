@@ -52,7 +52,8 @@ func (ls *keyLocks) remove(l *keyLock) {
 	}
 }
 
-// initResolved sets keyLock.resolved for new locks, given the previous state. A reloaded lock keeps its old value.
+// initResolved records in each new lock the revision up to which its keys are complete (keyLock.resolved). before is the
+// previously published state. A lock that survives a Reload keeps its revision.
 func (ls *keyLocks) initResolved(before *state) {
 	ls.byID.Scan(func(id string, l *keyLock) bool {
 		if l.resolved != 0 {

@@ -26,7 +26,6 @@ const (
 	runLen   = 4
 )
 
-// maxSub is the highest sub-revision.
 const maxSub = 1<<32 - 1
 
 // layout composes and splits the store's keys in Pebble. It is immutable.
@@ -35,7 +34,7 @@ type layout struct {
 	prefix []byte
 }
 
-// start returns the lowest key of a space.
+// start returns the lowest storage key of one of the store's key spaces, such as versions or history.
 func (l layout) start(space byte) []byte { return append(slices.Clip(l.prefix), space) }
 
 // versionBounds returns the bounds of all versions.
@@ -201,8 +200,8 @@ func uvarintLen(v uint64) int {
 
 func varintLen(v int64) int { return uvarintLen(uint64(v)<<1 ^ uint64(v>>63)) }
 
-// The names of the meta records. Sweep writes the two swept records and the Writer the rest, so neither
-// overwrites the other's counters.
+// The names of the meta records. Sweep writes metaSwept and metaJournalSwept, and the Writer writes the others, so
+// neither overwrites the other's counters.
 const (
 	metaApplied      = "applied"
 	metaSwept        = "swept"

@@ -6,9 +6,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// unsyncLocked switches the synced watchers of set, which the batch being published has locked exclusively, to reading
-// history. Live events could be out of order, because the transaction may commit below changes that are applied before
-// it. The watchers resume after the resolved revision of st, the previous state. h.mu must be held.
+// unsyncLocked switches the synced watchers of newly locked keys (set) from live events to reading history. Live events
+// could arrive out of order, because the locking transaction may commit below revisions that were already applied. The
+// watchers resume after the resolved revision of st, the state before the lock. h.mu must be held.
 func (h *hub) unsyncLocked(set keys.Set, st *state) {
 	for _, watchers := range h.watching(set) {
 		for len(watchers.list) > 0 {
@@ -20,19 +20,19 @@ func (h *hub) unsyncLocked(set keys.Set, st *state) {
 	}
 }
 
-// historyPin keeps Sweep from removing history for a watcher that was up to date until a key lock made it read history.
-// A compaction must not cost it events that it would otherwise have received live. The pin lasts until the watcher has
-// caught up, or until the second compaction since it had history to read, which shows that its client is slow.
+// historyPin protects a watcher's unread history from Sweep. A synced watcher gets a pin when a key lock forces it to
+// read history, so that a compaction cannot remove events that it would have received live. The pin is released when the
+// watcher catches up, or when it lags through two compactions, which indicates a slow client.
 type historyPin struct {
 	// epoch is the pinned epoch, compact its compaction revision, and base the revision of its newest compacted change.
 	epoch         *epoch
 	compact, base int64
-	// compacted is set by the first compaction since the watcher had history to read.
+	// compacted is set once the watcher has lagged through one compaction. The next compaction releases the pin.
 	compacted bool
 }
 
-// pinHistoryLocked pins the history of st, the newest state, for a watcher that was up to date in st or an earlier
-// state. If the watcher still needs history that st has compacted, it renews its old pin instead. hub.mu must be held.
+// pinHistoryLocked gives the watcher a historyPin on st, the newest state. The watcher must have been up to date in st
+// or earlier. If st has compacted changes that are still unread, the old pin is renewed instead. hub.mu must be held.
 func (w *watcher) pinHistoryLocked(st *state) {
 	if w.pin != nil && w.next <= st.base {
 		w.pin.compacted = false
@@ -123,8 +123,8 @@ func (h *hub) unparkLocked(st *state) {
 	}
 }
 
-// unparkIfAdvancedLocked is unparkLocked for a batch that changed no key lock. A lock's bound can be above the resolved
-// revision, and parked watchers must receive other commands' changes up to that bound. h.mu must be held.
+// unparkIfAdvancedLocked resumes parked watchers if the resolved revision has advanced although no key lock changed. A lock's
+// bound can be above the old resolved revision, and watchers must receive all changes up to that bound. h.mu must be held.
 func (h *hub) unparkIfAdvancedLocked(old, st *state) {
 	if len(h.parked) == 0 || st.resolved == old.resolved {
 		return

@@ -36,7 +36,7 @@ func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *p
 	return c.result(cmp.Or(err, stopped))
 }
 
-// eagerBytes bounds the values that a historical scan copies. The rest are loaded after the memory budget is charged.
+// eagerBytes bounds the value bytes copied during a historical scan. Further values are loaded after charging the memory budget.
 const eagerBytes = 256 << 10
 
 // pastCollector gathers the results of a historical read.
@@ -47,8 +47,8 @@ type pastCollector struct {
 	none, bare bool
 	// ranking, if not nil, collects the versions in place of found.items.
 	ranking *ranking
-	// copied counts the bytes of the values copied so far. stored is the revision up to which values are in Pebble. Newer
-	// ones cannot be loaded later, so they are copied even beyond eagerBytes.
+	// copied counts the value bytes copied so far. Values up to revision stored are in Pebble and can be loaded later.
+	// Newer values cannot, so the collector copies them even after it has reached eagerBytes.
 	copied int
 	stored int64
 	// block and slab are preallocated memory for items and for their keys and values.
@@ -137,7 +137,7 @@ func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn fun
 	return r.eachPastOrDead(ctx, span, rev, func(v *pastVersion) bool { return v.rec.dead || fn(v) })
 }
 
-// eachPastOrDead is eachPast that also passes the tombstones that it comes across.
+// eachPastOrDead calls fn in key order for the versions in span as of rev, including any tombstones, until fn returns false.
 func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, fn func(*pastVersion) bool) error {
 	if span.Empty() {
 		return nil
@@ -233,7 +233,7 @@ func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn fun
 		if !fn(&v) {
 			return nil
 		}
-		// head ends in the escaped key's terminator. Incrementing that skips this key's versions and no others.
+		// Skip this key's older versions, and no other key's, by incrementing the terminator that ends the escaped key.
 		next[len(next)-1]++
 	}
 	return f.Error()

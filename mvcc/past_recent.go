@@ -10,8 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A historical read starts from the current keys and undoes later changes if there are at most fewChanges, plus one per
-// keysPerChange keys in the span. Looking up one old version costs about as much as scanning keysPerChange versions.
+// A historical read undoes recent changes, instead of scanning Pebble, if they number at most fewChanges + n/keysPerChange for
+// a span of n keys. Looking up one old version costs about as much as scanning keysPerChange versions.
 const (
 	fewChanges    = 16
 	keysPerChange = 8
@@ -56,7 +56,7 @@ func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, chan
 		return fmt.Errorf("read past: %w", err)
 	}
 	defer func() { err = closeAfter(f, err) }()
-	// then pops the first changed key and collects its version at rev.
+	// The closure removes the first key from changed, and collects that key's version as of rev.
 	then := func() error {
 		v, err := r.versionAt(f, changed[0], rev)
 		if err != nil {

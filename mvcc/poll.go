@@ -12,15 +12,15 @@ type Pacer interface {
 	Admit(bytes int) bool
 	// Roomy reports whether there is memory to send a batch above 16 KiB now.
 	Roomy() bool
-	// Charge accounts for queued events, or releases them with negative arguments. bytes is their size for this group. memory
-	// counts a shared event only once per node, so one pacer may release memory that another was charged.
+	// Charge accounts for queued events, or releases them if the arguments are negative. bytes is their size for this group.
+	// memory is their cost to the node, in which a shared event counts once: one group may be charged and another may release it.
 	Charge(bytes, memory int)
-	// Schedule has another goroutine call step, which returns the size of the batches that it has produced. If small
-	// is set, that is at most 16 KiB. If the next revision is too large for that, ok is false and step must run again.
+	// Schedule runs step on another goroutine. step reads history and returns the bytes that it queued. With small set, it
+	// queues at most 16 KiB. If the next revision alone exceeds that limit, ok is false and the pacer must call step again.
 	Schedule(step func(small bool) (bytes int, ok bool))
 	// Recheck tells the pacer to retry a step that waits for memory, because the watcher that needed it may be gone.
 	Recheck()
-	// Taken tells the pacer that the last step's batches were polled or discarded. It may precede the step's return.
+	// Taken reports that all batches of the last scheduled step were polled or discarded, possibly before the step has returned.
 	Taken()
 }
 
@@ -28,7 +28,7 @@ type Pacer interface {
 // history to the pacer, and may return false while a watcher lags. Ready tells when to poll again.
 func (g *Group) Pace(p Pacer, cache *HistoryCache) { g.pacer, g.cache = p, cache }
 
-// maxQuickReads is how many quick reads of history may delay a paced group's live events.
+// maxQuickReads limits consecutive quick reads of history in a paced group, so that they cannot starve live events.
 const maxQuickReads = 16
 
 // Poll returns the next batch, or false if none is available. It serves the watchers round-robin, and blocks only for
@@ -144,8 +144,8 @@ func (g *Group) readLocked(w *watcher, c *catchUp) (WatchBatch, error) {
 	return WatchBatch{ID: w.id, Events: c.events, Places: c.subs, Rev: st.resolvedOf(w.span)}, nil
 }
 
-// scheduleLocked asks the pacer for a step if the last one's batches have been polled. So a client that has stopped
-// reading causes no reads. hub.mu must be held.
+// scheduleLocked asks the pacer to read more history, but only after all batches of the previous step were polled. A
+// stalled client therefore causes no history reads. hub.mu must be held.
 func (g *Group) scheduleLocked() {
 	if len(g.backlog) > 0 && !g.scheduled && g.unread == 0 && g.err == nil && g.s.loaded() {
 		g.scheduled = true
@@ -153,7 +153,7 @@ func (g *Group) scheduleLocked() {
 	}
 }
 
-// step reads history for the watchers of the backlog in turn, until it has done the work of one batch.
+// step reads history for the deferred watchers, round-robin. Together they get the work and byte limits of a single batch.
 func (g *Group) step(small bool) (bytes int, ok bool) {
 	h := &g.s.hub
 	h.mu.Lock()
@@ -201,7 +201,7 @@ func (g *Group) step(small bool) (bytes int, ok bool) {
 	return bytes, true
 }
 
-// takenLocked records that a batch from step has left its queue, and tells the pacer after the last. hub.mu must be held.
+// takenLocked records that one batch read by the pacer was dequeued, and calls Pacer.Taken if none is left. hub.mu must be held.
 func (g *Group) takenLocked() {
 	if g.unread--; g.unread == 0 {
 		g.pacer.Taken()
@@ -209,7 +209,7 @@ func (g *Group) takenLocked() {
 	}
 }
 
-// deferLocked sets whether the pacer's steps read the watcher's history. hub.mu must be held.
+// deferLocked hands the watcher's history reads to the pacer, or back to Poll if deferred is false. hub.mu must be held.
 func (w *watcher) deferLocked(deferred bool) {
 	switch {
 	case deferred == w.deferred:

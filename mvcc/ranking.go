@@ -11,7 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// maxValueRanking is the highest request limit for ranking by value, which loads values before the budget is charged.
+// maxValueRanking is the highest limit for which a range sorted by value uses a ranking (a top-k heap). It is small
+// because the ranking loads values before they are charged to the memory budget.
 const maxValueRanking = 16
 
 // ranking keeps the first versions in a request's order, so that a sorted or filtered range with a limit needs
@@ -113,7 +114,7 @@ func (k *ranking) findCurrent(ctx context.Context, span keys.Span) (f found, err
 		}
 		return k.err == nil && n < f.count && (!byKey || !k.full())
 	}
-	// Counting the versions saves comparing each key with the end of the span.
+	// The walk needs no end key: visit stops after f.count versions, which is cheaper than comparing keys.
 	if byKey && k.req.SortOrder == pb.RangeRequest_DESCEND {
 		last, _ := r.cur.GetAt(r.rank(span.Start, 0) + f.count - 1)
 		r.cur.Descend(last, visit)

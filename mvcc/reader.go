@@ -29,7 +29,7 @@ type reader struct {
 	// floor is the revision below which reads fail with ErrCompacted. It exceeds compact if the caller knows of a
 	// compaction that this store has not applied yet.
 	floor int64
-	// top is at least the revision of the newest change in the trees, so they can serve reads at or above top.
+	// top is the lowest revision that the in-memory trees can serve: they contain no change above it.
 	top int64
 	// pending holds the current batch's changes. It is nil in a View.
 	pending *pending
@@ -37,7 +37,7 @@ type reader struct {
 	childrenOf []byte
 	// valuePrefix is the prefix given to View.OnlyLeasedValues, or nil.
 	valuePrefix []byte
-	// counters points to Store.counters.
+	// counters are the store's statistics, which all readers share.
 	counters *counters
 	// visited counts scanned versions, and turn is the running scan's slot in the CPU budget.
 	visited int

@@ -13,7 +13,7 @@ const maxSortedBytes = 1 << 20
 type records struct {
 	versions []*item
 	runs     []run
-	// bytes is the length of their Pebble keys and values.
+	// bytes is the total length of the Pebble keys and values that the records will encode to.
 	bytes int
 }
 

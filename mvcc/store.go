@@ -71,7 +71,7 @@ type state struct {
 type epoch struct {
 	// compact is the compaction revision of all states of the epoch.
 	compact int64
-	// pins counts the readers of those states.
+	// pins counts the readers that use a state of this epoch.
 	pins atomic.Int64
 }
 
@@ -152,7 +152,7 @@ func (s *Store) load() (*state, error) {
 	if err := s.loadJournal(st); err != nil {
 		return nil, err
 	}
-	s.sweep.journalDone = 0 // no sweep runs during a load
+	s.sweep.journalDone = 0 // needs no mutex: Sweep never runs during a load
 	if err := readMeta(s.db, s.layout.meta(metaJournalSwept), &s.sweep.journalDone); err != nil {
 		return nil, err
 	}
@@ -228,7 +228,7 @@ func (s *Store) Resolved() int64 { return s.state.Load().resolved }
 // a key lock. It is the lower of Resolved and HeldFrom. No spans means all keys.
 func (s *Store) ResolvedOf(spans ...keys.Span) int64 { return s.state.Load().resolvedOf(spans...) }
 
-// HeldFrom is View.HeldFrom of the newest published state.
+// HeldFrom returns the revision above which transactions with exclusive key locks in spans may still commit (see View.HeldFrom).
 func (s *Store) HeldFrom(spans ...keys.Span) int64 {
 	return s.state.Load().keyLocks.lowestResolved(spans)
 }

@@ -11,19 +11,19 @@ import (
 // sweeper holds the progress of physical compaction (Sweep).
 type sweeper struct {
 	epochs epochs
-	// removed is swept.removed as of the last commit.
+	// removed is the logical size in bytes of all versions that Sweep has deleted, as of its last commit.
 	removed atomic.Int64
-	// done is swept.rev as of the last commit.
+	// done is the compaction revision up to which Sweep has finished and committed its work.
 	done atomic.Int64
 
 	// mu serializes Sweep with other calls of Sweep and with Reload. It guards the fields below.
 	mu sync.Mutex
 	// bound is the compaction revision that the current or last sweep works toward.
 	bound int64
-	// next is the position in history at which the next pass starts.
-	// Invariant: the changes before it leave nothing to remove at the current bound.
+	// next is the position in history at which the next pass starts. Invariant: all earlier changes are fully swept for the
+	// compaction revision in bound.
 	next stamp
-	// pass is the pass in progress, or nil. Invariant: it started at next, for bound.
+	// pass is the pass in progress, or nil. Invariant: the fields next and bound have not changed since it started.
 	pass *sweepPass
 	// journalDone is the compaction revision up to which the journal is swept.
 	journalDone int64
@@ -46,7 +46,7 @@ func (w *sweeper) abandon() {
 	w.pass = nil
 }
 
-// reset restarts from the committed progress, with e as the only epoch.
+// reset discards the sweep's uncommitted progress, and replaces the list of epochs by e.
 func (w *sweeper) reset(e *epoch) {
 	w.mu.Lock()
 	w.bound = w.done.Load()
@@ -77,8 +77,8 @@ func (s *Store) Sweep(limit int) (done bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.pass == nil {
-		// Adopt a newer compaction revision, but not in the middle of sweeping the journal. The journal comes first, so
-		// frequent compactions could otherwise keep the passes from ever starting.
+		// Adopt a newer compaction revision, unless the journal is partly swept. Passes start only after the journal is done,
+		// so a target that kept rising during the journal's sweep could starve them.
 		if bound := w.epochs.bound(); bound != w.bound && !w.inJournal {
 			// Revisit the whole revision: versions at the old bound were kept, and may be removable now.
 			w.bound, w.next.sub = bound, 0

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// passSteps is the most steps for which a pass reads history. Longer passes seek each key less often, but free space later.
+	// passSteps limits the history-reading steps of one pass. Longer passes seek each key less often, but free space later.
 	passSteps = 32
-	// maxSweepBytes bounds the size of a pass's deletions, which contain keys that may be long.
+	// maxSweepBytes bounds the Pebble batch of one pass. Each deletion contains a key, so long keys make the batch large.
 	maxSweepBytes = 4 << 20
-	// maxStepBytes bounds the history that a step reads, and likewise the versions.
+	// maxStepBytes bounds the bytes that one sweep step reads. It applies separately to history entries and to versions.
 	maxStepBytes = 16 << 20
 )
 
@@ -32,7 +32,7 @@ type sweepPass struct {
 	// next is the stamp after the last collected change. last is set once all changes up to bound are collected.
 	next stamp
 	last bool
-	// steps counts the steps that have read history. size is the length of two storage keys for each collected key.
+	// steps counts the steps that have read history. size estimates the bytes of the pass's deletions, at two storage keys per key.
 	steps, size int
 	// index maps a key to its position in keys. It is nil once the keys are complete and sorted.
 	index map[string]int
@@ -140,8 +140,8 @@ func (p *sweepPass) visit(iter *pebble.Iterator, limit int) error {
 	return nil
 }
 
-// visitKey walks from a key's newest change in the pass to the version before its oldest one. Earlier passes have
-// removed all older versions. It sets p.resume if the budget ends first.
+// visitKey deletes a key's superfluous versions. It visits the versions written by the pass's changes, newest first, and then
+// their predecessor; earlier passes have removed anything older. If the budget runs out, it saves its position in p.resume.
 func (p *sweepPass) visitKey(versions *forward, c *changedKey, budget *stepBudget) error {
 	p.key = append(p.key[:0], c.key...)
 	p.newest = p.s.layout.appendVersion(p.newest[:0], p.key, c.newest.rev, c.newest.sub)
@@ -165,8 +165,8 @@ func (p *sweepPass) visitKey(versions *forward, c *changedKey, budget *stepBudge
 		if c.unseen > 0 || !bytes.Equal(versions.Key(), p.oldest) {
 			continue
 		}
-		// Also visit the version that the oldest change superseded, unless that change created the key. Its predecessor can
-		// then only be a tombstone, which an earlier pass has handled.
+		// Also visit the version just before the pass's oldest change. Skip this if the change created the key: any earlier
+		// version is then a tombstone, which an earlier pass has handled.
 		if rec.version != 1 && versions.Next() && bytes.HasPrefix(versions.Key(), head) {
 			_, err = p.visitVersion(versions, c, budget)
 		}
@@ -200,10 +200,9 @@ func (p *sweepPass) visitVersion(versions *forward, c *changedKey, budget *stepB
 	return rec, nil
 }
 
-// moveTo moves forward to a version of another key.
-//
-// A step beyond a key's oldest version makes Pebble skip, one by one, all versions that the sweep has already deleted. A
-// busy lock's history would take quadratic time, so moveTo seeks while steps are that expensive.
+// moveTo advances the iterator to a version of another key. It seeks instead of calling Next if the iterator has been
+// skipping many deleted records. Next skips a key's already swept versions one by one, so sweeping a busy lock's history
+// would otherwise take quadratic time.
 func moveTo(versions *forward, version []byte) bool {
 	stats := versions.Stats()
 	moves := stats.ForwardStepCount[pebble.InterfaceCall] + stats.ForwardSeekCount[pebble.InterfaceCall]

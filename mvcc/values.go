@@ -105,7 +105,7 @@ func (r *reader) valueHasPrefix(it *item, prefix []byte) (_ bool, err error) {
 	return bytes.HasPrefix(head, prefix), err
 }
 
-// loadValueUpTo is loadValue for the first n bytes.
+// loadValueUpTo reads at most the first n bytes of a version's value from Pebble.
 func (r *reader) loadValueUpTo(it *item, n int) (value []byte, err error) {
 	r.buf = r.layout.appendVersion(r.buf[:0], it.key, it.mod, it.sub)
 	b, closer, err := r.db.Get(r.buf)
@@ -139,7 +139,6 @@ type slab struct {
 	rest int
 }
 
-// clone returns a copy of b.
 func (s *slab) clone(b []byte) []byte {
 	if len(b) > slabSize/4 {
 		s.rest -= len(b)

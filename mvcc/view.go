@@ -50,7 +50,7 @@ func (v *View) reopen(rev int64) error {
 // Rev returns the view's revision: the state's latest, or the one passed to At.
 func (v *View) Rev() int64 { return v.rev }
 
-// ResolvedOf is Store.ResolvedOf as of the view.
+// ResolvedOf returns the revision up to which the view has every change to spans, even to locked keys. No spans means all keys.
 func (v *View) ResolvedOf(spans ...keys.Span) int64 { return v.st.resolvedOf(spans...) }
 
 // HeldFrom returns the revision above which transactions with exclusive key locks in spans may still commit, or

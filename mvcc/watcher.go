@@ -16,8 +16,8 @@ type WatchOptions struct {
 	Start int64
 	// After is a lower bound on the revision that Add returns. It applies only if Start is 0.
 	After int64
-	// Resume, unless 0, is the first revision to deliver. It continues a watcher of another store from
-	// its Cursor; the other options stay as they were.
+	// Resume, unless 0, is the first revision to deliver. To move a watcher from another store, set Resume to the result of
+	// Group.Cursor there, and keep the other options.
 	Resume int64
 	// Compacted, unless 0, is a compaction revision that the store may not have applied yet. Events read from history
 	// at or below it have no PrevKv.
@@ -74,14 +74,14 @@ const (
 	keptQueue = 2
 	// eventOverhead is the size charged for a queued event in addition to its key and value.
 	eventOverhead = 256
-	// queuedOverhead and referenceBytes are the memory that a watcher needs for a batch and for a shared event.
+	// A watcher is charged queuedOverhead bytes for each queued batch, and referenceBytes for each reference to a shared event.
 	queuedOverhead = 128
 	referenceBytes = 16
 )
 
 // watcher is one watch. hub.mu guards its mutable fields.
 type watcher struct {
-	// Immutable.
+	// These fields never change, so reading them needs no mutex.
 	group *Group
 	id    int64
 	span  keys.Span
@@ -94,17 +94,17 @@ type watcher struct {
 	min int64
 	// next is the first revision that a lagging or parked watcher has not read.
 	next int64
-	// queue holds the batches to be polled. The first batch is the
-	// oldest. Invariant: all its revisions are below next unless the watcher is synced.
+	// queue holds the batches to be polled, oldest first. Invariant: unless the watcher is synced, all queued revisions are
+	// below the field next.
 	queue []queued
 	// bytes is the total size of the queued batches.
 	bytes int
 	// listed is set while the watcher is in its group's ready or untried list.
 	listed bool
-	// deferred is set if only Group.step reads its history. Invariant: it is then lagging, and in the
-	// backlog or being read.
+	// deferred is set if the pacer (Group.step), not Poll, reads the watcher's history. Invariant: a deferred watcher is
+	// lagging, and is either in Group.backlog or being served by the running step.
 	deferred bool
-	// behind is set while Group.behind counts the watcher.
+	// behind is set if the watcher may have undelivered events. Group.behind counts such watchers.
 	behind bool
 	// pin protects the watcher's history from Sweep. It is nil unless a key lock has delayed the watcher.
 	pin *historyPin
@@ -126,7 +126,8 @@ type queued struct {
 	bytes int
 }
 
-// sharedEvents is the memory of one revision's live events. It is charged once, while any paced watcher has a batch of them.
+// sharedEvents tracks the memory of one revision's live events, which watchers share. The memory is charged once, and
+// released when the last paced watcher has dequeued the events.
 type sharedEvents struct {
 	rev            int64
 	batches, bytes int
@@ -320,8 +321,8 @@ func (w *watcher) takeLocked() WatchBatch {
 	return WatchBatch{ID: w.id, Events: q.events, Places: q.subs, Rev: q.header}
 }
 
-// takeBacklogLocked is takeLocked for a long queue of a paced group. It merges live batches up to the size of one from
-// history, because a message for each revision cannot keep up with a saturated node. hub.mu must be held.
+// takeBacklogLocked dequeues several live batches of a paced watcher and merges them, within the limits of a history
+// batch. With one message per revision, a long queue would never drain on a saturated node. hub.mu must be held.
 func (w *watcher) takeBacklogLocked() WatchBatch {
 	limit, before := maxSmallBytes, w.bytes
 	if w.group.pacer.Roomy() {

@@ -78,7 +78,7 @@ type Writer struct {
 	sub         uint32
 	// hasDeleted is set once the current command has deleted a key.
 	hasDeleted bool
-	// shortLived is Opts.ShortLived.
+	// shortLived lets a key that the current command creates go into the journal.
 	shortLived bool
 }
 
@@ -86,8 +86,8 @@ type Writer struct {
 type pending struct {
 	// base is a revision up to which all changes are already in Pebble.
 	base int64
-	// changes are in apply order. Their stamps increase for each key, and also overall except for changes from Insert.
-	// Their items keep even long values until Publish.
+	// changes are in apply order. That is also stamp order, except that Insert may add a lower stamp; each key's stamps
+	// still increase. The items keep their values, however long, until Publish.
 	changes []change
 }
 
@@ -190,7 +190,7 @@ func (w *Writer) before(key []byte, old *item) *item {
 	if w.sub == 1 || old != nil && old.mod != w.commandRev || old == nil && !w.hasDeleted {
 		return old
 	}
-	// The command has perhaps changed the key already.
+	// If this command has already changed the key, that earlier change recorded the version from before the command.
 	for _, c := range slices.Backward(w.pending.changes) {
 		if c.it.mod != w.commandRev {
 			break
