@@ -39,7 +39,7 @@ func (r *Router) writeSnapshot(ctx context.Context, w io.Writer, announce func(s
 	})
 }
 
-// tryWriteSnapshot opens its views of all shards before it writes anything.
+// tryWriteSnapshot makes one attempt at a backup. It opens all shards before it writes to w, so a failed open can be retried.
 func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer, announce func(size int64) error, allowStale bool) error {
 	s, err := r.direct.backupState(ctx, allowStale)
 	if err != nil {

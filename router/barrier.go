@@ -14,8 +14,8 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// barriers coalesces this node's concurrent read barriers for one shard. confirm and closing are used only for a remote
-// leader, because a local one coalesces requests itself.
+// barriers coalesces this node's concurrent read barriers for one shard. The fields confirm and closing are used only if
+// the leader is remote, because a local leader coalesces requests itself.
 type barriers struct {
 	confirm share.Share[struct{}, struct{}]
 	closing share.Share[closeRequest, struct{}]
@@ -34,7 +34,7 @@ type closeRequest struct {
 // spans is the union of the key ranges that some coalesced requests read. The zero value means all keys.
 type spans struct {
 	of []keys.Span
-	// joined means that of is a private copy, which is safe to append to.
+	// joined is set once the slice of spans is a private copy, which is safe to append to.
 	joined bool
 }
 
@@ -53,7 +53,7 @@ func (s spans) with(other spans) spans {
 // closedNewest is the shared result of closing the oracle's newest revision on a shard.
 type closedNewest struct {
 	now raft.Block
-	// begun is set only if this node leads. Each caller then uses it to wait for in-flight writes to its own keys.
+	// begun lets each coalesced caller wait for only the in-flight writes to its own keys. It is nil unless this node leads.
 	begun *raft.Promised
 }
 
@@ -104,7 +104,7 @@ func (r *Router) ConfirmShard(ctx context.Context, id uint64) error {
 	return r.confirm(ctx, d)
 }
 
-// confirmAll is confirm for every shard.
+// confirmAll passes a read barrier on every shard.
 func (r *routing) confirmAll(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, d := range r.shards {
@@ -126,7 +126,7 @@ func (r *Router) closeRevision(ctx context.Context, d dataShard, rev int64, read
 	return r.closeAtLeader(ctx, d, rev, reads)
 }
 
-// closeAtLeader is closeRevision, but asks the leader even if the revision is known to be closed.
+// closeAtLeader has the leader close rev for the keys in reads, even if rev is known to be closed, and waits for d to catch up.
 func (r *Router) closeAtLeader(ctx context.Context, d dataShard, rev int64, reads []keys.Span) (err error) {
 	q := closeRequest{rev, spans{of: reads}}
 	if p := r.sharedBarriers(d); p == nil {

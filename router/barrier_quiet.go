@@ -8,8 +8,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// gapTimeout is how long a replica may lag behind its shard's last allocated revision before the leader is asked to
-// close that. A write in flight arrives sooner, but a revision that was discarded or used elsewhere never does.
+// gapTimeout is how long a replica waits for its shard's last allocated revision before it asks the leader to close that revision. A
+// write in flight normally arrives sooner, but a revision that was discarded or used on another shard never arrives.
 const gapTimeout = 50 * time.Millisecond
 
 // resolveQuiet resolves the oracle's newest revision on a local replica that already has every change up to it, and

@@ -12,7 +12,7 @@ import (
 
 // The gateway's side of renewals under load. See docs/design/renewals.md.
 
-// confirmScope is confirm for a scope, or for the whole shard if that is nil.
+// confirmScope passes a read barrier that need only cover the commands in scope. A nil scope covers the whole shard.
 func (r *Router) confirmScope(ctx context.Context, d dataShard, scope *contract.Scope) error {
 	if scope == nil {
 		return r.confirm(ctx, d)
@@ -22,7 +22,7 @@ func (r *Router) confirmScope(ctx context.Context, d dataShard, scope *contract.
 		func(ctx context.Context) error { return d.scopedBarrier(ctx, scope) })
 }
 
-// commitBound gets from d's leader an upper bound of the index that any replica had applied before the call.
+// commitBound asks d's leader for a log index that is at least as high as every replica's applied index at the time of the call.
 func commitBound(ctx context.Context, d dataShard) (index uint64, err error) {
 	err = d.call(ctx, func(ctx context.Context, l leader.Leader) error {
 		index, err = l.CommitBound(ctx)
@@ -42,15 +42,15 @@ func (s *localShard) scopedBarrier(ctx context.Context, scope *contract.Scope) e
 func (s *remoteShard) scopedBarrier(ctx context.Context, scope *contract.Scope) error {
 	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_ScopedBarrier{ScopedBarrier: true}})
 	if err == nil && !a.GetConfirmed() {
-		// The holder did not confirm the barrier. One of an earlier release ignores this query without an error.
+		// The holder did not confirm the barrier, perhaps because it runs an earlier release, which silently ignores this query.
 		return errors.ErrUnsupported
 	}
 	return err
 }
 
-// scopedBarrier is the holder's side of remoteShard.scopedBarrier. The gateway's next query may go to another holder,
-// which does not know the lease's unapplied registrations. So the barrier counts only if there are none, or if this
-// replica leads: a registration that the leader has not applied cannot have been acknowledged.
+// scopedBarrier passes a scoped read barrier for a gateway. If the lease has unapplied registrations, a follower reports
+// the barrier as unconfirmed, because the gateway's next query may go to a holder that does not know them. The leader
+// can confirm regardless: a registration that it has not applied cannot have been acknowledged.
 func (h servingReplica) scopedBarrier(ctx context.Context, scope *contract.Scope) (*holder.Answer, error) {
 	if scope == nil {
 		return nil, errBadQuery

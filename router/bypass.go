@@ -38,8 +38,8 @@ func (s *localShard) floor() uint64 {
 	return 0
 }
 
-// awaitFloor waits until the replica has applied floor, so that reads stay monotonic. It precedes each read without a
-// read barrier: one check at the end of a bypass would miss late responses.
+// awaitFloor keeps reads monotonic after a bypass: it waits until the local replica has applied the highest log index seen on other
+// replicas. Every read without a read barrier calls it, because a holder's response can arrive after the bypass has ended.
 func (s *localShard) awaitFloor(ctx context.Context) error {
 	floor := s.floor()
 	if floor == 0 || s.Applied() >= floor {

@@ -43,8 +43,8 @@ func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*p
 	return r.compactAll(ctx, req.Revision)
 }
 
-// AwaitCompacted waits until the space of the newest compaction that this node knows is free on every
-// shard that can apply it, and returns that compaction's revision, or 0.
+// AwaitCompacted waits until the shards have freed the space of the newest compaction known to this node. It skips shards that
+// cannot apply the compaction, such as those without a leader. It returns the compaction revision, or 0 if there is none.
 func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	rev := r.system.State().Order.Compacted
 	for _, d := range r.routes().shards {
@@ -53,7 +53,8 @@ func (r *Router) AwaitCompacted(ctx context.Context) (int64, error) {
 	if rev <= 0 {
 		return 0, nil
 	}
-	// A transaction whose primary shard is down keeps its key locks, which hold back the compaction of a healthy shard.
+	// While any shard is down, limit the wait for the others to apply the compaction. A transaction whose primary is down
+	// keeps its key locks on healthy shards, which blocks their compaction.
 	deadline := time.Now().Add(r.election + reports.Interval)
 	follows := func(d dataShard) bool {
 		return hasLeader(d) && (d.Compacted() >= rev || time.Now().Before(deadline) || len(r.Leaderless()) == 0)

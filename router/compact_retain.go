@@ -9,9 +9,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Retaining returns the highest compaction revision that keeps the last n revisions that changed a key, as far as this
-// node has applied them, or 0 if there are at most n. On a solo shard every revision is a change. The oracle's
-// revisions have gaps, because some are discarded or change nothing.
+// Retaining returns the highest revision at which a compaction keeps the last n revisions applied on this node, or 0 if
+// there are at most n. Only revisions that changed a key count. On a solo shard all do, but some of the oracle's
+// revisions are discarded or change nothing.
 func (r *Router) Retaining(ctx context.Context, n int64) (int64, error) {
 	return routed(ctx, r, n, (*routing).tryRetaining)
 }

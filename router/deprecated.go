@@ -126,17 +126,17 @@ type adaptedLeader struct {
 	leader.Unbatched
 }
 
-// RenewAt is Renew.
+// RenewAt calls Renew with the auth epoch in the context.
 func (l adaptedLeader) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
 	return l.Renew(contract.Carry(ctx, epoch), id)
 }
 
-// RenewAheadAt is RenewAhead.
+// RenewAheadAt calls RenewAhead with the auth epoch in the context.
 func (l adaptedLeader) RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error) {
 	return l.RenewAhead(contract.Carry(ctx, epoch), id)
 }
 
-// TimeToLiveAt is TimeToLive.
+// TimeToLiveAt calls TimeToLive with the auth epoch in the context.
 func (l adaptedLeader) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error) {
 	return l.TimeToLive(contract.Carry(ctx, epoch), id, keys)
 }
@@ -146,7 +146,7 @@ func (h *Holding) AtLeader(ctx context.Context, shardID uint64, fn func(context.
 	return h.CallLeader(ctx, shardID, func(ctx context.Context, l leader.Leader) error { return fn(ctx, releasedLeader{l}) })
 }
 
-// releasedLeader is the inverse of adaptedLeader.
+// releasedLeader adapts the internal leader.Leader to the exported Leader interface.
 type releasedLeader struct{ leader.Leader }
 
 // Renew calls RenewAt with the auth epoch in ctx.
@@ -186,7 +186,7 @@ func (fallbacks) RecordFenced(context.Context, uint64) error { return nil }
 
 var _ contract.ReleasedCommands = (*Router)(nil)
 
-// announcerOf returns the Announce method of a writer that came through a released WriteSnapshot, or nil.
+// announcerOf returns w's optional Announce method, which receives the backup's size in advance, or nil if w has none.
 func announcerOf(w io.Writer) func(size int64) error {
 	if sized, ok := w.(contract.SnapshotWriter); ok {
 		return sized.Announce

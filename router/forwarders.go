@@ -21,7 +21,8 @@ func (r *Router) RangeEntries(ctx context.Context, req *pb.RangeRequest) (*pb.Ra
 	return backend{r}.Read(ctx, contract.Query{Range: req, Filter: contract.Entries})
 }
 
-// RangeQueue is RangeEntries for the leased keys directly under the prefix req.Key. Other keys count towards a limit.
+// RangeQueue reads a lock queue: the leased keys directly under the prefix req.Key. Other keys still count toward
+// req.Limit. Like RangeEntries, it may omit values.
 func (r *Router) RangeQueue(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return backend{r}.Read(ctx, contract.Query{Range: req, Filter: contract.Queue})
 }
@@ -47,7 +48,7 @@ func (r *Router) Peek(ctx context.Context, req *pb.RangeRequest, least int64) (*
 	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.Peek, MinRevision: least})
 }
 
-// PeekQueue is Peek for the keys that RangeQueue returns.
+// PeekQueue reads a lock queue like RangeQueue, but is serializable and checks no permissions (see Peek).
 func (r *Router) PeekQueue(ctx context.Context, req *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
 	return backend{r}.Read(ctx, contract.Query{Range: req, Consistency: contract.Peek, Filter: contract.Queue, MinRevision: least})
 }

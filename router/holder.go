@@ -19,7 +19,7 @@ type Holding struct {
 	pins  holder.Sessions[*pinnedView]
 }
 
-// Holding returns the holder's side of the calls that Config.PeerHolders sends.
+// Holding returns the service through which gateways on other nodes use this node's replicas.
 func (r *Router) Holding() *Holding { return &r.holding }
 
 func (h *Holding) close() {
@@ -46,7 +46,7 @@ func (h *Holding) replica(shardID uint64) (servingReplica, error) {
 	return servingReplica{rt, d}, nil
 }
 
-// Status describes the replica of a shard. It must be taken after the call that it is sent with.
+// Status describes the local replica of a shard. Call it after serving a request, so that the status reflects that request.
 func (h *Holding) Status(shardID uint64) holder.Status {
 	at, err := h.replica(shardID)
 	if err != nil {

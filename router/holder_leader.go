@@ -41,7 +41,7 @@ func (l holderLeader) Promise(ctx context.Context, rev int64, _ []keys.Span) (in
 	return l.at.d.Applied(), err
 }
 
-// Raise returns when the replica has an auth epoch barrier of at least f's.
+// Raise raises the shard's auth epoch barrier to at least f.Epoch, and waits until the holder's replica has applied that.
 func (l holderLeader) Raise(ctx context.Context, f shard.Fence) (index uint64, err error) {
 	err = raiseEpochBarrier(ctx, l.at.d, f)
 	return l.at.d.Applied(), err

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// view is the holder's side of remoteView.query.
+// view serves a gateway's query at a given revision (remoteView.query): it reads a range, computes a hash or pins a view.
 func (h servingReplica) view(ctx context.Context, q *holder.View) (*holder.Answer, error) {
 	req, err := rangeOf(q)
 	if err != nil {
@@ -55,8 +55,8 @@ func rangeOf(q *holder.View) (*pb.RangeRequest, error) {
 	return req, raft.DecodeRequest(op.RangeRequest, req)
 }
 
-// openAt opens the replica at the query's revision. Another holder may have closed that revision, so this one
-// makes sure that it has everything up to it.
+// openAt opens a view of the replica at the query's revision. It first lets the replica catch up, because the gateway
+// may have obtained the revision from another holder.
 func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys.Span) (shardView, error) {
 	rev := q.GetRevision()
 	if q.GetLocked() {

@@ -67,8 +67,8 @@ func whileLed(ctx context.Context, d dataShard, led func(dataShard) bool, wait f
 
 var errLeaderless = errors.New("the shard has no leader")
 
-// mayHaveLeader is hasLeader, but also counts a leader that only other nodes report. It is true just after startup,
-// because their first reports take a while to arrive.
+// mayHaveLeader reports whether this node knows a leader of d, or another node has recently reported one. Just after
+// startup it is always true, because the first reports take a while to arrive.
 func (r *Router) mayHaveLeader(d dataShard) bool {
 	report, _ := r.reports.Shard(d.ShardID())
 	return hasLeader(d) || report.Fresh() || time.Since(r.started) < r.election+2*reports.Interval

@@ -27,8 +27,8 @@ func (r *Router) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb
 
 func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if req.ID != 0 && r.system.State().GrantsApart() {
-		// Successive grants at adjacent positions can form a lock-delay pair. Prevent that, or a client that predicts this ID
-		// could pair its own lease with this one.
+		// Grant a client-chosen ID so that it cannot join a lock-delay pair. Two ordinary grants in a row at adjacent
+		// positions can form a pair, so another client that predicts this ID could tie its own lease to this one.
 		return r.grantApart(ctx, &lockcmd.Lease{Id: req.ID, Ttl: req.TTL})
 	}
 	if req.ID != 0 {
@@ -42,8 +42,8 @@ func (r *routing) tryLeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) 
 	}
 }
 
-// maxDraws bounds the random IDs that pickLease tries. If this node leads a tenth of the shards, one lease in a
-// thousand goes to a shard that another node leads.
+// maxDraws limits the random IDs that pickLease tries in search of a shard that this node leads. If the node leads a
+// tenth of the shards, the search fails about once in a thousand.
 const maxDraws = 64
 
 // pickLease returns a random positive lease ID. It prefers a shard that this node leads, because renewals then need no
@@ -67,7 +67,7 @@ func (r *routing) grantPlain(ctx context.Context, id, ttl int64) (*pb.LeaseGrant
 	return r.grant(ctx, id, command{kind: shard.KindLeaseGrant, request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
 }
 
-// grantApart grants leases of one shard. None can form a lock-delay pair with a lease from another command.
+// grantApart grants leases on one shard in one command. They can form a lock-delay pair only with each other.
 func (r *routing) grantApart(ctx context.Context, leases ...*lockcmd.Lease) (*pb.LeaseGrantResponse, error) {
 	return r.grant(ctx, leases[0].GetId(), command{kind: shard.KindLeaseGrants, request: &lockcmd.Grants{Leases: leases}})
 }
@@ -99,9 +99,9 @@ func (r *routing) grant(ctx context.Context, id int64, c command) (*pb.LeaseGran
 	}
 }
 
-// headerRevision returns the oracle's newest revision, for the response to a request that is allocated none. It is at
-// least that of every write acknowledged earlier, and below that of every write that starts later. The result is 0 for
-// a solo shard, whose response already has the right revision.
+// headerRevision returns the header revision for a request that takes no revision of its own. That is the oracle's
+// newest revision: no write acknowledged earlier is above it, and every write that starts later is. For a solo shard it
+// returns 0, because the shard's response already has the right revision.
 func (r *Router) headerRevision(ctx context.Context, d dataShard) (int64, error) {
 	if !d.Shape().Ordered {
 		return 0, nil
@@ -195,10 +195,10 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64, admit contract.Ad
 	return resp, err
 }
 
-// LeaseRenewAhead renews a lease without confirming leadership, if its owning shard also owns key and has a local replica.
-// A later proposal confirms it instead. The returned function, proved, yields a nil response until the replica has applied
-// such a proposal. It then reads like RangeInShard, and shows every change acknowledged before LeaseRenewAhead was called.
-// A ttl of 0 means that nothing was renewed.
+// LeaseRenewAhead renews a lease without the round trip that confirms leadership; the leader's next proposal confirms it
+// instead. The lease and key must be on the same shard, which needs a local replica. A ttl of 0 means that nothing was
+// renewed. The returned function, proved, returns a nil response until the replica has applied such a proposal.
+// Afterwards it reads like RangeInShard, and sees every change acknowledged before LeaseRenewAhead was called.
 func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {
@@ -247,7 +247,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 	}, err
 }
 
-// errNotPassed means that no later entry has confirmed the leader that served a LeaseRenewAhead.
+// errNotPassed means that a renewal by LeaseRenewAhead is still unconfirmed: no later proposal of its leader has been applied.
 var errNotPassed = errors.New("no later proposal has been applied")
 
 // LeaseTimeToLive returns a lease's remaining TTL and, on request, its keys. An unknown lease is lease.ErrNotFound.
@@ -285,8 +285,8 @@ func (r *routing) tryLeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiv
 	}, nil
 }
 
-// timeToLive gets a lease's remaining TTL from its owning shard d and, on request, its keys from all registered shards at one
-// revision, rev. It reads the registrations after choosing rev, so that it misses no shard. rev is 0 if only d was asked.
+// timeToLive gets a lease's remaining TTL from its owning shard d. With req.Keys it also lists the lease's keys on all shards at
+// revision rev, which is 0 if only d was queried. It reads the registrations after choosing rev, so that it misses no shard.
 func (r *routing) timeToLive(ctx context.Context, a access, d dataShard, req *pb.LeaseTimeToLiveRequest) (life shard.LeaseLife, rev int64, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -309,7 +309,7 @@ func (r *routing) timeToLive(ctx context.Context, a access, d dataShard, req *pb
 		if err != nil {
 			return life, 0, err
 		}
-		// Retry if a shard's registration may have been dropped between the two lookups: it may have had keys at now.Newest.
+		// Retry if a shard may have unregistered between the two lookups, because the keys that it had at now.Newest would be missed.
 		if life.Incarnation != before.Incarnation || life.Term != before.Term || life.Unregistered != before.Unregistered {
 			continue
 		}
@@ -449,5 +449,5 @@ func (r *routing) tryLeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) 
 	return resp, nil
 }
 
-// header returns a response header with Revision, for a request that changes no key. Call it before serving the request.
+// header returns a header with the node's newest known revision, for a request that changes no key. Call it before serving.
 func (r *Router) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: r.Revision()} }

@@ -10,12 +10,12 @@ import (
 // charged per lease and per key, in addition to the key's length.
 const listedLeaseBytes, listedKeyBytes = 128, 48
 
-// chargeLeases charges a list of the shard's leases.
+// chargeLeases charges the call's memory budget for listing the shard's leases.
 func (s *localShard) chargeLeases(ctx context.Context) error {
 	return budget.MeterOf(ctx).Charge(ctx, int64(s.LeaseTable().Len())*listedLeaseBytes)
 }
 
-// chargeAttached charges a list of the keys that a lease has on a shard.
+// chargeAttached charges the call's memory budget for listing a lease's keys on a shard.
 func chargeAttached(ctx context.Context, d dataShard, id int64) error {
 	m := budget.MeterOf(ctx)
 	if m == nil {

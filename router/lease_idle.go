@@ -19,8 +19,8 @@ func (r *Router) Successors(shardID uint64) []uint64 {
 	return nil
 }
 
-// ReleaseLeases asks a shard to give up its registrations for those of refs that it no longer uses, and returns these
-// leases. A retired shard releases none.
+// ReleaseLeases asks a shard to drop its registration for each lease in refs that it no longer uses. It returns the
+// leases that the shard released. A retired shard releases none.
 func (r *Router) ReleaseLeases(ctx context.Context, shardID uint64, refs []lease.Ref) (released []lease.Ref, err error) {
 	err = r.unlessRetired(ctx, shardID, func(_ *routing, d dataShard) error {
 		return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) (err error) {

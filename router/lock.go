@@ -26,7 +26,7 @@ func (r *routing) routeLock(ctx context.Context, mode contract.Mode, a access, r
 	return c, nil, cmp.Or(err, a.mayLock(req))
 }
 
-// leasesOf returns the existing leases whose use by a lock command needs a permission.
+// leasesOf returns the existing leases that a lock command uses, for the permission check. It returns nil if auth is disabled.
 func (a access) leasesOf(c *lockcmd.Command) []int64 {
 	if !a.users.Enabled {
 		return nil

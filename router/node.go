@@ -22,7 +22,7 @@ func (r *Router) Revision() int64 {
 	return r.shown.Load()
 }
 
-// PeekRevision is Revision for a value that no client sees, so later serializable reads need not reach it.
+// PeekRevision returns the newest revision that this node knows. It does not raise the shown revision, so no client may see it.
 func (r *Router) PeekRevision() int64 {
 	rev := r.shown.Load()
 	for _, d := range r.routes().shards {
@@ -77,8 +77,8 @@ func (r *Router) DBSize() int64 {
 	return size
 }
 
-// compactedWhileDown reports whether a compaction covers all history of a shard that has no leader to apply it. That
-// history does not count: nobody can read it, and it would displace the history of the other shards.
+// compactedWhileDown reports whether a leaderless shard has yet to apply a compaction that covers all its history. DBSize
+// omits that history: it is unreadable, and counting it against the quota would displace the history of healthy shards.
 func (r *Router) compactedWhileDown(d dataShard) bool {
 	rev := r.system.State().Order.Compacted
 	return rev > 0 && d.Compacted() < rev && d.Rev() <= rev && !hasLeader(d)
@@ -130,7 +130,8 @@ func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResp
 // Hash hashes everything that the shards retain.
 func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 	err = r.reroute(ctx, func(rt *routing) error {
-		// The hash covers the shards' compaction revisions, which change without a new revision.
+		// Pass read barriers first. The hash includes each shard's compaction revision, and a compaction takes no revision, so
+		// catching up to the newest revision could miss one.
 		if rt.layout.State.Order.Begun {
 			if err := rt.direct.confirmAll(ctx); err != nil {
 				return err

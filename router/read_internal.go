@@ -16,8 +16,8 @@ import (
 // The reads that the server makes for its own purposes, such as lock calls: contract.InShard and contract.Peek.
 
 func (r *routing) tryRangeInShard(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
-	// Fall back to an ordinary read if the range spans shards. A lock queue may do so at any time. For other ranges the
-	// caller has ruled that out, but a split may have happened since.
+	// Fall back to an ordinary read if the range spans shards. That is normal for a lock queue. For any other range, the
+	// caller has checked that it lies on one shard, so only a split since that check justifies the fallback.
 	if _, err := r.span(keys.FromRange(q.keys.Key, q.keys.RangeEnd)); errors.Is(err, ErrSeveralShards) && (q.queue || r.layout.State.Resharded()) {
 		q.scope = nil
 		return r.readRange(ctx, q)

@@ -46,7 +46,7 @@ func (s *remoteShard) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, 
 	return a.GetKeys(), err
 }
 
-// lease is the holder's side of ownedLease.
+// lease returns a lease's incarnation and registered shards to a gateway. The answer is empty if the lease does not exist.
 func (h servingReplica) lease(ctx context.Context, id int64, scope *contract.Scope) (*holder.Answer, error) {
 	l, err := h.d.ownedLease(ctx, id, scope)
 	if !l.exists {
@@ -55,7 +55,7 @@ func (h servingReplica) lease(ctx context.Context, id int64, scope *contract.Sco
 	return &holder.Answer{Leases: []*holder.Lease{{Id: id, Incarnation: l.ref.Incarnation, Registered: l.registered}}}, err
 }
 
-// allLeases is the holder's side of remoteShard.allLeases.
+// allLeases lists the shard's leases for a gateway without a replica.
 func (h servingReplica) allLeases(ctx context.Context) (*holder.Answer, error) {
 	if err := h.d.chargeLeases(ctx); err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (h servingReplica) allLeases(ctx context.Context) (*holder.Answer, error) {
 	return a, nil
 }
 
-// leaseKeys is the holder's side of AttachedAt.
+// leaseKeys lists a lease's keys for a gateway: those at the query's revision, or the current ones if that is 0.
 func (h servingReplica) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
 	a = new(holder.Answer)
 	if q.GetRevision() == 0 {

@@ -25,7 +25,7 @@ type readRequest struct {
 	queue bool
 	// valuePrefix, if set, lets the range omit the values that do not begin with it or have no lease.
 	valuePrefix []byte
-	// scope, if set, limits the read barrier of a contract.InShard read.
+	// scope, if set, makes the read barrier of a contract.InShard read wait only for the commands that affect one renewal.
 	scope *contract.Scope
 	txn   *pb.TxnRequest
 }
@@ -83,7 +83,7 @@ func (r *routing) onlyRemote(spans []keys.Span) *remoteShard {
 	return reads[0].d.remote()
 }
 
-// readChecked is read with a permission check.
+// readChecked sends a read to a holder, and checks the caller's permissions on this node.
 func (s *remoteShard) readChecked(ctx context.Context, q readRequest, f holder.Read_Freshness, check func(access) error) (resp response, err error) {
 	err = s.r.readIn(ctx, &view{views: []opened{{d: s}}}, check, func(*view) error {
 		resp, err = s.read(ctx, q, f)
@@ -118,7 +118,7 @@ func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Fre
 	return resp, decodeOnly(a, resp)
 }
 
-// readRange is read for a range request.
+// readRange sends a range request to a holder.
 func (s *remoteShard) readRange(ctx context.Context, req *pb.RangeRequest, f holder.Read_Freshness) (*pb.RangeResponse, error) {
 	return as[*pb.RangeResponse](s.read(ctx, readRequest{keys: req}, f))
 }
@@ -176,7 +176,7 @@ func decodeRead(read *holder.Read) (q readRequest, err error) {
 	return q, errBadQuery
 }
 
-// read is the holder's side of remoteShard.read.
+// read serves a gateway's range or read-only transaction from the local replica, at the requested consistency.
 func (h servingReplica) read(ctx context.Context, read *holder.Read, scope *contract.Scope) (*holder.Answer, error) {
 	q, err := decodeRead(read)
 	if err != nil {

@@ -24,12 +24,12 @@ type remoteView struct {
 	childrenOf     []byte
 	valuePrefix    []byte
 
-	// locked is nil unless a transaction has locked the keys. It caches the responses by request, because the keys may
-	// change once the transaction is decided. sealed forbids further queries.
+	// locked caches responses by request if a transaction has locked the view's keys, and is otherwise nil. The keys may
+	// change after the decision, so later reads must come from this cache. Once sealed is set, no query goes to a holder.
 	locked map[string]*holder.Answer
 	sealed bool
 
-	// pin, unless 0, is the pinned view on the node pinnedAt. unpin releases it.
+	// pin is the ID of the view that node pinnedAt keeps open for this gateway, or 0 if there is none. unpin releases it.
 	pin, pinnedAt uint64
 	unpin         context.CancelFunc
 }
@@ -122,7 +122,7 @@ func (v *remoteView) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Range
 	return resp, decodeOnly(a, resp)
 }
 
-// RangeStream is RangeChunks, because an unpinned view does not block compaction.
+// RangeStream serves a range in chunks. Unlike a local view, an unpinned remote one blocks no compaction while emit waits.
 func (v *remoteView) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	return v.RangeChunks(ctx, req, maxBytes, emit)
 }
@@ -152,7 +152,7 @@ func (v *remoteView) RangeChunks(ctx context.Context, req *pb.RangeRequest, maxB
 	}
 }
 
-// nextChunks returns the first chunks of a range, at least one. All but the range's last have keys.
+// nextChunks fetches one or more chunks from the start of req's range. Only the final chunk of the range can be empty.
 func (v *remoteView) nextChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int) (chunks []*pb.RangeResponse, err error) {
 	encoded, err := raft.EncodeRequest(req)
 	if err != nil {
@@ -197,7 +197,7 @@ func (v *remoteView) openPin(ctx context.Context) error {
 	pinned, unpin := context.WithCancel(context.WithoutCancel(ctx))
 	v.unpin = unpin
 	return s.r.running.run(func(ctx context.Context) {
-		// Keep the pin alive until Close. A failure shows in the next read, or leaves the pin to the holder's timeout.
+		// Keep the pin alive until Close. Ignore errors: a lost pin fails the next read, and an unreleased one times out.
 		for {
 			select {
 			case <-time.After(s.r.timeout):
@@ -212,7 +212,6 @@ func (v *remoteView) openPin(ctx context.Context) error {
 	})
 }
 
-// hashOf hashes a view.
 func hashOf(ctx context.Context, v shardView, q *holder.Hash) (h *holder.Hashed, err error) {
 	switch v := v.(type) {
 	case *remoteView:

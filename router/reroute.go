@@ -46,7 +46,7 @@ func (r *Router) reroute(ctx context.Context, attempt func(*routing) error) erro
 	}
 }
 
-// routed is reroute for a request with a response.
+// routed runs a request and returns its response. Like reroute, it retries while a shard is frozen.
 func routed[Request, Response any](
 	ctx context.Context, r *Router, req Request, attempt func(*routing, context.Context, Request) (Response, error),
 ) (resp Response, err error) {

@@ -15,13 +15,13 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// scanningWrites is how many writes with large scans a node has in one shard's log at a time. Every later
-// command of the shard waits for their scans.
+// scanningWrites limits a node's in-flight writes with large scans, per shard. Such a scan runs during apply, and delays
+// all later commands of the shard.
 const scanningWrites = 2
 
-// writeReserved bounds the work of a write and reserves memory for its response before proposing it, because apply
-// cannot reject it for either. The estimate is from the local replica, and misses the writes that apply in between. For
-// a remote shard, the holder does this. After budget.ErrTooMuchWork or an error of budget.Meter, nothing was proposed.
+// writeReserved proposes a write after checking its read cost and reserving memory for its response; apply could not reject
+// the write for either limit. It estimates both from the local replica, so it misses writes that are not applied yet. For a
+// remote shard, the holder makes these checks. After budget.ErrTooMuchWork or a budget.Meter error, nothing was proposed.
 func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command) (any, error) {
 	m := budget.MeterOf(ctx)
 	if d.remote() != nil || m == nil && c.kind != shard.KindTxn {

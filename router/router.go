@@ -93,15 +93,15 @@ type Router struct {
 	// delivery paces the feeds for other nodes, and history has the scans that lagging watchers share.
 	delivery *delivery.Node
 	history  mvcc.HistoryCache
-	// The next four fields are from Config. holding serves this node's replicas to other gateways.
+	// Access to remote shards: holders reaches other nodes' replicas, and holding serves this node's. Config describes the rest.
 	holders  leader.Holders
 	reports  *reports.Board
 	election time.Duration
 	suspect  func() bool
 	holding  Holding
-	// recording is set while this node records that all shards have an auth epoch barrier.
+	// recording is set while a background call stores, in the system shard, the auth epoch that all shards' barriers have reached.
 	recording atomic.Bool
-	// crossShardWrites is Config.WideWrites.
+	// crossShardWrites enables cross-shard transactions (Config.WideWrites).
 	crossShardWrites bool
 	userStore        contract.UserStore
 	// noUsers is the empty auth state, used while the system shard has none.
@@ -122,7 +122,7 @@ type Router struct {
 	running *lifetime
 	// started is when the router was created.
 	started time.Time
-	// authEpoch is at least the auth epoch barrier of every shard that a newer routing has replaced.
+	// authEpoch is the highest auth epoch barrier seen at a holder or in an earlier routing, so it outlives replaced shards.
 	authEpoch atomic.Int64
 	// shown is the highest revision that clients have seen from this node.
 	shown atomic.Int64
@@ -152,14 +152,14 @@ func New(c Config) *Router {
 	if r.replicas == nil {
 		r.replicas = &fixedShards{system: r.system, shards: c.Shards}
 	}
-	// Clients may have seen the replicas' revisions before a restart, so shown starts there. If they saw later ones that
-	// the replicas have yet to replay, serializable reads wait for the replay.
+	// Initialize the shown revision from the replicas, because clients may have seen their revisions before a restart.
+	// Clients may also have seen revisions that are not replayed yet; serializable reads wait for that replay.
 	r.Revision()
 	return r
 }
 
-// Resume raises the shown revision to cover all that this node returned before a restart. Its own replicas may lack
-// such a revision: it can belong to another shard, or the node may have bypassed a slow disk.
+// Resume raises the shown revision to at least every revision that this node returned before it restarted. It asks a leader,
+// because the local replicas may be behind: the revision may have come from a remote shard, or from a holder during a bypass.
 func (r *Router) Resume(ctx context.Context) error {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()

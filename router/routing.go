@@ -102,7 +102,7 @@ func (r *routing) partial() bool { return len(r.local) < len(r.shards) }
 // partialCluster reports whether any node lacks a replica of some shard.
 func (r *routing) partialCluster() bool { return r.partial() || r.system.State().Partial() }
 
-// replaced reports whether a shard has been retired, or has come to or left this node, since d was made.
+// replaced reports whether d is obsolete: its shard was retired, or this node has gained or lost its replica.
 func (r *Router) replaced(d dataShard) bool {
 	rt := r.routes()
 	return rt.shards[d.ShardID()] != d && rt.direct.shards[d.ShardID()] != d

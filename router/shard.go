@@ -40,14 +40,14 @@ type shardStatus interface {
 	Shape() *shard.Shape
 	Fence() shard.Fence
 	Rev() int64
-	// reached is the highest revision that this node has seen on a replica. Unlike Rev it ignores shard reports, so Fence is
-	// at least as recent as the result.
+	// reached returns the highest revision that this node has seen on a replica. The auth epoch barrier (Fence) is current
+	// as of that revision. This does not hold for Rev, which also uses shard reports.
 	reached() int64
 	Resolved() int64
 	ResolvedOf(spans ...keys.Span) int64
 	Compacted() int64
-	// size is the logical size in bytes of the retained versions and the leases. sizes also returns that of
-	// the current versions and the leases, which is not above it.
+	// size returns the logical size in bytes of all retained versions, plus the leases. sizes returns the same as retained,
+	// and the size without history as current, so current <= retained.
 	size() int64
 	sizes() (retained, current int64)
 }
@@ -69,8 +69,8 @@ type shardLeadership interface {
 type shardWriter interface {
 	// call calls fn with the leader, and retries within the request timeout while nothing was applied.
 	call(ctx context.Context, fn func(context.Context, leader.Leader) error) error
-	// upTo is like call, and then ensures that reads see the log index that fn returns. It returns shard.ErrFrozen if the
-	// shard is frozen by then: its leader still leads, but other shards may own its keys.
+	// upTo calls fn with the leader, with retries, and then ensures that reads see the log index that fn returns. If the shard is
+	// frozen by then, it returns shard.ErrFrozen, because successors may already own the keys although the leader still leads.
 	upTo(ctx context.Context, fn func(context.Context, leader.Leader) (index uint64, err error)) error
 	// scopedBarrier is a read barrier for a scope. After an error the caller needs an ordinary one.
 	scopedBarrier(ctx context.Context, scope *contract.Scope) error
@@ -82,7 +82,7 @@ type shardWriter interface {
 
 // shardReader reads a shard's keys.
 type shardReader interface {
-	// recovered waits until reads show no less than they did before this node's restart.
+	// recovered waits until the shard's state is at least as new as any that this node served before it restarted.
 	recovered(ctx context.Context) error
 	// viewAt opens a view of spans at a closed revision, once no key lock hides a change up to it. With newest
 	// set, the view may be of a later revision. It returns errMoved if a compaction has passed rev.
@@ -114,7 +114,7 @@ type shardView interface {
 // shardLeases reads a shard's leases, in a state that includes this node's earlier writes and read barriers.
 type shardLeases interface {
 	allLeases(ctx context.Context) ([]lease.Record, error)
-	// ownedLease looks up a lease. If the preceding read barrier had a scope, pass it to include pending registrations.
+	// ownedLease looks up a lease. After a scoped read barrier, pass the same scope to include registrations not yet applied.
 	ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error)
 	// everyKey calls check for the keys of a lease, or of all leases for 0, until it fails. check must not call the shard.
 	// It may skip the keys in except.
@@ -135,7 +135,7 @@ type shardWatcher interface {
 	newWatchers(notify func()) shardWatchers
 	// present returns the revision after which a new watcher without a start revision begins.
 	present() int64
-	// want asks, without waiting, to close an allocated revision, so that watchers can progress to it.
+	// want asks the leader to close an allocated revision, so that watchers can progress to it. It does not wait.
 	want(rev int64)
 }
 

@@ -48,7 +48,7 @@ func (r *Router) newLocalShard(d *shard.Data) *localShard {
 			return l, l != nil
 		}
 	}
-	s.scans = budget.New(budget.Config{Limit: scanningWrites, Queue: math.MaxInt}) // the budget of calls bounds the queue
+	s.scans = budget.New(budget.Config{Limit: scanningWrites, Queue: math.MaxInt}) // the node's limit on calls bounds the queue
 	s.shared = newBarriers(r, s)
 	return s
 }
@@ -111,8 +111,9 @@ func (s *localShard) recovered(ctx context.Context) error {
 	return s.AwaitRecovered(ctx)
 }
 
-// viewAt waits for the key locks of transactions that may commit at or below rev. Those that lock keys after rev was
-// closed get a higher revision. The newest state is complete up to its own revision, because revisions apply in order.
+// viewAt opens a view of spans at the closed revision rev. It first waits for the key locks of transactions that may
+// commit at or below rev; a transaction that locks keys after the closing commits above rev. With newest set, the view
+// advances to the replica's latest revision as far as key locks allow, which is safe because revisions apply in order.
 func (s *localShard) viewAt(ctx context.Context, spans []keys.Span, rev int64, newest bool) (shardView, error) {
 	v := s.View()
 	for ; v.HeldFrom(spans...) < rev; v = s.View() {

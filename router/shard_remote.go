@@ -32,14 +32,14 @@ type remoteShard struct {
 	bypassed *localShard
 	// rev, resolved, applied and authEpoch are the highest that holders have reported.
 	rev, resolved, applied, authEpoch atomic.Int64
-	// oldest is a revision below which a holder has refused a view as compacted.
+	// oldest is the lowest revision to use for a new view. It rises when a holder rejects a view's revision as compacted.
 	oldest atomic.Int64
 
 	// mu protects the fields below.
 	mu sync.Mutex
-	// swept has the sizes after the last physical compaction that this node has waited for.
+	// swept has the shard's sizes from the last AwaitSwept. They can be newer than the last shard report.
 	swept reports.Shard
-	// nextRefresh is when present asks a holder again.
+	// nextRefresh is the earliest time at which a new watcher asks a holder for the current revision again.
 	nextRefresh time.Time
 }
 
@@ -150,8 +150,7 @@ func (s *remoteShard) Shape() *shard.Shape {
 	return &s.shape
 }
 
-// Fence returns the highest auth epoch barrier that a holder has reported. It is at least that of every
-// state that this node has read.
+// Fence returns the highest auth epoch barrier that a holder has reported. This node has read no state with a higher barrier.
 func (s *remoteShard) Fence() shard.Fence {
 	if s.bypassed != nil {
 		raiseTo(&s.authEpoch, int64(s.bypassed.Fence().Epoch))
@@ -270,7 +269,7 @@ func (s *remoteShard) newWatchers(notify func()) shardWatchers { return s.feed.N
 
 func (s *remoteShard) want(rev int64) { s.feed.Want(rev) }
 
-// maxPresentAge is how long present reuses a holder's response: about the lag of a follower.
+// maxPresentAge is how long a remote shard's current revision is cached for new watchers. It is about the lag of a follower.
 const maxPresentAge = time.Millisecond
 
 // present gets the current revision from a holder, because a shard report could start a new watcher a second in the

@@ -10,8 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 )
 
-// Stranded waits twice for surveySteps sleeps of surveyStep. A pause of this process uses up only one sleep, so it is
-// not mistaken for unresponsive peers.
+// Stranded waits for peers in two halves, each of surveySteps short sleeps. Unlike with a deadline, a pause of this
+// process uses up only one sleep, so it is not mistaken for unresponsive peers.
 const (
 	surveyStep  = 100 * time.Millisecond
 	surveySteps = 5

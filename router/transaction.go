@@ -176,7 +176,7 @@ type coordinator struct {
 	// end identifies the lease that the transaction ends. It is zero for a client's transaction.
 	end commit.End
 	age commit.Age
-	// first, if set, is where the last attempt timed out or lost a conflict. The next attempt prepares it first.
+	// first, if set, is the shard on which the last attempt timed out or lost a conflict. The next attempt prepares it first.
 	first dataShard
 	// stepTimeout bounds a step while keys are locked. It starts at firstStepTimeout and grows after each timeout.
 	stepTimeout time.Duration
@@ -429,8 +429,8 @@ func (t *coordinator) decide(ctx context.Context, d *commit.Decision) (rev int64
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := t.onStepTimeout(ctx, t.primary, func() {
-		// The decision has timed out: try to abort, and stop waiting unless it has committed. The response may be wrong once
-		// the attempt has ended, because the primary then forgets the outcome, but by then cancel has no effect.
+		// The decision has timed out. Ask the primary to abort, and stop waiting if it does. A late abort may seem to succeed
+		// because the primary has forgotten the commit. That is harmless: the attempt has ended by then, so cancel has no effect.
 		if out, err := t.r.abort(ctx, t.primary, d.ID); err == nil && out.Rev == 0 {
 			cancel(errStepTimeout)
 		}

@@ -45,7 +45,7 @@ func quoted(key []byte) string {
 	return fmt.Sprintf("%q…", key[:maxShown])
 }
 
-// crossShardError returns the error for two spans on different shards, or for one, passed twice, that crosses shards.
+// crossShardError returns the error for a write whose spans a and b are on different shards. a equals b if one span crosses shards.
 func (r *routing) crossShardError(a, b keys.Span) error {
 	if bytes.Compare(a.Start, b.Start) > 0 {
 		a, b = b, a

@@ -30,7 +30,7 @@ type evaluator struct {
 	lowest, highest int64
 	// writeSet has the keys that the transaction has changed so far, so that it reads its own writes.
 	writeSet btree.Map[string, *pendingWrite]
-	// sub is the sub-revision of the next change. shares collects the writes by shard, unless it is nil.
+	// sub is the sub-revision of the next change. The shares map, if not nil, collects each shard's writes.
 	sub    uint32
 	shares map[dataShard][]mvcc.Placed
 }

@@ -1,8 +1,8 @@
 package router
 
-// choosePrimary chooses the primary shard among the participants that may be written. The default is the first. It
-// prefers one with only blind puts, which needs no Prepare, and among those one whose leader's node leads the fewest
-// participants: Prepares on one node share fsyncs and messages, so omitting a lone one saves the most.
+// choosePrimary picks the primary among the participants with writes, by default the first. It prefers a shard with only
+// blind puts, because that saves a Prepare. Among such shards, it picks one on the node that leads the fewest
+// participants. Prepares on the same node share fsyncs and messages, so skipping a node's only Prepare saves the most.
 func (t *clientTxn) choosePrimary() {
 	leads := make(map[uint64]int)
 	for _, p := range t.participants {

@@ -44,11 +44,11 @@ func (r *Router) Users(ctx context.Context) (*auth.State, error) {
 	return s, nil
 }
 
-// raiseEpochBarriers raises the auth epoch barrier of every shard. A frozen shard refuses, so the caller goes on to its
-// successors. They inherit a barrier that was raised before the freeze.
+// raiseEpochBarriers raises the auth epoch barrier of every shard. A frozen shard rejects the request, and the caller
+// retries on its successors. They inherit any barrier that was raised before the freeze.
 //
-// Under partial replication the completed epoch is recorded, so that a node that restarts, or that has not used a shard
-// since, need not reach them all.
+// Under partial replication, it then records the epoch in the system shard. A node that has restarted, or has not used
+// some shard lately, can then skip contacting every shard.
 func (r *routing) raiseEpochBarriers(ctx context.Context, s *auth.State) error {
 	if s.Epoch <= r.system.State().Fenced {
 		return nil
@@ -67,7 +67,7 @@ func (r *routing) raiseEpochBarriers(ctx context.Context, s *auth.State) error {
 	return nil
 }
 
-// raiseEpochBarrier returns when a shard has an auth epoch barrier of at least f's.
+// raiseEpochBarrier raises a shard's auth epoch barrier to at least f.Epoch, and waits until this node's reads see it.
 func raiseEpochBarrier(ctx context.Context, d dataShard, f shard.Fence) error {
 	if d.Fence().Epoch >= f.Epoch {
 		return nil
@@ -75,7 +75,8 @@ func raiseEpochBarrier(ctx context.Context, d dataShard, f shard.Fence) error {
 	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Raise(ctx, f) })
 }
 
-// knownUsers is Users without raising the barriers, so requests authorized against older users may still succeed.
+// knownUsers returns the users and roles that this node knows. Unlike Users, it does not raise the auth epoch barriers,
+// so requests authorized against older permissions may still succeed.
 func (r *Router) knownUsers() *auth.State {
 	if s := r.system.State().Auth; s != nil {
 		return s
@@ -98,9 +99,9 @@ func (r *Router) ProveUsers(ctx context.Context, users *auth.State) error {
 	return confirmErr
 }
 
-// ProveAuthDisabled confirms with a leader that a state with auth disabled is current, and returns ErrOutdated if it is not.
-// If no leader responds within about an election timeout, it checks only the local barriers and proved is false. A cluster
-// without auth must keep serving the calls that need no quorum.
+// ProveAuthDisabled confirms with a leader that users, in which auth is disabled, is current, and otherwise returns
+// ErrOutdated. If no leader responds within about an election timeout, it checks only the local auth epoch barriers and
+// sets proved to false, because a cluster without auth must keep serving the calls that need no quorum.
 func (r *Router) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
 	limited, cancel := context.WithTimeout(ctx, cmp.Or(r.election*5/4, r.timeout))
 	defer cancel()
@@ -150,8 +151,9 @@ func (r *Router) ChangeUsers(ctx context.Context, req *pb.InternalRaftRequest) e
 // ErrShardDown is returned for a change of users or roles while a shard has no leader. Nothing was changed.
 var ErrShardDown = errors.New("router: users and roles cannot change while a shard has no leader")
 
-// mayChangeUsers confirms the leader of every shard, if they can fail or have failed independently. No node serves
-// under new users until all shards have the new auth epoch barrier, so one that is down would stop the others.
+// mayChangeUsers rejects an auth change while a shard is down. No node serves requests after the change until every
+// shard has the new auth epoch barrier, so one unavailable shard would stop all others. Under full replication, shards
+// normally fail together, so the check runs only if some, but not all, lack a leader.
 func (r *routing) mayChangeUsers(ctx context.Context) error {
 	if down := len(r.Leaderless()); !r.partialCluster() && (down == 0 || down == len(r.shards)) {
 		return nil
@@ -174,7 +176,7 @@ type access struct {
 	id    auth.Identity
 }
 
-// access returns the identity in ctx, with the result of Users.
+// access returns the caller's identity from ctx, with the users and roles against which to authorize it.
 func (r *Router) access(ctx context.Context) (access, error) {
 	users, err := r.Users(ctx)
 	return access{users: users, id: auth.From(ctx)}, err
@@ -210,8 +212,8 @@ func (a access) refused(err error) error {
 	}
 }
 
-// stillValid checks, after a read of d, that the authorization was not outdated. As in etcd, a read also fails if the
-// token has any other auth revision, even a later one.
+// stillValid checks, after a read of d, that the caller's authorization is still current. As in etcd, the read also
+// fails if the token's auth revision differs from that of a.users, even if the token's is newer.
 func (a access) stillValid(d dataShard) error {
 	if d.Fence().Epoch > a.users.Epoch {
 		return ErrOutdated
@@ -241,8 +243,8 @@ func (a access) current() error {
 	return nil
 }
 
-// everyKey checks the caller's permission for every key on d that is attached to a lease, or to any lease for 0. For
-// one lease, right must be the permission to write.
+// everyKey runs the permission check, right, on each key of d that is attached to the lease, or to any lease if lease is
+// 0. For a single lease it may skip the keys that the caller can write, so right must then check write permission.
 func (a access) everyKey(ctx context.Context, d dataShard, lease int64, right func(auth.Identity, []byte, []byte) error) error {
 	var permitted keys.Set
 	if lease != 0 {

@@ -269,7 +269,7 @@ func (r *Router) awaitLed(ctx context.Context, reads []reading) error {
 	return nil
 }
 
-// closeUnresolved is closeAll for the shards that have not resolved rev. It returns errNoLeader if one has no leader.
+// closeUnresolved closes rev on the shards that have not resolved it. It returns errNoLeader if one of them has no leader.
 func (r *Router) closeUnresolved(ctx context.Context, reads []reading, rev int64) error {
 	var behind []reading
 	for _, read := range reads {
@@ -310,7 +310,6 @@ func (r *routing) open(ctx context.Context, reads []reading, rev, compacted int6
 	return l, nil
 }
 
-// close ends the view.
 func (l *view) close() {
 	for _, v := range l.views {
 		v.Close()

@@ -66,8 +66,8 @@ func (m *merger) run() (*pb.RangeResponse, error) {
 	return resp, nil
 }
 
-// add reads one shard's part, limited to what the merged response may need. A sorted request needs up to the limit from
-// each shard. One in key order needs the rest of the limit plus one key, because etcd includes that extra key when it
+// add reads as many keys from one shard's part as the merged response may need. For a sorted request, that is the full
+// limit. For a request in key order, it is the remaining limit plus one, because etcd includes one extra key when it
 // sorts by a target without a sort order.
 func (m *merger) add(p part) error {
 	sub := &pb.RangeRequest{
@@ -143,7 +143,7 @@ func (l *view) txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, er
 	return resp, nil
 }
 
-// branch is txn without the header's revision, which nested transactions omit.
+// branch runs a read-only transaction, but leaves the header's revision unset, as a nested transaction requires.
 func (l *view) branch(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	holds, err := l.compare(ctx, req.Compare)
 	if err != nil {

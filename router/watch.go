@@ -21,7 +21,7 @@ type WatchGroup struct {
 	r *Router
 	// stream is the client stream's flow control. It is set by Pace, and may be nil.
 	stream *delivery.Stream
-	// rt is the routing that the watchers were opened under. Its replacement wakes the group, until unfollow is called.
+	// rt is the routing under which the watchers were opened. A newer routing wakes the group; unfollow cancels that wake-up.
 	rt       *routing
 	unfollow func() bool
 	// wake is the channel of Ready. It buffers one signal.
@@ -115,7 +115,7 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	g.follow()
 	parts := g.partsOf(o)
 	now := max(g.r.shown.Load(), g.r.presentOf(parts))
-	// A watcher without a start revision begins after now, or later if its shards advance before they register it.
+	// A watcher without a start revision begins after this revision, or after a later one if its shards advance meanwhile.
 	o.After = now
 	compacted := g.r.system.State().Order.Compacted
 	o.Compacted = compacted
@@ -153,8 +153,8 @@ func (r *Router) presentOf(parts []part) int64 {
 	return now.Load()
 }
 
-// presentUnlessDown returns d's current revision. It does not query a remote shard whose leader has stopped reporting,
-// because the stream's other watchers would wait too.
+// presentUnlessDown returns d's current revision. For a remote shard whose leader has stopped reporting, it returns the
+// last known revision, because a query could block and stall the stream's other watchers.
 func (r *Router) presentUnlessDown(d dataShard) int64 {
 	if d.replica() == nil && !hasLeader(d) {
 		if report, ok := r.reports.Shard(d.ShardID()); ok && time.Since(report.At) > 2*reports.Interval {
@@ -306,7 +306,7 @@ func (g *WatchGroup) noteProgress(rev int64, ok, later bool) (int64, bool, bool)
 
 // progress computes the minimum progress of some watchers.
 type progress struct {
-	// target is the lowest revision that may be reported.
+	// target is the lowest revision that the progress notification may carry.
 	target int64
 	// rev is the minimum so far, or -1 before the first watcher.
 	rev int64
@@ -316,17 +316,18 @@ type progress struct {
 
 func (g *WatchGroup) progress() *progress { return &progress{target: g.r.shown.Load(), rev: -1} }
 
-// add lowers p.rev to the progress of a feed's watchers, which the callback returns. It sets p.later instead if their shard
-// has not resolved p.target, or key locks may delay them. It returns false if they lack progress for another reason.
+// add lowers p.rev to the revision that a feed's watchers have reached, according to the callback. If the shard has not
+// resolved p.target, or key locks may be delaying the watchers, it postpones the notification (p.later). It returns
+// false if the callback fails for any other reason.
 func (p *progress) add(f *feed, of func() (rev int64, ok bool)) bool {
 	if !f.await(p.target) {
 		p.later = true
 		return true
 	}
-	// Read the progress only now, because events up to the target could arrive until it was resolved.
+	// Read the progress after the target is resolved, because until then more events at or below the target could arrive.
 	rev, ok := of()
 	if !ok && f.group.Held() {
-		p.later = true // the key locks may be released without any event for these watchers
+		p.later = true // retry when the key locks change, which may produce no event for these watchers
 		return true
 	}
 	if ok && (p.rev < 0 || rev < p.rev) {
@@ -335,14 +336,14 @@ func (p *progress) add(f *feed, of func() (rev int64, ok bool)) bool {
 	return ok
 }
 
-// shared adds watchers of one shard.
+// shared adds the progress of single-shard watchers, which share the feed f.
 func (p *progress) shared(f *feed, of func() (rev int64, ok bool)) {
 	if !p.add(f, of) {
 		p.never = true
 	}
 }
 
-// merged adds a watcher of several shards. Its buffered and unpolled events must be delivered first.
+// merged adds the progress of a watcher of several shards. If the watcher has undelivered events, the notification is postponed.
 func (p *progress) merged(m *mergedWatcher) {
 	if m.ended || m.future(p.target) {
 		p.never = true
@@ -377,7 +378,7 @@ func (f *feed) await(rev int64) bool {
 	return false
 }
 
-// want asks to close rev, unless the shard has resolved it.
+// want asks the shard's leader to close rev, without waiting. It does nothing if rev is already resolved.
 func (f *feed) want(rev int64) {
 	if f.d.Resolved() < rev {
 		f.d.want(rev)

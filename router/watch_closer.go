@@ -89,7 +89,7 @@ func (c *revisionCloser) want(d *localShard, rev int64) {
 	c.wantLocked(d, rev)
 }
 
-// wantLocked is want; c.mu must be held.
+// wantLocked requests, without waiting, that rev be closed on d. c.mu must be held.
 func (c *revisionCloser) wantLocked(d *localShard, rev int64) {
 	if !c.running && c.r.running.run(c.run) != nil {
 		return // the router is closed
@@ -221,7 +221,7 @@ func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 	shard.PromiseEach(ctx, a.rev, replicas, func(replica *shard.Data, _ uint64, err error) {
 		d := of[replica]
 		if err == nil {
-			// Closing normally raises the store's resolved revision itself, but not if the shard was frozen at the time.
+			// Raise the resolved revision explicitly, because PromiseEach does not do so for a frozen shard.
 			d.Resolve(a.rev)
 			c.finish(d, nil)
 			return
@@ -252,7 +252,7 @@ func (c *revisionCloser) closeRemote(ctx context.Context, node uint64, a *closeB
 	}
 	indexes, err := c.r.leaders.Promise(ctx, node, a.rev, ids)
 	if err != nil {
-		return nil // send retries each shard individually
+		return nil // the caller then retries each shard individually
 	}
 	return indexes
 }

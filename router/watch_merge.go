@@ -15,8 +15,8 @@ type mergedWatcher struct {
 	subWatchers []*subWatcher
 	// start is the requested start revision, or 0 to start after the watcher's creation.
 	start int64
-	// after is the last delivered revision, or the creation revision if start is 0. Events up to it are dropped.
-	// Sub-watchers that were opened before the others can have such events.
+	// Events at or below revision after are dropped. It is the last delivered revision, or initially the watcher's creation
+	// revision if start is 0. Sub-watchers open one by one, so the first ones can receive events from before the creation.
 	after int64
 	// ended is set once the watcher is closed or compacted.
 	ended bool
@@ -43,8 +43,8 @@ const (
 	maxMergedBytes = 1 << 20
 )
 
-// newMerged starts a watcher of several shards, and returns the highest revision at which a sub-watcher was registered.
-// Without a start revision the watcher begins after that one, so that no sub-watcher needs history.
+// newMerged starts a watcher of several shards. rev is the highest revision at which a sub-watcher was registered. A
+// watcher without a start revision begins after rev, so that no sub-watcher needs to read history.
 func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from cursors) (m *mergedWatcher, rev int64) {
 	m = &mergedWatcher{id: id, g: g, start: o.Start}
 	for _, p := range parts {
@@ -219,7 +219,7 @@ func (m *mergedWatcher) await() bool {
 		case !waits:
 			waits = !p.feed.await(newest)
 		default:
-			// An earlier shard will wake the group, so only ask this one to close the revision. It may be done by then.
+			// The group already waits for another shard. Have this one close the revision meanwhile, without a second wake-up.
 			p.feed.want(newest)
 		}
 	}

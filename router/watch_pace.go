@@ -38,16 +38,16 @@ func (p *subWatcher) buffer(events []*mvccpb.Event) {
 	}
 }
 
-// shed discards large buffers while the stream exceeds its share of memory, by reopening their sub-watchers. It runs
-// only after a delivery, so the watcher always advances. Other sub-watchers stay open, because their queued events and
-// pinned history may lie below a compaction.
+// shed frees memory while the stream exceeds its share: it drops large buffers, and reopens their sub-watchers to reread
+// the events from history. It runs only after a delivery, so the watcher always advances. It does not reopen the other
+// sub-watchers, which could lose queued events or pinned history below a compaction.
 func (m *mergedWatcher) shed() {
 	g := m.g
 	for _, p := range m.subWatchers {
 		if p.charged <= delivery.SmallBytes || g.stream.Admit(0) {
 			continue
 		}
-		// History has no previous values for the events at the compaction revision itself.
+		// Reopen only above the compaction revision. Events read from history at that revision would lack their PrevKv.
 		if from := p.buffered[0].Kv.ModRevision; from > max(p.feed.d.Compacted(), g.r.system.State().Order.Compacted) {
 			p.feed.group.Close()
 			p.buffer(nil)

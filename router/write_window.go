@@ -20,8 +20,8 @@ const (
 	fullQueuePause = 20 * time.Millisecond
 )
 
-// inTurn runs one attempt at some writes, when their client has room in this gateway's window for the shard.
-// While the turn lasts, it retries if other gateways have filled the leader's queue.
+// inTurn waits until the client has room in this gateway's write window for the shard, and then calls write. If other
+// gateways have filled the leader's queue, it retries for up to maxTurn.
 func (r *Router) inTurn(ctx context.Context, shardID uint64, writes int, write func() error) error {
 	turn, err := r.budgets.Writes.Of(shardID).Acquire(ctx, int64(writes))
 	if err != nil {
