@@ -64,7 +64,7 @@ func (b backend) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64
 			return nil
 		}
 		defer owner.replica().slowRenewals.startIfExpired(ctx)
-		if errors.Join(r.leaseErrors(ctx, contract.Grouped, a, ids)...) != nil {
+		if errors.Join(r.leaseErrors(ctx, leaseCheck{access: a, mode: contract.Grouped}, ids...)...) != nil {
 			return nil
 		}
 	}

@@ -184,7 +184,7 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64, admit contract.Ad
 	if err != nil {
 		return nil, err
 	}
-	if err := r.mayRenew(ctx, a, d, id, admit); err != nil {
+	if err := r.mayRenew(ctx, a, id, admit); err != nil {
 		return nil, err
 	}
 	resp := &pb.LeaseKeepAliveResponse{Header: r.header(), ID: id}
@@ -224,7 +224,7 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := r.mayRenew(ctx, a, d, id, nil); err != nil {
+	if err := r.mayRenew(ctx, a, id, nil); err != nil {
 		return 0, nil, err
 	}
 	var ahead shard.Ahead

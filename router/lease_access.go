@@ -1,108 +1,111 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
+	"sync"
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// leaseCheck is a check of the caller's permission for every key of a lease.
+// leaseCheck is a check of the caller's permission to write every key of some leases.
 type leaseCheck struct {
-	// owner is the shard that owns the lease id.
-	owner dataShard
-	id    int64
-	right func(id auth.Identity, key, end []byte) error
-	// scope, if set, narrows the check's read barriers. admit, if set, is called before a wait for other shards.
+	access
+
+	mode contract.Mode
+	// scope, if set, narrows the read barriers. admit, if set, is called before a wait for shards other than the lease's owner.
 	scope *contract.Scope
 	admit contract.AdmitFunc
 }
 
 // mayRenew checks the caller's permission to write every key of a lease.
-func (r *routing) mayRenew(ctx context.Context, a access, owner dataShard, id int64, admit contract.AdmitFunc) error {
+func (r *routing) mayRenew(ctx context.Context, a access, id int64, admit contract.AdmitFunc) error {
 	if !a.users.Enabled {
 		return r.stillValidOnAll(a)
 	}
 	writable, all := a.users.Writable(a.id)
-	c := leaseCheck{owner: owner, id: id, right: a.users.Write, admit: admit, scope: &contract.Scope{Lease: id, Restricted: !all, Writable: writable}}
-	if err := r.everyKey(ctx, a, c); !errors.Is(err, auth.ErrPermissionDenied) {
-		return err
+	c := leaseCheck{access: a, admit: admit, scope: &contract.Scope{Lease: id, Restricted: !all, Writable: writable}}
+	err := r.leaseErrors(ctx, c, id)[0]
+	if errors.Is(err, auth.ErrPermissionDenied) {
+		// Recheck with full read barriers: a scoped one may have missed the deletion of the forbidden key.
+		c.scope = nil
+		err = r.leaseErrors(ctx, c, id)[0]
 	}
-	// Recheck with full read barriers: a scoped one may have missed the deletion of the forbidden key.
-	c.scope = nil
-	return r.everyKey(ctx, a, c)
+	return cmp.Or(err, r.stillValidOnAll(a))
 }
 
-// everyKey checks the caller's permission for every key, on any shard, that was attached to a lease before the call. It
-// also confirms that the users and roles are current.
-func (r *routing) everyKey(ctx context.Context, a access, c leaseCheck) error {
-	if err := r.confirmScope(ctx, c.owner, c.scope); err != nil {
-		return err
-	}
-	if a.users.Admin(a.id) != nil {
-		if err := r.everyKeyOf(ctx, a, c); err != nil {
-			return err
+// leaseErrors checks the keys that were attached to some leases before the call, and returns an error or nil for each lease.
+// The leases share one read barrier per shard: first of their owning shards, and then of their registered shards.
+func (r *routing) leaseErrors(ctx context.Context, c leaseCheck, ids ...int64) []error {
+	errs, owners, holders := make([]error, len(ids)), make([]dataShard, len(ids)), make([][]dataShard, len(ids))
+	for i, id := range ids {
+		if owners[i], errs[i] = r.lease(id); errs[i] != nil {
+			return slices.Repeat(errs[i:i+1], len(ids))
 		}
 	}
-	return r.stillValidOnAll(a)
+	barriers := make(map[dataShard]*error)
+	r.confirmEach(ctx, c, owners, barriers)
+	for i, id := range ids {
+		if errs[i] = *barriers[owners[i]]; errs[i] == nil {
+			holders[i], errs[i] = r.shardsToCheck(ctx, c, owners[i], id)
+		}
+	}
+	r.confirmEach(ctx, c, slices.Concat(holders...), barriers)
+	for i, id := range ids {
+		for _, d := range holders[i] {
+			if errs[i] = cmp.Or(errs[i], *barriers[d]); errs[i] == nil {
+				errs[i] = c.everyKey(ctx, d, id, c.users.Write)
+			}
+		}
+	}
+	return errs
 }
 
-// shardsToCheck returns the shards on which a lease may have keys that the caller has no permission for. It requires a
-// read barrier of the owning shard.
-func (r *routing) shardsToCheck(ctx context.Context, a access, c leaseCheck) ([]dataShard, error) {
-	if c.id == 0 {
-		return nil, nil // no lease has ID 0, which everyKey takes to mean all leases
+// shardsToCheck returns the shards on which a lease may have keys that the caller may not write. It requires a read
+// barrier of the owning shard.
+func (r *routing) shardsToCheck(ctx context.Context, c leaseCheck, owner dataShard, id int64) ([]dataShard, error) {
+	if id == 0 || c.users.Admin(c.id) == nil { // no lease has ID 0, which everyKey takes to mean all leases
+		return nil, nil
 	}
-	owned, err := c.owner.ownedLease(ctx, c.id, c.scope)
+	owned, err := owner.ownedLease(ctx, id, c.scope)
 	if err != nil {
 		return nil, err
 	}
-	holders, err := r.leaseShards(c.owner, owned.registered)
-	return slices.DeleteFunc(holders, func(d dataShard) bool { return a.covers(d, c.right) }), err
-}
-
-// everyKeyOf is everyKey after the read barrier of the owning shard.
-func (r *routing) everyKeyOf(ctx context.Context, a access, c leaseCheck) error {
-	holders, err := r.shardsToCheck(ctx, a, c)
-	if err != nil {
-		return err
-	}
-	if err := r.confirmOthers(ctx, c, holders); err != nil {
-		return err
-	}
+	holders, err := r.leaseShards(owner, owned.registered)
+	holders = slices.DeleteFunc(holders, func(d dataShard) bool { return c.covers(d, c.users.Write) })
+	needed := []uint64{owner.ShardID()}
 	for _, d := range holders {
-		if err := a.everyKey(ctx, d, c.id, c.right); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// confirmOthers passes read barriers on the shards that may have keys of a lease, except its owner.
-func (r *routing) confirmOthers(ctx context.Context, c leaseCheck, holders []dataShard) error {
-	needed := []uint64{c.owner.ShardID()}
-	for _, d := range holders {
-		if d != c.owner {
+		if d != owner {
 			needed = append(needed, d.ShardID())
 		}
 	}
-	if len(needed) == 1 {
-		return nil
+	if err == nil && c.admit != nil && len(needed) > 1 {
+		err = c.admit(needed)
 	}
-	if c.admit != nil {
-		if err := c.admit(needed); err != nil {
-			return err
+	if err != nil {
+		return nil, err
+	}
+	return holders, nil
+}
+
+// confirmEach runs concurrent read barriers of the shards that are not in results yet, and adds their results.
+func (r *routing) confirmEach(ctx context.Context, c leaseCheck, shards []dataShard, results map[dataShard]*error) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for i, d := range shards {
+		if results[d] != nil {
+			continue
+		}
+		err := new(error)
+		if results[d] = err; i < len(shards)-1 {
+			running.Go(func() { *err = r.confirmFor(ctx, c, d) })
+		} else {
+			*err = r.confirmFor(ctx, c, d)
 		}
 	}
-	g, ctx := errgroup.WithContext(ctx)
-	for _, id := range needed[1:] {
-		g.Go(func() error { return r.confirmScope(ctx, r.shards[id], c.scope) })
-	}
-	return g.Wait()
 }
 
 // mayListKeys checks the caller's permission to read the keys of a lease, which must have been listed before the call.

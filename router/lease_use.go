@@ -1,15 +1,12 @@
 package router
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -65,7 +62,7 @@ func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []
 	errs := slices.Repeat([]error{contract.ForLease}, len(ids))
 	// Quota-exempt writes, such as lock releases, are declined instead of waiting for the check of another call's lease.
 	if mode == contract.Single || b.Quota != contract.BeyondQuota {
-		errs = r.leaseErrors(ctx, mode, commands[0].access, ids)
+		errs = r.leaseErrors(ctx, leaseCheck{access: commands[0].access, mode: mode}, ids...)
 	}
 	return slices.DeleteFunc(commands, func(c command) bool {
 		for _, id := range c.leases {
@@ -85,56 +82,10 @@ func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...i
 	return w.Err
 }
 
-// leaseErrors returns nil for each lease that had, before the call, only keys that the caller may write. The leases share
-// one read barrier of each shard: first of their owners, and then of the shards that those have registered.
-func (r *routing) leaseErrors(ctx context.Context, mode contract.Mode, a access, ids []int64) []error {
-	right := func(id auth.Identity, key, end []byte) error {
-		if a.users.Write(id, key, end) != nil {
-			return a.users.Refusal(id)
-		}
-		return nil
-	}
-	errs, owners, others := make([]error, len(ids)), make([]dataShard, len(ids)), make([][]dataShard, len(ids))
-	for i, id := range ids {
-		if owners[i], errs[i] = r.lease(id); errs[i] != nil {
-			return slices.Repeat(errs[i:i+1], len(ids))
-		}
-	}
-	passed := make(map[dataShard]*error)
-	r.confirmEach(ctx, mode, owners, passed)
-	for i, id := range ids {
-		if errs[i] = *passed[owners[i]]; errs[i] == nil {
-			others[i], errs[i] = r.shardsToCheck(ctx, a, leaseCheck{owner: owners[i], id: id, right: right})
-		}
-	}
-	r.confirmEach(ctx, mode, slices.Concat(others...), passed)
-	for i, id := range ids {
-		for _, d := range others[i] {
-			if errs[i] = cmp.Or(errs[i], *passed[d]); errs[i] == nil {
-				errs[i] = a.everyKey(ctx, d, id, right)
-			}
-		}
-	}
-	return errs
-}
-
-// confirmEach runs concurrent read barriers of the shards that are not in results yet, and adds their results.
-func (r *routing) confirmEach(ctx context.Context, mode contract.Mode, shards []dataShard, results map[dataShard]*error) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	for _, d := range shards {
-		if results[d] == nil {
-			err := new(error)
-			results[d] = err
-			running.Go(func() { *err = r.confirmFor(ctx, mode, d) })
-		}
-	}
-}
-
-// confirmFor is confirm, but declines instead of delaying a group for long.
-func (r *routing) confirmFor(ctx context.Context, mode contract.Mode, d dataShard) error {
-	if mode == contract.Single {
-		return r.confirm(ctx, d)
+// confirmFor passes a read barrier for a lease check. For a group, it declines if the shard is slow or remote.
+func (r *routing) confirmFor(ctx context.Context, c leaseCheck, d dataShard) error {
+	if c.mode == contract.Single {
+		return r.confirmScope(ctx, d, c.scope)
 	}
 	// Without a local replica, each lease would take round trips of its own.
 	if d.replica() == nil || !d.led() || d.replica().slowBarriers.active() {
