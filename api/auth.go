@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -24,6 +25,7 @@ type authService struct {
 	cost      int
 	passwords *passwordWork
 	log       *slog.Logger
+	times     requestTimes
 }
 
 var _ pb.AuthServer = (*authService)(nil)
@@ -37,7 +39,9 @@ func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*p
 			return nil, err
 		}
 		r.Header = &pb.RequestHeader{Username: id.User, AuthRevision: id.Revision}
-		if err := s.users.ChangeUsers(ctx, r); err != nil {
+		began := time.Now()
+		err := s.users.ChangeUsers(ctx, r)
+		if s.times.since(began, changeOf(r), err); err != nil {
 			return nil, err
 		}
 		return s.headers.current(), nil
@@ -104,7 +108,7 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 			}
 			return nil, toStatus(err)
 		}
-		token, err := s.tokens.Issue(ctx, r.GetName(), revision, s.users.Login)
+		token, err := s.tokens.Issue(ctx, r.GetName(), revision, s.timedLogin)
 		if err != nil {
 			return nil, toStatus(err)
 		}

@@ -49,12 +49,8 @@ func (s lockStore) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAlive
 
 // LeaseRenewAhead renews a lease without a read barrier (see contract.Reader). Both the renewal and the returned read
 // function authenticate the caller.
-func (s lockStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
-	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
-) {
-	passed, err := checked(ctx, s.lease.gate, needUser, func(ctx context.Context) (
-		read func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
-	) {
+func (s lockStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
+	passed, err := checked(ctx, s.lease.gate, needUser, func(ctx context.Context) (read contract.RangeFunc, err error) {
 		ttl, read, err = s.kv.store.LeaseRenewAhead(ctx, id, key)
 		return read, err
 	})

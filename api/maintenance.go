@@ -43,6 +43,7 @@ type maintenanceService struct {
 	hashes  *budget.Budget
 	// quota is the storage quota in bytes that Status reports, negative for none.
 	quota int64
+	times requestTimes
 }
 
 var _ pb.MaintenanceServer = (*maintenanceService)(nil)
@@ -103,11 +104,15 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 		}
 	case pb.AlarmRequest_ACTIVATE:
 		if r.GetAlarm() != pb.AlarmType_NONE {
+			began := time.Now()
 			alarms, err = s.cluster.RaiseAlarm(ctx, r.GetMemberID(), r.GetAlarm())
+			s.times.since(began, "Alarm", err)
 		}
 	case pb.AlarmRequest_DEACTIVATE:
 		if r.GetAlarm() != pb.AlarmType_NONE {
+			began := time.Now()
 			alarms, err = s.cluster.ClearAlarm(ctx, r.GetMemberID(), r.GetAlarm())
+			s.times.since(began, "Alarm", err)
 		}
 	default:
 		err = errUnknownMethod

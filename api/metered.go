@@ -12,18 +12,13 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// meteredStore wraps the backend and charges every read to the memory budget, through a budget.Meter. It embeds
-// nothing, so a new method of the store does not compile until it is handled here.
+// meteredStore wraps the backend. It charges every read to the memory budget, through a budget.Meter, and records
+// latencies. It embeds nothing, so a new method of the store does not compile until it is handled here.
 type meteredStore struct {
 	store   contract.Store
 	leases  contract.Leases
 	budgets *budget.Set
-}
-
-// meterReads wraps the backend's store and leases in a meteredStore.
-func meterReads(c *Config) {
-	m := &meteredStore{store: c.Backend.Store, leases: c.Backend.Leases, budgets: c.Budgets}
-	c.Backend.Store, c.Backend.Leases = m, m
+	times   requestTimes
 }
 
 // metered calls the store, and again if the call had to wait for memory. If the result becomes a client's response,
@@ -52,7 +47,7 @@ func metered[Request, Response any](
 // Read is metered. If a page of lock entries (contract.Entries) is too large for the budget, it retries with a lower limit.
 func (m *meteredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
 	for {
-		resp, err := metered(ctx, m, m.store.Read, q)
+		resp, err := metered(ctx, m, m.timedRead, q)
 		if q.Filter != contract.Entries || !errors.Is(err, budget.ErrTooLarge) || q.Range.GetLimit() <= 1 {
 			return resp, err
 		}
@@ -62,9 +57,7 @@ func (m *meteredStore) Read(ctx context.Context, q contract.Query) (*pb.RangeRes
 }
 
 // LeaseRenewAhead forwards the renewal, and charges the returned read function to the memory budget.
-func (m *meteredStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
-	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
-) {
+func (m *meteredStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
 	ttl, read, err := m.store.LeaseRenewAhead(ctx, id, key)
 	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 		return metered(ctx, m, read, r)
@@ -79,11 +72,11 @@ func (m *meteredStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxB
 // Write is metered if a response can contain keys.
 func (m *meteredStore) Write(ctx context.Context, b contract.Batch) {
 	if !slices.ContainsFunc(b.Writes, mayReturnKeys) {
-		m.store.Write(ctx, b)
+		m.timedWrite(ctx, b)
 		return
 	}
 	_, err := metered(ctx, m, func(ctx context.Context, b contract.Batch) (*struct{}, error) {
-		m.store.Write(ctx, b)
+		m.timedWrite(ctx, b)
 		return nil, b.TakeErr()
 	}, b)
 	b.Fail(err)
@@ -112,39 +105,39 @@ func (m *meteredStore) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest
 	return metered(ctx, m, m.leases.LeaseLeases, r)
 }
 
-// BatchShard reads no keys.
+// BatchShard is not metered, because it reads no keys.
 func (m *meteredStore) BatchShard(key []byte) (uint64, bool) { return m.store.BatchShard(key) }
 
-// Compact returns no keys.
+// Compact is not metered, because it returns no keys.
 func (m *meteredStore) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	return m.store.Compact(ctx, r)
+	return timed(ctx, m.times, "Compaction", r, m.store.Compact)
 }
 
-// LeaseGrant returns no keys.
+// LeaseGrant is not metered, because it returns no keys.
 func (m *meteredStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return m.leases.LeaseGrant(ctx, r)
+	return timed(ctx, m.times, "LeaseGrant", r, m.leases.LeaseGrant)
 }
 
-// LeaseRevoke returns no keys.
+// LeaseRevoke is not metered, because it returns no keys.
 func (m *meteredStore) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	return m.leases.LeaseRevoke(ctx, r)
+	return timed(ctx, m.times, "LeaseRevoke", r, m.leases.LeaseRevoke)
 }
 
-// LeaseRenew returns no keys.
+// LeaseRenew is not metered, because it returns no keys.
 func (m *meteredStore) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	return m.leases.LeaseRenew(ctx, id, admit)
 }
 
-// LeaseRenewBatch returns no keys.
+// LeaseRenewBatch is not metered, because it returns no keys.
 func (m *meteredStore) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64) {
 	return m.leases.LeaseRenewBatch(ctx, ids)
 }
 
-// LeaseNear reads no keys.
+// LeaseNear is not metered, because it reads no keys.
 func (m *meteredStore) LeaseNear(key []byte) int64 { return m.store.LeaseNear(key) }
 
-// Divided reads no keys.
+// Divided is not metered, because it reads no keys.
 func (m *meteredStore) Divided(key, end []byte) bool { return m.store.Divided(key, end) }
 
-// KnowsDataLeader reads no keys.
+// KnowsDataLeader is not metered, because it reads no keys.
 func (m *meteredStore) KnowsDataLeader() bool { return m.leases.KnowsDataLeader() }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -38,6 +39,7 @@ type admission struct {
 	budgets *budget.Set
 	tenants *tenant.Enforcer
 	log     *slog.Logger
+	times   requestTimes
 }
 
 func (a *admission) fits(cost int) bool { return a.quota < 0 || a.size()+int64(cost) < a.quota }
@@ -59,7 +61,9 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 	if a.fits(cost) {
 		return nil
 	}
-	if _, err := a.cluster.RaiseAlarm(ctx, a.cluster.MemberID(), pb.AlarmType_NOSPACE); err != nil {
+	began := time.Now()
+	_, err := a.cluster.RaiseAlarm(ctx, a.cluster.MemberID(), pb.AlarmType_NOSPACE)
+	if a.times.since(began, "Alarm", err); err != nil {
 		a.log.LogAttrs(ctx, slog.LevelWarn, "cannot raise the alarm",
 			slog.String("alarm", pb.AlarmType_NOSPACE.String()), slog.Any("error", err))
 	}

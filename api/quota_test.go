@@ -36,7 +36,7 @@ func TestCost(t *testing.T) {
 // it.
 func TestReserveBoundary(t *testing.T) {
 	n := newNode(t)
-	a := &admission{cluster: adaptCluster(n), size: func() int64 { return 700 }, quota: 1000, log: slog.New(slog.DiscardHandler)}
+	a := &admission{times: newRequestTimes(), cluster: adaptCluster(n), size: func() int64 { return 700 }, quota: 1000, log: slog.New(slog.DiscardHandler)}
 	if err := a.reserve(t.Context(), contract.Single, 299); err != nil {
 		t.Errorf("below the quota: %v", err)
 	}

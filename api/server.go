@@ -104,8 +104,8 @@ func NewServer(c Config) (*Server, error) {
 		conns:       newConnections(c.Budgets),
 		http:        make(map[Traffic]*http.Server),
 	}
-	s.times.measure(&s.config.Backend)
-	meterReads(&s.config)
+	store := &meteredStore{store: c.Backend.Store, leases: c.Backend.Leases, budgets: c.Budgets, times: s.times}
+	s.config.Backend.Store, s.config.Backend.Leases = store, store
 	metrics, err := newGRPCMetrics(c.Metrics, c.ExtensiveMetrics)
 	if err != nil {
 		return nil, fmt.Errorf("register gRPC metrics: %w", err)

@@ -41,7 +41,7 @@ func (s *Server) services() *services {
 		minLeaseTTL:     c.shortestLease(),
 	}
 	admit := &admission{
-		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log,
+		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
 	}
 	gate := &gate{users: b.Users, tokens: c.Tokens, certificates: c.CertificateUsers, log: s.log}
 	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate}
@@ -66,11 +66,11 @@ func (s *Server) services() *services {
 		cluster: &clusterService{cluster: b.Cluster, headers: h, gate: gate},
 		auth: &authService{
 			users: b.Users, tokens: c.Tokens, gate: gate, headers: h, rules: ru, cost: c.BcryptCost, log: s.log,
-			passwords: &s.passwords,
+			passwords: &s.passwords, times: s.times,
 		},
 		maintenance: &maintenanceService{
 			node: b.Maintenance, cluster: b.Cluster, headers: h, gate: gate, metrics: s.maintenance, quota: c.QuotaBytes,
-			hashes: c.Budgets.Hashes,
+			hashes: c.Budgets.Hashes, times: s.times,
 		},
 		health: s.health,
 		gate:   gate,

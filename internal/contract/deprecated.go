@@ -69,9 +69,9 @@ type AdaptedStore struct {
 	peeker ReleasedPeeker
 }
 
-// AdaptStore adapts a released store. If that has no lock commands, ApplyLock returns lockcmd.Unsupported.
+// AdaptStore adapts a released store. If that has no lock commands, Write reports them as lockcmd.Unsupported.
 func AdaptStore(store ReleasedStore, peeker ReleasedPeeker) AdaptedStore {
-	return AdaptedStore{store, Optional[ReleasedCommands](store, noCommands{store.Range}), peeker}
+	return AdaptedStore{store, Optional[ReleasedCommands](store, nil), peeker}
 }
 
 // Read calls the released method that serves the query.
@@ -81,12 +81,13 @@ func (a AdaptedStore) Read(ctx context.Context, q Query) (*pb.RangeResponse, err
 		return p.PeekQueue(ctx, q.Range, q.MinRevision)
 	case q.Consistency == Peek:
 		return a.peeker.Peek(ctx, q.Range, q.MinRevision)
+	case q.Consistency == InShard && q.Filter != Queue:
+		return a.RangeInShard(Carry(ctx, q.Scope), q.Range)
+	case a.ReleasedCommands == nil: // Range serves the remaining queries too
 	case q.Consistency == Hint:
 		return a.RangeLocal(ctx, q.Range)
-	case q.Consistency == InShard && q.Filter == Queue:
-		return a.RangeQueueInShard(Carry(ctx, q.Scope), q.Range)
 	case q.Consistency == InShard:
-		return a.RangeInShard(Carry(ctx, q.Scope), q.Range)
+		return a.RangeQueueInShard(Carry(ctx, q.Scope), q.Range)
 	case q.Filter == Queue:
 		return a.RangeQueue(ctx, q.Range)
 	case q.Filter == Entries:
@@ -104,39 +105,21 @@ func (a AdaptedStore) Write(ctx context.Context, b Batch) {
 		case *pb.TxnRequest:
 			w.Finish(a.Txn(ctx, r))
 		case *lockcmd.Command:
-			w.Finish(a.ApplyLock(ctx, r))
+			if a.ReleasedCommands == nil {
+				w.Result = &lockcmd.Result{Status: lockcmd.Unsupported}
+			} else {
+				w.Finish(a.ApplyLock(ctx, r))
+			}
 		}
 	}
 }
 
-type noCommands struct{ read RangeFunc }
-
-// ApplyLock returns Unsupported.
-func (noCommands) ApplyLock(context.Context, *lockcmd.Command) (*lockcmd.Result, error) {
-	return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
-}
-
-// LeaseNear returns an ID of any shard.
-func (noCommands) LeaseNear([]byte) int64 { return lockcmd.DrawLease(0, math.MaxUint64) }
-
-// RangeEntries is Range.
-func (s noCommands) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.read(ctx, r)
-}
-
-// RangeQueue is Range.
-func (s noCommands) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.read(ctx, r)
-}
-
-// RangeQueueInShard is Range.
-func (s noCommands) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.read(ctx, r)
-}
-
-// RangeLocal is Range.
-func (s noCommands) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.read(ctx, r)
+// LeaseNear returns an ID of any shard if the store has no lock commands.
+func (a AdaptedStore) LeaseNear(key []byte) int64 {
+	if a.ReleasedCommands == nil {
+		return lockcmd.DrawLease(0, math.MaxUint64)
+	}
+	return a.ReleasedCommands.LeaseNear(key)
 }
 
 // AdaptWatchers adapts an api.WatchGroup or lock.Watchers.

@@ -35,9 +35,7 @@ func (s guardedStore) Read(ctx context.Context, q contract.Query) (*pb.RangeResp
 }
 
 // LeaseRenewAhead renews a lease, and reads keys later, unless what this node holds may be wrong.
-func (s guardedStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
-	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
-) {
+func (s guardedStore) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
 	ttl, passed, err := s.store.LeaseRenewAhead(ctx, id, key)
 	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 		if err := s.node.trusted(ctx, contract.Single, false); err != nil {
