@@ -39,14 +39,15 @@ func (a acks) withoutDuplicates(messages []raftpb.Message) []raftpb.Message {
 	})
 }
 
-// maxHeartbeatResponses bounds the heartbeat responses that one message batch delivers per shard. Those with and
-// without a ReadIndex are counted separately. A follower that keeps up sends fewer.
+// maxHeartbeatResponses is how many heartbeat responses per shard are kept from one incoming message batch. Responses
+// to a ReadIndex and plain responses each have this limit. A follower that keeps up stays below it.
 const maxHeartbeatResponses = 4
 
-// withoutStaleHeartbeats returns one host's messages with only the newest heartbeat responses of each shard.
+// withoutStaleHeartbeats drops all but each shard's newest heartbeat responses from one host's messages. That loses no
+// ReadIndex, because the response to a later one also confirms the earlier ones.
 //
 // After a pause, a follower responds to thousands of queued heartbeats. For each response, dragonboat's leader can read
-// the missing entries from disk again, which blocks the shard for seconds. A barrier's response also confirms earlier barriers.
+// the missing entries from disk again, which blocks the shard for seconds.
 func withoutStaleHeartbeats(messages []raftpb.Message) []raftpb.Message {
 	if len(messages) <= maxHeartbeatResponses {
 		return messages

@@ -2,12 +2,12 @@ package raft
 
 // Activity tells a reader which shards may have changed recently. See docs/design/revisions.md#reads-of-quiet-shards.
 type Activity struct {
-	// Floor is the highest allocated revision that may change any shard, not only the one that requested it.
+	// Floor is the highest revision allocated to a write that may span shards. Every shard counts as changed up to it.
 	Floor int64
-	// Last has the highest revision allocated to each shard, at its ID modulo the length. Shards that share a slot
-	// only seem busier than they are.
+	// Last holds the highest revision allocated to each shard, indexed by shard ID modulo 64. A collision is safe: it only
+	// makes a quiet shard look recently changed.
 	Last [64]int64
-	// SystemIndex is at least the highest log index of the system shard that any node had applied when the oracle request began.
+	// SystemIndex is a read index for the system shard: no node had applied a later entry when the oracle request began.
 	SystemIndex uint64
 }
 

@@ -5,16 +5,15 @@ import (
 	"time"
 )
 
-// An announcing command (Proposal.Announces), such as the Prepare of a cross-shard transaction, normally takes no
-// revision. Its transaction requests one after the command has applied, so that revision exceeds all earlier
-// allocations. The command only carries a lower bound for it: the highest revision that the leader has used or closed.
+// An announcing command (Proposal.Announces), such as the Prepare of a cross-shard transaction, normally takes no revision.
+// The transaction requests its commit revision after the command has applied, so the commit revision exceeds all earlier
+// allocations. The command carries only a lower bound: the highest revision that the leader has used or closed.
 //
-//   - Once the command is in a batch, Promise waits for it as if it had the next revision. Another node may apply it,
-//     and the transaction may commit, before the leader has applied it.
-//   - The oracle must already have recorded the leader's term, which it does when it allocates revisions. Otherwise it
-//     could still confirm a deposed leader (promise_each.go), which could close the transaction's revision, because
-//     another shard requests that one. So until the oracle's first response in a term, an announcing command does
-//     request a revision.
+//   - Once the command is in a batch, Promise treats it as a write at the next revision and waits for it. The
+//     transaction may commit before the leader has applied the command, because a follower can apply it first.
+//   - Until the oracle's first response in a term, the command does request a revision, to make the oracle record the
+//     term. The request for the commit revision cannot do that, because it comes from another shard. Without the
+//     record, the oracle could confirm a deposed leader (promise_each.go) and so let it close the commit revision.
 //   - Announcing commands need a turn (turns.go), unless they join a batch that their shard sends anyway, or another
 //     shard's batch in the same Raft step (gather.go).
 
@@ -26,8 +25,8 @@ func (c *call) revisionCount() int {
 	return c.Numbers
 }
 
-// announcesLocked reports whether announcing commands need a turn of their own. They do not if they can join a pending batch
-// with revisions. An unreachable oracle delays that batch, but their senders need the oracle next anyway. r.mu must be held.
+// announcesLocked reports whether the queued announcing commands need their own turn, because there is no pending batch with
+// revisions to join. Joining makes them wait for the oracle, but their transactions need the oracle next anyway. r.mu must be held.
 func (r *Replica) announcesLocked(now time.Time) bool {
 	return r.serving != 0 && !r.paused && len(r.announcing) > 0 && r.announced == nil &&
 		len(r.oracleRequests)+len(r.ready) == 0 && !r.needsRevisionsLocked(now)

@@ -6,17 +6,17 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// backlog is a contiguous run of a leader's entries for one follower, of which a prefix has been sent. A leader
-// only appends to its log, so Replicate messages of one term can be joined and split at any index.
+// backlog is a contiguous range of a leader's entries for one follower, of which a prefix has been sent. A leader only
+// appends to its log, so Replicate messages of one term can be joined and split at any index.
 type backlog struct {
-	// unsent is a valid Replicate message with the rest of the run. It owns its slice of entries.
+	// unsent is a valid Replicate message that holds the entries not yet sent. Its slice of entries is not shared.
 	unsent raftpb.Message
 	// bytes is the size of the unsent entries.
 	bytes int
-	// start is the index before the run's first entry.
+	// start is the log index just before the backlog's first entry, sent or not.
 	start uint64
-	// rejections counts the messages that the follower had rejected when the backlog began. A further rejection means that
-	// it may lack entries that were already sent.
+	// rejections is the follower's count of rejected messages when the backlog was created. If the count rises, the
+	// follower may have missed entries that were already sent.
 	rejections uint64
 }
 
@@ -26,10 +26,11 @@ func newBacklog(m raftpb.Message, rejections uint64) *backlog {
 	return &backlog{unsent: m, start: m.LogIndex, rejections: rejections}
 }
 
-// end returns the index of the run's last entry.
+// end returns the log index of the backlog's last entry.
 func (b *backlog) end() uint64 { return b.unsent.LogIndex + uint64(len(b.unsent.Entries)) }
 
-// add appends the entries of m that are new, until they reach limit bytes. m.LogIndex must be within the run.
+// add appends the entries of m that the backlog lacks, stopping once it has added limit bytes. m must leave no gap:
+// m.LogIndex must be between b.start and b.end().
 func (b *backlog) add(m *raftpb.Message, limit int) {
 	b.unsent.Commit = max(b.unsent.Commit, m.Commit)
 	fresh := m.Entries[min(b.end()-m.LogIndex, uint64(len(m.Entries))):]

@@ -16,9 +16,9 @@ type Proposal struct {
 	Numbers int
 	// CrossShard says that other shards may also apply changes at these revisions.
 	CrossShard bool
-	// Announces, set instead of Numbers, says that the sender requests a revision after the command has applied. The
-	// command carries a lower bound for it: the highest revision used or closed so far. Promise treats the command as a
-	// write at the next revision.
+	// Announces marks a command, such as a Prepare, whose transaction gets its revision only after the command has applied.
+	// Numbers must be 0. The command carries a lower bound instead: the highest revision used or closed so far. Promise
+	// treats the command as a write at the next revision.
 	Announces bool
 	// Follows orders a command that takes no revision: it enters the log after all commands to which this leader has
 	// assigned revisions up to Follows. 0 allows any position.
@@ -38,9 +38,9 @@ type Proposal struct {
 type Priority uint8
 
 const (
-	// Internal is for the server's own commands, such as expiry. They have room when all others are refused.
+	// Internal is for the server's own commands, such as lease expiry. It has the highest queue limit.
 	Internal Priority = iota
-	// Release is for a client's releases, cancellations and revocations. They have room when ordinary commands are refused.
+	// Release is for a client's lock releases, cancellations and revocations. Its queue limit is higher than Ordinary's.
 	Release
 	// Ordinary is for a client's other commands.
 	Ordinary

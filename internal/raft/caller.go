@@ -8,14 +8,14 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-// The pause between two attempts of a call grows by an eighth, between these bounds. A leadership transfer thus adds
-// little latency, and the calls that pile up during an outage take little CPU.
+// The pause between retries grows by an eighth each time, from minRetryPause to maxRetryPause. Short early pauses add
+// little latency to a leadership transfer. Long later ones save CPU when calls pile up during an outage.
 const minRetryPause, maxRetryPause = 2 * time.Millisecond, 50 * time.Millisecond
 
 // Caller sends requests to a shard's leader, whose interface is L, and retries them. Only the gateway may use it,
 // because no other node may retry a client's request. Each attempt proposes a new command.
 type Caller[L any] struct {
-	// Replica is the local replica. Here handles the requests while that replica serves as leader.
+	// Replica is the local replica. The Here field is the handler for requests while that replica serves as leader.
 	Replica *Replica
 	Here    L
 	// Elsewhere returns the remote leader that this node knows, or false. It is nil if there are no other nodes.

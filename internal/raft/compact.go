@@ -21,12 +21,12 @@ const (
 	// A replica compacts its log every snapshotEntries entries, and keeps the last keptEntries applied ones.
 	snapshotEntries = 20_000
 	keptEntries     = 5_000
-	// maxLogBytes is the size of a host's log that triggers compaction; a quarter of it stays. On a
-	// small disk the size is one part in logShare.
+	// A host's log is compacted when it exceeds maxLogBytes or 1/logShare of the disk, whichever is less. Compaction keeps
+	// a quarter of that size.
 	maxLogBytes, logShare = 128 << 20, 16
-	// A leader postpones compaction for followers until the log reaches maxKeptBytes, or one part in keptShare of the disk.
+	// A leader postpones compaction for a lagging follower until the log reaches maxKeptBytes or 1/keptShare of the disk.
 	maxKeptBytes, keptShare = 2 << 30, 8
-	// segmentsPerLog is the number of files that a log has when compaction is due.
+	// segmentsPerLog sets the size of a log segment file: the log size that triggers compaction, divided by this number.
 	segmentsPerLog = 8
 	// compactTimeout bounds a log compaction, which includes flushing the state.
 	compactTimeout = time.Minute
@@ -84,7 +84,7 @@ func (c *HostConfig) logBytes() uint64 {
 	return min(maxLogBytes, cmp.Or(c.DiskBytes/logShare, maxLogBytes))
 }
 
-// keptBytes is the size of the log up to which leaders wait for followers.
+// keptBytes returns the log size below which a leader postpones compaction for a lagging follower.
 func (c *HostConfig) keptBytes() uint64 {
 	return min(maxKeptBytes, cmp.Or(c.KeptBytes, c.DiskBytes/keptShare, maxKeptBytes))
 }
@@ -102,7 +102,7 @@ func (r *Replica) proposeNoop() {
 	term, led := r.applied.term, r.known.ReplicaID != 0
 	r.mu.Unlock()
 	if led && term != 0 {
-		_, _ = r.nh.Propose(r.session, appendBegin(nil, term), r.host.attemptTimeout()) // callers retry
+		_, _ = r.nh.Propose(r.session, appendBegin(nil, term), r.host.attemptTimeout()) // best effort: callers retry
 	}
 }
 

@@ -34,8 +34,8 @@ func (r *Replica) Confirm(ctx context.Context) error {
 	return err
 }
 
-// confirmOnce runs one confirmation round on behalf of concurrent Confirm calls. Two rounds may overlap, so that a call
-// that arrives while the first waits for an fsync joins the next Raft step instead of the one after.
+// confirmOnce runs one leadership confirmation on behalf of concurrent Confirm calls. Two rounds may overlap. A new
+// call can then join the next Raft step, even if the previous round is still waiting for an fsync.
 func (r *Replica) confirmOnce(context.Context, struct{}) (none struct{}, err error) {
 	began := time.Now()
 	since := r.host.since.Load()

@@ -79,7 +79,7 @@ func (h *Host) checkReplica(r *Replica) (loaded bool, err error) {
 	}
 	h.durable.opened(r.shardID, end)
 	r.snapshotIndex.Store(end.snapshot.Index)
-	// Dragonboat neither reads nor drops the entries before the snapshot that it starts with.
+	// Remove the entries that the snapshot covers. After a restart, dragonboat neither reads nor removes them.
 	if err := h.logs.RemoveEntriesTo(r.shardID, r.replicaID, end.snapshot.Index); err != nil {
 		return false, err
 	}

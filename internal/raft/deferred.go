@@ -18,8 +18,8 @@ const (
 	// BehindOthers defers a command that matters only after a later one, such as joining a lock queue behind the holder.
 	// The later command often follows the result of an in-flight batch, so the delay is a few batch latencies.
 	BehindOthers
-	// Unawaited defers a command that no client waits for, by a few batch latencies or until Hurry is called. The replica
-	// defers fewer such commands each time that one finds no entry to share or is hurried.
+	// Unawaited is for a command that no client waits for. It is deferred for a few batch latencies, or until Hurry is called.
+	// The replica backs off from deferring whenever such a command is hurried or ends up in an entry without other commands.
 	Unawaited
 )
 
@@ -29,13 +29,13 @@ const (
 	deferBatches    = 4
 	maxDeferDelay   = 10 * time.Millisecond
 	minBehindOthers = 2 * time.Millisecond
-	// maxMisses caps the backoff: after a useless deferral, up to 2^maxMisses Unawaited commands are not deferred.
+	// maxMisses caps the backoff: after a deferral that saved no entry, at most 2^maxMisses Unawaited commands skip deferral.
 	maxMisses = 6
 )
 
 // deferBackoff suspends the deferral of Unawaited commands while it saves no entries. It is protected by the replica's mu.
 type deferBackoff struct {
-	// misses counts consecutive useless deferrals. skip is how many of the next commands are not deferred.
+	// misses counts consecutive deferrals that saved no entry. skip is how many upcoming commands are proposed without deferral.
 	misses, skip int
 }
 
@@ -86,8 +86,8 @@ func dueIn(queue []*call, now time.Time) time.Duration {
 	return max(0, first.Sub(now))
 }
 
-// deferTimerLocked starts a timer for the next deadline of a deferred call. It ignores queues that are empty or already
-// due, and returns a nil channel if no other is left. r.mu must be held.
+// deferTimerLocked starts a timer for the next deadline of a deferred call. Queues that are already due do not count.
+// The channel is nil if there is no deadline to wait for. r.mu must be held.
 func (r *Replica) deferTimerLocked(now time.Time) (over <-chan time.Time, stop func() bool) {
 	next := dueIn(r.queue, now)
 	if in := dueIn(r.needRevisions, now); next <= 0 || in > 0 && in < next {
@@ -118,14 +118,14 @@ func (r *Replica) Hurry() {
 	r.proposeLocked()
 }
 
-// miss records a useless deferral, and doubles the backoff.
+// miss records a deferral that saved no entry, and doubles the backoff.
 func (u *deferBackoff) miss() {
 	u.misses = min(u.misses+1, maxMisses)
 	u.skip = 1 << u.misses
 }
 
-// recordPiggybackLocked updates the backoff by whether deferred Unawaited commands share a batch with others.
-// r.mu must be held.
+// recordPiggybackLocked records whether deferral paid off for a batch. It resets the backoff if deferred Unawaited
+// commands share the batch with other commands, and raises it if they are alone. r.mu must be held.
 func (r *Replica) recordPiggybackLocked(batch []*call) {
 	waited := func(c *call) bool { return c.unawaited() }
 	switch {

@@ -9,9 +9,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Demote takes one step towards demoting another voter, which must run with ReplicaConfig.Demotable. The first call
-// records the intent by removing the voter's next, unused Raft ID. The second removes its current one. Members then
-// lists the replica as Demoted, and the caller must call AddNonVoting.
+// Demote performs the next of two steps that demote another voter, which must run with ReplicaConfig.Demotable. The
+// first call records the intent in the membership, by marking the voter's next, unused Raft ID as removed. The second
+// call removes the current Raft ID. Members then lists the replica as Demoted, and the caller must call AddNonVoting.
 func (r *Replica) Demote(ctx context.Context, replicaID, version uint64) error {
 	m := r.members.Load()
 	if m == nil || m.ConfigChangeID != version {
@@ -32,8 +32,8 @@ func (r *Replica) Demote(ctx context.Context, replicaID, version uint64) error {
 	})
 }
 
-// commitLimits keeps demoted voters from learning that their removal has committed. Dragonboat would stop them, and
-// if the leader then failed, the voters that had not learned of it could lack a quorum.
+// commitLimits caps the commit index sent to a demoted voter, to hide that its removal has committed. Otherwise dragonboat
+// would stop the replica. If the leader then failed, voters that still use the old membership could lack a quorum.
 type commitLimits struct {
 	used atomic.Bool
 
@@ -69,8 +69,8 @@ func (c *commitLimits) apply(messages []raftpb.Message) {
 	}
 }
 
-// restartAs restarts dragonboat's replica under a later Raft ID. It keeps the current ID if a received snapshot has
-// yet to be loaded, because each ID has its own snapshot directory. The caller retries then, and after an error.
+// restartAs restarts dragonboat's replica under a later Raft ID. It keeps the current ID if a received snapshot has yet
+// to be loaded, because each ID has its own snapshot directory. The caller must retry in that case, and after an error.
 func (r *Replica) restartAs(raftID uint64) error {
 	r.intake.accept(0)
 	if err := r.unload(); err != nil {

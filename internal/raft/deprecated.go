@@ -2,7 +2,7 @@ package raft
 
 import "github.com/cockroachdb/pebble/v2"
 
-// startRun returns StartRun, or adapts the Machine of a program that was written against a release without that field.
+// startRun returns c.StartRun, or an adapter for Machine.Apply if it is nil, as in programs that predate the field.
 func (c ReplicaConfig) startRun() StartRun {
 	if c.StartRun != nil {
 		return c.StartRun

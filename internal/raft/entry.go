@@ -37,12 +37,12 @@ type CommandID struct {
 // Kind says what a command's payload is. Each machine has its own kinds.
 type Kind uint8
 
-// Command is one replicated instruction. The payload belongs to the command;
-// while it is being applied it is valid only until Apply returns.
+// Command is one replicated instruction for the state machine. During apply, Payload aliases the Raft entry, so a
+// machine must copy any bytes that it keeps.
 type Command struct {
 	ID CommandID
-	// Number is the command's first revision, or 0 if it has none. With Proposal.Announces it is an exclusive lower bound
-	// for the revision that the sender requests later.
+	// Number is the command's first revision, or 0 if it has none. For an announcing command, it is an exclusive lower
+	// bound for the transaction's commit revision.
 	Number int64
 	// Compacted is the cluster's compaction revision when the batch got its revisions; the shard's own may lag. It is -1
 	// before the first compaction, and in a batch that got no revisions from the oracle.

@@ -19,7 +19,7 @@ const errDiskAdvice = "check the disk that holds the data directory and its free
 // diskError adds errDiskAdvice to an error.
 type diskError struct{ err error }
 
-// Error returns the failure and the advice.
+// Error returns the underlying error's text, followed by advice for the operator.
 func (e *diskError) Error() string { return e.err.Error() + "; " + errDiskAdvice }
 
 // Unwrap returns the failure.
@@ -30,7 +30,8 @@ func diskFailed(doing string, err error) error {
 	return fmt.Errorf("%s: %w", doing, &diskError{err})
 }
 
-// withDiskAdvice adds the advice to a system call's error that lacks it, as those of dragonboat's snapshot files do.
+// withDiskAdvice adds errDiskAdvice to a system call error, unless it is already there. Errors from dragonboat's
+// snapshot files arrive without it.
 func withDiskAdvice(err error) error {
 	if !errors.As(err, new(syscall.Errno)) || errors.As(err, new(*diskError)) {
 		return err

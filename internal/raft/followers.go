@@ -68,7 +68,7 @@ func (f *followers) note(b *raftpb.MessageBatch) {
 	}
 }
 
-// of returns a follower's progress, and whether its last response was in term and from raftID or a later generation.
+// of returns a follower's progress. The bool is false if the progress is missing, or is from another term or an earlier Raft ID.
 func (f *followers) of(shardID, raftID, term uint64) (follower, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -76,8 +76,8 @@ func (f *followers) of(shardID, raftID, term uint64) (follower, bool) {
 	return h, ok && h.term == term && h.raftID/generation >= raftID/generation
 }
 
-// keptGaps is how long a follower may be silent before log compaction ignores it, in units of followers.gap: five election
-// timeouts. A snapshot that saturates a link delays the follower's responses, and a compaction would then require another.
+// Log compaction stops waiting for a follower after keptGaps*followers.gap of silence, which is five election timeouts. The limit
+// is long because a snapshot transfer can delay the follower's responses, and compacting then would force a second snapshot.
 const keptGaps = 10
 
 // slowest returns the lowest index acknowledged by the replicas of a shard that respond in a term.
@@ -110,9 +110,8 @@ func (r *Replica) Follows(replicaID uint64) (match uint64, ok bool) {
 	return match, ok && time.Since(f.at) <= r.host.inbox.followers.gap
 }
 
-// AppliedInTerm returns the applied index if the state includes an entry of the latest leader's
-// term, for which it waits briefly, and otherwise 0. An index alone does not show that a replica
-// follows the leader: its log may have diverged.
+// AppliedInTerm waits briefly for this replica to apply an entry of the latest leader's term, and returns the applied index,
+// or 0 on timeout. The term check shows that the replica follows that leader: an index alone could come from a diverged log.
 func (r *Replica) AppliedInTerm(ctx context.Context) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, r.host.electionTimeout()/2)
 	defer cancel()
@@ -125,8 +124,8 @@ func (r *Replica) AppliedInTerm(ctx context.Context) uint64 {
 // maxLag is how many entries a replica may lag and still count as caught up.
 const maxLag = 500
 
-// CaughtUp reports whether a replica's acknowledged or applied index is within maxLag of mine, the leader's applied
-// index. Index 0 never counts, however short the log is: the replica may be waiting for a snapshot that never arrives.
+// CaughtUp reports whether a follower's index (acknowledged or applied) is within maxLag of the leader's applied index, mine.
+// A follower at index 0 is never caught up, even on a short log: it may be waiting for a snapshot that never arrives.
 func CaughtUp(index, mine uint64) bool { return index > 0 && index+maxLag >= mine }
 
 // Followed is the part of a leader's Replica that Live uses.

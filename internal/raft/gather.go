@@ -13,12 +13,13 @@ type gatherer struct {
 	yield func()
 
 	mu sync.Mutex
-	// gathered are the functions that wait, and done is closed when these have run; protected by mu.
+	// gathered holds the functions waiting to run. done is closed after they have run. Both are protected by mu.
 	gathered []func()
 	done     chan struct{}
 }
 
-// run returns after fn has run. The first caller yields, and then runs all functions added meanwhile. fn must not block.
+// run runs fn back to back with the functions of concurrent callers, and waits for it. The first caller yields the
+// processor so that others can join, and then runs all the functions. fn must not block.
 func (g *gatherer) run(fn func()) {
 	g.mu.Lock()
 	first := len(g.gathered) == 0
@@ -43,7 +44,7 @@ func (g *gatherer) run(fn func()) {
 	}
 }
 
-// gathering reports whether a call of run would now join functions that are already waiting.
+// gathering reports whether any functions are waiting to run, so that a new one would join them.
 func (g *gatherer) gathering() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -40,7 +40,8 @@ func latestIn[V any](byRaftID map[uint64]V, replicaID uint64) (raftID uint64) {
 	return raftID
 }
 
-// raftIDIn returns the Raft ID that a replica has in a group, was removed with, or is to be added with. m may be nil.
+// raftIDIn returns a replica's Raft ID in membership m, which may be nil. For a removed replica, that is its last Raft
+// ID. For a new or demoted replica, it is the Raft ID under which to add it.
 func raftIDIn(m *dragonboat.Membership, replicaID uint64) uint64 {
 	if m == nil {
 		return replicaID
@@ -75,12 +76,12 @@ func membersOf(m *dragonboat.Membership) Members {
 // records are stored per Raft ID, so RemoveNodeData for a later Raft ID deletes nothing else.
 type sharedLog struct{ raftio.ILogDB }
 
-// SaveRaftState saves under the replica IDs.
+// SaveRaftState saves the updates after translating their Raft IDs to replica IDs.
 func (l sharedLog) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	return l.ILogDB.SaveRaftState(withReplicaIDs(updates), worker)
 }
 
-// SaveSnapshots saves under the replica IDs.
+// SaveSnapshots saves snapshot records after translating their Raft IDs to replica IDs.
 func (l sharedLog) SaveSnapshots(updates []raftpb.Update) error {
 	return l.ILogDB.SaveSnapshots(withReplicaIDs(updates))
 }
@@ -108,7 +109,7 @@ func (l sharedLog) RemoveEntriesTo(shardID, raftID, index uint64) error {
 func withReplicaIDs(updates []raftpb.Update) []raftpb.Update {
 	for i := range updates {
 		if id := updates[i].ReplicaID; id >= generation {
-			updates = slices.Clone(updates) // dragonboat still uses them
+			updates = slices.Clone(updates) // copy first: dragonboat still uses the original slice
 			updates[i].ReplicaID = replicaOf(id)
 		}
 	}

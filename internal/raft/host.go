@@ -105,7 +105,7 @@ type Host struct {
 	pacing  pacing
 	// commitLimits caps the commit index sent to the replicas that this host has demoted.
 	commitLimits commitLimits
-	// origin and sequence make command ids.
+	// origin is the random part of this host's CommandIDs, and sequence is their counter.
 	origin   uint64
 	sequence atomic.Uint64
 	// since is the oracle's epoch as of its last response to Prove (promise_each.go), or nil.
@@ -199,8 +199,8 @@ func prepareLog(cfg HostConfig) error {
 	return nameHost(fs, dir, name)
 }
 
-// applyWorkers is the least number of goroutines that apply. Shards whose IDs are equal modulo that number share
-// one, and so wait for each other's expensive commands.
+// applyWorkers is the minimum number of goroutines that apply entries. A shard's worker is its ID modulo the number of
+// workers, so an expensive command delays the other shards on that worker.
 const applyWorkers = 8
 
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
@@ -248,7 +248,7 @@ func logConfig(shards uint64) config.LogDBConfig {
 // DB returns the Pebble that keeps the state of the replicas.
 func (h *Host) DB() *pebble.DB { return h.cfg.DB }
 
-// JournalMarker returns HostConfig.MarkJournal, which may be nil.
+// JournalMarker returns the function that marks the data directory as able to hold a journal (HostConfig.MarkJournal), or nil.
 func (h *Host) JournalMarker() func() error { return h.cfg.MarkJournal }
 
 // Log returns HostConfig.Log.
@@ -273,7 +273,7 @@ type ReplicaConfig struct {
 	Demotable bool
 	// Machine applies the commands.
 	Machine Machine
-	// StartRun is called in place of Machine.Apply. If it is nil, Machine.Apply is adapted.
+	// StartRun starts each run of commands, and supports runs that overflow a Pebble batch. If it is nil, Machine.Apply is used.
 	StartRun StartRun
 	// Leads is notified when the replica starts and stops serving as leader; may be nil.
 	Leads Leadership
@@ -408,8 +408,8 @@ func (r *Replica) load(raftID uint64, members map[uint64]string, loaded bool) er
 
 // bootstrap says how a replica was created: as an initial member, or by joining.
 type bootstrap struct {
-	// joined says that the replica was added to an existing shard. It must then always start as a non-voter: it may replay
-	// the entry that added it as one, which dragonboat rejects on a voter. It still votes once it has been promoted.
+	// joined says that the replica was added to an existing shard. Such a replica always starts as a non-voter, because
+	// dragonboat does not let a voter replay the entry that added it as a non-voter. A promoted replica still gets its vote.
 	joined bool
 	// join and members are set only at the first start: join for a joining replica, members for an initial one.
 	join    bool
@@ -430,8 +430,8 @@ func (h *Host) bootstrapOf(shardID, raftID uint64, members map[uint64]string) (b
 	return bootstrap{members: maps.Clone(members)}, nil
 }
 
-// replica returns the running replica m. If there is none, it saves the leader report l for m's start and returns nil.
-// A late report for a shard's former replica thus never reaches its replacement.
+// replica returns the running replica that should receive leader report l. If m is not running, it saves l until m starts and
+// returns nil. It matches the replica ID too, so a late report for a removed replica never reaches its replacement.
 func (h *Host) replica(m member, l Leader) *Replica {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -22,8 +22,8 @@ const (
 	// times the duration of its transfer, whichever is longer.
 	deferPause  = time.Minute
 	deferFactor = 20
-	// A deferral ends when the snapshot fits with one part in blockMargin to spare, because files take whole
-	// blocks. Otherwise a transfer could fail at its last table and be requested again at once.
+	// A deferred snapshot counts as fitting only with 1/blockMargin of its size to spare, because files occupy whole disk
+	// blocks. Without the margin, a transfer could fail at its last table and be requested again at once.
 	blockMargin = 64
 )
 
@@ -32,22 +32,24 @@ type intake struct {
 	r     *Replica
 	files staging
 	log   *slog.Logger
-	// recorded is the Raft index of the received snapshot whose staged tables the replica must load at its start, or 0.
+	// recorded is the Raft index of a received snapshot that must still be loaded from its staged tables at startup, or 0.
 	recorded uint64
-	// busy says that there is a transfer or deferral for cleanUp to check, and cleaning that cleanUp is running.
+	// busy is set while there is a transfer or deferral for cleanUp to check. cleaning is set while cleanUp runs.
 	busy, cleaning atomic.Bool
-	// needed is the free space required by the last snapshot that did not fit. It is void once index neededFor has applied.
+	// needed is the free space, in bytes, required by the last snapshot that did not fit on disk. neededFor is the applied
+	// index at which the replica no longer needs that snapshot.
 	needed, neededFor atomic.Uint64
 
-	// turn protects the fields below. It is a channel because it is held during disk writes, which
-	// take fake time in simulations.
+	// turn is a lock that protects the fields below. It is held during disk writes, which sleep in simulations. So it is a
+	// channel: a goroutine blocked on a mutex would keep fake time from advancing.
 	turn chan struct{}
 	// raftID is the only Raft ID whose chunks are accepted.
 	raftID uint64
 	// current is the snapshot being received, or nil. staged are the complete ones whose receipts dragonboat has accepted.
 	current *transfer
 	staged  []*transfer
-	// expected is the size of the last snapshot that did not fit, until one is received.
+	// expected is how many bytes to reserve for the next transfer: the size of the last snapshot that did not fit, or 0
+	// after a success.
 	expected uint64
 	deferred *deferral
 	warned   time.Time
@@ -57,9 +59,9 @@ type intake struct {
 // deferral is a period in which the replica asks for no snapshot.
 type deferral struct {
 	until time.Time
-	// index is the applied index at which the snapshot is no longer needed.
+	// index ends the deferral once it has applied, because the replica has then caught up without the snapshot.
 	index uint64
-	// fits reports whether the deferral may end early; nil if it may not.
+	// fits reports whether the snapshot now fits on disk, which ends the deferral early. It is nil if space was not the problem.
 	fits func() bool
 }
 
@@ -119,15 +121,15 @@ func (in *intake) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 	return false
 }
 
-// begin starts a transfer, which replaces an incomplete one. It refuses a snapshot that is no newer
-// than a staged one, whose tables Raft may depend on.
+// begin starts a snapshot transfer, and abandons any incomplete one. It refuses a snapshot during a deferral, or if an
+// equal or newer snapshot is already staged, because Raft may depend on the staged tables.
 func (in *intake) begin(part raftpb.Chunk) bool {
 	if in.deferred != nil || slices.ContainsFunc(in.staged, func(t *transfer) bool { return t.first.Index >= part.Index }) {
 		return false
 	}
 	in.abandon()
 	cfg, prefix := &in.r.host.cfg, in.r.prefix
-	replaced, _ := cfg.DB.EstimateDiskUsage(prefix, keys.PrefixEnd(prefix)) // an unknown size is 0
+	replaced, _ := cfg.DB.EstimateDiskUsage(prefix, keys.PrefixEnd(prefix)) // on error, assume that loading frees no space
 	part.Data = nil
 	t := &transfer{first: part, began: time.Now(), tables: tableWriter{
 		files: in.files, format: cfg.DB.TableFormat(), claim: cfg.Budget.Claim(replaced), receipt: receipt{index: part.Index},
@@ -236,7 +238,7 @@ func (in *intake) cleanUp() {
 	if d := in.deferred; d != nil && (applied >= d.index || time.Now().After(d.until) || d.fits != nil && d.fits()) {
 		in.setDeferred(nil)
 	}
-	// Flush the state before deleting staged tables. Otherwise a restart could fall behind their snapshot and need them.
+	// Flush the state before deleting staged tables. Otherwise a crash could revert to an older state that still needs them.
 	for len(in.staged) > 0 && applied >= in.staged[0].first.OnDiskIndex && in.syncState() == nil {
 		in.discard(in.staged[0])
 		in.staged = slices.Delete(in.staged, 0, 1)

@@ -14,9 +14,9 @@ type Members struct {
 	Version uint64
 	// Voters and NonVoting (learners) map to the NodeHostIDs of the replicas' hosts.
 	Voters, NonVoting map[uint64]string
-	// Removed can never be members again.
+	// Removed holds the removed replicas, which can never be members again.
 	Removed map[uint64]struct{}
-	// Demoted have lost their vote, and receive nothing until AddNonVoting.
+	// Demoted holds the replicas that have lost their vote. They receive no entries until AddNonVoting adds them back.
 	Demoted map[uint64]bool
 }
 
@@ -49,7 +49,7 @@ func (r *Replica) Voters() (version uint64, voters map[uint64]string) {
 	return version, byReplica(voters)
 }
 
-// raftVoters is Voters by Raft ID.
+// raftVoters returns the applied membership's version, and the voters' NodeHostIDs keyed by Raft ID.
 func (r *Replica) raftVoters() (version uint64, voters map[uint64]string) {
 	info := r.nh.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true})
 	if info == nil {
@@ -86,7 +86,7 @@ func (r *Replica) Promote(ctx context.Context, replicaID uint64, host string, ve
 	})
 }
 
-// RemoveMember removes a replica for ever. After an unfinished demotion, that takes two calls.
+// RemoveMember removes a replica permanently. If the replica's demotion is unfinished, the caller must call it twice.
 func (r *Replica) RemoveMember(ctx context.Context, replicaID, version uint64) error {
 	return r.changeMembership(ctx, func(ctx context.Context) error {
 		return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, r.raftIDOf(replicaID), version)

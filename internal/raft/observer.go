@@ -17,7 +17,7 @@ type Observer interface {
 	SnapshotLoading(begun bool)
 }
 
-// unobserved is the observer of a host that has none.
+// unobserved is the no-op Observer.
 type unobserved struct{}
 
 var _ Observer = unobserved{}

@@ -31,8 +31,8 @@ type StoppedLog struct {
 	salvage bool
 }
 
-// OpenStoppedLog opens the log below the directory of a host. With salvage, neither it nor OpenOffline
-// refuses a log that is damaged or does not match the state.
+// OpenStoppedLog opens the log in a stopped host's directory. If salvage is set, it accepts a damaged log, and
+// OpenOffline accepts a log that does not match the state.
 func OpenStoppedLog(fs raftvfs.FS, dir string, salvage bool) (*StoppedLog, error) {
 	log, err := raftlog.Open(raftlog.Options{FS: fs, Dir: fs.PathJoin(dir, logDir), ReadOnly: true, Salvage: salvage})
 	if err != nil {
@@ -75,12 +75,12 @@ type Offline struct {
 	log     *raftlog.Log
 	report  func(shardID, done, total uint64) error
 	end     logEnd
-	// last is the position of the log's last entry, and applied how far the state was when it was opened.
+	// last is the position of the log's last entry. applied is the state's progress before the replay.
 	last    Position
 	applied progress
 	// begun says that Apply has started a new term.
 	begun bool
-	// damage says why the replica was salvaged, or is nil.
+	// damage is the log damage or mismatch that salvage mode tolerated, or nil.
 	damage error
 }
 
@@ -139,15 +139,16 @@ func (o *Offline) salvage() {
 	}
 	o.end.last = o.log.Contiguous(o.replica.shardID, o.replica.replicaID, ss.Index)
 	if o.end.last > ss.Index {
-		// Entries with a term below the state's are stale: they were overwritten, and their replacements are lost.
+		// Discard the remaining entries if they are unreadable or from a term before the state's. In the second case a later
+		// leader overwrote them, and the replacements are lost.
 		if next, err := o.read(ss.Index + 1); err != nil || next[0].Term < ss.Term {
 			o.end.last = ss.Index
 		}
 	}
 }
 
-// Damage returns the reason for which the replica was salvaged, or nil. A salvaged replica may lack entries
-// that it has acknowledged, and Voters may lack members.
+// Damage returns the log damage or mismatch that salvage mode tolerated, or nil. A damaged replica may lack entries
+// that it has acknowledged, and the result of Voters may be incomplete.
 func (o *Offline) Damage() error { return o.damage }
 
 // Replica returns a Replica for the shard's state machine to refer to. It never leads and has no peers.

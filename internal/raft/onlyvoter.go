@@ -38,8 +38,8 @@ func (r *Replica) leadAlone() {
 // onlyVoter reports whether this replica is its group's only voter.
 func (r *Replica) onlyVoter() bool { return r.isOnlyVoterIn(r.Voters()) }
 
-// isOnlyVoterIn reports whether this replica is the sole voter in an applied membership, and the log has no later
-// membership change. The applied membership can be outdated while the replica replays its log at startup.
+// isOnlyVoterIn reports whether this replica is the sole voter of the given membership. It returns false if the log has
+// a later membership change, which can happen while the replica replays its log at startup.
 func (r *Replica) isOnlyVoterIn(version uint64, voters map[uint64]string) bool {
 	_, votes := voters[r.replicaID]
 	return votes && len(voters) == 1 && !r.changesMembers(version)

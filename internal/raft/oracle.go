@@ -8,9 +8,9 @@ type Oracle interface {
 	// acknowledged before the call has a lower revision than those allocated. Errors are those of Replica.Confirm and the
 	// context's.
 	Ask(ctx context.Context, count int, by Leading) (Block, error)
-	// Prove confirms the leadership of several shards at once. proved[i] says that, at one moment during the call, no term
-	// later than that of claims[i] had received revisions for its shard. since is the oracle's current epoch; a claim with
-	// another epoch cannot be checked and fails. Errors are those of Ask.
+	// Prove confirms the leadership of several shards at once. proved[i] is true if, at some moment during the call, the
+	// oracle had allocated no revisions to a later leader of claims[i]'s shard. since is the oracle's current epoch. A
+	// claim from another epoch cannot be checked, and fails. Errors are those of Ask.
 	Prove(ctx context.Context, claims []Claim) (since Since, proved []bool, err error)
 }
 
@@ -22,14 +22,15 @@ type Block struct {
 	Newest int64
 	// Compacted is the cluster's compaction revision, or -1 before the first compaction.
 	Compacted int64
-	// Activity is as of Newest. It is nil if revisions were requested, or if it is unknown.
+	// Activity says which shards may have changed recently, up to revision Newest. It is nil if unknown, or if the request
+	// allocated revisions.
 	Activity *Activity
 }
 
 // Leading identifies a shard's leader by its term.
 type Leading struct {
 	ShardID, Term uint64
-	// Confined, in a request, says that its revisions will change no other shard.
+	// Confined tells the oracle that the requested revisions are for writes to this shard only.
 	Confined bool
 }
 
@@ -38,12 +39,12 @@ type Leading struct {
 type Since struct {
 	// Term is the oracle's Raft term.
 	Term uint64
-	// Unnamed counts the term's allocations whose request named no shard. Each starts a new epoch.
+	// Unnamed counts the term's allocations that the oracle could not attribute to a shard. Each starts a new epoch.
 	Unnamed uint64
 }
 
-// Claim states that a leader passed Confirm in a round that started after the oracle's epoch Since had begun. Any
-// successor was elected later still, so the oracle has recorded all of its requests if that epoch is still current.
+// Claim states that a shard's leader ran a successful Confirm after the oracle's epoch Since began. Any later leader
+// was elected after that. So while the epoch lasts, the oracle knows whether a later leader has received revisions.
 type Claim struct {
 	Leading
 

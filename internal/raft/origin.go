@@ -58,7 +58,8 @@ func (e *Expected) ID(i int) CommandID {
 	return CommandID{Origin: e.r.host.origin, Sequence: e.first + uint64(i)}
 }
 
-// Sent takes the leader's response for command i. That decides the outcome only if it says that the command will never apply.
+// Sent records the leader's response to forwarded command i. It fails the command if err means that it will never
+// apply. Otherwise the outcome comes from the local replica.
 func (e *Expected) Sent(i int, err error) {
 	if err != nil && !unknown(err) && e.r.takeExpected(e.ID(i)) != nil {
 		e.settle(i, Outcome{Err: err})

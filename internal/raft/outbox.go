@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// pieceBytes bounds the bytes of entries in one frame (a piece); the last entry may exceed it. At this size, a
-	// follower's receive queue reaches its byte limit and its message limit (receiveQueueLen) together.
+	// pieceBytes is the size at which entries are split into separate frames, called pieces. A piece's last entry may
+	// exceed it. The size is chosen so that receiveQueueLen pieces just reach the byte limit of a follower's receive queue.
 	pieceBytes = 256 << 10
-	// maxBacklogBytes bounds the unsent entries of one connection. Beyond it each follower may queue one piece.
+	// maxBacklogBytes bounds the bytes of unsent entries per connection. Each follower may still queue pieceBytes at the limit.
 	maxBacklogBytes = 128 << 20
 )
 
@@ -28,11 +28,11 @@ type outbox struct {
 
 	// turn is a FIFO lock that is held while a frame is built and sent. It protects the fields below.
 	turn chan struct{}
-	// backlogs has the entries queued for the remote host's replica of each shard, from the first message that had to wait.
+	// backlogs holds the queued entries by shard ID. A shard gets a backlog when one of its messages does not fit into a frame.
 	backlogs map[uint64]*backlog
-	// waiting lists the shards that may have unsent entries, in the order of their next pieces.
+	// waiting is the round-robin queue of the shards that may have unsent entries.
 	waiting []uint64
-	// draining says that drain runs.
+	// draining is set while a goroutine sends the backlogs.
 	draining bool
 	// err is the first failure, after which nothing is sent.
 	err error
@@ -66,8 +66,8 @@ func (o *outbox) send(batch raftpb.MessageBatch) error {
 	return o.err
 }
 
-// admitLocked reports whether m goes into a frame that has room bytes left, and removes its duplicate entries if so.
-// Otherwise m has been queued or dropped.
+// admitLocked reports whether to send m in the current frame, whose free space is room bytes. If so, it strips the
+// entries that were already sent from m. If not, it has queued or dropped m.
 func (o *outbox) admitLocked(m *raftpb.Message, room int) bool {
 	if b := o.backlogs[m.ShardID]; b != nil && m.Term > b.unsent.Term {
 		delete(o.backlogs, m.ShardID)
@@ -80,7 +80,7 @@ func (o *outbox) admitLocked(m *raftpb.Message, room int) bool {
 	switch {
 	case related && m.LogIndex <= b.end():
 	case related && b.bytes > 0:
-		return false // m would leave a gap, and the follower's rejection of it would discard the backlog
+		return false // drop m: the follower would reject the gap before it, and a rejection discards the backlog
 	case entryBytes(m.Entries) <= room:
 		delete(o.backlogs, m.ShardID)
 		return true
@@ -91,7 +91,7 @@ func (o *outbox) admitLocked(m *raftpb.Message, room int) bool {
 	}
 	b.add(m, max(maxBacklogBytes-o.queuedLocked(), pieceBytes-b.bytes))
 	if b.bytes <= room {
-		*m = b.take(b.bytes) // send it even if empty: the follower's response reveals lost entries
+		*m = b.take(b.bytes) // send m even without entries: the follower's response shows whether earlier ones were lost
 		return true
 	}
 	if !slices.Contains(o.waiting, m.ShardID) {
@@ -126,7 +126,7 @@ func (o *outbox) queuedLocked() (bytes int) {
 	return bytes
 }
 
-// drain sends one piece of each waiting shard in turn, until none is left.
+// drain sends the backlogs round-robin, one frame per shard at a time, until all are empty.
 func (o *outbox) drain(header raftpb.MessageBatch) {
 	for more := true; more; {
 		o.lock()

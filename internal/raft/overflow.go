@@ -14,11 +14,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// MaxBatchBytes is the Pebble batch size at which an OverflowingRun diverts records to its overflow, because a small
-// command can change any number of keys. It exceeds the size of the entries that dragonboat applies at once.
+// MaxBatchBytes is the Pebble batch size at which an OverflowingRun diverts further records to its overflow. A small
+// command can reach it by changing many keys. It is larger than the entries that dragonboat applies at once.
 const MaxBatchBytes = 96 << 20
 
-// overflowTableBytes is the uncompressed size of the tables that take the place of a batch.
+// overflowTableBytes is the uncompressed size of each SSTable written for a run that overflows its Pebble batch.
 const overflowTableBytes = 64 << 20
 
 // OverflowingRun is a Run whose changes may exceed the size of a Pebble batch.
@@ -43,8 +43,8 @@ type batchRun struct{ Run }
 // Overflow returns no records.
 func (batchRun) Overflow() iter.Seq2[[]byte, []byte] { return nil }
 
-// ingest commits a batch and its overflow atomically, as tables. The state stays a prefix of the log: every
-// batch of the replica has the progress key, so Pebble flushes the earlier ones before it adds the tables.
+// ingest commits a batch and its overflow atomically, by ingesting them as SSTables. The tables cannot become durable before
+// the replica's earlier batches: all contain the progress key, and Pebble flushes overlapping memtables before it ingests.
 func (s *stateMachine) ingest(b *pebble.Batch, overflow iter.Seq2[[]byte, []byte]) error {
 	batched, err := sortedRecords(b)
 	if err != nil {
@@ -57,11 +57,11 @@ func (s *stateMachine) ingest(b *pebble.Batch, overflow iter.Seq2[[]byte, []byte
 	tables := overflowTables{fs: fs, stem: fs.PathJoin(dir, fmt.Sprintf("overflow-%x", s.r.prefix)), format: s.db.TableFormat()}
 	err = tables.merge(batched, overflow)
 	if err = errors.Join(err, tables.closeTable()); err == nil {
-		err = s.db.Ingest(context.Background(), tables.paths) // removes the files
+		err = s.db.Ingest(context.Background(), tables.paths) // on success, Pebble removes the source files
 	}
 	if err != nil {
 		for _, path := range tables.paths {
-			_ = fs.Remove(path) // the node stops, and its next start empties the directory
+			_ = fs.Remove(path) // best effort: the node is about to stop, and empties TempDir at its next start
 		}
 	}
 	return err

@@ -21,7 +21,7 @@ const (
 // pacing keeps a snapshot that cannot be received from being sent in a loop. Rejecting each attempt
 // is not enough: after a failed transfer dragonboat pauses the messages of all shards to that host.
 type pacing struct {
-	// muting says that muted is not empty.
+	// muting is set while any shard is muted. It can be read without mu.
 	muting atomic.Bool
 
 	mu sync.Mutex

@@ -50,7 +50,7 @@ func (s *probes) end(p *probe) {
 	s.running.Add(-1)
 }
 
-// added returns outgoing messages with a probe for each heartbeat whose receiver has yet to echo one.
+// added appends probes to outgoing messages: one per heartbeat to a follower that has not yet echoed a pending probe.
 func (s *probes) added(messages []raftpb.Message) []raftpb.Message {
 	if s.running.Load() == 0 {
 		return messages
@@ -118,7 +118,8 @@ func (r *Replica) CommitBound(ctx context.Context) (index uint64, err error) {
 	return r.bounds.Get(ctx, struct{}{})
 }
 
-// LogBound returns the index that CommitBound would, but leaves confirming the leadership to the caller.
+// LogBound returns the higher of the last durable log index and the applied index. Once the caller has confirmed
+// leadership, it is equivalent to the result of CommitBound.
 func (r *Replica) LogBound() uint64 { return max(r.host.durable.lastIndex(r.shardID), r.Applied()) }
 
 func (r *Replica) commitBoundOnce(context.Context, struct{}) (index uint64, err error) {

@@ -59,7 +59,7 @@ func PromiseEach(ctx context.Context, rev int64, replicas []*Replica, answer fun
 	}
 }
 
-// claimed is an attempt to close a revision for all keys that waits for the oracle to confirm the leadership.
+// claimed is one shard's attempt to close a revision, at the point where the oracle must confirm the shard's leader.
 type claimed struct {
 	*Promised
 
@@ -87,8 +87,8 @@ func (r *Replica) claim(rev int64) *claimed {
 	return c
 }
 
-// finishLater completes attempts to close a revision in the background, so that they end even if the caller gives up, at the
-// latest when their replicas close. The channel is closed after all have ended, except those that wait for in-flight writes.
+// finishLater completes the attempts to close a revision in the background, so they outlive a caller that gives up. Closing a
+// replica ends its attempt. The channel is closed once every attempt has ended or only waits for in-flight writes.
 func finishLater(begun []*claimed) <-chan struct{} {
 	done := make(chan struct{})
 	err := begun[0].r.Go(func(ctx context.Context) {
@@ -104,8 +104,8 @@ func finishLater(begun []*claimed) <-chan struct{} {
 	return done
 }
 
-// finish has the oracle confirm the claims, and completes their attempts. An attempt that must wait for in-flight
-// writes continues in a goroutine of its own replica.
+// finish asks the oracle to confirm the leaders' claims, and then completes each attempt to close the revision. An
+// attempt that must wait for in-flight writes continues in the background.
 func finish(ctx context.Context, begun []*claimed) {
 	confirmed := confirmClaims(ctx, begun)
 	for i, c := range begun {

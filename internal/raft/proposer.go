@@ -58,7 +58,7 @@ type flight struct {
 	proposed time.Time
 }
 
-// leave releases the turns and wakes the waiters of the batch's groups. The replica's mu must be held.
+// leave releases the turn of each group in the batch, and wakes the group's waiters. The replica's mu must be held.
 func (f *flight) leave() {
 	for _, g := range f.groups {
 		g.leave()
@@ -118,8 +118,8 @@ func (r *Replica) SubmitLater(p Proposal, fill func() ([]byte, bool), settled fu
 // queuedLocked returns the number of calls that have not yet entered a batch or an oracle request.
 func (r *Replica) queuedLocked() int { return len(r.queue) + len(r.announcing) + len(r.needRevisions) }
 
-// fitsQueueLocked reports whether the queue has room for a payload. One of up to maxQueueBytes/maxQueue bytes always
-// fits, because the limit on the queue's length bounds their total. r.mu must be held.
+// fitsQueueLocked reports whether a payload fits within the queue's byte limit. Small payloads skip the check, because
+// the limit on the queue's length already bounds their total size. r.mu must be held.
 func (r *Replica) fitsQueueLocked(bytes int) bool {
 	if bytes <= maxQueueBytes/maxQueue {
 		return true
@@ -176,7 +176,7 @@ func (r *Replica) proposeLocked() {
 
 // proposer runs until no call is queued or in flight.
 func (r *Replica) proposer() {
-	var succeeded *flight // the last timed-out batch after which an empty batch was proposed to force its outcome
+	var succeeded *flight // the last batch in doubt for which an empty successor was proposed
 	for {
 		r.mu.Lock()
 		// All cases share one clock read. A deadline that passed between two reads would be neither due nor given a timer.
@@ -225,7 +225,7 @@ func (r *Replica) roomLocked(now time.Time) bool {
 	switch n := len(r.flight); {
 	case n == 0:
 		return true
-	case n >= maxFlight: // the empty successors of batches in doubt can exceed it
+	case n >= maxFlight: // n can exceed maxFlight, because empty successor batches ignore the limit
 		return false
 	}
 	last, took := r.flight[len(r.flight)-1], r.batchLatency
@@ -306,7 +306,8 @@ func (r *Replica) needsSuccessorLocked(term uint64) bool {
 	return last.term == term && last.inDoubt
 }
 
-// send proposes a batch without its abandoned and withdrawn calls. If wanted is set and no call is left, it proposes nothing.
+// send proposes a batch, leaving out abandoned and withdrawn calls. If no call remains, it proposes the batch only if
+// wanted is false, which marks a deliberately empty successor.
 func (r *Replica) send(f *flight, wanted bool) {
 	calls, body, hasRevisions := r.encode(f.calls)
 	r.Stall("batch")

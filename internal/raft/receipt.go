@@ -19,10 +19,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A receipt stands in for a received snapshot whose records are in staged tables. It is the magic,
-// the snapshot's index (8 bytes), then the size (8) and the CRC-32C (4) of each table, all
-// big-endian. dragonboat's block checksum covers it. The magic is as long as snapshotMagic, so a
-// release that knows no receipts reads all of it and refuses it.
+// A receipt stands in for a received snapshot whose records are in staged tables. Its format is receiptMagic, the snapshot's index
+// (8 bytes), and each table's size (8) and CRC-32C (4), all big-endian. Dragonboat's block checksum covers it. receiptMagic has the
+// length of snapshotMagic, so a release that predates receipts reads the whole magic and rejects the file.
 const (
 	receiptName  = "latchkey receipt "
 	receiptMagic = receiptName + "1\n"
@@ -88,7 +87,7 @@ func (s staging) path(index uint64, n int) string {
 	return s.fs.PathJoin(s.dir, fmt.Sprintf("%s%d.sst", s.stemOf(index), n))
 }
 
-// write makes the content of a table durable, but not its name.
+// write creates and fsyncs a staged table's file. The directory entry is durable only after syncNames.
 func (s staging) write(index uint64, n int, table []byte) error {
 	if err := s.fs.MkdirAll(s.dir, 0o700); err != nil {
 		return err
@@ -103,7 +102,7 @@ func (s staging) write(index uint64, n int, table []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncNames makes the names of the tables durable.
+// syncNames fsyncs the directory of the staged tables.
 func (s staging) syncNames() error {
 	return fsync.Dir(s.fs, s.dir)
 }
@@ -166,7 +165,7 @@ func (s staging) verifyTable(path string, want stagedTable) error {
 // stream that an earlier release stored.
 func (r *Replica) loadSnapshot(db *pebble.DB, from io.Reader, stop <-chan struct{}) error {
 	files, in := r.intake.files, bufio.NewReader(from)
-	if name, _ := in.Peek(len(receiptName)); !isReceipt(name) { // readSnapshot reports a short read
+	if name, _ := in.Peek(len(receiptName)); !isReceipt(name) { // if Peek fails, readSnapshot reports the error
 		return readSnapshot(db, files.fs, r.host.cfg.TempDir, r.prefix, in, stop)
 	}
 	b, err := io.ReadAll(in)

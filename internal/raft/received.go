@@ -20,8 +20,8 @@ const (
 	receivedBlock  = 2 << 20
 	receivedTail   = 16
 	receivedMagic  = "\x3f\x5b\xcb\xf1\xfa\xba\x81\x9f"
-	// receivedSessions is the length of dragonboat's empty session list at the start of the payload: two integers, the
-	// second of them 0. Dragonboat shrinks the payload to this list after it has loaded the snapshot.
+	// receivedSessions is the size in bytes of the empty client session list that starts a snapshot's payload: two
+	// integers, of which the second is 0. After dragonboat has loaded a snapshot, it truncates the payload to this list.
 	receivedSessions = 16
 )
 
@@ -31,9 +31,9 @@ var errIncomplete = errors.New("the file is incomplete")
 // already loaded into a state that has since been lost. root is the parent of the snapshot directories. If the snapshot
 // is a receipt, its tables are checked too.
 func (in *intake) checkReceived(fsys raftvfs.FS, root string, ss raftpb.Snapshot) error {
-	// The recorded path may contain an earlier data directory or host name.
+	// Rebuild the path under root, because the recorded one may contain an earlier data directory or host name.
 	path, rest := "", ss.Filepath
-	for range 4 { // snapshot-part-N, snapshot-shard-replica, snapshot-index and the file
+	for range 4 { // keep the last four path elements: snapshot-part-N/snapshot-SHARD-REPLICA/snapshot-INDEX/FILE
 		path, rest = fsys.PathJoin(fsys.PathBase(rest), path), fsys.PathDir(rest)
 	}
 	path = fsys.PathJoin(root, path)

@@ -54,7 +54,7 @@ func (r *Replica) compactApplied(ctx context.Context) error {
 	if index := min(max(applied, 1)-1, r.slowestFollower()); index > dropped() {
 		err := r.compactTo(ctx, index)
 		if errors.Is(err, dragonboat.ErrRejected) {
-			r.proposeNoop() // dragonboat takes no second snapshot at one index; the next call can
+			r.proposeNoop() // dragonboat compacts only once per applied index, so advance the index for the next call
 			return nil
 		}
 		if err != nil {
@@ -65,6 +65,6 @@ func (r *Replica) compactApplied(ctx context.Context) error {
 			return err
 		}
 	}
-	// Dragonboat removes the entries from the store asynchronously, which is too late for the caller.
+	// Remove the entries now. Dragonboat does so asynchronously, too late for the caller to reclaim their space.
 	return r.host.logs.RemoveEntriesTo(r.shardID, r.replicaID, dropped())
 }

@@ -35,7 +35,7 @@ func readOldLog(logs raftio.ILogDB, shardID, replicaID uint64, end logEnd) (oldL
 			return oldLog{}, fmt.Errorf("read last entry: %w", err)
 		}
 		if len(entries) == 0 || entries[0].Index != index {
-			return oldLog{index: index, term: end.term}, nil // the stored term bounds every entry's term
+			return oldLog{index: index, term: end.term}, nil // the entry is missing: use the stored Raft term as an upper bound
 		}
 		if e := entries[0]; e.IsUpdateEntry() {
 			return oldLog{index: index, term: e.Term}, nil
@@ -58,7 +58,7 @@ func (r *Replica) Recovered() bool {
 	return r.recoveredLocked()
 }
 
-// recoveredLocked is Recovered. r.mu must be held.
+// recoveredLocked reports whether the state includes everything served before the restart. r.mu must be held.
 func (r *Replica) recoveredLocked() bool {
 	if r.old.recovered(r.applied) {
 		r.recovered.Store(true)

@@ -46,11 +46,10 @@ func (h *Host) Stored() (map[uint64]uint64, error) {
 	return stored, nil
 }
 
-// Wipe deletes the state and the log of a stopped replica. The same Pebble must already hold a record that keeps the
-// caller from starting the replica again, because it could then vote twice in a term.
+// Wipe deletes the state and the log of a stopped replica. A wiped replica must never restart, because it could vote
+// twice in a term. So the caller must first record the removal in the host's Pebble, which Wipe flushes.
 //
-// That record becomes durable no later than the deletion of the state. The log is deleted last, so that Stored lists
-// the replica until nothing else is left, and a crash leads to another Wipe.
+// The log is deleted last. After a crash, Stored therefore still lists a partly wiped replica, and the caller can repeat Wipe.
 func (h *Host) Wipe(ctx context.Context, shardID, replicaID uint64) error {
 	prefix := Prefix(shardID, replicaID)
 	err := h.cfg.DB.DeleteRange(prefix, keys.PrefixEnd(prefix), pebble.NoSync)

@@ -31,7 +31,7 @@ type Replica struct {
 	log       *slog.Logger
 	fatal     func(error)
 	observer  Observer
-	// observe, resolved and numbered are the callbacks of the same names in ReplicaConfig. Each may be nil.
+	// These optional callbacks report applied commands, closed revisions and assigned revisions. See ReplicaConfig.
 	observe  func(c Command, rejected error, took time.Duration)
 	resolved func(rev int64)
 	numbered func(rev int64)
@@ -83,7 +83,7 @@ type Replica struct {
 	serving uint64
 	// servingFrom is the applied index when this replica began to serve as leader. That entry belongs to its term.
 	servingFrom uint64
-	// applied is the progress of the state, and old where the log ended when it was opened.
+	// applied is the state's current progress. old is where the log ended at startup.
 	applied progress
 	old     oldLog
 	// leaderless is the time since which no leader has been known. It is zero while there is one.
@@ -96,10 +96,10 @@ type Replica struct {
 	batchLatency time.Duration
 	// deferBackoff decides whether Unawaited commands are deferred.
 	deferBackoff deferBackoff
-	// now is the clock by which the proposer decides. Tests replace it.
+	// now is the proposer's clock. Tests replace it.
 	now func() time.Time
-	// announcing holds the announcing commands (announce.go) that wait for a batch, oldest first. announced is their
-	// future group, once it has a turn. Invariant: announced is nil if announcing is empty.
+	// announcing holds the announcing commands (announce.go) that wait for a batch, oldest first. announced is the group
+	// that they will join, created when they get a turn. Invariant: announced is nil if announcing is empty.
 	announcing []*call
 	announced  *group
 	// needRevisions holds the calls that wait to enter an oracle request, oldest first.
@@ -112,15 +112,15 @@ type Replica struct {
 	ready []*group
 	// sending is the batch that is being encoded, or nil.
 	sending *flight
-	// closedRev is the highest closed revision, and usedRev the highest that a call got or follows (Proposal.Follows).
-	// Invariant: a newly assigned revision exceeds both.
+	// closedRev is the highest closed revision. usedRev is the highest revision assigned to a call or named by a batched
+	// call's Proposal.Follows. Invariant: a newly assigned revision exceeds both.
 	closedRev, usedRev int64
-	// registeredTerm is this replica's latest term that the oracle has recorded, by allocating revisions to it.
+	// registeredTerm is the latest term in which this replica got revisions from the oracle, which thereby recorded the term.
 	registeredTerm uint64
-	// confirmed is the term and the oracle's epoch of the last successful Confirm, on which claims rest (promise_each.go).
+	// confirmed holds the term and oracle epoch of the last successful Confirm. PromiseEach sends it to the oracle as its claim.
 	confirmed Claim
-	// expected holds the calls of the commands forwarded to a remote leader (origin.go), by CommandID.Sequence.
-	// Invariant: each call's Term is at least begun.
+	// expected holds the calls of the commands forwarded to a remote leader (origin.go), by CommandID.Sequence. Invariant:
+	// call.Term >= r.begun for each of them.
 	expected map[uint64]*call
 	// begun is the highest term whose begin entry has reached the state machine.
 	begun uint64
@@ -130,14 +130,13 @@ type Replica struct {
 	applying []*flight
 	// applyingSince is when this leader proposed the oldest batch that is being applied, or zero.
 	applyingSince time.Time
-	// resets counts the calls of abandonInFlight. Each invalidates all existing Promised values.
+	// resets counts how often the replica has abandoned its in-flight commands. A Promised from before a reset is invalid.
 	resets uint64
 	// proposing is true while the proposer's goroutine runs. paused stops new proposals during a leadership transfer.
 	proposing, paused bool
 	// progressed is closed when applied grows; nil while nobody waits for that.
 	progressed chan struct{}
-	// changed is closed, and replaced, when known, serving, applied.term or
-	// closed changes.
+	// changed is closed and replaced when the known leader, the serving term or the applied term changes, or the replica closes.
 	changed chan struct{}
 }
 
@@ -169,15 +168,15 @@ func (r *Replica) Leader() Leader {
 	return r.known
 }
 
-// LeaderUntil returns Leader, and a context that ends when this node knows another.
+// LeaderUntil returns the known leader, and a context that is canceled when that leader changes.
 func (r *Replica) LeaderUntil() (Leader, context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.known, r.leaderCtx.ctx
 }
 
-// LeaderOfTerm returns Leader, and a context that ends when this node knows the leader of a later term. The context
-// survives periods without a known leader: the old one may still lead, and there is no other to try.
+// LeaderOfTerm returns the known leader, and a context that ends when this node knows the leader of a later term. The
+// context survives periods without a known leader: the old one may still lead, and there is no other to try.
 func (r *Replica) LeaderOfTerm() (Leader, context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

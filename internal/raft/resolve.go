@@ -16,11 +16,11 @@ type resolving struct {
 	mu sync.Mutex
 	// inFlight holds the running attempts; protected by mu.
 	inFlight []*resolution
-	// rev is the highest revision closed for all keys: a replica that has applied index has all changes up to rev.
-	// Protected by mu.
+	// rev is the highest revision closed for all keys. index is the log index that a replica must apply to have all changes
+	// up to rev. Both are protected by mu.
 	//
-	// Invariant: both come from one Promise. The machine's resolved revision cannot be paired with the applied index
-	// instead, because the machine publishes its revision before that index advances.
+	// Invariant: both come from the same Promise call. The machine's resolved revision and the applied index are no
+	// substitute, because the machine publishes its revision before the applied index advances.
 	rev   int64
 	index uint64
 }

@@ -136,7 +136,8 @@ func (r *Replica) wantsTurnLocked(now time.Time) bool {
 	return r.needsRevisionsLocked(now) || r.announcesLocked(now)
 }
 
-// useTurnLocked spends a turn on the announcing commands or on an oracle request, or releases it. r.mu must be held.
+// useTurnLocked gives a turn to the queued announcing commands, or else to a new oracle request. If neither needs the
+// turn, it is released. r.mu must be held.
 func (r *Replica) useTurnLocked(turn turn, now time.Time) {
 	switch {
 	case r.announcesLocked(now):

@@ -9,8 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// These set how long a non-voter tolerates a silent leader before it polls it, and before it reports having no leader.
-// They count ticks instead of clock time, so a paused process keeps its leader when it resumes.
+// A non-voter polls a silent leader after pollAfterTicks, and reports having no leader after forgetAfterTicks. Counting
+// ticks instead of clock time lets a paused process keep its leader when it resumes.
 const (
 	standbyTicksPerElection = 4
 	pollAfterTicks          = standbyTicksPerElection / 2
@@ -23,7 +23,7 @@ type standby struct {
 	r *Replica
 	// demoted signals that a message has addressed the replica by a higher Raft ID than before. It has capacity 1.
 	demoted chan struct{}
-	// silent counts the ticks without a message from the leader. forgotten is the leader that was given up for its silence.
+	// silent counts the ticks since the leader's last message. forgotten is the leader that was reported as lost for being silent.
 	silent    int
 	forgotten Leader
 
@@ -87,16 +87,17 @@ func (s *standby) watchLeader() {
 	s.heard = 0
 	s.mu.Unlock()
 	if heard && s.forgotten.ReplicaID != 0 {
-		r.report(s.forgotten) // the silent leader is back, which dragonboat will not report; ignored if a later term is known
+		// Restore the forgotten leader, because dragonboat will not report it again. The report is ignored if a later term is known.
+		r.report(s.forgotten)
 		s.forgotten = Leader{}
 	}
-	// Until it applies its demotion, the replica still finds its earlier Raft ID among the voters.
+	// Only a non-voter counts silence. Check by Raft ID: a demoted replica's old ID stays a voter until the demotion applies.
 	_, voters := r.raftVoters()
 	if s.silent++; heard || voters[r.raftID.Load()] != "" {
 		s.silent = 0
 	}
 	if s.silent >= pollAfterTicks {
-		// A leader with a pending ReadIndex sends heartbeats only to voters, but responds to this.
+		// Poll the leader with a ReadIndex. It may be alive: a leader sends non-voters no heartbeats while it has a read pending.
 		_, _ = r.nh.ReadIndex(r.shardID, r.host.attemptTimeout())
 	}
 	if s.silent >= forgetAfterTicks && known.ReplicaID != 0 {

@@ -85,7 +85,7 @@ func (s *stateMachine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	s.r.observer.StateCommitted(time.Since(began))
 	s.progress = p
 	run.Publish()
-	// Advance first: a caller that receives an outcome relies on Applied to include its entry.
+	// Advance the applied index before delivering outcomes: a caller expects Applied to include its command's entry.
 	s.r.advanced(p)
 	for _, d := range done {
 		d.call.settled(d.outcome)
@@ -241,7 +241,7 @@ func (s *stateMachine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) er
 	s.r.machine.BeginReload()
 	defer endOnPanic(s.r.fatal, "write state of a snapshot")
 	if err := s.r.loadSnapshot(s.db, r, stop); err != nil {
-		// The old state is still intact.
+		// Reload the old state, which is still intact.
 		if rerr := s.r.machine.Reload(); rerr != nil {
 			return errors.Join(err, rerr)
 		}

@@ -28,11 +28,11 @@ type transfer struct {
 	// and its empty list of client sessions.
 	first    raftpb.Chunk
 	preamble []byte
-	// next is the ID of the chunk that is due.
+	// next is the ID of the next expected chunk.
 	next         uint64
 	began, heard time.Time
 
-	// A goroutine reads stream and owns tables until it closes done. err is its result.
+	// stream feeds the goroutine that writes the staged tables. Only that goroutine may use tables and err until done is closed.
 	stream *io.PipeWriter
 	tables tableWriter
 	done   chan struct{}
@@ -56,7 +56,7 @@ func (t *transfer) start(prefix []byte, markJournal func() error) {
 type journalGuard struct {
 	to        recordWriter
 	prefixLen int
-	// mark is HostConfig.MarkJournal until that has succeeded, and then nil.
+	// mark marks the data directory as able to hold a journal. It is set to nil after it has succeeded.
 	mark func() error
 }
 
@@ -116,7 +116,7 @@ func (t *transfer) receiptChunks() (first, last raftpb.Chunk) {
 	return first, last
 }
 
-// maxStagedTables is how many tables a receipt of one block can list: more than 600 GiB.
+// maxStagedTables is how many tables a receipt can list, as it must fit into one block. That allows snapshots of over 600 GiB.
 const maxStagedTables = (receivedBlock - receivedHeader) / receiptEntry
 
 // tableWriter writes records to staged tables within a disk space claim. If a table does not fit, it deletes the tables
@@ -125,7 +125,7 @@ type tableWriter struct {
 	files  staging
 	format sstable.TableFormat
 	claim  *diskspace.Claim
-	// expected is the space that was claimed in advance.
+	// expected is the disk space, in bytes, that was reserved before the transfer began.
 	expected uint64
 
 	// table builds the current table in buf, so that its size is known before it is written.
@@ -175,14 +175,14 @@ func (w *tableWriter) flush() error {
 func (w *tableWriter) finish(err error) error {
 	switch {
 	case w.table != nil && err != nil:
-		_ = w.table.Close() // it is only in memory
+		_ = w.table.Close() // the unfinished table is only in memory, so an error does not matter
 	case w.table != nil:
 		err = w.flush()
 	}
 	if err != nil || w.measuring || len(w.receipt.tables) == 0 {
 		return err
 	}
-	// Concurrent transfers may have been admitted for the same free space.
+	// Discard the tables if the disk has filled up meanwhile: concurrent transfers may have counted on the same free space.
 	if w.measuring = w.claim.Squeezed(); w.measuring {
 		return w.discard()
 	}

@@ -24,7 +24,8 @@ type turns chan struct{}
 
 func newTurns() turns { return make(turns, max(minTurns, runtime.GOMAXPROCS(0))) }
 
-// turn is a slot of turns. The zero value holds none: its batch has timed out waiting, or joins another shard's batch.
+// turn is an acquired slot of the turns semaphore. A batch has the zero turn if it proceeds without a slot, because its
+// wait timed out or it shares a Raft step with another shard's batch.
 type turn struct{ of turns }
 
 // try takes a turn if one is free.

@@ -16,12 +16,12 @@ import (
 // it uses the response. Term then bounds all of them, and the same argument holds if together they are a majority.
 type Voted struct {
 	ReplicaID, Term uint64
-	// Witnesses are replica IDs, and 0 in the unused places.
+	// Witnesses lists other replicas, by ID, that have not voted in a term above Term either. Unused elements are 0.
 	Witnesses [MaxWitnesses]uint64
 }
 
-// MaxWitnesses bounds the witnesses of a request. That is enough for 33 voters. An oracle of an earlier release reads
-// only the first eight, and confirms its leadership if they are too few.
+// MaxWitnesses bounds the witnesses of a request, and is enough for 33 voters. An oracle of an earlier release reads
+// only the first eight, and falls back to Confirm's round trip if those do not complete a majority.
 const MaxWitnesses = 16
 
 // Voted returns the newest term in which this replica can have voted. Raft stores a term before it sends a vote in it.
