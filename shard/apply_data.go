@@ -85,7 +85,7 @@ func (r *dataRun) Command(c raft.Command, want bool) (result any, rejected, fail
 	return r.command(c, want)
 }
 
-// command unwraps and applies a command that has passed the checks of Command.
+// command dispatches a command by kind, after the stage and revision checks. It unwraps any Guard and verdicts.
 func (r *dataRun) command(c raft.Command, want bool) (result any, rejected, failed error) {
 	switch Kind(c.Kind) { //nolint:exhaustive // run has the others
 	case kindGuarded:
@@ -208,8 +208,8 @@ func apply[Request proto.Message, Response any](
 	return run(request, mvcc.Opts{Number: c.Number, Compacted: c.Compacted, Want: want})
 }
 
-// applyOwned is like apply, but rejects a request whose keys belong to another shard or are locked. run may keep the
-// request's keys and values, but not its messages.
+// applyOwned decodes a request and passes it to run, unless its keys belong to another shard or are locked. The decoder
+// reuses its protobuf messages, so run may retain only the request's keys and values.
 func applyOwned[Request proto.Message, Response any](
 	r *dataRun, c raft.Command, want bool, decode func([]byte) (Request, bool), run func(Request, mvcc.Opts) (Response, error),
 ) (any, error) {
@@ -241,8 +241,8 @@ func (r *dataRun) compact(req *pb.CompactionRequest, _ mvcc.Opts) (*pb.Compactio
 
 // Finish writes the last records into the batch.
 func (r *dataRun) Finish() error {
-	// Replicas need not agree on using deltas, which change only how transaction records are stored. A compaction leaves
-	// no deltas, because they contain keys and values that it removes.
+	// Write deltas if all nodes can read them. Replicas may decide differently, because deltas are only a storage form. A
+	// run that compacts must leave no deltas, because they would retain compacted keys and values.
 	others := r.d.others.Load()
 	allowDeltas := others != nil && (*others).WritesDeltas() && !r.compacted
 	if allowDeltas {
@@ -256,9 +256,9 @@ var _ raft.OverflowingRun = (*dataRun)(nil)
 // Overflow returns the mvcc records that did not fit into the run's Pebble batch.
 func (r *dataRun) Overflow() iter.Seq2[[]byte, []byte] { return r.w.Overflow() }
 
-// Publish makes the changes visible and then updates the lease clock, so a lease has a timer before its grant returns.
-// The auth epoch barrier and the descriptor become visible before the keys written under them. The exception is a
-// reshard target's descriptor, which makes it serve: its keys and its lease clock must be ready first.
+// Publish makes the changes visible and then updates the lease clock, so a lease has a timer before its grant returns. The
+// auth epoch barrier and the descriptor become visible before the keys written under them. A newly activated reshard target
+// is the exception: it serves as soon as its descriptor is visible, so its keys and lease clock come first.
 func (r *dataRun) Publish() {
 	if r.fence != r.d.Fence() {
 		fence := r.fence

@@ -76,8 +76,8 @@ func (r *dataRun) createLease(id, ttl int64) (lease.Record, error) {
 	return rec, err
 }
 
-// grantApart grants all leases or none, and returns the first one's response. A lease and its lock-delay lease are recognized by
-// consecutive incarnations, so it first skips one to rule out an accidental pair with the previous grant.
+// grantApart grants all leases or none, and returns the first lease's response. It skips an incarnation first, because consecutive
+// incarnations identify a lease and its lock-delay lease, and the previous grant must not look like part of a pair.
 func (r *dataRun) grantApart(req *lockcmd.Grants, o mvcc.Opts) (*pb.LeaseGrantResponse, error) {
 	leases := req.GetLeases()
 	for i, l := range leases {

@@ -49,7 +49,7 @@ func (r *dataRun) journals() bool {
 	return j.allowed
 }
 
-// journalUse is a replica's permission to write a journal.
+// journalUse tracks whether a replica may store lock keys in the journal.
 type journalUse struct {
 	// mark durably raises the data directory's format to one that allows a journal (raft.HostConfig.MarkJournal).
 	mark func() error

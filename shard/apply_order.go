@@ -111,8 +111,8 @@ func (r *dataRun) reshape(s Shape) error {
 	return nil
 }
 
-// setShape sets the run's descriptor. A shard without one owns everything: only releases that had a single shard logged
-// writes before a descriptor. Current leaders wait for it.
+// setShape sets the run's descriptor. A shard without a descriptor owns all keys, because old single-shard releases
+// logged writes before any descriptor. Current leaders accept no writes until the shard has one.
 func (r *dataRun) setShape(s Shape) {
 	r.shape = s
 	r.all = !s.HasShape() || len(s.Owned) == 1 && s.Owned[0].Equal(keys.Span{})
@@ -134,7 +134,8 @@ func (r *dataRun) sweep(payload []byte) error {
 	}
 	r.w.Reach(rev)
 	if !r.shape.HasShape() {
-		r.w.MarkLost(rev) // only a restore compacts a shard without a descriptor; the history before rev is unknown
+		// Only a restore compacts a shard that has no descriptor yet. Record that the history before rev was not restored.
+		r.w.MarkLost(rev)
 	}
 	if err := r.w.Compact(rev); err != nil {
 		return err
@@ -148,7 +149,7 @@ func touches(request any) (reads, writes []keys.Span, known bool) {
 	return appendTouches(nil, nil, request)
 }
 
-// appendTouches is touches, but appends to lists that the caller can reuse.
+// appendTouches appends a request's read set and write set to reusable slices. known is false if only apply can determine them.
 func appendTouches(reads, writes []keys.Span, request any) (_, _ []keys.Span, known bool) {
 	switch req := request.(type) {
 	case *pb.PutRequest:

@@ -97,9 +97,9 @@ func (p *pendingLeases) has(id int64) bool {
 	return p.counts[id] > 0
 }
 
-// missingLeases lists the leases for which apply has rejected a command because their verdict was "not found". One such
-// rejection is not final: the lease may have been granted after the verdict, and only then may the command's branch
-// have changed to use it. "Not found" is final if it was obtained after a rejection for the same lease.
+// missingLeases lists the foreign leases for which a command has already been retried. Apply rejects a command if its executed
+// branch uses a lease with the verdict "not found". That verdict may be stale: the lease may have been granted since, and the
+// command's comparisons may have selected the branch only after the grant. So only a second rejection for a lease is final.
 type missingLeases []int64
 
 // retry reports whether a rejected command should be retried with new verdicts. If not, it returns the client's error.
@@ -218,7 +218,7 @@ func (d *Data) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) 
 	return v.AttachedAt(ctx, id, now)
 }
 
-// leaseResolved reports whether no prepared transaction can still change the keys that a lease has at rev.
+// leaseResolved reports whether a lease's set of keys at rev is final, meaning that no prepared transaction can change it.
 func (d *Data) leaseResolved(id, rev int64) (resolved bool) {
 	if d.store.HeldFrom() >= rev {
 		return true

@@ -62,18 +62,18 @@ const (
 	kindLeaseForget   Kind = 18
 	// kindDropTombstones deletes lease tombstones.
 	kindDropTombstones Kind = 19
-	// These are the steps of cross-shard transactions. kindPrepare and kindDecide carry a header (appendChecks) and a
-	// commit.Prepare or commit.Decision. kindFinish carries a list of commit.Finish, and the other two carry IDs.
+	// These are the steps of cross-shard transactions. kindPrepare and kindDecide carry a header (appendChecks) and a commit.Prepare or
+	// commit.Decision. kindFinish carries a list of commit.Finish, and kindAbort and kindForgetCommitted carry transaction IDs.
 	kindPrepare         Kind = 20
 	kindDecide          Kind = 21
 	kindFinish          Kind = 22
 	kindAbort           Kind = 23
 	kindForgetCommitted Kind = 24
-	// These variants of kindLeaseExpire and KindLeaseRevoke leave a lease with registered shards to a cross-shard
-	// transaction. kindLeaseEnd only marks such a lease as ending, and KindLeaseRevokeHere does not change it.
+	// These act like kindLeaseExpire and KindLeaseRevoke, unless other shards are registered for the lease. In that case
+	// kindLeaseEnd only marks it as ending, KindLeaseRevokeHere does nothing, and a cross-shard transaction deletes its keys.
 	kindLeaseEnd        Kind = 25
 	KindLeaseRevokeHere Kind = 26
-	// kindPrepareAnnouncing is a kindPrepare that takes no revision, and carries a lower bound for the transaction's.
+	// kindPrepareAnnouncing is a Prepare that takes no revision. It carries a lower bound for the transaction's commit revision.
 	kindPrepareAnnouncing Kind = 27
 	// KindLock carries a lockcmd.Command.
 	KindLock Kind = 28
@@ -124,12 +124,12 @@ type Data struct {
 	staging staging
 	// retained counts the reads that delay the deletion of this replica's data (Retain).
 	retained atomic.Int64
-	// scratch and journal belong to the goroutine that applies commands.
+	// Only the goroutine that applies commands may use scratch and journal.
 	scratch applyScratch
 	journal journalUse
-	// applyTime is ApplyTime in nanoseconds.
+	// applyTime is the total time spent applying commands since the replica started, in nanoseconds.
 	applyTime atomic.Int64
-	// tap is nil unless requests are being sampled.
+	// tap is the callback that samples write requests, or nil.
 	tap atomic.Pointer[func(proto.Message)]
 }
 
@@ -319,8 +319,8 @@ func (d *Data) SweepTo(ctx context.Context, rev int64) error {
 		if !errors.Is(err, mvcc.ErrHeld) {
 			return err
 		}
-		// Apply found a prepared transaction that might still commit at or below rev. It uses the lower bound in the logged
-		// Prepare, which can be below the one that the leader checked above.
+		// Retry after a pause: apply found a prepared transaction that might still commit at or below rev. The wait above can
+		// miss it, because apply uses the revision bound in the logged Prepare, and the leader may know a higher bound.
 		if !timing.Sleep(ctx, sweepRetry) {
 			return context.Cause(ctx)
 		}
@@ -372,7 +372,8 @@ func (d *Data) Reload() error {
 		return err
 	}
 	if d.Shape().HasShape() {
-		d.shape.Store(&shape) // an initial descriptor makes the replica serve, so it is published last
+		// Replace an existing descriptor before loading the keys. A first descriptor is set after them, because it starts service.
+		d.shape.Store(&shape)
 	}
 	if err := d.store.Reload(); err != nil {
 		return err

@@ -192,17 +192,17 @@ func (d *Data) WriteElsewhere(
 	return d.Forward(ctx, send, g, kind, request)
 }
 
-// Renew is RenewAt for a router.Leader. It checks the auth epoch only if the call comes from a router.
+// Renew implements router.Leader. It calls RenewAt with the auth epoch that a router has put into ctx, if any.
 func (d *Data) Renew(ctx context.Context, id int64) (int64, error) {
 	return d.RenewAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// RenewAhead is RenewAheadAt for a router.Leader. It checks the auth epoch only if the call comes from a router.
+// RenewAhead implements router.Leader. It calls RenewAheadAt with the auth epoch that a router has put into ctx, if any.
 func (d *Data) RenewAhead(ctx context.Context, id int64) (a Ahead, err error) {
 	return d.RenewAheadAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id)
 }
 
-// TimeToLive is TimeToLiveAt for a router.Leader. It checks the auth epoch only if the call comes from a router.
+// TimeToLive implements router.Leader. It calls TimeToLiveAt with the auth epoch that a router has put into ctx, if any.
 func (d *Data) TimeToLive(ctx context.Context, id int64, keys bool) (LeaseLife, bool, error) {
 	return d.TimeToLiveAt(ctx, contract.Carried(ctx, contract.AnyEpoch), id, keys)
 }
@@ -243,10 +243,10 @@ func adaptObserver(o Observer) contract.Observer {
 	}{o, unobserved{}}
 }
 
-// fallbacks has the methods that a released OtherShards may lack.
+// fallbacks supplies defaults for the methods that an OtherShards written for an earlier release may lack.
 type fallbacks struct{}
 
-// Unregisters keeps all registrations.
+// Unregisters returns false, so idle lease registrations are never dropped.
 func (fallbacks) Unregisters() bool { return false }
 
 // Successors reports no shard as retired.
@@ -257,8 +257,8 @@ func (fallbacks) ReleaseLeases(context.Context, uint64, []lease.Ref) ([]lease.Re
 	return nil, nil
 }
 
-// KeepalivePending postpones no expiry.
+// KeepalivePending returns false, so no lease expiry is postponed.
 func (fallbacks) KeepalivePending(int64) bool { return false }
 
-// WritesJournal keeps all keys out of the journal.
+// WritesJournal returns false, so no key is stored in the journal.
 func (fallbacks) WritesJournal() bool { return false }

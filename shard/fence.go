@@ -34,7 +34,7 @@ var (
 type Fence struct {
 	// Epoch counts the auth changes after which requests must be authorized again. It never decreases.
 	Epoch uint64
-	// Closed enforces the barrier: a write needs a Guard with at least this epoch. Otherwise all writes pass.
+	// Closed is set if the barrier is enforced: a user's write then needs a Guard with at least Epoch. If unset, all writes pass.
 	Closed bool
 }
 
@@ -132,18 +132,18 @@ func cutGuard(src []byte) (g Guard, rest []byte, err error) {
 // guardReader reads the guards of consecutive commands, which often come from one user and have the same writable keys.
 type guardReader struct {
 	leases []int64
-	// writable is the last set that was read, and encoded is a copy of its encoding.
+	// writable caches the last decoded Guard.Writable. encoded is a copy of the bytes from which it was decoded.
 	writable keys.Set
 	encoded  []byte
 }
 
-// cut is cutGuard, but the guard is valid only until the next call.
+// cut decodes a Guard and returns the remaining bytes. It reuses memory, so the Guard is valid only until the next call.
 func (r *guardReader) cut(src []byte) (Guard, []byte, error) {
 	g, src, err := cutGuardLeases(src, r.leases[:0])
 	if len(g.Leases) == 0 {
 		return g, src, err
 	}
-	// The encoding of a set is never a prefix of that of another.
+	// Decode the key set only if it differs from the cached one. Encodings are prefix-free, so a prefix match means equality.
 	if len(r.encoded) == 0 || !bytes.HasPrefix(src, r.encoded) {
 		set, rest, err := keys.CutSet(src)
 		if err != nil {
@@ -183,8 +183,8 @@ func cutGuardLeases(src []byte, leases []int64) (g Guard, rest []byte, err error
 // already read.
 func (d *Data) Fence() Fence { return *d.fence.Load() }
 
-// checkEpoch returns ErrOutdated if the request was authorized before the epoch of an enforced barrier. A serving
-// leader has every barrier that was acknowledged, even if the request's gateway lags.
+// checkEpoch returns ErrOutdated if the auth epoch barrier is enforced and epoch is below it. This catches a gateway
+// with stale permissions, because a serving leader has applied every acknowledged barrier.
 func (d *Data) checkEpoch(epoch contract.AuthEpoch) error {
 	if f := d.Fence(); f.Closed && uint64(epoch) < f.Epoch {
 		return ErrOutdated
@@ -216,9 +216,9 @@ func (d *Data) EveryKey(id int64, ok func(key []byte) bool) (every bool) {
 	return d.EveryKeyExcept(id, nil, ok)
 }
 
-// EveryKeyExcept is EveryKey for the keys outside a set.
+// EveryKeyExcept reports whether ok is true for every local key of a lease, skipping the keys in except. See EveryKey.
 func (d *Data) EveryKeyExcept(id int64, except keys.Set, ok func(key []byte) bool) (every bool) {
-	// While a snapshot is being loaded, leases briefly appear to have no keys.
+	// Wait for any snapshot load, during which leases briefly appear to have no keys.
 	d.reloading.RLock()
 	defer d.reloading.RUnlock()
 	return d.leases.EveryExcept(id, except, ok)

@@ -47,13 +47,14 @@ type finalizerTerm struct {
 	// atomic queues the intact leases by their set of registered shards, so that a shard without a leader delays only the
 	// leases that have keys there.
 	atomic map[string]*atomicLane
-	// remaining counts the lanes that have yet to process each lease.
+	// remaining counts, for each ending lease, the lanes in which it is still queued.
 	remaining map[lease.Ref]int
 	// finished lists the leases whose keys all shards have dropped. forgetting is set while a command to delete their
 	// records is in flight.
 	finished   []lease.Ref
 	forgetting bool
-	// ticks counts up to the next tombstone scan. droppingTombstones is set while that scan's command is in flight.
+	// ticks counts the ticks since the last tombstone scan. droppingTombstones is set while a command to delete tombstones
+	// is in flight.
 	ticks              int
 	droppingTombstones bool
 	idle               idleRounds
@@ -173,7 +174,7 @@ func (f *finalizer) drop(t *finalizerTerm, shardID uint64, l *dropLane) {
 		if len(refs) == 0 {
 			return
 		}
-		// The router applies its request timeout. A shorter one could fail every attempt on a high-latency link.
+		// Add no timeout to the router's request timeout. A shorter one could fail every attempt on a high-latency link.
 		err := (*f.d.others.Load()).Drop(t.ctx, shardID, refs)
 		if err == nil {
 			f.dropped(t, l, refs)
@@ -247,7 +248,7 @@ func (f *finalizer) dropTombstonesLocked() {
 	var refs []lease.Ref
 	tombs := f.d.leases.Tombstones(maxEndPerCommand)
 	if len(tombs) == maxEndPerCommand {
-		t.ticks = tombstoneTicks // there may be more
+		t.ticks = tombstoneTicks // more tombstones may remain, so scan again at the next tick
 	}
 	for _, r := range tombs {
 		if !f.d.pending.has(r.ID) {
@@ -265,7 +266,6 @@ func (f *finalizer) dropTombstonesLocked() {
 	t.droppingTombstones = f.d.replica.SubmitLater(raft.Proposal{Kind: raft.Kind(kindDropTombstones), Payload: appendRefs(refs)}, nil, settled) == nil
 }
 
-// close stops the finalizer.
 func (f *finalizer) close() {
 	f.mu.Lock()
 	f.closed = true

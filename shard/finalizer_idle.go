@@ -15,17 +15,17 @@ import (
 const (
 	// idleTicks is the interval between two rounds of the search for idle registrations.
 	idleTicks = 10
-	// maxIdleScan bounds the leases of one round, and thus of one request and one command, at up to 21 bytes each.
+	// maxIdleScan bounds the leases that one round examines. It also bounds the round's messages, at up to 21 bytes per lease.
 	maxIdleScan = 8192
 )
 
 // idleRounds is a leader's search for idle registrations in one term. The finalizer's mutex protects it.
 type idleRounds struct {
-	// marks has, for each shard with a round in flight, the leases from which the round may unregister it. A Register call
-	// removes its lease.
+	// marks holds the candidates of the running rounds: for each shard ID, the leases whose registration may be dropped. A
+	// new Register call for a lease removes it from the candidates.
 	marks map[uint64]map[int64]bool
-	// proposing admits one kindLeaseUnregister at a time. While the oracle is unreachable, more would use up the replica's
-	// concurrent oracle requests, and abandoned writes leave its queue only through such a request.
+	// proposing is a semaphore that allows one kindLeaseUnregister in flight. During an oracle outage, several could occupy
+	// all of the replica's oracle request slots. The replica needs a free slot to clear abandoned writes from its queue.
 	proposing chan struct{}
 }
 
@@ -70,7 +70,7 @@ func (f *finalizer) tickIdleLocked() {
 	}
 }
 
-// unmark exempts a lease from the running searches for idle registrations, because a shard is registering for it.
+// unmark keeps the running rounds from dropping a lease's registrations. It is called when a shard registers for the lease.
 func (f *finalizer) unmark(id int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -112,18 +112,19 @@ func (f *finalizer) dropIdle(t *finalizerTerm, others contract.IdleLeases, round
 	if f.d.replica.SubmitLater(p, fill, func(any, error) { close(settled) }) != nil {
 		return
 	}
-	// No timeout: a later round could mark a newly registered lease again, and this queued command would unregister it.
+	// Wait without a timeout, so that the shard's next round cannot start while this command is queued. The command would
+	// read that round's candidates, and could drop a registration that is in use again.
 	select {
 	case <-settled:
 	case <-t.ctx.Done():
 	}
 }
 
-// ReleaseLeases deletes the shadows of the listed foreign leases that are idle here, and returns those leases. A write
-// can attach keys to them again only through a Register call that starts after this call did. It is idempotent. Errors
-// are those of Replica.Submit and ErrFrozen.
+// ReleaseLeases deletes the shadows of the listed foreign leases that are idle on this shard, and returns those leases.
+// To attach keys to a released lease, a write must register again, with a Register call that starts after this call
+// began. ReleaseLeases is idempotent. Errors are those of Replica.Submit and ErrFrozen.
 func (d *Data) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error) {
-	// d.pending covers only this leader's writes, so the command must apply in the current term.
+	// Restrict the command to the current term, because the idle check below sees only this leader's in-flight writes.
 	term := d.replica.Serving()
 	if term == 0 {
 		return nil, raft.ErrNotLeader

@@ -25,7 +25,7 @@ type footprint struct {
 	everything bool
 	// leases has the IDs of the leases that the entry may grant, resize or end.
 	leases map[int64]bool
-	// attached has the keys that may be attached to each lease, and registered the shards that may be registered.
+	// attached and registered hold, by lease ID, the keys that the entry may attach and the shards that it may register.
 	attached   map[int64][][]byte
 	registered map[int64][]uint64
 	// writes has the keys that the entry may write. readFootprint sorts and merges them into a keys.Set.
@@ -60,8 +60,8 @@ func (f *footprint) conflicts(s *contract.Scope) bool {
 
 var errUnscoped = errors.New("the command can affect every renewal")
 
-// add extends the footprint by one command. An error means that the command conflicts with all scopes, which is the
-// default for a new kind.
+// add extends the footprint by one command. After an error, the caller must assume that the command conflicts with
+// every scope. Kinds that are not listed here return an error, so a new kind is safe by default.
 func (f *footprint) add(decoder *fastpb.Decoder, kind Kind, payload []byte) (err error) {
 	switch kind { //nolint:exhaustive // see the default
 	case kindGuarded:
@@ -142,7 +142,7 @@ func (f *footprint) addLeases(leases []*lockcmd.Lease) {
 	}
 }
 
-// addStep adds a Prepare or a decision. Only the Prepare names the lease that a transaction ends.
+// addStep extends the footprint by a Prepare or a decision. If the transaction ends a lease, only its Prepare reveals which.
 func (f *footprint) addStep(kind Kind, payload []byte) error {
 	_, _, payload, err := cutChecks(payload)
 	if err != nil {

@@ -98,7 +98,7 @@ func (d *Data) takeForwarded(ctx context.Context, s *Sent) (raft.Outcome, error)
 	return d.take(ctx, raft.Proposal{Term: s.Term, ID: s.ID}, s.Guard, &step)
 }
 
-// ForwardStep is Take for a shard that another node leads. send delivers the step to that node.
+// ForwardStep replicates a transaction step, like Take, if another node leads the shard. send delivers the step to that node.
 func (d *Data) ForwardStep(ctx context.Context, send func(context.Context, Sent) error, g *Guard, s *Step) (any, error) {
 	request := appendStep(nil, s)
 	return d.replica.Forward(ctx, func(ctx context.Context, id raft.CommandID, term uint64) error {
@@ -106,8 +106,8 @@ func (d *Data) ForwardStep(ctx context.Context, send func(context.Context, Sent)
 	})
 }
 
-// Sent encodes the step for a gateway without a replica of the shard. It sets no command ID, which only serves to find
-// the outcome on a local replica.
+// Sent encodes the step for forwarding by a gateway that has no replica of the shard. It sets no command ID, because a
+// gateway needs one only to find the outcome on its own replica.
 func (s *Step) Sent(g *Guard) Sent {
 	return Sent{Guard: g, Kind: s.kind(), Request: appendStep(nil, s)}
 }
@@ -118,7 +118,7 @@ type Writer interface {
 	Take(ctx context.Context, g *Guard, s *Step) (result any, err error)
 }
 
-// Deliver decodes a command without an ID, submits it to a leader as a new command, and returns its result.
+// Deliver decodes a forwarded command that has no command ID, submits it to the leader as a new command, and returns its result.
 func (s *Sent) Deliver(ctx context.Context, to Writer) (any, error) {
 	if s.Kind == kindPrepare || s.Kind == kindDecide {
 		step, err := cutStep(s.Kind, s.Request)
@@ -176,7 +176,8 @@ func (d *Data) Forward(
 	})
 }
 
-// ForwardBy encodes a request and sends it with forward. It retries if a foreign lease's "not found" may be stale.
+// ForwardBy encodes a request and sends it with forward. It retries once for each foreign lease that apply reports
+// missing, because the lease may have been granted since the verdict.
 func ForwardBy(request proto.Message, forward func(payload []byte) (any, error)) (any, error) {
 	payload, err := raft.EncodeRequest(request)
 	if err != nil {

@@ -82,7 +82,7 @@ func (k *keeper) Ended() {
 	k.notifyLocked()
 }
 
-// notify is notifyLocked for a caller without the lock.
+// notify locks k.mu and wakes the calls that wait for an ending lease.
 func (k *keeper) notify() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -253,15 +253,15 @@ func (k *keeper) applied(r *dataRun) {
 // renewal is the result of restarting a lease's timer, before leadership is confirmed.
 type renewal struct {
 	lease.Renewal
-	// clock and term identify the lease clock that took the renewal.
+	// clock and term identify the lease clock on which the timer was restarted.
 	clock *lease.Clock
 	term  uint64
 	// changed is closed when a renewal that found its lease ending should retry.
 	changed chan struct{}
 }
 
-// renewClock restarts a lease's timer, unless the request's authorization is outdated. It checks that while the clock
-// exists, so the replica has applied the auth epoch barriers of all earlier terms.
+// renewClock restarts a lease's timer, or returns ErrOutdated if epoch is below the auth epoch barrier. It checks the epoch
+// only after it has found a running lease clock, which guarantees that the barriers of all earlier terms have applied.
 func (d *Data) renewClock(epoch contract.AuthEpoch, id int64) (renewal, error) {
 	k := d.keeper
 	k.mu.Lock()
@@ -275,8 +275,8 @@ func (d *Data) renewClock(epoch contract.AuthEpoch, id int64) (renewal, error) {
 	return renewal{k.clock.Renew(k.now(), id), k.clock, k.term, k.changed}, nil
 }
 
-// isCurrent reports whether c is still the active lease clock. If that is true after a read barrier, the barrier
-// confirmed c's term, because each term gets a new clock before its leader serves.
+// isCurrent reports whether c is still the active lease clock. Each term gets a new clock before its leader serves. So
+// a caller can use this after a read barrier to check that leadership was confirmed in c's term.
 func (k *keeper) isCurrent(c *lease.Clock) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -302,14 +302,14 @@ func (d *Data) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) 
 	return ttl, nil
 }
 
-// delayLease returns the lock-delay lease of a lease, if it has one. The IDs alone prove nothing, because
-// clients can choose theirs: the two must also have been granted or resized by one command.
+// delayLease returns the ID of a lease's lock-delay lease, if it has one. A matching ID is not enough, because clients
+// can choose lease IDs. Both leases must also have been granted or resized by the same command.
 func (d *Data) delayLease(id int64) (int64, bool) {
 	delay, ok := keys.DelayLease(id)
 	return delay, ok && d.leases.Consecutive(id, delay)
 }
 
-// renew is RenewAt for a single lease.
+// renew renews one lease, without its lock-delay lease. See RenewAt.
 func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
 	for {
 		n, err := d.renewClock(epoch, id)
@@ -337,7 +337,7 @@ func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (i
 				return 0, err
 			}
 		}
-		// A follower may have acknowledged an auth epoch barrier before this replica applied it.
+		// Check the epoch again: a follower may have applied and acknowledged a higher barrier before this leader applied it.
 		if err := d.checkEpoch(epoch); err != nil {
 			return 0, err
 		}
@@ -355,7 +355,7 @@ func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (i
 			return 0, nil
 		}
 		if n.Status == lease.Unknown {
-			continue // granted between renewClock and the read barrier
+			continue // the lease was granted after renewClock looked for it, so renew again
 		}
 		d.observer.LeaseRenewed()
 		return rec.TTL, nil
@@ -397,8 +397,8 @@ func (d *Data) AwaitEnded(ctx context.Context, id int64) error {
 	return d.awaitForgotten(ctx, id)
 }
 
-// awaitForgotten is AwaitEnded for a caller that has passed a read barrier. A missing record needs no further barrier,
-// because its deletion is logged only after all keys are deleted.
+// awaitForgotten waits until an ending lease's record is deleted. The caller must have passed a read barrier. No second
+// barrier is needed, because the record's deletion is logged only after all the lease's keys are deleted.
 func (d *Data) awaitForgotten(ctx context.Context, id int64) error {
 	k := d.keeper
 	for {

@@ -54,7 +54,7 @@ var operations = map[Kind]string{
 	KindLeaseGrant: "LeaseGrant", KindLeaseGrants: "LeaseGrant", KindLeaseRevoke: "LeaseRevoke", kindLeaseExpire: "LeaseRevoke",
 	kindLeaseCheckpoint: "LeaseCheckpoint", kindLeaseClearCheckpoint: "LeaseCheckpoint",
 	kindLeaseDrop: "LeaseRevoke", kindLeaseEnd: "LeaseRevoke", KindLeaseRevokeHere: "LeaseRevoke", kindDecide: "Txn", KindLock: "Txn",
-	// etcd has none of these.
+	// These kinds have no equivalent operation in etcd.
 	kindGuarded: "", kindFence: "", kindFirstShape: "", kindOrder: "", kindSweep: "", kindAttached: "",
 	kindLeaseRegister: "", kindLeaseRelease: "", kindLeaseUnregister: "", kindLeaseForget: "", kindDropTombstones: "",
 	kindPrepare: "", kindPrepareAnnouncing: "", kindFinish: "", kindAbort: "", kindForgetCommitted: "",

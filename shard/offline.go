@@ -71,8 +71,8 @@ type Torn struct {
 
 // Settled is the result of Settle.
 type Settled struct {
-	// Finished counts the participants' shares of committed transactions that Settle applied. Dropped counts the
-	// transactions that it aborted because no shard had committed them.
+	// Finished counts the committed transactions that Settle applied, once per participant. Dropped counts the transactions
+	// that Settle aborted because no shard had committed them.
 	Finished, Dropped int
 	Torn              []Torn
 }
@@ -129,7 +129,7 @@ func (o *Offline) Settle() (s Settled, err error) {
 func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, revs map[uint64]int64, s *Settled) error {
 	d := o.shards[share.ShardID]
 	if d == nil {
-		return nil // the shard was retired, which requires that it had no key locks, or it is lost entirely
+		return nil // nothing to apply: the shard is lost, or was retired and so had no prepared transactions
 	}
 	_, held := d.transactions.Held(id)
 	_, ended := d.transactions.Outcome(id)

@@ -9,7 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// maxPostponement bounds how long a received but unprocessed keepalive delays an expiry, because it may be unauthorized.
+// maxPostponement bounds how long a received but unprocessed keepalive can delay its lease's expiry. The bound is
+// needed because the keepalive may turn out to be unauthorized.
 const maxPostponement = 5 * time.Second
 
 // postponeLocked withdraws the expiry of the due leases that have a keepalive pending on this node, and returns the
@@ -21,7 +22,7 @@ func (k *keeper) postponeLocked(c *lease.Clock, due []int64) []int64 {
 	}
 	queue := *others
 	return slices.DeleteFunc(due, func(id int64) bool {
-		// A keepalive also renews the lock-delay lease, which must not end first.
+		// Postpone a lock-delay lease along with its main lease: the keepalive renews both, and the delay must not expire first.
 		main, delays := keys.DelayedLease(id)
 		pending := queue.KeepalivePending(id) || delays && queue.KeepalivePending(main)
 		if !pending || c.Overdue(id) >= maxPostponement {
@@ -32,7 +33,7 @@ func (k *keeper) postponeLocked(c *lease.Clock, due []int64) []int64 {
 	})
 }
 
-// keepaliveHops is the number of goroutines that a keepalive passes between the socket and its stream's queue.
+// keepaliveHops is how often to yield before an expiry: once per goroutine between the socket and a stream's keepalive queue.
 const keepaliveHops = 3
 
 // yieldToKeepalives lets runnable goroutines go before an expiry. The scheduler favors a goroutine that a timer has

@@ -61,8 +61,8 @@ func (q *prepareQueue) remove(w *queuedPrepare) (others bool) {
 	return q.n > 0
 }
 
-// tryPropose marks w as proposed and returns true if no conflicting Prepare is older or proposed, and free returns
-// true. free runs last, so that it sees the key locks of Prepares that have left the queue.
+// tryPropose reports whether w may be proposed now, and if so marks it as proposed. It may not if a conflicting Prepare is older or
+// already proposed, or if free returns false. free is called last, to see the key locks of Prepares that have left the queue.
 func (q *prepareQueue) tryPropose(w *queuedPrepare, free func() bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// priorityOf returns the priority of a client's request. The leader derives it, so it holds for every gateway.
+// priorityOf returns the queue priority of a client's request. The leader computes it, so gateways need not send it.
 func priorityOf(request any) raft.Priority {
 	releases := false
 	switch req := request.(type) {
@@ -18,7 +18,7 @@ func priorityOf(request any) raft.Priority {
 		releases = true
 		mvcc.EachPut(req, func(*pb.PutRequest) { releases = false })
 	case *lockcmd.Command:
-		releases = req.GetModRevision() != 0 // it changes an existing queue entry
+		releases = req.GetModRevision() != 0 // a command on an existing queue entry counts as a release
 	}
 	if releases {
 		return raft.Release
@@ -26,7 +26,7 @@ func priorityOf(request any) raft.Priority {
 	return raft.Ordinary
 }
 
-// priority favors the steps that end a lease or free key locks.
+// priority returns the step's queue priority, which is higher if the step ends a lease or releases key locks.
 func (s *Step) priority() raft.Priority {
 	switch {
 	case s.Prepare != nil && s.Prepare.End.Decided, s.Decision != nil && s.Decision.Open == 0:

@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// Ahead is a renewal whose leader has not confirmed its leadership. It is valid once a replica has passed Mark.
+// Ahead is a provisional lease renewal, made without a read barrier. It is valid once Replica.Passed(Mark) is true on any replica.
 type Ahead struct {
 	// TTL is the lease's TTL in seconds, or 0 if the caller must use RenewAt instead.
 	TTL int64
@@ -29,7 +29,7 @@ func (d *Data) RenewAheadAt(_ context.Context, epoch contract.AuthEpoch, id int6
 	if !ok || rec.Ending || n.Status != lease.Live {
 		return a, nil
 	}
-	// The mark is taken after the renewal, so passing it shows that no later leader existed during the renewal.
+	// Take the mark after the renewal. If a later batch of this term applies, no newer leader existed during the renewal.
 	if a.Mark, ok = d.replica.Mark(n.term); !ok {
 		return a, raft.ErrNotLeader
 	}

@@ -17,7 +17,7 @@ const (
 	// maxFinishes and maxFinishOps bound the transactions and operations of one Finish. One transaction always fits.
 	maxFinishes  = 256
 	maxFinishOps = 4096
-	// maxFinishBytes bounds the encoded operations in the same way, far below raft.MaxPayload.
+	// maxFinishBytes bounds the encoded operations of one Finish, far below raft.MaxPayload. One transaction always fits.
 	maxFinishBytes = 4 << 20
 	// finishRetryPause is the delay before a failed Finish is retried.
 	finishRetryPause = 20 * time.Millisecond
@@ -47,8 +47,8 @@ type resolverTerm struct {
 	lanes map[uint64]*finishLane
 	// remaining counts the participants that have yet to finish each transaction.
 	remaining map[commit.ID]int
-	// finished lists the transactions that all participants have applied. forgetting is set while a command to delete
-	// their records is in flight. A lease's end or a Freeze waits for the deletion of finished[:awaited].
+	// finished lists the transactions that all participants have applied. forgetting is set while a command to delete their
+	// records is in flight. Deleting finished[:awaited] is urgent, because it blocks a Freeze or the end of a lease.
 	finished   []commit.ID
 	forgetting bool
 	awaited    int
@@ -105,7 +105,6 @@ func (r *resolver) endedLocked() {
 	}
 }
 
-// close stops the resolver.
 func (r *resolver) close() {
 	r.mu.Lock()
 	r.closed = true
@@ -250,8 +249,8 @@ func (r *resolver) finished(t *resolverTerm, l *finishLane, n int) {
 	}
 }
 
-// forgetsNow reports whether finished records must be deleted before the next tick: they fill a command, or a caller
-// waits for one. Grants and renewals wait for a transaction that ends their lease.
+// forgetsNow reports whether to delete the records of finished transactions without waiting for the next tick. It is true if they
+// fill a command or block a caller. For example, a transaction that ends a lease blocks grants and renewals of that lease ID.
 func (t *resolverTerm) forgetsNow() bool { return t.awaited > 0 || len(t.finished) >= maxFinishes }
 
 // forgetLocked proposes to delete the records of finished transactions. A command for each would cost as much as its

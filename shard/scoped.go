@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Scoped barriers let renewals pass unrelated commands that wait to be applied. See docs/design/renewals.md.
+// A scoped barrier lets a lease renewal complete without waiting for unrelated commands to apply. See docs/design/renewals.md.
 
 // These bound the cached footprints of unapplied entries. A replica that lags further serves no scoped barriers.
 const (
@@ -25,7 +25,7 @@ var errBacklogTooLong = errors.New("too many entries wait to be applied")
 // backlog caches the footprints of committed entries that are not applied.
 type backlog struct {
 	mu sync.Mutex
-	// entries have consecutive indexes, and bytes is their size; protected by mu.
+	// entries holds the footprints of consecutive log entries, and bytes is their total size. Both are protected by mu.
 	entries []*footprint
 	bytes   int
 }
@@ -92,13 +92,13 @@ func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *contract.Scope) 
 	case d.paused():
 		return ErrFrozen
 	case d.transactions.Ends(s.Lease), len(s.Key) > 0 && d.store.HeldFrom(keys.Point(s.Key)) != math.MaxInt64:
-		return errLocked // a transaction has locked the lease or key, and footprints may not reveal its commit
+		return errLocked // a prepared transaction locks the lease or key, and may have committed without showing in any footprint
 	}
 	return nil
 }
 
-// PendingHolders returns the shards that register for a lease in the unapplied entries that AwaitScope has scanned.
-// Call Holders afterwards for the registrations that have applied.
+// PendingHolders returns the shards whose registration for a lease is committed but not yet applied, as far as
+// AwaitScope has scanned the log. Call Holders afterwards for the applied registrations.
 func (d *Data) PendingHolders(id int64) (shards []uint64) {
 	d.backlog.mu.Lock()
 	defer d.backlog.mu.Unlock()
@@ -109,7 +109,7 @@ func (d *Data) PendingHolders(id int64) (shards []uint64) {
 	return shards
 }
 
-// confirmLease is confirmServing for a caller that reads only one lease's record and the auth epoch barrier.
+// confirmLease is a read barrier for a caller that reads only one lease's record and the auth epoch barrier.
 func (d *Data) confirmLease(ctx context.Context, id int64) error {
 	return contract.Hedge(ctx, d.confirmServing, func(ctx context.Context) error {
 		bound, err := d.CommitBound(ctx)

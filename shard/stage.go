@@ -49,7 +49,7 @@ type staging struct {
 	draining atomic.Int32
 	// throttle limits the bytes that clients write; nil for no limit.
 	throttle atomic.Pointer[rate.Limiter]
-	// changed is DataConfig.Changed.
+	// changed, if not nil, is called after the replica has applied a new reshard phase or a snapshot.
 	changed func()
 }
 
@@ -137,7 +137,8 @@ func (d *Data) freeze(ctx context.Context, p raft.Proposal) (raft.Outcome, error
 		}
 	}
 	if d.Shape().Ordered {
-		// Taking a revision makes the oracle record this term, and makes every later read barrier wait for the Freeze.
+		// Propose the Freeze as a write to all keys, so that later read barriers wait for it. Requesting its revision also
+		// makes the oracle record this leader's term.
 		p.Numbers, p.Writes = 1, raft.Writes{Unknown: true}
 	}
 	return d.replica.Decide(ctx, p)
@@ -158,7 +159,7 @@ func (d *Data) Throttle(bytesPerSecond int64) {
 	}
 }
 
-// admit refuses a client's write of some size while the shard is paused or throttled. The gateway retries.
+// admit rejects a client's write of the given size while the shard is paused or throttled. The gateway retries.
 func (d *Data) admit(bytes int) error {
 	if d.paused() {
 		return ErrFrozen

@@ -57,7 +57,7 @@ func newSweeper(store *mvcc.Store, h *raft.Host, o Observer, log *slog.Logger) *
 	return &sweeper{store: store, observer: o, log: log, host: h, done: make(chan struct{}), stop: make(chan struct{})}
 }
 
-// start sweeps up to the newest compaction.
+// start begins physical compaction in the background, up to the newest compaction revision.
 func (s *sweeper) start() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

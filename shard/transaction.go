@@ -65,7 +65,8 @@ func (d *Data) Take(ctx context.Context, g *Guard, s *Step) (any, error) {
 
 // take implements Take. p has the ID and term of a forwarded command, and is otherwise zero.
 func (d *Data) take(ctx context.Context, p raft.Proposal, g *Guard, s *Step) (o raft.Outcome, err error) {
-	// A transaction that is already prepared here may commit while the shard waits to freeze.
+	// Reject new transactions while the shard is about to freeze, paused or throttled. The decision of a transaction that
+	// is already prepared here (Open == 0) skips these checks, because the Freeze waits for it.
 	if s.Prepare != nil || s.Decision.Open != 0 {
 		if d.staging.draining.Load() > 0 {
 			return o, ErrFrozen
@@ -240,7 +241,7 @@ func (d *Data) awaitFree(ctx context.Context, n *access, free, giveUp func() boo
 	return d.awaitAsLeader(ctx, func() bool { return free() || giveUp() })
 }
 
-// awaitAccess waits until no lock or intact lease blocks n.
+// awaitAccess waits until the command that n describes conflicts with no key lock and uses no intact lease.
 func (d *Data) awaitAccess(ctx context.Context, n *access) error {
 	return d.awaitFree(ctx, n, func() bool { return d.free(n) }, func() bool { return false })
 }
@@ -274,8 +275,8 @@ func (d *Data) AwaitSettled(ctx context.Context, ready func() bool) error {
 	return d.store.AwaitSettled(ctx, ready)
 }
 
-// hurryFor proposes the deferred Finish commands at once if key locks would block a read at rev, on any node. Without
-// spans, the read covers all keys.
+// hurryFor proposes the deferred Finish commands at once if key locks would block a read at rev. The reader may be on
+// another node. If reads is empty, the read covers all keys.
 func (d *Data) hurryFor(rev int64, reads ...keys.Span) {
 	if d.store.HeldFrom(reads...) < rev {
 		d.replica.Hurry()
@@ -316,10 +317,10 @@ func (d *Data) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) 
 // errOpen means that a transaction's coordinator has yet to decide.
 var errOpen = errors.New("the transaction is being decided")
 
-// Settled returns a transaction's outcome. A prepared participant calls it on the primary shard. Only a commit is
-// reported from local state, which may be stale. Otherwise it aborts the transaction through the log, unless the
-// coordinator confirms within Replica.AnswerTimeout that the attempt is running; then it returns raft.ErrTimeout. Other
-// errors are those of Replica.Propose.
+// Settled returns a transaction's outcome. A prepared participant calls it on the primary shard. If the local state has
+// a commit, Settled returns that. Otherwise the state may be stale, so it proposes an abort and returns the resulting
+// outcome. It returns raft.ErrTimeout instead if the coordinator confirms within Replica.AnswerTimeout that the attempt
+// is still running. Other errors are those of Replica.Propose.
 func (d *Data) Settled(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	if rev, ended := d.transactions.Outcome(id); ended && rev != 0 {
 		return commit.Outcome{Rev: rev}, nil

@@ -38,7 +38,8 @@ func (d *Data) Tap(fn func(request proto.Message)) {
 	}
 }
 
-// Batchable reports whether a leader with this replica's state could queue a request without asking another shard.
+// Batchable reports whether a request suits WriteBatch: judging by this replica's state, the leader can queue it
+// without contacting another shard.
 func (d *Data) Batchable(request proto.Message) bool {
 	shape := d.Shape()
 	return fitsBatch(request) && (!shape.Ordered || len(d.foreignLeases(shape, request)) == 0)
