@@ -98,7 +98,7 @@ type reservedResponse struct {
 }
 
 func (r *reservedResponse) marshal() (mem.BufferSlice, error) {
-	// Use a minimum size: gRPC does not call Put for a very small buffer, so the reservation would not end.
+	// The reservation ends when gRPC returns the buffer to r.Put. It does not return very small buffers, so use a minimum size.
 	buf := r.Get(max(proto.Size(r.Message), budget.FreeBytes))
 	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*buf)[:0], r.Message)
 	if err != nil {

@@ -132,7 +132,7 @@ type (
 // fallbacks has the methods that a released Leases, Cluster or Maintenance may lack.
 type fallbacks struct{}
 
-// KnowsDataLeader returns false, so only the system shard's leader counts.
+// KnowsDataLeader returns false, so a keepalive stream's require-leader check depends only on the system shard's leader.
 func (fallbacks) KnowsDataLeader() bool { return false }
 
 // ConfirmAlarms assumes that the node does not lag.

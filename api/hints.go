@@ -13,8 +13,7 @@ import (
 // Leaders looks up shard leaders, so that clients can send requests directly to them. The router implements it.
 // Its methods return node 0 if the leader is this node or is unknown.
 type Leaders interface {
-	// LeaderOfKey also returns the surrounding keys [start, end) of the same shard. An empty end means no
-	// upper bound.
+	// LeaderOfKey returns the node that leads key's shard, and that shard's range [start, end). An empty end means no upper bound.
 	LeaderOfKey(key []byte) (node uint64, start, end []byte)
 	LeaderOfLease(id int64) (node uint64)
 }

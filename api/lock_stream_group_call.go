@@ -30,7 +30,7 @@ type groupedCall struct {
 	// request is the request of the equivalent unary method.
 	request proto.Message
 	write   contract.Write
-	// acquire is set for a prepared acquire. For a prepared release, holds is the reentrancy count that will remain.
+	// acquire is nil unless the call is a prepared acquire. The holds field is the reentrancy count after a prepared release.
 	acquire *lock.Prepared
 	holds   int
 	// endSpan is nil unless the call is traced.

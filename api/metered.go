@@ -21,8 +21,8 @@ type meteredStore struct {
 	times   requestTimes
 }
 
-// metered calls the store, and again if the call had to wait for memory. If the result becomes a client's response,
-// the reservation lasts until that is sent. Otherwise it ends with the read, so that a waiter holds none.
+// metered runs call and charges its result to a memory budget. If memory is short, it waits and retries. Memory for a client's
+// response stays reserved until that is sent. Other memory is released on return, so that a lock waiter holds none.
 func metered[Request, Response any](
 	ctx context.Context, m *meteredStore, call func(context.Context, Request) (*Response, error), req Request,
 ) (resp *Response, err error) {

@@ -264,7 +264,7 @@ func (w *Writer) put(req *pb.PutRequest, resp *pb.PutResponse) error {
 	return nil
 }
 
-// deleteRange deletes the keys of a range. It fills resp, which has a header, unless that is nil.
+// deleteRange deletes the keys of a range. If resp is not nil, deleteRange fills it in, and resp.Header must already be set.
 func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, resp *pb.DeleteRangeResponse) error {
 	w.counters.deletes.Add(1)
 	var victims []*item

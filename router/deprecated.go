@@ -50,7 +50,7 @@ type LeaseReleaser interface {
 	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
 }
 
-// Leaders is the counterpart of Config.PeerLeaders that returns a Leader.
+// Leaders finds the leaders on other nodes. It is used only if Config.PeerLeaders is nil.
 type Leaders interface {
 	Leader(shardID uint64) Leader
 	At(shardID uint64) (node uint64)
@@ -58,7 +58,7 @@ type Leaders interface {
 	Promise(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
 }
 
-// Holders is the counterpart of Config.PeerHolders that returns a Holder.
+// Holders gives access to replicas on other nodes. It is used only if Config.PeerHolders is nil.
 type Holders interface {
 	Holder(to holder.Target, shardID uint64, note func(*holder.Status)) Holder
 }

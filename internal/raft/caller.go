@@ -15,7 +15,7 @@ const minRetryPause, maxRetryPause = 2 * time.Millisecond, 50 * time.Millisecond
 // Caller sends requests to a shard's leader, whose interface is L, and retries them. Only the gateway may use it,
 // because no other node may retry a client's request. Each attempt proposes a new command.
 type Caller[L any] struct {
-	// Replica is the local replica. The Here field is the handler for requests while that replica serves as leader.
+	// Replica is the local replica. While it leads, requests go to Here, the local implementation of L.
 	Replica *Replica
 	Here    L
 	// Elsewhere returns the remote leader that this node knows, or false. It is nil if there are no other nodes.

@@ -332,8 +332,8 @@ func (r *Replica) advanced(p progress) {
 	}
 }
 
-// snapshotLoaded records the progress of a loaded snapshot, and fails forwarded commands with an unknown outcome. A
-// replica that needed a snapshot cannot still be the leader of its earlier term.
+// snapshotLoaded records the progress of a loaded snapshot. It fails all pending forwarded commands, because the snapshot may
+// or may not include them. A replica that needed a snapshot cannot still be the leader of its earlier term.
 func (r *Replica) snapshotLoaded(p progress) {
 	r.snapshotIndex.Store(p.index)
 	r.mu.Lock()

@@ -39,7 +39,7 @@ type transfer struct {
 	err    error
 }
 
-// start converts the stream in the background.
+// start launches the goroutine that writes the incoming snapshot's records to staged tables.
 func (t *transfer) start(prefix []byte, markJournal func() error) {
 	in, out := io.Pipe()
 	t.stream, t.done = out, make(chan struct{})
