@@ -140,7 +140,3 @@ func anyPut(txn *pb.TxnRequest, match func(*pb.PutRequest) bool) (found bool) {
 	mvcc.EachPut(txn, func(put *pb.PutRequest) { found = found || match(put) })
 	return found
 }
-
-func txnOfPut(put *pb.PutRequest) *pb.TxnRequest {
-	return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}
-}

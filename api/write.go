@@ -53,7 +53,7 @@ func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWri
 	switch tenants := b.Quota == contract.WithinQuota; r := w.Request.(type) {
 	case *pb.PutRequest:
 		if w.cost, invalid = costPut(r), checkPut(r); tenants && s.admit.needsReview(r) {
-			w.reviewed = txnOfPut(r)
+			w.reviewed = contract.AsTxn(r)
 		}
 	case *pb.DeleteRangeRequest:
 		invalid = checkDeleteRange(r)

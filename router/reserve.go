@@ -5,10 +5,10 @@ import (
 	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -28,7 +28,7 @@ func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command)
 		return l.Write(ctx, c.guard, c.kind, c.request)
 	}
 	v := d.replica().View()
-	size, heavy, err := v.EstimateWrite(ctx, asTxn(c.request), m.Most())
+	size, heavy, err := v.EstimateWrite(ctx, contract.AsTxn(c.request), m.Most())
 	v.Close()
 	switch {
 	case errors.Is(err, mvcc.ErrReplaced):
@@ -50,19 +50,6 @@ func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command)
 		defer turn.Release()
 	}
 	return l.Write(ctx, c.guard, c.kind, c.request)
-}
-
-// asTxn returns a put, delete or transaction as a transaction, for estimating its response. Other requests yield nil.
-func asTxn(request proto.Message) *pb.TxnRequest {
-	switch r := request.(type) {
-	case *pb.TxnRequest:
-		return r
-	case *pb.PutRequest:
-		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: r}}}}
-	case *pb.DeleteRangeRequest:
-		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}}}
-	}
-	return nil
 }
 
 // estimator is View.Estimate or View.EstimateWrite.

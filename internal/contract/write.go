@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // Writer changes keys.
@@ -98,6 +101,21 @@ func WriteOne[R any](ctx context.Context, to Writer, request proto.Message, quot
 		return result, fmt.Errorf("write: unexpected result type %T", w.Result)
 	}
 	return result, w.Err
+}
+
+// AsTxn returns the request of a Write in the form of a transaction, and nil for any other request.
+func AsTxn(request proto.Message) *pb.TxnRequest {
+	switch r := request.(type) {
+	case *pb.TxnRequest:
+		return r
+	case *lockcmd.Command:
+		return r.Txn()
+	case *pb.PutRequest:
+		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: r}}}}
+	case *pb.DeleteRangeRequest:
+		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}}}
+	}
+	return nil
 }
 
 // Done reports whether the write has an outcome.

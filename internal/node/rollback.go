@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/member/rollback"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -61,14 +60,7 @@ func (g rollbackGate) check(ctx context.Context) error {
 func (g rollbackGate) checked() bool { return g.guard != nil && g.guard.Checked() }
 
 func mayPut(request proto.Message) (puts bool) {
-	switch r := request.(type) {
-	case *pb.PutRequest:
-		return true
-	case *pb.TxnRequest:
-		mvcc.EachPut(r, func(*pb.PutRequest) { puts = true })
-	case *lockcmd.Command:
-		return mayPut(r.Txn())
-	}
+	mvcc.EachPut(contract.AsTxn(request), func(*pb.PutRequest) { puts = true })
 	return puts
 }
 
