@@ -75,6 +75,9 @@ func (r *routing) shardsToCheck(ctx context.Context, c leaseCheck, owner dataSha
 		return nil, err
 	}
 	holders, err := r.leaseShards(owner, owned.registered)
+	if err != nil {
+		return nil, err
+	}
 	holders = slices.DeleteFunc(holders, func(d dataShard) bool { return c.covers(d, c.users.Write) })
 	needed := []uint64{owner.ShardID()}
 	for _, d := range holders {
@@ -82,11 +85,10 @@ func (r *routing) shardsToCheck(ctx context.Context, c leaseCheck, owner dataSha
 			needed = append(needed, d.ShardID())
 		}
 	}
-	if err == nil && c.admit != nil && len(needed) > 1 {
-		err = c.admit(needed)
-	}
-	if err != nil {
-		return nil, err
+	if c.admit != nil && len(needed) > 1 {
+		if err := c.admit(needed); err != nil {
+			return nil, err
+		}
 	}
 	return holders, nil
 }
@@ -103,7 +105,7 @@ func (r *routing) confirmEach(ctx context.Context, c leaseCheck, shards []dataSh
 		if results[d] = err; i < len(shards)-1 {
 			running.Go(func() { *err = r.confirmFor(ctx, c, d) })
 		} else {
-			*err = r.confirmFor(ctx, c, d)
+			*err = r.confirmFor(ctx, c, d) // the usual check has one shard, and so starts no goroutine
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -34,14 +35,14 @@ func (c *cooldown) startIfExpired(ctx context.Context) {
 	}
 }
 
-// checksLeases reports whether the gateway has to check the leases of a command for d.
-func (a access) checksLeases(d dataShard) bool {
+// needsLeaseCheck reports whether the gateway has to check the leases of a command for d.
+func (a access) needsLeaseCheck(d dataShard) bool {
 	return a.users.Admin(a.id) != nil && d.Shape().Ordered
 }
 
 // checkLeases returns the commands whose caller may use their leases, and fails the others.
 func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []command) []command {
-	if len(commands) == 0 || !commands[0].access.checksLeases(commands[0].shard) {
+	if len(commands) == 0 || !commands[0].access.needsLeaseCheck(commands[0].shard) {
 		return commands
 	}
 	// If all commands use the same leases, none can delay another, so the check may wait as long as for a single write.
@@ -77,9 +78,11 @@ func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []
 
 // mayUse checks that the caller may write all keys of the leases that a request to d uses, outside a batch.
 func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...int64) error {
-	var w contract.Write
-	r.checkLeases(ctx, contract.Batch{}, []command{{access: a, shard: d, leases: leases, write: &w}})
-	return w.Err
+	if len(leases) == 0 || !a.needsLeaseCheck(d) {
+		return nil
+	}
+	leases = slices.Compact(slices.Clone(leases)) // a transaction lists its lease once per put
+	return a.refused(cmp.Or(r.leaseErrors(ctx, leaseCheck{access: a}, leases...)...))
 }
 
 // confirmFor passes a read barrier for a lease check. For a group, it declines if the shard is slow or remote.

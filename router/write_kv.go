@@ -18,10 +18,11 @@ import (
 // needs no command or several shards, the function completes it instead.
 
 func (r *routing) routePut(a access, req *pb.PutRequest) (c command, err error) {
+	var leases []int64
 	if req.Lease != 0 {
-		c.leases = []int64{req.Lease}
+		leases = []int64{req.Lease}
 	}
-	c = a.command(shard.KindPut, req, c.leases...)
+	c = a.command(shard.KindPut, req, leases...)
 	c.shard, err = r.span(keys.Point(req.Key))
 	return c, cmp.Or(err, a.users.Put(a.id, req))
 }

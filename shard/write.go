@@ -114,16 +114,21 @@ func (s *Sent) proposal() raft.Proposal {
 // g, which may be nil. If foreign leases must be registered first, it returns those and does not wrap the command.
 func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Proposal, request proto.Message, g *Guard) (foreign []int64, _ error) {
 	n, err := d.describe(p, request)
-	if err == nil && n != nil && !d.free(n) {
-		if err = raft.ErrWouldWait; mode == contract.Single {
+	if err != nil {
+		return nil, err
+	}
+	if n != nil {
+		if mode == contract.Single {
 			err = d.awaitAccess(ctx, n)
+		} else if !d.free(n) {
+			err = raft.ErrWouldWait
 		}
-	}
-	if err == nil && n != nil {
-		foreign = d.foreignLeases(d.Shape(), request)
-	}
-	if err != nil || len(foreign) > 0 {
-		return foreign, err
+		if err != nil {
+			return nil, err
+		}
+		if foreign = d.foreignLeases(d.Shape(), request); len(foreign) > 0 {
+			return foreign, nil
+		}
 	}
 	kind, payload := guarded(g, Kind(p.Kind), p.Payload)
 	p.Kind, p.Payload = raft.Kind(kind), payload
