@@ -6,7 +6,7 @@ import (
 )
 
 // needsRenewal reports whether a ticket must renew the lease of an entry that holds the lock, before it returns the
-// grant. A lease that it has granted since leased needs none, unless the command was slow or this node was paused.
+// grant. The entry's own lease, granted no earlier than the time leased, needs no renewal in the first third of its TTL.
 func (t *ticket) needsRenewal(e *Standing, leased time.Time) bool {
 	if !e.Own {
 		return !t.r.SkipRenewal

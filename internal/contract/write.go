@@ -17,7 +17,7 @@ type Writer interface {
 	Write(ctx context.Context, b Batch)
 }
 
-// Batch is some independent writes of one caller. Each layer has one function per rule, which lets a write
+// Batch holds independent writes of one caller. Each layer has one function per rule, which lets a write
 // proceed (nil), rejects it (an error), or would have to wait (the result of Mode.MayWait).
 type Batch struct {
 	Writes []*Write
@@ -153,8 +153,8 @@ func (b Batch) Fail(err error) {
 	}
 }
 
-// TakeErr moves the error of a single write to a retry loop, whose caller passes the last error to Fail. It returns nil
-// for a group, which is never retried.
+// TakeErr clears and returns the error of a single write, so that a loop can retry the write. The caller must pass the
+// loop's final error to Fail. TakeErr returns nil for a group, which is never retried.
 func (b Batch) TakeErr() (err error) {
 	if b.Mode == Single {
 		err, b.Writes[0].Err = b.Writes[0].Err, nil

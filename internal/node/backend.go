@@ -56,7 +56,7 @@ func (s guardedStore) RangeStream(ctx context.Context, r *pb.RangeRequest, maxBy
 // BatchShard reads no keys.
 func (s guardedStore) BatchShard(key []byte) (uint64, bool) { return s.store.BatchShard(key) }
 
-// Write makes the writes that admit lets pass.
+// Write applies the node's checks to each write, and forwards those that pass.
 func (s guardedStore) Write(ctx context.Context, b contract.Batch) {
 	for _, w := range b.Writes {
 		w.Err = s.admit(ctx, b.Mode, w.Request)
