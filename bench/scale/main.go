@@ -11,6 +11,8 @@
 //	Busiest node  the highest CPU time of one node per lock cycle. All nodes share the cores of one machine,
 //	              so total throughput cannot show scaling. On separate machines, capacity is the inverse of this.
 //	Capacity      that inverse, relative to the first cluster size in the same round
+//	Busiest/median
+//	              the busiest node's CPU time against that of the median node of the same run; 1 is an even load
 //	Data          the most data on one node for a fixed set of keys, relative to the first cluster size: the
 //	              logical size of its shards for Latchkey, the database size for etcd
 //	Oracle        the requests per second that one member gets from the revision oracle on another node of an

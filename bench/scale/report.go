@@ -31,6 +31,12 @@ type sample struct {
 
 func (s sample) busiest() float64 { return slices.Max(s.cpu) }
 
+// imbalance compares nodes of one run, so the machine's drift between runs does not affect it.
+func (s sample) imbalance() float64 {
+	sorted, n := slices.Sorted(slices.Values(s.cpu)), len(s.cpu)
+	return s.busiest() / ((sorted[(n-1)/2] + sorted[n/2]) / 2)
+}
+
 func (s sample) mean() (mean float64) {
 	for _, cpu := range s.cpu {
 		mean += cpu / float64(len(s.cpu))
@@ -71,7 +77,7 @@ func (r *report) markdown() string {
 	var b strings.Builder
 	if len(r.samples) > 0 {
 		fmt.Fprintf(&b, "Capacity is the inverse of the busiest node's CPU time per lock cycle. Capacity and data are relative to %d nodes.\n\n", r.sizes[0])
-		b.WriteString("| Workload | Nodes | Clients | Cycles/s | Mean node, µs | Busiest node, µs | Capacity | Range | Data per node |\n|---|--:|--:|--:|--:|--:|--:|---|--:|\n")
+		b.WriteString("| Workload | Nodes | Clients | Cycles/s | Mean node, µs | Busiest node, µs | Busiest/median | Capacity | Range | Data per node |\n|---|--:|--:|--:|--:|--:|--:|--:|---|--:|\n")
 	}
 	data := func(s sample) float64 { return s.data }
 	for _, w := range workloads {
@@ -86,8 +92,8 @@ func (r *report) markdown() string {
 			if all := r.capacities(w.name, nodes); len(all) > 0 {
 				capacity = fmt.Sprintf("%.2f | %.2f to %.2f", rig.Median(all), slices.Min(all), slices.Max(all))
 			}
-			fmt.Fprintf(&b, "| %s | %d | %d | %.0f | %.0f | %.0f | %s | %.2f |\n", w.name, nodes, nodes*r.clients,
-				median(func(s sample) float64 { return s.rate }), median(sample.mean), median(sample.busiest), capacity,
+			fmt.Fprintf(&b, "| %s | %d | %d | %.0f | %.0f | %.0f | %.2f | %s | %.2f |\n", w.name, nodes, nodes*r.clients,
+				median(func(s sample) float64 { return s.rate }), median(sample.mean), median(sample.busiest), median(sample.imbalance), capacity,
 				rig.Ratio(r.byRound(w.name, nodes, data), r.byRound(w.name, r.sizes[0], data)))
 		}
 	}

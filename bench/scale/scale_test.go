@@ -32,7 +32,7 @@ func TestReport(t *testing.T) {
 		{workload: name, nodes: 4, round: 2, rate: 800, data: 40, cpu: []float64{1, 1, 1, 1}},
 	}}
 	text := r.markdown()
-	for _, want := range []string{"| Latchkey, routing | 4 | 40 | 700 | 20 | 50 | 2.00 | 2.00 to 3.00 | 0.50 |\n", "| 2 | 8 | 5000 | 12.5 |\n"} {
+	for _, want := range []string{"| Latchkey, routing | 4 | 40 | 700 | 20 | 50 | 5.00 | 2.00 | 2.00 to 3.00 | 0.50 |\n", "| 2 | 8 | 5000 | 12.5 |\n"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}
