@@ -9,11 +9,12 @@
 //	           in a transaction instead, which is not counted
 //	txn        each client writes -over keys in a transaction, each in another part of the keyspace
 //	get        each client reads one of -keys keys, linearizably
+//	mixed      each client reads or writes one of -keys keys, with equal probability
 //	bulk       each client writes -batch keys of its own in a transaction
 //	range      each client reads all of -keys keys in one range, or -limit of them, or
 //	           with -past as they were before each was written anew
 //	lock       each client locks and unlocks a lock of its own, with -every at a fixed rate;
-//	           with -p99 it searches for the highest open-loop rate that meets this latency
+//	           with -rates in an open loop at each of these total rates
 //	handoff    the clients take turns at -locks locks; an operation is one hand-off,
 //	           its time from the call of Unlock to the return of the next holder's Lock
 //	waiters    all clients but one wait for a lock; then it passes through them, once
@@ -32,6 +33,8 @@
 //	events     the same with keys all over the keyspace, and watches of all of it
 //	heartbeat  the clients update -keys keys of 470 bytes in turn by compare-and-swap, beside three
 //	           watchers that ask for previous values and a compaction every 10 s
+//
+// `bench merge FILE...` combines the results of a load that several hosts ran with -share.
 package main
 
 import (
@@ -49,6 +52,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -59,6 +63,8 @@ import (
 
 // options are the command line.
 type options struct {
+	fixedLoad
+
 	endpoints []string
 	store     string
 	work      string
@@ -78,7 +84,7 @@ type options struct {
 	p99       time.Duration
 	pids      []int
 	user      string
-	tls       bool
+	tls       *tls.Config
 	// routing has a client for each connection if the store is "routing".
 	routing map[*clientv3.Client]*client.Client
 }
@@ -105,14 +111,16 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.DurationVar(&o.every, "every", 0, "`time` between watched writes, or between a client's lock cycles; 0 for no pause")
 	f.DurationVar(&o.duration, "for", 10*time.Second, "how long to measure")
 	f.DurationVar(&o.warmup, "warmup", time.Second, "how long to run before")
-	f.DurationVar(&o.p99, "p99", 0, "search for the highest rate of lock cycles at which the p99 of an acquire is under this `time`")
-	f.Func("pid", "`process` of a local server whose CPU time -p99 reports; may be repeated", func(text string) error {
+	f.DurationVar(&o.p99, "p99", 0, "search for the highest rate of lock cycles at which the p99 of an acquire is under this `time`; deprecated: use -rates")
+	f.Func("pid", "`process` of a local server whose CPU time -rates and -p99 report; may be repeated", func(text string) error {
 		pid, err := strconv.Atoi(text)
 		o.pids = append(o.pids, pid)
 		return err
 	})
 	f.StringVar(&o.user, "user", "", "`name:password` for gRPC connections")
-	f.BoolVar(&o.tls, "insecure-tls", false, "use TLS for gRPC connections, without verifying the servers' certificates")
+	var security tlsFlags
+	security.register(f)
+	o.register(f)
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -124,13 +132,17 @@ func parse(args []string, out io.Writer) (options, error) {
 	if !slices.Contains(stores, o.store) || with != nil && !slices.Contains(with, o.work) {
 		return o, fmt.Errorf("no %s with %q", o.work, o.store)
 	}
-	if o.p99 > 0 && (o.work != "lock" || !slices.Contains([]string{"etcd", "http", "grpc", "client"}, o.store)) {
-		return o, errors.New("-p99 needs -work lock, and -store etcd, http, grpc or client")
+	if (o.p99 > 0 || o.rates != nil) && (o.work != "lock" || !slices.Contains([]string{"etcd", "http", "grpc", "client"}, o.store)) {
+		return o, errors.New("-rates and -p99 need -work lock, and -store etcd, http, grpc or client")
 	}
 	if min(o.clients, o.conns, o.keys, o.batch, o.locks, o.over) < 1 || min(o.valueSize, o.among) < 0 || o.limit < 0 || o.duration <= 0 {
 		return o, errors.New("clients, conns, keys, batch, locks, over and for must be positive")
 	}
-	return o, nil
+	var err error
+	if o.tls, err = security.load(); err != nil {
+		return o, err
+	}
+	return o.ownShare()
 }
 
 // endpointsOf returns the servers that a connection uses. It stays with one, so that the
@@ -156,21 +168,28 @@ func (o options) dial() (conns []*clientv3.Client, hangUp func(), err error) {
 	if slices.Contains(ofOthers, o.store) {
 		return conns, hangUp, nil
 	}
-	config := clientv3.Config{DialTimeout: 5 * time.Second, Logger: etcdlog.New(slog.New(slog.DiscardHandler))}
+	config := clientv3.Config{TLS: o.tls, DialTimeout: 5 * time.Second, Logger: etcdlog.New(slog.New(slog.DiscardHandler))}
 	config.Username, config.Password, _ = strings.Cut(o.user, ":")
-	if o.tls {
-		config.TLS = &tls.Config{InsecureSkipVerify: true}
+	dialing, failed := errgroup.WithContext(context.Background())
+	dialing.SetLimit(16) // each login takes round trips
+	for i := 0; i < len(conns) && failed.Err() == nil; i++ {
+		own := config
+		own.Endpoints = o.endpointsOf(i)
+		dialing.Go(func() (err error) {
+			conns[i], err = clientv3.New(own)
+			return err
+		})
 	}
-	for i := range conns {
-		config.Endpoints = o.endpointsOf(i)
-		if conns[i], err = clientv3.New(config); err != nil {
-			return conns, hangUp, fmt.Errorf("dial: %w", err)
-		}
+	if err := dialing.Wait(); err != nil {
+		return conns, hangUp, fmt.Errorf("dial: %w", err)
 	}
 	return conns, hangUp, nil
 }
 
 func run(ctx context.Context, args []string, out io.Writer) error {
+	if len(args) > 0 && args[0] == "merge" {
+		return merge(args[1:], out)
+	}
 	o, err := parse(args, out)
 	if err != nil {
 		return err
@@ -185,6 +204,9 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		for _, c := range conns {
 			o.routing[c] = client.NewRouting(c)
 		}
+	}
+	if o.rates != nil {
+		return fixedRates(ctx, o, conns, out)
 	}
 	if o.p99 > 0 {
 		return search(ctx, o, conns, out)

@@ -87,7 +87,7 @@ func TestReport(t *testing.T) {
 		t.Error("the report of nothing is no error")
 	}
 	for i := range 101 {
-		m.times.add(time.Duration(101-i) * time.Millisecond)
+		m.times.Add(time.Duration(101-i) * time.Millisecond)
 	}
 	var out bytes.Buffer
 	if err := m.report(&out, options{work: "put", clients: 3}, 2*time.Second, 202*time.Millisecond); err != nil {
@@ -106,8 +106,8 @@ func TestFanCountsItsOwnEvents(t *testing.T) {
 		{Type: clientv3.EventTypePut, Kv: &mvccpb.KeyValue{Key: []byte("other"), Value: []byte("no time")}},
 		{Type: clientv3.EventTypeDelete, Kv: &mvccpb.KeyValue{Key: []byte("mine")}},
 	}
-	if err := f.count(time.Now(), events, m); err != nil || m.times.count != 1 {
-		t.Errorf("counted %d events, %v", m.times.count, err)
+	if err := f.count(time.Now(), events, m); err != nil || m.times.Count() != 1 {
+		t.Errorf("counted %d events, %v", m.times.Count(), err)
 	}
 	if err := f.count(time.Now(), []*clientv3.Event{{Kv: &mvccpb.KeyValue{Key: []byte("mine"), Value: []byte("x")}}}, m); err == nil {
 		t.Error("an event without a time is no error")

@@ -23,7 +23,7 @@ type meter struct {
 	// on is set when the warm-up is over, and cpu is the CPU time that this process had used by then.
 	on    bool
 	cpu   time.Duration
-	times histogram
+	times rig.Histogram
 	// rates has the operations per second of each complete window.
 	rates []float64
 }
@@ -34,7 +34,7 @@ func (m *meter) add(start time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.on {
-		m.times.add(d)
+		m.times.Add(d)
 	}
 }
 
@@ -67,8 +67,8 @@ func (m *meter) follow(ctx context.Context, begin time.Time, out io.Writer) {
 	_, _ = fmt.Fprintln(out, "measuring") // rig.Drive starts to measure the servers
 	for end, counted := window, 0; reached(begin.Add(end)); end += window {
 		m.mu.Lock()
-		rate := float64(m.times.count-counted) / window.Seconds()
-		m.rates, counted = append(m.rates, rate), m.times.count
+		rate := float64(m.times.Count()-counted) / window.Seconds()
+		m.rates, counted = append(m.rates, rate), m.times.Count()
 		m.mu.Unlock()
 		_, _ = fmt.Fprintf(out, rig.WindowLine, int(end.Seconds()), int(rate))
 	}
@@ -77,10 +77,10 @@ func (m *meter) follow(ctx context.Context, begin time.Time, out io.Writer) {
 func (m *meter) report(out io.Writer, o options, took, cpu time.Duration) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.times.count == 0 {
+	if m.times.Count() == 0 {
 		return errors.New("no operation was done")
 	}
-	rate := float64(m.times.count) / took.Seconds()
+	rate := float64(m.times.Count()) / took.Seconds()
 	line := resultLine(o, &m.times, rate, cpu)
 	if len(m.rates) > 1 {
 		line += fmt.Sprintf(" slowest-%v/mean=%.2f", window, slices.Min(m.rates)/rate)
@@ -90,7 +90,7 @@ func (m *meter) report(out io.Writer, o options, took, cpu time.Duration) error 
 }
 
 // resultLine formats a measurement during which this process used cpu.
-func resultLine(o options, h *histogram, rate float64, cpu time.Duration) string {
+func resultLine(o options, h *rig.Histogram, rate float64, cpu time.Duration) string {
 	return fmt.Sprintf("work=%s clients=%d ops=%d ops/s=%.0f p50=%v p99=%v max=%v client-cpu/op=%v",
-		o.work, o.clients, h.count, rate, h.quantile(0.5), h.quantile(0.99), h.quantile(1), cpu/time.Duration(max(h.count, 1)))
+		o.work, o.clients, h.Count(), rate, h.Quantile(0.5), h.Quantile(0.99), h.Quantile(1), cpu/time.Duration(max(h.Count(), 1)))
 }

@@ -30,16 +30,6 @@ func TestLongRunReportsItsWindows(t *testing.T) {
 	})
 }
 
-func TestHistogramIsPreciseAndBounded(t *testing.T) {
-	var h histogram
-	for i := range 100_001 {
-		h.add(time.Duration(i) * time.Millisecond)
-	}
-	if got := h.quantile(0.99); got < 99*time.Second || got > 99100*time.Millisecond || len(h.buckets) > 20_000 {
-		t.Errorf("p99 is %v, with %d buckets", got, len(h.buckets))
-	}
-}
-
 func TestEarlyTimeoutFailsTheRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

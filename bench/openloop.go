@@ -28,18 +28,22 @@ type cycle struct {
 
 // trial is a measurement at one rate.
 type trial struct {
-	pending              sync.WaitGroup
-	clientCPU, serverCPU time.Duration
-	// allowed is the number of acquires that may be late: 1% of those planned.
+	pending sync.WaitGroup
+	usage   rig.Usage
+	// The trial stops once more than allowed acquires have taken longer than limit.
+	limit   time.Duration
 	allowed int
 
 	// mu protects the other fields while cycles are pending.
 	mu sync.Mutex
 	// times are the latencies of the acquires, from their scheduled starts.
-	times histogram
+	times rig.Histogram
 	late  int
 	err   error
 }
+
+// completeTrial returns a trial that only an error stops.
+func completeTrial() *trial { return &trial{limit: rig.LateAfter, allowed: math.MaxInt} }
 
 func (t *trial) passed() bool {
 	t.mu.Lock()
@@ -54,7 +58,7 @@ func startOpenLoop(ctx context.Context, o options, lockers []locker) *openLoop {
 		l.clients = append(l.clients, queue)
 		l.running.Go(func() {
 			for c := range queue {
-				c.run(ctx, lock, o.p99)
+				c.run(ctx, lock)
 			}
 		})
 	}
@@ -68,7 +72,7 @@ func (l *openLoop) stop() {
 	l.running.Wait()
 }
 
-func (c cycle) run(ctx context.Context, lock locker, limit time.Duration) {
+func (c cycle) run(ctx context.Context, lock locker) {
 	t := c.trial
 	defer t.pending.Done()
 	err := lock.Lock(ctx)
@@ -78,43 +82,45 @@ func (c cycle) run(ctx context.Context, lock locker, limit time.Duration) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.times.add(took)
+	t.times.Add(took)
 	t.err = cmp.Or(t.err, err)
-	if took >= limit {
+	if took > t.limit {
 		t.late++
 	}
 }
 
-// run measures Poisson arrivals at a rate. It stops as soon as the trial has failed, so that no backlog builds up.
+// run is one trial of a search. It stops as soon as the trial has failed, so that no backlog builds up.
 func (l *openLoop) run(ctx context.Context, rate float64, length time.Duration) (*trial, error) {
 	timing.Sleep(ctx, l.o.warmup) // the servers recover from the previous trial
-	planned := int(math.Ceil(rate * length.Seconds()))
-	t := &trial{allowed: planned / 100}
-	servers, err := l.serverCPU()
+	t := &trial{limit: l.o.p99, allowed: planned(rate, length) / 100}
+	return t, l.measure(ctx, t, rate, time.Now(), length)
+}
+
+func planned(rate float64, length time.Duration) int { return int(math.Ceil(rate * length.Seconds())) }
+
+// measure schedules a trial, waits for its cycles and records its usage.
+func (l *openLoop) measure(ctx context.Context, t *trial, rate float64, begin time.Time, length time.Duration) error {
+	before, err := rig.ReadUsage(l.o.pids)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	own, due, arrivals := rig.OwnCPU(), time.Now(), rand.New(rand.NewPCG(1, 1))
-	for i := 0; i < planned && t.passed() && ctx.Err() == nil; i++ {
-		due = due.Add(time.Duration(arrivals.ExpFloat64() / rate * float64(time.Second)))
+	l.schedule(ctx, t, rate, begin, length)
+	t.pending.Wait()
+	t.usage, err = rig.ReadUsage(l.o.pids)
+	t.usage.Subtract(before)
+	return cmp.Or(context.Cause(ctx), t.err, err)
+}
+
+// schedule starts cycles at independent, uniformly random times: a Poisson process with an exact count.
+// The times differ between processes, so that shares do not send in step.
+func (l *openLoop) schedule(ctx context.Context, t *trial, rate float64, begin time.Time, length time.Duration) {
+	end, left := begin.Add(length), float64(length)
+	for n := planned(rate, length); n > 0 && t.passed() && ctx.Err() == nil; n-- {
+		left *= math.Pow(rand.Float64(), 1/float64(n)) // the earliest of n times
+		due := end.Add(-time.Duration(left))
 		time.Sleep(time.Until(due))
 		t.pending.Add(1)
 		l.clients[l.next] <- cycle{t, due} // if this blocks, later cycles count the delay
 		l.next = (l.next + 1) % len(l.clients)
 	}
-	t.pending.Wait()
-	after, err := l.serverCPU()
-	t.clientCPU, t.serverCPU = rig.OwnCPU()-own, after-servers
-	return t, cmp.Or(ctx.Err(), t.err, err)
-}
-
-func (l *openLoop) serverCPU() (sum time.Duration, err error) {
-	for _, pid := range l.o.pids {
-		used, err := rig.CPU(pid)
-		if err != nil {
-			return 0, err
-		}
-		sum += used
-	}
-	return sum, nil
 }

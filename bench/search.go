@@ -6,7 +6,6 @@ import (
 	"io"
 	"math"
 	"runtime"
-	"runtime/debug"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -31,8 +30,7 @@ func search(ctx context.Context, o options, conns []*clientv3.Client, out io.Wri
 	}
 	loop := startOpenLoop(ctx, o, lockers)
 	defer loop.stop()
-	// A collection in this process scans the stacks of all connections, which separate services would not have to wait for.
-	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	defer suspendCollector()()
 	var best *trial
 	rate, err := highestRate(func(rate float64) (bool, error) {
 		runtime.GC()
@@ -44,17 +42,17 @@ func search(ctx context.Context, o options, conns []*clientv3.Client, out io.Wri
 			best = t
 		}
 		_, err = fmt.Fprintf(out, "trial ops/s=%.0f passed=%t ops=%d p50=%v p99=%v\n",
-			rate, t.passed(), t.times.count, t.times.quantile(0.5), t.times.quantile(0.99))
+			rate, t.passed(), t.times.Count(), t.times.Quantile(0.5), t.times.Quantile(0.99))
 		return t.passed(), err
 	})
 	if err != nil {
 		return err
 	}
-	line := resultLine(o, &best.times, rate, best.clientCPU)
+	line := resultLine(o, &best.times, rate, best.usage.ClientCPU)
 	if rate == 0 {
 		line = fmt.Sprintf("no rate qualifies: the p99 is not under %v even at %d ops/s\n%s", o.p99, lowestRate, line)
 	} else if len(o.pids) > 0 {
-		line += fmt.Sprintf(" server-cpu/op=%v", best.serverCPU/time.Duration(best.times.count))
+		line += fmt.Sprintf(" server-cpu/op=%v", best.usage.ServerCPU/time.Duration(best.times.Count()))
 	}
 	_, err = fmt.Fprintln(out, line)
 	return err
@@ -86,7 +84,7 @@ func highestRate(passes func(rate float64) (bool, error)) (float64, error) {
 
 // warmLockers returns a lock for each client, after one cycle that opens its connection and stream.
 func warmLockers(ctx context.Context, o options, conns []*clientv3.Client) ([]locker, error) {
-	// The sessions open together, so their renewals would come in bursts. With this TTL the search ends before the first.
+	// The sessions open together, so their renewals would come in bursts. With this TTL the first is after ten minutes.
 	const sessionTTL = 1800
 	name, err := naming()
 	if err != nil {

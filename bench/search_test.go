@@ -37,8 +37,8 @@ func TestOpenLoopCountsFromTheScheduledStart(t *testing.T) {
 		defer l.stop()
 		for rate, want := range map[int]bool{200: true, 2000: false} {
 			got, err := l.run(t.Context(), float64(rate), time.Second)
-			if err != nil || got.passed() != want || (got.times.count == rate) != want {
-				t.Errorf("at %d/s: %d of %d were late, %v", rate, got.late, got.times.count, err)
+			if err != nil || got.passed() != want || (got.times.Count() == rate) != want {
+				t.Errorf("at %d/s: %d of %d were late, %v", rate, got.late, got.times.Count(), err)
 			}
 		}
 	})

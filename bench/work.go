@@ -23,6 +23,7 @@ type work func(ctx context.Context, m *meter) error
 var works = map[string]prepare{
 	"put":       put,
 	"get":       get,
+	"mixed":     mixed,
 	"bulk":      bulk,
 	"txn":       txn,
 	"range":     scan,
@@ -127,8 +128,16 @@ func txn(_ context.Context, o options, conns []*clientv3.Client) (work, error) {
 	}), nil
 }
 
-// get writes the keys before.
 func get(ctx context.Context, o options, conns []*clientv3.Client) (work, error) {
+	return access(ctx, o, conns, 0)
+}
+
+func mixed(ctx context.Context, o options, conns []*clientv3.Client) (work, error) {
+	return access(ctx, o, conns, 0.5)
+}
+
+// access creates the keys. Its work picks one at random, and writes it with the given probability or else reads it.
+func access(ctx context.Context, o options, conns []*clientv3.Client, writes float64) (work, error) {
 	name, err := naming()
 	if err != nil {
 		return nil, err
@@ -148,8 +157,13 @@ func get(ctx context.Context, o options, conns []*clientv3.Client) (work, error)
 	return each(o, conns, func(ctx context.Context, _ int, c *clientv3.Client, m *meter) error {
 		for ctx.Err() == nil {
 			k := mrand.IntN(o.keys)
+			key := name(k, strconv.Itoa(k))
+			op := clientv3.OpGet(key)
+			if mrand.Float64() < writes {
+				op = clientv3.OpPut(key, v)
+			}
 			start := time.Now()
-			if _, err := c.Get(ctx, name(k, strconv.Itoa(k))); err != nil {
+			if _, err := c.Do(ctx, op); err != nil {
 				return err
 			}
 			m.add(start)

@@ -44,7 +44,7 @@ func newCluster(ctx context.Context, o *options, dir string) (_ *cluster, err er
 	}
 	if o.tls {
 		pem := filepath.Join(dir, "server.pem")
-		if layout.TLS, err = writeCertificate(pem); err != nil {
+		if layout.TLS, err = rig.WriteCertificate(pem); err != nil {
 			return nil, err
 		}
 		layout.Args = append(layout.Args, "--cert-file", pem, "--key-file", pem, "--peer-auto-tls")

@@ -53,8 +53,8 @@ type figure struct {
 	// prepared says that what it counts is there before it is measured, so that the memory of each is
 	// that which the servers have more by then.
 	prepared bool
-	// search says that bench searches for the highest rate that meets a latency.
-	search bool
+	// openLoop says that bench runs fixed rates, whose rounds are pooled. The figure must be the only one of its group.
+	openLoop bool
 	// api is the protocol for servers that have the lock API. The others, and all if it is empty, use concurrency.Mutex.
 	api string
 	// apiOnly leaves servers out that have no choice of shards, and so are not Latchkey.
@@ -131,6 +131,17 @@ var figures = []group{
 		{key: "keepalive-512", title: "keepalive, a stream for each, 512 clients", work: work("keepalive", 512), shards: sixteen, metric: rate},
 		{key: "renew-512", title: "keepalive on standing streams, 512 clients", work: work("renew", 512), shards: sixteen, metric: rate},
 	}},
+	{title: "Three nodes, the cost of 16 shards", nodes: 3, figures: []figure{
+		{key: "shards-put-1", title: "put, 1 client", work: work("put", 1), shards: sixteen, metric: p50},
+		{key: "shards-stream-1", title: "package client, 1 goroutine", work: work("lock", 1), api: "client", shards: sixteen, metric: p50},
+		{key: "shards-put-8", title: "put, 8 clients", work: work("put", 8), shards: []int{16}, metric: rate},
+		{key: "shards-lock-8", title: "Mutex, 8 clients", work: work("lock", 8), shards: []int{16}, metric: rate},
+		{key: "shards-mixed-8", title: "gets and puts, 8 clients", work: work("mixed", 8, "-keys", "512"), shards: []int{16}, metric: rate},
+		{key: "shards-put-512", title: "put, 512 clients", work: work("put", 512), shards: []int{16}, metric: rate},
+		{key: "shards-lock-512", title: "Mutex, 512 clients", work: work("lock", 512), shards: []int{16}, metric: rate},
+		{key: "shards-mixed-512", title: "gets and puts, 512 clients", work: work("mixed", 512, "-keys", "2048"), shards: []int{16}, metric: rate},
+		{key: "shards-stream-2048", title: "package client, 2,048 goroutines", work: work("lock", 2048, "-conns", "4"), api: "client", apiOnly: true, shards: sixteen, metric: rate},
+	}},
 	{title: "Three nodes, transactions over shards", nodes: 3, figures: overShards()},
 	{title: "Three nodes, watches", nodes: 3, figures: []figure{
 		{key: "fanout-500", title: "event of a key to 500 watches", work: work("fanout", 500), shards: sixteen, metric: p99},
@@ -170,11 +181,11 @@ func production(key, title string, s settings) group {
 	return group{title: "Three nodes with " + title + ", 2,048 goroutines of package client", nodes: 3, settings: s, figures: []figure{f}}
 }
 
-// openLoop is the search for the highest rate of 4,000 separate services, by a protocol of the lock API.
+// openLoop is the load of 4,000 separate services at fixed rates, by a protocol of the lock API.
 func openLoop(api string) group {
 	return group{title: "Three nodes, open loop on 4,000 connections, by " + api + "; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{{
-		key: "open-loop-" + api, title: "most lock cycles with the p99 of an acquire under 10 ms", api: api, shards: one, metric: rate, search: true,
-		work: work("lock", 4000, "-conns", "4000", "-p99", "10ms", "-for", "1m"),
+		key: "open-loop-" + api, title: "acquires at fixed rates", api: api, shards: one, metric: p99, openLoop: true,
+		work: work("lock", 4000, "-conns", "4000"),
 	}}}
 }
 
@@ -249,16 +260,28 @@ func ranges() []figure {
 }
 
 // adhoc is a group of any kinds of work.
-func adhoc(works []string, nodes, clients int, shards []int) group {
+func adhoc(works []string, nodes, clients int) group {
 	g := group{title: fmt.Sprintf("%d nodes, %d clients", nodes, clients), nodes: nodes}
 	for _, w := range works {
-		f := figure{key: w, title: w, work: work(w, clients), shards: shards, metric: rate}
+		f := figure{key: w, title: w, work: work(w, clients), shards: one, metric: rate}
 		if w == "idle" {
 			f.work, f.metric = nil, serverCPU
 		}
 		g.figures = append(g.figures, f)
 	}
 	return g
+}
+
+// withShards returns a copy of groups in which every figure has these numbers of shards.
+func withShards(groups []group, shards []int) []group {
+	groups = slices.Clone(groups)
+	for i, g := range groups {
+		groups[i].figures = slices.Clone(g.figures)
+		for j := range g.figures {
+			groups[i].figures[j].shards = shards
+		}
+	}
+	return groups
 }
 
 // choose returns what is left of groups when only the figures are measured whose keys

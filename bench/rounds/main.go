@@ -22,7 +22,6 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -35,6 +34,9 @@ type options struct {
 	duration, warmup time.Duration
 	results, jars    string
 	profiles         string
+	driver           string
+	pooled           time.Duration
+	rates            rateLists
 	groups           []group
 	servers          []server
 	notes            []string
@@ -47,7 +49,7 @@ func main() {
 }
 
 func parse(args []string, out io.Writer) (options, error) {
-	var o options
+	o := options{rates: rateLists{}}
 	f := flag.NewFlagSet("rounds", flag.ContinueOnError)
 	f.SetOutput(out)
 	f.IntVar(&o.rounds, "rounds", 5, "`number` of rounds")
@@ -56,26 +58,32 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.StringVar(&o.results, "results", "", "`folder` to write RESULTS.md, results.json and charts to")
 	f.StringVar(&o.profiles, "profiles", "", "`folder` to write a CPU profile of each node, figure and round to")
 	f.StringVar(&o.jars, "jars", "/usr/share/java", "`folder` with Debian's packages of ZooKeeper")
+	f.StringVar(&o.driver, "driver", "", "`binary` of bench to use instead of building it")
+	f.DurationVar(&o.pooled, "pooled", time.Minute, "how long open-loop-* measures each rate, over all rounds")
+	f.Func("rates", "comma-separated `rates` of open-loop-* in cycles per second, or NAME=RATES for one server; may be repeated (default "+defaultRates+")", o.rates.set)
 	only := f.String("only", "", "comma-separated `patterns` of the keys of figures to measure, such as put-*; an unknown one lists them")
 	works := f.String("work", "", "comma-separated kinds of `work` to measure instead of the figures")
 	nodes := f.Int("nodes", 1, "`number` of nodes of each server, for -work")
 	clients := f.Int("clients", 64, "`number` of clients, for -work")
-	shards := f.String("shards", "1", "comma-separated `numbers` of shards, for -work")
+	shards := f.String("shards", "", "comma-separated `numbers` of shards, instead of each figure's own; 1 for -work")
 	attached := &running{store: "etcd", lockAPI: true, close: func() error { return nil }}
 	f.Func("attach", "`address,pid,data-dir` of a running Latchkey node to measure; repeat it for each node", func(text string) error { return attach(attached, text) })
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
-	if o.rounds < 1 || *nodes < 1 || *clients < 1 || o.duration <= 0 || o.warmup < 0 {
-		return o, errors.New("rounds, nodes, clients and for must be positive")
+	if o.rounds < 1 || *nodes < 1 || *clients < 1 || o.duration <= 0 || o.pooled <= 0 || o.warmup < 0 {
+		return o, errors.New("rounds, nodes, clients, for and pooled must be positive")
 	}
 	o.groups = figures
 	if *works != "" {
-		numbers, err := integers(*shards)
+		o.groups = []group{adhoc(strings.Split(*works, ","), *nodes, *clients)}
+	}
+	if *shards != "" {
+		numbers, err := rig.Integers(*shards)
 		if err != nil {
 			return o, err
 		}
-		o.groups = []group{adhoc(strings.Split(*works, ","), *nodes, *clients, numbers)}
+		o.groups = withShards(o.groups, numbers)
 	}
 	var err error
 	if o.groups, err = choose(o.groups, *only); err != nil {
@@ -101,17 +109,6 @@ func parse(args []string, out io.Writer) (options, error) {
 	return o, nil
 }
 
-func integers(text string) (numbers []int, err error) {
-	for word := range strings.SplitSeq(text, ",") {
-		n, err := strconv.Atoi(word)
-		if err != nil || n < 1 {
-			return nil, fmt.Errorf("%q is not a number of shards", word)
-		}
-		numbers = append(numbers, n)
-	}
-	return numbers, nil
-}
-
 // run measures. What fails is told at the end; the rest is printed all the same.
 func run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	o, err := parse(args, out)
@@ -128,9 +125,10 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	driver, err := rig.Build(ctx, dir, "bench", ".", "./bench")
-	if err != nil {
-		return err
+	if o.driver == "" {
+		if o.driver, err = rig.Build(ctx, dir, "bench", ".", "./bench"); err != nil {
+			return err
+		}
 	}
 	if len(o.servers) == 0 {
 		if o.servers, err = buildServers(ctx, dir); err != nil {
@@ -139,9 +137,12 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		rivals, notes := installed(o.jars)
 		o.servers, o.notes = append(o.servers, rivals...), notes
 	}
+	if err := o.rates.check(o.servers); err != nil {
+		return err
+	}
 	r := report{Date: time.Now().UTC(), Seconds: o.duration.Seconds()}
 	r.setMachine()
-	b := bench{options: o, driver: driver, dir: dir, progress: progress}
+	b := bench{options: o, dir: dir, progress: progress}
 	for r.Rounds < o.rounds {
 		samples, err := b.round(ctx, r.Rounds)
 		if err != nil && r.Rounds == 0 {

@@ -28,9 +28,9 @@ const (
 // bench measures figures.
 type bench struct {
 	options
-	// driver is the binary of bench, dir a folder that has all binaries.
-	driver, dir string
-	progress    io.Writer
+	// dir is a temporary folder.
+	dir      string
+	progress io.Writer
 }
 
 // round measures all groups once.
@@ -83,6 +83,11 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 			add(f, sample{}, err)
 			continue
 		}
+		if f.openLoop {
+			s, failed := b.fixedRates(ctx, r, f, b.rates.of(v.server.name))
+			add(f, s, failed)
+			continue
+		}
 		s, failed := b.figure(ctx, r, f, fmt.Sprintf("%s.%s.shards%d.round%d", f.key, v.server.name, v.shards, round+1))
 		if failed == nil && f.checked {
 			failed = r.checkLoad(ctx, g.settings, v.shards)
@@ -110,27 +115,18 @@ func (b bench) figure(ctx context.Context, r running, f figure, name string) (s 
 	if f.counted {
 		length, warmup = patience, 0
 	}
-	args := slices.Concat([]string{
-		"-store", r.storeFor(f), "-endpoints", strings.Join(r.endpoints, ","), "-conns", strconv.Itoa(connections * len(r.nodes)),
-		"-for", length.String(), "-warmup", warmup.String(),
-	}, r.flags, f.work)
+	args := r.args(f, length, warmup)
 	progress := func(line string) error {
 		var p point
-		if _, err := fmt.Sscanf(line+"\n", rig.WindowLine, &p.Second, &p.Rate); err == nil {
-			if err := r.sampleSizes(&p); err != nil {
-				return err
-			}
-			s.Timeline = append(s.Timeline, p)
-			line += fmt.Sprintf(" resident=%.0fMiB anonymous=%.0fMiB disk=%.0fMiB", p.Resident, p.Anonymous, p.Disk)
-		} else if !f.search {
+		if n, _ := fmt.Sscanf(line+"\n", rig.WindowLine, &p.Second, &p.Rate); n < 2 {
 			return nil
 		}
-		_, err := fmt.Fprintln(b.progress, line)
+		if err := r.sampleSizes(&p); err != nil {
+			return err
+		}
+		s.Timeline = append(s.Timeline, p)
+		_, err := fmt.Fprintf(b.progress, "%s resident=%.0fMiB anonymous=%.0fMiB disk=%.0fMiB\n", line, p.Resident, p.Anonymous, p.Disk)
 		return err
-	}
-	if f.search {
-		s.Values, err = r.search(ctx, b.driver, args, progress)
-		return s, err
 	}
 	var profiling errgroup.Group
 	s.Values, err = r.drive(ctx, f, func(measuring func() error) (rig.Result, error) {
@@ -144,26 +140,20 @@ func (b bench) figure(ctx context.Context, r running, f figure, name string) (s 
 	return s, errors.Join(err, profiling.Wait())
 }
 
+// args returns the arguments of bench for a figure.
+func (r running) args(f figure, length, warmup time.Duration) []string {
+	return slices.Concat([]string{
+		"-store", r.storeFor(f), "-endpoints", strings.Join(r.endpoints, ","), "-conns", strconv.Itoa(connections * len(r.nodes)),
+		"-for", length.String(), "-warmup", warmup.String(),
+	}, r.flags, f.work)
+}
+
 // storeFor returns the protocol by which a figure takes locks of these servers.
 func (r running) storeFor(f figure) string {
 	if f.api != "" && r.lockAPI {
 		return f.api
 	}
 	return r.store
-}
-
-// search is drive for a figure that searches for a rate. Its values are those of the best trial, or a rate of 0.
-func (r running) search(ctx context.Context, driver string, args []string, progress func(string) error) (map[string]float64, error) {
-	for _, n := range r.nodes {
-		args = append(args, "-pid", strconv.Itoa(n.pid))
-	}
-	result, err := rig.Drive(ctx, driver, args, func() error { return nil }, progress)
-	if err != nil || result.Rate == 0 {
-		return map[string]float64{rate: 0}, err
-	}
-	values := valuesOf(result)
-	values[serverCPU] = result.ServerCPU.Seconds() * 1e6
-	return values, nil
 }
 
 func valuesOf(r rig.Result) map[string]float64 {

@@ -71,10 +71,7 @@ func (p page) markdown(charts string) string {
 	p.comparisons(&b)
 	p.grouping(&b)
 	for _, g := range p.groups {
-		fmt.Fprintf(&b, "\n## %s\n\n| work | server | %s |\n|---|---|%s\n", g.title, strings.Join(g.metrics(), " | "), strings.Repeat("--:|", len(g.metrics())))
-		for _, f := range g.figures {
-			p.rows(&b, f, g.metrics())
-		}
+		p.table(&b, g)
 		if charts == "" {
 			continue
 		}
@@ -88,6 +85,18 @@ func (p page) markdown(charts string) string {
 		fmt.Fprintf(&b, "\n## Failed\n\n```\n%v\n```\n", err)
 	}
 	return b.String()
+}
+
+func (p page) table(b *strings.Builder, g group) {
+	fmt.Fprintf(b, "\n## %s\n\n", g.title)
+	if f := g.figures[0]; f.openLoop {
+		p.pooledTable(b, f)
+		return
+	}
+	fmt.Fprintf(b, "| work | server | %s |\n|---|---|%s\n", strings.Join(g.metrics(), " | "), strings.Repeat("--:|", len(g.metrics())))
+	for _, f := range g.figures {
+		p.rows(b, f, g.metrics())
+	}
 }
 
 // rows writes a figure, a row for each variant. The metric that matters is bold.
@@ -112,9 +121,6 @@ func (p page) cell(f figure, v variant, metric string) string {
 	values := p.report.values(f.key, v.name(), metric)
 	if len(values) == 0 {
 		return ""
-	}
-	if f.search && metric == rate && rig.Median(slices.Collect(maps.Values(values))) == 0 {
-		return "no rate qualifies"
 	}
 	var ratios []string
 	if first := p.first(f); v.name() != first.name() {
@@ -169,6 +175,7 @@ func (p page) chart(f figure) rig.Chart {
 		c.Unit = f.metric + ", more is better"
 	}
 	for _, v := range f.variants(p.servers) {
+		c.Bars = append(c.Bars, p.pooledBars(f, v)...)
 		values := slices.Collect(maps.Values(p.report.values(f.key, v.name(), f.metric)))
 		if len(values) > 0 {
 			c.Bars = append(c.Bars, rig.Bar{

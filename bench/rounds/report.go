@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"strings"
 	"time"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 // report is all that was measured; results.json is its form.
@@ -29,6 +31,8 @@ type sample struct {
 	Shards int                `json:"shards"`
 	Round  int                `json:"round"`
 	Values map[string]float64 `json:"values,omitempty"`
+	// Trials has the histograms of an open-loop figure.
+	Trials []rig.Trial `json:"trials,omitempty"`
 	// Timeline has the windows of a long run.
 	Timeline []point `json:"timeline,omitempty"`
 	// Failed says why there are no values, or why they are not to be trusted.

@@ -72,6 +72,9 @@ func (v variant) start(ctx context.Context, g group, dir string) (r running, err
 	if err := c.Start(ctx); err != nil {
 		return r, errors.Join(fmt.Errorf("start: %w", err), c.Close())
 	}
+	if err := layoutOf(command).await(ctx, c); err != nil {
+		return r, errors.Join(err, c.Close())
+	}
 	if r, err = setUp(ctx, c, g.settings); err != nil {
 		return r, errors.Join(fmt.Errorf("set up: %w", err), c.Close())
 	}

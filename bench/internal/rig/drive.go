@@ -3,7 +3,6 @@ package rig
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,8 +18,8 @@ type Result struct {
 	// Ops counts the operations after the warm-up, and Rate is their number per second.
 	Ops, Rate float64
 	P50, P99  time.Duration
-	// ClientCPU and ServerCPU are CPU time per operation. Only a search reports the servers'.
-	ClientCPU, ServerCPU time.Duration
+	// ClientCPU is the CPU time of bench per operation.
+	ClientCPU time.Duration
 }
 
 // WindowLine is the format in which bench prints the end of a window, in seconds, and its rate.
@@ -58,20 +57,19 @@ func Drive(ctx context.Context, driver string, args []string, measuring func() e
 }
 
 // resultLine is the last line that bench prints.
-var resultLine = regexp.MustCompile(`ops=(\d+) ops/s=(\d+) p50=(\S+) p99=(\S+) max=\S+ client-cpu/op=(\S+)(?: server-cpu/op=(\S+))?`)
+var resultLine = regexp.MustCompile(`ops=(\d+) ops/s=(\d+) p50=(\S+) p99=(\S+) max=\S+ client-cpu/op=(\S+)`)
 
 func parseResult(text string) (r Result, _ error) {
 	m := resultLine.FindStringSubmatch(text)
 	if m == nil {
 		return r, fmt.Errorf("bench printed %q", text)
 	}
-	var errs [6]error
+	var errs [5]error
 	r.Ops, errs[0] = strconv.ParseFloat(m[1], 64)
 	r.Rate, errs[1] = strconv.ParseFloat(m[2], 64)
 	r.P50, errs[2] = time.ParseDuration(m[3])
 	r.P99, errs[3] = time.ParseDuration(m[4])
 	r.ClientCPU, errs[4] = time.ParseDuration(m[5])
-	r.ServerCPU, errs[5] = time.ParseDuration(cmp.Or(m[6], "0"))
 	return r, errors.Join(errs[:]...)
 }
 

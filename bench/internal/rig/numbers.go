@@ -1,10 +1,24 @@
 package rig
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 )
+
+// Integers parses a comma-separated list of positive integers.
+func Integers(text string) (numbers []int, _ error) {
+	for word := range strings.SplitSeq(text, ",") {
+		n, err := strconv.Atoi(word)
+		if err != nil || n < 1 {
+			return nil, fmt.Errorf("%q is not a positive integer", word)
+		}
+		numbers = append(numbers, n)
+	}
+	return numbers, nil
+}
 
 // Median returns the middle of values, the lower one of two, and NaN if there are none.
 func Median(values []float64) float64 {

@@ -91,16 +91,32 @@ func wellFormed(t *testing.T, text string) {
 }
 
 func TestParseResult(t *testing.T) {
-	r, err := parseResult("work=put clients=8 ops=4500 ops/s=1500 p50=980µs p99=1.25s max=2s client-cpu/op=7ns server-cpu/op=9ns\n")
+	r, err := parseResult("work=put clients=8 ops=4500 ops/s=1500 p50=980µs p99=1.25s max=2s client-cpu/op=7ns\n")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r != (Result{Ops: 4500, Rate: 1500, P50: 980 * time.Microsecond, P99: 1250 * time.Millisecond, ClientCPU: 7, ServerCPU: 9}) {
+	if r != (Result{Ops: 4500, Rate: 1500, P50: 980 * time.Microsecond, P99: 1250 * time.Millisecond, ClientCPU: 7}) {
 		t.Errorf("parsed %+v", r)
 	}
 	for _, text := range []string{"", "measuring", "ops=1 ops/s=1 p50=soon p99=1s max=1s client-cpu/op=1s"} {
 		if _, err := parseResult(text); err == nil {
 			t.Errorf("parsed %q", text)
 		}
+	}
+}
+
+func TestHistogramIsPreciseAndBounded(t *testing.T) {
+	var h Histogram
+	for i := range 100_001 {
+		h.Add(time.Duration(i) * time.Millisecond)
+	}
+	if got := h.Quantile(0.99); got < 99*time.Second || got > 99100*time.Millisecond || len(h.buckets) > 20_000 {
+		t.Errorf("p99 is %v, with %d buckets", got, len(h.buckets))
+	}
+}
+
+func TestParseTicks(t *testing.T) {
+	if all, stolen := parseTicks("cpu  1 2 3 4 5 6 7 8 100 200\ncpu0 1 2"); all != 36 || stolen != 8 {
+		t.Errorf("%d of %d ticks were stolen, want 8 of 36", stolen, all)
 	}
 }

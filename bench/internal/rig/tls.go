@@ -1,4 +1,4 @@
-package main
+package rig
 
 import (
 	"crypto/ecdsa"
@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// writeCertificate writes a self-signed server certificate and its key to one file, and returns a configuration that
+// WriteCertificate writes a self-signed server certificate and its key to one file, and returns a configuration that
 // trusts it. It uses P-256, because handshakes with the P-521 keys of --auto-tls would dominate the benchmark.
-func writeCertificate(path string) (*tls.Config, error) {
+func WriteCertificate(path string) (*tls.Config, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err

@@ -1,0 +1,63 @@
+package rig
+
+import (
+	"os"
+	"runtime/metrics"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Usage has the counters of the load generator, its machine and the local servers.
+type Usage struct {
+	ClientCPU time.Duration `json:"client_cpu"`
+	ServerCPU time.Duration `json:"server_cpu"`
+	// Ticks is the time of all cores, and StolenTicks the part that the hypervisor withheld. Both are 0 without /proc.
+	Ticks       int64 `json:"ticks"`
+	StolenTicks int64 `json:"stolen_ticks"`
+	// Collections counts the generator's garbage collections.
+	Collections int64 `json:"collections"`
+}
+
+// ReadUsage reads the counters, given the servers' process IDs.
+func ReadUsage(servers []int) (Usage, error) {
+	cycles := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}}
+	metrics.Read(cycles)
+	u := Usage{ClientCPU: OwnCPU(), Collections: int64(cycles[0].Value.Uint64())}
+	if text, err := os.ReadFile("/proc/stat"); err == nil {
+		u.Ticks, u.StolenTicks = parseTicks(string(text))
+	}
+	for _, pid := range servers {
+		used, err := CPU(pid)
+		if err != nil {
+			return u, err
+		}
+		u.ServerCPU += used
+	}
+	return u, nil
+}
+
+// parseTicks reads the first line of /proc/stat. The guest times after the steal time are part of the user times.
+func parseTicks(text string) (all, stolen int64) {
+	const steal = 8
+	fields := strings.Fields(text)
+	if len(fields) <= steal {
+		return 0, 0
+	}
+	for _, field := range fields[1 : steal+1] {
+		stolen, _ = strconv.ParseInt(field, 10, 64)
+		all += stolen
+	}
+	return all, stolen
+}
+
+// Subtract leaves the usage since an earlier reading.
+func (u *Usage) Subtract(earlier Usage) { u.add(earlier, -1) }
+
+func (u *Usage) add(other Usage, sign int64) {
+	u.ClientCPU += time.Duration(sign * int64(other.ClientCPU))
+	u.ServerCPU += time.Duration(sign * int64(other.ServerCPU))
+	u.Ticks += sign * other.Ticks
+	u.StolenTicks += sign * other.StolenTicks
+	u.Collections += sign * other.Collections
+}
