@@ -13,7 +13,7 @@ func (s *service) newSpreader() *leadership.Spreader {
 			report, _ := s.c.Board.Shard(shardID)
 			return report.Node
 		},
-		Applied: s.node.Applied, Slow: s.peerSlow, Release: s.node.Cluster.Release, Election: s.c.Election, Log: s.c.Log,
+		Applied: s.node.Applied, Slow: s.peerSlow, Fitness: s.fitnessOf, Release: s.node.Cluster.Release, Election: s.c.Election, Log: s.c.Log,
 	})
 }
 

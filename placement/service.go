@@ -35,6 +35,10 @@ type service struct {
 	members *members.Driver
 	// leaving is set by Leave.
 	leaving atomic.Bool
+	// running is set by Run.
+	running atomic.Bool
+	// fitEpoch is the latest result of Fitness. It changes at any time.
+	fitEpoch atomic.Int64
 }
 
 // NewService returns a member's placement service, which has not started yet. It is for Latchkey's own server:
@@ -78,6 +82,8 @@ func (s *service) Connect(r *router.Router) {
 func (s *service) Run(ctx context.Context) {
 	s.startLeading(ctx)
 	s.members = s.driveMembers()
+	s.running.Store(true)
+	s.c.Go(func() { s.seedPreference(ctx) })
 }
 
 // StopDrivers stops the drivers and the reports, in the reverse order of their start.

@@ -12,7 +12,7 @@ func (s *State) BackupLayout() backup.Layout {
 	p := s.Placement
 	l := backup.Layout{Placement: backup.Placement{
 		Factor: p.Factor, Paused: p.Paused, Auto: p.Auto, DeadAfter: p.DeadAfter, Window: p.Window, SplitLoad: p.SplitLoad, SplitBytes: p.SplitBytes,
-		SystemVoters: p.SystemVoters,
+		SystemVoters: p.SystemVoters, PreferredLeaders: p.PreferredLeaders,
 	}}
 	for i, r := range s.Map.Ranges() {
 		if i == 0 {

@@ -19,6 +19,10 @@ type PlacementRecord struct {
 	Factor int `json:"factor,omitempty"`
 	// SystemVoters caps the voters of the system shard; 0 stands for every node.
 	SystemVoters int `json:"system_voters,omitempty"`
+	// PreferredLeaders lists the zones and nodes that should lead, such as "node=n1,zone=east"; empty for none.
+	PreferredLeaders string `json:"preferred_leaders,omitempty"`
+	// HadPreference says that PreferredLeaders is or once was set. SetPlacement maintains it.
+	HadPreference bool `json:"had_preference,omitempty"`
 	// Paused stops the placement driver from starting moves and reshards.
 	Paused bool `json:"paused,omitempty"`
 	// Auto lets the placement driver split and merge shards.
@@ -172,7 +176,8 @@ func (c *Cluster) changeSettings(ctx context.Context, plan func(*State) (p place
 }
 
 func (c *Cluster) changePlacement(ctx context.Context, p placementCommand) error {
-	if s := c.State(); !s.Places() || (p.Op == opStandbys || p.Settings.SystemVoters != 0) && !s.allows(capsVoters) {
+	if s := c.State(); !s.Places() || (p.Op == opStandbys || p.Settings.SystemVoters != 0) && !s.allows(capsVoters) ||
+		p.Settings.PreferredLeaders != "" && !s.PrefersLeaders() {
 		return ErrVersionForPlacement
 	}
 	payload, err := encode(p)
@@ -240,6 +245,7 @@ func (r *run) settings(p placementCommand) error {
 		return err
 	}
 	next.HadFactor = now.Partial() || next.Factor != 0
+	next.HadPreference = now.Placement.HadPreference || next.PreferredLeaders != ""
 	next.Version = p.Version
 	unset := now.Placement.Factor != 0 && next.Factor == 0
 	recapped := now.Placement.SystemVoters != next.SystemVoters

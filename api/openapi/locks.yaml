@@ -639,6 +639,7 @@ components:
       properties:
         replication_factor: {type: integer, format: int32, description: 0 means that every node holds every shard.}
         system_voters: {type: integer, format: int32, description: The most members that vote in the system shard. 0 means that every member does.}
+        preferred_leaders: {type: string, description: 'The zones and nodes that should lead all shards, best first, such as `node=n1,zone=east`. Empty means no preference.'}
         paused: {type: boolean, description: 'The driver starts no move, split or merge.'}
         auto_shard: {type: boolean, description: The driver splits and merges shards.}
         dead_after_seconds: {type: integer, format: int64, description: The silence after which a node's replicas are replaced.}

@@ -36,6 +36,8 @@ func TestImpossiblePlacementRequestsChangeNothing(t *testing.T) {
 		{setPath, `{"auto_shard":true,"dead_after_seconds":1}`, 400, "between 5 and"},
 		{setPath, `{"window_seconds":9223372036854775807}`, 400, "between 1 and 3600"},
 		{setPath, `{"split_bytes":-5}`, 400, "the split size"},
+		{setPath, `{"preferred_leaders":"default"}`, 400, "neither zone=NAME nor node=NAME"},
+		{setPath, `{"preferred_leaders":"node=default,zone=typo"}`, 400, "no member matches"},
 		{setPath, `{"auto_shard":"on"}`, 400, "auto_shard must be true or false"},
 		{drainPath, `{"node":"default","cancel":1}`, 400, "cancel must be true or false"},
 		{setPath, `{"factor":1}`, 400, "not a known field"},
@@ -94,4 +96,11 @@ func TestALargeShardIsSplitBetweenLocks(t *testing.T) {
 	}
 	a.run(0, "", "placement", "set", "--auto-shard", "on", "--window", "1s", "--split-size", "80KiB")
 	a.await(`"start":"b/"`, shardsPath)
+}
+
+func TestPreferenceIsSetAndCleared(t *testing.T) {
+	t.Parallel()
+	a := shardAdmin{harness.Serve(t, patient), t}
+	a.run(0, `Preferred leaders: +node=default\n`, "placement", "set", "--preferred-leaders", "node=default")
+	a.run(0, `"preferred_leaders": ?""`, "placement", "set", "--preferred-leaders", "", "--json")
 }

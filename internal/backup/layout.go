@@ -29,6 +29,15 @@ type Placement struct {
 	SplitBytes int64 `json:"split_bytes,omitempty"`
 	// SystemVoters is ignored by release 1.0.
 	SystemVoters int `json:"system_voters,omitempty"`
+	// PreferredLeaders is ignored by release 1.0. A restored cluster sets it after its version allows that.
+	PreferredLeaders string `json:"preferred_leaders,omitempty"`
+}
+
+// Compatible returns the settings without those that release 1.0 ignores.
+func (p *Placement) Compatible() Placement {
+	old := *p
+	old.SystemVoters, old.PreferredLeaders = 0, ""
+	return old
 }
 
 // DropUnfitVoterCap removes a cap on the system voters that the factor does not allow, and reports whether it did.

@@ -69,6 +69,7 @@ func placementCommand(s Streams) *cobra.Command {
 func (p *placer) settingFlags(flags *pflag.FlagSet) func(*cobra.Command, []string) error {
 	factor := flags.Int32("replication-factor", 0, "replicas of each shard; 0 for every node")
 	voters := flags.Int32("system-voters", 0, "members that vote in the system shard: an odd number from 3, or 0 for every node")
+	leaders := flags.String("preferred-leaders", "", `zones and nodes that should lead, best first, such as node=n1,zone=east; "" for none`)
 	auto := flags.String("auto-shard", "", "split and merge shards by load and size: on or off")
 	deadAfter := flags.Duration("dead-after", 0, "silence after which a node's replicas are replaced (initially 5m)")
 	window := flags.Duration("window", 0, "period over which load is averaged; scales the other delays (initially 1m)")
@@ -88,7 +89,7 @@ func (p *placer) settingFlags(flags *pflag.FlagSet) func(*cobra.Command, []strin
 		r.ReplicationFactor, r.AutoShard = given(flags, "replication-factor", *factor), given(flags, "auto-shard", *auto == "on")
 		r.DeadAfterSeconds, r.WindowSeconds = given(flags, "dead-after", int64(deadAfter.Seconds())), given(flags, "window", int64(window.Seconds()))
 		r.SplitWritesPerSecond, r.SplitBytes = given(flags, "split-load", *load), given(flags, "split-size", int64(min(bytes, math.MaxInt64)))
-		r.SystemVoters = given(flags, "system-voters", *voters)
+		r.SystemVoters, r.PreferredLeaders = given(flags, "system-voters", *voters), given(flags, "preferred-leaders", *leaders)
 		if r.String() == "" {
 			return fmt.Errorf("give at least one setting; %w", errUsage)
 		}
@@ -151,6 +152,9 @@ func (p *placer) set(ctx context.Context, _ []string) (*placementStatus, error) 
 	})
 	if err == nil && p.settings.GetSystemVoters() != 0 && status.GetSettings().GetSystemVoters() == 0 {
 		return nil, errors.New("the node did not apply --system-voters, only the other settings; if it runs an older release, upgrade all nodes first")
+	}
+	if err == nil && p.settings.GetPreferredLeaders() != "" && status.GetSettings().GetPreferredLeaders() == "" {
+		return nil, errors.New("the node did not apply --preferred-leaders, only the other settings; if it runs an older release, upgrade all nodes first")
 	}
 	return status, err
 }

@@ -33,6 +33,9 @@ func (p *placer) showSettings(status *placementStatus) {
 	if s.GetSystemVoters() != 0 {
 		p.out.row("System voters:", s.GetSystemVoters())
 	}
+	if s.GetPreferredLeaders() != "" {
+		p.out.row("Preferred leaders:", s.GetPreferredLeaders())
+	}
 	p.out.row("Automatic sharding:", fmt.Sprintf("%s (split at %d writes/s or %s)", auto, s.GetSplitWritesPerSecond(), byteSize(s.GetSplitBytes())))
 	p.out.row("Dead after:", time.Duration(s.GetDeadAfterSeconds())*time.Second)
 	p.out.row("Window:", time.Duration(s.GetWindowSeconds())*time.Second)

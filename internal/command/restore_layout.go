@@ -57,7 +57,10 @@ func (p *printer) layout(splits [][]byte, s backup.Placement) {
 	if s.SystemVoters != 0 {
 		p.row("System voters:", s.SystemVoters)
 	}
-	if s == (backup.Placement{Factor: s.Factor, SystemVoters: s.SystemVoters}) {
+	if s.PreferredLeaders != "" {
+		p.row("Preferred leaders:", s.PreferredLeaders)
+	}
+	if s == (backup.Placement{Factor: s.Factor, SystemVoters: s.SystemVoters, PreferredLeaders: s.PreferredLeaders}) {
 		return
 	}
 	d := system.PlacementRecord{DeadAfter: s.DeadAfter, Window: s.Window, SplitLoad: s.SplitLoad, SplitBytes: s.SplitBytes}.WithDefaults()

@@ -25,7 +25,7 @@ func (m *Member) shardServer() remote.Server {
 func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetrics func(batch []byte) error) {
 	s := m.shardServer()
 	s.Waits, s.LockMetrics = waits, lockMetrics
-	s.Disk, s.TakeOver = m.Placement.Disk, m.Placement.TakeOver
+	s.Disk, s.TakeOver, s.Fitness = m.Placement.Disk, m.Placement.TakeOver, m.Placement.Fitness
 	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding(), m.Budgets)
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve

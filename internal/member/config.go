@@ -49,6 +49,8 @@ type Config struct {
 	Splits        [][]byte
 	Factor        int
 	FirstRevision func() int64
+	// PreferredLeaders is the leader preference for a cluster that has never had one.
+	PreferredLeaders string
 	// RollbackChecked is that of remote.Server. It is not called before Answer.
 	RollbackChecked func() bool
 	// WideWrites allows cross-shard transactions.

@@ -113,7 +113,12 @@ func (m *Member) Gone(node uint64) { m.Placement.Lost(node) }
 func Unhurried(request, answer []byte) bool { return remote.Unhurried(relay.Unwrap(request), answer) }
 
 // Detours returns the number of peers that the member reaches through others. It may be called after Open.
-func (m *Member) Detours() int { return m.relay.Detours() }
+func (m *Member) Detours() int {
+	if m.relay == nil {
+		return 0
+	}
+	return m.relay.Detours()
+}
 
 // Removed reports whether a peer has told this member of its removal.
 func (m *Member) Removed() bool { return m.removed.Load() }

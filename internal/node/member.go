@@ -47,7 +47,7 @@ func (n *Node) newMember(o *Options) (err error) {
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
-		Autopilot: autopilotOf(c, n.dir.Identity()), Vitals: n.reportVitals,
+		Autopilot: autopilotOf(c, n.dir.Identity()), Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,
 		RollbackChecked: func() bool { return n.rollback.checked() },
 		Limits:          limitsOf(c), Tokens: n.tokens, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,
 	})

@@ -217,7 +217,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 			Leads: func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
 		})
 	}
-	if err := n.dir.ForgetVoterCap(); err != nil {
+	if err := n.dir.ForgetNewSettings(); err != nil {
 		return err
 	}
 	n.watchDisk()

@@ -66,7 +66,7 @@ func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Res
 		}
 	}
 	shared := of
-	shared.Plan.Placement.SystemVoters = 0 // release 1.0 must derive the same identity from the backup
+	shared.Plan.Placement = of.Plan.Placement.Compatible() // release 1.0 must derive the same identity from the backup
 	how, err := json.Marshal(shared)
 	if err != nil {
 		return nil, nil, fmt.Errorf("encode restore parameters: %w", err)

@@ -703,6 +703,7 @@ type SetPlacementRequest struct {
 	SplitWritesPerSecond *int64                 `protobuf:"varint,6,opt,name=split_writes_per_second,json=splitWritesPerSecond,proto3,oneof" json:"split_writes_per_second,omitempty"`
 	SplitBytes           *int64                 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3,oneof" json:"split_bytes,omitempty"`
 	SystemVoters         *int32                 `protobuf:"varint,8,opt,name=system_voters,json=systemVoters,proto3,oneof" json:"system_voters,omitempty"`
+	PreferredLeaders     *string                `protobuf:"bytes,9,opt,name=preferred_leaders,json=preferredLeaders,proto3,oneof" json:"preferred_leaders,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -793,6 +794,13 @@ func (x *SetPlacementRequest) GetSystemVoters() int32 {
 	return 0
 }
 
+func (x *SetPlacementRequest) GetPreferredLeaders() string {
+	if x != nil && x.PreferredLeaders != nil {
+		return *x.PreferredLeaders
+	}
+	return ""
+}
+
 type DrainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A name or a hexadecimal member ID.
@@ -865,9 +873,11 @@ type PlacementSettings struct {
 	// The size of its current keys and leases above which a shard is split.
 	SplitBytes int64 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
 	// The most members that vote in the system shard. 0 means that every member does.
-	SystemVoters  int32 `protobuf:"varint,8,opt,name=system_voters,json=systemVoters,proto3" json:"system_voters,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SystemVoters int32 `protobuf:"varint,8,opt,name=system_voters,json=systemVoters,proto3" json:"system_voters,omitempty"`
+	// The zones and nodes that should lead all shards, best first, such as "node=n1,zone=east". Empty means no preference.
+	PreferredLeaders string `protobuf:"bytes,9,opt,name=preferred_leaders,json=preferredLeaders,proto3" json:"preferred_leaders,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *PlacementSettings) Reset() {
@@ -954,6 +964,13 @@ func (x *PlacementSettings) GetSystemVoters() int32 {
 		return x.SystemVoters
 	}
 	return 0
+}
+
+func (x *PlacementSettings) GetPreferredLeaders() string {
+	if x != nil {
+		return x.PreferredLeaders
+	}
+	return ""
 }
 
 // PlacementStatus is the placement driver's view of the cluster. Nodes appear by name, or by hexadecimal
@@ -1427,7 +1444,7 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x02to\x18\x03 \x01(\tR\x02to\"G\n" +
 	"\fMoveProgress\x127\n" +
 	"\x06result\x18\x01 \x01(\v2\x1f.latchkey.v1.ListShardsResponseR\x06result\"\x15\n" +
-	"\x13GetPlacementRequest\"\x8e\x04\n" +
+	"\x13GetPlacementRequest\"\xd6\x04\n" +
 	"\x13SetPlacementRequest\x122\n" +
 	"\x12replication_factor\x18\x01 \x01(\x05H\x00R\x11replicationFactor\x88\x01\x01\x12\x1b\n" +
 	"\x06paused\x18\x02 \x01(\bH\x01R\x06paused\x88\x01\x01\x12\"\n" +
@@ -1438,7 +1455,8 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x17split_writes_per_second\x18\x06 \x01(\x03H\x05R\x14splitWritesPerSecond\x88\x01\x01\x12$\n" +
 	"\vsplit_bytes\x18\a \x01(\x03H\x06R\n" +
 	"splitBytes\x88\x01\x01\x12(\n" +
-	"\rsystem_voters\x18\b \x01(\x05H\aR\fsystemVoters\x88\x01\x01B\x15\n" +
+	"\rsystem_voters\x18\b \x01(\x05H\aR\fsystemVoters\x88\x01\x01\x120\n" +
+	"\x11preferred_leaders\x18\t \x01(\tH\bR\x10preferredLeaders\x88\x01\x01B\x15\n" +
 	"\x13_replication_factorB\t\n" +
 	"\a_pausedB\r\n" +
 	"\v_auto_shardB\x15\n" +
@@ -1446,10 +1464,11 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x0f_window_secondsB\x1a\n" +
 	"\x18_split_writes_per_secondB\x0e\n" +
 	"\f_split_bytesB\x10\n" +
-	"\x0e_system_voters\":\n" +
+	"\x0e_system_votersB\x14\n" +
+	"\x12_preferred_leaders\":\n" +
 	"\fDrainRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
-	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"\xcb\x02\n" +
+	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"\xf8\x02\n" +
 	"\x11PlacementSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\x05R\x11replicationFactor\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x1d\n" +
@@ -1460,7 +1479,8 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x17split_writes_per_second\x18\x06 \x01(\x03R\x14splitWritesPerSecond\x12\x1f\n" +
 	"\vsplit_bytes\x18\a \x01(\x03R\n" +
 	"splitBytes\x12#\n" +
-	"\rsystem_voters\x18\b \x01(\x05R\fsystemVoters\"\x9a\x03\n" +
+	"\rsystem_voters\x18\b \x01(\x05R\fsystemVoters\x12+\n" +
+	"\x11preferred_leaders\x18\t \x01(\tR\x10preferredLeaders\"\x9a\x03\n" +
 	"\x0fPlacementStatus\x12:\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1e.latchkey.v1.PlacementSettingsR\bsettings\x12\x16\n" +
 	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +

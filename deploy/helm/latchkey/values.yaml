@@ -99,6 +99,9 @@ resources:
 antiAffinity: required
 # "required" leaves a pod pending rather than spread the pods unevenly over zones. Every machine then needs a zone label.
 zoneSpread: preferred
+# Zones and pods that should lead all shards, best first, such as [zone=east, node=latchkey-0].
+# It applies once; "latchkey placement set" changes it later.
+preferredLeaders: []
 # Where a node finds its zone. "pod" is the pod's label, which Kubernetes sets from version 1.35. "node" is the machine's
 # label, which works on every version but creates a ClusterRole. "none" sets no zone.
 zoneFrom: pod

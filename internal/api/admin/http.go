@@ -107,7 +107,7 @@ func (h handlers) set(ctx context.Context, decode func(any) error) (any, error) 
 	}
 	status, err := h.calls.SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{
 		ReplicationFactor: r.ReplicationFactor, Paused: r.Paused, AutoShard: r.AutoShard, DeadAfterSeconds: r.DeadAfterSeconds,
-		SystemVoters:  r.SystemVoters,
+		SystemVoters: r.SystemVoters, PreferredLeaders: r.PreferredLeaders,
 		WindowSeconds: r.WindowSeconds, SplitWritesPerSecond: r.SplitWritesPerSecond, SplitBytes: r.SplitBytes,
 	})
 	return StatusOf(status), err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/placement/preference"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -72,6 +74,9 @@ func (p *placement) SetPlacement(ctx context.Context, r *latchkeyv1.SetPlacement
 		if err := checkSettings(r); err != nil {
 			return err
 		}
+		if err := checkPreference(p.s.c.Cluster.State(), r.GetPreferredLeaders()); err != nil {
+			return err
+		}
 		return p.s.c.Driver.Set(ctx, func(s *system.PlacementRecord) {
 			if r.ReplicationFactor != nil {
 				s.Factor = int(r.GetReplicationFactor())
@@ -80,6 +85,7 @@ func (p *placement) SetPlacement(ctx context.Context, r *latchkeyv1.SetPlacement
 				s.SystemVoters = int(r.GetSystemVoters())
 			}
 			update(&s.Paused, r.Paused)
+			update(&s.PreferredLeaders, r.PreferredLeaders)
 			update(&s.Auto, r.AutoShard)
 			update(&s.DeadAfter, r.DeadAfterSeconds)
 			update(&s.Window, r.WindowSeconds)
@@ -117,6 +123,20 @@ func checkSettings(r *latchkeyv1.SetPlacementRequest) error {
 	} {
 		if s.value != 0 && (s.value < s.least || s.value > s.most) {
 			return invalid("%s must be between %d and %d %s, or 0 for the default", s.name, s.least, s.most, s.unit)
+		}
+	}
+	return nil
+}
+
+// checkPreference rejects a malformed leader preference, and a new entry that matches no member.
+func checkPreference(state *system.State, text string) error {
+	list, err := preference.Parse(text)
+	if err != nil {
+		return invalid("invalid preferred leaders: %v", err)
+	}
+	for _, entry := range list {
+		if len(state.Matching(entry)) == 0 && !slices.Contains(preference.Of(state.Placement.PreferredLeaders), entry) {
+			return invalid("invalid preferred leaders: no member matches %q; latchkey placement status lists the names and zones", entry)
 		}
 	}
 	return nil

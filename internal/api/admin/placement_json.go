@@ -23,14 +23,15 @@ type Status struct {
 
 // settingsJSON has all settings in a response, and those to change in a request.
 type settingsJSON struct {
-	ReplicationFactor    *int32 `json:"replication_factor"`
-	Paused               *bool  `json:"paused"`
-	AutoShard            *bool  `json:"auto_shard"`
-	DeadAfterSeconds     *int64 `json:"dead_after_seconds"`
-	WindowSeconds        *int64 `json:"window_seconds"`
-	SplitWritesPerSecond *int64 `json:"split_writes_per_second"`
-	SplitBytes           *int64 `json:"split_bytes"`
-	SystemVoters         *int32 `json:"system_voters"`
+	ReplicationFactor    *int32  `json:"replication_factor"`
+	Paused               *bool   `json:"paused"`
+	AutoShard            *bool   `json:"auto_shard"`
+	DeadAfterSeconds     *int64  `json:"dead_after_seconds"`
+	WindowSeconds        *int64  `json:"window_seconds"`
+	SplitWritesPerSecond *int64  `json:"split_writes_per_second"`
+	SplitBytes           *int64  `json:"split_bytes"`
+	SystemVoters         *int32  `json:"system_voters"`
+	PreferredLeaders     *string `json:"preferred_leaders"`
 }
 
 type nodeJSON struct {
@@ -75,6 +76,7 @@ func StatusOf(r *latchkeyv1.PlacementStatus) Status {
 		Settings: settingsJSON{
 			new(s.GetReplicationFactor()), new(s.GetPaused()), new(s.GetAutoShard()), new(s.GetDeadAfterSeconds()),
 			new(s.GetWindowSeconds()), new(s.GetSplitWritesPerSecond()), new(s.GetSplitBytes()), new(s.GetSystemVoters()),
+			new(s.GetPreferredLeaders()),
 		},
 		Driver: r.GetDriver(), Stale: r.GetStale(), Nodes: []nodeJSON{}, Shards: r.GetShards(),
 		UnderReplicated: append([]uint64{}, r.GetUnderReplicated()...), Running: stepsOf(r.GetRunning()), Plan: stepsOf(r.GetPlan()),

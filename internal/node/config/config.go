@@ -65,6 +65,8 @@ type Config struct {
 	// ReplicationFactor is the number of replicas that a new cluster keeps of each data shard; 0 stands
 	// for every node.
 	ReplicationFactor int
+	// PreferredLeaders is the leader preference for a cluster that has never had one.
+	PreferredLeaders string
 	// Zone is the node's failure domain; empty for none.
 	Zone string
 	// zoneFile is the file that Zone is read from, if any.

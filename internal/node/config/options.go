@@ -176,6 +176,7 @@ func (c *Config) clusterOptions() []option {
 		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},
 		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); latchkey shard changes them later"},
 		{name: "replication-factor", value: number(&c.ReplicationFactor, 0, maxReplicationFactor), help: "Number of nodes that hold each shard of a new cluster (0: every node); latchkey placement changes it later"},
+		{name: "preferred-leaders", value: text(&c.PreferredLeaders), help: "Ordered list of the zones and nodes that should lead all shards, such as node=n1,zone=east; applies once, and latchkey placement changes it later"},
 		{name: "zone", value: text(&c.Zone), help: "Failure domain of this node, such as a rack or an availability zone; the replicas of a shard are spread over zones"},
 		{name: "zone-file", value: text(&c.zoneFile), help: "File that holds the value of --zone, which the node reads at startup"},
 		{name: "strict-reconfig-check", value: toggle(&c.StrictReconfigCheck), help: "Reject membership changes that would leave fewer than a quorum of members started and reachable"},

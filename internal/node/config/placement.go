@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/placement/preference"
 )
 
 const (
@@ -16,8 +17,11 @@ const (
 	maxZone = 255
 )
 
-// checkPlacement checks --zone, and --replication-factor on a node that is about to create a cluster.
+// checkPlacement checks --preferred-leaders and --zone, and --replication-factor on a node that is about to create a cluster.
 func (c *Config) checkPlacement() error {
+	if _, err := preference.Parse(c.PreferredLeaders); err != nil {
+		return fmt.Errorf("invalid --preferred-leaders: %w", err)
+	}
 	if len(c.Zone) > maxZone || !utf8.ValidString(c.Zone) || strings.ContainsFunc(c.Zone, unicode.IsControl) {
 		return fmt.Errorf("--zone must be UTF-8 text of at most %d bytes, without control characters", maxZone)
 	}

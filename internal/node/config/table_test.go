@@ -91,6 +91,9 @@ func sample(o *option) string {
 	if o.name == "zone-file" {
 		return os.DevNull
 	}
+	if o.name == "preferred-leaders" {
+		return "zone=a"
+	}
 	if s := o.value.String(); o.help != "" && s != "" && s != "false" {
 		return s
 	}

@@ -48,7 +48,7 @@ const (
 	checkingFormat = 5
 	// journalFormat is that of a node with Identity.Journal. Earlier releases cannot read the locks in a journal.
 	journalFormat = 6
-	// cappedFormat is that of a restored node until its cluster has taken over the cap on system voters.
+	// cappedFormat is that of a restored node until its cluster has taken over the cap on system voters and the leader preference.
 	cappedFormat = 7
 )
 
@@ -138,7 +138,7 @@ type Identity struct {
 
 // format is the version that a directory has with this identity.
 func (id *Identity) format() int {
-	if id.Restore.capped() {
+	if id.Restore.hasNewSettings() {
 		return cappedFormat
 	}
 	if id.Journal {

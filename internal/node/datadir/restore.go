@@ -48,18 +48,20 @@ func (r *Restore) StartAtClock(revision int64) { r.ClockAbove = max(revision, 1)
 // planned reports whether a release that ignored Plan and NoQuotas would create another cluster.
 func (r *Restore) planned() bool { return r != nil && (!r.Plan.IsZero() || r.NoQuotas) }
 
-func (r *Restore) capped() bool { return r != nil && r.Plan.Placement.SystemVoters != 0 }
+func (r *Restore) hasNewSettings() bool {
+	return r != nil && r.Plan.Placement != r.Plan.Placement.Compatible()
+}
 
-// ForgetVoterCap removes the cap on system voters from the plan, so that release 1.0 can open the directory.
+// ForgetNewSettings removes the cap on system voters and the leader preference from the plan, so that release 1.0 can open the directory.
 // The cluster must have been created. It may be called concurrently, after Finish.
-func (d *Dir) ForgetVoterCap() error {
+func (d *Dir) ForgetNewSettings() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.id.Restore.capped() {
+	if !d.id.Restore.hasNewSettings() {
 		return nil
 	}
 	r := *d.id.Restore
-	r.Plan.Placement.SystemVoters = 0
+	r.Plan.Placement = r.Plan.Placement.Compatible()
 	d.id.Restore = &r
 	return d.write()
 }

@@ -43,6 +43,7 @@ var proofs = map[byte]string{
 	methodFingerprint:   "the asked replica alone, which it is about",
 	methodMissed:        "the asked node's belief: who asks stands for election, which Raft decides",
 	methodDisk:          "nothing: it only steers the choice of leaders and holders",
+	methodFitness:       "nothing: it only steers the choice of leaders",
 	methodTakeOver:      "nothing: a campaign is safe at any time",
 	methodMetered:       "that of methodHolder",
 	methodHolder:        "the wrapped call's proof; a query names the index or revision that it reads at, or has the holder prove it",

@@ -31,6 +31,8 @@ type Server struct {
 	Unfit func() bool
 	// Disk, if not nil, describes this node's disk. With compare set, the caller needs a recent fsync latency.
 	Disk func(compare bool) (latency time.Duration, slow bool)
+	// Fitness returns 0 if the node should not attract leaders. Any other value identifies one uninterrupted period of health.
+	Fitness func() (epoch int64)
 	// TakeOver, if not nil, takes a leader's request that this node campaign for its shard.
 	TakeOver func(shardID uint64, from raft.Leader)
 	// Missed, if not nil, reports whether this node misses another.
@@ -69,6 +71,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.missed
 	case request[0] == methodDisk:
 		serve = s.disk
+	case request[0] == methodFitness:
+		serve = s.fitness
 	case request[0] == methodTakeOver:
 		serve = s.takeOver
 	case request[0] == methodOpen:

@@ -61,6 +61,10 @@ type Node struct {
 	Groups func() []Group
 	// Applied asks another node for the applied index of its replica. It has its own timeout.
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
+	// Detours returns the number of peers that the node reaches only through others.
+	Detours func() int
+	// PreferredLeaders is the leader preference for a cluster that has never had one; empty for none.
+	PreferredLeaders string
 }
 
 // Roster is a member's view of the cluster's nodes. It is available before the system shard's replica starts.

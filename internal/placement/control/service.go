@@ -62,6 +62,8 @@ type PeerCalls interface {
 	Unfit() bool
 	Probe(ctx context.Context) ([]byte, error)
 	Disk(compare bool) (latency time.Duration, slow bool)
+	// Fitness is remote.Server.Fitness.
+	Fitness() (epoch int64)
 	TakeOver(shardID uint64, from raft.Leader)
 }
 

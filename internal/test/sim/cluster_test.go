@@ -55,6 +55,8 @@ type options struct {
 	unwatched bool
 	// factor is the replication factor that the cluster is created with. It needs members.
 	factor int
+	// preferred is the initial leader preference.
+	preferred string
 	// autopilot is the membership policy of every node.
 	autopilot member.Autopilot
 }

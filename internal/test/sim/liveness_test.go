@@ -39,6 +39,7 @@ func TestLiveness(t *testing.T) {
 
 func runLiveness(t *testing.T, o options) {
 	t.Helper()
+	o.preferred = preferenceFor(o.seed)
 	c := newCluster(t, o)
 	defer c.close()
 	if o.voters != 0 {

@@ -168,6 +168,7 @@ func (c *cluster) agree(ctx context.Context, id uint64) error {
 // run lets clients use a cluster that is being broken, and checks everything.
 func run(t *testing.T, o options, f faults, ch chaos, clients int, length time.Duration) {
 	t.Helper()
+	o.preferred = preferenceFor(o.seed)
 	t.Logf("seed %d", o.seed)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, o)

@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/natural"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
+	"github.com/latchkey-db/latchkey/internal/placement/preference"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/placement/internal/health"
 	"github.com/latchkey-db/latchkey/system"
@@ -73,12 +74,14 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		Settings: &latchkeyv1.PlacementSettings{
 			ReplicationFactor: small(settings.Factor), Paused: settings.Paused, AutoShard: settings.Auto, DeadAfterSeconds: settings.DeadAfter,
 			WindowSeconds: settings.Window, SplitWritesPerSecond: settings.SplitLoad, SplitBytes: settings.SplitBytes, SystemVoters: small(settings.SystemVoters),
+			PreferredLeaders: settings.PreferredLeaders,
 		},
 		Driver: view.Name(d.c.Cluster.MemberID()), Shards: small(len(view.Shards)), Running: d.running(state, view), Warnings: plan.Warnings,
 	}
 	for _, risk := range health.ZoneRisks(state) {
 		status.Warnings = append(status.Warnings, risk.GetText()+"; "+risk.GetRemedy())
 	}
+	status.Warnings = append(status.Warnings, preferenceWarnings(state)...)
 	if names := d.changingVotes(state, view); len(names) > 0 {
 		status.Warnings = append(status.Warnings, "the system shard's voters are still changing on "+strings.Join(names, ",")+"; latchkey check lists the current ones")
 	}
@@ -107,6 +110,20 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		}
 	}
 	return status
+}
+
+// preferenceWarnings describes the entries of the leader preference that the membership keeps from taking effect.
+func preferenceWarnings(state *system.State) (warnings []string) {
+	for i, entry := range preference.Of(state.Placement.PreferredLeaders) {
+		nodes := slices.DeleteFunc(state.Matching(entry), func(n system.NodeRecord) bool { return n.Learner || n.Leaving || n.Draining })
+		if len(nodes) == 0 {
+			warnings = append(warnings, fmt.Sprintf("the leader preference %q matches no member that can lead; change it with latchkey placement set", entry))
+		} else if i == 0 && !slices.ContainsFunc(nodes, func(n system.NodeRecord) bool { return !n.Standby }) {
+			warnings = append(warnings, fmt.Sprintf("the leader preference %q matches only standbys, which cannot lead the system shard; "+
+				"if this lasts, run etcdctl move-leader to a voter in another zone", entry))
+		}
+	}
+	return warnings
 }
 
 // changingVotes names the nodes that have yet to gain or lose a vote in the system shard because of its cap.

@@ -1,6 +1,7 @@
 package leadership
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -84,6 +85,8 @@ type Config struct {
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
 	// Slow asks another node whether its disk is slow. Such a node gets a leadership only as a last resort.
 	Slow func(ctx context.Context, node uint64) bool
+	// Fitness returns remote.Server.Fitness of any node, or 0 if it does not respond soon. Only Start needs it.
+	Fitness func(ctx context.Context, node uint64) (epoch int64)
 	// Release has the system shard's leader give its numbers back before it goes; resume is
 	// called when it has gone or stays.
 	Release func(ctx context.Context) (resume func())
@@ -97,19 +100,31 @@ type Config struct {
 type Spreader struct {
 	c       Config
 	backoff backoff
+	trust   trust
+	// refused and led are by shard ID, and only prefer uses them.
+	refused backoff
+	led     map[uint64]ledBy
 
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 }
 
 // NewSpreader returns a spreader that does nothing of its own until Start.
-func NewSpreader(c Config) *Spreader { return &Spreader{c: c, stop: func() {}} }
+func NewSpreader(c Config) *Spreader {
+	return &Spreader{c: c, led: make(map[uint64]ledBy), stop: func() {}}
+}
 
 // Start looks for leaderships to hand over until Close.
 func (s *Spreader) Start() {
 	var ctx context.Context
 	ctx, s.stop = context.WithCancel(context.Background())
-	s.wg.Go(func() { periodic.Run(ctx, spreadInterval, func() { s.spread(ctx) }) })
+	s.wg.Go(func() { periodic.Run(ctx, s.c.Election, func() { s.poll(ctx) }) })
+	s.wg.Go(func() {
+		periodic.Run(ctx, spreadInterval, func() {
+			s.prefer(ctx)
+			s.spread(ctx)
+		})
+	})
 }
 
 // Close ends that.
@@ -151,7 +166,7 @@ func (s *Spreader) spread(ctx context.Context) {
 		// A transfer would restart the snapshot that a move is sending.
 		if lead.Node == s.c.Self && !state.Shards[lead.Shard].Move.Running {
 			b.targets[lead.Shard] = slices.DeleteFunc(s.c.Members.VotersOf(lead.Shard), func(n uint64) bool {
-				return s.backoff.active(n) || state.Nodes[n].Draining
+				return s.backoff.active(n) || state.Nodes[n].Draining || !s.balancesWith(state, n)
 			})
 		}
 	}
@@ -254,11 +269,12 @@ func (s *Spreader) leader(r *raft.Replica) uint64 {
 	return s.c.Members.NodeOf(r.ShardID(), r.Leader().ReplicaID)
 }
 
-// others returns the other voters of a shard, the one that leads the fewest first, and counts one more
-// for that.
+// others returns the other voters of a shard, ordered by preference and then by their number of leaderships.
+// It counts one more for the first.
 func (s *Spreader) others(shardID uint64, count map[uint64]int) []uint64 {
 	others := slices.DeleteFunc(s.c.Members.VotersOf(shardID), func(n uint64) bool { return n == s.c.Self })
-	slices.SortStableFunc(others, func(a, b uint64) int { return count[a] - count[b] })
+	state := s.c.State()
+	slices.SortStableFunc(others, func(a, b uint64) int { return cmp.Or(s.compareSuccessors(state, a, b), count[a]-count[b]) })
 	if len(others) > 0 {
 		count[others[0]]++
 	}

@@ -106,6 +106,7 @@ func chooseStandbys(state *system.State, leader uint64, seen map[uint64]uptime) 
 				falseFirst(unsteady(a), unsteady(b)),
 				falseFirst(a.Draining, b.Draining),
 				cmp.Compare(inZone[a.Zone], inZone[b.Zone]),
+				cmp.Compare(state.LeaderRank(a.ID), state.LeaderRank(b.ID)),
 				falseFirst(a.Standby, b.Standby),
 				cmp.Compare(seen[a.ID].down, seen[b.ID].down),
 				cmp.Compare(seen[a.ID].relapses, seen[b.ID].relapses),

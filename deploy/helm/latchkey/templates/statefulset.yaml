@@ -91,6 +91,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             {{- if eq $zoneFrom "node" }}
             - --zone-file=/etc/latchkey/zone/name
             {{- end }}
+            {{- with .Values.preferredLeaders }}
+            - {{ join "," . | printf "--preferred-leaders=%s" | quote }}
+            {{- end }}
             {{- if .Values.allowEmptyCluster }}
             - --allow-empty-cluster
             {{- end }}

@@ -1,0 +1,62 @@
+package placement
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// Fitness is remote.Server.Fitness.
+func (s *service) Fitness() (epoch int64) {
+	if !s.running.Load() || s.Unfit() || s.DiskSlow() || s.node.Detours() > 0 || s.node.Cluster.State().Nodes[s.c.Self].Draining {
+		s.fitEpoch.Store(0)
+		return 0
+	}
+	s.fitEpoch.CompareAndSwap(0, rand.Int64()|1)
+	return s.fitEpoch.Load()
+}
+
+// fitnessOf is leadership.Config.Fitness.
+func (s *service) fitnessOf(ctx context.Context, node uint64) (epoch int64) {
+	if node == s.c.Self {
+		return s.Fitness()
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.node.Cluster.Replica().AnswerTimeout())
+	defer cancel()
+	epoch, err := remote.Fitness(ctx, s.node.Network, node)
+	if err != nil {
+		return 0
+	}
+	return epoch
+}
+
+// seedPreference sets the node's initial leader preference, unless the cluster has ever had one. It waits until
+// the cluster version allows that, or ctx ends.
+func (s *service) seedPreference(ctx context.Context) {
+	cluster, initial := s.node.Cluster, s.node.PreferredLeaders
+	if initial == "" {
+		return
+	}
+	if !cluster.State().PrefersLeaders() {
+		s.c.Log.Info("the leader preference applies after all nodes have started and the cluster version has risen")
+	}
+	for !cluster.State().Placement.HadPreference {
+		if cluster.State().PrefersLeaders() {
+			_ = cluster.SetPlacement(ctx, func(p *system.PlacementRecord) { // the loop retries
+				if !p.HadPreference {
+					p.PreferredLeaders = initial
+				}
+			})
+		}
+		if !timing.Sleep(ctx, s.c.Election/2) {
+			return
+		}
+	}
+	if now := cluster.State().Placement.PreferredLeaders; now != initial {
+		s.c.Log.Warn("ignoring --preferred-leaders: the cluster has another setting, which latchkey placement changes", slog.String("preferred_leaders", now))
+	}
+}
