@@ -37,6 +37,27 @@ func TestRenewalFollowsASuspend(t *testing.T) {
 	})
 }
 
+func TestLifetimesShareOneSuspendCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reads atomic.Int64
+		c := &testClock{began: time.Now()}
+		shared := &suspendCheck{clock: func() time.Duration { reads.Add(1); return c.now() }}
+		for range 4000 {
+			newLifetime(shared, 0, time.Minute)
+		}
+		reads.Store(0)
+		if time.Sleep(10*checkInterval + checkInterval/2); reads.Load() != 10 {
+			t.Errorf("%d clock readings in ten intervals", reads.Load())
+		}
+		c.stopped.Store(int64(time.Hour))
+		time.Sleep(checkInterval)
+		reads.Store(0)
+		if time.Sleep(time.Second); reads.Load() != 0 {
+			t.Errorf("%d clock readings after a suspend that ended all lifetimes", reads.Load())
+		}
+	})
+}
+
 func TestAlarmReplacesPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var alarms atomic.Int64
