@@ -7,8 +7,12 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
+	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"github.com/latchkey-db/latchkey/internal/node"
 )
 
 const (
@@ -28,27 +32,83 @@ const (
 // a second, and spend more time on that than on its log. So a small heap may grow by
 // room, whatever lives in it, and only a large one has to double. A collection costs little
 // for memory without pointers, such as leases, so a heap that is mostly of that kind grows less.
-func paceHeap() { pace(0) }
+//
+// ceiling is that of [headroom].
+func paceHeap(ceiling uint64) { newPacer(ceiling).follow() }
 
 // cycle is garbage from the start, so that the next collection finds it. It is larger than
 // what the runtime packs together with others.
 type cycle [32]byte
 
-// pace sets the percent for what lives now, where it is not the one set before, and is
-// called again after the next collection.
-func pace(before int) {
-	p := percent(live())
-	if p != before {
-		debug.SetGCPercent(p)
-	}
-	runtime.AddCleanup(new(cycle), pace, p)
+// pacer applies the policy to the runtime.
+type pacer struct {
+	read       func() heapReading
+	setPercent func(int) int
+	// release collects, and returns the free memory to the operating system.
+	release func()
+
+	// mu protects the remaining fields.
+	mu       sync.Mutex
+	headroom headroom
+	// percent is the one last set. Setting it stops the world.
+	percent int
+	// reviewing is set while a timer for review runs.
+	reviewing bool
 }
 
-// live returns how many bytes the last collection left, and about how many of them it had to scan.
-func live() (all, scanned uint64) {
-	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
-	metrics.Read(sample)
-	return sample[0].Value.Uint64(), sample[1].Value.Uint64()
+func newPacer(ceiling uint64) *pacer {
+	return &pacer{read: readHeap, setPercent: debug.SetGCPercent, release: debug.FreeOSMemory, headroom: headroom{ceiling: ceiling}}
+}
+
+// follow calls afterCollection now and after each collection.
+func (p *pacer) follow() {
+	p.afterCollection()
+	runtime.AddCleanup(new(cycle), (*pacer).follow, p)
+}
+
+func (p *pacer) afterCollection() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.headroom.afterCollection(p.read())
+	p.applyLocked()
+}
+
+// review runs on a timer, because an idle process collects only every two minutes.
+func (p *pacer) review() {
+	p.mu.Lock()
+	withdrawn := p.headroom.review(p.read())
+	p.reviewing = false
+	p.applyLocked()
+	p.mu.Unlock()
+	if withdrawn {
+		p.release()
+	}
+}
+
+func (p *pacer) applyLocked() {
+	if next := p.headroom.percent(); next != p.percent {
+		p.percent = next
+		p.setPercent(next)
+	}
+	if p.headroom.granted && !p.reviewing {
+		p.reviewing = true
+		time.AfterFunc(reviewInterval, p.review)
+	}
+}
+
+func readHeap() heapReading {
+	s := []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"},
+		{Name: "/gc/scan/heap:bytes"},
+		{Name: "/gc/scan/stack:bytes"},
+		{Name: "/gc/scan/globals:bytes"},
+		{Name: "/gc/heap/allocs:bytes"},
+	}
+	metrics.Read(s)
+	return heapReading{
+		at: time.Now(), live: s[0].Value.Uint64(), scanned: s[1].Value.Uint64(), roots: s[2].Value.Uint64() + s[3].Value.Uint64(),
+		allocated: s[4].Value.Uint64(), goroutines: uint64(runtime.NumGoroutine()),
+	}
 }
 
 // percent returns by how much a heap may grow of which so many bytes live, in hundredths
@@ -91,8 +151,9 @@ const startupPercent = 25
 // serving. GOGC takes precedence. memory, unless 0, replaces the container's limit.
 func manageHeap(memory int64, log *slog.Logger) (started func()) {
 	limit := memlimit.Provider(memlimit.FromCgroup)
+	available := node.MemoryLimit()
 	if memory > 0 {
-		limit = memlimit.Limit(uint64(memory))
+		limit, available = memlimit.Limit(uint64(memory)), min(available, memory)
 	}
 	limitHeap(limit, log)
 	if os.Getenv("GOGC") != "" {
@@ -101,6 +162,6 @@ func manageHeap(memory int64, log *slog.Logger) (started func()) {
 	debug.SetGCPercent(startupPercent)
 	return func() {
 		debug.FreeOSMemory() // an idle node would keep the garbage of startup for minutes
-		paceHeap()
+		paceHeap(headroomCeiling(available))
 	}
 }

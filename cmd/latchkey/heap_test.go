@@ -36,22 +36,27 @@ func TestPercent(t *testing.T) {
 }
 
 // TestPace grows and shrinks the live heap. It changes the collector of the whole process, so it
-// is not parallel. It only reads the percent: pace assumes that nothing else sets it.
+// is not parallel. It only reads the percent: the pacer assumes that nothing else sets it.
 func TestPace(t *testing.T) {
-	paceHeap()
+	p := newPacer(0)
+	p.follow()
+	t.Cleanup(func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.setPercent = func(int) int { return 0 }
+	})
 	settle := func(want int) {
 		t.Helper()
 		sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 		for deadline := time.Now().Add(time.Minute); ; <-time.After(time.Millisecond) {
-			runtime.GC() // queues pace, which runs on a goroutine of the runtime
+			runtime.GC() // queues follow, which runs on a goroutine of the runtime
 			metrics.Read(sample)
 			got := int(sample[0].Value.Uint64())
 			if got == want {
 				return
 			}
 			if time.Now().After(deadline) {
-				all, scanned := live()
-				t.Fatalf("the percent is %d with %d live and %d scanned bytes, want %d", got, all, scanned, want)
+				t.Fatalf("the percent is %d with %+v, want %d", got, readHeap(), want)
 			}
 		}
 	}

@@ -15,12 +15,12 @@ import (
 // limitsOf returns the budgets that the flags set, with the process's limits for the defaults.
 func limitsOf(c *config.Config) budget.Limits {
 	l := c.Budgets
-	l.Memory, l.Files = cmp.Or(l.Memory, memoryLimit()), fileLimit()
+	l.Memory, l.Files = cmp.Or(l.Memory, MemoryLimit()), fileLimit()
 	return l
 }
 
-// memoryLimit returns the lowest of the cgroup's limit, GOMEMLIMIT and the physical memory, or 0 if none is known.
-func memoryLimit() int64 {
+// MemoryLimit returns the lowest of the cgroup's limit, GOMEMLIMIT and the physical memory, or 0 if none is known.
+func MemoryLimit() int64 {
 	lowest := uint64(math.MaxInt64)
 	if os.Getenv("GOMEMLIMIT") != "" { // otherwise the runtime's limit is a share of the cgroup's
 		lowest = uint64(debug.SetMemoryLimit(-1))
