@@ -34,8 +34,10 @@ type ticket struct {
 	// revision seen.
 	entry *Standing
 	rev   int64
-	// leased is a time before the entry's lease was granted, if this ticket granted it.
+	// leased is a time before the entry's lease was granted or renewed, if the ticket's command did that.
 	leased time.Time
+	// sessionTTL is the session's TTL in seconds if the last command renewed it, and otherwise 0.
+	sessionTTL int64
 	// renewed is when the last renewal began, or the command that granted the lease.
 	renewed time.Time
 	// listedAsHolder is set if the attempt was listed while the entry held the lock. No other attempt can remove
@@ -242,7 +244,7 @@ func (t *ticket) record(l enlistment, result *lockcmd.Result, err error) (lockcm
 		return 0, t.cannotGrow()
 	}
 	if e := l.entry; result.Status == lockcmd.Applied {
-		e.mod = result.Header.Revision
+		e.mod, t.sessionTTL = result.Header.Revision, result.RenewedTTL
 		t.wrote, t.entry, t.rev, t.listedAsHolder = true, e, max(t.rev, e.mod), e.Holds || result.Clear
 		if t.found == nil {
 			e.Token, t.leased, t.renewed = e.mod, l.began, l.sent
@@ -264,6 +266,7 @@ func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 		t.key = t.leaseKey(r.Session) // an entry that was to be reentered may have gone
 		e.Key = t.key
 		c = e.putCommand()
+		c.Renew = !r.SkipRenewal && t.check != nil // without a check, the command cannot grant the lock
 	case r.Client != "":
 		c = e.grantCommand(t.s.store.LeaseNear([]byte(t.key)))
 	default:

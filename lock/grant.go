@@ -6,21 +6,27 @@ import (
 )
 
 // needsRenewal reports whether a ticket must renew the lease of an entry that holds the lock, before it returns the
-// grant. The entry's own lease, granted no earlier than the time leased, needs no renewal in the first third of its TTL.
-func (t *ticket) needsRenewal(e *Standing, leased time.Time) bool {
-	if !e.Own {
+// grant. A lease that the command granted or renewed, no earlier than the time leased, needs no renewal in the first
+// third of its TTL. sessionTTL is the command's Result.RenewedTTL.
+func (t *ticket) needsRenewal(e *Standing, leased time.Time, sessionTTL int64) bool {
+	ttl := sessionTTL
+	if e.Own {
+		ttl = e.TTL
+	} else if ttl == 0 {
 		return !t.r.SkipRenewal
 	}
-	return t.s.now().Sub(leased) >= life(leased, e.TTL).TTL/3
+	return t.s.now().Sub(leased) >= life(leased, ttl).TTL/3
 }
 
 // grantAtOnce returns the grant of a ticket whose entry held the lock when its command applied.
 func (t *ticket) grantAtOnce(ctx context.Context) (*Grant, error) {
-	switch renew := !t.renewalUnneeded && t.needsRenewal(t.entry, t.leased); {
+	switch renew := !t.renewalUnneeded && t.needsRenewal(t.entry, t.leased, t.sessionTTL); {
 	case t.entry.Own && renew:
 		return t.confirm(ctx)
 	case t.entry.Own:
 		return t.grant(life(t.leased, t.entry.TTL)), nil
+	case !renew && t.sessionTTL > 0:
+		return t.grant(life(t.leased, t.sessionTTL)), nil
 	case !renew:
 		return t.grant(Life{}), nil
 	}

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
@@ -21,7 +24,7 @@ func (s lateOutcomes) Write(ctx context.Context, b contract.Batch) {
 	time.Sleep(s.by)
 }
 
-func TestGrantRenewsUnlessItsLeaseIsNew(t *testing.T) {
+func TestGrantRenewsUnlessItsLeaseIsFresh(t *testing.T) {
 	for name, test := range map[string]struct {
 		request Request
 		delay   time.Duration
@@ -29,15 +32,16 @@ func TestGrantRenewsUnlessItsLeaseIsNew(t *testing.T) {
 	}{
 		"new lease":       {Request{Name: "l", TTL: 9 * time.Second}, 2500 * time.Millisecond, false},
 		"slow command":    {Request{Name: "l", TTL: 9 * time.Second}, 3 * time.Second, true},
-		"session":         {Request{Name: "l", Session: 1}, 0, true},
+		"session":         {Request{Name: "l", Session: 1}, 2500 * time.Millisecond, false},
+		"slow session":    {Request{Name: "l", Session: 1}, 3 * time.Second, true},
 		"skipped renewal": {Request{Name: "l", Session: 1, SkipRenewal: true}, 0, false},
 	} {
 		for _, mode := range []string{"single", "grouped"} {
 			t.Run(name+"/"+mode, func(t *testing.T) {
 				run(t, whole, func(e *env) {
-					e.grant(1)
+					_, err := e.router.LeaseGrant(e.ctx(), &pb.LeaseGrantRequest{ID: 1, TTL: 9})
+					check(e.t, err)
 					e.store = lateOutcomes{e.store, test.delay}
-					var err error
 					if mode == "single" {
 						_, err = e.Acquire(e.ctx(), &test.request)
 					} else {
@@ -53,5 +57,41 @@ func TestGrantRenewsUnlessItsLeaseIsNew(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestSessionLifeCountsFromBeforeTheCommand(t *testing.T) {
+	run(t, whole, func(e *env) {
+		session, err := e.OpenSession(e.ctx(), time.Minute)
+		check(e.t, err)
+		e.store = lateOutcomes{e.store, time.Second}
+		want := life(time.Now(), 60)
+		if g, err := e.Acquire(e.ctx(), &Request{Name: "l", Session: session.ID}); err != nil || g.Life != want {
+			e.t.Errorf("got %+v, %v; want %+v", g, err, want)
+		}
+	})
+}
+
+// A replica of an older release would stop at a field that it does not know.
+func TestCommandAsksForNoRenewalBelowVersion15(t *testing.T) {
+	for _, mode := range []contract.Mode{contract.Single, contract.Grouped} {
+		runAtVersion(t, whole, 14, func(e *env) {
+			e.grant(1)
+			p, c := e.Prepare(e.ctx(), &Request{Name: "l", Session: 1})
+			w := &contract.Write{Request: c}
+			if mode == contract.Grouped {
+				w.Payload, _ = proto.Marshal(c)
+			}
+			e.router.Backend().Write(e.ctx(), contract.Batch{Writes: []*contract.Write{w}, Mode: mode, Waiting: func() {}})
+			var sent lockcmd.Command
+			if check(e.t, proto.Unmarshal(w.Payload, &sent)); sent.Renew || c.Renew {
+				e.t.Error("the command asks for a renewal")
+			}
+			result, _ := w.Result.(*lockcmd.Result)
+			p.Settle(result, w.Err)
+			if g, err := p.Finish(e.ctx()); err != nil || g[0].TTL == 0 || e.renewals.Load() != 1 {
+				e.t.Errorf("%d renewals: %v, %v", e.renewals.Load(), g, err)
+			}
+		})
 	}
 }

@@ -43,7 +43,7 @@ func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.
 func (p *Prepared) Settle(result *lockcmd.Result, err error) (granted bool) {
 	t := p.ticket
 	p.result, p.err, t.first = result, err, p
-	t.renewalUnneeded = err == nil && result.Status == lockcmd.Applied && result.Clear && !t.needsRenewal(p.entry, p.began)
+	t.renewalUnneeded = err == nil && result.Status == lockcmd.Applied && result.Clear && !t.needsRenewal(p.entry, p.began, result.RenewedTTL)
 	return t.renewalUnneeded
 }
 

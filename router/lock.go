@@ -9,14 +9,26 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
 // routeLock authorizes a lock command and finds its shard. The result is lockcmd.Unsupported if the command spans shards or
 // the cluster version is too old. The lock service then falls back to separate requests.
-func (r *routing) routeLock(ctx context.Context, mode contract.Mode, a access, req *lockcmd.Command) (c command, resp any, err error) {
+func (r *routing) routeLock(
+	ctx context.Context, mode contract.Mode, a access, w *contract.Write, req *lockcmd.Command,
+) (c command, resp any, err error) {
 	if len(req.GetKey()) == 0 {
 		return completed(r.grantLockLeases(ctx, req.GetGrants()))
+	}
+	if req.GetRenew() && !r.system.State().RenewsInAcquires() {
+		// An older replica would stop at the unknown field. The lock service renews after the write instead.
+		req.Renew = false
+		if mode == contract.Grouped {
+			if w.Payload, err = raft.EncodeRequest(req); err != nil {
+				return c, nil, err
+			}
+		}
 	}
 	c = a.command(shard.KindLock, req, a.leasesOf(req)...)
 	c.shard, err = r.lockShard(req)

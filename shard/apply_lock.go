@@ -21,6 +21,12 @@ func (r *dataRun) lock(c *lockcmd.Command, o mvcc.Opts) (*lockcmd.Result, error)
 	if err != nil || !o.Want {
 		return nil, err
 	}
+	if c.GetRenewed() != 0 && result.Status == lockcmd.Applied {
+		// The command has attached a key to the lease, so the lease is not ending.
+		if rec, ok := r.d.leases.Get(c.Session()); ok && rec.Incarnation == c.GetRenewed() {
+			result.RenewedTTL = rec.TTL
+		}
+	}
 	response := &struct {
 		result lockcmd.Result
 		header pb.ResponseHeader

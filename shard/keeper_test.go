@@ -28,6 +28,9 @@ func TestExpiryMeansTheGrantOnTheClock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if incarnation, _ := nd.data.keeper.renewLive(id, 0, nil); incarnation != 0 {
+			t.Error("an acquire took the first grant's timer for that of the second")
+		}
 		time.Sleep(5 * raft.LeadershipTick)
 		if rec, ok := nd.data.leases.Get(id); !ok || rec != again {
 			t.Fatalf("with the time of the first grant the second ended: %v, %v", rec, ok)

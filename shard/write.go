@@ -130,6 +130,9 @@ func (d *Data) admitProposal(ctx context.Context, mode contract.Mode, p *raft.Pr
 			return foreign, nil
 		}
 	}
+	if c, ok := request.(*lockcmd.Command); ok {
+		d.renewInAcquire(p, c, g)
+	}
 	kind, payload := guarded(g, Kind(p.Kind), p.Payload)
 	p.Kind, p.Payload = raft.Kind(kind), payload
 	return nil, nil

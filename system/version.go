@@ -41,6 +41,8 @@ const (
 	writesDeltas = 7
 	// commandsLocks is the first version whose data shards apply lock commands (internal/format/lockcmd).
 	commandsLocks = 8
+	// renewsInAcquires is the first version whose lock commands can renew a session.
+	renewsInAcquires = 15
 	// recordsCreation is the first version with ClusterRecord.Created.
 	recordsCreation = 8
 	// reshards is the first version that can split and merge shards (internal/format/reshardcmd).
@@ -91,6 +93,9 @@ func (s *State) TracksActivity() bool { return s.allows(tracksActivity) }
 
 // CommandsLocks reports whether all nodes can apply lock commands.
 func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }
+
+// RenewsInAcquires reports whether all nodes can apply a lock command that renews a session.
+func (s *State) RenewsInAcquires() bool { return s.allows(renewsInAcquires) }
 
 // Reshards reports whether all nodes can split and merge shards.
 func (s *State) Reshards() bool { return s.allows(reshards) }

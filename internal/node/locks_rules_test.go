@@ -205,6 +205,16 @@ var writeRules = map[string]struct {
 		r.acquire(lockOf("b", r.session("x")), "permission denied", "grouped")
 		r.acquire(lockOf("o", r.session("o", "0")), "permission denied", "grouped")
 	}},
+	"renewal": {"", func(r *ruleTest) {
+		until(r.T, "the cluster version", func() bool { return r.m.node.cluster.State().RenewsInAcquires() })
+		session := r.session()
+		r.acquire(&latchkeyv1.AcquireRequest{LockKey: "a", SessionId: session}, "", "grouped")
+		r.acquire(&latchkeyv1.AcquireRequest{LockKey: "n", SessionId: session}, "", "lease")
+		r.acquire(lockOf("b", session), "", "grouped")
+		if _, body, _ := r.m.get(r.T, "/metrics"); !strings.Contains(body, "\netcd_debugging_lease_renewed_total 2\n") {
+			r.Error("two renewing acquires did not count as two renewals")
+		}
+	}},
 	"routing": {"", func(r *ruleTest) {
 		r.acquire(lockOf("n", 0), "", "grouped")
 		r.acquire(lockOf("o", r.session()), "", "lease")

@@ -95,6 +95,7 @@ func (d *Decoder) Lock(payload []byte) (*lockcmd.Command, bool) {
 		}
 		r.leave(after)
 	}
+	m.Renew, m.Renewed = r.bool(8), uint64(r.int(9))
 	return m, r.leave(nil)
 }
 

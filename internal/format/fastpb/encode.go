@@ -48,6 +48,8 @@ func (w *writer) lock(m *lockcmd.Command) {
 	writeMessages(w, 5, (*writer).lease, m.Resizes...)
 	writeMessages(w, 6, (*writer).lockOp, m.Ops...)
 	w.packed(7, m.Revokes)
+	w.bool(8, m.Renew)
+	w.int(9, int64(m.Renewed))
 }
 
 func (w *writer) check(m *lockcmd.Check) {

@@ -66,6 +66,8 @@ func (g *generator) value(zero protoreflect.Value) protoreflect.Value {
 		return protoreflect.ValueOf(n != 0)
 	case int64:
 		return protoreflect.ValueOf(n)
+	case uint64:
+		return protoreflect.ValueOf(uint64(n))
 	case protoreflect.EnumNumber:
 		return protoreflect.ValueOf(protoreflect.EnumNumber(n))
 	case []byte:

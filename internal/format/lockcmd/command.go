@@ -34,6 +34,8 @@ type Result struct {
 	Status Status
 	// Clear reports that the command had a Check and that no entry blocked its key.
 	Clear bool
+	// RenewedTTL is the session's TTL in seconds if the command confirms its renewal, and otherwise 0.
+	RenewedTTL int64
 }
 
 // GetHeader returns the header, as etcd's responses do.

@@ -35,7 +35,11 @@ type Command struct {
 	Resizes []*Lease `protobuf:"bytes,5,rep,name=resizes,proto3" json:"resizes,omitempty"`
 	Ops     []*Op    `protobuf:"bytes,6,rep,name=ops,proto3" json:"ops,omitempty"`
 	// revokes are leases to end after ops have run, unless a key may still be attached to them.
-	Revokes       []int64 `protobuf:"varint,7,rep,packed,name=revokes,proto3" json:"revokes,omitempty"`
+	Revokes []int64 `protobuf:"varint,7,rep,packed,name=revokes,proto3" json:"revokes,omitempty"`
+	// renew asks the leader to renew the lease of a new entry. It needs cluster version 15.
+	Renew bool `protobuf:"varint,8,opt,name=renew,proto3" json:"renew,omitempty"`
+	// renewed is the incarnation of that lease if the leader has renewed it. Only the leader sets it.
+	Renewed       uint64 `protobuf:"varint,9,opt,name=renewed,proto3" json:"renewed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -117,6 +121,20 @@ func (x *Command) GetRevokes() []int64 {
 		return x.Revokes
 	}
 	return nil
+}
+
+func (x *Command) GetRenew() bool {
+	if x != nil {
+		return x.Renew
+	}
+	return false
+}
+
+func (x *Command) GetRenewed() uint64 {
+	if x != nil {
+		return x.Renewed
+	}
+	return 0
 }
 
 // Check asks whether an entry ahead of the command's key blocks it.
@@ -372,7 +390,7 @@ var File_format_lockcmd_command_proto protoreflect.FileDescriptor
 
 const file_format_lockcmd_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1cformat/lockcmd/command.proto\x12\x19latchkey.internal.lockcmd\"\xb7\x02\n" +
+	"\x1cformat/lockcmd/command.proto\x12\x19latchkey.internal.lockcmd\"\xe7\x02\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12!\n" +
 	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\x126\n" +
@@ -380,7 +398,9 @@ const file_format_lockcmd_command_proto_rawDesc = "" +
 	"\x06grants\x18\x04 \x03(\v2 .latchkey.internal.lockcmd.LeaseR\x06grants\x12:\n" +
 	"\aresizes\x18\x05 \x03(\v2 .latchkey.internal.lockcmd.LeaseR\aresizes\x12/\n" +
 	"\x03ops\x18\x06 \x03(\v2\x1d.latchkey.internal.lockcmd.OpR\x03ops\x12\x18\n" +
-	"\arevokes\x18\a \x03(\x03R\arevokes\"\x81\x01\n" +
+	"\arevokes\x18\a \x03(\x03R\arevokes\x12\x14\n" +
+	"\x05renew\x18\b \x01(\bR\x05renew\x12\x18\n" +
+	"\arenewed\x18\t \x01(\x04R\arenewed\"\x81\x01\n" +
 	"\x05Check\x12\x1a\n" +
 	"\brequired\x18\x01 \x01(\bR\brequired\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x16\n" +

@@ -23,6 +23,8 @@ const (
 	wroteLock       uint64 = 7
 	wrotePrepare    uint64 = 8
 	wroteDecision   uint64 = 9
+	// wroteRenewingLock is wroteLock after a TTL. Only a gateway that has asked for a renewal receives it.
+	wroteRenewingLock uint64 = 10
 )
 
 // appendWriteResult writes the result of a data shard's command.
@@ -42,7 +44,12 @@ func appendWriteResult(dst []byte, result any) ([]byte, error) {
 		dst = appendBool(appendBool(binary.AppendUvarint(dst, wroteRevocation), v.Ending), v.Elsewhere)
 		return binary.AppendVarint(dst, v.GetHeader().GetRevision()), nil
 	case *lockcmd.Result:
-		dst = appendBool(binary.AppendVarint(binary.AppendUvarint(dst, wroteLock), int64(v.Status)), v.Clear)
+		if v.RenewedTTL == 0 {
+			dst = binary.AppendUvarint(dst, wroteLock)
+		} else {
+			dst = binary.AppendVarint(binary.AppendUvarint(dst, wroteRenewingLock), v.RenewedTTL)
+		}
+		dst = appendBool(binary.AppendVarint(dst, int64(v.Status)), v.Clear)
 		return binary.AppendVarint(dst, v.GetHeader().GetRevision()), nil
 	case commit.Prepared:
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, wrotePrepare), uint64(len(v.Missing)))
@@ -85,7 +92,9 @@ func cutWriteResult(r *reader) (result any, err error) {
 		}
 		result = v
 	case wroteLock:
-		result = &lockcmd.Result{Status: lockcmd.Status(r.varint()), Clear: r.bool(), Header: &pb.ResponseHeader{Revision: r.varint()}}
+		result = cutLockResult(r, 0)
+	case wroteRenewingLock:
+		result = cutLockResult(r, r.varint())
 	case wrotePrepare:
 		result = commit.Prepared{Missing: list(r, r.count(1), r.varint)}
 	case wroteDecision:
@@ -100,4 +109,8 @@ func cutWriteResult(r *reader) (result any, err error) {
 		return nil, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	return m, nil
+}
+
+func cutLockResult(r *reader, ttl int64) *lockcmd.Result {
+	return &lockcmd.Result{Status: lockcmd.Status(r.varint()), Clear: r.bool(), Header: &pb.ResponseHeader{Revision: r.varint()}, RenewedTTL: ttl}
 }

@@ -24,6 +24,7 @@ func TestRoundTripsOfAnAcquire(t *testing.T) {
 			for kind, r := range map[string]lock.Request{
 				"own lease": {TTL: time.Hour, Wait: time.Hour},
 				"session":   {Session: session.ID, Wait: time.Hour, SkipRenewal: true},
+				"renewal":   {Session: session.ID, Wait: time.Hour},
 			} {
 				var trips []int
 				for i := range 7 {
