@@ -126,18 +126,19 @@ func (c *counter) allot(n int64, by raft.Leading) (b raft.Block, term uint64, li
 	if c.last+n > order.Limit {
 		return b, 0, c.last + n + c.step, nil
 	}
-	switch {
-	case n == 0:
-	case by == raft.Leading{}:
-		c.unnamed++
-	default:
-		c.given[by.ShardID] = max(c.given[by.ShardID], by.Term)
-	}
 	b = raft.Block{First: c.last + 1, Newest: c.last + n, Compacted: order.Compacted}
-	if c.last += n; n > 0 {
-		c.activity.Record(by, c.last)
-	} else {
+	if n == 0 {
 		b.Activity = new(c.activity)
+		return b, c.term, 0, nil
+	}
+	for p := range by.Portions(int(n)) {
+		if p.Leading == (raft.Leading{}) {
+			c.unnamed++
+		} else {
+			c.given[p.ShardID] = max(c.given[p.ShardID], p.Term)
+		}
+		c.last += int64(p.Count)
+		c.activity.Record(p.Leading, c.last)
 	}
 	return b, c.term, 0, nil
 }
@@ -182,10 +183,15 @@ func (c *counter) serves(term uint64) bool {
 // errNoOrder is returned while the cluster's one shard counts by itself.
 var errNoOrder = fmt.Errorf("%w: the cluster has no revision oracle", raft.ErrNotApplied)
 
+var errNotShared = fmt.Errorf("%w: the cluster version requires one oracle request per shard", raft.ErrNotApplied)
+
 var _ raft.Oracle = (*Cluster)(nil)
 
 // Ask asks the oracle once, on whichever node it is. See raft.Oracle.
 func (c *Cluster) Ask(ctx context.Context, count int, by raft.Leading) (raft.Block, error) {
+	if by.Rest != nil && !c.State().allows(sharesRequests) {
+		return raft.Block{}, errNotShared
+	}
 	l, ok := c.caller().Leader()
 	if !ok {
 		return raft.Block{}, raft.ErrNotLeader

@@ -65,6 +65,8 @@ const (
 	capsVoters = 14
 	// tracksActivity is the first version whose oracle reports which shards have had revisions.
 	tracksActivity = 14
+	// sharesRequests is the first version whose oracle accepts one request for several shards.
+	sharesRequests = 15
 )
 
 // allows reports whether all nodes know what came with a version. Proposers ask it.

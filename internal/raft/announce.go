@@ -14,8 +14,7 @@ import (
 //   - Until the oracle's first response in a term, the command does request a revision, to make the oracle record the
 //     term. The request for the commit revision cannot do that, because it comes from another shard. Without the
 //     record, the oracle could confirm a deposed leader (promise_each.go) and so let it close the commit revision.
-//   - Announcing commands need a turn (turns.go), unless they join a batch that their shard sends anyway, or another
-//     shard's batch in the same Raft step (gather.go).
+//   - Announcing commands need a turn (turns.go), unless they join a batch that their shard sends anyway.
 
 // revisionCount returns how many revisions the call needs if it is part of an oracle request.
 func (c *call) revisionCount() int {
@@ -28,8 +27,7 @@ func (c *call) revisionCount() int {
 // announcesLocked reports whether the queued announcing commands need their own turn, because there is no pending batch with
 // revisions to join. Joining makes them wait for the oracle, but their transactions need the oracle next anyway. r.mu must be held.
 func (r *Replica) announcesLocked(now time.Time) bool {
-	return r.serving != 0 && !r.paused && len(r.announcing) > 0 && r.announced == nil &&
-		len(r.oracleRequests)+len(r.ready) == 0 && !r.needsRevisionsLocked(now)
+	return len(r.announcing) > 0 && len(r.oracleRequests)+len(r.ready) == 0 && !r.needsRevisionsLocked(now)
 }
 
 // takeAnnouncingLocked moves as many announcing commands into batch f as fit. r.mu must be held.
@@ -41,15 +39,11 @@ func (r *Replica) takeAnnouncingLocked(f *flight, room *room) {
 	if n == 0 {
 		return
 	}
-	g := r.announced
-	if g == nil {
-		g = &group{}
-	}
 	floor := max(r.closedRev, r.usedRev)
-	g.calls, g.first, g.compacted = slices.Clone(r.announcing[:n]), floor+1, -1
+	g := &group{calls: slices.Clone(r.announcing[:n]), first: floor + 1, compacted: -1}
 	for _, c := range g.calls {
 		c.rev = floor
 	}
-	r.announcing, r.announced = slices.Delete(r.announcing, 0, n), nil
+	r.announcing = slices.Delete(r.announcing, 0, n)
 	f.calls, f.groups = append(f.calls, g.calls...), append(f.groups, g)
 }

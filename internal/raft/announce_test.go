@@ -47,7 +47,7 @@ func TestAnnouncedNumbersAreNotAskedFor(t *testing.T) {
 			time.Sleep(time.Duration(round) * 100 * time.Microsecond)
 			c.handOver(c.other(a))
 			wg.Wait()
-			await(t, func() bool { return len(a.r.host.turns) == 0 })
+			await(t, func() bool { return a.r.host.turns.inFlight() == 0 })
 		}
 		nd, _ := c.leader(term)
 		if err := nd.announceOnce("x"); err != nil {

@@ -3,9 +3,9 @@ package raft
 import "sync"
 
 // Dragonboat handles the pending proposals of a host's shards in one step, which costs one fsync and one message per
-// node. But the first proposal starts the step, so one that arrives microseconds later waits for an extra fsync. A
-// transaction's announcing commands (announce.go) reach several shards at once, and their sender waits for the slowest.
-// Their batches are therefore gathered, without a timer, and proposed back to back.
+// node. But the first proposal starts the step, so one that arrives microseconds later waits for an extra fsync. The
+// batches of a turn (turns.go), and those with a transaction's announcing commands (announce.go), are therefore
+// gathered, without a timer, and proposed back to back.
 
 // gatherer collects functions from concurrent goroutines and runs them back to back.
 type gatherer struct {
@@ -18,35 +18,38 @@ type gatherer struct {
 	done     chan struct{}
 }
 
-// run runs fn back to back with the functions of concurrent callers, and waits for it. The first caller yields the
-// processor so that others can join, and then runs all the functions. fn must not block.
-func (g *gatherer) run(fn func()) {
+// run runs fn back to back with the functions of concurrent callers, and waits for it. They run when the expected number
+// has gathered, or after the first caller has yielded the processor. fn must not block.
+func (g *gatherer) run(expected int, fn func()) {
 	g.mu.Lock()
-	first := len(g.gathered) == 0
-	if first {
+	if len(g.gathered) == 0 {
 		g.done = make(chan struct{})
 	}
 	g.gathered = append(g.gathered, fn)
-	done := g.done
+	done, n := g.done, len(g.gathered)
 	g.mu.Unlock()
-	if !first {
-		<-done
+	switch {
+	case n >= expected:
+		g.flush(done)
+	case n == 1:
+		g.yield()
+		g.flush(done)
+	}
+	<-done
+}
+
+// flush runs the functions that wait for done, unless another caller has taken them.
+func (g *gatherer) flush(done chan struct{}) {
+	g.mu.Lock()
+	if g.done != done {
+		g.mu.Unlock()
 		return
 	}
-	defer close(done)
-	g.yield()
-	g.mu.Lock()
 	all := g.gathered
-	g.gathered = nil
+	g.gathered, g.done = nil, nil
 	g.mu.Unlock()
+	defer close(done)
 	for _, fn := range all {
 		fn()
 	}
-}
-
-// gathering reports whether any functions are waiting to run, so that a new one would join them.
-func (g *gatherer) gathering() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.gathered) > 0
 }

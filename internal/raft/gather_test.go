@@ -17,11 +17,8 @@ func TestGatherer(t *testing.T) {
 			var ran []int
 			var wg sync.WaitGroup
 			for i := range 3 {
-				if g.gathering() != (i > 0) {
-					t.Errorf("with %d functions gathering is %v", i, g.gathering())
-				}
 				wg.Go(func() {
-					g.run(func() { ran = append(ran, i) })
+					g.run(4, func() { ran = append(ran, i) })
 					if !slices.Equal(ran, []int{0, 1, 2}) {
 						t.Errorf("%d returned when %v had run", i, ran)
 					}
@@ -34,34 +31,25 @@ func TestGatherer(t *testing.T) {
 	})
 }
 
-// An announcing command joins those of other shards that are being gathered, even if no turn is free.
-func TestGatheredNeedNoTurn(t *testing.T) {
+// The last expected caller runs the functions while the first still yields. The first must then leave the next round alone.
+func TestCompleteGatheringRunsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := makeCluster(t, 3, cluster{oracle: &counter{last: 1}})
-		defer c.close()
-		a, _ := c.leader(0)
-		if err := a.announceOnce("x"); err != nil {
-			t.Fatal(err)
+		resume := make(chan struct{})
+		g := gatherer{yield: func() { <-resume }}
+		var ran []int
+		for i := range 3 {
+			go g.run(2, func() { ran = append(ran, i) })
+			synctest.Wait()
 		}
-		synctest.Wait()
-		h, resume := a.r.host, make(chan struct{})
-		for range cap(h.turns) {
-			h.turns.take(t.Context())
-		}
-		h.gatherer.yield = func() { <-resume }
-		var wg sync.WaitGroup
-		wg.Go(func() { h.gatherer.run(func() {}) })
-		synctest.Wait()
-		wg.Go(func() {
-			if err := a.announceOnce("x"); err != nil {
-				t.Error(err)
+		for range 2 {
+			if want := []int{0, 1}; !slices.Equal(ran, want) {
+				t.Errorf("%v ran, want %v", ran, want)
 			}
-		})
-		synctest.Wait()
-		if n := len(h.gatherer.gathered); n != 2 {
-			t.Errorf("%d are gathered, want 2", n)
+			resume <- struct{}{}
+			synctest.Wait()
 		}
-		close(resume)
-		wg.Wait()
+		if len(ran) != 3 {
+			t.Errorf("%v ran, want all three", ran)
+		}
 	})
 }

@@ -111,9 +111,9 @@ type Host struct {
 	// since is the oracle's epoch as of its last response to Prove (promise_each.go), or nil.
 	since atomic.Pointer[Since]
 
-	// turns limits the in-flight batches with revisions, across all shards.
+	// turns decides when the replicas propose.
 	turns turns
-	// gatherer proposes several shards' batches of announcing commands in one Raft step.
+	// gatherer proposes several shards' batches in one Raft step.
 	gatherer gatherer
 
 	stop chan struct{}
@@ -147,7 +147,7 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 		cfg:      cfg,
 		events:   newEventQueue(),
 		origin:   binary.BigEndian.Uint64(seed[:]),
-		turns:    newTurns(),
+		turns:    turns{run: startTurn, last: new(turn)},
 		gatherer: gatherer{yield: runtime.Gosched},
 		stop:     make(chan struct{}),
 		replicas: make(map[uint64]*Replica),

@@ -138,10 +138,8 @@ func (r *Replica) clearLocked() []*call {
 		calls = append(calls, g.calls...)
 		g.leave()
 	}
-	if r.announced != nil {
-		r.announced.leave()
-	}
-	r.queue, r.announcing, r.announced, r.needRevisions, r.oracleRequests, r.ready = nil, nil, nil, nil, nil, nil
+	r.plainTurn.end()
+	r.queue, r.announcing, r.needRevisions, r.oracleRequests, r.ready = nil, nil, nil, nil, nil
 	return calls
 }
 

@@ -1,10 +1,14 @@
 package raft
 
-import "context"
+import (
+	"context"
+	"iter"
+	"slices"
+)
 
 // Oracle allocates the cluster's revisions, and records the latest term in which each shard has received any.
 type Oracle interface {
-	// Ask allocates count consecutive revisions to a shard's leader. The whole response is linearizable: every write
+	// Ask allocates count consecutive revisions to the leaders in by. The whole response is linearizable: every write
 	// acknowledged before the call has a lower revision than those allocated. Errors are those of Replica.Confirm and the
 	// context's.
 	Ask(ctx context.Context, count int, by Leading) (Block, error)
@@ -32,6 +36,43 @@ type Leading struct {
 	ShardID, Term uint64
 	// Confined tells the oracle that the requested revisions are for writes to this shard only.
 	Confined bool
+	// Rest is set in a request that several leaders share. It gives the last revisions to the others. See Portions.
+	Rest *Portion
+}
+
+// Portion is a number of consecutive revisions and the leader that requests them.
+type Portion struct {
+	Leading
+
+	Count int
+}
+
+// MaxPortions bounds the leaders that share a request.
+const MaxPortions = 64
+
+// JoinPortions combines the requests of one or more leaders. They get their revisions in the order given.
+func JoinPortions(portions []Portion) Portion {
+	joined := slices.Clone(portions)
+	for i := len(joined) - 2; i >= 0; i-- {
+		joined[i].Rest = &joined[i+1]
+		joined[i].Count += joined[i+1].Count
+	}
+	return joined[0]
+}
+
+// Portions divides a request for count revisions among its leaders. It is the inverse of JoinPortions.
+func (l Leading) Portions(count int) iter.Seq[Portion] {
+	return func(yield func(Portion) bool) {
+		for p := (&Portion{l, count}); p != nil; p = p.Rest {
+			own := *p
+			if p.Rest != nil {
+				own.Rest, own.Count = nil, p.Count-p.Rest.Count
+			}
+			if !yield(own) {
+				return
+			}
+		}
+	}
 }
 
 // Since identifies an epoch of the oracle: a period in which it has recorded the shard and term of every allocation.

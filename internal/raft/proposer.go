@@ -21,7 +21,7 @@ import (
 //  5. If the newest batch is in doubt (dragonboat has timed out), propose an empty successor to force a decision. Retry
 //     after a pause if the successor is dropped.
 //
-// Deferred commands piggyback on the others (deferred.go).
+// Calls first wait for the host's next turn (turns.go). Deferred commands piggyback on the others (deferred.go).
 //
 // At most maxFlight batches are in flight, and a second one only if it pays off (roomLocked). This limit creates the
 // batching: calls that arrive meanwhile share the next entry. The proposer's goroutine runs only while there is work.
@@ -49,6 +49,9 @@ type flight struct {
 	// calls lists all calls in log order, including those of the groups.
 	calls  []*call
 	groups []*group
+	// turn is that of the calls that need no revision. together is the number of shards that propose in the batch's turn.
+	turn     turnPart
+	together int
 	// applied delivers dragonboat's result for the entry. It is nil before the proposal and after the result was read.
 	applied chan dragonboat.RequestResult
 	state   *dragonboat.RequestState
@@ -58,8 +61,9 @@ type flight struct {
 	proposed time.Time
 }
 
-// leave releases the turn of each group in the batch, and wakes the group's waiters. The replica's mu must be held.
+// leave ends the batch's turns, and wakes the waiters of its groups. The replica's mu must be held.
 func (f *flight) leave() {
+	f.turn.end()
 	for _, g := range f.groups {
 		g.leave()
 	}
@@ -156,7 +160,10 @@ func (r *Replica) submitLocked(c *call) error {
 	}
 	r.deferLocked(c)
 	*queue = append(*queue, c)
-	if !r.proposing || advancesDeadline(*queue) || len(*queue) == manyCommands {
+	if r.awaitingTurn && c.counted() {
+		r.host.turns.add(r)
+	}
+	if !r.proposing || advancesDeadline(*queue) || len(*queue) == manyCommands || len(*queue) == r.pipelineThresholdLocked() {
 		r.proposeLocked()
 	}
 	return nil
@@ -182,21 +189,17 @@ func (r *Replica) proposer() {
 		// All cases share one clock read. A deadline that passed between two reads would be neither due nor given a timer.
 		term, now := r.serving, r.now()
 		switch {
-		case r.announcesLocked(now) && r.host.gatherer.gathering():
-			r.useTurnLocked(turn{}, now)
-			r.mu.Unlock()
-		case r.wantsTurnLocked(now) && !r.awaitingTurn:
-			if turn, ok := r.host.turns.try(); ok {
-				r.useTurnLocked(turn, now)
-			} else {
-				r.awaitingTurn = true
-				r.wg.Go(r.awaitTurn)
-			}
-			r.mu.Unlock()
-		case term != 0 && !r.paused && r.roomLocked(now) && (len(r.ready) > 0 || r.announced != nil || dueIn(r.queue, now) == 0):
+		case term != 0 && !r.paused && r.roomLocked(now) && (len(r.ready) > 0 || r.plainTurn.turn != nil):
 			f := r.takeLocked(term)
 			r.mu.Unlock()
 			r.send(f, true)
+		case r.wantsTurnLocked(now):
+			r.awaitingTurn = true
+			start := r.host.turns.join(r, countedIn(r.queue)+countedIn(r.needRevisions))
+			r.mu.Unlock()
+			if start != nil {
+				start()
+			}
 		case term != 0 && r.needsSuccessorLocked(term):
 			doubtful, changed := r.flight[len(r.flight)-1], r.changed
 			r.mu.Unlock()
@@ -257,7 +260,8 @@ func (r *room) take(calls ...*call) bool {
 
 // takeLocked builds the next batch from the queues. Its groups stay visible to Promise through r.sending. r.mu must be held.
 func (r *Replica) takeLocked(term uint64) *flight {
-	f := &flight{term: term}
+	f := &flight{term: term, turn: r.plainTurn}
+	r.plainTurn = turnPart{}
 	var room room
 	r.takeAnnouncingLocked(f, &room)
 	r.takePlainLocked(f, &room)
@@ -268,6 +272,10 @@ func (r *Replica) takeLocked(term uint64) *flight {
 		r.takePlainLocked(f, &room)
 	}
 	r.recordPiggybackLocked(f.calls)
+	f.together = f.turn.shards()
+	for _, g := range f.groups {
+		f.together = max(f.together, g.turn.shards())
+	}
 	r.sending = f
 	return f
 }
@@ -329,7 +337,7 @@ func (r *Replica) send(f *flight, wanted bool) {
 	}
 	r.Stall("propose")
 	entry := appendBatchHeader(make([]byte, 0, len(body)+32), header)
-	rs, err := r.proposeEntry(append(entry, body...), calls)
+	rs, err := r.proposeEntry(append(entry, body...), f)
 	r.mu.Lock()
 	if err == nil {
 		f.state, f.applied = rs, rs.AppliedC()
@@ -344,11 +352,15 @@ func (r *Replica) send(f *flight, wanted bool) {
 	r.log.Debug("batch refused", slog.Uint64("shard", r.shardID), slog.Any("error", err))
 }
 
-// proposeEntry passes an entry to dragonboat. Announcing commands are proposed together with other shards' (gather.go).
-func (r *Replica) proposeEntry(entry []byte, calls []*call) (rs *dragonboat.RequestState, err error) {
+// proposeEntry passes a batch's entry to dragonboat, together with those of the other shards of its turn or transaction.
+func (r *Replica) proposeEntry(entry []byte, f *flight) (rs *dragonboat.RequestState, err error) {
+	together := f.together
+	if len(f.calls) > 0 && f.calls[0].Announces {
+		together = math.MaxInt
+	}
 	propose := func() { rs, err = r.nh.Propose(r.session, entry, r.host.attemptTimeout()) }
-	if len(calls) > 0 && calls[0].Announces {
-		r.host.gatherer.run(propose)
+	if together > 1 {
+		r.host.gatherer.run(together, propose)
 	} else {
 		propose()
 	}
@@ -466,6 +478,10 @@ func (r *Replica) takeFlight(term, number uint64) []*call {
 		if f.term == term && f.number == number {
 			r.flight = append(r.flight[:i], r.flight[i+1:]...)
 			r.recordLatencyLocked(time.Since(f.proposed))
+			f.turn.end()
+			for _, g := range f.groups {
+				g.turn.end()
+			}
 			if r.applyingSince.IsZero() {
 				r.applyingSince = f.proposed
 			}

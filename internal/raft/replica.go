@@ -98,15 +98,15 @@ type Replica struct {
 	deferBackoff deferBackoff
 	// now is the proposer's clock. Tests replace it.
 	now func() time.Time
-	// announcing holds the announcing commands (announce.go) that wait for a batch, oldest first. announced is the group
-	// that they will join, created when they get a turn. Invariant: announced is nil if announcing is empty.
+	// announcing holds the announcing commands (announce.go) that wait for a batch, oldest first.
 	announcing []*call
-	announced  *group
+	// plainTurn is set from the turn of the calls in queue and announcing until they enter a batch.
+	plainTurn turnPart
 	// needRevisions holds the calls that wait to enter an oracle request, oldest first.
 	needRevisions []*call
 	// oracleRequests are the requests whose revisions have not been assigned yet, in the order sent.
 	oracleRequests []*oracleRequest
-	// awaitingTurn says that a goroutine is running awaitTurn.
+	// awaitingTurn says that the replica has joined the host's next turn.
 	awaitingTurn bool
 	// ready holds the groups that have their revisions and wait for a batch, in revision order.
 	ready []*group

@@ -14,7 +14,7 @@ import (
 //
 // These rules keep the log in revision order:
 //
-//  1. A request's calls are fixed when it is sent, which needs a turn (turns.go). Unused revisions are discarded.
+//  1. A request's calls are fixed before it is sent, at the start of a turn (turn_start.go). Unused revisions are discarded.
 //  2. Responses arrive in any order, and are used in the order of their requests.
 //  3. The calls get their revisions and become a group, which Promise can see, atomically under the replica's mutex.
 //     The first revision must exceed the closed revision (promise.go) and every used one. Otherwise the request is
@@ -32,8 +32,8 @@ const (
 // oracleRequest is a request for the revisions of some calls.
 type oracleRequest struct {
 	calls []*call
-	// turn passes to the resulting group, or is released if the request is dropped. Protected by the replica's mu.
-	turn turn
+	// turn passes to the resulting group, or ends if the request is dropped. Protected by the replica's mu.
+	turn turnPart
 	// answered is closed when the current attempt succeeds or fails. Each attempt replaces it. Protected by the replica's mu.
 	answered chan struct{}
 	// block is the oracle's response, valid if ok is set. Protected by the replica's mu.
@@ -62,8 +62,8 @@ type group struct {
 	others []*Writes
 	// gone is closed when the group has applied or is dropped. It is nil without a waiter.
 	gone chan struct{}
-	// turn is released when the group has applied or is dropped.
-	turn turn
+	// turn ends when the group has committed or is dropped.
+	turn turnPart
 }
 
 // touches reports whether a call of the group may write one of the spans.
@@ -106,7 +106,7 @@ func (g *group) index() {
 	}
 }
 
-// leave releases the turn and wakes the waiters of a group that has applied or is dropped. The caller must hold the
+// leave ends the turn and wakes the waiters of a group that has applied or is dropped. The caller must hold the
 // replica's mu, and remove the group from the replica before it unlocks.
 func (g *group) leave() {
 	g.turn.end()
@@ -118,72 +118,78 @@ func (g *group) leave() {
 
 // needsRevisionsLocked reports whether an oracle request is due and allowed. r.mu must be held.
 func (r *Replica) needsRevisionsLocked(now time.Time) bool {
-	return r.serving != 0 && !r.paused && len(r.oracleRequests) < maxOracleRequests && dueIn(r.needRevisions, now) == 0
+	return r.serving != 0 && !r.paused && len(r.ready) == 0 && len(r.oracleRequests) < maxOracleRequests &&
+		len(r.needRevisions) >= r.pipelineThresholdLocked() && dueIn(r.needRevisions, now) == 0
 }
 
-// awaitTurn waits for a turn, and uses it if the replica still needs one.
-func (r *Replica) awaitTurn() {
-	turn := r.host.turns.take(r.ctx)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.awaitingTurn = false
-	r.useTurnLocked(turn, r.now())
-	r.wake()
-}
-
-// wantsTurnLocked reports whether any queued work needs a turn. r.mu must be held.
-func (r *Replica) wantsTurnLocked(now time.Time) bool {
-	return r.needsRevisionsLocked(now) || r.announcesLocked(now)
-}
-
-// useTurnLocked gives a turn to the queued announcing commands, or else to a new oracle request. If neither needs the
-// turn, it is released. r.mu must be held.
-func (r *Replica) useTurnLocked(turn turn, now time.Time) {
-	switch {
-	case r.announcesLocked(now):
-		r.announced = &group{turn: turn}
-	case r.needsRevisionsLocked(now):
-		r.requestRevisionsLocked(turn)
-	default:
-		turn.end()
-	}
-}
-
-// requestRevisionsLocked starts an oracle request for up to one batch of waiting calls. r.mu must be held, and the
-// replica must serve as leader.
-func (r *Replica) requestRevisionsLocked(turn turn) {
+// newOracleRequestLocked moves up to one batch of waiting calls into a new request. r.mu must be held.
+func (r *Replica) newOracleRequestLocked() *oracleRequest {
 	var room room
 	n := 0
 	for n < len(r.needRevisions) && room.take(r.needRevisions[n]) {
 		n++
 	}
-	a := &oracleRequest{calls: slices.Clone(r.needRevisions[:n]), turn: turn}
+	a := &oracleRequest{calls: slices.Clone(r.needRevisions[:n])}
 	rest := copy(r.needRevisions, r.needRevisions[n:])
 	clear(r.needRevisions[rest:])
 	r.needRevisions = r.needRevisions[:rest]
 	r.oracleRequests = append(r.oracleRequests, a)
-	r.attemptLocked(a, 0)
+	return a
 }
 
-// attemptLocked sends request a once in the background, after an optional pause. r.mu must be held, and the replica
-// must serve as leader, because the request names its term.
-func (r *Replica) attemptLocked(a *oracleRequest, pause time.Duration) {
+// oracleAttempt is one attempt at a replica's oracle request.
+type oracleAttempt struct {
+	Portion
+
+	replica *Replica
+	request *oracleRequest
+}
+
+// beginAttemptLocked returns the next attempt at request a, which the caller must pass to askOracle. r.mu must be held, and
+// the replica must serve as leader, because the attempt names its term.
+func (r *Replica) beginAttemptLocked(a *oracleRequest) oracleAttempt {
 	a.answered = make(chan struct{})
 	crossShard := slices.ContainsFunc(a.calls, func(c *call) bool { return c.CrossShard })
 	by := Leading{ShardID: r.shardID, Term: r.serving, Confined: !crossShard}
-	r.wg.Go(func() { r.attempt(a, by, pause) })
+	return oracleAttempt{Portion{by, a.count()}, r, a}
 }
 
-func (r *Replica) attempt(a *oracleRequest, by Leading, pause time.Duration) {
-	if pause > 0 {
-		r.mu.Lock()
-		changed := r.changed
-		r.mu.Unlock()
-		r.pause(changed, pause)
+// retryLocked repeats request a alone in the background, after an optional pause. r.mu must be held.
+func (r *Replica) retryLocked(a *oracleRequest, pause time.Duration) {
+	attempt, changed := r.beginAttemptLocked(a), r.changed
+	r.wg.Go(func() {
+		if pause > 0 {
+			r.pause(changed, pause)
+		}
+		r.askOracle(r.ctx, []oracleAttempt{attempt})
+	})
+}
+
+// askOracle makes the attempts of one or more of the host's replicas in one call, and gives each replica its revisions.
+func (r *Replica) askOracle(ctx context.Context, attempts []oracleAttempt) {
+	portions := make([]Portion, len(attempts))
+	for i, a := range attempts {
+		portions[i] = a.Portion
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, r.host.oracleTimeout())
+	all := JoinPortions(portions)
+	ctx, cancel := context.WithTimeout(ctx, r.host.oracleTimeout())
 	defer cancel()
-	block, err := r.oracle.Ask(ctx, a.count(), by)
+	block, err := r.oracle.Ask(ctx, all.Count, all.Leading)
+	if len(attempts) == 1 {
+		attempts[0].finish(block, err, oracleRetryPause)
+		return
+	}
+	for _, a := range attempts {
+		own := block
+		block.First += int64(a.Count)
+		// Retry without a pause, because the oracle may accept only separate requests. A closed replica needs no response.
+		_ = a.replica.Go(func(context.Context) { a.finish(own, err, 0) })
+	}
+}
+
+// finish handles the oracle's response. After an error, it retries the request after the pause.
+func (attempt oracleAttempt) finish(block Block, err error, pause time.Duration) {
+	r, a := attempt.replica, attempt.request
 	r.Stall("numbers")
 	r.mu.Lock()
 	close(a.answered)
@@ -193,11 +199,11 @@ func (r *Replica) attempt(a *oracleRequest, by Leading, pause time.Duration) {
 	case !slices.Contains(r.oracleRequests, a):
 		// The term has ended.
 	case err == nil:
-		a.block, a.ok, r.registeredTerm = block, true, by.Term
+		a.block, a.ok, r.registeredTerm = block, true, attempt.Term
 		r.assignRevisionsLocked()
 	default:
 		if dropped = a.dropLocked(); len(a.calls) > 0 {
-			r.attemptLocked(a, oracleRetryPause)
+			r.retryLocked(a, pause)
 			break
 		}
 		r.oracleRequests = slices.DeleteFunc(r.oracleRequests, func(b *oracleRequest) bool { return a == b })
@@ -232,7 +238,7 @@ func (r *Replica) assignRevisionsLocked() {
 		a := r.oracleRequests[0]
 		if a.block.First <= max(r.closedRev, r.usedRev) {
 			a.ok = false
-			r.attemptLocked(a, 0)
+			r.retryLocked(a, 0)
 			return
 		}
 		r.oracleRequests = r.oracleRequests[1:]
@@ -251,3 +257,15 @@ func (r *Replica) assignRevisionsLocked() {
 // barrier take two round trips, and raising the oracle's limit takes a third. An attempt fails sooner if the oracle's
 // term ends or the stream to its node breaks.
 func (h *Host) oracleTimeout() time.Duration { return 2 * h.attemptTimeout() }
+
+// pipelineThresholdLocked returns how many waiting calls justify another oracle request: as many as are in flight, up to
+// manyCommands. A few calls on a high-latency link then overlap, and a busy shard's entries stay large. r.mu must be held.
+func (r *Replica) pipelineThresholdLocked() (n int) {
+	for _, a := range r.oracleRequests {
+		n += len(a.calls)
+	}
+	for _, f := range r.flight {
+		n += len(f.calls)
+	}
+	return min(n, manyCommands)
+}

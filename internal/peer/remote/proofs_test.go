@@ -16,6 +16,7 @@ var proofs = map[byte]string{
 	methodSystemPropose: "the log",
 	methodSystemConfirm: "a proof of leadership",
 	methodAsk:           "a proof of leadership in the term of the numbers, which the question may be",
+	methodAskShared:     "the same as for methodAsk",
 	methodAskConfined:   "the same as for methodAsk",
 	methodWitness:       "the asked replica's log, which has a term before it votes in it",
 	methodForwardMany:   "the log, as its origin applies it",

@@ -23,6 +23,8 @@ const (
 	// methodAskConfined is methodAsk for revisions that change only the requesting shard. If it requests none,
 	// the response includes the shards' activity.
 	methodAskConfined byte = 6
+	// methodAskShared is methodAsk for the leaders of several shards.
+	methodAskShared byte = 7
 
 	firstDataMethod byte = 16
 )
@@ -86,7 +88,9 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 		method = methodAskConfined
 	}
 	request := binary.AppendUvarint([]byte{method}, uint64(count))
-	if count > 0 || voted != (raft.Voted{}) {
+	if by.Rest != nil {
+		request = appendPortions([]byte{methodAskShared}, slices.Collect(by.Portions(count)))
+	} else if count > 0 || voted != (raft.Voted{}) {
 		request = appendLeading(request, by)
 	}
 	if voted != (raft.Voted{}) {
@@ -108,6 +112,38 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 		b.Activity = r.activity()
 	}
 	return b, r.done()
+}
+
+func appendPortions(dst []byte, portions []raft.Portion) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(portions)))
+	for _, p := range portions {
+		dst = appendBool(appendLeading(binary.AppendUvarint(dst, uint64(p.Count)), p.Leading), p.Confined)
+	}
+	return dst
+}
+
+// portions decodes the output of appendPortions as one request.
+func (r *reader) portions() raft.Portion {
+	portions := list(r, r.count(4), func() raft.Portion {
+		p := r.portion()
+		p.Confined = r.bool()
+		return p
+	})
+	if len(portions) == 0 || len(portions) > raft.MaxPortions {
+		r.bad = true
+		return raft.Portion{}
+	}
+	return raft.JoinPortions(portions)
+}
+
+// portion decodes a number of revisions and, if the request names one, their leader.
+func (r *reader) portion() (p raft.Portion) {
+	count := r.uvarint()
+	p.Count, r.bad = int(count), r.bad || count > maxAsked
+	if len(r.rest) > 0 {
+		p.Leading = r.leading()
+	}
+	return p
 }
 
 // appendActivity writes each slot as its excess over the floor, which is 0 for most.
@@ -168,7 +204,7 @@ func (r *reader) since() raft.Since {
 	return raft.Since{Term: r.uvarint(), Unnamed: r.uvarint()}
 }
 
-// maxAsked bounds the numbers that one question may ask for.
+// maxAsked bounds the revisions that one leader may request at once.
 const maxAsked = 1 << 20
 
 // system answers a call for the system shard.
@@ -192,8 +228,8 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 			return nil, err
 		}
 		return indexed(s.System.Confirm)(ctx, dst)
-	case methodAsk, methodAskConfined:
-		return s.askOracle(ctx, method == methodAskConfined, r)
+	case methodAsk, methodAskConfined, methodAskShared:
+		return s.askOracle(ctx, method, r)
 	case methodWitness:
 		if s.SystemLog == nil {
 			return nil, raft.ErrNotLeader
@@ -218,13 +254,15 @@ func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, er
 	return nil, fmt.Errorf("%w: method %d", errMalformed, method)
 }
 
-// askOracle serves methodAsk and methodAskConfined.
-func (s *Server) askOracle(ctx context.Context, confined bool, r *reader) ([]byte, error) {
-	count := r.uvarint()
-	var by raft.Leading
-	if len(r.rest) > 0 {
-		by = r.leading()
-		by.Confined = confined
+// askOracle serves methodAsk and its variants.
+func (s *Server) askOracle(ctx context.Context, method byte, r *reader) ([]byte, error) {
+	var p raft.Portion
+	confined := method == methodAskConfined
+	if method == methodAskShared {
+		p = r.portions()
+	} else {
+		p = r.portion()
+		p.Confined = confined && p.Term != 0
 	}
 	var voted raft.Voted
 	if len(r.rest) > 0 {
@@ -233,10 +271,10 @@ func (s *Server) askOracle(ctx context.Context, confined bool, r *reader) ([]byt
 	if len(r.rest) > 0 {
 		copy(voted.Witnesses[:], list(r, r.count(1), r.uvarint))
 	}
-	if err := r.done(); err != nil || count > maxAsked {
+	if err := r.done(); err != nil {
 		return nil, errMalformed
 	}
-	b, err := s.System.Ask(ctx, int(count), by, voted)
+	b, err := s.System.Ask(ctx, p.Count, p.Leading, voted)
 	if err != nil {
 		return nil, err
 	}

@@ -106,7 +106,7 @@ func TestSystemCallsTravel(t *testing.T) {
 func TestUnnamedRequestForNumbers(t *testing.T) {
 	there := &oneLeader{}
 	_, d := systemAt(t, there)
-	if _, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3})); err != nil || there.heard != "ask 3 by {0 0 false}, voted "+fmt.Sprint(raft.Voted{}) {
+	if _, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3})); err != nil || there.heard != "ask 3 by {0 0 false <nil>}, voted "+fmt.Sprint(raft.Voted{}) {
 		t.Errorf("asked %q, %v", there.heard, err)
 	}
 }

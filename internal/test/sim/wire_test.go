@@ -19,7 +19,7 @@ type call struct {
 	// name is the method's; shard is the shard called, the system shard for the oracle.
 	name  string
 	shard uint64
-	// count is how many numbers are asked for.
+	// count is the number of revisions requested, or of shards if they share the request.
 	count int
 }
 
@@ -91,7 +91,7 @@ var _ peer.Network = mesh{}
 // methodNames are the names by which tests know the methods (remote/system.go, remote/data.go).
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
-	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 4: "Prove", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", 33: "ReleaseLeases", promises: "Promises", waits: "Waits", open: "Open",
+	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 7: "Ask", 4: "Prove", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", 33: "ReleaseLeases", promises: "Promises", waits: "Waits", open: "Open",
 	49: "Write", 50: "Query", 51: "Piece", diskMethod: "Disk", 61: "TakeOver", 70: "CommitBound", 71: "Write", 73: "RenewBatch", 80: "Quotas", 107: "Version", 108: "Probe",
 	reportMethod: "Report", placementMethod: "Placement", fitnessMethod: "Fitness",
 }
