@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/revset"
 	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/shard"
@@ -34,7 +35,7 @@ func (f *fixedShards) Layout() *layout.Layout {
 }
 
 // routing is the router under one version of the shard map. One attempt at a request uses one routing
-// throughout. It is immutable.
+// throughout. Its fields never change.
 type routing struct {
 	*Router
 	layout *layout.Layout
@@ -45,6 +46,9 @@ type routing struct {
 	local []*localShard
 	// direct is the same routing without bypasses, for work that needs this node's own replicas.
 	direct *routing
+	// published has the confined revisions that the replicas in local have applied. Each layout starts an empty set, because
+	// a new replica may lack the changes that its predecessor published.
+	published *revset.Set
 }
 
 // routes returns the current routing.
@@ -82,7 +86,7 @@ func (r *Router) routes() *routing {
 		}
 		next.shards[p.Shard] = s
 	}
-	next.direct = next
+	next.direct, next.published = next, new(revset.Set)
 	next = next.withBypasses()
 	r.current.Store(next)
 	return next

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -21,6 +22,8 @@ type revisionCloser struct {
 	r *Router
 	// work wakes the goroutine. It buffers one signal.
 	work chan struct{}
+	// lastGap is when the node last could not close a revision locally (watch_local.go), or nil.
+	lastGap atomic.Pointer[time.Time]
 
 	mu sync.Mutex
 	// wants has each shard's pending target, and running is set while the goroutine runs; protected by mu.
@@ -36,6 +39,9 @@ type closeTarget struct {
 	// lastSent is the time of the latest request, and inFlight is set until that completes.
 	lastSent time.Time
 	inFlight bool
+	// resolved is the shard's resolved revision, and advanced is when the closer first saw that value.
+	resolved int64
+	advanced time.Time
 }
 
 // closeBatch is one request: the shards that a node leads, and the revision to close on them.
@@ -62,9 +68,10 @@ func (c *revisionCloser) watch(s dataShard, delta int) {
 }
 
 // Numbered reports that a shard was allocated rev for a write. If the shard has merged watchers, the other shards with
-// merged watchers close rev while the write replicates, which lowers the event's latency.
+// merged watchers close rev while the write replicates, which lowers the event's latency. They need not if the node
+// expects to close rev locally.
 func (r *Router) Numbered(shardID uint64, rev int64) {
-	if d := r.routes().replicaOf(shardID); d != nil {
+	if d := r.routes().replicaOf(shardID); d != nil && !r.revisionCloser.expectsNoGap() {
 		r.revisionCloser.closeAhead(d, rev)
 	}
 }
@@ -84,6 +91,9 @@ func (c *revisionCloser) closeAhead(writes *localShard, rev int64) {
 
 // want asks, without waiting, to close an allocated revision for all keys of d. The store wakes its watchers afterwards.
 func (c *revisionCloser) want(d *localShard, rev int64) {
+	if c.resolveLocally(d); d.Resolved() >= rev {
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wantLocked(d, rev)
@@ -121,6 +131,7 @@ func (c *revisionCloser) run(ctx context.Context) {
 		case <-pause.C:
 		case <-ctx.Done():
 		}
+		c.resolveWanted()
 		calls, done := c.due(ctx)
 		if done {
 			return
@@ -142,13 +153,17 @@ func (c *revisionCloser) due(ctx context.Context) (calls map[uint64]*closeBatch,
 	if ctx.Err() != nil {
 		clear(c.wants)
 	}
-	now, rt := time.Now(), c.r.routes()
+	now, rt, mayWait := time.Now(), c.r.routes(), c.expectsNoGap()
 	calls = make(map[uint64]*closeBatch)
 	for d, w := range c.wants {
+		if resolved := d.Resolved(); resolved != w.resolved {
+			w.resolved, w.advanced = resolved, now
+		}
 		switch {
 		case w.inFlight:
-		case d.Resolved() >= w.rev, rt.shards[d.ShardID()] != d:
+		case w.resolved >= w.rev, rt.shards[d.ShardID()] != d:
 			delete(c.wants, d)
+		case mayWait && now.Sub(w.advanced) < closeInterval:
 		case now.Sub(w.lastSent) >= closeInterval:
 			w.inFlight, w.lastSent = true, now
 			node := c.r.remoteLeaderNode(d)

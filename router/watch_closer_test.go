@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/revset"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -38,6 +40,35 @@ func TestPromisesPastADeadShard(t *testing.T) {
 			if took := time.Since(began); took > 100*time.Millisecond {
 				t.Errorf("the event took %v", took)
 			}
+		}
+	})
+}
+
+// A replica must not pass a revision that only another replica of its own shard has applied.
+func TestLocalClosingIgnoresReplacedReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestCluster(t, two, false)
+		defer s.close(t)
+		d := s.routes().local[0]
+		next := d.Resolved() + 1
+		publish := func(by *mvcc.Store) {
+			s.Published(contract.Published{ShardID: d.ShardID(), Store: by, Confined: []revset.Interval{{First: next, Last: next}}})
+		}
+		passes := func(d *localShard) bool {
+			s.revisionCloser.resolveLocally(d)
+			return d.Resolved() == next
+		}
+		if publish(new(mvcc.Store)); passes(d) {
+			t.Fatal("the revision of a replica outside the layout counted")
+		}
+		if publish(d.Store); passes(s.newLocalShard(d.Data)) {
+			t.Fatal("a replica outside the layout used its revisions")
+		}
+		if s.replicas.(*fixedShards).layout.Store(nil); passes(d) {
+			t.Fatal("a revision of the previous layout counted")
+		}
+		if publish(d.Store); !passes(d) {
+			t.Fatal("a revision of the current layout did not count")
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/revset"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/format/fastpb"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -65,6 +66,8 @@ type dataRun struct {
 	resolved  []commit.ID
 	decided   []commit.ID
 	compacted bool
+	// confined lists the revisions that cannot change another shard.
+	confined []revset.Interval
 }
 
 // Command applies one command. If it passes the stage and revision checks, the shard advances to its revision even if
@@ -78,6 +81,9 @@ func (r *dataRun) Command(c raft.Command, want bool) (result any, rejected, fail
 		return nil, rejected, failed
 	}
 	defer r.w.Reach(reached)
+	if reached != 0 && confined(Kind(c.Kind)) {
+		r.confined = revset.Append(r.confined, revset.Interval{First: c.Number, Last: reached})
+	}
 	r.verdicts, r.leaseErr = nil, nil
 	if r.fence.Closed && fenced(Kind(c.Kind)) {
 		return nil, ErrOutdated, nil
@@ -260,6 +266,10 @@ func (r *dataRun) Overflow() iter.Seq2[[]byte, []byte] { return r.w.Overflow() }
 // auth epoch barrier and the descriptor become visible before the keys written under them. A newly activated reshard target
 // is the exception: it serves as soon as its descriptor is visible, so its keys and lease clock come first.
 func (r *dataRun) Publish() {
+	if r.stage != r.d.Stage() {
+		r.d.staging.changing.Lock()
+		defer r.d.staging.changing.Unlock()
+	}
 	if r.fence != r.d.Fence() {
 		fence := r.fence
 		r.d.fence.Store(&fence)
@@ -268,6 +278,7 @@ func (r *dataRun) Publish() {
 		r.d.shape.Store(new(r.shape))
 	}
 	r.w.Publish()
+	r.reportPublished()
 	if r.activated {
 		r.d.keeper.restart()
 		r.d.shape.Store(new(r.shape))

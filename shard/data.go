@@ -354,6 +354,8 @@ func (d *Data) BeginReload() {
 func (d *Data) Reload() error {
 	d.reloading.Lock()
 	defer d.reloading.Unlock()
+	d.staging.changing.Lock()
+	defer d.staging.changing.Unlock()
 	defer func() {
 		d.sweeper.resume()
 		d.sweeper.start()

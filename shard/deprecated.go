@@ -217,7 +217,11 @@ type IdleShards interface {
 
 type keepaliveQueue interface{ KeepalivePending(id int64) bool }
 
-type journalGate interface{ WritesJournal() bool }
+// routerOnly has the methods that only a router implements.
+type routerOnly interface {
+	WritesJournal() bool
+	Published(p contract.Published)
+}
 
 // adaptOthers extends an OtherShards to contract.OtherShards, with fallbacks for the missing methods.
 func adaptOthers(o OtherShards) contract.OtherShards {
@@ -228,7 +232,7 @@ func adaptOthers(o OtherShards) contract.OtherShards {
 		OtherShards
 		IdleShards
 		keepaliveQueue
-		journalGate
+		routerOnly
 	}{o, contract.Optional[IdleShards](o, fallbacks{}), contract.Optional[keepaliveQueue](o, fallbacks{}), fallbacks{}}
 }
 
@@ -262,3 +266,6 @@ func (fallbacks) KeepalivePending(int64) bool { return false }
 
 // WritesJournal returns false, so no key is stored in the journal.
 func (fallbacks) WritesJournal() bool { return false }
+
+// Published does nothing, so only leaders close revisions.
+func (fallbacks) Published(contract.Published) {}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,6 +44,8 @@ func readStage(r pebble.Reader, prefix []byte) (*reshardcmd.Stage, error) {
 type staging struct {
 	// stage is the reshard stage of the last published state.
 	stage atomic.Pointer[reshardcmd.Stage]
+	// changing is held while the store may be ahead of stage.
+	changing sync.RWMutex
 	// since is when this replica saw the phase change last; nil if it has not since it was opened.
 	since atomic.Pointer[time.Time]
 	// draining counts the Freezes that wait at this leader for cross-shard transactions to finish.

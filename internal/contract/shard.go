@@ -5,8 +5,10 @@ import (
 	"math"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/revset"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // AuthEpoch is the epoch of the users and roles against which a request was authorized. It accompanies the requests
@@ -28,6 +30,19 @@ type OtherShards interface {
 	KeepalivePending(id int64) bool
 	// Numbered reports that a shard which this node leads has proposed revisions up to rev. It does not block.
 	Numbered(shardID uint64, rev int64)
+	// Published reports commands whose changes a local replica has made visible. It does not block.
+	Published(p Published)
+}
+
+// Published describes the commands that a replica of an ordered shard has just applied.
+type Published struct {
+	ShardID uint64
+	// Store identifies the replica among those that the node has had of the shard.
+	Store *mvcc.Store
+	// Confined lists the commands' revisions that cannot change another shard.
+	Confined []revset.Interval
+	// CrossShard says that a command belongs to a cross-shard transaction, whose revision no replica will list.
+	CrossShard bool
 }
 
 // SharedLeases is the part of OtherShards for leases with keys on several shards.

@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
 
-// An event of a watch over all shards waits for one call to the node that leads the others,
+// After a gap, an event of a watch over all shards waits for one call to the node that leads the others,
 // not for one a shard; what several watches wait for is asked once.
 func TestIdleShardsAreAskedTogether(t *testing.T) {
 	bubble(t, func(c *cluster) {
@@ -29,6 +29,7 @@ func TestIdleShardsAreAskedTogether(t *testing.T) {
 		}
 		const puts = 20
 		for i := range puts {
+			c.skipRevision()
 			c.node(1).put(t, "a/x", "v")
 			for _, w := range watchers {
 				w.heard(t, i+1)
@@ -41,11 +42,12 @@ func TestIdleShardsAreAskedTogether(t *testing.T) {
 	})
 }
 
-// What a watch will wait for is promised while the event is being written.
+// A node that has recently met a gap closes a revision on the other shards while its write replicates.
 func TestPromisedWhileWritten(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
-		before := c.node(3).put(t, "a/x", "1")
+		before := must(t, c.node(3).txn(c.ctx, putBoth("1"))).Header.Revision
+		time.Sleep(20 * time.Millisecond)
 		all := c.watchAll(c.node(1))
 		release := c.drop(shardB, entries)
 		put := c.node(1).putting(t.Context(), "b/x", "v")
