@@ -1,7 +1,7 @@
 package main
 
 import (
-	"os"
+	"math"
 	"time"
 )
 
@@ -19,9 +19,9 @@ const (
 	reviewInterval = 10 * time.Second
 )
 
-// headroomCeiling returns the heap size that headroom may reach with this much memory, or 0 for no headroom.
-func headroomCeiling(memory int64) uint64 {
-	if os.Getenv("GOMEMLIMIT") != "" || memory < minHeadroomMemory {
+// headroomCeiling returns the heap size that headroom may reach with this much memory. It is 0 if the runtime has a memory limit.
+func headroomCeiling(memory, limit int64) uint64 {
+	if limit < math.MaxInt64 || memory < minHeadroomMemory {
 		return 0
 	}
 	return uint64(min(memory/headroomShare, maxHeadroom))
@@ -87,5 +87,8 @@ func (h *headroom) review(r heapReading) (withdrawn bool) {
 	needed := float64(h.collected.usualGrowth()) / 2 * r.at.Sub(h.reviewed.at).Seconds() / frequent.Seconds()
 	h.granted = float64(r.allocated-h.reviewed.allocated) >= needed && r.goroutines >= manyGoroutines/2
 	h.reviewed = r
+	if !h.granted {
+		h.collected.allocated = r.allocated // the garbage of the ended load must not earn headroom again
+	}
 	return !h.granted
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"math"
 	"runtime"
 	"runtime/metrics"
 	"testing"
@@ -9,14 +10,13 @@ import (
 )
 
 func TestHeadroomCeiling(t *testing.T) {
-	t.Setenv("GOMEMLIMIT", "")
 	for memory, want := range map[int64]uint64{0: 0, 1 << 30: 0, 2 << 30: 256 << 20, 64 << 30: maxHeadroom} {
-		if got := headroomCeiling(memory); got != want {
+		if got := headroomCeiling(memory, math.MaxInt64); got != want {
 			t.Errorf("headroomCeiling(%d) = %d, want %d", memory, got, want)
 		}
 	}
-	if t.Setenv("GOMEMLIMIT", "64GiB"); headroomCeiling(64<<30) != 0 {
-		t.Error("GOMEMLIMIT does not turn headroom off")
+	if headroomCeiling(64<<30, 32<<30) != 0 {
+		t.Error("a memory limit does not turn headroom off")
 	}
 }
 
@@ -127,4 +127,15 @@ func TestHeadroomInTheRuntime(t *testing.T) {
 		}
 	})
 	runtime.KeepAlive(pointers)
+}
+
+func TestEndedLoadEarnsNoHeadroom(t *testing.T) {
+	r := heapReading{at: time.Now(), live: room, scanned: room, goroutines: manyGoroutines}
+	h := headroom{ceiling: maxHeadroom, granted: true, collected: r}
+	r.allocated = 2 * room
+	h.reviewed, r.at = r, r.at.Add(reviewInterval)
+	withdrawn := h.review(r)
+	if h.afterCollection(r); !withdrawn || h.granted {
+		t.Errorf("withdrawn: %v; granted by the forced collection: %v", withdrawn, h.granted)
+	}
 }

@@ -151,9 +151,8 @@ const startupPercent = 25
 // serving. GOGC takes precedence. memory, unless 0, replaces the container's limit.
 func manageHeap(memory int64, log *slog.Logger) (started func()) {
 	limit := memlimit.Provider(memlimit.FromCgroup)
-	available := node.MemoryLimit()
 	if memory > 0 {
-		limit, available = memlimit.Limit(uint64(memory)), min(available, memory)
+		limit = memlimit.Limit(uint64(memory))
 	}
 	limitHeap(limit, log)
 	if os.Getenv("GOGC") != "" {
@@ -162,6 +161,6 @@ func manageHeap(memory int64, log *slog.Logger) (started func()) {
 	debug.SetGCPercent(startupPercent)
 	return func() {
 		debug.FreeOSMemory() // an idle node would keep the garbage of startup for minutes
-		paceHeap(headroomCeiling(available))
+		paceHeap(headroomCeiling(node.MemoryLimit(), debug.SetMemoryLimit(-1)))
 	}
 }
