@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
@@ -12,7 +13,8 @@ import (
 
 // Fitness is remote.Server.Fitness.
 func (s *service) Fitness() (epoch int64) {
-	if !s.running.Load() || s.Unfit() || s.DiskSlow() || s.node.Detours() > 0 || s.node.Cluster.State().Nodes[s.c.Self].Draining {
+	if !s.running.Load() || s.Unfit() || s.DiskSlow() || s.node.Cluster.State().Nodes[s.c.Self].Draining ||
+		slices.ContainsFunc(s.c.Roster.Voters(), s.node.Detoured) {
 		s.fitEpoch.Store(0)
 		return 0
 	}

@@ -120,6 +120,8 @@ func (m *Member) Detours() int {
 	return m.relay.Detours()
 }
 
+func (m *Member) detoured(node uint64) bool { return m.relay != nil && m.relay.Detoured(node) }
+
 // Removed reports whether a peer has told this member of its removal.
 func (m *Member) Removed() bool { return m.removed.Load() }
 

@@ -48,7 +48,7 @@ func (m *Member) StartSystem() (err error) {
 	m.Replicas = m.Placement.Open(control.Node{
 		Network: m.Network, SystemHost: m.SystemHost, DataHost: m.DataHost, Cluster: m.Cluster, Oracle: m.oracle(), First: first,
 		Leaders: m.Leaders, Groups: m.groups, Applied: m.applied,
-		Detours: m.Detours, PreferredLeaders: cmp.Or(m.c.PreferredLeaders, plan.Placement.PreferredLeaders),
+		Detoured: m.detoured, PreferredLeaders: cmp.Or(m.c.PreferredLeaders, plan.Placement.PreferredLeaders),
 	})
 	m.handle(remote.Server{System: m.Cluster.Here()})
 	m.background.Go(func() { m.followMembers(m.ctx) })

@@ -88,11 +88,22 @@ func (n *Network) ReachedFor(node uint64) (time.Duration, bool) { return n.direc
 // Detours returns the number of peers that the node reaches through others.
 func (n *Network) Detours() (count int) {
 	for _, p := range n.allPaths() {
-		if r := p.route.Load(); r.detour() && !r.down.Load() {
+		if p.detoured() {
 			count++
 		}
 	}
 	return count
+}
+
+// Detoured reports whether the node reaches a peer through others.
+func (n *Network) Detoured(node uint64) bool {
+	p := n.path(node)
+	return p != nil && p.detoured()
+}
+
+func (p *path) detoured() bool {
+	r := p.route.Load()
+	return r.detour() && !r.down.Load()
 }
 
 // path returns the path to a peer, or nil before Reach.

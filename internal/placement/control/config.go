@@ -61,8 +61,8 @@ type Node struct {
 	Groups func() []Group
 	// Applied asks another node for the applied index of its replica. It has its own timeout.
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
-	// Detours returns the number of peers that the node reaches only through others.
-	Detours func() int
+	// Detoured reports whether the node reaches a peer only through others.
+	Detoured func(node uint64) bool
 	// PreferredLeaders is the leader preference for a cluster that has never had one; empty for none.
 	PreferredLeaders string
 }

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/lni/dragonboat/v4/raftpb"
+
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/system"
@@ -148,5 +150,16 @@ func TestPreferenceUnderAFactorAndACap(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.eventually("the drained node leads nothing", func() bool { return c.leaderships()[node] == 0 })
+	})
+}
+
+// Each attempt at a transfer pauses a shard, so a node that seems fit but never campaigns must not get one per shard.
+func TestPreferenceSkipsANodeThatDoesNotTakeOver(t *testing.T) {
+	preferring(t, fourShards, func(c *cluster) {
+		c.net.setDecide(func(l link, _ bool, m *raftpb.Message) fate {
+			return fate{lose: l.to == 1 && m.Type == raftpb.TimeoutNow}
+		})
+		c.prefer("node=node-1,node=node-2")
+		c.awaitLeaders(15*time.Second, 2)
 	})
 }

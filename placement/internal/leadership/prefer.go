@@ -32,7 +32,7 @@ func (s *Spreader) poll(ctx context.Context) {
 	wg.Wait()
 }
 
-// prefer transfers each leadership that has a better node, one at a time and the system shard last.
+// prefer transfers each leadership that has a better node, one at a time.
 func (s *Spreader) prefer(ctx context.Context) {
 	if s.c.State().Placement.PreferredLeaders == "" {
 		clear(s.led)
@@ -41,18 +41,20 @@ func (s *Spreader) prefer(ctx context.Context) {
 	data := s.c.Data()
 	maps.DeleteFunc(s.led, func(id uint64, _ ledBy) bool { return data[id] == nil && id != shardmap.SystemShard })
 	all := slices.SortedFunc(maps.Values(data), func(a, b *raft.Replica) int { return cmp.Compare(a.ShardID(), b.ShardID()) })
-	for _, r := range append(all, s.c.System) {
-		id := r.ShardID()
+	all = append(all, s.c.System)
+	// Continue after the shard whose transfer failed last, so that it cannot keep the others from moving.
+	first := 1 + slices.IndexFunc(all, func(r *raft.Replica) bool { return r.ShardID() == s.refused })
+	for _, r := range slices.Concat(all[first:], all[:first]) {
 		s.track(r)
-		if r.Serving() == 0 || s.refused.active(id) {
+		if r.Serving() == 0 {
 			continue
 		}
 		node := s.better(ctx, r, data)
 		if node == 0 {
 			continue
 		}
-		taken := s.offer(ctx, r, node)
-		if s.refused.offered(id, taken); !taken {
+		if !s.offer(ctx, r, node) {
+			s.refused = r.ShardID()
 			return
 		}
 		s.track(r)
@@ -93,7 +95,8 @@ func (s *Spreader) better(ctx context.Context, r *raft.Replica, data map[uint64]
 	// This node's own probation must not count: its peers may already trust it, and would return the shard.
 	unfit := s.trust.of(s.c.Self).missed >= unfitAfter
 	nodes := slices.DeleteFunc(state.VotersOf(r.ShardID()), func(node uint64) bool {
-		return node == s.c.Self || !s.trust.of(node).trusted() || !unfit && state.LeaderRank(node) >= state.LeaderRank(s.c.Self)
+		return node == s.c.Self || !s.trust.of(node).trusted() || s.backoff.active(node) ||
+			!unfit && state.LeaderRank(node) >= state.LeaderRank(s.c.Self)
 	})
 	if len(nodes) == 0 {
 		return 0

@@ -101,8 +101,8 @@ type Spreader struct {
 	c       Config
 	backoff backoff
 	trust   trust
-	// refused and led are by shard ID, and only prefer uses them.
-	refused backoff
+	// refused is the last shard that a preferred node did not take over. led is by shard ID. Only prefer uses them.
+	refused uint64
 	led     map[uint64]ledBy
 
 	stop context.CancelFunc
