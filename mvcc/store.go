@@ -233,7 +233,7 @@ func (s *Store) HeldFrom(spans ...keys.Span) int64 {
 	return s.state.Load().keyLocks.lowestResolved(spans)
 }
 
-// Resolve raises the resolved revision to rev. The shard's leader must have closed rev, and the store must have applied
+// Resolve raises the resolved revision to rev. The revision must be closed, and the store must have applied
 // all changes and key locks that preceded the closing.
 func (s *Store) Resolve(rev int64) {
 	s.hub.mu.Lock()

@@ -86,11 +86,11 @@ func dueIn(queue []*call, now time.Time) time.Duration {
 	return max(0, first.Sub(now))
 }
 
-// deferTimerLocked starts a timer for the next deadline of a deferred call. Queues that are already due do not count.
+// deferTimerLocked starts a timer for the next deadline of a queued call. Queues that are already due do not count.
 // The channel is nil if there is no deadline to wait for. r.mu must be held.
 func (r *Replica) deferTimerLocked(now time.Time) (over <-chan time.Time, stop func() bool) {
 	next := dueIn(r.queue, now)
-	if in := dueIn(r.needRevisions, now); next <= 0 || in > 0 && in < next {
+	if in := r.revisionsDueInLocked(now); next <= 0 || in > 0 && in < next {
 		next = in
 	}
 	if next <= 0 {

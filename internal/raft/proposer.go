@@ -160,9 +160,7 @@ func (r *Replica) submitLocked(c *call) error {
 	}
 	r.deferLocked(c)
 	*queue = append(*queue, c)
-	if r.awaitingTurn && c.counted() {
-		r.host.turns.add(r)
-	}
+	r.addToTurnLocked(c)
 	if !r.proposing || advancesDeadline(*queue) || len(*queue) == manyCommands || len(*queue) == r.pipelineThresholdLocked() {
 		r.proposeLocked()
 	}
@@ -194,8 +192,7 @@ func (r *Replica) proposer() {
 			r.mu.Unlock()
 			r.send(f, true)
 		case r.wantsTurnLocked(now):
-			r.awaitingTurn = true
-			start := r.host.turns.join(r, countedIn(r.queue)+countedIn(r.needRevisions))
+			start := r.joinTurnLocked(now)
 			r.mu.Unlock()
 			if start != nil {
 				start()

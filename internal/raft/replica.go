@@ -106,6 +106,8 @@ type Replica struct {
 	needRevisions []*call
 	// oracleRequests are the requests whose revisions have not been assigned yet, in the order sent.
 	oracleRequests []*oracleRequest
+	// lastRequest is when the latest oracle request was created.
+	lastRequest time.Time
 	// awaitingTurn says that the replica has joined the host's next turn.
 	awaitingTurn bool
 	// ready holds the groups that have their revisions and wait for a batch, in revision order.

@@ -23,8 +23,11 @@ import (
 //
 // A leader uses only revisions that it requested in its current term. Stepping down discards all requests.
 const (
-	// maxOracleRequests bounds a shard's in-flight oracle requests.
+	// maxOracleRequests bounds a shard's in-flight oracle requests. A shard with as many ready groups sends none.
 	maxOracleRequests = 4
+	// maxRequestGap is how long after a request the next one is due, however few calls wait. It lets requests overlap on
+	// high-latency links.
+	maxRequestGap = 20 * time.Millisecond
 	// oracleRetryPause is the delay before a failed request is retried.
 	oracleRetryPause = 2 * time.Millisecond
 )
@@ -118,12 +121,43 @@ func (g *group) leave() {
 
 // needsRevisionsLocked reports whether an oracle request is due and allowed. r.mu must be held.
 func (r *Replica) needsRevisionsLocked(now time.Time) bool {
-	return r.serving != 0 && !r.paused && len(r.ready) == 0 && len(r.oracleRequests) < maxOracleRequests &&
-		len(r.needRevisions) >= r.pipelineThresholdLocked() && dueIn(r.needRevisions, now) == 0
+	return r.serving != 0 && !r.paused && max(len(r.oracleRequests), len(r.ready)) < maxOracleRequests && r.revisionsDueInLocked(now) == 0
+}
+
+// revisionsDueInLocked is dueIn for the calls that need revisions. r.mu must be held.
+func (r *Replica) revisionsDueInLocked(now time.Time) time.Duration {
+	in := dueIn(r.needRevisions, now)
+	if in >= 0 && len(r.needRevisions) < r.pipelineThresholdLocked() {
+		return max(in, maxRequestGap-now.Sub(r.lastRequest))
+	}
+	return in
+}
+
+// pipelineThresholdLocked returns how many waiting calls justify another oracle request: as many as earlier requests have
+// in flight, up to manyCommands. That keeps a busy shard's entries large. r.mu must be held.
+func (r *Replica) pipelineThresholdLocked() int {
+	n := requestedIn(r.ready)
+	for _, a := range r.oracleRequests {
+		n += len(a.calls)
+	}
+	for _, f := range r.flight {
+		n += requestedIn(f.groups)
+	}
+	return min(n, manyCommands)
+}
+
+// requestedIn counts the calls of the groups that have had an oracle request.
+func requestedIn(groups []*group) (n int) {
+	for _, g := range groups {
+		if !g.calls[0].Announces {
+			n += len(g.calls)
+		}
+	}
+	return n
 }
 
 // newOracleRequestLocked moves up to one batch of waiting calls into a new request. r.mu must be held.
-func (r *Replica) newOracleRequestLocked() *oracleRequest {
+func (r *Replica) newOracleRequestLocked(now time.Time) *oracleRequest {
 	var room room
 	n := 0
 	for n < len(r.needRevisions) && room.take(r.needRevisions[n]) {
@@ -133,7 +167,7 @@ func (r *Replica) newOracleRequestLocked() *oracleRequest {
 	rest := copy(r.needRevisions, r.needRevisions[n:])
 	clear(r.needRevisions[rest:])
 	r.needRevisions = r.needRevisions[:rest]
-	r.oracleRequests = append(r.oracleRequests, a)
+	r.oracleRequests, r.lastRequest = append(r.oracleRequests, a), now
 	return a
 }
 
@@ -257,15 +291,3 @@ func (r *Replica) assignRevisionsLocked() {
 // barrier take two round trips, and raising the oracle's limit takes a third. An attempt fails sooner if the oracle's
 // term ends or the stream to its node breaks.
 func (h *Host) oracleTimeout() time.Duration { return 2 * h.attemptTimeout() }
-
-// pipelineThresholdLocked returns how many waiting calls justify another oracle request: as many as are in flight, up to
-// manyCommands. A few calls on a high-latency link then overlap, and a busy shard's entries stay large. r.mu must be held.
-func (r *Replica) pipelineThresholdLocked() (n int) {
-	for _, a := range r.oracleRequests {
-		n += len(a.calls)
-	}
-	for _, f := range r.flight {
-		n += len(f.calls)
-	}
-	return min(n, manyCommands)
-}

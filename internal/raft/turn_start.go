@@ -24,10 +24,33 @@ func (r *Replica) plainWantsTurnLocked(now time.Time) bool {
 	return r.serving != 0 && !r.paused && r.plainTurn.turn == nil && (dueIn(r.queue, now) == 0 || r.announcesLocked(now))
 }
 
-// wantsTurnLocked reports whether the replica should join the next turn. A stalled shard stays out, because it has not
-// used its last one. r.mu must be held.
+// wantsTurnLocked reports whether the replica should join the next turn. A stalled shard stays out, because its pipeline
+// is full. r.mu must be held.
 func (r *Replica) wantsTurnLocked(now time.Time) bool {
 	return !r.awaitingTurn && (r.needsRevisionsLocked(now) || r.plainWantsTurnLocked(now))
+}
+
+// joinTurnLocked joins the next turn, with the calls that it could take now. See turns.join. r.mu must be held.
+func (r *Replica) joinTurnLocked(now time.Time) (start func()) {
+	commands := 0
+	if r.plainWantsTurnLocked(now) {
+		commands += countedIn(r.queue)
+	}
+	if r.needsRevisionsLocked(now) {
+		commands += countedIn(r.needRevisions)
+	}
+	r.awaitingTurn = true
+	return r.host.turns.join(r, commands)
+}
+
+// addToTurnLocked counts a call that was just queued, if the replica has joined a turn that can take it. r.mu must be held.
+func (r *Replica) addToTurnLocked(c *call) {
+	if !r.awaitingTurn || !c.counted() {
+		return
+	}
+	if now := r.now(); c.Numbers == 0 && r.plainWantsTurnLocked(now) || c.Numbers > 0 && r.needsRevisionsLocked(now) {
+		r.host.turns.add(r)
+	}
 }
 
 // startTurn lets the replicas propose their queued calls, and sends one oracle request for those that need revisions.
@@ -61,7 +84,7 @@ func (r *Replica) takeTurn(t *turn) (_ oracleAttempt, needsRevisions bool) {
 	if !r.needsRevisionsLocked(now) {
 		return oracleAttempt{}, false
 	}
-	a := r.newOracleRequestLocked()
+	a := r.newOracleRequestLocked(now)
 	a.turn = t.part(countedIn(a.calls))
 	return r.beginAttemptLocked(a), true
 }

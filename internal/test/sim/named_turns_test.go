@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
@@ -132,4 +134,46 @@ func TestSharedRequestRecordsEveryShard(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A lone write must not wait for the shard's other commands to commit, whether or not they need revisions.
+func TestWriteOverlapsThoseInFlight(t *testing.T) {
+	const oneWay = 50 * time.Millisecond
+	for name, others := range map[string]func(ctx context.Context, c *cluster){
+		"two puts": func(ctx context.Context, c *cluster) {
+			c.node(1).putting(ctx, "b/1", "v")
+			time.Sleep(time.Millisecond) // keeps the two oracle requests in order
+			c.node(1).putting(ctx, "b/2", "v")
+		},
+		"a stream of grants": func(ctx context.Context, c *cluster) {
+			for i, id := range c.leasesAt(shardB, 300) {
+				c.wg.Go(func() {
+					if pause(ctx, time.Duration(i)*5*time.Millisecond) {
+						_, _ = c.node(1).router.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 600})
+					}
+				})
+			}
+			time.Sleep(10 * oneWay)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never, tick: 100 * time.Millisecond}, func(c *cluster) {
+				c.place(shardmap.SystemShard, c.nodes[1])
+				c.node(1).put(c.tb, "b/x", "the oracle raises its limit")
+				c.net.mu.Lock()
+				c.net.far = oneWay
+				c.net.mu.Unlock()
+				ctx, cancel := context.WithCancel(c.ctx)
+				defer cancel()
+				others(ctx, c)
+				time.Sleep(10 * time.Millisecond)
+				began := time.Now()
+				c.node(1).put(c.tb, "b/x", "v")
+				// One round trip each for the oracle, for room in the log and for replication.
+				if took := time.Since(began); took > 7*oneWay {
+					c.tb.Errorf("the put took %v", took)
+				}
+			})
+		})
+	}
 }
