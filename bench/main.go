@@ -124,6 +124,9 @@ func parse(args []string, out io.Writer) (options, error) {
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
+	if f.NArg() > 0 {
+		return o, fmt.Errorf("unexpected argument %q: run bench FLAGS, or bench merge FILE", f.Arg(0))
+	}
 	o.endpoints = strings.Split(*endpoints, ",")
 	if _, ok := works[o.work]; !ok {
 		return o, fmt.Errorf("unknown work %q", o.work)

@@ -27,6 +27,8 @@ const (
 
 var errBacklog = errors.New("cycles were still pending a minute after the schedule ended: check the servers, or lower -rates")
 
+var errUnready = errors.New("the connections were still not ready after -start: check -endpoints, or choose a later time")
+
 // suspendCollector stops garbage collections below the memory limit. A collection in this process scans the stacks of
 // all connections, which separate services would not have to wait for.
 func suspendCollector() (resume func()) {
@@ -42,15 +44,26 @@ func suspendCollector() (resume func()) {
 
 // fixedRates measures each of o.rates on the same connections.
 func fixedRates(ctx context.Context, o options, conns []*clientv3.Client, out io.Writer) error {
-	// A bad path fails before the load, and a failed run leaves no earlier result behind.
+	// A bad path fails before the load, and a failed run keeps an earlier result.
 	path := cmp.Or(o.out, os.DevNull)
-	if err := os.WriteFile(path, nil, 0o644); err != nil {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	if err := file.Close(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer suspendCollector()()
+	inTime := func() bool { return true }
+	if !o.start.IsZero() {
+		inTime = time.AfterFunc(time.Until(o.start), func() { cancel(errUnready) }).Stop
+	}
 	lockers, err := warmLockers(ctx, o, conns)
+	if !inTime() {
+		return errUnready
+	}
 	if err != nil {
 		return err
 	}
@@ -68,7 +81,9 @@ func fixedRates(ctx context.Context, o options, conns []*clientv3.Client, out io
 		if err != nil {
 			return fmt.Errorf("run %d cycles/s: %w", rate, err)
 		}
-		if _, err := fmt.Fprintln(out, header+t.Row()); err != nil {
+		own := t // the file keeps the total rate
+		own.Rate = (rate + o.plan.Shares/2) / o.plan.Shares
+		if _, err := fmt.Fprintln(out, header+own.Row()); err != nil {
 			return err
 		}
 		record.Trials, header = append(record.Trials, t), ""
@@ -88,6 +103,7 @@ func awaitStart(ctx context.Context, start time.Time) error {
 	if late := time.Since(start); late > 0 {
 		return fmt.Errorf("the connections were ready %v after -start: choose a later time", late.Round(time.Millisecond))
 	}
+	fmt.Fprintf(os.Stderr, "bench: connected; waiting %v for -start\n", time.Until(start).Round(time.Second))
 	timing.Sleep(ctx, time.Until(start))
 	return ctx.Err()
 }

@@ -74,7 +74,16 @@ func (o options) ownShare() (options, error) {
 }
 
 // merge prints the result of one load from the files of all its shares.
-func merge(paths []string, out io.Writer) error {
+func merge(args []string, out io.Writer) error {
+	f := flag.NewFlagSet("bench merge", flag.ContinueOnError)
+	f.SetOutput(out)
+	f.Usage = func() {
+		_, _ = fmt.Fprintln(out, "Usage: bench merge FILE...\n\nCombine the -out files of all shares of one load, and print the result.")
+	}
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	paths := f.Args()
 	if len(paths) == 0 {
 		return errors.New("merge needs the file of each share")
 	}
