@@ -24,7 +24,7 @@ func (s *service) startPlacement() {
 		return
 	}
 	s.driver = driver.Start(driver.Config{
-		Cluster: s.node.Cluster, Board: s.c.Board, Reshard: s.resharder, Timeout: s.c.Timeout, Log: s.c.Log,
+		Cluster: s.node.Cluster, Board: s.c.Board, Reshard: s.resharder, Timeout: s.c.Timeout, Log: s.c.Log, Probation: s.probation,
 		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
 			return remote.CallPlacement(ctx, s.node.Network, node, request)
 		},

@@ -5,9 +5,11 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/internal/placement/preference"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -36,6 +38,14 @@ func (s *service) fitnessOf(ctx context.Context, node uint64) (epoch int64) {
 	return epoch
 }
 
+// probation is driver.Config.Probation.
+func (s *service) probation(node uint64) (left time.Duration, unfit bool) {
+	if !s.running.Load() {
+		return 0, false // the driver starts before the spreader exists
+	}
+	return s.spreader.Probation(node)
+}
+
 // seedPreference sets the node's initial leader preference, unless the cluster has ever had one. It waits until
 // the cluster version allows that, or ctx ends.
 func (s *service) seedPreference(ctx context.Context) {
@@ -60,5 +70,11 @@ func (s *service) seedPreference(ctx context.Context) {
 	}
 	if now := cluster.State().Placement.PreferredLeaders; now != initial {
 		s.c.Log.Warn("ignoring --preferred-leaders: the cluster has another setting, which latchkey placement changes", slog.String("preferred_leaders", now))
+		return
+	}
+	for _, entry := range preference.Of(initial) {
+		if len(cluster.State().Matching(entry)) == 0 {
+			s.c.Log.Warn("an entry of --preferred-leaders matches no member; change it with latchkey placement set", slog.String("entry", entry))
+		}
 	}
 }

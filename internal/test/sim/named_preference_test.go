@@ -163,3 +163,23 @@ func TestPreferenceSkipsANodeThatDoesNotTakeOver(t *testing.T) {
 		c.awaitLeaders(15*time.Second, 2)
 	})
 }
+
+func TestPreferenceWarnsOfAProbation(t *testing.T) {
+	o := options{seed: testenv.Seed(t), splits: []string{"b"}, snapshotEntries: never, tick: liveTick, members: 3, factor: 3, driver: true}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, o)
+		defer c.close()
+		c.prefer("node=" + address("node", 3))
+		c.awaitLeaders(time.Minute, 3)
+		time.Sleep(5 * time.Second)
+		if !c.node(3).member.Placement.MoveLeaders(c.ctx, 2) {
+			t.Fatal("the leader did not move")
+		}
+		warns := func() bool {
+			status := c.node(1).member.Placing.Status(c.ctx, time.Second)
+			return strings.Contains(strings.Join(status.GetWarnings(), ";"), address("node", 3)+" is on probation, and may lead in about")
+		}
+		c.eventually("the status warns", warns)
+		c.eventually("the warning ends", func() bool { return !warns() })
+	})
+}

@@ -21,6 +21,8 @@ type Config struct {
 	Reshard *reshard.Driver
 	// Call passes a request to Driver.Serve on another node.
 	Call func(ctx context.Context, node uint64, request []byte) ([]byte, error)
+	// Probation returns how much longer a node must be fit before it may lead, and whether it is unfit now.
+	Probation func(node uint64) (left time.Duration, unfit bool)
 	// Timeout is the request timeout.
 	Timeout time.Duration
 	Log     *slog.Logger

@@ -94,6 +94,7 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		status.Nodes = append(status.Nodes, node)
 	}
 	slices.SortStableFunc(status.Nodes, func(a, b *latchkeyv1.PlacementNode) int { return natural.Compare(a.GetName(), b.GetName()) })
+	status.Warnings = append(status.Warnings, d.probationWarnings(state, status.GetNodes())...)
 	for i := range view.Shards {
 		s := &view.Shards[i]
 		if view.UnderReplicated(s) {
@@ -121,6 +122,26 @@ func preferenceWarnings(state *system.State) (warnings []string) {
 		} else if i == 0 && !slices.ContainsFunc(nodes, func(n system.NodeRecord) bool { return !n.Standby }) {
 			warnings = append(warnings, fmt.Sprintf("the leader preference %q matches only standbys, which cannot lead the system shard; "+
 				"if this lasts, run etcdctl move-leader to a voter in another zone", entry))
+		}
+	}
+	return warnings
+}
+
+// probationWarnings names the preferred, running nodes that lead nothing because they are unfit or on probation.
+func (d *Driver) probationWarnings(state *system.State, nodes []*latchkeyv1.PlacementNode) (warnings []string) {
+	unlisted := len(preference.Of(state.Placement.PreferredLeaders))
+	for _, n := range nodes {
+		id := n.GetMemberId()
+		if state.LeaderRank(id) == unlisted || n.GetState() != "up" || n.GetRole() != "voter" || n.GetLeaders() > 0 || id == d.c.Cluster.Leader() {
+			continue
+		}
+		left, unfit := d.c.Probation(id)
+		about := max(left.Round(time.Second), time.Second)
+		if unfit {
+			warnings = append(warnings, fmt.Sprintf("the preferred node %s is unfit to lead, and may lead about %v after it recovers; "+
+				"check its disk and peer links with latchkey check", n.GetName(), about))
+		} else if left > 0 {
+			warnings = append(warnings, fmt.Sprintf("the preferred node %s is on probation, and may lead in about %v", n.GetName(), about))
 		}
 	}
 	return warnings

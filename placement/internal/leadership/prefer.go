@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -30,6 +31,12 @@ func (s *Spreader) poll(ctx context.Context) {
 		})
 	}
 	wg.Wait()
+}
+
+// Probation returns how much longer a node must be fit before this node offers it a leadership, and whether it is unfit now.
+func (s *Spreader) Probation(node uint64) (left time.Duration, unfit bool) {
+	known := s.trust.of(node)
+	return time.Duration(max(known.probation()-known.fit, 0)) * s.c.Election, known.missed >= unfitAfter
 }
 
 // prefer transfers each leadership that has a better node, one at a time.

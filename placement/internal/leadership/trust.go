@@ -29,11 +29,14 @@ type standing struct {
 }
 
 // proven reports whether the node has completed its probation.
-func (s standing) proven() bool {
+func (s standing) proven() bool { return s.fit >= s.probation() }
+
+// probation returns the length of the node's probation in polls.
+func (s standing) probation() int {
 	if s.relapses == 0 {
-		return s.fit >= firstProbation
+		return firstProbation
 	}
-	return s.fit >= relapseProbation<<(s.relapses-1)
+	return relapseProbation << (s.relapses - 1)
 }
 
 // failed restarts the probation. It is a relapse only if the node could attract leaders, so one outage counts once.
