@@ -55,7 +55,8 @@ func fixedRates(ctx context.Context, o options, conns []*clientv3.Client, out io
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer suspendCollector()()
+	resumeCollector := suspendCollector()
+	defer resumeCollector()
 	inTime := func() bool { return true }
 	if !o.start.IsZero() {
 		inTime = time.AfterFunc(time.Until(o.start), func() { cancel(errUnready) }).Stop

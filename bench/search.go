@@ -30,7 +30,8 @@ func search(ctx context.Context, o options, conns []*clientv3.Client, out io.Wri
 	}
 	loop := startOpenLoop(ctx, o, lockers)
 	defer loop.stop()
-	defer suspendCollector()()
+	resumeCollector := suspendCollector()
+	defer resumeCollector()
 	var best *trial
 	rate, err := highestRate(func(rate float64) (bool, error) {
 		runtime.GC()
