@@ -19,7 +19,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		const other, ttl = 2001, 30
 		count := unlessShort(2000, 400)
-		const shared, late, delay = 60, time.Second, 100 * time.Millisecond
+		const shared, late, delay = 100, time.Second, 100 * time.Millisecond
 		t, p := c.tb, c.node(1)
 		before := p.entries()
 		abreast(t, count, func(id int64) error {
