@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// counted reports whether the call stands for a client that waits. A transaction's announcing commands do not, because a
+// counted reports whether the call stands for a waiting client. A transaction's announcing commands do not, because a
 // lone client sends several at once.
 func (c *call) counted() bool { return c.Priority != Internal && !c.Announces && !c.deferred() }
 
