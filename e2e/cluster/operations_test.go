@@ -61,6 +61,7 @@ func TestOperations(t *testing.T) {
 	c := harness.Dial(t, host(1)+":2379", host(2)+":2379", host(3)+":2379")
 	defer c.Close()
 
+	undoes(t, page, c)
 	written := writeAlong(t, c)
 	restarts := 0
 	systemd(t, page.Bin, func() {
@@ -113,6 +114,19 @@ func TestOperations(t *testing.T) {
 	}
 	grows(t, page, alone, one)
 	page.AllRun()
+}
+
+// undoes deletes a key and brings it back.
+func undoes(t *testing.T, page *harness.Page, c *clientv3.Client) {
+	t.Helper()
+	put, err := c.Put(t.Context(), "config/a", "1")
+	rev := harness.Must(t, put, err).Header.Revision
+	_, err = c.Delete(t.Context(), "config/a")
+	harness.Must(t, 0, err)
+	out := page.Run("undo", "--revision 41", fmt.Sprint("--revision ", rev))
+	if again, err := c.Delete(t.Context(), "config/a"); err != nil || again.Deleted != 1 {
+		t.Errorf("the key did not return: %v\n%s", err, out)
+	}
 }
 
 // members runs the commands on members, on a cluster of three nodes of which two are replaced, one that runs and one that is

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
@@ -18,6 +20,8 @@ type source interface {
 	Summary() backup.Summary
 	// Save writes it as a backup of Latchkey, the same one each time.
 	Save(w io.Writer) error
+	// Keys visits the keys in order.
+	Keys(visit func(*mvccpb.KeyValue) error) error
 	Close() error
 }
 
@@ -94,13 +98,20 @@ func (o *own) read(w io.Writer, c backup.Contents) (backup.Summary, error) {
 func (o *own) Summary() backup.Summary { return o.summary }
 
 // Save copies the backup.
-func (o *own) Save(w io.Writer) error {
-	again, err := o.read(w, backup.Contents{})
+func (o *own) Save(w io.Writer) error { return o.reread(w, backup.Contents{}) }
+
+// Keys visits the keys in order.
+func (o *own) Keys(visit func(*mvccpb.KeyValue) error) error {
+	return o.reread(io.Discard, backup.Contents{Key: visit})
+}
+
+func (o *own) reread(w io.Writer, c backup.Contents) error {
+	again, err := o.read(w, c)
 	if errors.Is(err, context.Canceled) {
 		return errInterrupted
 	}
 	if err == nil && again.Hash != o.summary.Hash {
-		return errors.New("the backup was replaced during the restore; restore again")
+		return errors.New("the backup was replaced while it was read; run the command again")
 	}
 	return err
 }

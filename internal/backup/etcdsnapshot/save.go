@@ -27,23 +27,30 @@ func (s *Snapshot) Save(w io.Writer) error {
 		for _, user := range s.users {
 			b.User(user)
 		}
-		return s.db.View(func(tx *bbolt.Tx) error { return s.writeKeys(tx.Bucket(keyBucket), b) })
+		return s.Keys(func(kv *mvccpb.KeyValue) error {
+			// A key whose lease is gone stays for ever in etcd. Here it has none.
+			if _, ok := s.leases[kv.Lease]; !ok {
+				kv.Lease = 0
+			}
+			b.Key(kv)
+			return b.Err()
+		})
 	})
 }
 
-func (s *Snapshot) writeKeys(from *bbolt.Bucket, b *backup.Writer) error {
-	for _, key := range slices.Sorted(maps.Keys(s.keys)) {
-		kv := &mvccpb.KeyValue{}
-		if err := proto.Unmarshal(from.Get(s.keys[key].key()), kv); err != nil || string(kv.Key) != key {
-			return damaged("cannot reread key %q: %v", key, err)
+// Keys visits the keys in order. A key may name a lease that the snapshot lacks.
+func (s *Snapshot) Keys(visit func(*mvccpb.KeyValue) error) error {
+	return s.db.View(func(tx *bbolt.Tx) error {
+		from := tx.Bucket(keyBucket)
+		for _, key := range slices.Sorted(maps.Keys(s.keys)) {
+			kv := &mvccpb.KeyValue{}
+			if err := proto.Unmarshal(from.Get(s.keys[key].key()), kv); err != nil || string(kv.Key) != key {
+				return damaged("cannot reread key %q: %v", key, err)
+			}
+			if err := visit(kv); err != nil {
+				return err
+			}
 		}
-		// A key whose lease is gone stays for ever in etcd. Here it has none.
-		if _, ok := s.leases[kv.Lease]; !ok {
-			kv.Lease = 0
-		}
-		if b.Key(kv); b.Err() != nil {
-			return b.Err()
-		}
-	}
-	return nil
+		return nil
+	})
 }

@@ -20,6 +20,7 @@ const helpIntro = `Usage:
   latchkey upgrade ...  show and finalize an upgrade (upgrade --help)
   latchkey snapshot ... verify and restore backups (snapshot --help)
   latchkey recover ...  build a backup after a loss of quorum (recover --help)
+  latchkey undo ...     return a prefix to an earlier state (undo --help)
   latchkey completion   print a shell completion script (completion --help)
   latchkey version      print the version, as --version does
   latchkey help         print this help, as --help does

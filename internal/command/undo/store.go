@@ -1,0 +1,152 @@
+package undo
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"math"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
+)
+
+const (
+	// pageKeys and pageBytes bound a response. One with one key may have any size.
+	pageKeys  = 2048
+	pageBytes = 16 << 20
+	// patience is the number of timeouts for which a request is retried.
+	patience = 3
+)
+
+var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
+
+// sizeFor bounds the response to a request for n keys.
+func sizeFor(n int) grpc.CallOption {
+	if n == 1 {
+		return anySize
+	}
+	return grpc.MaxCallRecvMsgSize(pageBytes)
+}
+
+// Store is a client of the cluster.
+type Store struct {
+	kv      pb.KVClient
+	watches pb.WatchClient
+	nodes   pb.MaintenanceClient
+	timeout time.Duration
+}
+
+// NewStore returns a Store that gives each attempt of a request the timeout.
+func NewStore(conn grpc.ClientConnInterface, timeout time.Duration) *Store {
+	return &Store{kv: pb.NewKVClient(conn), watches: pb.NewWatchClient(conn), nodes: pb.NewMaintenanceClient(conn), timeout: timeout}
+}
+
+// retry repeats an attempt after transient errors. It outwaits a quota's write rate however long that takes.
+func (s *Store) retry(ctx context.Context, attempt func() error) error {
+	var backoff hedge.Backoff
+	for began := time.Now(); ; {
+		err := attempt()
+		if hedge.Overloaded(err) {
+			began = time.Now()
+		}
+		if !hedge.Transient(err) || time.Since(began) >= patience*s.timeout {
+			return err
+		}
+		if !timing.Sleep(ctx, backoff.After(err)) {
+			return ctx.Err()
+		}
+	}
+}
+
+func (s *Store) get(ctx context.Context, r *pb.RangeRequest, limit grpc.CallOption) (resp *pb.RangeResponse, err error) {
+	err = s.retry(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, s.timeout)
+		defer cancel()
+		resp, err = s.kv.Range(ctx, r, limit)
+		return rpctypes.Error(err)
+	})
+	return resp, err
+}
+
+func (s *Store) txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	resp, err := s.kv.Txn(ctx, r, sizeFor(len(r.Success)))
+	return resp, rpctypes.Error(err)
+}
+
+// checkRoom keeps a write from raising NOSPACE, which would stop all acquires. Not every user may read the store's size.
+func (s *Store) checkRoom(ctx context.Context, bytes int) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	status, err := s.nodes.Status(ctx, &pb.StatusRequest{})
+	if hedge.Transient(err) {
+		return err
+	}
+	if quota := status.GetDbSizeQuota(); quota > 0 && status.DbSize+int64(bytes) > quota/10*9 {
+		return errNoRoom
+	}
+	return nil
+}
+
+// span returns the key and range end of a prefix. The empty prefix covers all keys.
+func span(prefix []byte) (key, end []byte) {
+	op := clientv3.OpGet(string(prefix), clientv3.WithPrefix())
+	return op.KeyBytes(), op.RangeBytes()
+}
+
+// now returns the cluster's ID and a revision that includes every acknowledged write under the prefix.
+func (s *Store) now(ctx context.Context, prefix []byte) (*pb.ResponseHeader, error) {
+	key, end := span(prefix)
+	resp, err := s.get(ctx, &pb.RangeRequest{Key: key, RangeEnd: end, CountOnly: true}, anySize)
+	return resp.GetHeader(), err
+}
+
+// scan yields the keys under a prefix at a revision, in order. An error ends the sequence.
+func (s *Store) scan(ctx context.Context, prefix []byte, rev int64) iter.Seq2[*mvccpb.KeyValue, error] {
+	return func(yield func(*mvccpb.KeyValue, error) bool) {
+		key, end := span(prefix)
+		for limit := int64(8); ; {
+			page, err := s.get(ctx, &pb.RangeRequest{Key: key, RangeEnd: end, Revision: rev, Limit: limit}, sizeFor(int(limit)))
+			if tooLarge(err) && limit > 1 {
+				limit = 1
+				continue
+			}
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			bytes := 0
+			for _, kv := range page.Kvs {
+				if bytes += len(kv.Key) + len(kv.Value); !yield(kv, nil) {
+					return
+				}
+			}
+			if !page.More {
+				return
+			}
+			if key = keys.Next(page.Kvs[len(page.Kvs)-1].Key); bytes < pageBytes/8 {
+				limit = min(2*limit, pageKeys)
+			}
+		}
+	}
+}
+
+// tooLarge reports whether a refused request may succeed with fewer keys. Only the texts identify most of these errors.
+func tooLarge(err error) bool {
+	if err == nil {
+		return false
+	}
+	text := err.Error()
+	return errors.Is(err, rpctypes.ErrTooManyOps) || errors.Is(err, rpctypes.ErrRequestTooLarge) || strings.Contains(text, "message larger than max") ||
+		strings.Contains(text, "response would be too large") || strings.Contains(text, "writes to several shards")
+}

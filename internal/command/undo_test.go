@@ -1,0 +1,245 @@
+package command
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/latchkeytest"
+	"github.com/latchkey-db/latchkey/lock/queue"
+)
+
+// liveNode runs commands against a server in this process.
+type liveNode struct {
+	*latchkeytest.Server
+
+	t   *testing.T
+	dir string
+}
+
+func startLiveNode(t *testing.T, flags ...string) *liveNode {
+	t.Helper()
+	return &liveNode{Server: latchkeytest.Start(t, flags...), t: t, dir: t.TempDir()}
+}
+
+func (n *liveNode) must(_ any, err error) {
+	n.t.Helper()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// run checks a command's exit code and a part of its output. "@" stands for the test's directory.
+func (n *liveNode) run(line string, code int, part string) string {
+	n.t.Helper()
+	got, out := execute(n.t, strings.ReplaceAll(line, "@", n.dir+"/"), "ETCDCTL_ENDPOINTS="+n.Endpoint, "ETCDCTL_COMMAND_TIMEOUT=1m")
+	if got != code || !strings.Contains(out, part) {
+		n.t.Fatalf("%s: exit code %d, want %d and %q:\n%s", line, got, code, part, out)
+	}
+	return out
+}
+
+func (n *liveNode) put(key, value string, opts ...clientv3.OpOption) int64 {
+	n.t.Helper()
+	resp, err := n.Client.Put(n.t.Context(), key, value, opts...)
+	n.must(resp, err)
+	return resp.Header.Revision
+}
+
+// remove deletes a prefix, and returns the revision before that.
+func (n *liveNode) remove(prefix string) int64 {
+	n.t.Helper()
+	resp, err := n.Client.Delete(n.t.Context(), prefix, clientv3.WithPrefix())
+	n.must(resp, err)
+	return resp.Header.Revision - 1
+}
+
+func (n *liveNode) lease(ttl int64) clientv3.OpOption {
+	n.t.Helper()
+	resp, err := n.Client.Grant(n.t.Context(), ttl)
+	n.must(resp, err)
+	return clientv3.WithLease(resp.ID)
+}
+
+func (n *liveNode) holds(want map[string]string) {
+	n.t.Helper()
+	resp, err := n.Client.Get(n.t.Context(), "", clientv3.WithPrefix())
+	n.must(resp, err)
+	got := make(map[string]string)
+	for _, kv := range resp.Kvs {
+		got[string(kv.Key)] = string(kv.Value)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		n.t.Fatalf("keys (-want +got):\n%s", diff)
+	}
+}
+
+func TestUndo(t *testing.T) {
+	for _, source := range []string{"history", "backup"} {
+		t.Run(source, func(t *testing.T) {
+			t.Parallel()
+			n := startLiveNode(t, "--initial-splits=p/m")
+			lease := n.lease(600)
+			for _, key := range []string{"o", "p/\x1b[2J\n\xff", "p/changed", "p/now-leased", "p/same", "p/z", "q"} {
+				n.put(key, "old")
+			}
+			n.put("p/lock/1", "old", lease)
+			n.put("p/lock/mirrored", queue.Mark+"{}")
+			stream, err := n.Client.Snapshot(t.Context())
+			n.must(stream, err)
+			saved, err := io.ReadAll(stream)
+			n.must(stream.Close(), err)
+			n.must(nil, os.WriteFile(filepath.Join(n.dir, "backup"), saved, 0o600))
+			n.remove("p/z")
+			n.put("p/z", "old")
+			rev := n.remove("")
+			n.put("p/same", "old")
+			n.put("p/changed", "new")
+			n.put("p/zz", "new")
+			n.put("p/now-leased", "new", lease)
+			n.put("p/lock/2", "new", lease)
+
+			if row := strings.Fields(n.run("undo find p/ --limit 1", 0, ""))[6:]; !cmp.Equal(row, []string{fmt.Sprint(rev), "5", `"p/\x1b[2J\n\xff"`}) {
+				t.Errorf("found %q, want revision %d", row, rev)
+			}
+			from := fmt.Sprint(" --revision ", rev)
+			if source == "backup" {
+				n.must(n.Client.Compact(t.Context(), rev+1))
+				n.run("undo plan p/ --output @plan"+from, 1, "with --backup")
+				n.run("undo find p/", 0, fmt.Sprint("starts at revision ", rev+1))
+				from = " --backup @backup"
+			}
+			n.run("undo plan --hex 702f --output @other"+from, 0, "create 702f7a\nkeep   702f7a7a\n2 to create, 0 to update, 0 to delete")
+			n.run("undo plan p/ --output @other"+from, 1, "file exists")
+			n.run("undo plan p/ --output @plan --overwrite"+from, 0, `create "p/\x1b[2J\n\xff"
+update "p/changed"
+skip   "p/lock/1"
+skip   "p/lock/2"
+skip   "p/lock/mirrored"
+skip   "p/now-leased"
+create "p/z"
+delete "p/zz"
+`)
+			n.holds(map[string]string{"p/same": "old", "p/changed": "new", "p/zz": "new", "p/now-leased": "new", "p/lock/2": "new"})
+			for range 2 {
+				n.run("undo apply @plan", 0, "4 done, 0 in conflict")
+				n.holds(map[string]string{"p/\x1b[2J\n\xff": "old", "p/same": "old", "p/changed": "old", "p/z": "old", "p/now-leased": "new", "p/lock/2": "new"})
+			}
+		})
+	}
+}
+
+func TestUndoKeepsWritesAfterThePlan(t *testing.T) {
+	t.Parallel()
+	n := startLiveNode(t)
+	for _, key := range []string{"p/created", "p/flickered", "p/quiet", "p/updated"} {
+		n.put(key, "old")
+	}
+	rev := n.remove("p/")
+	n.put("p/updated", "new")
+	n.put("p/leased", "new")
+	n.run(fmt.Sprint("undo plan p/ --output @plan --overwrite --revision ", rev), 0, "3 to create, 1 to update, 1 to delete")
+	for _, key := range []string{"p/created", "p/flickered", "p/updated"} {
+		n.put(key, "later")
+	}
+	n.remove("p/flickered")
+	n.put("p/leased", "new", n.lease(600))
+	n.run("undo apply @plan", 1, "1 done, 4 in conflict")
+	n.remove("p/quiet")
+	n.run("undo apply @plan", 1, `conflict "p/quiet"`)
+	want := map[string]string{"p/created": "later", "p/updated": "later", "p/leased": "new"}
+	n.holds(want)
+
+	n.must(n.Client.Compact(t.Context(), n.put("p/created", "later")))
+	n.run("undo apply @plan", 1, "pass --ignore-compaction")
+	n.holds(want)
+	n.run("undo apply @plan --ignore-compaction", 1, "2 done, 3 in conflict")
+	want["p/quiet"], want["p/flickered"] = "old", "old"
+	n.holds(want)
+}
+
+func TestUndoWithinLimits(t *testing.T) {
+	t.Parallel()
+	const limit = 1 << 20
+	n := startLiveNode(t, "--initial-splits=p/050", "--max-txn-ops=20", fmt.Sprint("--max-request-bytes=", limit))
+	want := make(map[string]string)
+	for i := range 160 {
+		key := fmt.Sprintf("p/%03d", i)
+		want[key] = strings.Repeat("x", i/140*(limit-1000)) // the last 20 overflow a page
+		n.put(key, want[key])
+	}
+	n.put("p/"+strings.Repeat("0", 2000), strings.Repeat("x", limit-3000)) // fits only without a comparison
+	rev := n.remove("p/")
+	n.run("undo find p/", 0, " 161 ")
+	n.run(fmt.Sprint("undo plan p/ --output @plan --revision ", rev), 0, "161 to create")
+	n.run("quota set p/ --keys 1", 0, "")
+	n.run("undo apply @plan", 1, "quota")
+	n.run("quota remove p/", 0, "")
+	n.run("quota set p/01 --writes-per-second 5", 0, "")
+	n.run("undo apply @plan", 1, "160 done, 0 in conflict\nlatchkey undo: some changes are too large")
+	n.holds(want)
+}
+
+func TestUndoLeavesRoomInTheStore(t *testing.T) {
+	t.Parallel()
+	n := startLiveNode(t, "--quota-backend-bytes=2000000")
+	for i := range 6 {
+		n.put(fmt.Sprint("p/", i), strings.Repeat("x", 200_000))
+	}
+	n.run(fmt.Sprint("undo plan p/ --output @plan --revision ", n.remove("p/")), 0, "6 to create")
+	n.run("undo apply @plan", 1, "90% of its quota")
+	n.must(n.Client.Compact(t.Context(), n.put("other", ""), clientv3.WithCompactPhysical()))
+	n.run("undo apply @plan --ignore-compaction", 0, "6 done")
+}
+
+func TestUndoNeedsOnlyThePrefix(t *testing.T) {
+	t.Parallel()
+	n, ctx := startLiveNode(t, "--bcrypt-cost=4"), t.Context()
+	n.put("p/a", "old")
+	rev := n.remove("p/")
+	for name, permission := range map[string]clientv3.PermissionType{
+		"root": 0, "reader": clientv3.PermissionType(clientv3.PermRead), "writer": clientv3.PermissionType(clientv3.PermReadWrite),
+	} {
+		n.must(n.Client.RoleAdd(ctx, name))
+		n.must(n.Client.RoleGrantPermission(ctx, name, "p/", "p0", permission))
+		n.must(n.Client.UserAdd(ctx, name, "secret"))
+		n.must(n.Client.UserGrantRole(ctx, name, name))
+	}
+	n.must(n.Client.AuthEnable(ctx))
+	n.run("undo find p --user reader:secret", 1, "permission denied")
+	n.run("undo find p/ --user reader:secret", 0, `"p/a"`)
+	n.run(fmt.Sprint("undo plan p/ --user reader:secret --output @plan --revision ", rev), 0, "1 to create")
+	n.run("undo apply @plan --user reader:secret", 1, "permission denied")
+	n.run("undo apply @plan --user writer:secret", 0, "1 done")
+}
+
+func TestUndoRejectsBadInput(t *testing.T) {
+	t.Parallel()
+	n := startLiveNode(t)
+	n.put("p/a", "old")
+	n.run(fmt.Sprint("undo plan p/ --output @plan --revision ", n.remove("p/")), 0, "1 to create")
+	for _, line := range []string{
+		"plan p/ --output @x", "plan p/ --revision 1", "plan p/ --output @x --revision 1 --backup b", "find p/ --limit 0",
+	} {
+		n.run("undo "+line, exitUsage, "see --help")
+	}
+	n.run("undo plan p/ --output @x --revision 1000", 1, "future revision")
+	plan, err := os.ReadFile(filepath.Join(n.dir, "plan"))
+	n.must(plan, err)
+	for size := range plan {
+		n.must(nil, os.WriteFile(filepath.Join(n.dir, "cut"), plan[:size], 0o600))
+		n.run("undo apply @cut", 1, "not a complete plan")
+	}
+	n.holds(map[string]string{})
+	other := startLiveNode(t, "--initial-cluster-token=other")
+	for range 5 {
+		other.put("k", "")
+	}
+	n.run("undo apply @plan --endpoints "+other.Endpoint, 1, "another cluster")
+}
