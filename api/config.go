@@ -65,6 +65,8 @@ type Config struct {
 	ShardsOfRange func(key, end []byte) []uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
+	// OutOfSpace reports whether the shard of a lease, or for 0 every shard, lacks the disk space to grow. It may be nil.
+	OutOfSpace func(lease int64) bool
 	// Stranded reports whether this node is to blame for a shard's slow read barrier, for example because it is partitioned.
 	// Only then do lock streams tell their clients that the node lags. If it is nil, they always blame this node.
 	Stranded func(ctx context.Context, shard uint64) bool

@@ -131,6 +131,7 @@ var sentinels = []struct{ is, wire error }{
 	{auth.ErrOldRevision, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrOutdated, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrSeveralShards, errSeveralShards},
+	{router.ErrNoSpace, errNoSpace},
 	{router.ErrShardDown, status.Error(codes.Unavailable,
 		"latchkey: users and roles cannot change while a shard has no leader; nothing was changed; see 'latchkey placement status'")},
 	// The code is not Unavailable, because clientv3 would then retry the Snapshot call silently and forever.

@@ -82,6 +82,7 @@ func TestToStatus(t *testing.T) {
 			router.ErrIncompleteBackup, codes.FailedPrecondition,
 			"latchkey: cannot take a backup: a shard has no leader, and this node does not store every shard; see 'latchkey placement status'",
 		},
+		{router.ErrNoSpace, codes.ResourceExhausted, "etcdserver: mvcc: database space exceeded"},
 		{system.ErrMemberExists, codes.FailedPrecondition, "etcdserver: member ID already exist"},
 		{system.ErrPeerURLExists, codes.FailedPrecondition, "etcdserver: Peer URLs already exists"},
 		{system.ErrTooManyLearners, codes.FailedPrecondition, "etcdserver: too many learner members in cluster"},

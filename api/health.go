@@ -27,6 +27,8 @@ type healthChecks struct {
 	cluster contract.Cluster
 	timeout time.Duration
 	log     *slog.Logger
+	// outOfSpace is Config.OutOfSpace.
+	outOfSpace func(lease int64) bool
 
 	success, failure prometheus.Counter
 	last             *prometheus.GaugeVec
@@ -65,6 +67,7 @@ func newHealthChecks(c *Config) (*healthChecks, error) {
 			name("healthchecks_total", "The total number of each kind of healthcheck.")),
 			[]string{"type", "name", "status"}),
 	}
+	h.outOfSpace = c.OutOfSpace
 	for _, m := range []prometheus.Collector{h.success, h.failure, h.last, h.total} {
 		if err := c.Metrics.Register(m); err != nil {
 			return nil, fmt.Errorf("register health metrics: %w", err)
@@ -139,6 +142,10 @@ func (h *healthChecks) fault(ctx context.Context, excluded []string, serializabl
 			return "ALARM UNKNOWN"
 		}
 		return "ALARM " + a.GetAlarm().String()
+	}
+	// Monitors know rejected writes by the alarm's name.
+	if name := pb.AlarmType_NOSPACE.String(); h.outOfSpace != nil && h.outOfSpace(0) && !slices.Contains(excluded, name) {
+		return "ALARM " + name
 	}
 	if !serializable && h.cluster.Leader() == 0 {
 		return "RAFT NO LEADER"

@@ -47,6 +47,9 @@ func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost 
 		if err := s.admit.write(ctx, contract.Single, proto.Size(r), cost > 0); err != nil {
 			return nil, err
 		}
+		if cost > 0 && s.admit.outOfSpace != nil && s.admit.outOfSpace(r.GetID()) {
+			return nil, errNoSpace
+		}
 		if r.GetTTL() > maxLeaseTTL {
 			return nil, errLeaseTTLTooLarge
 		}

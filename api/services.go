@@ -41,7 +41,8 @@ func (s *Server) services() *services {
 		minLeaseTTL:     c.shortestLease(),
 	}
 	admit := &admission{
-		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
+		outOfSpace: c.OutOfSpace,
+		rules:      ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
 	}
 	gate := &gate{users: b.Users, tokens: c.Tokens, certificates: c.CertificateUsers, log: s.log}
 	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate}

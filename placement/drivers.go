@@ -16,6 +16,7 @@ import (
 func (s *service) startPlacement() {
 	s.reporter = reports.Start(reports.Config{
 		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: new(sample.Sampler).Advise,
+		Condition: s.condition, Changed: s.spaceChanged,
 		Send: func(ctx context.Context, node uint64, report []byte) error {
 			return remote.SendReport(ctx, s.node.Network, node, report)
 		},
@@ -35,7 +36,7 @@ func (s *service) startPlacement() {
 // left shards that only a driver activates.
 func (s *service) startResharding() {
 	s.resharder = reshard.Start(reshard.Config{
-		Cluster: s.node.Cluster, Replicas: s.replicas,
+		Cluster: s.node.Cluster, Replicas: s.replicas, Board: s.c.Board,
 		Leaders:  s.node.Leaders(),
 		Election: s.c.Election, Timeout: s.c.Timeout, Log: s.c.Log,
 		Spacing: s.c.ReshardSpacing, CheckSpace: s.c.CheckSpace, Stall: s.c.ReshardStep,

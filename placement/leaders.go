@@ -13,11 +13,11 @@ func (s *service) newSpreader() *leadership.Spreader {
 			report, _ := s.c.Board.Shard(shardID)
 			return report.Node
 		},
-		Applied: s.node.Applied, Slow: s.peerSlow, Fitness: s.fitnessOf, Release: s.node.Cluster.Release, Election: s.c.Election, Log: s.c.Log,
+		Applied: s.node.Applied, Slow: s.peerImpaired, Fitness: s.fitnessOf, Release: s.node.Cluster.Release, Election: s.c.Election, Log: s.c.Log,
 	})
 }
 
-// startLeading starts leader balancing, fast failover and the slow-disk policy.
+// startLeading starts leader balancing, fast failover and the policies for slow disks and links.
 func (s *service) startLeading(ctx context.Context) {
 	if s.c.ManualLeaders {
 		return
@@ -25,7 +25,7 @@ func (s *service) startLeading(ctx context.Context) {
 	s.spreader.Start()
 	s.succession.Start(s.candidates())
 	s.c.Go(func() { s.followLayout(ctx) })
-	s.c.Go(func() { s.watchDisk(ctx) })
+	s.c.Go(func() { s.watchLatencies(ctx) })
 }
 
 // followLayout keeps fast failover in step with the shards that serve, until ctx ends.

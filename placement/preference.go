@@ -15,7 +15,7 @@ import (
 
 // Fitness is remote.Server.Fitness.
 func (s *service) Fitness() (epoch int64) {
-	if !s.running.Load() || s.Unfit() || s.DiskSlow() || s.node.Cluster.State().Nodes[s.c.Self].Draining ||
+	if !s.running.Load() || s.Unfit() || s.impaired() || s.node.Cluster.State().Nodes[s.c.Self].Draining ||
 		slices.ContainsFunc(s.c.Roster.Voters(), s.node.Detoured) {
 		s.fitEpoch.Store(0)
 		return 0

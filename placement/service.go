@@ -17,10 +17,11 @@ import (
 
 // service implements control.Service. Each field is set by the step that its comment names, and is read-only afterwards.
 type service struct {
-	// c, disk and succession are set by NewService.
-	c          control.Config
-	disk       *leadership.Disk
-	succession *leadership.Succession
+	// c, disk, links, succession and spaceChanged are set by NewService.
+	c            control.Config
+	disk, links  *leadership.Disk
+	spaceChanged chan struct{}
+	succession   *leadership.Succession
 	// node and replicas are set by Open.
 	node     control.Node
 	replicas *replicas.Set
@@ -44,7 +45,7 @@ type service struct {
 // NewService returns a member's placement service, which has not started yet. It is for Latchkey's own server:
 // its argument and result are internal types that may change in any release.
 func NewService(c control.Config) control.Service {
-	s := &service{c: c, disk: leadership.NewDisk(c.Election)}
+	s := &service{c: c, disk: leadership.NewDisk(c.Election), links: leadership.NewDisk(c.Election), spaceChanged: make(chan struct{}, 1)}
 	s.succession = leadership.NewSuccession(c.Self, c.Roster, c.Heartbeat, c.Election,
 		func(ctx context.Context, node, missing uint64) (bool, error) {
 			return remote.Missed(ctx, s.node.Network, node, missing)

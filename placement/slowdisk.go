@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -20,12 +19,6 @@ type diskWatch struct {
 	evacuation leadership.Evacuation
 	// measuring holds the peers with a request in flight, and this node during a probe.
 	measuring sync.Map
-}
-
-// watchDisk runs a diskWatch until ctx ends.
-func (s *service) watchDisk(ctx context.Context) {
-	w := &diskWatch{service: s, evacuation: leadership.Evacuation{Members: s.c.Roster, Election: s.c.Election}}
-	periodic.Run(ctx, s.c.Election/leadership.DiskRounds, func() { w.round(ctx) })
 }
 
 // DiskSlow reports whether this node's disk counts as much slower than those of its peers.
@@ -103,14 +96,12 @@ func (s *service) Disk(compare bool) (latency time.Duration, slow bool) {
 	return report.Latency, report.Slow
 }
 
-// peerSlow is leadership.Config.Slow.
-func (s *service) peerSlow(ctx context.Context, node uint64) bool {
+func (s *service) peerDiskSlow(ctx context.Context, node uint64) bool {
 	report, err := s.askDisk(ctx, node, false)
 	return err == nil && report.Slow
 }
 
 func (w *diskWatch) changed(now leadership.DiskReport) {
-	w.succession.SetSlow(now.Slow)
 	w.evacuation.Reset()
 	latency := slog.Duration("fsync_latency", now.Latency.Round(time.Microsecond))
 	if now.Slow {
@@ -131,21 +122,7 @@ func (w *diskWatch) routeAround(ctx context.Context, groups map[uint64]*raft.Rep
 		if id != shardmap.SystemShard && w.node.Cluster.State().Places() {
 			bypassed = append(bypassed, id)
 		}
-		from := raft.Leader{ReplicaID: r.ReplicaID(), Term: r.Serving()}
-		if node := w.evacuation.Successor(id, r, fast); node != 0 {
-			w.c.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, r.AnswerTimeout())
-				defer cancel()
-				_ = remote.TakeOver(ctx, w.node.Network, node, id, from) // a later round retries
-			})
-		}
+		w.evacuate(ctx, &w.evacuation, r, fast)
 	}
 	w.replicas.Bypass(bypassed)
-}
-
-// TakeOver is remote.Server.TakeOver. The term makes a late or duplicate request harmless.
-func (s *service) TakeOver(shardID uint64, from raft.Leader) {
-	if r := s.raftReplicas()[shardID]; r != nil && r.Leader() == from && !s.Unfit() && !s.DiskSlow() {
-		r.Campaign(from.ReplicaID)
-	}
 }

@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"maps"
+	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -21,7 +22,7 @@ func (r *routing) withBypasses() *routing {
 			continue
 		}
 		if d.bypass.Load() == nil {
-			s := r.newRemoteShard(r.layout.State, d.ShardID())
+			s := r.newRemoteShard(r.layout.State, d.ShardID(), d.seen)
 			s.bypassed = d
 			d.bypass.Store(s)
 		}
@@ -30,13 +31,20 @@ func (r *routing) withBypasses() *routing {
 	return &next
 }
 
-// floor returns the highest log index that this node has seen on other replicas while it bypassed this one.
-func (s *localShard) floor() uint64 {
-	if remote := s.bypass.Load(); remote != nil {
-		return uint64(remote.applied.Load())
+// seenOf returns a shard's localShard.seen, which is kept when the shard changes between local and remote.
+func (r *routing) seenOf(shardID uint64) *atomic.Int64 {
+	switch d := r.direct.shards[shardID]; {
+	case d == nil:
+		return new(atomic.Int64)
+	case d.replica() != nil:
+		return d.replica().seen
+	default:
+		return d.remote().applied
 	}
-	return 0
 }
+
+// floor returns the highest log index that this node has seen on other replicas.
+func (s *localShard) floor() uint64 { return uint64(s.seen.Load()) }
 
 // awaitFloor keeps reads monotonic after a bypass: it waits until the local replica has applied the highest log index seen on other
 // replicas. Every read without a read barrier calls it, because a holder's response can arrive after the bypass has ended.

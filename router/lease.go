@@ -53,7 +53,7 @@ func (r *routing) pickLease() (id int64) {
 	for range maxDraws {
 		id = 1 + rand.Int64N(1<<63-1)
 		switch d, err := r.lease(id); {
-		case err != nil:
+		case err != nil, r.outOfSpace(d):
 		case d.Serving() != 0:
 			return id
 		case led == 0 && d.leaderNode() != 0:

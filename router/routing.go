@@ -72,7 +72,7 @@ func (r *Router) routes() *routing {
 	for id, d := range layout.Shards {
 		s := old.replicaOf(id)
 		if s == nil || s.Data != d {
-			s = r.newLocalShard(d)
+			s = r.newLocalShard(d, old.seenOf(id))
 		}
 		next.shards[id], next.local = s, append(next.local, s)
 	}
@@ -82,7 +82,11 @@ func (r *Router) routes() *routing {
 		}
 		s := old.direct.shards[p.Shard]
 		if s == nil || s.replica() != nil {
-			s = r.newRemoteShard(layout.State, p.Shard)
+			remote := r.newRemoteShard(layout.State, p.Shard, old.seenOf(p.Shard))
+			if d := old.replicaOf(p.Shard); d != nil && layout.Withdrawn[p.Shard] && d.Shape().HasShape() {
+				remote.bypassed = d // requests in flight may still advance it
+			}
+			s = remote
 		}
 		next.shards[p.Shard] = s
 	}

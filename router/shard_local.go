@@ -33,14 +33,16 @@ type localShard struct {
 	slowBarriers, slowRenewals cooldown
 	// caughtUp is set once AwaitCaughtUp has seen this replica catch up with its leader.
 	caughtUp atomic.Bool
+	// seen is the highest log index that other nodes' replicas have shown to this node.
+	seen *atomic.Int64
 	// bypass serves clients while the replica is bypassed. It is set at the first bypass and never replaced.
 	bypass atomic.Pointer[remoteShard]
 }
 
 var _ dataShard = (*localShard)(nil)
 
-func (r *Router) newLocalShard(d *shard.Data) *localShard {
-	s := &localShard{Data: d, Store: d.Store(), Replica: d.Replica(), r: r}
+func (r *Router) newLocalShard(d *shard.Data, seen *atomic.Int64) *localShard {
+	s := &localShard{Data: d, Store: d.Store(), Replica: d.Replica(), r: r, seen: seen}
 	s.calls = raft.Caller[leader.Leader]{Replica: s.Replica, Here: d, Timeout: r.timeout}
 	if r.leaders != nil {
 		s.calls.Elsewhere = func() (leader.Leader, bool) {

@@ -30,8 +30,9 @@ type remoteShard struct {
 	shared  *barriers
 	// bypassed is the local replica in whose place s serves, or nil.
 	bypassed *localShard
-	// rev, resolved, applied and authEpoch are the highest that holders have reported.
-	rev, resolved, applied, authEpoch atomic.Int64
+	// rev, resolved, authEpoch and applied are the highest that holders have reported. applied outlives s, as localShard.seen.
+	rev, resolved, authEpoch atomic.Int64
+	applied                  *atomic.Int64
 	// oldest is the lowest revision to use for a new view. It rises when a holder rejects a view's revision as compacted.
 	oldest atomic.Int64
 
@@ -45,8 +46,8 @@ type remoteShard struct {
 
 var _ dataShard = (*remoteShard)(nil)
 
-func (r *Router) newRemoteShard(state *system.State, id uint64) *remoteShard {
-	s := &remoteShard{r: r, id: id, shape: shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(id)}}
+func (r *Router) newRemoteShard(state *system.State, id uint64, applied *atomic.Int64) *remoteShard {
+	s := &remoteShard{r: r, id: id, applied: applied, shape: shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(id)}}
 	s.locator = holder.NewLocator(holder.LocatorConfig{
 		Nodes: func() []uint64 {
 			nodes := slices.Sorted(maps.Values(r.system.State().Shard(id).Replicas))
@@ -73,7 +74,7 @@ func (s *remoteShard) note(node uint64, status *holder.Status) {
 		s.locator.Lost(node)
 		return
 	}
-	raiseTo(&s.applied, int64(status.Applied))
+	raiseTo(s.applied, int64(status.Applied))
 	raiseTo(&s.r.authEpoch, int64(status.AuthEpoch))
 	raiseTo(&s.authEpoch, int64(status.AuthEpoch))
 	raiseTo(&s.rev, status.Revision)

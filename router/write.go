@@ -65,6 +65,10 @@ func (r *routing) route(ctx context.Context, b contract.Batch) []command {
 	}
 	commands := make([]command, 0, len(b.Writes))
 	for _, w := range b.Writes {
+		if r.lacksSpace(w.Request, b.Quota) {
+			w.Err = ErrNoSpace
+			continue
+		}
 		var c command
 		var resp any
 		switch req := w.Request.(type) {

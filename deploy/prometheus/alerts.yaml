@@ -61,6 +61,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} routes around its slow disk. Repair it before you stop another node."
+      - alert: LatchkeyDiskNearlyFull
+        expr: latchkey_disk_space_level{job=~".*latchkey.*"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a nearly full disk. Free or add space before you stop another node."
+      - alert: LatchkeyOutOfSpace
+        expr: max by (job) (latchkey_shards_out_of_space{job=~".*latchkey.*"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} rejects puts and acquires, because too many disks are nearly full."
+      - alert: LatchkeySlowLinks
+        expr: latchkey_peer_links_slow{job=~".*latchkey.*"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} avoids leading, because its links are slow."
       - alert: LatchkeyNodeRepaired
         expr: latchkey_repairs_recent{job=~".*latchkey.*"} > 0
         labels: {severity: warning}

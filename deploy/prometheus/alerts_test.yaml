@@ -444,3 +444,39 @@ tests:
             exp_annotations:
               summary: latchkey has returned on older data after a restore. Decide which data to keep, then move the other cluster's backups away.
       - {alertname: LatchkeyRollbackDetected, eval_time: 2m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_disk_space_level{job="latchkey", instance="a"}', values: 1x5}
+      - {series: 'latchkey_disk_space_level{job="latchkey", instance="b"}', values: 0x5}
+    alert_rule_test:
+      - alertname: LatchkeyDiskNearlyFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: critical}
+            exp_annotations:
+              summary: a has a nearly full disk. Free or add space before you stop another node.
+
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_shards_out_of_space{job="latchkey", instance="a"}', values: 1x5}
+      - {series: 'latchkey_shards_out_of_space{job="latchkey", instance="b"}', values: 0x5}
+    alert_rule_test:
+      - alertname: LatchkeyOutOfSpace
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: latchkey, severity: critical}
+            exp_annotations:
+              summary: latchkey rejects puts and acquires, because too many disks are nearly full.
+
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_peer_links_slow{job="latchkey", instance="a"}', values: 1x5}
+      - {series: 'latchkey_peer_links_slow{job="latchkey", instance="b"}', values: 0x5}
+    alert_rule_test:
+      - alertname: LatchkeySlowLinks
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: latchkey, instance: a, severity: warning}
+            exp_annotations:
+              summary: a avoids leading, because its links are slow.

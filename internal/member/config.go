@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
@@ -33,6 +34,8 @@ type Config struct {
 	RaftDir func(host string) string
 	// CheckSpace returns an error if a reshard's copy of that size does not fit on the disk.
 	CheckSpace func(bytes uint64) error
+	// Space returns the level of the free disk space.
+	Space func() diskspace.Level
 	// Vitals is control.Config.Vitals.
 	Vitals func(context.Context) vitals.Report
 	// Defragment is router.Config.Compactor.

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
@@ -121,6 +122,13 @@ func (m *Member) Detours() int {
 }
 
 func (m *Member) detoured(node uint64) bool { return m.relay != nil && m.relay.Detoured(node) }
+
+func (m *Member) roundTrip(node uint64) (last time.Duration, responds bool) {
+	if m.relay == nil {
+		return 0, false
+	}
+	return m.relay.RoundTrip(node)
+}
 
 // Removed reports whether a peer has told this member of its removal.
 func (m *Member) Removed() bool { return m.removed.Load() }

@@ -14,7 +14,7 @@ func (m *Member) newPlacement() control.Service {
 		SystemHostID: func(node uint64) string { return HostID(systemHost, node) },
 		DataHostID:   func(node uint64) string { return HostID(dataHost, node) },
 		Observer:     m.c.Observer, Heartbeat: m.c.Heartbeat, Election: m.c.Election, Timeout: m.c.Timeout,
-		ReshardSpacing: m.c.ReshardSpacing, CheckSpace: m.c.CheckSpace, ReshardStep: m.c.Hooks.ReshardStep,
+		ReshardSpacing: m.c.ReshardSpacing, CheckSpace: m.c.CheckSpace, Space: m.c.Space, ReshardStep: m.c.Hooks.ReshardStep,
 		ManualLeaders: m.c.Hooks.ManualLeaders, ManualPlacement: m.c.Hooks.ManualPlacement,
 		Go: m.background.Go, Fail: m.c.Fail, Log: m.log,
 	})

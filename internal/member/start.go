@@ -48,7 +48,7 @@ func (m *Member) StartSystem() (err error) {
 	m.Replicas = m.Placement.Open(control.Node{
 		Network: m.Network, SystemHost: m.SystemHost, DataHost: m.DataHost, Cluster: m.Cluster, Oracle: m.oracle(), First: first,
 		Leaders: m.Leaders, Groups: m.groups, Applied: m.applied,
-		Detoured: m.detoured, PreferredLeaders: cmp.Or(m.c.PreferredLeaders, plan.Placement.PreferredLeaders),
+		Detoured: m.detoured, RoundTrip: m.roundTrip, PreferredLeaders: cmp.Or(m.c.PreferredLeaders, plan.Placement.PreferredLeaders),
 	})
 	m.handle(remote.Server{System: m.Cluster.Here()})
 	m.background.Go(func() { m.followMembers(m.ctx) })
@@ -101,6 +101,7 @@ func (m *Member) startData() error {
 	if m.Resharding != nil {
 		return nil
 	}
+	m.Placement.WatchSpace(m.ctx)
 	if err := m.Replicas.Start(); err != nil {
 		return err
 	}

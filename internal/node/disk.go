@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -14,71 +13,30 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/system"
 )
 
-// A node stops writes while there is still room for the log: once the log can't
-// be written, the node can only stop. The room kept is diskspace.Reserve.
 const (
+	// diskCheckInterval is the time between two measurements of the free space.
 	diskCheckInterval = 250 * time.Millisecond
 	// reclaimInterval is the time between log compactions while space is short.
 	reclaimInterval = 2 * time.Second
 )
 
-// diskWatch raises the alarm that stops writes when the disk is nearly full. It
-// never clears it: operators do, as after any NOSPACE alarm.
-type diskWatch struct {
-	space *diskspace.Budget
-	// raised reports whether the alarm is on, raise turns it on.
-	raised func() bool
-	raise  func(context.Context) error
-	// reclaim frees space if a NOSPACE alarm is on, or if low says that this disk is nearly full.
-	reclaim func(ctx context.Context, low bool) error
-	log     *slog.Logger
-
-	stop context.CancelFunc
-	wg   sync.WaitGroup
-}
-
-func (w *diskWatch) start() {
-	ctx, stop := context.WithCancel(context.Background())
-	w.stop = stop
-	w.wg.Go(func() {
-		periodic.Run(ctx, reclaimInterval, func() {
-			if err := w.reclaim(ctx, w.space.Low()); err != nil && ctx.Err() == nil {
-				w.log.Warn("cannot compact the Raft log to free space; retrying", slog.Any("error", err))
-			}
-		})
-	})
-	w.wg.Go(func() {
-		t := time.NewTicker(diskCheckInterval)
-		defer t.Stop()
-		for {
-			w.check(ctx)
-			select {
-			case <-ctx.Done():
-				return
-			case <-t.C:
-			}
+// measureSpace keeps the level of the free space current until ctx ends. The placement service acts on it.
+func (n *Node) measureSpace(ctx context.Context) {
+	measure := func() {
+		was := n.space.Level()
+		level, u := n.space.Measure()
+		free, size := slog.Uint64("free_bytes", u.AvailBytes), slog.Uint64("size_bytes", u.TotalBytes)
+		if level > was {
+			n.log.Error("the disk is nearly full; free or add space", free, size, slog.Uint64("reserve_bytes", diskspace.Reserve(u.TotalBytes)))
+		} else if level < was && level == diskspace.Enough {
+			n.log.Info("the disk has enough space again", free, size)
 		}
-	})
-}
-
-func (w *diskWatch) close() {
-	w.stop()
-	w.wg.Wait()
-}
-
-// check looks once. A file system that can't tell its size is never full.
-func (w *diskWatch) check(ctx context.Context) {
-	u, full := w.space.Full()
-	if !full || w.raised() {
-		return
 	}
-	w.log.Error("the disk is nearly full: rejecting writes; free space, then disarm the alarm",
-		slog.Uint64("free_bytes", u.AvailBytes), slog.Uint64("size_bytes", u.TotalBytes))
-	if err := w.raise(ctx); err != nil && ctx.Err() == nil {
-		w.log.Error("cannot raise the NOSPACE alarm; retrying", slog.Any("error", err))
-	}
+	measure()
+	n.followers.Go(func() { periodic.Run(ctx, diskCheckInterval, measure) })
 }
 
 // newBudget returns the budget for the node's temporary files.
@@ -103,29 +61,31 @@ func dirSize(fs vfs.FS, dir string) (size uint64) {
 	return size
 }
 
-// watchDisk stops writes before the disk is full.
-func (n *Node) watchDisk() {
-	self := n.cluster.MemberID()
-	n.disk = &diskWatch{
-		space: n.space,
-		raised: func() bool {
-			return slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool {
-				return a.MemberID == self && a.Alarm == pb.AlarmType_NOSPACE
-			})
-		},
-		raise: func(ctx context.Context) error {
-			_, err := n.cluster.RaiseAlarm(ctx, self, pb.AlarmType_NOSPACE)
-			return err
-		},
-		reclaim: func(ctx context.Context, low bool) error {
-			if !low && !slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }) {
-				return nil
+// watchDisk compacts the Raft logs while space is short or NOSPACE is raised, until ctx ends.
+func (n *Node) watchDisk(ctx context.Context) {
+	n.followers.Go(func() { periodic.Run(ctx, diskCheckInterval, func() { n.alarmOlderNodes(ctx) }) })
+	n.followers.Go(func() {
+		periodic.Run(ctx, reclaimInterval, func() {
+			alarm := slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE })
+			if !alarm && !n.space.Low() && n.space.Level() == diskspace.Enough {
+				return
 			}
-			return n.reclaimLogs(ctx)
-		},
-		log: n.log,
+			if err := n.reclaimLogs(ctx); err != nil && ctx.Err() == nil {
+				n.log.Warn("cannot compact the Raft log to free space; retrying", slog.Any("error", err))
+			}
+		})
+	})
+}
+
+// alarmOlderNodes raises NOSPACE for a shortage if some gateways would ignore this node's report of it.
+func (n *Node) alarmOlderNodes(ctx context.Context) {
+	state, alarm := n.cluster.State(), system.AlarmRecord{Member: n.cluster.MemberID(), Type: pb.AlarmType_NOSPACE}
+	if state.ReportsSpace() || n.space.Level() == diskspace.Enough || slices.Contains(state.Alarms, alarm) {
+		return
 	}
-	n.disk.start()
+	if _, err := n.cluster.RaiseAlarm(ctx, alarm.Member, alarm.Type); err != nil && ctx.Err() == nil {
+		n.log.Error("cannot raise the NOSPACE alarm; retrying", slog.Any("error", err))
+	}
 }
 
 func (n *Node) reclaimLogs(ctx context.Context) error {
@@ -161,6 +121,13 @@ func (n *Node) measureDisk() {
 			func() float64 { return float64(n.state.Metrics().DiskSpaceUsage()) }),
 		ownGauge("disk_temporary_bytes", "Size of the temporary files in the data directory.",
 			func() float64 { return float64(n.space.Temporary()) }),
+		ownGauge("disk_space_level", "0 with enough free disk space, 1 below the reserve, 2 below half of it.",
+			func() float64 { return float64(n.space.Level()) }),
+		ownGauge("shards_out_of_space", "Shards that reject puts and lease grants because they have no quorum with enough disk space.",
+			func() float64 {
+				shards, _ := n.router.OutOfSpace()
+				return float64(len(shards))
+			}),
 		ownGauge("disk_snapshot_needed_bytes", "Free space that a deferred Raft snapshot needs; 0 if none is deferred.",
 			func() float64 {
 				return float64(max(n.member.DataHost.NeededBytes(), n.member.SystemHost.NeededBytes()))

@@ -1,10 +1,11 @@
 package node
 
 import (
-	"context"
 	"crypto/rand"
 	"errors"
-	"log/slog"
+	"io"
+	"net/http"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -13,38 +14,54 @@ import (
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 )
 
+// A single node rejects only the calls that need space, and resumes without an operator.
 func TestNearlyFullDiskStopsWrites(t *testing.T) {
-	for _, tc := range []struct {
-		name  string
-		usage vfs.DiskUsage
-		err   error
-		want  bool
-	}{
-		{"empty disk", vfs.DiskUsage{TotalBytes: 100 << 30, AvailBytes: 90 << 30}, nil, false},
-		{"large disk, a gigabyte left", vfs.DiskUsage{TotalBytes: 1000 << 30, AvailBytes: 1 << 30}, nil, false},
-		{"large disk, less left", vfs.DiskUsage{TotalBytes: 1000 << 30, AvailBytes: 1<<30 - 1}, nil, true},
-		{"a twentieth of ten gigabytes", vfs.DiskUsage{TotalBytes: 10 << 30, AvailBytes: 10 << 30 / 20}, nil, false},
-		{"less than a twentieth", vfs.DiskUsage{TotalBytes: 10 << 30, AvailBytes: 10<<30/20 - 1}, nil, true},
-		{"small disk", vfs.DiskUsage{TotalBytes: 100 << 20, AvailBytes: 64<<20 - 1}, nil, true},
-		{"no answer", vfs.DiskUsage{}, errors.New("not supported"), false},
-		{"no size", vfs.DiskUsage{}, nil, false},
-	} {
-		raised := 0
-		w := &diskWatch{
-			space:  &diskspace.Budget{Usage: func() (vfs.DiskUsage, error) { return tc.usage, tc.err }},
-			raised: func() bool { return raised > 0 },
-			raise:  func(context.Context) error { raised++; return nil },
-			log:    slog.New(slog.DiscardHandler),
+	fs := &volumeFS{FS: vfs.NewMem()}
+	fs.free.Store(1 << 29)
+	c := &crashable{t: t, node: startNode(t, fs, raftvfs.NewMem())}
+	defer c.stop()
+	call := func(path, body string) string {
+		method := http.MethodPost
+		if body == "" {
+			method = http.MethodGet
 		}
-		w.check(t.Context())
-		w.check(t.Context())
-		if got := raised == 1; got != tc.want || raised > 1 {
-			t.Errorf("%s: raised %d times, want %v", tc.name, raised, tc.want)
+		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+c.node.Addrs()[0].String()+path, strings.NewReader(body))
+		check(t, err)
+		req.Close = true
+		resp, err := http.DefaultClient.Do(req)
+		check(t, err)
+		text, err := io.ReadAll(resp.Body)
+		check(t, errors.Join(err, resp.Body.Close()))
+		return resp.Status + " " + string(text)
+	}
+	want := func(text, path, body string) string {
+		t.Helper()
+		got := call(path, body)
+		if !strings.Contains(got, text) {
+			t.Fatalf("%s: got %s, want %s", path, got, text)
 		}
+		return got
+	}
+	const ok, refused, put, acquire = "200 OK", "database space exceeded", `{"key":"YQ=="}`, `{"lock_key":"l","client_id":"c","lease_time_ms":60000}`
+	for _, free := range []uint64{60 << 20, 1 << 20} {
+		held := `{"lock_key":"l","client_id":"c",` + regexp.MustCompile(`"fencing_token": *"?\d+"?`).FindString(want(ok, "/api/v1/locks/acquire", acquire))
+		fs.free.Store(free)
+		until(t, "a rejected put", func() bool { return strings.Contains(call("/v3/kv/put", put), refused) })
+		want(refused, "/v3/lease/grant", `{"TTL":5}`)
+		want(refused, "/v3/lease/grant", `{"TTL":5,"ID":7}`)
+		want("ALARM NOSPACE", "/health", "")
+		want(ok, "/health?exclude=NOSPACE", "")
+		want("latchkey_shards_out_of_space 1", "/metrics", "")
+		want(ok, "/v3/kv/deleterange", put)
+		want(ok, "/api/v1/locks/renew", held+`,"extend_time_ms":90000}`)
+		want(ok, "/api/v1/locks/release", held+"}")
+		want("507", "/api/v1/locks/acquire", acquire)
+		fs.free.Store(1 << 29)
+		until(t, "a successful put", func() bool { return strings.Contains(call("/v3/kv/put", put), ok) })
+		want(ok, "/health", "")
 	}
 }
 

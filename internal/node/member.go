@@ -43,7 +43,7 @@ func (n *Node) newMember(o *Options) (err error) {
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, c.SnapshotCount), KeptEntries: cmp.Or(o.KeptEntries, c.SnapshotCatchUpEntries),
 			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal, MarkJournal: n.dir.MarkJournal,
 		},
-		RaftDir: n.dir.Raft, Defragment: n.defragment, CheckSpace: func(bytes uint64) error { return n.space.Check(bytes, 0) },
+		RaftDir: n.dir.Raft, Defragment: n.defragment, Space: n.space.Level, CheckSpace: func(bytes uint64) error { return n.space.Check(bytes, 0) },
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
@@ -70,6 +70,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	if n.dir.Identity().Replica == 0 && !slices.EqualFunc(n.member.Roster.First(), firstNodes(o.Config), sameID) {
 		n.log.Info("the data directory decides the membership; ignoring --initial-cluster and --initial-cluster-token")
 	}
+	n.measureSpace(ctx)
 	if err := n.member.StartSystem(); err != nil {
 		return err
 	}

@@ -282,14 +282,12 @@ func newestCompaction(shards map[uint64]*shard.Data) float64 {
 	return float64(rev)
 }
 
-// followDisk exports whether the node routes around its disk.
-func (m *metrics) followDisk(slow func() bool) {
-	m.registry.MustRegister(ownGauge("disk_slow", "1 while this node routes around its disk, which is much slower than its peers'.", func() float64 {
-		if slow() {
-			return 1
-		}
-		return 0
-	}))
+// followLatencies exports whether the node's disk and links count as slow.
+func (m *metrics) followLatencies(disk, links func() bool) {
+	m.registry.MustRegister(
+		ownGauge("disk_slow", "1 while this node routes around its disk, which is much slower than its peers'.", func() float64 { return oneIf(disk()) }),
+		ownGauge("peer_links_slow", "1 while this node avoids leading, because its links are much slower than its peers'.", func() float64 { return oneIf(links()) }),
+	)
 }
 
 func gauge(name, help string, value func() float64) prometheus.Collector {

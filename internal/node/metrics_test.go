@@ -414,6 +414,7 @@ var fixed = map[string]float64{
 	"etcd_server_snapshot_apply_in_progress_total": 0, // TestSnapshotHealsDeposedLeader moves it
 	"etcd_network_known_peers":                     1,
 	"etcd_disk_defrag_inflight":                    0, "etcd_server_proposals_pending": 0, "latchkey_shards_led": 1, "latchkey_disk_slow": 0,
+	"latchkey_peer_links_slow": 0, "latchkey_disk_space_level": 0, "latchkey_shards_out_of_space": 0,
 	"latchkey_peer_detours":          0,
 	"latchkey_build_info":            1,
 	"latchkey_cluster_version":       system.Version,

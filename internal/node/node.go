@@ -101,7 +101,6 @@ type Node struct {
 	vitals     vitals.Monitor
 	tracer     *tracing.Tracer
 	space      *diskspace.Budget
-	disk       *diskWatch
 	verifier   *verifier
 	journal    *journal
 	backups    backups
@@ -220,7 +219,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	if err := n.dir.ForgetNewSettings(); err != nil {
 		return err
 	}
-	n.watchDisk()
+	n.watchDisk(ctx)
 	n.startBackups(o.Config.Backup)
 	n.watchPreconditions(ctx, &o)
 	n.journal = n.openJournal()
@@ -246,7 +245,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 	if err := n.metrics.follow(n.cluster, n.replicas); err != nil {
 		return err
 	}
-	n.metrics.followDisk(n.member.Placement.DiskSlow)
+	n.metrics.followLatencies(n.member.Placement.DiskSlow, n.member.Placement.LinksSlow)
 	if err := n.metrics.know(n.member.Roster, n.mesh.Reached); err != nil {
 		return err
 	}
@@ -276,7 +275,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
-		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, TokenFloor: n.tokenFloor(), Stranded: n.router.Stranded,
+		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, TokenFloor: n.tokenFloor(), Stranded: n.router.Stranded, OutOfSpace: n.router.LeaseOutOfSpace,
 	}))
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)
@@ -385,9 +384,6 @@ func (n *Node) close() error {
 	}
 	if n.quota != nil {
 		n.quota.close()
-	}
-	if n.disk != nil {
-		n.disk.close()
 	}
 	if n.probes != nil {
 		now, cancel := context.WithTimeout(context.Background(), 0)

@@ -30,7 +30,7 @@ func (m *metrics) KeyDetached(id int64, key []byte, rev int64) { m.locks.KeyDeta
 func (n *Node) shareLockMetrics(ctx context.Context) {
 	periodic.Run(ctx, reports.Interval, func() {
 		state := n.cluster.State()
-		if !state.Partial() {
+		if !state.Partial() && !n.member.Board.Shortage() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, reports.Interval)

@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/config"
@@ -42,6 +43,8 @@ type verifier struct {
 	self uint64
 	// nodes returns the members that have a replica of a shard.
 	nodes func(shardID uint64) []uint64
+	// full, if not nil, reports whether a node may have paused its replicas, which would never reach the revision to hash.
+	full func(node uint64) bool
 	// shards returns the local replicas of the shards that serve.
 	shards func() map[uint64]*shard.Data
 	// summed replaces ordered once journals reports that replicas may have a journal.
@@ -87,7 +90,8 @@ func newVerifier(n *Node) *verifier {
 			}
 			return n.cluster.Leader() == n.member.Roster.Self()
 		},
-		log: n.log, stop: func() {},
+		full: func(node uint64) bool { return n.member.Board.Condition(node).Space == diskspace.Full },
+		log:  n.log, stop: func() {},
 	}
 }
 
@@ -198,7 +202,7 @@ func (v *verifier) others(ctx context.Context, kind hashKind, shardID uint64, at
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, node := range v.nodes(shardID) {
-		if node == v.self {
+		if node == v.self || v.full != nil && v.full(node) {
 			continue
 		}
 		wg.Go(func() {

@@ -23,6 +23,8 @@ const (
 type pacing struct {
 	// muting is set while any shard is muted. It can be read without mu.
 	muting atomic.Bool
+	// followers are the paused ones, which are muted too.
+	followers pausedShards
 
 	mu sync.Mutex
 	// muted holds the shards whose local replica defers a snapshot; protected by mu.
@@ -52,7 +54,7 @@ func (p *pacing) mute(shardID uint64, on bool) {
 
 // withoutMuted removes the messages of muted shards that would trigger a snapshot.
 func (p *pacing) withoutMuted(messages []raftpb.Message) []raftpb.Message {
-	if !p.muting.Load() {
+	if messages = p.followers.without(raftpb.HeartbeatResp, messages); !p.muting.Load() {
 		return messages
 	}
 	p.mu.Lock()

@@ -125,6 +125,7 @@ func (t wired) receive(from string, frame []byte) {
 		t.log.Warn("messages were dropped", slog.String("from", from), slog.String("source", b.SourceAddress), slog.Any("error", err))
 		return
 	}
+	b.Requests = t.pacing.followers.without(raftpb.Replicate, b.Requests)
 	t.handle(b)
 }
 
@@ -135,7 +136,7 @@ func (t wired) receiveChunk(from string, frame []byte) bool {
 		t.log.Warn("snapshot was refused", slog.String("from", from), slog.Any("error", err))
 		return false
 	}
-	return t.chunk(c)
+	return !t.pacing.followers.load()[c.ShardID] && t.chunk(c)
 }
 
 // GetConnection opens a stream of messages.

@@ -146,7 +146,7 @@ func (d *directory) fill(ctx context.Context, f *os.File, r io.Reader) error {
 	}
 }
 
-// checkSpace keeps twice the NOSPACE reserve free, in case a data directory shares the disk.
+// checkSpace keeps twice a node's reserve free, in case a data directory shares the disk.
 func (d *directory) checkSpace() error {
 	u, err := d.usage(d.path)
 	if floor := 2 * diskspace.Reserve(u.TotalBytes); err == nil && u.TotalBytes > 0 && u.AvailBytes < floor {

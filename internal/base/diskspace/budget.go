@@ -18,7 +18,7 @@ const (
 	slack = 1 << 20
 )
 
-// Reserve returns the free space below which a node raises NOSPACE on a volume of a size.
+// Reserve returns the free space below which a volume of a size is Short.
 func Reserve(size uint64) uint64 { return min(max(size/20, minReserve), maxReserve) }
 
 // MiB returns a size in mebibytes, rounded up.
@@ -65,8 +65,9 @@ type Budget struct {
 	mu sync.Mutex
 	// claimed and written are the sums over all claims; protected by mu.
 	claimed, written uint64
-	// sampled is the size of the temporary files at the last call of Full, if the disk was low.
+	// sampled is the size of the temporary files at the last call of Measure, if the disk was low.
 	sampled atomic.Uint64
+	level   atomic.Uint32
 }
 
 func (b *Budget) usage() (u vfs.DiskUsage, known bool) {
@@ -92,21 +93,6 @@ func (b *Budget) Temporary() uint64 {
 func (b *Budget) Low() bool {
 	u, known := b.usage()
 	return known && u.AvailBytes < Reserve(u.TotalBytes)
-}
-
-// Full reports whether writes must stop: the reserve would not be free even without the temporary
-// files, or less than a quarter of it is free.
-func (b *Budget) Full() (vfs.DiskUsage, bool) {
-	if !b.Low() {
-		b.sampled.Store(0)
-		return vfs.DiskUsage{}, false
-	}
-	// Temporary files come and go while the volume is measured, and their space returns with a delay.
-	before := b.Temporary()
-	before = max(before, b.sampled.Swap(before))
-	u, known := b.usage()
-	reserve := Reserve(u.TotalBytes)
-	return u, known && (u.AvailBytes+max(before, b.Temporary()) < reserve || u.AvailBytes < reserve/4)
 }
 
 // Check returns a *ShortError unless work fits that writes size bytes and then deletes replaced bytes.

@@ -58,16 +58,16 @@ func TestClaimsShareTheBudget(t *testing.T) {
 	}
 }
 
-func TestTemporaryBytesRaiseNoAlarm(t *testing.T) {
+func TestTemporaryBytesAreNoShortage(t *testing.T) {
 	for _, tc := range []struct {
 		free, claimed, unclaimed uint64
-		want                     bool
-	}{{64, 0, 0, false}, {63, 0, 0, true}, {32, 20, 12, false}, {32, 20, 11, true}, {15, 100, 0, true}} {
+		want                     Level
+	}{{64, 0, 0, Enough}, {63, 0, 0, Short}, {32, 20, 12, Enough}, {32, 20, 11, Short}, {20, 12, 0, Short}, {20, 11, 0, Full}, {15, 100, 0, Full}} {
 		b := volume(&tc.free)
 		b.Unclaimed = func() uint64 { return tc.unclaimed * mib }
 		b.Claim(0).Wrote(tc.claimed * mib)
-		if _, full := b.Full(); full != tc.want {
-			t.Errorf("%+v: full is %v", tc, full)
+		if level, _ := b.Measure(); level != tc.want {
+			t.Errorf("%+v: the level is %v", tc, level)
 		}
 	}
 }
@@ -75,10 +75,47 @@ func TestTemporaryBytesRaiseNoAlarm(t *testing.T) {
 // ramfs and some FUSE file systems report no blocks at all.
 func TestVolumeWithoutASizeHasNoLimit(t *testing.T) {
 	b := &Budget{Usage: func() (vfs.DiskUsage, error) { return vfs.DiskUsage{}, nil }}
-	if _, full := b.Full(); full || b.Low() {
-		t.Errorf("full: %v, low: %v", full, b.Low())
+	if level, _ := b.Measure(); level != Enough || b.Low() {
+		t.Errorf("level: %v, low: %v", level, b.Low())
 	}
 	if err := b.Check(100*mib, 0); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestLevelsDoNotFlap(t *testing.T) {
+	var free uint64
+	b := volume(&free)
+	for i, step := range []struct {
+		free uint64
+		want Level
+	}{{63, Short}, {71, Short}, {72, Enough}, {64, Enough}, {32, Short}, {31, Full}, {39, Full}, {40, Short}, {33, Short}, {0, Full}, {72, Enough}} {
+		free = step.free
+		if b.Measure(); b.Level() != step.want {
+			t.Errorf("step %d: level %d with %d MiB", i, b.Level(), free)
+		}
+	}
+}
+
+func TestReserveOfAVolume(t *testing.T) {
+	for _, tc := range []struct {
+		name  string
+		usage vfs.DiskUsage
+		err   error
+		want  bool
+	}{
+		{"empty disk", vfs.DiskUsage{TotalBytes: 100 << 30, AvailBytes: 90 << 30}, nil, false},
+		{"large disk, a gigabyte left", vfs.DiskUsage{TotalBytes: 1000 << 30, AvailBytes: 1 << 30}, nil, false},
+		{"large disk, less left", vfs.DiskUsage{TotalBytes: 1000 << 30, AvailBytes: 1<<30 - 1}, nil, true},
+		{"a twentieth of ten gigabytes", vfs.DiskUsage{TotalBytes: 10 << 30, AvailBytes: 10 << 30 / 20}, nil, false},
+		{"less than a twentieth", vfs.DiskUsage{TotalBytes: 10 << 30, AvailBytes: 10<<30/20 - 1}, nil, true},
+		{"small disk", vfs.DiskUsage{TotalBytes: 100 << 20, AvailBytes: 64<<20 - 1}, nil, true},
+		{"no answer", vfs.DiskUsage{}, errors.New("not supported"), false},
+		{"no size", vfs.DiskUsage{}, nil, false},
+	} {
+		b := &Budget{Usage: func() (vfs.DiskUsage, error) { return tc.usage, tc.err }}
+		if level, _ := b.Measure(); (level == Short) != tc.want {
+			t.Errorf("%s: level %d", tc.name, level)
+		}
 	}
 }

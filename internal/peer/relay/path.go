@@ -24,6 +24,8 @@ type route struct {
 	// relays are the nodes in between.
 	relays []uint64
 	down   atomic.Bool
+	// roundTrip is the duration of the last probe, or 0 if it failed.
+	roundTrip atomic.Int64
 
 	// The fields below belong to path.run.
 	probing bool
@@ -135,10 +137,13 @@ func (p *path) probe(ctx context.Context, way *route) error {
 	next, open := p.next, slices.Collect(maps.Keys(p.calls))
 	p.mu.Unlock()
 	slices.Sort(open)
+	began := time.Now()
 	answer, err := p.send(ctx, way, appendList(encode(methodProbe, p.n.process, next), open))
 	if err != nil {
+		way.roundTrip.Store(0)
 		return err
 	}
+	way.roundTrip.Store(int64(max(time.Since(began), time.Microsecond)))
 	body, _ := result(answer, nil) // an older release responds without a ticket
 	p.ticket.Store((&reader{rest: body}).number())
 	return nil

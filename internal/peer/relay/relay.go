@@ -101,6 +101,18 @@ func (n *Network) Detoured(node uint64) bool {
 	return p != nil && p.detoured()
 }
 
+// RoundTrip returns the duration of the last probe on the route to a peer, or 0 if it failed. responds is false
+// after a failure, or if a probe is late although the last one was quick. On a slow link every probe is late.
+func (n *Network) RoundTrip(node uint64) (last time.Duration, responds bool) {
+	p := n.path(node)
+	if p == nil {
+		return 0, false
+	}
+	r := p.route.Load()
+	last = time.Duration(r.roundTrip.Load())
+	return last, last != 0 && (!r.down.Load() || last > n.c.Election/probesPerElection)
+}
+
 func (p *path) detoured() bool {
 	r := p.route.Load()
 	return r.detour() && !r.down.Load()

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
@@ -24,6 +25,8 @@ type Config struct {
 	// LogWrites measures the writes of the member's Raft logs. DiskStuck reports whether one of them hangs.
 	LogWrites *raft.LogWrites
 	DiskStuck func() bool
+	// Space returns the level of the free disk space.
+	Space func() diskspace.Level
 	// SystemHostID and DataHostID return the NodeHostIDs of a node's Raft hosts.
 	SystemHostID, DataHostID func(node uint64) string
 	// Observer, if not nil, observes the data replicas.
@@ -63,6 +66,8 @@ type Node struct {
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
 	// Detoured reports whether the node reaches a peer only through others.
 	Detoured func(node uint64) bool
+	// RoundTrip is relay.Network.RoundTrip.
+	RoundTrip func(node uint64) (last time.Duration, responds bool)
 	// PreferredLeaders is the leader preference for a cluster that has never had one; empty for none.
 	PreferredLeaders string
 }

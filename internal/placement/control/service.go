@@ -14,11 +14,13 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Service is the placement service of one member. The member calls Open, StartDrivers, Connect and Run once each,
+// Service is the placement service of one member. The member calls Open, WatchSpace, StartDrivers, Connect and Run once each,
 // in that order. StopDrivers and then Close may follow any step.
 type Service interface {
 	// Open returns the set of data replicas, which then owns n.DataHost. The caller starts and closes the set.
 	Open(n Node) ReplicaSet
+	// WatchSpace protects a full disk until ctx ends. The replicas must not have been started, so that they can start paused.
+	WatchSpace(ctx context.Context)
 	// StartDrivers starts resharding, the reports and the placement driver. The replicas must have been started.
 	// The Driver is nil with Config.ManualPlacement.
 	StartDrivers() (Resharder, *reports.Reporter, Driver)
@@ -47,6 +49,8 @@ type Leadership interface {
 	Lost(node uint64)
 	// DiskSlow reports whether this node's disk counts as much slower than those of its peers.
 	DiskSlow() bool
+	// LinksSlow reports the same of its links.
+	LinksSlow() bool
 	// MoveLeaders transfers this node's leaderships to another, and reports whether that took over the system shard.
 	// It may be called after Connect.
 	MoveLeaders(ctx context.Context, node uint64) bool

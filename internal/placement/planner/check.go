@@ -28,6 +28,9 @@ func (c *Cluster) unsafe(s *Shard, from, to uint64) string {
 	if to != 0 && !c.Node(to).Up {
 		return c.Name(to) + " is down"
 	}
+	if to != 0 && c.Node(to).Short {
+		return c.Name(to) + " is short of disk space"
+	}
 	healthy := replaced(s.Healthy, 0, to)
 	for _, voters := range [][]uint64{s.Holders, replaced(s.Holders, 0, to), replaced(s.Holders, from, to)} {
 		if overlap(voters, healthy) <= len(voters)/2 {

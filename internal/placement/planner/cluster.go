@@ -40,6 +40,8 @@ type Node struct {
 	Eligible, Draining, Leaving bool
 	// Up says that the node reports. Dead says that it has been silent for so long that it is replaced.
 	Up, Dead bool
+	// Short says that the node has too little disk space for a new replica.
+	Short bool
 }
 
 // usable reports whether the node belongs in a copyset.

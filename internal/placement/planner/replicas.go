@@ -94,7 +94,7 @@ func (p *planning) retarget(s *placed, target []uint64) {
 
 // avoids reports whether a node is a poor choice for a new replica of a shard.
 func (p *planning) avoids(s *placed, node uint64) bool {
-	return !p.Node(node).Up || s.Move.Backoff && s.Move.To == node
+	return !p.Node(node).Up || p.Node(node).Short || s.Move.Backoff && s.Move.To == node
 }
 
 // reverses reports whether a new replica on a node would undo the shard's recent move.

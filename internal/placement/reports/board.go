@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -72,7 +73,10 @@ type Advice struct {
 }
 
 // Fresh reports whether Node probably still leads the shard.
-func (s *Shard) Fresh() bool { return s.Node != 0 && !s.Resigned && time.Since(s.At) < freshFor }
+func (s *Shard) Fresh() bool { return s.Node != 0 && !s.Resigned && s.Recent() }
+
+// Recent reports whether the report is at most a few intervals old.
+func (s *Shard) Recent() bool { return time.Since(s.At) < freshFor }
 
 // Healthy reports whether a node is the leader, or has a replica that responds and has caught up.
 func (s *Shard) Healthy(node uint64) bool {
@@ -81,9 +85,17 @@ func (s *Shard) Healthy(node uint64) bool {
 	})
 }
 
+// Responsive reports whether a node is the leader, or has a replica that responds.
+func (s *Shard) Responsive(node uint64) bool {
+	return node == s.Node || slices.ContainsFunc(s.Followers, func(f Follower) bool { return f.Node == node && f.Responsive })
+}
+
 // Board holds the latest reports that a node has received, its own included. The zero value is empty
 // and ready to use. Its methods are safe for concurrent use.
 type Board struct {
+	// shortage is false if no node is short of space, which spares each write the lock.
+	shortage atomic.Bool
+
 	mu sync.RWMutex
 	// shards and nodes are by ID. mu protects them.
 	shards map[uint64]Shard
@@ -92,8 +104,9 @@ type Board struct {
 
 // sender is what a node's latest report says of the node itself.
 type sender struct {
-	at    time.Time
-	cores int
+	at        time.Time
+	cores     int
+	condition Condition
 }
 
 // Shard returns the report with the highest term on a shard, however old it is.
@@ -144,7 +157,8 @@ func (b *Board) post(r *Report) {
 		b.shards, b.nodes = make(map[uint64]Shard), make(map[uint64]sender)
 	}
 	now := time.Now()
-	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores())}
+	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores()), condition: conditionOf(r)}
+	b.shortage.Store(b.anyShortLocked())
 	led := make(map[uint64]bool, len(r.GetShards()))
 	for _, s := range r.GetShards() {
 		led[s.GetId()] = true

@@ -28,7 +28,13 @@ type Report struct {
 	// The data shards that the node leads.
 	Shards []*ShardReport `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
 	// The number of cores that the node may use.
-	Cores         uint32 `protobuf:"varint,3,opt,name=cores,proto3" json:"cores,omitempty"`
+	Cores uint32 `protobuf:"varint,3,opt,name=cores,proto3" json:"cores,omitempty"`
+	// The node's diskspace.Level.
+	Space uint32 `protobuf:"varint,4,opt,name=space,proto3" json:"space,omitempty"`
+	// The round trip to a majority of the members in nanoseconds, or 0 if it is unknown.
+	LinkLatency int64 `protobuf:"varint,5,opt,name=link_latency,json=linkLatency,proto3" json:"link_latency,omitempty"`
+	// Whether that is much higher than the other members'.
+	SlowLinks     bool `protobuf:"varint,6,opt,name=slow_links,json=slowLinks,proto3" json:"slow_links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -82,6 +88,27 @@ func (x *Report) GetCores() uint32 {
 		return x.Cores
 	}
 	return 0
+}
+
+func (x *Report) GetSpace() uint32 {
+	if x != nil {
+		return x.Space
+	}
+	return 0
+}
+
+func (x *Report) GetLinkLatency() int64 {
+	if x != nil {
+		return x.LinkLatency
+	}
+	return 0
+}
+
+func (x *Report) GetSlowLinks() bool {
+	if x != nil {
+		return x.SlowLinks
+	}
+	return false
 }
 
 // ShardReport describes a shard as its leader sees it.
@@ -375,11 +402,15 @@ var File_placement_reports_report_proto protoreflect.FileDescriptor
 
 const file_placement_reports_report_proto_rawDesc = "" +
 	"\n" +
-	"\x1eplacement/reports/report.proto\x12\x19latchkey.internal.reports\"r\n" +
+	"\x1eplacement/reports/report.proto\x12\x19latchkey.internal.reports\"\xca\x01\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
-	"\x05cores\x18\x03 \x01(\rR\x05cores\"\xda\x03\n" +
+	"\x05cores\x18\x03 \x01(\rR\x05cores\x12\x14\n" +
+	"\x05space\x18\x04 \x01(\rR\x05space\x12!\n" +
+	"\flink_latency\x18\x05 \x01(\x03R\vlinkLatency\x12\x1d\n" +
+	"\n" +
+	"slow_links\x18\x06 \x01(\bR\tslowLinks\"\xda\x03\n" +
 	"\vShardReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +

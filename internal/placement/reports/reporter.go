@@ -23,6 +23,10 @@ type Config struct {
 	State func() *system.State
 	// Replicas returns the node's running replicas by shard ID.
 	Replicas func() map[uint64]*shard.Data
+	// Condition, if not nil, describes the node.
+	Condition func() Condition
+	// Changed, if not nil, requests a report before the next interval.
+	Changed <-chan struct{}
 	// Send passes an encoded report to Board.Receive on another node.
 	Send func(ctx context.Context, node uint64, report []byte) error
 	// Advise, if not nil, is called for each report with the shards that the node leads. It returns
@@ -51,6 +55,7 @@ func Start(c Config) *Reporter {
 			r.report(ctx)
 			select {
 			case <-ticker.C:
+			case <-c.Changed:
 			case <-ctx.Done():
 				return
 			}
@@ -119,6 +124,10 @@ func (r *Reporter) collect(state *system.State) *Report {
 		advice = r.c.Advise(state, led)
 	}
 	report := &Report{Node: r.c.Self, Cores: uint32(runtime.GOMAXPROCS(0))} //nolint:gosec // small and positive
+	if r.c.Condition != nil {
+		c := r.c.Condition()
+		report.Space, report.LinkLatency, report.SlowLinks = uint32(c.Space), int64(c.LinkLatency), c.SlowLinks
+	}
 	room := maxAdviceBytes
 	for _, id := range slices.Sorted(maps.Keys(led)) {
 		s := describe(led[id], state.Shards[id], r.meter.rates(id, readingOf(led[id])))

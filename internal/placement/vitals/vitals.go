@@ -17,6 +17,9 @@ const (
 	Quota             Metric = "etcd_server_quota_backend_bytes"
 	ProjectedSize     Metric = "latchkey_retention_projected_bytes"
 	DiskSlow          Metric = "latchkey_disk_slow"
+	LinksSlow         Metric = "latchkey_peer_links_slow"
+	SpaceLevel        Metric = "latchkey_disk_space_level"
+	OutOfSpace        Metric = "latchkey_shards_out_of_space"
 	RecentRepairs     Metric = "latchkey_repairs_recent"
 	RepairPending     Metric = "latchkey_repair_pending"
 	SnapshotNeeds     Metric = "latchkey_disk_snapshot_needed_bytes"
@@ -40,7 +43,7 @@ const (
 
 // Windows has each metric's range in the alert rules, or 0 if they use only its present value. It is read-only.
 var Windows = map[Metric]time.Duration{
-	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0,
+	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0, LinksSlow: 0, SpaceLevel: 0, OutOfSpace: 0,
 	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
 	ProjectedSize: 0, RestoreAge: 0, RollbackDetected: 0, RecoveryBlocked: 0, RecoverySetting: 0,
 

@@ -20,6 +20,8 @@ type chaos struct {
 	stalls int
 	// disks is how often a disk turns slow for a while.
 	disks time.Duration
+	// fills is how often disks fill up for a while, and links how often all links of a node turn slow.
+	fills, links time.Duration
 }
 
 // shards returns the ids of all shards that have a replica on a running node, in order.
@@ -73,6 +75,8 @@ func (ch chaos) wreak(w *workload) {
 	})
 	w.wg.Go(func() { ch.stand(w, source(4)) })
 	w.wg.Go(func() { ch.slowDisks(w, source(60)) })
+	w.wg.Go(func() { ch.fillDisks(w, source(61)) })
+	w.wg.Go(func() { ch.slowLinks(w, source(62)) })
 	if ch.speeds > 0 || ch.stalls > 0 {
 		s := &randomStalls{chance: ch.stalls, rnd: source(5)}
 		c.setStall(s.stall)

@@ -65,6 +65,7 @@ func (p *process) config() member.Config {
 			Stall: func(shardID uint64, at string) { c.stall(n.id, shardID, at) }, BeforeSync: p.awaitDisk,
 		},
 		RaftDir: func(host string) string { return "/" + host },
+		Space:   func() diskspace.Level { return diskspace.Level(n.space.Load()) },
 		CheckSpace: func(bytes uint64) error {
 			if c.diskFull.Load() {
 				return &diskspace.ShortError{Required: bytes}

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // outcome is what a client knows of its call.
@@ -136,7 +137,8 @@ func (h *history) do(ctx context.Context, p *process, req proto.Message) *op {
 
 // rejected reports whether an error says that nothing was done.
 func rejected(err error) bool {
-	return mvcc.Rejected(err) || errors.Is(err, lease.ErrNotFound) || errors.Is(err, lease.ErrExists) || errors.Is(err, raft.ErrTooManyRequests)
+	return mvcc.Rejected(err) || errors.Is(err, lease.ErrNotFound) || errors.Is(err, lease.ErrExists) || errors.Is(err, raft.ErrTooManyRequests) ||
+		errors.Is(err, router.ErrNoSpace)
 }
 
 func send(ctx context.Context, p *process, req proto.Message) (proto.Message, error) {

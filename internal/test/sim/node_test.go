@@ -46,6 +46,8 @@ type node struct {
 	slowFlush atomic.Int64
 	// slowSync is how long an fsync of a Raft log takes.
 	slowSync atomic.Int64
+	// space is the diskspace.Level.
+	space atomic.Uint32
 
 	mu sync.Mutex
 	// process is the one that runs, nil while there is none; protected by mu.

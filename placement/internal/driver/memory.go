@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/system"
@@ -232,6 +233,7 @@ func (m *memory) nodes(state *system.State, board *reports.Board) (nodes []plann
 		node := planner.Node{
 			ID: n.ID, Name: n.Name, Zone: n.Zone, Cores: board.Cores(n.ID), Draining: n.Draining, Leaving: n.Leaving,
 			Eligible: n.Instance != "" && slices.Contains(eligible, n.ID),
+			Short:    board.Condition(n.ID).Space != diskspace.Enough,
 			Up:       board.Up(n.ID) || !state.Places(), // older nodes do not report
 		}
 		if alive, known := m.alive[n.ID]; known && !node.Up {

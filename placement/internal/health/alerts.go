@@ -44,6 +44,9 @@ func (c *checking) checkAlerts() {
 		c.warnings.add(fmt.Sprintf("the system shard's leader changed %.0f times in the last 15 minutes", leaderChanges),
 			"unless nodes were restarted, check the network, the disks and --election-timeout")
 	}
+	if c.sum(vitals.OutOfSpace).Value > 0 {
+		c.problems.add("shards reject puts and acquires, because they have no quorum with enough disk space", "free or add disk space; writes then resume")
+	}
 	c.checkBackups()
 	c.checkRestore()
 	c.checkRecoverySettings()
@@ -68,6 +71,9 @@ func (c *checking) checkStorage(name string, r vitals.Report) {
 	if r.Sum(vitals.RepairPending).Value > 0 {
 		c.warnings.add(name+" runs with data in which it has found damage", "restart it while all other nodes are healthy", name)
 	}
+	if r.Sum(vitals.SpaceLevel).Value > 0 {
+		c.problems.add("the disk of "+name+" is nearly full", "free or add disk space before you stop another node; "+name+" then catches up", name)
+	}
 	if r.Sum(vitals.DiskSlow).Value > 0 {
 		c.warnings.add(name+" routes around its slow disk", "repair the disk before you stop another node", name)
 	}
@@ -85,6 +91,9 @@ func (c *checking) checkConnections(id uint64, r vitals.Report) {
 	// checkShard reports a voter without a leader, and checkNodes a link without a connection.
 	if n := c.State.Nodes[id]; (n.Learner || n.Standby) && r.Has(vitals.HasLeader) && r.Sum(vitals.HasLeader).Value == 0 {
 		c.problems.add(name+" has no leader", "if the system shard has a quorum, repair the links of "+name, name)
+	}
+	if r.Sum(vitals.LinksSlow).Value > 0 {
+		c.warnings.add(name+" avoids leading, because its links are slow", "unless it is far from the other nodes, check its network", name)
 	}
 	if r.Sum(vitals.Detours).Value > 0 && len(c.Probes[id].Unlinked) == 0 {
 		c.warnings.add(name+" reaches a peer only through other members", "if this lasts, repair the link; the log of "+name+" names the peer", name)

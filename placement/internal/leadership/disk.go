@@ -42,7 +42,7 @@ type peerDisk struct {
 }
 
 // Disk decides whether this node's disk is much slower than those of its peers. It does no I/O, and is safe for
-// concurrent use. See docs/design/slow-disks.md.
+// concurrent use. The same rules judge the latency of its links. See docs/design/slow-disks.md.
 type Disk struct {
 	election time.Duration
 

@@ -11,7 +11,7 @@ import (
 // maxEvacuationDoublings bounds the pause between two attempts for one shard at 64 election timeouts.
 const maxEvacuationDoublings = 6
 
-// Evacuation chooses the successors of a leader with a slow disk. It is not safe for concurrent use.
+// Evacuation chooses the successors of a leader with a slow disk or slow links. It is not safe for concurrent use.
 type Evacuation struct {
 	Members  control.Members
 	Election time.Duration

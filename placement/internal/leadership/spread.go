@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -83,7 +84,7 @@ type Config struct {
 	Reported func(shardID uint64) (node uint64)
 	// Applied asks another node how far its replica of a shard has applied. It returns soon, whatever becomes of that node.
 	Applied func(ctx context.Context, node, shardID uint64) (uint64, error)
-	// Slow asks another node whether its disk is slow. Such a node gets a leadership only as a last resort.
+	// Slow reports whether another node has a slow disk, slow links or little space. It then gets a leadership only as a last resort.
 	Slow func(ctx context.Context, node uint64) bool
 	// Fitness returns remote.Server.Fitness of any node, or 0 if it does not respond soon. Only Start needs it.
 	Fitness func(ctx context.Context, node uint64) (epoch int64)
@@ -242,6 +243,28 @@ func (s *Spreader) Drain(ctx context.Context) {
 	if len(left) > 0 && len(s.c.Members.Voters()) > 1 {
 		s.c.Log.Warn("cannot transfer leadership before shutdown; the remaining nodes will hold elections", slog.Any("shards", left))
 	}
+}
+
+// Shed makes one attempt to transfer each of this node's leaderships to a voter that is better.
+func (s *Spreader) Shed(ctx context.Context, better func(node uint64) bool) {
+	data := s.c.Data()
+	count := countLeads(s.leads(data))
+	for _, r := range append(slices.Collect(maps.Values(data)), s.c.System) {
+		if r.Serving() == 0 {
+			continue
+		}
+		for _, node := range s.others(r.ShardID(), count) {
+			if !s.backoff.active(node) && s.follows(r, node) && better(node) && s.caughtUp(ctx, node, r) {
+				s.offer(ctx, r, node)
+				break
+			}
+		}
+	}
+}
+
+func (s *Spreader) follows(r *raft.Replica, node uint64) bool {
+	_, ok := r.Follows(s.c.Members.ReplicaOf(r.ShardID(), node))
+	return ok
 }
 
 // Yield transfers this node's leadership of a data shard to another of its voters, if one can take it.

@@ -42,7 +42,7 @@ type Succession struct {
 	unheard sync.Map
 	// ask asks a node whether it misses another.
 	ask func(ctx context.Context, node, missing uint64) (bool, error)
-	// slow is set while this node's disk is slow.
+	// slow is set while this node should lead only as a last resort.
 	slow atomic.Bool
 
 	stop context.CancelFunc

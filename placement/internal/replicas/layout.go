@@ -27,8 +27,12 @@ func (s *Set) Serving() map[uint64]*shard.Data {
 // no request reads one that is incomplete. A node whose layout is incomplete serves nobody yet, and
 // switches at once. s.mu must be held.
 func (s *Set) publishLocked(state *system.State) {
-	if state.Partial() {
+	if s.partial(state) {
 		s.publishPartialLocked(state)
+		l := s.Layout()
+		if len(s.withdrawn) == 0 && !slices.ContainsFunc(l.State.Map, func(p shardmap.Piece) bool { return l.Shards[p.Shard] == nil }) {
+			s.reduced.Store(false)
+		}
 		return
 	}
 	old := s.Layout()
@@ -43,20 +47,37 @@ func (s *Set) publishLocked(state *system.State) {
 	s.switchLocked(next)
 }
 
-// publishPartialLocked publishes the local replicas that are active and neither joining nor leaving. s.mu
+// partial reports whether the node may serve some shards from other nodes' replicas.
+func (s *Set) partial(state *system.State) bool { return state.Partial() || s.reduced.Load() }
+
+// Withdraw takes the replicas of some shards out of the layout, and returns all others to it. They keep running, but
+// serve no requests. It may be called before Start. The map must not be changed afterwards.
+func (s *Set) Withdraw(shards map[uint64]bool) {
+	s.mu.lock()
+	defer s.mu.unlock()
+	if s.withdrawn = shards; len(shards) > 0 {
+		s.reduced.Store(true)
+	}
+	if s.Layout() != nil {
+		state, _ := s.c.State()
+		s.publishLocked(state)
+	}
+}
+
+// publishPartialLocked publishes the local replicas that are active and not withdrawn, joining or leaving. s.mu
 // must be held.
 func (s *Set) publishPartialLocked(state *system.State) {
 	usable := maps.Clone(s.Running())
 	maps.DeleteFunc(usable, func(id uint64, d *shard.Data) bool {
 		replicaID := d.Replica().ReplicaID()
-		return !d.Shape().HasShape() || replicaID == state.Shards[id].Joining || state.Leaves(id, replicaID) || state.Dropped(id, replicaID)
+		return s.withdrawn[id] || !d.Shape().HasShape() || replicaID == state.Shards[id].Joining || state.Leaves(id, replicaID) || state.Dropped(id, replicaID)
 	})
 	old := s.Layout()
 	if old != nil && s.awaitsTargetsLocked(old.State, state) {
 		state = old.State
 	}
 	next := layout.New(state, usable)
-	if old != nil && old.Matches(state) && maps.Equal(old.Shards, next.Shards) {
+	if old != nil && old.Matches(state) && maps.Equal(old.Shards, next.Shards) && maps.Equal(old.Withdrawn, s.withdrawn) {
 		next.Retire()
 		return
 	}
@@ -102,6 +123,7 @@ func (s *Set) switchLocked(next *layout.Layout) {
 	if old := s.Layout(); old != nil && next.Bypassed == nil {
 		next.Bypassed = old.Bypassed
 	}
+	next.Withdrawn = s.withdrawn
 	if old := s.layout.Swap(next); old != nil {
 		old.Retire()
 	}
@@ -109,11 +131,11 @@ func (s *Set) switchLocked(next *layout.Layout) {
 }
 
 // Groups returns the Raft side of the replicas that Serving returns. With partial replication it includes
-// the joining and leaving replicas of active shards, because these may vote and lead.
+// the withdrawn, joining and leaving replicas of active shards, because these may vote and lead.
 func (s *Set) Groups() map[uint64]*raft.Replica {
 	state, _ := s.c.State()
 	groups := make(map[uint64]*raft.Replica)
-	if !state.Partial() {
+	if !s.partial(state) {
 		for id, d := range s.Serving() {
 			groups[id] = d.Replica()
 		}

@@ -32,7 +32,7 @@ func (s *Set) AwaitLeaders(ctx context.Context) error {
 		if state.Nodes[s.c.Self].Leaving {
 			return true, nil
 		}
-		if state.Partial() {
+		if s.partial(state) {
 			return s.led(state) || time.Now().After(deadline), nil
 		}
 		ready := true
@@ -51,7 +51,7 @@ func (s *Set) AwaitLeaders(ctx context.Context) error {
 // led reports whether the node serves from its replicas of all shards that it holds, and these have leaders.
 func (s *Set) led(state *system.State) bool {
 	for id := range state.Shards {
-		if !state.Active(id) || !slices.Contains(state.Holders(id), s.c.Self) {
+		if !state.Active(id) || s.Layout().Withdrawn[id] || !slices.Contains(state.Holders(id), s.c.Self) {
 			continue
 		}
 		if d := s.Serving()[id]; d == nil || !hasLeader(d.Replica()) || !d.Replica().Recovered() {
@@ -73,7 +73,7 @@ func (s *Set) AwaitServing(ctx context.Context) error {
 		state, _ := s.c.State()
 		all := true
 		for id := range state.Shards {
-			if !state.Active(id) || s.Serving()[id] != nil || !slices.Contains(state.Holders(id), s.c.Self) {
+			if !state.Active(id) || s.Layout().Withdrawn[id] || s.Serving()[id] != nil || !slices.Contains(state.Holders(id), s.c.Self) {
 				continue
 			}
 			if d := s.Get(id); d == nil || hasLeader(d.Replica()) {
@@ -109,7 +109,7 @@ func (s *Set) shapeLoop(ctx context.Context) {
 				continue
 			}
 			lacking++
-			if !state.Partial() {
+			if !s.partial(state) {
 				continue
 			}
 			if _, err := s.giveShape(ctx, d, state); err != nil && !errors.Is(err, raft.ErrStopped) {

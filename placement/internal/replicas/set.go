@@ -54,6 +54,9 @@ type Set struct {
 	// servedAll says that AwaitServing has found all of the node's shards in the layout.
 	servedAll atomic.Bool
 
+	// reduced is set from the withdrawal of a replica until the layout has every shard again. It changes under mu.
+	reduced atomic.Bool
+
 	// changed is closed, and replaced, when a replica starts or reaches a new phase, or the layout changes.
 	changed atomic.Pointer[chan struct{}]
 
@@ -63,6 +66,8 @@ type Set struct {
 	// mu orders changes of running and layout, and protects the fields below.
 	mu     slowMutex
 	others contract.OtherShards
+	// withdrawn is the argument of the last Withdraw.
+	withdrawn map[uint64]bool
 	// stopped sums the counters of the replicas that were stopped.
 	stopped mvcc.Stats
 	// awaitedEpoch is the latest map whose targets the node has waited for, at most until awaitedUntil.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement/internal/replicas"
 	"github.com/latchkey-db/latchkey/shard"
@@ -22,6 +23,8 @@ import (
 type Config struct {
 	Cluster  *system.Cluster
 	Replicas *replicas.Set
+	// Board has the other nodes' disk space.
+	Board *reports.Board
 	// Leaders finds the leaders of data shards on other nodes.
 	Leaders leader.Leaders
 	// Election is Raft's election timeout, and Timeout the request timeout.
@@ -107,6 +110,10 @@ func (d *Driver) supervise(state *system.State) bool {
 		d.abortLater(rec.ID, "the node that copied the data has restarted or given up")
 	case d.c.Cluster.IsOracle() && time.Since(d.beatAt) > d.c.Timeout:
 		d.abortLater(rec.ID, "the node that copied the data has stopped responding")
+	default:
+		if err := d.checkHolders(state, rec.Sources); err != nil {
+			d.abortLater(rec.ID, err.Error())
+		}
 	}
 	return rec.Running
 }
@@ -122,7 +129,7 @@ func (d *Driver) settle(state *system.State, replica *shard.Data) (busy bool) {
 	}
 	replica.Throttle(throttle)
 	switch m := stage.GetReshard(); {
-	case !state.Active(id):
+	case !state.Active(id), d.c.Replicas.Layout().Withdrawn[id]:
 		return false
 	case stage.GetPhase() == reshardcmd.Stage_PHASE_SEALED:
 		d.stepLater(replica, shard.KindActivate, m)

@@ -1,6 +1,7 @@
 package reshard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
@@ -152,12 +154,24 @@ func (d *Driver) check(state *system.State, p shardmap.Plan) error {
 	case len(state.Alarms) > 0:
 		return fmt.Errorf("%w: %s", control.ErrAlarm, state.Alarms[0].Type)
 	}
-	if err := d.checkNodes(state, p); err != nil {
+	if err := cmp.Or(d.checkHolders(state, p.Sources), d.checkNodes(state, p)); err != nil {
 		return err
 	}
 	// The copy is stored twice for a while: in the targets' state and in their Raft logs.
 	if err := d.c.CheckSpace(2 * uint64(d.size(p.Sources))); err != nil {
 		return fmt.Errorf("%w: %w; compact the history or add space", control.ErrNoRoom, err)
+	}
+	return nil
+}
+
+// checkHolders fails if a node that stores one of the sources, and so would store their copy, is short of disk space.
+func (d *Driver) checkHolders(state *system.State, sources []uint64) error {
+	for _, id := range sources {
+		for _, node := range state.Holders(id) {
+			if d.c.Board.Condition(node).Space != diskspace.Enough {
+				return fmt.Errorf("%w: the disk of %s is nearly full; free or add space", control.ErrNoRoom, state.Nodes[node].Name)
+			}
+		}
 	}
 	return nil
 }

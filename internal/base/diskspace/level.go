@@ -1,0 +1,48 @@
+package diskspace
+
+import "github.com/cockroachdb/pebble/v2/vfs"
+
+// Level says how little space a node has left (docs/design/full-disks.md). Nodes exchange the values.
+type Level uint32
+
+const (
+	// Enough means that the reserve is free, apart from temporary files.
+	Enough Level = iota
+	// Short means that the node is using its reserve.
+	Short
+	// Full means that it has used half of the reserve, or three quarters with its temporary files.
+	Full
+)
+
+// Level returns the result of the last Measure.
+func (b *Budget) Level() Level { return Level(b.level.Load()) }
+
+// Measure updates the level. A level ends an eighth of the reserve above its threshold. Calls must not overlap.
+func (b *Budget) Measure() (Level, vfs.DiskUsage) {
+	was := b.Level()
+	if was == Enough && !b.Low() {
+		b.sampled.Store(0)
+		return Enough, vfs.DiskUsage{}
+	}
+	// Temporary files come and go while the volume is measured, and their space returns with a delay.
+	before := b.Temporary()
+	before = max(before, b.sampled.Swap(before))
+	u, known := b.usage()
+	temporary, reserve := max(before, b.Temporary()), Reserve(u.TotalBytes)
+	level := Enough
+	if known {
+		level = max(levelOf(u.AvailBytes, temporary, reserve), min(was, levelOf(less(u.AvailBytes, reserve/8), temporary, reserve)))
+	}
+	b.level.Store(uint32(level))
+	return level, u
+}
+
+func levelOf(free, temporary, reserve uint64) Level {
+	switch {
+	case free+temporary < reserve/2 || free < reserve/4:
+		return Full
+	case free+temporary < reserve:
+		return Short
+	}
+	return Enough
+}

@@ -1,0 +1,72 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
+)
+
+// slowLinks delays all links of a node in both directions. 0 heals them.
+func (c *cluster) slowLinks(node uint64, oneWay time.Duration) {
+	slow := make(map[link]time.Duration)
+	for _, l := range around(node) {
+		slow[l] = oneWay
+	}
+	c.net.setLinks(slow, time.Time{})
+}
+
+func (ch chaos) slowLinks(w *workload, rnd *rand.Rand) {
+	every(rnd, ch.links, w.stop, func() {
+		w.c.slowLinks(1+rnd.Uint64N(nodes), time.Duration(3+rnd.IntN(4))*tick)
+		time.Sleep(time.Duration(100+rnd.IntN(100)) * tick)
+		w.c.slowLinks(1, 0)
+	})
+}
+
+func TestNodeWithSlowLinksStopsLeading(t *testing.T) {
+	for _, oneWay := range []time.Duration{80 * time.Millisecond, 400 * time.Millisecond} {
+		withDisks(t, options{splits: fourShards}, func(c *cluster) {
+			p, id := c.node(2), c.leaseAt(shardA)
+			p.grant(c.tb, id, 5)
+			c.slowLinks(1, oneWay)
+			began := time.Now()
+			writing := meanwhile(func() (lastSlow time.Duration, err error) {
+				for ; err == nil && time.Since(began) < 12*time.Second; time.Sleep(50 * time.Millisecond) {
+					at := time.Now()
+					if _, err = p.router.Put(c.ctx, &pb.PutRequest{Key: []byte("a")}); time.Since(at) > oneWay {
+						lastSlow = time.Since(began)
+					}
+				}
+				return lastSlow, err
+			})
+			p.keepAlive(c.tb, "", id, 12*time.Second)
+			lastSlow, err := writing.wait()
+			c.tb.Logf("%v each way: normal after %v", oneWay, lastSlow)
+			if time.Sleep(15 * time.Second); err != nil || lastSlow > 10*time.Second || c.leaderships()[1] > 0 {
+				c.tb.Fatalf("error %v, leaderships %v", err, c.leaderships())
+			}
+			c.slowLinks(1, 0)
+			c.awaitLeaders(30*time.Second, 1, 2, 3)
+		})
+	}
+}
+
+func TestSlowNetworkMovesNoLeader(t *testing.T) {
+	withDisks(t, options{}, func(c *cluster) {
+		c.net.setFar(200 * time.Millisecond)
+		c.wantStableLeaders()
+	})
+}
+
+func TestRandomSlowLinks(t *testing.T) {
+	first := testenv.Seed(t)
+	for round := range uint64(testenv.Sized(1, 40)) {
+		run(t, options{seed: first + round, splits: fourShards, snapshotEntries: 400},
+			faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5},
+			chaos{links: 200 * time.Millisecond, transfers: 300 * time.Millisecond, cuts: 2 * time.Second}, 4, 3*time.Second)
+	}
+}

@@ -1,0 +1,184 @@
+package placement
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// spaceRounds is how often per election timeout a spaceWatch acts. It counts rounds instead of reading the clock, so that
+// a suspended process draws no conclusion from old reports.
+const spaceRounds = 8
+
+// spaceWatch moves the leaders off a node that is short of disk space, and pauses its data replicas while the disk is full.
+// See docs/design/full-disks.md.
+type spaceWatch struct {
+	*service
+	level diskspace.Level
+	// withdrawals are the replicas that are out of the layout, by shard ID.
+	withdrawals map[uint64]*withdrawal
+	// withdrawn and paused are the sets that are in effect.
+	withdrawn, paused map[uint64]bool
+	transferring      atomic.Bool
+}
+
+// withdrawal is the state of a replica that serves no requests. It is about to pause, paused, or catching up.
+type withdrawal struct {
+	paused bool
+	// drained counts the rounds for which the requests in flight have had leader.
+	leader  raft.Leader
+	drained int
+	// needed counts the rounds for which the shard has needed the paused replica.
+	needed int
+}
+
+// space returns the level on which the cluster acts. While older nodes would ignore it, the node raises NOSPACE instead.
+func (s *service) space() diskspace.Level {
+	if !s.node.Cluster.State().ReportsSpace() {
+		return diskspace.Enough
+	}
+	return s.c.Space()
+}
+
+// WatchSpace starts a spaceWatch.
+func (s *service) WatchSpace(ctx context.Context) {
+	w := &spaceWatch{service: s, level: s.space(), withdrawals: make(map[uint64]*withdrawal)}
+	state := s.node.Cluster.State()
+	for id := range state.Shards {
+		// There are no reports yet, and catching up until the first one could take the last free bytes.
+		if w.level == diskspace.Full && w.stores(state, id) && quorum(state.Holders(id), func(node uint64) bool { return node != s.c.Self }) {
+			w.withdrawals[id] = &withdrawal{paused: true}
+		}
+	}
+	w.apply()
+	s.c.Go(func() { periodic.Run(ctx, s.c.Election/spaceRounds, func() { w.round(ctx) }) })
+}
+
+func (w *spaceWatch) round(ctx context.Context) {
+	if level := w.space(); level != w.level {
+		w.level = level
+		select {
+		case w.spaceChanged <- struct{}{}:
+		default:
+		}
+	}
+	if w.level != diskspace.Enough {
+		w.transferLeaders(ctx)
+	}
+	if w.level != diskspace.Full && len(w.withdrawals) == 0 {
+		return
+	}
+	state := w.node.Cluster.State()
+	maps.DeleteFunc(w.withdrawals, func(id uint64, _ *withdrawal) bool { return !w.stores(state, id) })
+	for id, d := range w.replicas.Running() {
+		if w.stores(state, id) {
+			w.advance(d.Replica(), state.Holders(id))
+		}
+	}
+	w.apply()
+}
+
+func (w *spaceWatch) stores(state *system.State, shardID uint64) bool {
+	return state.Active(shardID) && state.ReplicaOf(shardID, w.c.Self) != 0
+}
+
+// transferLeaders offers this node's leaderships to nodes with more space, in the background.
+func (w *spaceWatch) transferLeaders(ctx context.Context) {
+	if !w.running.Load() || w.c.ManualLeaders || w.leaving.Load() || !w.transferring.CompareAndSwap(false, true) {
+		return
+	}
+	w.c.Go(func() {
+		defer w.transferring.Store(false)
+		w.spreader.Shed(ctx, func(node uint64) bool {
+			c := w.c.Board.Condition(node)
+			return w.c.Board.Up(node) && c.Space < w.space() && !c.SlowLinks && !w.peerDiskSlow(ctx, node)
+		})
+	})
+}
+
+// advance takes one round's step for a replica.
+func (w *spaceWatch) advance(r *raft.Replica, voters []uint64) {
+	id, leader, full := r.ShardID(), r.Leader(), w.level == diskspace.Full
+	report, _ := w.c.Board.Shard(id)
+	spared := func(follows func(node uint64) bool) bool {
+		return report.Recent() && quorum(voters, func(node uint64) bool { return follows(node) && w.hasRoom(node) })
+	}
+	switch x := w.withdrawals[id]; {
+	case leader.ReplicaID == r.ReplicaID():
+		delete(w.withdrawals, id)
+	case x != nil && x.paused:
+		// Resuming is useless in a minority, and would let a burst of entries in when the partition heals.
+		if x.needed++; spared(report.Responsive) || !quorum(voters, w.reaches) {
+			x.needed = 0
+		}
+		if !full || x.needed > w.patience(&report) {
+			*x = withdrawal{}
+		}
+	case !full || !spared(report.Healthy):
+		if r.Applied() >= report.Applied {
+			delete(w.withdrawals, id)
+		}
+	case x == nil || x.leader != leader:
+		w.withdrawals[id] = &withdrawal{leader: leader}
+	default:
+		x.drained++
+		x.paused = x.drained >= spaceRounds/2
+	}
+}
+
+// patience returns for how many rounds a shard must need a paused replica. After a start or a partition, the leader's
+// next report may still show that it does not.
+func (w *spaceWatch) patience(report *reports.Shard) int {
+	if report.Recent() {
+		return spaceRounds / 2
+	}
+	return spaceRounds + int(reports.Interval*spaceRounds/w.c.Election)
+}
+
+// reaches reports whether a node is this one or responds.
+func (w *spaceWatch) reaches(node uint64) bool {
+	_, ok := w.node.RoundTrip(node)
+	return node == w.c.Self || ok
+}
+
+// hasRoom reports whether a peer responds and is not known to be full.
+func (w *spaceWatch) hasRoom(node uint64) bool {
+	return node != w.c.Self && w.reaches(node) && w.c.Board.Condition(node).Space != diskspace.Full
+}
+
+func quorum(voters []uint64, counts func(node uint64) bool) bool {
+	n := 0
+	for _, node := range voters {
+		if counts(node) {
+			n++
+		}
+	}
+	return 2*n > len(voters)
+}
+
+// apply puts the withdrawals into effect.
+func (w *spaceWatch) apply() {
+	withdrawn, paused := make(map[uint64]bool), make(map[uint64]bool)
+	for id, x := range w.withdrawals {
+		if withdrawn[id] = true; x.paused {
+			paused[id] = true
+		}
+	}
+	if !maps.Equal(paused, w.paused) {
+		w.paused = paused
+		w.node.DataHost.Pause(paused)
+		w.c.Log.Info("the replicas that are paused for lack of disk space have changed", slog.Any("paused_shards", slices.Sorted(maps.Keys(paused))))
+	}
+	if !maps.Equal(withdrawn, w.withdrawn) {
+		w.withdrawn = withdrawn
+		w.replicas.Withdraw(withdrawn)
+	}
+}
